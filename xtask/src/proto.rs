@@ -65,7 +65,8 @@ fn generate_peer(root: &Path) -> anyhow::Result<Files> {
 
 /// The messages of the gRPC services, and their descriptors for reflection.
 fn generate_public(root: &Path) -> anyhow::Result<Files> {
-    let schemas = ["ringfort/v1/kv.proto", "ringfort/v1/cluster.proto"];
+    let schemas =
+        ["ringfort/v1/kv.proto", "ringfort/v1/cluster.proto", "ringfort/v1/streams.proto"];
     let mut compiled = protox::compile(schemas, [root.join(PUBLIC_SCHEMAS)])?;
     let mut config = Config::new();
     config.extern_path(".google.rpc", "::tonic_types::pb");

@@ -1,4 +1,4 @@
-//! Reads, claims, acknowledgements and deletes of streams on a node, for a caller.
+//! The reads and changes of streams on a node, for a caller of any protocol.
 //!
 //! A request waits in short steps, and its permission is checked before and after each. A claim is written only when its group has something
 //! to claim, so consumers that wait cost no entries of the log.
@@ -6,10 +6,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use ringfort_auth::Verb;
 use ringfort_request::{
-    Cause, Claim, Code, Consume, ConsumeStep, Context, Identity, MESSAGES_BYTES, Messages,
-    Operation, Refusal, StreamPart, StreamRead, Write,
+    Cause, Claim, Code, Consume, ConsumeStep, Context, GroupPage, GroupSettings, Identity, List,
+    MESSAGES_BYTES, Messages, Operation, Refusal, StreamPart, StreamRead, Trim, Write,
 };
 use ringfort_types::{Key, Monotonic};
 
@@ -18,6 +19,7 @@ use crate::access::Access;
 use crate::budget::{COUNTED_BYTES_MIN, Reservation};
 use crate::http::connection::link::Link;
 use crate::notes::Subject;
+use crate::rules::listing;
 
 const STEP: Duration = Duration::from_secs(3);
 /// The pause before a read is repeated whose shard has lost its leader, or has woken too many readers at once.
@@ -35,17 +37,33 @@ pub(crate) struct Consumer<'a, B> {
 }
 
 impl<B: Keys> Consumer<'_, B> {
-    /// The messages behind an id.
-    pub(crate) async fn read(&self, mut after: u64, limit: u32) -> Result<Messages, Refusal> {
-        let mut generation = None;
+    /// The messages behind an id. Unless `expected` is 0, the stream must have that generation.
+    pub(crate) async fn read(
+        &self,
+        mut after: u64,
+        limit: u32,
+        expected: u64,
+    ) -> Result<Messages, Refusal> {
+        let mut generation = expected;
         loop {
-            let read = self.follow(Some(StreamPart::After(after)), limit).await?;
-            let known = generation.replace(read.generation);
+            let read = self
+                .follow(StreamRead {
+                    part: Some(StreamPart::After(after)),
+                    limit,
+                    generation,
+                    ..StreamRead::default()
+                })
+                .await?;
+            let is_replaced = generation > 0 && generation != read.generation;
+            if is_replaced && expected > 0 {
+                let detail = "the stream was deleted, created again or restored since that generation: read it from its beginning";
+                return Err(Refusal::new(Code::HistoryGone, detail));
+            }
             // A reader can be ahead of a stream only if that has begun anew, or was restored.
-            let is_ahead = read.generation > 0 && after > read.last_id;
-            if is_ahead || known.is_some_and(|known| known > 0 && known != read.generation) {
+            if is_replaced || read.generation > 0 && after > read.last_id {
                 return Ok(read);
             }
+            generation = read.generation;
             // It may have passed only expired messages.
             after = after.max(read.through).max(read.first_id.saturating_sub(1));
             if !read.items.is_empty() || after >= read.last_id && self.wait_left().is_zero() {
@@ -63,34 +81,56 @@ impl<B: Keys> Consumer<'_, B> {
 
     /// The state of the stream and its groups.
     pub(crate) async fn info(&self) -> Result<Messages, Refusal> {
-        let info = self.follow(None, 0).await?;
-        (info.first_id > 0)
-            .then_some(info)
-            .ok_or_else(|| Refusal::new(Code::KeyNotFound, "the stream does not exist"))
+        existing(self.follow(StreamRead::default()).await?)
     }
 
+    /// One page of a group's dead or pending messages.
+    pub(crate) async fn list(
+        &self,
+        page: GroupPage,
+        limit: u32,
+        of_dead: bool,
+    ) -> Result<Messages, Refusal> {
+        self.access.caller()?.check(Verb::Write, self.name.as_bytes())?;
+        let part = Some(if of_dead { StreamPart::Dead(page) } else { StreamPart::Pending(page) });
+        let listed =
+            existing(self.follow(StreamRead { part, limit, ..StreamRead::default() }).await?)?;
+        if listed.groups.is_empty() {
+            return Err(Refusal::new(Code::KeyNotFound, "the stream has no such group"));
+        }
+        Ok(listed)
+    }
+
+    /// The answer has the group, unless the stream does not exist or the cluster lacks the feature level of job queues.
     pub(crate) async fn claim(&self, group: Bytes, claim: Claim) -> Result<Messages, Refusal> {
         self.access.caller()?.check(Verb::Write, self.name.as_bytes())?;
-        let mut expired = Vec::new();
+        let (mut expired, mut has_tried) = (Vec::new(), false);
         loop {
-            let state = self.follow(Some(StreamPart::Claimable(group.clone())), 0).await;
+            let part = Some(StreamPart::Claimable(group.clone()));
+            let state = self.follow(StreamRead { part, ..StreamRead::default() }).await;
             let state = state.map_err(|refusal| Refusal {
                 outcome: Some(ringfort_types::Outcome::NotApplied),
                 ..refusal
             })?;
-            let mut claimed = Messages::default();
-            if state.more {
-                let _reservation = self.reserve_for(&state, claim).await?;
-                claimed = self
-                    .write(Consume { group: group.clone(), step: Some(ConsumeStep::Claim(claim)) })
-                    .await?;
-                expired.append(&mut claimed.expired);
-            }
-            // Other consumers may be faster again and again.
+            // Other consumers may be faster again and again, or the claim may have many expired messages to pass.
             let is_late =
                 self.backend.now() >= self.context.arrived + self.wait + self.timeout() / 2;
-            if !claimed.items.is_empty() || is_late || !state.more && self.wait_left().is_zero() {
-                return Ok(Messages { expired, ..claimed });
+            if !state.more && self.wait_left().is_zero() {
+                return Ok(Messages { expired, ..state });
+            }
+            if state.more && is_late && has_tried {
+                let detail = "the group may have messages, but the claim has run out of time before it got one: repeat the claim";
+                return Err(Refusal::not_applied(Code::Timeout, detail));
+            }
+            if state.more {
+                let _reservation = self.reserve_for(&state, claim).await?;
+                let mut claimed =
+                    self.step(group.clone(), ConsumeStep::Claim(claim), Identity::None).await?;
+                expired.append(&mut claimed.expired);
+                if !claimed.items.is_empty() {
+                    return Ok(Messages { expired, ..claimed });
+                }
+                has_tried = true;
             }
         }
     }
@@ -117,30 +157,90 @@ impl<B: Keys> Consumer<'_, B> {
     /// Deletes a group, or without one the stream. Returns whether it existed.
     pub(crate) async fn delete(&self, group: Bytes) -> Result<bool, Refusal> {
         let consume = Consume { group, step: None };
-        let mut deleted = self.write(consume.clone()).await?;
+        let mut deleted = self.write(consume.clone(), Identity::None).await?.0;
         let existed = !deleted.found.is_empty();
         while deleted.more {
-            let partly = |refusal: Refusal| {
-                Refusal::unknown(
-                    refusal.code,
-                    format!(
-                        "a part of the stream is deleted; repeat the request: {}",
-                        refusal.detail
-                    ),
-                )
-            };
-            deleted = self.write(consume.clone()).await.map_err(partly)?;
+            deleted = self.write(consume.clone(), Identity::None).await.map_err(partly)?.0;
+        }
+        // The group may have been the last one that had not finished some messages. A caller who may only write leaves that to the consumers.
+        if self.access.caller()?.check(Verb::Read, self.name.as_bytes()).is_ok() {
+            self.sweep(&deleted).await?;
         }
         Ok(existed)
     }
 
-    pub(crate) async fn write(&self, consume: Consume) -> Result<Messages, Refusal> {
+    /// Returns whether the group was created.
+    pub(crate) async fn configure(
+        &self,
+        group: Bytes,
+        settings: GroupSettings,
+    ) -> Result<bool, Refusal> {
+        let configured = self.creating(group, ConsumeStep::Configure(settings)).await?;
+        Ok(configured.found == [false])
+    }
+
+    pub(crate) async fn set_retention(&self, removes_finished: bool) -> Result<(), Refusal> {
+        self.creating(Bytes::new(), ConsumeStep::RemoveFinished(removes_finished)).await.map(drop)
+    }
+
+    /// The answer counts the messages that all steps have removed.
+    pub(crate) async fn trim(&self, trim: Trim, identity: Identity) -> Result<Messages, Refusal> {
+        let mut all = existing(self.step(Bytes::new(), ConsumeStep::Trim(trim), identity).await?)?;
+        while all.more {
+            let next = self
+                .step(Bytes::new(), ConsumeStep::Trim(trim), Identity::None)
+                .await
+                .map_err(partly)?;
+            all = Messages { trimmed: all.trimmed + next.trimmed, ..next };
+        }
+        Ok(all)
+    }
+
+    /// Executes a step, after the creation of the stream if that is necessary. So a full node refuses the step only for a new stream.
+    async fn creating(&self, group: Bytes, step: ConsumeStep) -> Result<Messages, Refusal> {
+        loop {
+            let answer = self.step(group.clone(), step.clone(), Identity::None).await?;
+            if answer.generation > 0 {
+                return self.sweep(&answer).await.map(|()| answer);
+            }
+            self.step(Bytes::new(), ConsumeStep::Create(()), Identity::None).await?;
+        }
+    }
+
+    /// Removes the messages that a change has left finished by all groups.
+    async fn sweep(&self, changed: &Messages) -> Result<(), Refusal> {
+        let mut is_sweeping = changed.is_sweeping;
+        while is_sweeping {
+            is_sweeping = self
+                .step(Bytes::new(), ConsumeStep::Sweep(()), Identity::None)
+                .await
+                .map_err(partly)?
+                .is_sweeping;
+        }
+        Ok(())
+    }
+
+    async fn step(
+        &self,
+        group: Bytes,
+        step: ConsumeStep,
+        identity: Identity,
+    ) -> Result<Messages, Refusal> {
+        Ok(self.write(Consume { group, step: Some(step) }, identity).await?.0)
+    }
+
+    /// Executes one command. Returns its answer, and whether that was remembered from an earlier request.
+    pub(crate) async fn write(
+        &self,
+        consume: Consume,
+        identity: Identity,
+    ) -> Result<(Messages, bool), Refusal> {
         let operation = Operation::Consume { key: self.name.clone(), consume: consume.into() };
         let context = self.confirm(Duration::ZERO).await?;
-        self.access
-            .write(self.backend, &context, Write { operation, identity: Identity::None })
-            .await?
-            .into_consumed()
+        let result =
+            self.access.write(self.backend, &context, Write { operation, identity }).await?;
+        let replayed = result.replayed;
+        Ok((result.into_consumed()?, replayed))
     }
 
     fn timeout(&self) -> Duration {
@@ -175,9 +275,9 @@ impl<B: Keys> Consumer<'_, B> {
     }
 
     /// One step of a wait.
-    async fn follow(&self, part: Option<StreamPart>, limit: u32) -> Result<Messages, Refusal> {
+    async fn follow(&self, read: StreamRead) -> Result<Messages, Refusal> {
         self.access.note_subject(Subject::Key(self.name.clone()));
-        let read = StreamRead { name: self.name.to_bytes(), limit, part };
+        let read = StreamRead { name: self.name.to_bytes(), ..read };
         let mut gives_up = None;
         loop {
             let wait = self.wait_left().min(STEP);
@@ -205,4 +305,42 @@ impl<B: Keys> Consumer<'_, B> {
             }
         }
     }
+}
+
+/// One page of the streams that the caller may read, each with its state. `list` is the listing of their names.
+///
+/// Also returns the name after which the next page begins.
+pub(crate) async fn list_streams<B: Keys>(
+    backend: &B,
+    (access, link): (&Access<'_>, &Link),
+    context: &Context,
+    list: List,
+) -> Result<(Vec<(Key, Messages)>, Option<Key>), Refusal> {
+    let page = access.list(backend, context, list).await?;
+    let infos = join_all(page.items.iter().map(async |item| {
+        let (context, name, wait) = (context.clone(), item.key.clone(), Duration::ZERO);
+        Consumer { backend, access, link, context, name, wait }.info().await
+    }));
+    let mut streams = Vec::new();
+    for (item, info) in page.items.iter().zip(infos.await) {
+        match info {
+            // It was deleted meanwhile.
+            Err(refusal) if refusal.code == Code::KeyNotFound => {}
+            info => streams.push((item.key.clone(), info?)),
+        }
+    }
+    Ok((streams, listing::continues_after(&page)?.cloned()))
+}
+
+fn existing(stream: Messages) -> Result<Messages, Refusal> {
+    let absent = || Refusal::new(Code::KeyNotFound, "the stream does not exist");
+    (stream.first_id > 0).then_some(stream).ok_or_else(absent)
+}
+
+/// The refusal of a request that has failed after some of its steps.
+#[expect(clippy::needless_pass_by_value, reason = "it is used with `map_err`")]
+fn partly(refusal: Refusal) -> Refusal {
+    let detail =
+        format!("a part of the messages is removed; repeat the request: {}", refusal.detail);
+    Refusal::unknown(refusal.code, detail)
 }

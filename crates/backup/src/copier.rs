@@ -255,6 +255,7 @@ impl<'a> Copier<'a> {
             bytes_max: PAGE_BYTES,
             keep_ms: self.keep_ms,
             seen: checked.clone(),
+            knows_queues: true,
             ..BackupRead::default()
         };
         let (calls, number) = (self.calls.clone(), u32::try_from(shard).unwrap_or(u32::MAX));

@@ -27,6 +27,7 @@ async fn list(
         bytes_max: LISTED_BYTES,
         listed: Some(Bytes::new()),
         has_answers,
+        knows_queues: true,
         ..BackupRead::default()
     };
     calls::own(clusters, shard, read).await

@@ -32,6 +32,7 @@ pub(crate) async fn read_page<'s, H: Host>(
         keep_ms: u64::MAX,
         has_answers: true,
         seen,
+        knows_queues: true,
         ..BackupRead::default()
     };
     let (page, reservation) = loop {

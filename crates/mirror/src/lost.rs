@@ -58,7 +58,14 @@ async fn read(
     cursor: Option<Bytes>,
     seen: Vec<Seen>,
 ) -> Result<BackupPage, Refusal> {
-    let read = BackupRead { after, cursor, seen, bytes_max: PAGE_BYTES, ..BackupRead::default() };
+    let read = BackupRead {
+        after,
+        cursor,
+        seen,
+        bytes_max: PAGE_BYTES,
+        knows_queues: true,
+        ..BackupRead::default()
+    };
     calls::own(clusters, shard, read).await
 }
 

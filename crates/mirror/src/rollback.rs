@@ -45,7 +45,14 @@ async fn find_in_shard(host: &impl Host, source: &Peer, shard: u32) -> Result<Ro
     };
     // The read takes no changes, and asks for the shortest possible recording.
     let (after, room_bytes) = (Some(newest), Some(0));
-    let read = BackupRead { after, seen, room_bytes, keep_ms: 0, ..BackupRead::default() };
+    let read = BackupRead {
+        after,
+        seen,
+        room_bytes,
+        keep_ms: 0,
+        knows_queues: true,
+        ..BackupRead::default()
+    };
     let page: BackupPage = source.call(host, shard, read).await?;
     // A leader of version 0.2.0 has no fingerprints, so only a history that is too short shows the rollback.
     Ok(match page.is_gone {

@@ -34,6 +34,10 @@ impl From<Operation> for peer::Operation {
             Operation::Publish { value, .. } => {
                 What::Publish(peer::Put { value, ttl_ms, condition })
             }
+            Operation::Append { value, delay: Some(delay), .. } => {
+                let delay_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
+                What::DelayedAppend(peer::DelayedAppend { value, ttl_ms, delay_ms })
+            }
             Operation::Append { value, .. } => What::Append(peer::Put { value, ttl_ms, condition }),
             Operation::Consume { consume, .. } => What::Consume(consume.encode_to_vec().into()),
             Operation::OnShard { step: ShardStep::Restore(step), .. } => {
@@ -84,9 +88,18 @@ impl TryFrom<peer::Operation> for Operation {
                 }
             }
             What::Publish(put) => Self::Publish { key, value: put.value },
-            What::Append(put) => {
-                Self::Append { key, value: put.value, ttl: put.ttl_ms.map(lifetime).transpose()? }
-            }
+            What::Append(put) => Self::Append {
+                key,
+                value: put.value,
+                ttl: put.ttl_ms.map(lifetime).transpose()?,
+                delay: None,
+            },
+            What::DelayedAppend(peer::DelayedAppend { value, ttl_ms, delay_ms }) => Self::Append {
+                key,
+                value,
+                ttl: ttl_ms.map(lifetime).transpose()?,
+                delay: Some(lifetime(delay_ms)?),
+            },
             What::Consume(wire) => {
                 let consume: Consume = embedded("operation.consume", wire)?;
                 if consume.group.len() > GROUP_BYTES_MAX {

@@ -26,6 +26,7 @@
 //!            0b consume      `Consume` in protobuf(v,…)
 //!            0c restore      `RestoreStep` in protobuf(v,…)
 //!            0d mirror       `MirrorStep` in protobuf(v,…)
+//!            0e append with a delay   delay in ms(v)  ttl  value(v,…)
 //! ttl        in ms(v), 0: none
 //! condition  00 always   01 exists   02 absent   03 version in   04 version not in, each: count(v) version(8)…
 //!            05 value is     value(v,…)
@@ -178,9 +179,11 @@ pub enum MessageAction {
     Append {
         /// Time to live in milliseconds.
         ttl_ms: Option<u64>,
+        /// The delay in milliseconds, or 0.
+        delay_ms: u64,
         value: Bytes,
     },
-    /// Claims, acknowledges or deletes.
+    /// Any other change of a stream.
     Consume(Box<Consume>),
 }
 
@@ -423,7 +426,8 @@ fn put_operation(out: &mut BytesMut, namespace: NamespaceId, operation: &Operati
         Operation::OnShard { step: ShardStep::DeleteListed(_), .. } => (7, false),
         Operation::Check { .. } => (8, false),
         Operation::Publish { .. } => (9, false),
-        Operation::Append { .. } => (10, true),
+        Operation::Append { delay: None, .. } => (10, true),
+        Operation::Append { .. } => (14, true),
         Operation::Consume { .. } => (11, false),
         Operation::OnShard { step: ShardStep::Restore(_), .. } => (12, false),
         Operation::OnShard { step: ShardStep::Mirror(_), .. } => (13, false),
@@ -451,8 +455,11 @@ fn put_operation(out: &mut BytesMut, namespace: NamespaceId, operation: &Operati
     if let Operation::OnShard { step: ShardStep::Mirror(step), .. } = operation {
         step.encode_length_delimited(out).expect("the buffer grows");
     }
+    let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1);
+    if let Some(delay) = operation.delay() {
+        put_varint(out, ms(delay));
+    }
     if has_ttl {
-        let ms = |ttl: Duration| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1);
         put_varint(out, operation.ttl().map_or(0, ms));
     }
     if let Some(value) = operation.value() {

@@ -8,19 +8,19 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine, Value};
-use ringfort_request::{
-    Change, ChangeKind, ConsumeStep, MESSAGES_MAX, MirrorAction, MirrorShard, MirrorStep, Operation,
-};
+use ringfort_request::{Change, ChangeKind, MirrorAction, MirrorShard, MirrorStep, Operation};
 use ringfort_types::{Entry, FeatureLevel, GroupId, Key, NamespaceId, ShardTime};
 
-use crate::command::{
-    Action, Command, CommandIdentity, MessageAction, PayloadReader, SessionWrite,
-};
+use crate::command::{Action, Command, CommandIdentity, PayloadReader, SessionWrite};
 use crate::machine::decode_page;
-use crate::messages::{self, Group, Stream};
+use crate::queue::Context;
 use crate::read::ListQuery;
 use crate::session::Session;
 use crate::{batches, layout};
+
+mod preview;
+
+pub(crate) use preview::Preview;
 
 /// Most forgotten answers that are fetched for one entry.
 pub(crate) const FORGET_MAX: usize = 256;
@@ -44,14 +44,14 @@ pub struct Fetcher<'a> {
     missing: Option<GroupId>,
     /// Keys whose values are needed, in the order of their use.
     values: Vec<(GroupId, Bytes)>,
-    /// By the key of a group of consumers: how many messages the claims so far take.
-    claimed: BTreeMap<Bytes, usize>,
+    /// What the previews of commands on streams have written so far: the head and the length of each record, or its removal.
+    written: BTreeMap<Bytes, Option<(Bytes, usize)>>,
 }
 
 impl<'a> Fetcher<'a> {
     /// Begins without commands.
     pub fn new(engine: &'a mut dyn StorageEngine) -> Self {
-        Self { engine, missing: None, values: Vec::new(), claimed: BTreeMap::new() }
+        Self { engine, missing: None, values: Vec::new(), written: BTreeMap::new() }
     }
 
     /// Begins to read what a put without a condition replaces. Only applying it needs that, so it can be proposed meanwhile.
@@ -148,57 +148,30 @@ impl<'a> Fetcher<'a> {
         }
     }
 
-    /// A record of a stream, once it is in memory. An error is reported when the entry is applied.
-    fn record<M: prost::Message + Default>(&mut self, group: GroupId, key: &[u8]) -> Option<M> {
-        let is_ready = self.engine.fetch(group, key);
-        self.note(group, is_ready)
-            .then(|| messages::read(self.engine, group, key).ok().flatten().unwrap_or_default())
-    }
-
-    /// Adds a stream, then the group of an operation, and then the messages that it claims or deletes.
-    fn stream(
-        &mut self,
-        group: GroupId,
-        name: &[u8],
-        action: &MessageAction,
-        now: ShardTime,
-    ) -> Option<()> {
-        let stream: Stream = self.record(group, &layout::stream_key(name))?;
-        let MessageAction::Consume(consume) = action else { return None };
-        let key = layout::group_key(stream.generation, &consume.group);
-        let consumers: Group = self.record(group, &key)?;
-        if let Some(ConsumeStep::Claim(claim)) = consume.step {
-            let claimed = self.claimed.entry(key).or_default();
-            let before = std::mem::replace(claimed, *claimed + claim.limit as usize);
-            for id in consumers.claimable(&stream, now).skip(before).take(claim.limit as usize) {
-                self.key(group, stream.message_key(id, name), true);
-            }
-        } else if consume.group.is_empty() {
-            let ids = stream.ids_after(0).take(MESSAGES_MAX as usize);
-            self.neighbours(group, &ids.map(|id| stream.message_key(id, name)).collect::<Vec<_>>());
-        }
-        Some(())
-    }
-
     /// Adds what a restore or a mirror replaces.
-    fn restored(&mut self, group: GroupId, changes: &[Change]) {
+    fn restored(&mut self, group: GroupId, context: Context, changes: &[Change]) {
         for change in changes {
             if change.kind() == ChangeKind::Answer {
                 self.key(group, change.key.clone(), false);
-            } else if !change.kind().is_of_stream() {
+            } else if change.kind().is_of_stream() {
+                let context = Context { is_serving: false, ..context };
+                self.preview(group, context, &change.key, |queue| queue.restore(change, None));
+            } else {
                 self.key(group, layout::data_key(NamespaceId::default(), &change.key), false);
-            } else if let Some(stream) =
-                self.record::<Stream>(group, &layout::stream_key(&change.key))
-            {
-                self.key(group, stream.message_key(change.version, &change.key), false);
             }
         }
     }
 
     /// Adds what a step of a mirror replaces, after the staged page that has those changes.
-    fn mirrored(&mut self, group: GroupId, step: &MirrorStep, shard: &MirrorShard) {
+    fn mirrored(
+        &mut self,
+        group: GroupId,
+        context: Context,
+        step: &MirrorStep,
+        shard: &MirrorShard,
+    ) {
         match &step.action {
-            Some(MirrorAction::Load(page)) => self.restored(group, &page.changes),
+            Some(MirrorAction::Load(page)) => self.restored(group, context, &page.changes),
             Some(MirrorAction::Apply(_)) if shard.first_page < shard.next_page => {
                 let key = layout::staged_key(shard.first_page);
                 let is_ready = self.engine.fetch(group, &key);
@@ -207,7 +180,7 @@ impl<'a> Fetcher<'a> {
                     .note(group, is_ready)
                     .then(|| self.engine.get(group, &key).ok()?.map(Value::into_bytes));
                 if let Some((_, changes)) = stored.flatten().and_then(decode_page) {
-                    self.restored(group, &changes);
+                    self.restored(group, context, &changes);
                 }
             }
             _ => {}
@@ -233,7 +206,8 @@ impl<'a> Fetcher<'a> {
     }
 
     /// Adds the remembered answers and sessions that are to be deleted. None is due before `first`.
-    fn forgotten(&mut self, group: GroupId, first: ShardTime, now: ShardTime) {
+    fn forgotten(&mut self, group: GroupId, first: ShardTime, context: Context) {
+        let now = context.now;
         let mut start = layout::forget_key(first, &[]);
         let (mut due, mut is_complete) = (Vec::new(), false);
         while !is_complete {
@@ -254,12 +228,8 @@ impl<'a> Fetcher<'a> {
             start = layout::after(&last);
         }
         for record in due {
-            if let Some((id, name)) = layout::parse_message_key(&record)
-                && let Some(stream) = self.record::<Stream>(group, &layout::stream_key(name))
-            {
-                for id in [stream.first, id + 1] {
-                    self.key(group, stream.message_key(id, name), false);
-                }
+            if let Some((id, name)) = layout::parse_message_key(&record) {
+                self.preview(group, context, name, |queue| queue.expire(id));
             }
             let is_session = layout::is_session_key(&record);
             self.key(group, record, is_session);
@@ -283,7 +253,8 @@ pub(crate) fn fetch_entries(
             continue;
         }
         let Ok(mut reader) = PayloadReader::new(entry.payload.clone(), known) else { continue };
-        newest = newest.max(Some(reader.stamp));
+        let context = Context::of(reader.stamp, reader.level, mirror);
+        newest = Some(context);
         while let Ok(Some(command)) = reader.command() {
             match command {
                 Command::Operations(command) => {
@@ -291,20 +262,17 @@ pub(crate) fn fetch_entries(
                         Action::DeleteListed(listed) => {
                             fetcher.neighbours(group, &listed.data_keys);
                         }
-                        Action::Restore(step) => fetcher.restored(group, step.changes()),
-                        Action::Mirror(step) => fetcher.mirrored(group, step, mirror),
+                        Action::Restore(step) => fetcher.restored(group, context, step.changes()),
+                        Action::Mirror(step) => fetcher.mirrored(group, context, step, mirror),
                         _ => {}
                     }
                     for each in &command.operations {
-                        if let Action::Message(
-                            action @ (MessageAction::Append { .. } | MessageAction::Consume(_)),
-                        ) = &each.action
-                        {
+                        if let Action::Message(action) = &each.action {
                             fetcher.stream(
                                 group,
+                                context,
                                 &each.data_key[layout::DATA_PREFIX_BYTES..],
                                 action,
-                                reader.stamp,
                             );
                         }
                     }
@@ -322,8 +290,8 @@ pub(crate) fn fetch_entries(
             }
         }
     }
-    if let Some((first, now)) = next_forget.zip(newest).filter(|(first, now)| first <= now) {
-        fetcher.forgotten(group, first, now);
+    if let Some((first, context)) = next_forget.zip(newest).filter(|(first, at)| *first <= at.now) {
+        fetcher.forgotten(group, first, context);
     }
     fetcher.finish(batches::READ_BYTES).is_none()
 }

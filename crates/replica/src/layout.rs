@@ -21,6 +21,8 @@
 //!   0b generation(8) id(8) name…              a message of a stream
 //!   0c generation(8) group…                   a group of a stream
 //!   0d number(8)                              changes that a mirror has staged: time stamp(8), `MirrorPage` in protobuf
+//!   0e generation(8) id(8) g(1) group… name…  a message that is delayed, waiting or dead
+//!   0f generation(8) number(8)                a page of an index of a stream, see `queue/tree.rs`
 //! ```
 //!
 //! Numbers in keys are big endian, so that their byte order is the numeric order. Numbers in values
@@ -62,6 +64,9 @@ pub(crate) const STREAM: u8 = 10;
 pub(crate) const MESSAGE: u8 = 11;
 const GROUP: u8 = 12;
 const STAGED: u8 = 13;
+/// First byte of the keys of parked messages.
+pub(crate) const PARKED: u8 = 14;
+const PAGE: u8 = 15;
 
 /// Length of a data key before the client's key.
 pub(crate) const DATA_PREFIX_BYTES: usize = 5;
@@ -282,6 +287,28 @@ pub(crate) fn parse_message_key(key: &[u8]) -> Option<(u64, &[u8])> {
 /// The key of a group of consumers.
 pub(crate) fn group_key(generation: u64, group: &[u8]) -> Bytes {
     [&[GROUP][..], &generation.to_be_bytes(), group].concat().into()
+}
+
+/// The key of a message that `group` has parked. The group of a delayed append is empty.
+pub(crate) fn parked_key(generation: u64, id: u64, group: &[u8], name: &[u8]) -> Bytes {
+    // The names of groups are shorter.
+    let len = u8::try_from(group.len()).unwrap_or(u8::MAX);
+    [&[PARKED][..], &generation.to_be_bytes(), &id.to_be_bytes(), &[len], group, name]
+        .concat()
+        .into()
+}
+
+/// If `key` is the key of a parked message, returns the message's id, its group, and the name of its stream.
+pub(crate) fn parse_parked_key(key: &[u8]) -> Option<(u64, &[u8], &[u8])> {
+    let (id, rest) = key.strip_prefix(&[PARKED])?.get(8..)?.split_first_chunk()?;
+    let (len, rest) = rest.split_first()?;
+    let (group, name) = rest.split_at_checked(usize::from(*len))?;
+    Some((u64::from_be_bytes(*id), group, name))
+}
+
+/// The key of a page of a stream's indexes.
+pub(crate) fn page_key(generation: u64, number: u64) -> Bytes {
+    [&[PAGE][..], &generation.to_be_bytes(), &number.to_be_bytes()].concat().into()
 }
 
 fn time_prefix(space: u8, time: ShardTime) -> [u8; 9] {

@@ -59,6 +59,7 @@ mod locks;
 mod machine;
 mod messages;
 mod meta;
+mod queue;
 mod read;
 mod recording;
 mod replica;

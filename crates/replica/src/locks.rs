@@ -3,7 +3,7 @@
 //! ```text
 //! lock     number(v)  stamp(v)  key…
 //! key      data key(v,…)  old head(v,…), empty: absent  old length(v)  change
-//! change   00 none   01 delete: version(v)   02 put: head(v,…) value(v,…)
+//! change   00 none   01 delete: version(v)   02 put: head(v,…) value(v,…)   03 delayed append: delay in ms(v) head(v,…) value(v,…)
 //! ```
 
 use std::collections::BTreeMap;
@@ -41,6 +41,8 @@ pub(crate) enum Change {
     /// Deletes the key. The version is the one that the answer reports.
     Delete(Version),
     Put(Head, Bytes),
+    /// Appends a message with a delay of so many milliseconds.
+    Delayed(u64, Head, Bytes),
 }
 
 impl Lock {
@@ -58,8 +60,13 @@ impl Lock {
                     out.put_u8(1);
                     put_varint(out, version.0);
                 }
-                Some(Change::Put(head, value)) => {
-                    out.put_u8(2);
+                Some(Change::Put(head, value) | Change::Delayed(_, head, value)) => {
+                    if let Some(Change::Delayed(delay_ms, ..)) = change {
+                        out.put_u8(3);
+                        put_varint(out, *delay_ms);
+                    } else {
+                        out.put_u8(2);
+                    }
                     put_bytes(out, &head.encode());
                     put_bytes(out, value);
                 }
@@ -81,6 +88,11 @@ impl Lock {
                 0 => None,
                 1 => Some(Change::Delete(Version(read_varint(rest)?))),
                 2 => Some(Change::Put(Head::decode(&read_bytes(rest)?)?.0, read_bytes(rest)?)),
+                3 => Some(Change::Delayed(
+                    read_varint(rest)?,
+                    Head::decode(&read_bytes(rest)?)?.0,
+                    read_bytes(rest)?,
+                )),
                 _ => return None,
             };
             keys.push(LockedKey { data_key, old, change });
@@ -91,7 +103,11 @@ impl Lock {
     /// The size of the lock's keys and values, in bytes.
     fn bytes(&self) -> usize {
         let value = |key: &LockedKey| {
-            if let Some(Change::Put(_, value)) = &key.change { value.len() } else { 0 }
+            if let Some(Change::Put(_, value) | Change::Delayed(.., value)) = &key.change {
+                value.len()
+            } else {
+                0
+            }
         };
         self.keys.iter().map(|key| key.data_key.len() + value(key)).sum()
     }

@@ -3,22 +3,28 @@
 //! ```text
 //! stream    `Stream` in protobuf
 //! message   deadline(8), 0: none   value…
+//!           deadline(8) + 2^63   time of the append(8)   value…      in a stream that is a queue
 //! group     `Group` in protobuf
+//! parked    `Parked` in protobuf
 //! ```
 
 use bytes::{Buf, Bytes};
 use prost::Message;
 use ringfort_engine::StorageEngine;
-use ringfort_request::{GroupState, MESSAGES_MAX, Messages, MirrorShard};
+use ringfort_request::{
+    ChangeKind, GroupSettings, GroupState, MESSAGES_MAX, Messages, MirrorShard, ParkedState,
+};
 use ringfort_types::limits::VERSION_MAX;
 use ringfort_types::{GroupId, ShardTime};
 
 use crate::layout;
 use crate::machine::MachineError;
+use crate::queue::Tree;
 
 /// A read or a claim ends with the message that reaches this size.
 pub(crate) const ANSWER_BYTES: usize = ringfort_request::MESSAGES_BYTES;
-pub(crate) const DEADLINE_BYTES: usize = 8;
+/// Marks the deadline of a message that also has the time of its append.
+const HAS_TIME: u64 = 1 << 63;
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Stream {
@@ -39,6 +45,33 @@ pub(crate) struct Stream {
     /// The generation that it had in the source of a mirror.
     #[prost(uint64, optional, tag = 7)]
     pub(crate) mirrored: Option<u64>,
+    /// Whether the stream was changed at the feature level of job queues. Only then does it use the following fields, because until
+    /// then its records must equal those on replicas of version 0.2.0.
+    #[prost(bool, tag = 8)]
+    pub(crate) is_queue: bool,
+    #[prost(bool, tag = 9)]
+    pub(crate) removes_finished: bool,
+    /// The messages up to this id were searched for finished ones since the retention or the groups last changed.
+    #[prost(uint64, tag = 10)]
+    pub(crate) swept: u64,
+    /// Ranges of ids from `first` on that have no message. Messages that were removed before the stream became a queue are not in it.
+    #[prost(message, optional, tag = 11)]
+    pub(crate) holes: Option<Tree>,
+    /// The ranges that the cursor of a group skips: the holes, and the messages that were appended with a delay.
+    #[prost(message, optional, tag = 12)]
+    pub(crate) skipped: Option<Tree>,
+    /// The ids of the messages that were appended with a delay, by [`Parked::place`].
+    #[prost(message, optional, tag = 13)]
+    pub(crate) schedule: Option<Tree>,
+    /// How many of those messages have no turn yet.
+    #[prost(uint64, tag = 14)]
+    pub(crate) delayed: u64,
+    /// The last turn that was given out.
+    #[prost(uint64, tag = 15)]
+    pub(crate) turns: u64,
+    /// The last number that a page of the trees of the stream and its groups has got.
+    #[prost(uint64, tag = 16)]
+    pub(crate) pages: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -49,6 +82,63 @@ pub(crate) struct Group {
     /// The pending messages, sorted by id.
     #[prost(message, repeated, tag = 2)]
     pub(crate) pending: Vec<Pending>,
+    /// These four fields are as in [`GroupState`].
+    #[prost(uint64, optional, tag = 3)]
+    pub(crate) passed: Option<u64>,
+    #[prost(uint64, tag = 4)]
+    pub(crate) missed: u64,
+    #[prost(message, optional, tag = 5)]
+    pub(crate) settings: Option<GroupSettings>,
+    #[prost(uint64, tag = 6)]
+    pub(crate) turn: u64,
+    /// The ids of the waiting and the dead messages, by [`Parked::place`].
+    #[prost(message, optional, tag = 7)]
+    pub(crate) schedule: Option<Tree>,
+    #[prost(uint64, tag = 8)]
+    pub(crate) waiting: u64,
+    #[prost(uint64, tag = 9)]
+    pub(crate) dead: u64,
+    /// The last delivery was of a waiting message, so a new message comes next.
+    #[prost(bool, tag = 10)]
+    pub(crate) prefers_new: bool,
+}
+
+/// The stored form of a [`ParkedState`].
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct Parked {
+    /// The time from which the message may be delivered.
+    #[prost(uint64, tag = 1)]
+    pub(crate) due: u64,
+    #[prost(uint64, tag = 2)]
+    pub(crate) deliveries: u64,
+    #[prost(bool, tag = 3)]
+    pub(crate) is_dead: bool,
+    #[prost(uint64, tag = 4)]
+    pub(crate) turn: u64,
+}
+
+impl Parked {
+    /// The first part of the places of dead messages.
+    pub(crate) const DEAD: u64 = u64::MAX;
+
+    /// The key of the message `id` in its schedule. Messages with a turn come first, then those that wait by their time, and then dead ones.
+    pub(crate) fn place(&self, id: u64) -> (u64, u64) {
+        match self.waits_until() {
+            Some(due) => (due.0.clamp(1, Self::DEAD - 1), id),
+            None if self.is_dead => (Self::DEAD, id),
+            None => (0, self.turn),
+        }
+    }
+
+    pub(crate) fn waits_until(&self) -> Option<ShardTime> {
+        (!self.is_dead && self.turn == 0).then_some(ShardTime(self.due))
+    }
+
+    /// Encodes this record as a [`ParkedState`].
+    pub(crate) fn state(&self, group: &Bytes) -> Bytes {
+        let Self { deliveries, is_dead, turn, .. } = *self;
+        ParkedState { group: group.clone(), deliveries, is_dead, turn }.encode_to_vec().into()
+    }
 }
 
 /// A message that was claimed and not acknowledged.
@@ -68,7 +158,11 @@ pub(crate) struct Pending {
 impl Stream {
     /// The generation for readers. A switchover keeps it, and a promotion with loss changes it.
     pub(crate) fn shown_generation(&self, shard: &MirrorShard) -> u64 {
-        self.mirrored.unwrap_or(self.generation).max(shard.generation_min)
+        self.generation_from(shard.generation_min)
+    }
+
+    pub(crate) fn generation_from(&self, generation_min: u64) -> u64 {
+        self.mirrored.unwrap_or(self.generation).max(generation_min)
     }
 
     /// Encodes [`Self::shown_generation`] as the value of a change.
@@ -77,9 +171,12 @@ impl Stream {
     }
 
     /// An answer without messages.
-    pub(crate) fn answer(&self, shard: &MirrorShard) -> Messages {
+    pub(crate) fn answer(&self, generation_min: u64) -> Messages {
         Messages {
-            generation: self.shown_generation(shard),
+            generation: self.generation_from(generation_min),
+            removes_finished: self.removes_finished,
+            is_sweeping: self.removes_finished && self.swept < self.last,
+            delayed: self.delayed,
             first_id: self.first,
             last_id: self.last,
             count: self.count,
@@ -90,11 +187,6 @@ impl Stream {
 
     pub(crate) fn message_key(&self, id: u64, name: &[u8]) -> Bytes {
         layout::message_key(self.generation, id, name)
-    }
-
-    /// The ids after `id` that may have a message.
-    pub(crate) fn ids_after(&self, id: u64) -> std::ops::Range<u64> {
-        id.saturating_add(1).max(self.first)..self.last + 1
     }
 }
 
@@ -110,32 +202,60 @@ impl Group {
                 .map(|(id, before)| id - before)
                 .collect(),
             deliveries: self.pending.iter().map(|pending| pending.deliveries).collect(),
+            passed: self.passed,
+            missed: self.missed,
+            settings: self.settings,
+            turn: self.turn,
         };
         state.encode_to_vec().into()
     }
 
-    /// A restored group. Its leases have ended, and its deliveries have this claim.
-    pub(crate) fn of_state(state: &GroupState, claim: u64) -> Self {
-        let (cursor, mut id) = (state.cursor.min(VERSION_MAX), 0_u64);
-        let pending = state.pending.iter().zip(&state.deliveries).map_while(|(gap, deliveries)| {
-            id = id.checked_add(*gap).filter(|next| (id + 1..=cursor).contains(next))?;
-            Some(Pending { id, claim, due: 0, deliveries: VERSION_MAX.min(*deliveries) })
-        });
-        Self { cursor, pending: pending.take(MESSAGES_MAX as usize).collect() }
+    /// The kind of the change that has [`Self::state`].
+    pub(crate) fn kind(&self) -> ChangeKind {
+        if self.settings.is_some() || self.turn > 0 {
+            ChangeKind::QueueGroup
+        } else {
+            ChangeKind::Group
+        }
     }
 
-    /// The ids that a claim looks at, in order: those whose lease has ended, and then new ones.
-    pub(crate) fn claimable(&self, stream: &Stream, now: ShardTime) -> impl Iterator<Item = u64> {
-        let ended = self
-            .pending
-            .iter()
-            .filter(move |pending| pending.due <= now.0)
-            .map(|pending| pending.id);
-        ended.chain(
-            stream
-                .ids_after(self.cursor)
-                .take((MESSAGES_MAX as usize).saturating_sub(self.pending.len())),
-        )
+    /// Takes the cursor and the pending messages of a restored group. Its leases have ended, and its deliveries have this claim.
+    pub(crate) fn restore(&mut self, state: &GroupState, claim: u64) {
+        let (cursor, mut id) = (state.cursor.min(VERSION_MAX), 0_u64);
+        // A group can have claimed delayed messages beyond its cursor.
+        let id_max = if state.turn > 0 { VERSION_MAX } else { cursor };
+        let pending = state.pending.iter().zip(&state.deliveries).map_while(|(gap, deliveries)| {
+            id = id.checked_add(*gap).filter(|next| (id + 1..=id_max).contains(next))?;
+            Some(Pending { id, claim, due: 0, deliveries: VERSION_MAX.min(*deliveries) })
+        });
+        (self.cursor, self.pending) = (cursor, pending.take(MESSAGES_MAX as usize).collect());
+    }
+
+    pub(crate) fn rules(&self) -> GroupSettings {
+        self.settings.unwrap_or_default()
+    }
+
+    /// The position of the message `id` among the pending ones.
+    pub(crate) fn position(&self, id: u64) -> Option<usize> {
+        self.pending.binary_search_by_key(&id, |pending| pending.id).ok()
+    }
+
+    /// Whether the group has yet to claim a message for the first time. `delay` is the record of a delayed append.
+    pub(crate) fn is_before(&self, id: u64, delay: Option<Parked>) -> bool {
+        match delay {
+            None => id > self.cursor,
+            Some(delay) => id >= self.rules().start && (delay.turn == 0 || delay.turn > self.turn),
+        }
+    }
+
+    /// Counts a message that has left the backlog.
+    pub(crate) fn pass(&mut self) {
+        self.passed = self.passed.map(|passed| passed + 1);
+    }
+
+    /// Counts a message that is gone and was not finished.
+    pub(crate) fn miss(&mut self) {
+        self.missed += u64::from(self.passed.is_some());
     }
 }
 
@@ -152,11 +272,39 @@ pub(crate) fn read<M: Message + Default>(
     engine.get(group, key)?.map(|record| decode(&record)).transpose()
 }
 
-/// The deadline at the beginning of a message.
-pub(crate) fn deadline_of(mut record: &[u8]) -> Result<Option<ShardTime>, MachineError> {
-    let due =
-        record.try_get_u64_le().map_err(|_| MachineError::Malformed("message of a stream"))?;
-    Ok((due > 0).then_some(ShardTime(due)))
+/// What precedes the value in the record of a message.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MessageHead {
+    pub(crate) due: Option<ShardTime>,
+    /// The time at which this cluster stored the message. Only queues record it.
+    pub(crate) appended: Option<ShardTime>,
+}
+
+impl MessageHead {
+    pub(crate) fn decode(mut record: &[u8]) -> Result<Self, MachineError> {
+        let mut number =
+            || record.try_get_u64_le().map_err(|_| MachineError::Malformed("message of a stream"));
+        let first = number()?;
+        let appended = if first & HAS_TIME == 0 { None } else { Some(ShardTime(number()?)) };
+        Ok(Self { due: Some(ShardTime(first & !HAS_TIME)).filter(|due| due.0 > 0), appended })
+    }
+
+    pub(crate) fn encode(self) -> Bytes {
+        let due = self.due.unwrap_or_default().0;
+        match self.appended {
+            None => Bytes::copy_from_slice(&due.to_le_bytes()),
+            Some(time) => [(due | HAS_TIME).to_le_bytes(), time.0.to_le_bytes()].concat().into(),
+        }
+    }
+
+    /// The length of the encoded head.
+    pub(crate) fn len(self) -> usize {
+        if self.appended.is_some() { 16 } else { 8 }
+    }
+
+    pub(crate) fn has_expired(self, now: ShardTime) -> bool {
+        self.due.is_some_and(|due| due <= now)
+    }
 }
 
 /// Counts the changes of a shard's streams, apart for a few hashes of their names. So a change wakes few readers of other streams.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::{Change, Seen};
+use crate::{Change, GroupSettings, Seen};
 
 /// A read of a shard's changes, and then of the shard's next items. Each read keeps the shard recording its changes.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -31,6 +31,9 @@ pub struct BackupRead {
     /// What the reader has seen of the history: at most [`BackupRead::SEEN_MAX`] positions, such as that of its last page and that of a cut.
     #[prost(message, repeated, tag = 8)]
     pub seen: Vec<Seen>,
+    /// Whether the reader knows the [changes of job queues](crate::ChangeKind::is_of_queue). Otherwise a page with such a change is refused.
+    #[prost(bool, tag = 9)]
+    pub knows_queues: bool,
 }
 
 impl BackupRead {
@@ -107,4 +110,31 @@ pub struct GroupState {
     /// How often each pending message was claimed, in the order of `pending`.
     #[prost(uint64, repeated, tag = 4)]
     pub deliveries: Vec<u64>,
+    /// How many messages the group has claimed once, missed, or left out at its start. Ringfort 0.2.0 does not count them.
+    #[prost(uint64, optional, tag = 5)]
+    pub passed: Option<u64>,
+    #[prost(uint64, tag = 6)]
+    pub missed: u64,
+    /// This field and the next are set only in a [`QueueGroup`](crate::ChangeKind::QueueGroup).
+    #[prost(message, optional, tag = 7)]
+    pub settings: Option<GroupSettings>,
+    /// The group has claimed the delayed messages up to this [turn](ParkedState::turn).
+    #[prost(uint64, tag = 8)]
+    pub turn: u64,
+}
+
+/// A message that is not delivered in the order of its id: it was appended with a delay, or a group has given it back.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ParkedState {
+    /// The group that has given the message back. It is empty for a delayed append, which concerns all groups.
+    #[prost(bytes = "bytes", tag = 1)]
+    pub group: Bytes,
+    /// How often the group has claimed the message.
+    #[prost(uint64, tag = 2)]
+    pub deliveries: u64,
+    #[prost(bool, tag = 3)]
+    pub is_dead: bool,
+    /// A stream numbers its delayed messages from 1, in the order in which their delays end. 0 means that the message has no number yet.
+    #[prost(uint64, tag = 4)]
+    pub turn: u64,
 }

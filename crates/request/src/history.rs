@@ -99,6 +99,14 @@ pub enum ChangeKind {
     GroupDeleted = 12,
     /// The answer to a write with an idempotency key is remembered. Key and value are those of its record. Only mirrors get this.
     Answer = 13,
+    /// The same as [`ChangeKind::Group`], for a group that Ringfort 0.2.0 cannot represent.
+    QueueGroup = 14,
+    /// The message with this id is [delayed, waiting or dead](crate::ParkedState). The deadline is the end of its delay.
+    Parked = 15,
+    /// The message with this id is no longer waiting or dead in the group that the value names.
+    Unparked = 16,
+    /// A stream removes finished messages if the version is 1, and keeps them if the version is 0.
+    Retention = 17,
 }
 
 impl ChangeKind {
@@ -106,6 +114,13 @@ impl ChangeKind {
     #[must_use]
     pub fn is_of_stream(self) -> bool {
         (Self::Appended as i32..=Self::GroupDeleted as i32).contains(&(self as i32))
+            || self.is_of_queue()
+    }
+
+    /// Whether the kind is unknown to Ringfort 0.2.0, and needs feature level 6.
+    #[must_use]
+    pub fn is_of_queue(self) -> bool {
+        matches!(self, Self::QueueGroup | Self::Parked | Self::Unparked | Self::Retention)
     }
 }
 
@@ -170,6 +185,10 @@ impl Change {
             | ChangeKind::StreamDeleted
             | ChangeKind::Group
             | ChangeKind::GroupDeleted
+            | ChangeKind::QueueGroup
+            | ChangeKind::Parked
+            | ChangeKind::Unparked
+            | ChangeKind::Retention
             | ChangeKind::Answer => selector.has_streams,
         }
     }
@@ -177,8 +196,8 @@ impl Change {
     /// Whether applying the change stores data, and therefore needs free space.
     #[must_use]
     pub fn needs_room(&self) -> bool {
-        use ChangeKind::{Answer, Appended, Group, Put, Stream};
-        matches!(self.kind(), Put | Appended | Stream | Group | Answer)
+        use ChangeKind::{Answer, Appended, Group, Parked, Put, QueueGroup, Stream};
+        matches!(self.kind(), Put | Appended | Stream | Group | QueueGroup | Parked | Answer)
     }
 
     /// The change that removes an item. A stream is listed after its messages.
@@ -188,6 +207,15 @@ impl Change {
             ChangeKind::Appended => (ChangeKind::MessageDeleted, self.version),
             ChangeKind::Stream => (ChangeKind::StreamDeleted, 0),
             ChangeKind::Answer => (ChangeKind::Answer, 0),
+            ChangeKind::Parked => {
+                return Self {
+                    kind: ChangeKind::Unparked.into(),
+                    key: self.key.clone(),
+                    version: self.version,
+                    value: self.value.clone(),
+                    ..Self::default()
+                };
+            }
             _ => (ChangeKind::Delete, 0),
         };
         Self { kind: kind.into(), key: self.key.clone(), version, ..Self::default() }

@@ -38,7 +38,7 @@ mod trace;
 mod txn;
 mod watch;
 
-pub use backup::{BackupPage, BackupRead, GroupState};
+pub use backup::{BackupPage, BackupRead, GroupState, ParkedState};
 pub use backup_call::{
     BACKUP_MEDIA_TYPE, BackupCall, BackupReport, BackupRequest, BackupStep, Controls, ControlsRead,
     Description, Intent, LocalControlsRead, NodeCapacity, Origin, Remarks, TakeCut, TakePartialCut,
@@ -51,8 +51,9 @@ pub use follow::{Follow, Followed};
 pub use history::{Change, ChangeKind, HistoryPage, HistoryRead, Selector};
 pub use jump::{VERSION_JUMP, version_at, version_floor};
 pub use messages::{
-    Ack, Claim, Consume, ConsumeStep, GROUP_BYTES_MAX, GROUPS_MAX, GroupInfo, MARKS_STREAM,
-    MESSAGES_BYTES, MESSAGES_MAX, Message, Messages, Receipt, StreamPart, StreamRead,
+    Ack, BACKOFF_MS_MAX, Claim, Consume, ConsumeStep, Extend, GROUP_BYTES_MAX, GROUPS_MAX,
+    GroupInfo, GroupPage, GroupSettings, MARKS_STREAM, MESSAGES_BYTES, MESSAGES_MAX, Message,
+    MessageIds, Messages, Receipt, Release, StreamPart, StreamRead, Trim,
 };
 pub use mirror::{
     BETWEEN_CUTS, CompleteCut, MIRRORED_VERSION_LIMIT, MirrorAction, MirrorAnswer, MirrorPage,

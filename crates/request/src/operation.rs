@@ -56,8 +56,10 @@ pub enum Operation {
         value: Bytes,
         /// How long the message is kept. With `None`, the message is kept until the stream is deleted.
         ttl: Option<Duration>,
+        /// No group receives the message before this time has passed. It is in whole milliseconds, and at least 1.
+        delay: Option<Duration>,
     },
-    /// Claims, acknowledges or deletes. It is never a part of a batch, and its result is a [`Done::Consumed`].
+    /// Any other change of a stream. It is never a part of a batch, and its result is a [`Done::Consumed`].
     Consume {
         /// The name of the stream.
         key: Key,
@@ -192,6 +194,12 @@ impl Operation {
         }
     }
 
+    /// The delay of an append.
+    #[must_use]
+    pub fn delay(&self) -> Option<Duration> {
+        if let Self::Append { delay, .. } = self { *delay } else { None }
+    }
+
     /// The size of the values in it: the one to write, and the one to compare. Listed keys count as a value.
     #[must_use]
     pub fn value_bytes(&self) -> usize {
@@ -224,6 +232,8 @@ impl Operation {
             {
                 FeatureLevel::FIRST
             }
+            Self::Append { delay: Some(_), .. } => FeatureLevel::QUEUES,
+            Self::Consume { consume, .. } => consume.level(),
             _ => FeatureLevel::OPERATIONS,
         }
     }

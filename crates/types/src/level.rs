@@ -36,6 +36,8 @@ impl FeatureLevel {
     pub const BACKUP_DETAILS: Self = Self(6);
     /// The history of a shard has fingerprints, and a promotion ends the sessions of the old primary.
     pub const FINGERPRINTS: Self = Self(6);
+    /// Streams are job queues: they have delays, dead messages and retention.
+    pub const QUEUES: Self = Self(6);
     /// The highest level that this version supports. It increases with every change that an earlier version could not apply.
     pub const NEWEST: Self = Self(6);
 }

@@ -60,6 +60,7 @@ pub(super) fn operation_of(operation: v1::Operation, limits: Limits) -> Result<O
         Some(Op::Expire(expire)) => fields::expire(expire),
         Some(Op::Publish(put)) => fields::message(put, false, limits),
         Some(Op::Append(put)) => fields::message(put, true, limits),
+        Some(Op::DelayedAppend(append)) => fields::delayed_append(append, limits),
         Some(Op::Conditional(conditional)) => conditional_of(conditional, limits),
         None => {
             Err(fields::invalid("the operation has none of get, put and delete, and no other op"))

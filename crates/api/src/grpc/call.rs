@@ -103,6 +103,17 @@ impl<B: Serving> Call<'_, B> {
         Ok(())
     }
 
+    /// Sends the only message of the response, which is encoded already. Fails if the call only reads and there is no memory for it.
+    pub(super) fn answer_encoded(&self, message: &[u8]) -> Result<(), Refusal> {
+        let length = u32::try_from(message.len()).map_err(|_| too_large())?;
+        let bytes = Bytes::from([&[0][..], &length.to_be_bytes(), message].concat());
+        if !self.progress.may_write {
+            return self.outbox.put_read(bytes);
+        }
+        self.outbox.put(bytes);
+        Ok(())
+    }
+
     /// Sends a message of a stream, and waits until the client's windows have let all of it through.
     pub(super) async fn send(&self, message: impl Message) -> Result<(), Refusal> {
         let bytes = encode(&message)?;
@@ -113,13 +124,16 @@ impl<B: Serving> Call<'_, B> {
 
 /// Encodes a message with its prefix.
 fn encode(message: &impl Message) -> Result<Bytes, Refusal> {
-    let too_large = || Refusal::new(Code::Internal, "the answer does not fit into a message");
     let length = u32::try_from(message.encoded_len()).map_err(|_| too_large())?;
     let mut bytes = Vec::with_capacity(PREFIX_BYTES + length as usize);
     bytes.put_u8(0);
     bytes.put_u32(length);
     message.encode(&mut bytes).map_err(|_| too_large())?;
     Ok(bytes.into())
+}
+
+fn too_large() -> Refusal {
+    Refusal::new(Code::Internal, "the answer does not fit into a message")
 }
 
 /// Ends a call whose deadline has passed.

@@ -9,10 +9,8 @@ use ringfort_types::{Key, SessionId, Version};
 
 use super::v1;
 use crate::rules::identity;
-use crate::rules::operation::{
-    check_ttl, check_value, condition_of, refuse_key, step_of, stream_name,
-};
-use crate::rules::staleness;
+use crate::rules::operation::{check_ttl, check_value, condition_of, refuse_key, step_of};
+use crate::rules::{staleness, streams};
 
 const NANOS_PER_MS: u32 = 1_000_000;
 
@@ -58,10 +56,19 @@ pub(super) fn message(
     check_value(&given.value, limits.value_bytes_max)?;
     let (key, value, ttl) = (key(given.key)?, given.value, given.ttl.map(ttl).transpose()?);
     Ok(if is_stream {
-        Operation::Append { key: stream_name(key)?, value, ttl }
+        streams::append(key, value, ttl, None)?
     } else {
         Operation::Publish { key, value }
     })
+}
+
+pub(super) fn delayed_append(
+    given: v1::operation::DelayedAppend,
+    limits: Limits,
+) -> Result<Operation, Refusal> {
+    check_value(&given.value, limits.value_bytes_max)?;
+    let delay = given.delay.map(|delay| whole_ms(delay, "delay")).transpose()?;
+    streams::append(key(given.key)?, given.value, given.ttl.map(ttl).transpose()?, delay)
 }
 
 pub(super) fn delete(bytes: Bytes, if_version: Option<u64>) -> Result<Operation, Refusal> {
@@ -97,13 +104,14 @@ pub(super) fn expire(expire: v1::operation::Expire) -> Result<Operation, Refusal
     })
 }
 
-/// Rounds up, because a key never expires early.
 fn ttl(given: prost_types::Duration) -> Result<Duration, Refusal> {
-    let ttl = time(given, "ttl")?;
-    check_ttl(
-        Duration::new(ttl.as_secs(), ttl.subsec_nanos().next_multiple_of(NANOS_PER_MS)),
-        "ttl",
-    )
+    check_ttl(whole_ms(given, "ttl")?, "ttl")
+}
+
+/// Rounds up, because neither a time to live nor a delay ends early.
+pub(super) fn whole_ms(given: prost_types::Duration, name: &str) -> Result<Duration, Refusal> {
+    let time = time(given, name)?;
+    Ok(Duration::new(time.as_secs(), time.subsec_nanos().next_multiple_of(NANOS_PER_MS)))
 }
 
 fn time(given: prost_types::Duration, name: &str) -> Result<Duration, Refusal> {

@@ -59,7 +59,7 @@ pub(super) async fn expire<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusa
     answer_version(call, &result)
 }
 
-async fn write<B: Keys>(
+pub(super) async fn write<B: Keys>(
     call: &mut Call<'_, B>,
     operation: Operation,
     idempotency_key: &str,

@@ -16,7 +16,7 @@ const PUBLIC_BYTES_MAX: usize = 1024;
 const FOR_CLUSTER: Permission = Permission::Verb(Verb::Cluster);
 
 /// Every gRPC method that a client listener serves.
-pub const METHODS: [MethodInfo; 27] = [
+pub const METHODS: [MethodInfo; 44] = [
     row("/ringfort.v1.KV/Get", Keys, Method::Get),
     row("/ringfort.v1.KV/Put", Keys, Method::Put),
     row("/ringfort.v1.KV/Delete", Keys, Method::Delete),
@@ -32,6 +32,23 @@ pub const METHODS: [MethodInfo; 27] = [
     row("/ringfort.v1.KV/DeleteRange", Keys, Method::DeleteRange),
     row("/ringfort.v1.KV/OpenSession", Identity, Method::OpenSession),
     row(pipe::PATH, Keys, Method::Pipe),
+    row("/ringfort.v1.Streams/Append", Keys, Method::Append),
+    row("/ringfort.v1.Streams/Read", Keys, Method::ReadStream),
+    row("/ringfort.v1.Streams/GetInfo", Keys, Method::ReadStream),
+    row("/ringfort.v1.Streams/ListStreams", Keys, Method::ReadStream),
+    row("/ringfort.v1.Streams/SetRetention", Keys, Method::ChangeStream),
+    row("/ringfort.v1.Streams/Trim", Keys, Method::ChangeStream),
+    row("/ringfort.v1.Streams/DeleteStream", Keys, Method::ChangeStream),
+    row("/ringfort.v1.Streams/ConfigureGroup", Keys, Method::ChangeStream),
+    row("/ringfort.v1.Streams/DeleteGroup", Keys, Method::ChangeStream),
+    row("/ringfort.v1.Streams/Claim", Keys, Method::ChangeStream),
+    row("/ringfort.v1.Streams/Ack", Keys, Method::ChangeStream),
+    row("/ringfort.v1.Streams/Extend", Keys, Method::ChangeStream),
+    row("/ringfort.v1.Streams/Release", Keys, Method::ChangeStream),
+    row("/ringfort.v1.Streams/ListPending", Keys, Method::ReadStream),
+    row("/ringfort.v1.Streams/ListDead", Keys, Method::ReadStream),
+    row("/ringfort.v1.Streams/Retry", Keys, Method::ChangeStream),
+    row("/ringfort.v1.Streams/Discard", Keys, Method::ChangeStream),
     row("/ringfort.v1.Cluster/GetStatus", FOR_CLUSTER, Method::GetStatus),
     row("/ringfort.v1.Cluster/ListNodes", Identity, Method::ListNodes),
     row("/ringfort.v1.Cluster/ListShards", Identity, Method::ListShards),
@@ -82,6 +99,10 @@ pub(super) enum Method {
     DeleteRange,
     OpenSession,
     Pipe,
+    Append,
+    /// The other methods of the service `Streams` share a handler, because a router passes them on unchanged.
+    ReadStream,
+    ChangeStream,
     GetStatus,
     ListNodes,
     ListShards,
@@ -110,6 +131,8 @@ impl Method {
             Self::Watch => OperationKind::Watch,
             Self::Count => OperationKind::Count,
             Self::DeleteRange => OperationKind::DeleteRange,
+            Self::Append => OperationKind::Append,
+            Self::ReadStream | Self::ChangeStream => OperationKind::Stream,
             _ => OperationKind::Other,
         }
     }
@@ -127,6 +150,8 @@ impl Method {
             | Self::Txn
             | Self::OpenSession
             | Self::Pipe
+            | Self::Append
+            | Self::ChangeStream
             | Self::DrainNode
             | Self::CancelDrain
             | Self::RemoveNode
@@ -136,6 +161,7 @@ impl Method {
             | Self::Watch
             | Self::List
             | Self::Count
+            | Self::ReadStream
             | Self::GetStatus
             | Self::ListNodes
             | Self::ListShards
@@ -156,13 +182,13 @@ impl Method {
 
     /// Whether its request needs admission. The others are small, and bounded by their number.
     pub(super) fn has_values(self) -> bool {
-        matches!(self, Self::Put | Self::PutKeepingTtl | Self::Batch | Self::Txn)
+        matches!(self, Self::Put | Self::PutKeepingTtl | Self::Append | Self::Batch | Self::Txn)
     }
 
     /// The limit of a request message.
     pub(super) fn limit(self, limits: Limits) -> Limit {
         let (bytes_max, setting) = match self {
-            Self::Put | Self::PutKeepingTtl => (
+            Self::Put | Self::PutKeepingTtl | Self::Append => (
                 limits.value_bytes_max + FIELDS_BYTES_MAX,
                 "limits.max_value_bytes, and space for the other fields",
             ),
@@ -170,6 +196,8 @@ impl Method {
             Self::CheckHealth | Self::WatchHealth => (PUBLIC_BYTES_MAX, "fixed"),
             Self::Pipe => (pipe::MESSAGE_BYTES_MAX, "fixed"),
             Self::List => (FIELDS_BYTES_MAX + KEY_BYTES_MAX, "fixed"),
+            // The message may have 1,000 receipts.
+            Self::ChangeStream => (64 << 10, "fixed"),
             _ => (FIELDS_BYTES_MAX, "fixed"),
         };
         Limit { part: "message", bytes_max, setting }

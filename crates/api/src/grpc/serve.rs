@@ -197,6 +197,11 @@ impl<B: Backend> Arrival<B> {
             Method::Pipe => {
                 Box::pin(super::pipe::serve(call, &self.api, &self.link, &self.parts)).await
             }
+            Method::Append => Box::pin(super::streams::append(call)).await,
+            Method::ReadStream | Method::ChangeStream => {
+                let name = self.parts.uri.path().rsplit('/').next().unwrap_or_default();
+                Box::pin(super::streams::serve(call, name, &self.api.options.watchers)).await
+            }
             Method::GetStatus => cluster::get_status(call).await,
             Method::ListNodes => cluster::list_nodes(call).await,
             Method::ListShards => cluster::list_shards(call).await,

@@ -35,7 +35,7 @@
 mod api;
 pub(crate) mod connection;
 mod options;
-mod protobuf;
+pub(crate) mod protobuf;
 pub(crate) mod request;
 pub(crate) mod response;
 mod routes;

@@ -15,4 +15,5 @@ pub(crate) mod outcome;
 pub(crate) mod range_delete;
 pub(crate) mod restore;
 pub(crate) mod staleness;
+pub(crate) mod streams;
 pub(crate) mod txn;

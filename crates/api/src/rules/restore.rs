@@ -7,7 +7,8 @@ use prost::Message;
 use ringfort_auth::{Accounts, Change as AccountsChange};
 use ringfort_request::{
     Change, ChangeKind, ClusterSettingsChange, Code, Context, Controls, FLOOR_LIMIT,
-    GROUP_BYTES_MAX, GroupState, MARKS_STREAM, Refusal, Remarks, RestoreStep, SettingsUpdate,
+    GROUP_BYTES_MAX, GroupState, MARKS_STREAM, ParkedState, Refusal, Remarks, RestoreStep,
+    SettingsUpdate,
 };
 use ringfort_types::limits::{KEY_BYTES_MAX, TTL_MS_MAX, VERSION_MAX};
 use ringfort_types::{Key, format_duration};
@@ -59,11 +60,17 @@ fn check_change(change: &Change, value_bytes_max: usize) -> Result<(), Refusal> 
         Ok(ChangeKind::Put | ChangeKind::Appended) => {
             check_value(&change.value, value_bytes_max).map(|()| true)?
         }
-        Ok(ChangeKind::Group | ChangeKind::GroupDeleted) => is_group(),
+        Ok(ChangeKind::Group | ChangeKind::QueueGroup | ChangeKind::GroupDeleted) => is_group(),
+        Ok(ChangeKind::Parked | ChangeKind::Unparked) => {
+            change.value.len() <= 2 * GROUP_BYTES_MAX
+                && ParkedState::decode(change.value.clone())
+                    .is_ok_and(|state| state.group.len() <= GROUP_BYTES_MAX)
+        }
         Ok(
             ChangeKind::Delete
             | ChangeKind::MessageDeleted
             | ChangeKind::Stream
+            | ChangeKind::Retention
             | ChangeKind::StreamDeleted,
         ) => change.value.is_empty(),
         _ => false,

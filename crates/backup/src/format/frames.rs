@@ -32,6 +32,8 @@ pub(super) enum Kind {
     Start = 1,
     Block = 2,
     Manifest = 3,
+    /// A block with changes of job queues. Ringfort 0.2.0 would take such changes for puts, and refuses this kind.
+    QueueBlock = 4,
 }
 
 /// Seals or opens the frames of one file, in order. A checksum covers the file and the place of its frame.
@@ -106,7 +108,7 @@ impl Frames {
             return None;
         }
         let (head, mut payload) = covered.split_at_mut_checked(FRAME_HEAD_BYTES)?;
-        let kind = [Kind::Start, Kind::Block, Kind::Manifest]
+        let kind = [Kind::Start, Kind::Block, Kind::Manifest, Kind::QueueBlock]
             .into_iter()
             .find(|kind| *kind as u8 == head[4])?;
         if let Some(cipher) = &self.cipher {

@@ -42,8 +42,11 @@ pub(super) async fn count(
                     first.key.escape_ascii().to_string()
                 )));
             }
-            present.items +=
-                page.changes.iter().filter(|item| item.kind() != ChangeKind::Stream).count() as u64;
+            present.items += page
+                .changes
+                .iter()
+                .filter(|item| !matches!(item.kind(), ChangeKind::Stream | ChangeKind::Parked))
+                .count() as u64;
             (present.bytes, cursor) = (present.bytes + page.stored_bytes, page.cursor);
         }
         Ok(present)
@@ -97,6 +100,7 @@ async fn list(
         cursor,
         bytes_max: PAGE_BYTES,
         listed: Some(mapping.range.clone()),
+        knows_queues: true,
         ..BackupRead::default()
     };
     let mut page: BackupPage = calls.call(shard, read).await?;

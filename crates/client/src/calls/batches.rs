@@ -55,7 +55,7 @@ impl Op {
 
     /// As [`MessageStream::append`](crate::MessageStream::append). It takes no condition.
     pub fn append(stream: Key, value: impl Into<Bytes>, ttl: Option<Duration>) -> Self {
-        Self(Operation::Append { key: stream, value: value.into(), ttl })
+        Self(Operation::Append { key: stream, value: value.into(), ttl, delay: None })
     }
 
     /// Writes only if the key is at this version. 0: only if it is absent.

@@ -174,7 +174,8 @@ impl MessageStream<'_> {
         ttl: Option<Duration>,
         idempotency_key: Option<&str>,
     ) -> Result<u64, Error> {
-        let operation = Operation::Append { key: self.name.clone(), value: value.into(), ttl };
+        let operation =
+            Operation::Append { key: self.name.clone(), value: value.into(), ttl, delay: None };
         let Done::Appended(id) =
             self.client.requester().write(&operation, &identity(idempotency_key)).await?.done
         else {

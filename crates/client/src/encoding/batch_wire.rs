@@ -99,6 +99,8 @@ struct OperationRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    delay: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     if_version: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     if_exists: Option<bool>,
@@ -159,7 +161,9 @@ impl OperationRequest {
             }
             Operation::Expire { .. } => Self { op: "expire", ..base },
             Operation::Publish { .. } => Self { op: "publish", ..base },
-            Operation::Append { .. } => Self { op: "append", ..base },
+            Operation::Append { delay, .. } => {
+                Self { op: "append", delay: delay.map(format_duration), ..base }
+            }
             Operation::Check { .. } => base,
             Operation::OnShard { .. } | Operation::Consume { .. } => {
                 return Err("a batch cannot have this operation".into());

@@ -50,6 +50,7 @@ impl Single {
         operation.is_write() == safety.is_write()
             && has_plain_condition
             && has_plain_identity
+            && operation.delay().is_none()
             && operation.ttl().is_none_or(is_plain_ttl)
             && operation.value().is_none_or(|value| value.len() <= VALUE_BYTES_MAX)
     }

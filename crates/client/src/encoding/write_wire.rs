@@ -31,10 +31,14 @@ pub(crate) fn request_line(operation: &Operation) -> Result<(Method, String), Er
             (Method::POST, target("/v1/expire/") + "?ttl=" + ttl.as_deref().unwrap_or("none"))
         }
         Operation::Publish { .. } => (Method::POST, target("/v1/channels/")),
-        Operation::Append { .. } => (
-            Method::POST,
-            format!("/v1/streams/{}{}", wire::encode_segment(key.as_bytes()), parameter("?ttl")),
-        ),
+        Operation::Append { delay, .. } => {
+            let mut query = parameter("?ttl");
+            if let Some(delay) = delay {
+                let separator = if query.is_empty() { '?' } else { '&' };
+                query = format!("{query}{separator}delay={}", format_duration(delay));
+            }
+            (Method::POST, format!("/v1/streams/{}{query}", wire::encode_segment(key.as_bytes())))
+        }
         Operation::Get { .. }
         | Operation::Check { .. }
         | Operation::OnShard { .. }

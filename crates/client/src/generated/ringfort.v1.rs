@@ -39,7 +39,7 @@ pub struct IncrementResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Operation {
-    #[prost(oneof = "operation::Op", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "operation::Op", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     pub op: ::core::option::Option<operation::Op>,
 }
 /// Nested message and enum types in `Operation`.
@@ -92,6 +92,17 @@ pub mod operation {
         pub if_version: ::core::option::Option<u64>,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct DelayedAppend {
+        #[prost(bytes = "bytes", tag = "1")]
+        pub key: ::prost::bytes::Bytes,
+        #[prost(bytes = "bytes", tag = "2")]
+        pub value: ::prost::bytes::Bytes,
+        #[prost(message, optional, tag = "3")]
+        pub ttl: ::core::option::Option<::prost_types::Duration>,
+        #[prost(message, optional, tag = "4")]
+        pub delay: ::core::option::Option<::prost_types::Duration>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Conditional {
         #[prost(oneof = "conditional::Condition", tags = "1, 2")]
         pub condition: ::core::option::Option<conditional::Condition>,
@@ -141,6 +152,8 @@ pub mod operation {
         Publish(Put),
         #[prost(message, tag = "9")]
         Append(Put),
+        #[prost(message, tag = "10")]
+        DelayedAppend(DelayedAppend),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -1,7 +1,7 @@
 //! Which worker of a node takes a request.
 
 use ringfort_request::{
-    Batch, DeleteRange, Follow, Get, Identity, List, Operation, ShardWrite, Write,
+    Batch, DeleteRange, Follow, Followed, Get, Identity, List, Operation, ShardWrite, Write,
 };
 use ringfort_types::{FeatureLevel, Key, NamespaceId, ShardId, shard_of_token};
 
@@ -80,13 +80,20 @@ impl KeyRequest {
     /// The feature level that all nodes must have for it.
     pub(super) fn level(&self) -> FeatureLevel {
         let own = match (self, self.identity()) {
+            (Self::Follow(follow), _) => match &follow.what {
+                Followed::Stream(read) => read.level(),
+                _ => FeatureLevel::OPERATIONS,
+            },
+            (Self::ShardWrite(write), _) => write.step.level(),
+            (
+                Self::Write(Write { operation: Operation::Consume { .. }, .. }),
+                Some(Identity::IdempotencyKey(_)),
+            ) => FeatureLevel::QUEUES,
             (
                 Self::Txn(_)
-                | Self::Follow(_)
                 | Self::Cut
                 | Self::PartialCut
                 | Self::AwaitHistory
-                | Self::ShardWrite(_)
                 | Self::DeleteRange(_)
                 | Self::List(List { reverse: true, .. } | List { of_streams: true, .. }),
                 _,

@@ -15,6 +15,9 @@ use super::layout::KeyRequest;
 const LEVEL_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The pause between two questions about the level.
 const ASK_INTERVAL: Duration = Duration::from_millis(5);
+/// The levels that requests wait for, in ascending order.
+pub(super) const GATED: [FeatureLevel; 3] =
+    [FeatureLevel::SESSIONS, FeatureLevel::OPERATIONS, FeatureLevel::QUEUES];
 pub(super) const NO_LEVEL: &str =
     "not all nodes are known to support sessions: start or upgrade them, or use an idempotency key";
 
@@ -32,34 +35,37 @@ pub(super) enum LevelState {
 /// What the first worker knows about the levels that writes need.
 #[derive(Clone, Debug)]
 pub(super) struct LevelReport {
-    pub(super) sessions: LevelState,
-    pub(super) operations: LevelState,
-    /// The nodes to start or upgrade for the level of operations, as text. Empty if the upgrade is only held.
-    pub(super) lacking: String,
+    /// For each of [`GATED`]: its state, and the nodes to start or upgrade for it, as text. The text is empty if the upgrade is only held.
+    pub(super) levels: [(LevelState, String); 3],
 }
 
 impl LevelReport {
     pub(super) fn all(state: LevelState) -> Self {
-        Self { sessions: state, operations: state, lacking: String::new() }
+        Self { levels: GATED.map(|_| (state, String::new())) }
+    }
+
+    fn of(&self, level: FeatureLevel) -> &(LevelState, String) {
+        &self.levels[GATED.partition_point(|gated| *gated < level).min(GATED.len() - 1)]
     }
 
     fn state(&self, level: FeatureLevel) -> LevelState {
-        if level > FeatureLevel::SESSIONS { self.operations } else { self.sessions }
+        self.of(level).0
     }
 
     fn verdict(&self, level: FeatureLevel) -> Result<(), Refusal> {
-        let (code, detail) = match self.state(level) {
+        let (state, lacking) = self.of(level);
+        let (code, detail) = match state {
             LevelState::Reached => return Ok(()),
             // The node that opened the session has seen the level, so the client can go there.
             _ if level <= FeatureLevel::SESSIONS => (Code::Unavailable, NO_LEVEL.to_owned()),
             LevelState::Expected => {
                 (Code::Unavailable, format!("{NEEDS_UPGRADE}: that is not known yet"))
             }
-            LevelState::Prevented if self.lacking.is_empty() => {
+            LevelState::Prevented if lacking.is_empty() => {
                 (Code::Conflict, format!("{NEEDS_UPGRADE}: run `ringfort cluster upgrade finish`"))
             }
             LevelState::Prevented => {
-                (Code::Conflict, format!("{NEEDS_UPGRADE}: start or upgrade {}", self.lacking))
+                (Code::Conflict, format!("{NEEDS_UPGRADE}: start or upgrade {lacking}"))
             }
         };
         let cause = (code == Code::Conflict).then(|| Box::new(Cause::NeedsUpgrade));
@@ -148,7 +154,7 @@ impl<W> LevelGate<W> {
         now: Monotonic,
         report: &LevelReport,
     ) -> Vec<(Held<W>, Result<(), Refusal>)> {
-        for level in [FeatureLevel::SESSIONS, FeatureLevel::OPERATIONS] {
+        for level in GATED {
             if report.state(level) == LevelState::Reached {
                 self.level = self.level.max(level);
             }
@@ -225,11 +231,8 @@ mod tests {
         let mut gate = LevelGate::new(9, 99);
         gate.hold(at(0), &context(1000), expire.clone(), || 0).unwrap();
         hold(&mut gate, 1000).unwrap();
-        let report = LevelReport {
-            sessions: LevelState::Reached,
-            operations: LevelState::Prevented,
-            lacking: "node3".into(),
-        };
+        let mut report = LevelReport::all(LevelState::Reached);
+        report.levels[1..].fill((LevelState::Prevented, "node3".into()));
         let [(_, Err(refusal)), (_, Ok(()))] = &gate.handle_level(at(0), &report)[..] else {
             panic!("one write is refused, and one passes");
         };

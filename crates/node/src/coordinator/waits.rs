@@ -154,9 +154,8 @@ impl Waits {
     /// Whether the cluster has the feature levels that writes need.
     pub(super) fn level_report(&self, now: Monotonic, member: &Member) -> LevelReport {
         let knowledge = Knowledge { now, me: self.me, started: self.started, member };
-        let (operations, lacking) = knowledge.level_state(FeatureLevel::OPERATIONS);
-        let (sessions, _) = knowledge.level_state(FeatureLevel::SESSIONS);
-        LevelReport { sessions, operations, lacking: lacking.unwrap_or_default() }
+        let levels = super::levels::GATED.map(|level| knowledge.level_state(level));
+        LevelReport { levels: levels.map(|(state, lacking)| (state, lacking.unwrap_or_default())) }
     }
 }
 

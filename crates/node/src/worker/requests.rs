@@ -6,8 +6,8 @@ use ringfort_log::Headroom;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
 use ringfort_replica::{ReadResult, Replica, Submitted};
 use ringfort_request::{
-    Cause, Code, Consistency, Context, GetResult, MARKS_STREAM, MirrorShard, Operation, Refusal,
-    Request, RequestResult, Response, ShardStep, Step, TxnStep, Write,
+    Cause, Code, Consistency, ConsumeStep, Context, GetResult, MARKS_STREAM, MirrorShard,
+    Operation, Refusal, Request, RequestResult, Response, ShardStep, Step, TxnStep, Write,
 };
 
 use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, Outcome, ShardId, shard_of_token};
@@ -419,6 +419,9 @@ pub(super) fn growth_of(
                 replica.map_or(0, |replica| replica.value_bytes(engine, key))
             }
             Operation::Expire { .. } => 0,
+            Operation::Consume { consume, .. } if consume.step == Some(ConsumeStep::Create(())) => {
+                0
+            }
             Operation::Get { .. }
             | Operation::Check { .. }
             | Operation::Delete { .. }

@@ -477,7 +477,7 @@ pub struct Operation {
     pub key: ::prost::bytes::Bytes,
     #[prost(
         oneof = "operation::What",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15"
     )]
     pub what: ::core::option::Option<operation::What>,
 }
@@ -519,7 +519,20 @@ pub mod operation {
         /// A `MirrorStep`, see `docs/formats/mirror.md`. `key` stands for the shard.
         #[prost(bytes, tag = "14")]
         Mirror(::prost::bytes::Bytes),
+        /// Needs feature level 6. `key` names a stream.
+        #[prost(message, tag = "15")]
+        DelayedAppend(super::DelayedAppend),
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DelayedAppend {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub value: ::prost::bytes::Bytes,
+    /// Both are at least 1. Without `ttl_ms`, the message does not expire.
+    #[prost(uint64, optional, tag = "2")]
+    pub ttl_ms: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "3")]
+    pub delay_ms: u64,
 }
 /// The keys that one shard deletes for the delete of a range.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -613,6 +613,7 @@ fn the_encoding_of_follows_and_messages_never_changes() {
         })),
         write(Operation::Publish { key: key("k"), value: "v".into() }),
         write(Operation::Append {
+            delay: None,
             key: key("k"),
             value: "v".into(),
             ttl: Some(Duration::from_secs(1)),

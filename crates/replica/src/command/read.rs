@@ -173,7 +173,8 @@ fn read_operation(rest: &mut Bytes) -> Option<CommandOperation> {
         6 => Action::SetTtl(ttl_of(read_varint(rest)?)),
         8 => Action::Check,
         9 => Action::Message(MessageAction::Publish(read_bytes(rest)?)),
-        10 => Action::Message(MessageAction::Append {
+        10 | 14 => Action::Message(MessageAction::Append {
+            delay_ms: if kind == 14 { read_varint(rest)? } else { 0 },
             ttl_ms: ttl_of(read_varint(rest)?),
             value: read_bytes(rest)?,
         }),

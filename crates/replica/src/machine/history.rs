@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::Message;
 use ringfort_engine::StorageEngine;
 use ringfort_request::{Change, ChangeKind, MARKS_STREAM};
-use ringfort_types::ShardTime;
+use ringfort_types::{FeatureLevel, ShardTime};
 
 use super::{Machine, MachineError};
 use crate::history;
@@ -75,7 +75,7 @@ impl Machine {
         }
         extent.end += 1;
         // A leader with an outdated copy of the catalog gives its entries a lower level. That must not end the chain.
-        let is_chained = self.has_fingerprints || extent.fingerprint > 0;
+        let is_chained = self.level >= FeatureLevel::FINGERPRINTS || extent.fingerprint > 0;
         change.previous = is_chained.then_some(extent.fingerprint);
         let head = history::encode(now, &mut extent.total, &change, value.len());
         if is_chained {
@@ -90,7 +90,7 @@ impl Machine {
         let began =
             Change { kind: ChangeKind::Began.into(), version: record.salt, ..Change::default() };
         recording.apply(record, now, || self.add_record(began.clone(), Bytes::new()));
-        if self.has_fingerprints && self.meta.history.fingerprint == 0 {
+        if self.level >= FeatureLevel::FINGERPRINTS && self.meta.history.fingerprint == 0 {
             // The readers from before the upgrade get a fingerprint, even if nothing is written.
             self.add_record(began, Bytes::new());
         }

@@ -14,12 +14,10 @@ use super::operate::deadline;
 use super::records::retry_due;
 use super::{EntryContext, Machine, MachineError, Reply};
 use crate::layout::{self, Head};
-use crate::messages::Stream;
+
 use crate::recording::Record;
 use crate::retry;
 
-/// How often the deletion of a stream is repeated, for messages that have expired only in the source.
-const DELETIONS_MAX: usize = 1000;
 const MALFORMED: MachineError = MachineError::Malformed("record of a mirror");
 
 /// The time stamp and the changes of a staged page.
@@ -228,7 +226,7 @@ impl Machine {
         for change in changes.iter().filter(|change| change.is_mirrored()) {
             match change.kind() {
                 ChangeKind::Answer => self.mirror_answer(engine, change)?,
-                ChangeKind::StreamDeleted => self.mirror_deletion(engine, &change.key)?,
+
                 kind if kind.is_of_stream() => self.restore_stream(engine, at, change)?,
                 _ => self.mirror_key(engine, at, change)?,
             }
@@ -250,20 +248,6 @@ impl Machine {
             self.store(data_key, head, change.value.clone(), before.as_ref());
         } else if let Some(before) = before {
             self.remove(change.kind(), &data_key, &before, version);
-        }
-        Ok(())
-    }
-
-    fn mirror_deletion(
-        &mut self,
-        engine: &dyn StorageEngine,
-        name: &[u8],
-    ) -> Result<(), MachineError> {
-        for _ in 0..DELETIONS_MAX {
-            let Some(stream) = self.load::<Stream>(engine, &layout::stream_key(name))? else {
-                break;
-            };
-            self.delete_stream(engine, name, stream)?;
         }
         Ok(())
     }

@@ -210,8 +210,8 @@ pub struct Machine {
     last_removal: Version,
     pub(crate) recording: Recording,
     pub(crate) intake: Intake,
-    /// Whether the entry that is being applied has the feature level of fingerprints.
-    has_fingerprints: bool,
+    /// The feature level of the entry that is being applied.
+    level: FeatureLevel,
     /// The transaction whose changes are being applied.
     applied_txn: Option<TxnId>,
     /// Rises when a stream changes. It is not a part of the state.
@@ -290,7 +290,7 @@ impl Machine {
             last_removal: Version(meta.revision),
             recording: Recording::default(),
             intake: Intake::default(),
-            has_fingerprints: false,
+            level: FeatureLevel::FIRST,
             applied_txn: None,
             stream_changes: crate::messages::Changes::default(),
         };
@@ -411,7 +411,7 @@ impl Machine {
         let mut reader = PayloadReader::new(payload.clone(), self.known).map_err(malformed)?;
         self.meta.time = self.meta.time.max(reader.stamp);
         let at = EntryContext { stamp: self.meta.time, level: reader.level, term: position.term };
-        self.has_fingerprints = at.level >= FeatureLevel::FINGERPRINTS;
+        self.level = at.level;
         if self.next_forget.is_some_and(|due| due <= at.stamp) {
             // Deleting expired answers scans the store, so the staged changes must be written
             // first.

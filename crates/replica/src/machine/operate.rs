@@ -163,9 +163,13 @@ impl Machine {
                 self.publish(data_key, version, &value);
                 Ok(Done::Put(version))
             }
-            MessageAction::Append { ttl_ms, value } => {
-                Ok(Done::Appended(self.append(engine, name, deadline(at, ttl_ms), value)?))
-            }
+            MessageAction::Append { ttl_ms, delay_ms, value } => Ok(Done::Appended(self.append(
+                engine,
+                name,
+                deadline(at, ttl_ms),
+                delay_ms,
+                value,
+            )?)),
             MessageAction::Consume(consume) => {
                 let answer = self
                     .consume(engine, name, &consume)?

@@ -77,6 +77,7 @@ impl Machine {
         }
         self.renew_locks();
         self.change_role(history.role);
+        self.renew_generations();
         self.configuration = history.configuration;
         self.configuration_stored = false;
         self.write(engine, history.position)
@@ -95,6 +96,14 @@ impl Machine {
         };
         let known = MirrorAnswer { shard, record, ..MirrorAnswer::default() };
         (known != MirrorAnswer::default()).then_some(known)
+    }
+
+    /// Gives all streams a new generation, because the ids of lost appends will be used again. Their readers then start anew.
+    fn renew_generations(&mut self) {
+        if self.is_primary() {
+            self.intake.mirror.generation_min = self.meta.revision;
+            self.save(Bytes::from_static(layout::MIRROR), &self.intake.mirror.clone());
+        }
     }
 
     fn change_role(&mut self, RoleChange { record, closed_as }: RoleChange) {

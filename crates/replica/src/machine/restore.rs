@@ -4,8 +4,8 @@ use bytes::Bytes;
 use prost::Message;
 use ringfort_engine::StorageEngine;
 use ringfort_request::{
-    Change, ChangeKind, FLOOR_LIMIT, GROUPS_MAX, GroupState, Operation, RestoreClaim, RestoreState,
-    RestoreStep, ShardAnswer,
+    Change, ChangeKind, FLOOR_LIMIT, Operation, RestoreClaim, RestoreState, RestoreStep,
+    ShardAnswer,
 };
 use ringfort_types::NamespaceId;
 use ringfort_types::limits::VERSION_MAX;
@@ -14,7 +14,6 @@ use super::operate::deadline;
 use super::{EntryContext, Machine, MachineError, Reply};
 use crate::command::{Action, CommandOperation};
 use crate::layout::{self, DATA_PREFIX_BYTES, Head};
-use crate::messages::{Group, Stream};
 
 impl Machine {
     pub(super) fn load_restore(&mut self, engine: &dyn StorageEngine) -> Result<(), MachineError> {
@@ -134,77 +133,5 @@ impl Machine {
             self.delete(ChangeKind::Delete, &data_key, &before);
         }
         Ok(())
-    }
-
-    /// The changes of a stream may come before its copy, so each one creates what it needs.
-    pub(super) fn restore_stream(
-        &mut self,
-        engine: &dyn StorageEngine,
-        at: EntryContext,
-        change: &Change,
-    ) -> Result<(), MachineError> {
-        let (kind, name, id) = (change.kind(), &change.key[..], change.version);
-        let stored = match kind {
-            ChangeKind::Appended | ChangeKind::Stream | ChangeKind::Group => {
-                Some(self.stream_or_new(engine, name)?)
-            }
-            _ => self.load::<Stream>(engine, &layout::stream_key(name))?,
-        };
-        let Some(mut stream) = stored else { return Ok(()) };
-        let group = || GroupState::decode(&change.value[..]).unwrap_or_default();
-        match kind {
-            ChangeKind::Appended if id > 0 => {
-                self.remove_message(engine, name, &mut stream, id)?;
-                stream.first = if stream.count == 0 { id } else { stream.first.min(id) };
-                stream.last = stream.last.max(id);
-                self.add_message(
-                    name,
-                    &mut stream,
-                    (id, deadline(at, change.ttl_ms)),
-                    change.value.clone(),
-                );
-            }
-            ChangeKind::Stream => {
-                if !self.is_primary()
-                    && let Ok(generation) = change.value[..].try_into()
-                {
-                    stream.mirrored = Some(u64::from_le_bytes(generation));
-                }
-                stream.last = stream.last.max(id);
-                let head = Head { version: ringfort_types::Version(id), due: None };
-                self.note_stream(kind, name, head, Bytes::new);
-            }
-            ChangeKind::MessageDeleted => {
-                self.delete_message(engine, name, &mut stream, id)?;
-                stream.first += u64::from(stream.first == id);
-            }
-            ChangeKind::Group => self.restore_group(name, &mut stream, &group()),
-            ChangeKind::GroupDeleted => {
-                self.delete_group(name, stream, &group().name);
-                return Ok(());
-            }
-            ChangeKind::StreamDeleted => return self.delete_stream(engine, name, stream).map(drop),
-            _ => {}
-        }
-        if stream.count == 0 {
-            stream.first = stream.last + 1;
-        }
-        self.save(layout::stream_key(name), &stream);
-        Ok(())
-    }
-
-    fn restore_group(&mut self, name: &[u8], stream: &mut Stream, state: &GroupState) {
-        if !stream.groups.contains(&state.name) {
-            if state.name.is_empty() || stream.groups.len() >= GROUPS_MAX {
-                return;
-            }
-            stream.groups.push(state.name.clone());
-        }
-        let group = Group::of_state(state, self.next_version().0);
-        self.save_group(
-            layout::group_key(stream.generation, &state.name),
-            (name, &state.name),
-            &group,
-        );
     }
 }

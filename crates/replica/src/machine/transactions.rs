@@ -94,9 +94,17 @@ impl Machine {
         let mut messages = Vec::new();
         for (position, CommandOperation { data_key, action, .. }) in operations.iter().enumerate() {
             if let Action::Message(MessageAction::Publish(value)) = action {
-                messages.push((position, data_key.clone(), None, value.clone()));
-            } else if let Action::Message(MessageAction::Append { ttl_ms, value }) = action {
-                messages.push((position, data_key.clone(), deadline(at, *ttl_ms), value.clone()));
+                messages.push((position, data_key.clone(), None, 0, value.clone()));
+            } else if let Action::Message(MessageAction::Append { ttl_ms, delay_ms, value }) =
+                action
+            {
+                messages.push((
+                    position,
+                    data_key.clone(),
+                    deadline(at, *ttl_ms),
+                    *delay_ms,
+                    value.clone(),
+                ));
             } else if keys.iter().all(|known| known.data_key != data_key) {
                 let old =
                     self.before(engine, data_key, false)?.map(|old| (old.head, old.value_len));
@@ -121,14 +129,16 @@ impl Machine {
                     new.map(|new| Change::Put(new.head, new.value)).or(deleted.map(Change::Delete));
             }
         }
-        for (position, data_key, due, value) in messages {
+        for (position, data_key, due, delay_ms, value) in messages {
             let version =
                 if let Done::Put(version) = results[position] { version } else { Version::ABSENT };
-            keys.push(LockedKey {
-                data_key,
-                old: None,
-                change: Some(Change::Put(Head { version, due }, value)),
-            });
+            let head = Head { version, due };
+            let change = if delay_ms == 0 {
+                Change::Put(head, value)
+            } else {
+                Change::Delayed(delay_ms, head, value)
+            };
+            keys.push(LockedKey { data_key, old: None, change: Some(change) });
         }
         self.staged.rollback();
         let revision = self.meta.revision;
@@ -210,10 +220,19 @@ impl Machine {
                 (Some(Change::Put(head, value)), old) => match layout::namespace_of(&data_key) {
                     Operation::CHANNELS => self.publish(&data_key, head.version, &value),
                     Operation::STREAMS => {
-                        _ = self.append(engine, &data_key[DATA_PREFIX_BYTES..], head.due, value)?;
+                        _ = self.append(
+                            engine,
+                            &data_key[DATA_PREFIX_BYTES..],
+                            head.due,
+                            0,
+                            value,
+                        )?;
                     }
                     _ => self.store(data_key, head, value, old.as_ref()),
                 },
+                (Some(Change::Delayed(delay_ms, head, value)), _) => {
+                    self.append(engine, &data_key[DATA_PREFIX_BYTES..], head.due, delay_ms, value)?;
+                }
                 (Some(Change::Delete(version)), Some(old)) => {
                     // A snapshot that was read before must see that something was removed since.
                     self.last_removal = self.next_version();

@@ -1,6 +1,6 @@
 //! What a backup reads at a leader: the changes behind its position, and then the next items.
 //!
-//! The items are the keys, then all messages, each stream with its groups, and for a mirror the remembered answers. A cursor is the last key of the store that was passed.
+//! The items are the keys, then all messages, the parked ones among them, each stream with its groups, and for a mirror the remembered answers. A cursor is the last key of the store that was passed.
 
 use std::time::Duration;
 
@@ -16,9 +16,9 @@ use super::Replica;
 use super::follow::{Attempt, Attempted};
 use super::history::SLACK;
 use crate::fetch::Fetcher;
-use crate::layout::{self, DATA, DATA_PREFIX_BYTES, Head, IDEMPOTENCY, MESSAGE, STREAM};
+use crate::layout::{self, DATA, DATA_PREFIX_BYTES, Head, IDEMPOTENCY, MESSAGE, PARKED, STREAM};
 use crate::machine::MachineError;
-use crate::messages::{self, DEADLINE_BYTES, Group, Stream};
+use crate::messages::{self, Group, MessageHead, Parked, Stream};
 
 /// The maximum number of items that one read examines.
 const ITEMS_MAX: usize = 1024;
@@ -26,7 +26,7 @@ const ITEMS_MAX: usize = 1024;
 const STREAMS_MAX: usize = 16;
 const BYTES_MAX: u64 = 1 << 20;
 /// The kinds of records that are copied, in this order.
-const KINDS: [u8; 4] = [DATA, MESSAGE, STREAM, IDEMPOTENCY];
+const KINDS: [u8; 5] = [DATA, MESSAGE, PARKED, STREAM, IDEMPOTENCY];
 
 impl Replica {
     pub(super) fn read_for_backup(
@@ -76,6 +76,9 @@ impl Replica {
             if !has_next_kind {
                 break;
             }
+        }
+        if !read.knows_queues && page.changes.iter().any(|change| change.kind().is_of_queue()) {
+            return Ok(Attempted::UnknownToReader);
         }
         let bytes = page.changes.iter().map(Change::bytes).sum::<usize>() as u64;
         if read.room_bytes.is_some_and(|room| bytes > room) {
@@ -250,26 +253,33 @@ impl Replica {
         } else if key[0] == IDEMPOTENCY {
             changes.push(Change { value: value_from(0), ..item(ChangeKind::Answer, 0) });
         } else if let Some((id, _)) = layout::parse_message_key(key) {
-            let due_ms = messages::deadline_of(&stored)?.map(|due| due.0);
+            let head = MessageHead::decode(&stored)?;
             changes.push(Change {
-                due_ms,
-                value: value_from(DEADLINE_BYTES),
+                due_ms: head.due.map(|due| due.0),
+                value: value_from(head.len()),
                 ..item(ChangeKind::Appended, id)
+            });
+        } else if let Some((id, group, _)) = layout::parse_parked_key(key) {
+            let parked: Parked =
+                if has_values { messages::decode(&stored)? } else { Parked::default() };
+            changes.push(Change {
+                due_ms: parked.waits_until().map(|due| due.0),
+                value: parked.state(&key.slice_ref(group)),
+                ..item(ChangeKind::Parked, id)
             });
         } else if has_values {
             let stream: Stream = messages::decode(&stored)?;
             let value = stream.change_value(&self.machine.intake.mirror);
             changes.push(Change { value, ..item(ChangeKind::Stream, stream.last) });
+            changes.extend(stream.removes_finished.then(|| item(ChangeKind::Retention, 1)));
             for name in &stream.groups {
                 let group = messages::read::<Group>(
                     engine,
                     self.group,
                     &layout::group_key(stream.generation, name),
                 )?;
-                changes.push(Change {
-                    value: group.unwrap_or_default().state(name),
-                    ..item(ChangeKind::Group, 0)
-                });
+                let group = group.unwrap_or_default();
+                changes.push(Change { value: group.state(name), ..item(group.kind(), 0) });
             }
         } else {
             changes.push(item(ChangeKind::Stream, 0));
@@ -301,6 +311,7 @@ fn name_of(key: &[u8]) -> Option<&[u8]> {
         DATA => key.get(DATA_PREFIX_BYTES..),
         STREAM => key.get(1..),
         IDEMPOTENCY => Some(key),
+        PARKED => layout::parse_parked_key(key).map(|(.., name)| name),
         _ => layout::parse_message_key(key).map(|(_, name)| name),
     }
 }

@@ -23,8 +23,12 @@ fn the_bytes_of_history_and_streams_never_change() {
         step: Some(ConsumeStep::Claim(Claim { limit: 1, lease_ms: 5 })),
     }
     .into();
-    let append =
-        Operation::Append { key: key("s"), value: "job".into(), ttl: Some(Duration::from_secs(9)) };
+    let append = Operation::Append {
+        key: key("s"),
+        value: "job".into(),
+        ttl: Some(Duration::from_secs(9)),
+        delay: None,
+    };
     payload.operations(NamespaceId::default(), &idempotent("once"), false, &[append]);
     for operation in [
         put("a", "1"),

@@ -105,7 +105,13 @@ fn the_bytes_of_a_restore_never_change() {
         value,
         ..Change::default()
     };
-    let group = GroupState { name: "g".into(), cursor: 7, pending: vec![7], deliveries: vec![2] };
+    let group = GroupState {
+        name: "g".into(),
+        cursor: 7,
+        pending: vec![7],
+        deliveries: vec![2],
+        ..GroupState::default()
+    };
     let mut changes = item("r/a", "1");
     changes.extend([
         of_stream(ChangeKind::Group, 0, group.encode_to_vec().into()),

@@ -36,6 +36,7 @@ impl Python {
             &format!("--grpc_python_out={home}"),
             "proto/ringfort/v1/kv.proto",
             "proto/ringfort/v1/cluster.proto",
+            "proto/ringfort/v1/streams.proto",
         ])?;
         Ok(python)
     }

@@ -119,7 +119,10 @@ fn run(seed: u64, jobs: u64) -> Result<()> {
         }
         let idle = json!([{"name": "g", "pending": 0, "backlog": 0}]);
         wait_until("the last job", timeout, || {
-            Ok((cluster.node(0).client().get("/v1/streams/jobs/info")?.json()["groups"] == idle)
+            Ok((super::released_members(
+                &cluster.node(0).client().get("/v1/streams/jobs/info")?.json(),
+            )["groups"]
+                == idle)
                 .then_some(()))
         })
     };

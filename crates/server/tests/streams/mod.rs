@@ -2,6 +2,7 @@
 
 mod jobs;
 mod listing;
+mod queues;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -16,6 +17,17 @@ use crate::eviction::metric;
 use crate::mixed_cluster;
 use crate::txn::{block_on, key, library};
 use crate::watch::post;
+
+/// The members of a stream's description that version 0.2.0 has too.
+pub(crate) fn released_members(info: &Value) -> Value {
+    let only = |all: &Value, names: &[&str]| {
+        Value::from_iter(names.iter().filter_map(|name| Some((*name, all.get(name)?.clone()))))
+    };
+    let mut released = only(info, &["name", "first_id", "last_id", "messages", "bytes"]);
+    let groups = info["groups"].as_array().into_iter().flatten();
+    released["groups"] = groups.map(|group| only(group, &["name", "pending", "backlog"])).collect();
+    released
+}
 
 #[test]
 fn messages_are_read_claimed_acknowledged_and_deleted() -> Result<()> {
@@ -80,7 +92,7 @@ fn messages_are_read_claimed_acknowledged_and_deleted() -> Result<()> {
             json!({"deleted": true})
         );
         let info = json!({"first_id": 1, "last_id": 3, "messages": 3, "bytes": (1 << 20) + 4, "groups": [{"name": "other", "pending": 2, "backlog": 1}]});
-        assert_eq!(client.get(&format!("{stream}/info"))?.json(), info);
+        assert_eq!(released_members(&client.get(&format!("{stream}/info"))?.json()), info);
         assert_eq!(client.call("DELETE", stream)?.json(), json!({"deleted": true}));
         assert_eq!(client.get(&format!("{stream}/info"))?.status, 404);
     }

@@ -60,7 +60,8 @@ pub(super) struct Consumers {
 /// The read with which a consumer waits for something to claim.
 fn wait(shard: ShardId) -> (Follow, Expected<StreamRead>) {
     let part = Some(StreamPart::Claimable(GROUP.into()));
-    let (follow, expected) = StreamRead { name: STREAM.into(), limit: 0, part }.to_shard(shard);
+    let (follow, expected) =
+        StreamRead { name: STREAM.into(), part, ..StreamRead::default() }.to_shard(shard);
     (Follow { wait: std::time::Duration::from_millis(500), ..follow }, expected)
 }
 
@@ -84,8 +85,12 @@ impl Consumers {
                 let id = self.appended.0 + 1;
                 let (value, identity) =
                     (id.to_string(), Identity::IdempotencyKey(format!("job.{id}").into()));
-                let operation =
-                    Operation::Append { key: key(STREAM), value: value.clone().into(), ttl: None };
+                let operation = Operation::Append {
+                    key: key(STREAM),
+                    value: value.clone().into(),
+                    ttl: None,
+                    delay: None,
+                };
                 if id.is_multiple_of(2) {
                     let operations = vec![
                         operation,

@@ -164,7 +164,7 @@ pub struct BatchRequest {
 /// One operation of a batch. The fields have the same meaning as in the single requests.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Operation {
-    #[prost(oneof = "operation::Op", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "operation::Op", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     pub op: ::core::option::Option<operation::Op>,
 }
 /// Nested message and enum types in `Operation`.
@@ -215,6 +215,19 @@ pub mod operation {
         pub ttl: ::core::option::Option<::prost_types::Duration>,
         #[prost(uint64, optional, tag = "3")]
         pub if_version: ::core::option::Option<u64>,
+    }
+    /// An append with a delay. It is a message of its own, so that an older node refuses it.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct DelayedAppend {
+        #[prost(bytes = "bytes", tag = "1")]
+        pub key: ::prost::bytes::Bytes,
+        #[prost(bytes = "bytes", tag = "2")]
+        pub value: ::prost::bytes::Bytes,
+        #[prost(message, optional, tag = "3")]
+        pub ttl: ::core::option::Option<::prost_types::Duration>,
+        /// No group receives the message before this time has passed.
+        #[prost(message, optional, tag = "4")]
+        pub delay: ::core::option::Option<::prost_types::Duration>,
     }
     /// A write with a condition other than `if_version`. It is a message of its own, so that an older node refuses it.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -271,6 +284,8 @@ pub mod operation {
         /// `key` names a stream. It has no `if_version`.
         #[prost(message, tag = "9")]
         Append(Put),
+        #[prost(message, tag = "10")]
+        DelayedAppend(DelayedAppend),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -984,4 +999,388 @@ pub struct Task {
     /// What the operator can do about it.
     #[prost(string, tag = "10")]
     pub remedy: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AppendRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub stream: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: ::prost::bytes::Bytes,
+    /// Not set: the message does not expire.
+    #[prost(message, optional, tag = "3")]
+    pub ttl: ::core::option::Option<::prost_types::Duration>,
+    /// No group receives the message before this time has passed. The delay must be shorter than `ttl`.
+    #[prost(message, optional, tag = "4")]
+    pub delay: ::core::option::Option<::prost_types::Duration>,
+    /// This and the following fields are as in PutRequest.
+    #[prost(string, tag = "5")]
+    pub idempotency_key: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "6")]
+    pub session: u64,
+    #[prost(uint64, tag = "7")]
+    pub sequence: u64,
+    #[prost(uint64, tag = "8")]
+    pub lowest_open: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StreamRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub stream: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GroupRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub stream: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub group: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeletedResponse {
+    /// False: there was nothing to delete.
+    #[prost(bool, tag = "1")]
+    pub deleted: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub stream: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub after: u64,
+    /// At most 1,000. 0: 100.
+    #[prost(uint32, tag = "3")]
+    pub limit: u32,
+    /// How long the call waits if there is no message; at most 60 s. The wait ends before the deadline of the call.
+    #[prost(message, optional, tag = "4")]
+    pub wait: ::core::option::Option<::prost_types::Duration>,
+    /// The generation of an earlier response. If the stream has another one, the call fails with the code `history_gone`. 0: any.
+    #[prost(uint64, tag = "5")]
+    pub generation: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub messages: ::prost::alloc::vec::Vec<StreamMessage>,
+    /// All messages before this id are gone.
+    #[prost(uint64, tag = "2")]
+    pub first_id: u64,
+    #[prost(uint64, tag = "3")]
+    pub last_id: u64,
+    /// Distinguishes the stream from earlier streams of its name. 0: the stream does not exist.
+    #[prost(uint64, tag = "4")]
+    pub generation: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StreamMessage {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StreamInfo {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub name: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub first_id: u64,
+    #[prost(uint64, tag = "3")]
+    pub last_id: u64,
+    /// The number of stored messages, and the size of their values.
+    #[prost(uint64, tag = "4")]
+    pub messages: u64,
+    #[prost(uint64, tag = "5")]
+    pub bytes: u64,
+    #[prost(uint64, tag = "6")]
+    pub generation: u64,
+    #[prost(enumeration = "Retention", tag = "7")]
+    pub retain: i32,
+    /// The messages that were appended with a delay, and that no group has received yet.
+    #[prost(uint64, tag = "8")]
+    pub delayed: u64,
+    #[prost(message, repeated, tag = "9")]
+    pub groups: ::prost::alloc::vec::Vec<GroupInfo>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GroupInfo {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The messages that were never delivered.
+    #[prost(uint64, tag = "2")]
+    pub backlog: u64,
+    /// The messages that were claimed and not acknowledged.
+    #[prost(uint64, tag = "3")]
+    pub pending: u64,
+    /// The messages that were given back, and will be delivered again.
+    #[prost(uint64, tag = "4")]
+    pub waiting: u64,
+    #[prost(uint64, tag = "5")]
+    pub dead: u64,
+    /// The messages that expired or were trimmed before the group had finished them.
+    #[prost(uint64, tag = "6")]
+    pub missed: u64,
+    /// For how long the oldest message that could be delivered has been waiting.
+    #[prost(message, optional, tag = "7")]
+    pub oldest_waiting: ::core::option::Option<::prost_types::Duration>,
+    /// 0: no limit.
+    #[prost(uint64, tag = "8")]
+    pub max_deliveries: u64,
+    #[prost(message, optional, tag = "9")]
+    pub backoff: ::core::option::Option<::prost_types::Duration>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListStreamsRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// At most 100. 0: 100.
+    #[prost(uint32, tag = "2")]
+    pub limit: u32,
+    /// The `next_after` of the previous page.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub after: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListStreamsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub streams: ::prost::alloc::vec::Vec<StreamInfo>,
+    /// Empty: this is the last page.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub next_after: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetRetentionRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub stream: ::prost::bytes::Bytes,
+    #[prost(enumeration = "Retention", tag = "2")]
+    pub retain: i32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetRetentionResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrimRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub stream: ::prost::bytes::Bytes,
+    /// As in PutRequest.
+    #[prost(string, tag = "4")]
+    pub idempotency_key: ::prost::alloc::string::String,
+    #[prost(oneof = "trim_request::Bound", tags = "2, 3")]
+    pub bound: ::core::option::Option<trim_request::Bound>,
+}
+/// Nested message and enum types in `TrimRequest`.
+pub mod trim_request {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Bound {
+        /// Removes the messages with lower ids.
+        #[prost(uint64, tag = "2")]
+        Before(u64),
+        /// Keeps so many of the newest messages.
+        #[prost(uint64, tag = "3")]
+        Keep(u64),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrimResponse {
+    #[prost(uint64, tag = "1")]
+    pub trimmed: u64,
+    #[prost(uint64, tag = "2")]
+    pub first_id: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfigureGroupRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub stream: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub group: ::prost::alloc::string::String,
+    /// A message is dead after so many deliveries. 0: no limit.
+    #[prost(uint64, tag = "5")]
+    pub max_deliveries: u64,
+    /// The pause after the first failed delivery. The pause doubles with each delivery, up to one hour.
+    #[prost(message, optional, tag = "6")]
+    pub backoff: ::core::option::Option<::prost_types::Duration>,
+    /// Where a new group begins. Not set: at the oldest message.
+    #[prost(oneof = "configure_group_request::Start", tags = "3, 4")]
+    pub start: ::core::option::Option<configure_group_request::Start>,
+}
+/// Nested message and enum types in `ConfigureGroupRequest`.
+pub mod configure_group_request {
+    /// Where a new group begins. Not set: at the oldest message.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Start {
+        /// True: after the newest message.
+        #[prost(bool, tag = "3")]
+        AtEnd(bool),
+        /// The first id to deliver.
+        #[prost(uint64, tag = "4")]
+        AtId(u64),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfigureGroupResponse {
+    /// False: the group existed.
+    #[prost(bool, tag = "1")]
+    pub created: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClaimRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub stream: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub group: ::prost::alloc::string::String,
+    /// At most 1,000. 0: 1.
+    #[prost(uint32, tag = "3")]
+    pub limit: u32,
+    /// Not set: 30 s.
+    #[prost(message, optional, tag = "4")]
+    pub lease: ::core::option::Option<::prost_types::Duration>,
+    /// As in ReadRequest.
+    #[prost(message, optional, tag = "5")]
+    pub wait: ::core::option::Option<::prost_types::Duration>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ClaimResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub deliveries: ::prost::alloc::vec::Vec<Delivery>,
+    /// The ids of pending messages that the claim has found expired or trimmed.
+    #[prost(uint64, repeated, tag = "2")]
+    pub expired: ::prost::alloc::vec::Vec<u64>,
+    /// As in GroupInfo.
+    #[prost(uint64, tag = "3")]
+    pub missed: u64,
+    /// The backoff of the group. It is set with each delivery if the cluster can extend leases and release messages.
+    #[prost(message, optional, tag = "4")]
+    pub backoff: ::core::option::Option<::prost_types::Duration>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Delivery {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: ::prost::bytes::Bytes,
+    #[prost(string, tag = "3")]
+    pub receipt: ::prost::alloc::string::String,
+    /// How often the message was claimed.
+    #[prost(uint64, tag = "4")]
+    pub deliveries: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AckRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub stream: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub group: ::prost::alloc::string::String,
+    /// 1 to 1,000 receipts.
+    #[prost(string, repeated, tag = "3")]
+    pub receipts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// As in PutRequest.
+    #[prost(string, tag = "4")]
+    pub idempotency_key: ::prost::alloc::string::String,
+}
+/// The first fields are as in AckRequest.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExtendRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub stream: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "3")]
+    pub receipts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "4")]
+    pub idempotency_key: ::prost::alloc::string::String,
+    /// From now. Not set: 30 s.
+    #[prost(message, optional, tag = "5")]
+    pub lease: ::core::option::Option<::prost_types::Duration>,
+}
+/// The first fields are as in AckRequest.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub stream: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "3")]
+    pub receipts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "4")]
+    pub idempotency_key: ::prost::alloc::string::String,
+    /// Not set: the backoff of the group.
+    #[prost(message, optional, tag = "5")]
+    pub delay: ::core::option::Option<::prost_types::Duration>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IdsRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub stream: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub group: ::prost::alloc::string::String,
+    /// 1 to 1,000 ids.
+    #[prost(uint64, repeated, tag = "3")]
+    pub ids: ::prost::alloc::vec::Vec<u64>,
+    /// As in PutRequest.
+    #[prost(string, tag = "4")]
+    pub idempotency_key: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FoundResponse {
+    /// One for each receipt or id. False: the receipt is outdated, or the group has no such message.
+    #[prost(bool, repeated, tag = "1")]
+    pub found: ::prost::alloc::vec::Vec<bool>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListDeliveriesRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub stream: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub group: ::prost::alloc::string::String,
+    /// At most 1,000. 0: 100.
+    #[prost(uint32, tag = "3")]
+    pub limit: u32,
+    /// The `next_after` of the previous page.
+    #[prost(uint64, tag = "4")]
+    pub after: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListDeliveriesResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub items: ::prost::alloc::vec::Vec<list_deliveries_response::Item>,
+    /// 0: this is the last page.
+    #[prost(uint64, tag = "2")]
+    pub next_after: u64,
+}
+/// Nested message and enum types in `ListDeliveriesResponse`.
+pub mod list_deliveries_response {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Item {
+        #[prost(uint64, tag = "1")]
+        pub id: u64,
+        #[prost(uint64, tag = "2")]
+        pub deliveries: u64,
+        /// Of a pending message: what is left of its lease.
+        #[prost(message, optional, tag = "3")]
+        pub lease: ::core::option::Option<::prost_types::Duration>,
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Retention {
+    /// A message stays until it expires or is trimmed.
+    All = 0,
+    /// A message is also removed once every group has finished it.
+    Unacknowledged = 1,
+}
+impl Retention {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::All => "RETENTION_ALL",
+            Self::Unacknowledged => "RETENTION_UNACKNOWLEDGED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RETENTION_ALL" => Some(Self::All),
+            "RETENTION_UNACKNOWLEDGED" => Some(Self::Unacknowledged),
+            _ => None,
+        }
+    }
 }

@@ -243,7 +243,7 @@ fn kind_of(request: &v1::PipeRequest) -> OperationKind {
         Some(Op::Increment(_)) => OperationKind::Increment,
         Some(Op::Expire(_)) => OperationKind::Expire,
         Some(Op::Publish(_)) => OperationKind::Publish,
-        Some(Op::Append(_)) => OperationKind::Append,
+        Some(Op::Append(_) | Op::DelayedAppend(_)) => OperationKind::Append,
         Some(Op::Conditional(conditional)) => match conditional.op {
             Some(conditional::Op::Delete(_)) => OperationKind::Delete,
             Some(conditional::Op::Increment(_)) => OperationKind::Increment,

@@ -20,12 +20,12 @@ use serde::de::{Deserialize, Deserializer, Error, SeqAccess, Visitor};
 use super::json_body;
 use super::member::Member;
 use super::object::{Object, refuse_text};
-use crate::http::routes::kv;
+use crate::http::routes::{kv, messages};
 use crate::rules::operation::{
     check_ttl, check_value, condition_of, condition_of_existence, condition_of_value, refuse_key,
-    step_of, stream_name,
+    step_of,
 };
-use crate::rules::{batch, txn};
+use crate::rules::{batch, streams, txn};
 
 /// Base64 of requests: with padding or without.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -155,6 +155,8 @@ struct OperationMembers<'a> {
     #[serde(borrow)]
     ttl_ms: Option<Member<'a>>,
     #[serde(borrow)]
+    delay: Option<Member<'a>>,
+    #[serde(borrow)]
     if_version: Option<Member<'a>>,
     #[serde(borrow)]
     if_exists: Option<Member<'a>>,
@@ -191,6 +193,7 @@ struct OperationRequest<'a> {
     value_b64: Option<Cow<'a, str>>,
     ttl: Option<Cow<'a, str>>,
     ttl_ms: Option<u64>,
+    delay: Option<Cow<'a, str>>,
     if_version: Option<u64>,
     if_exists: Option<bool>,
     if_value: Option<Cow<'a, str>>,
@@ -238,6 +241,7 @@ impl<'a> OperationRequest<'a> {
             value_b64: text("value_b64", members.value_b64)?,
             ttl: text("ttl", members.ttl)?,
             ttl_ms: whole("ttl_ms", members.ttl_ms)?,
+            delay: text("delay", members.delay)?,
             if_version: whole("if_version", members.if_version)?,
             if_exists: members.if_exists.map(exists).transpose()?,
             if_value: text("if_value", members.if_value)?,
@@ -263,6 +267,7 @@ impl OperationRequest<'_> {
             ("value", value.is_some(), matches!(self.op, Kind::Put | Kind::Publish | Kind::Append)),
             ("ttl", self.ttl.is_some(), has_ttl),
             ("ttl_ms", self.ttl_ms.is_some(), has_ttl),
+            ("delay", self.delay.is_some(), matches!(self.op, Kind::Append)),
             ("if_version", self.if_version.is_some(), has_condition),
             ("if_exists", self.if_exists.is_some(), has_condition),
             ("if_value", if_value.is_some(), has_condition),
@@ -283,11 +288,11 @@ impl OperationRequest<'_> {
         };
         Ok(match self.op {
             Kind::Publish => Operation::Publish { key, value: needed("publish")? },
-            Kind::Append => Operation::Append {
-                key: stream_name(key)?,
-                value: needed("append")?,
-                ttl: ttl_of(ttl)?,
-            },
+            Kind::Append => {
+                let delay =
+                    self.delay.map(|text| messages::parse_time(&text, "delay")).transpose()?;
+                streams::append(key, needed("append")?, ttl_of(ttl)?, delay)?
+            }
             Kind::Get => Operation::Get { key },
             Kind::Check if condition == Condition::Always => {
                 return Err(invalid("it needs if_version, if_exists or if_value".to_owned()));

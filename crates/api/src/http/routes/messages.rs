@@ -4,34 +4,36 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Method;
+use http::header::CONTENT_TYPE;
 use ringfort_request::{
-    Ack, Claim, Code, Consume, ConsumeStep, Done, GROUP_BYTES_MAX, MESSAGES_MAX, Message, Messages,
-    Operation, Receipt, Refusal, Write,
+    Claim, Code, Done, GroupPage, Identity, MESSAGES_MAX, Message, Messages, Operation, Receipt,
+    Refusal, Write,
 };
 use ringfort_types::parse_duration;
 use serde_json::json;
 
 use super::kv::{key_of_path, parse_ttl};
+use super::queues::{self, Change};
 use super::relay;
 use super::route::StreamRoute;
 use crate::consumers::Consumer;
+use crate::http::connection::link::OpenRequest;
+use crate::http::protobuf;
 use crate::http::request::call::Call;
 use crate::http::request::head::Head;
-use crate::http::request::object::Object;
 use crate::http::request::query::{Query, shown};
 use crate::http::request::upload::Arriving;
 use crate::http::request::{json_body, percent};
+use crate::http::response::body::Body;
 use crate::http::response::json::BytesWriter;
 use crate::http::response::pieces::{self, Document, Step};
 use crate::http::response::reply::{Content, Reply};
 use crate::rules::admission::Limit;
 use crate::rules::operation::stream_name;
 use crate::rules::outcome::{lost_answer, mixed_up};
-use crate::{Backend, Budget, HttpApi, Keys, OperationKind};
-
-const WAIT_MAX: Duration = Duration::from_secs(60);
-const LEASE_DEFAULT: &str = "30s";
-const READ_LIMIT_DEFAULT: u32 = 100;
+use crate::rules::streams::{self, LIMIT_DEFAULT, WAIT_MAX, invalid};
+use crate::watchers::Place;
+use crate::{Backend, Budget, HttpApi, Keys, OperationKind, grpc};
 
 /// Sends the body to a channel, or to a stream.
 pub(super) async fn send<B: Keys>(
@@ -48,12 +50,16 @@ pub(super) async fn send<B: Keys>(
     let query = Query::parse(call.parts.uri.query(), parameters)?;
     let ttl =
         query.text("ttl")?.map(|text| parse_ttl(text, "the query parameter ttl")).transpose()?;
+    let delay = query
+        .text("delay")?
+        .map(|text| parse_time(text, "the query parameter delay"))
+        .transpose()?;
     let (key, identity) = (key_of_path(name)?, head.identity()?);
     let upload =
         body.read(backend, Limit::of_value(backend.limits()), call.deadline(&head)).await?;
     let value = upload.bytes.clone();
     let operation = if is_stream {
-        Operation::Append { key: stream_name(key)?, value, ttl }
+        streams::append(key, value, ttl, delay)?
     } else {
         Operation::Publish { key, value }
     };
@@ -76,58 +82,71 @@ pub(super) async fn serve<B: Backend>(
     body: &mut Arriving,
 ) -> Result<Reply, Refusal> {
     let (backend, head) = (&*api.backend, Head::parse(&call.parts.headers)?);
-    head.refuse_identity()?;
+    let identity = match route {
+        StreamRoute::Step(..) | StreamRoute::Trim(_) => head.identity()?,
+        _ => head.refuse_identity().map(|()| Identity::None)?,
+    };
+    if let Identity::Session { .. } = identity {
+        return Err(invalid("this request takes an Idempotency-Key, but no Ringfort-Session"));
+    }
     head.refuse_conditions()?;
     let query = Query::parse(call.parts.uri.query(), parameters)?;
     let wait = wait_of(&query)?;
-    let _places = if wait.is_zero() {
-        None
-    } else {
-        Some((api.options.watchers.enter()?, call.link.open_stream()?))
-    };
-    if !wait.is_zero() {
-        call.progress.kind.set(OperationKind::Wait);
-    }
+    let _places = begin_wait(api, call, wait)?;
     if let Some(upstream) = backend.upstream() {
         let is_claim = matches!(route, StreamRoute::Claim(..));
         return relay::of_stream(backend, upstream, call, &head, (body, wait), is_claim).await;
     }
-    let (name, group) = match route {
-        StreamRoute::Messages(name) | StreamRoute::Info(name) => (name, Bytes::new()),
-        StreamRoute::Group(name, group)
-        | StreamRoute::Claim(name, group)
-        | StreamRoute::Ack(name, group) => (name, group_of(group)?),
-    };
-    let (name, base64, deadline) =
-        (stream_name(key_of_path(name)?)?, query.base64()?, call.deadline(&head));
-    let mut receipts = Vec::new();
-    match route {
-        StreamRoute::Ack(..) => {
-            receipts = receipts_of(
-                &json_body::read(backend, &head, body, relay::LIMIT, deadline).await?.bytes,
-            )?;
+    let (name, group) = route.names();
+    let group = group
+        .map(|raw| streams::group(percent::decode(raw).unwrap_or_default()))
+        .transpose()?
+        .unwrap_or_default();
+    let (name, deadline) = (stream_name(key_of_path(name)?)?, call.deadline(&head));
+    let is_delete = call.parts.method == Method::DELETE;
+    let change = match route {
+        StreamRoute::Claim(..) => {
+            json_body::expect_empty(backend, &head, body, deadline).await.map(|()| None)?
         }
-        StreamRoute::Claim(..) => json_body::expect_empty(backend, &head, body, deadline).await?,
-        _ => body.expect_none(backend, deadline).await?,
-    }
-    let (after, limit) =
-        (number(&query, "after", 0..=u64::MAX)?, number(&query, "limit", 1..=MESSAGES_MAX)?);
-    let lease = parse_ttl(
-        query.text("lease")?.filter(|text| !text.is_empty()).unwrap_or(LEASE_DEFAULT),
-        "the query parameter lease",
-    )?;
+        _ if is_delete || call.parts.method.is_safe() => {
+            body.expect_none(backend, deadline).await.map(|()| None)?
+        }
+        _ => Some(Change::parse(
+            route,
+            &json_body::read(backend, &head, body, relay::LIMIT, deadline).await?.bytes,
+        )?),
+    };
     let context = call.hand_over(backend, &head).await?;
     let _lookout = (!wait.is_zero()).then(|| call.link.lookout.begin());
     let consumer = Consumer { backend, access: &call.access, link: call.link, context, name, wait };
+    if let Some(change) = change {
+        return change.execute(&consumer, group, identity).await;
+    }
+    let (limit, base64) = (number(&query, "limit", 1..=MESSAGES_MAX)?, query.base64()?);
     match route {
-        StreamRoute::Messages(_) | StreamRoute::Group(..)
-            if call.parts.method == Method::DELETE =>
-        {
-            Ok(reply(&json!({ "deleted": consumer.delete(group).await? })))
+        _ if is_delete => Ok(reply(&json!({ "deleted": consumer.delete(group).await? }))),
+        StreamRoute::Claim(..) => {
+            let lease = query.text("lease")?.filter(|text| !text.is_empty());
+            let lease =
+                lease.map(|text| parse_ttl(text, "the query parameter lease")).transpose()?;
+            let claim = Claim { limit: limit.unwrap_or(1), lease_ms: streams::lease_ms(lease) };
+            let claimed = consumer.claim(group, claim).await?;
+            let rest = rest_of_claim(&claimed);
+            items(&backend.budget().overdrawn(), claimed.items, rest, base64).map_err(lost_answer)
         }
-        StreamRoute::Messages(_) | StreamRoute::Group(..) => {
-            let read =
-                consumer.read(after.unwrap_or(0), limit.unwrap_or(READ_LIMIT_DEFAULT)).await?;
+        StreamRoute::Pending(..) | StreamRoute::Dead(..) => {
+            let page =
+                GroupPage { group, after: number(&query, "cursor", 0..=u64::MAX)?.unwrap_or(0) };
+            let of_dead = matches!(route, StreamRoute::Dead(..));
+            let listed = consumer.list(page, limit.unwrap_or(LIMIT_DEFAULT), of_dead).await?;
+            let document = Bytes::from(queues::page(&listed, of_dead).to_string() + "\n");
+            Ok(Reply::new(Content::Json, Body::Full(backend.budget().share(document)?)))
+        }
+        StreamRoute::Info(_) => Ok(reply(&info(&consumer.info().await?))),
+        _ => {
+            let [after, generation] = ["after", "generation"]
+                .map(|name| number(&query, name, 0..=u64::MAX).map(Option::unwrap_or_default));
+            let read = consumer.read(after?, limit.unwrap_or(LIMIT_DEFAULT), generation?).await?;
             let rest = format!(
                 r#","first_id":{},"last_id":{},"generation":{}"#,
                 read.first_id.max(1),
@@ -136,48 +155,82 @@ pub(super) async fn serve<B: Backend>(
             );
             items(&backend.budget(), read.items, rest, base64)
         }
-        StreamRoute::Info(_) => Ok(reply(&info(&consumer.info().await?))),
-        StreamRoute::Claim(..) => {
-            let claim = Claim {
-                limit: limit.unwrap_or(1),
-                lease_ms: u64::try_from(lease.as_millis()).unwrap_or(u64::MAX),
-            };
-            let claimed = consumer.claim(group, claim).await?;
-            let rest = if claimed.expired.is_empty() {
-                String::new()
-            } else {
-                format!(r#","expired":{}"#, json!(claimed.expired))
-            };
-            items(&backend.budget().overdrawn(), claimed.items, rest, base64).map_err(lost_answer)
-        }
-        StreamRoute::Ack(..) => {
-            let found = consumer
-                .write(Consume { group, step: Some(ConsumeStep::Ack(Ack { receipts })) })
-                .await?
-                .found;
-            let old = json!({"status": 412, "code": Code::PreconditionFailed.as_str(), "detail": "no pending delivery has this receipt"});
-            let results: Vec<_> = found
-                .into_iter()
-                .map(|found| if found { json!({"status": 200}) } else { old.clone() })
-                .collect();
-            Ok(reply(&json!({ "results": results })))
-        }
     }
 }
 
-fn invalid(detail: String) -> Refusal {
-    Refusal::not_applied(Code::InvalidArgument, detail)
+/// Answers a call of the gRPC service `Streams` that a router has passed on. Request and answer are the call's messages.
+pub(super) async fn serve_gateway<B: Backend>(
+    api: &HttpApi<B>,
+    call: &Call<'_>,
+    parameters: &[&'static str],
+    body: &mut Arriving,
+) -> Result<Reply, Refusal> {
+    let (backend, head) = (&*api.backend, Head::parse(&call.parts.headers)?);
+    if backend.upstream().is_some() || !protobuf::is_named(&call.parts.headers, CONTENT_TYPE) {
+        let detail =
+            "only routers use this request: to append a message, POST to /v1/streams/{name}";
+        return Err(Refusal::not_applied(Code::UnsupportedMediaType, detail));
+    }
+    let query = Query::parse(call.parts.uri.query(), parameters)?;
+    let (method, wait) = (query.text("method")?.unwrap_or_default(), wait_of(&query)?);
+    let _places = begin_wait(api, call, wait)?;
+    let upload = body.read(backend, relay::LIMIT, call.deadline(&head)).await?;
+    let context = call.hand_over(backend, &head).await?;
+    let _lookout = (!wait.is_zero()).then(|| call.link.lookout.begin());
+    let caller =
+        grpc::StreamsCaller { backend, access: &call.access, link: call.link, context, wait };
+    let answer = caller.execute(method, upload.bytes.clone()).await?;
+    let answer = backend.budget().overdrawn().share(answer.into()).map_err(lost_answer)?;
+    Ok(Reply::new(Content::Protobuf, Body::Full(answer)))
+}
+
+/// A request that waits counts as a watcher for as long as the result is kept.
+fn begin_wait<'a, B: Backend>(
+    api: &HttpApi<B>,
+    call: &Call<'a>,
+    wait: Duration,
+) -> Result<Option<(Place, OpenRequest<'a>)>, Refusal> {
+    if wait.is_zero() {
+        return Ok(None);
+    }
+    let places = (api.options.watchers.enter()?, call.link.open_stream()?);
+    call.progress.kind.set(OperationKind::Wait);
+    Ok(Some(places))
+}
+
+/// The members of a claim's answer that follow its items.
+fn rest_of_claim(claimed: &Messages) -> String {
+    let group = claimed.groups.first();
+    let members = [
+        (
+            "backoff_ms",
+            group.filter(|_| !claimed.items.is_empty()).map(|group| json!(group.backoff_ms)),
+        ),
+        ("missed", group.filter(|group| group.missed > 0).map(|group| json!(group.missed))),
+        ("expired", (!claimed.expired.is_empty()).then(|| json!(claimed.expired))),
+    ];
+    members
+        .iter()
+        .filter_map(|(name, value)| Some(format!(r#","{name}":{}"#, value.as_ref()?)))
+        .collect()
+}
+
+/// Parses a time that may be 0. `name` is the parameter or the member that has it.
+pub(crate) fn parse_time(text: &str, name: &str) -> Result<Duration, Refusal> {
+    if text == "0" {
+        return Ok(Duration::ZERO);
+    }
+    parse_duration(text).map_err(|error| invalid(format!("{name}: {error}")))
 }
 
 fn wait_of(query: &Query) -> Result<Duration, Refusal> {
-    let Some(text) = query.text("wait")?.filter(|text| !matches!(*text, "" | "0")) else {
+    let Some(text) = query.text("wait")?.filter(|text| !text.is_empty()) else {
         return Ok(Duration::ZERO);
     };
-    let wait = parse_duration(text)
-        .map_err(|error| invalid(format!("the query parameter wait: {error}")))?;
+    let wait = parse_time(text, "the query parameter wait")?;
     (wait <= WAIT_MAX)
         .then_some(wait)
-        .ok_or_else(|| invalid("the query parameter wait is at most 60s".into()))
+        .ok_or_else(|| invalid("the query parameter wait is at most 60s"))
 }
 
 /// An empty parameter is none.
@@ -198,41 +251,34 @@ pub(super) fn number<T: std::str::FromStr + PartialOrd + std::fmt::Display>(
     text.parse().ok().filter(|number| range.contains(number)).map(Some).ok_or_else(wrong)
 }
 
-fn group_of(raw: &str) -> Result<Bytes, Refusal> {
-    let group = percent::decode(raw).ok().filter(|group| {
-        (1..=GROUP_BYTES_MAX).contains(&group.len()) && str::from_utf8(group).is_ok()
-    });
-    group.ok_or_else(|| {
-        invalid(format!("the name of a group is 1 to {GROUP_BYTES_MAX} bytes of UTF-8"))
-    })
-}
-
-fn receipts_of(body: &Bytes) -> Result<Vec<Receipt>, Refusal> {
-    #[derive(serde::Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Receipts {
-        receipts: Vec<String>,
-    }
-
-    let Object(Receipts { receipts }) =
-        json_body::parse(body, "the body is not a list of receipts")?;
-    if !(1..=MESSAGES_MAX as usize).contains(&receipts.len()) {
-        return Err(invalid(format!("an acknowledgement has 1 to {MESSAGES_MAX} receipts")));
-    }
-    let parse = |(position, text): (usize, &String)| {
-        text.parse()
-            .map_err(|_| invalid(format!("receipts[{position}] is not the receipt of a claim")))
-    };
-    receipts.iter().enumerate().map(parse).collect()
-}
-
-fn reply(document: &serde_json::Value) -> Reply {
+pub(super) fn reply(document: &serde_json::Value) -> Reply {
     Reply::json(document.to_string().into_bytes())
 }
 
 pub(super) fn info(info: &Messages) -> serde_json::Value {
-    let groups = info.groups.iter().map(|group| json!({"name": String::from_utf8_lossy(&group.name), "pending": group.pending, "backlog": group.backlog}));
-    json!({"first_id": info.first_id, "last_id": info.last_id, "messages": info.count, "bytes": info.bytes, "groups": Vec::from_iter(groups)})
+    let groups = info.groups.iter().map(|group| {
+        json!({
+            "name": String::from_utf8_lossy(&group.name),
+            "backlog": group.backlog,
+            "pending": group.pending,
+            "waiting": group.waiting,
+            "dead": group.dead,
+            "missed": group.missed,
+            "oldest_waiting_ms": group.oldest_waiting_ms,
+            "max_deliveries": Some(group.max_deliveries).filter(|max| *max > 0),
+            "backoff_ms": group.backoff_ms,
+        })
+    });
+    json!({
+        "first_id": info.first_id,
+        "last_id": info.last_id,
+        "generation": info.generation,
+        "messages": info.count,
+        "bytes": info.bytes,
+        "delayed": info.delayed,
+        "retain": queues::retention_name(info.removes_finished),
+        "groups": Vec::from_iter(groups),
+    })
 }
 
 fn items(
@@ -265,7 +311,7 @@ impl Document for ItemsDocument {
     fn write_next(&mut self, out: &mut Vec<u8>) -> Step {
         let previous = self.previous.take();
         out.extend_from_slice(previous.as_deref().unwrap_or(r#"{"items":["#).as_bytes());
-        let Some(Message { id, value, claim, deliveries }) = self.items.next() else {
+        let Some(Message { id, value, claim, deliveries, .. }) = self.items.next() else {
             out.extend_from_slice(format!("]{}}}", self.rest).as_bytes());
             return Step::End;
         };

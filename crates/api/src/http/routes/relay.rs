@@ -19,7 +19,7 @@ use crate::http::request::head::Head;
 use crate::http::request::query::without_plus;
 use crate::http::request::upload::Arriving;
 use crate::http::response::body::Body;
-use crate::http::response::reply::{Content, Reply};
+use crate::http::response::reply::{Content, REPLAYED, Reply};
 use crate::rules::admission::Limit;
 use crate::rules::outcome::lost_answer;
 use crate::upstream::{Upstream, refusal_of};
@@ -27,9 +27,11 @@ use crate::upstream::{Upstream, refusal_of};
 /// The largest body that any of these routes takes.
 pub(super) const LIMIT: Limit = Limit { part: "body", bytes_max: 64 << 10, setting: "fixed" };
 
-/// The only headers of a client that a node gets. None of them concerns framing or identity.
+/// The headers of a client that a node gets with every route. None of them concerns framing or identity.
 const PASSED_ON: [HeaderName; 5] =
     [CONTENT_ENCODING, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH, ORIGIN];
+
+const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// Answers a request with the answer of a node.
 pub(crate) async fn serve<B: Serving>(
@@ -79,8 +81,10 @@ pub(super) async fn of_stream<B: Serving>(
     context.deadline = context.deadline + wait;
     let _lookout = (!wait.is_zero()).then(|| call.link.lookout.begin());
     let relay = async |context: &Context| {
-        let mut response =
-            upstream.relay(context, None, request(call.parts, upload.bytes.clone()), wait).await?;
+        let mut request = request(call.parts, upload.bytes.clone());
+        let key = call.parts.headers.get(IDEMPOTENCY_KEY).cloned();
+        request.headers_mut().extend(key.map(|key| (IDEMPOTENCY_KEY, key)));
+        let mut response = upstream.relay(context, None, request, wait).await?;
         if call.progress.may_write {
             let body = std::mem::take(response.body_mut());
             *response.body_mut() = backend.budget().overdrawn().share(body).map_err(lost_answer)?;
@@ -145,6 +149,7 @@ fn reply(response: Response<Bytes>) -> Result<Reply, Refusal> {
         etag: tag.map(Version),
         location: head.headers.remove(LOCATION),
         is_relayed: true,
+        replayed: head.headers.contains_key(REPLAYED),
         ..Reply::new(content, body)
     })
 }

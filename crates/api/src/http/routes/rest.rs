@@ -69,6 +69,9 @@ impl<B: Backend> HttpApi<B> {
             Route::Stream(route) => {
                 return Box::pin(messages::serve(self, call, route, parameters, body)).await;
             }
+            Route::Streams if call.parts.method == Method::POST => {
+                return Box::pin(messages::serve_gateway(self, call, parameters, body)).await;
+            }
             Route::Streams => {
                 return Box::pin(super::stream_list::serve(backend, call, parameters, body)).await;
             }

@@ -102,7 +102,21 @@ pub(crate) enum StreamRoute<'a> {
     Info(&'a str),
     Group(&'a str, &'a str),
     Claim(&'a str, &'a str),
-    Ack(&'a str, &'a str),
+    Settings(&'a str),
+    Trim(&'a str),
+    Pending(&'a str, &'a str),
+    Dead(&'a str, &'a str),
+    Step(&'a str, &'a str, GroupStep),
+}
+
+/// A POST that changes some messages of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GroupStep {
+    Ack,
+    Extend,
+    Release,
+    Retry,
+    Discard,
 }
 
 /// A route under `/v1/auth`. Names are as they stand in the path.
@@ -243,11 +257,7 @@ impl<'a> Route<'a> {
             Self::Watch => &table::WATCH,
             Self::Channels => &table::CHANNELS,
             Self::Channel(_) => &table::CHANNEL,
-            Self::Stream(StreamRoute::Messages(_)) => &table::STREAM,
-            Self::Stream(StreamRoute::Info(_)) => &table::STREAM_INFO,
-            Self::Stream(StreamRoute::Group(..)) => &table::GROUP,
-            Self::Stream(StreamRoute::Claim(..)) => &table::CLAIM,
-            Self::Stream(StreamRoute::Ack(..)) => &table::ACK,
+            Self::Stream(route) => route.info(),
             Self::Streams => &table::STREAMS,
             Self::Sessions => &table::SESSIONS,
             Self::Overview => &table::OVERVIEW,
@@ -280,13 +290,54 @@ impl<'a> Route<'a> {
 }
 
 impl<'a> StreamRoute<'a> {
+    /// The names of the stream and of the group.
+    pub(crate) fn names(self) -> (&'a str, Option<&'a str>) {
+        match self {
+            Self::Messages(name) | Self::Info(name) | Self::Settings(name) | Self::Trim(name) => {
+                (name, None)
+            }
+            Self::Group(name, group)
+            | Self::Claim(name, group)
+            | Self::Pending(name, group)
+            | Self::Dead(name, group)
+            | Self::Step(name, group, _) => (name, Some(group)),
+        }
+    }
+
+    fn info(self) -> &'static RouteInfo {
+        match self {
+            Self::Messages(_) => &table::STREAM,
+            Self::Info(_) => &table::STREAM_INFO,
+            Self::Settings(_) => &table::STREAM_SETTINGS,
+            Self::Trim(_) => &table::TRIM,
+            Self::Group(..) => &table::GROUP,
+            Self::Claim(..) => &table::CLAIM,
+            Self::Pending(..) => &table::PENDING,
+            Self::Dead(..) => &table::DEAD,
+            Self::Step(.., GroupStep::Ack) => &table::ACK,
+            Self::Step(.., GroupStep::Extend) => &table::EXTEND,
+            Self::Step(.., GroupStep::Release) => &table::RELEASE,
+            Self::Step(.., GroupStep::Retry) => &table::RETRY,
+            Self::Step(.., GroupStep::Discard) => &table::DISCARD,
+        }
+    }
+
     fn find(rest: &'a str) -> Result<Self, Refusal> {
         Ok(match Vec::from_iter(rest.splitn(5, '/'))[..] {
             [name] => Self::Messages(name),
             [name, "info"] => Self::Info(name),
             [name, "groups", group] => Self::Group(name, group),
             [name, "groups", group, "claim"] => Self::Claim(name, group),
-            [name, "groups", group, "ack"] => Self::Ack(name, group),
+            [name, "settings"] => Self::Settings(name),
+            [name, "trim"] => Self::Trim(name),
+            [name, "groups", group, "pending"] => Self::Pending(name, group),
+            [name, "groups", group, "dead"] => Self::Dead(name, group),
+            [name, "groups", group, "ack"] => Self::Step(name, group, GroupStep::Ack),
+            [name, "groups", group, "extend"] => Self::Step(name, group, GroupStep::Extend),
+            [name, "groups", group, "release"] => Self::Step(name, group, GroupStep::Release),
+            [name, "groups", group, "retry"] => Self::Step(name, group, GroupStep::Retry),
+            [name, "groups", group, "discard"] => Self::Step(name, group, GroupStep::Discard),
+
             _ => {
                 return Err(Refusal::new(
                     Code::RouteNotFound,

@@ -100,8 +100,12 @@ impl Marks {
         let (positions, _) = self.wanted.take_if(is_due)?;
         let value = Token::new(0, 0, Vec::new(), &positions).encode_to_vec().into();
         (self.writing, self.begun) = (Some(positions), now);
-        let operation =
-            Operation::Append { key: stream(), value, ttl: Some(2 * (self.age_max + GRACE)) };
+        let operation = Operation::Append {
+            key: stream(),
+            value,
+            ttl: Some(2 * (self.age_max + GRACE)),
+            delay: None,
+        };
         Some(Request::Write(Write { operation, identity: Identity::None }))
     }
 

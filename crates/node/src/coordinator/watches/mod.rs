@@ -533,6 +533,7 @@ impl Hub {
                 name: marks::stream().to_bytes(),
                 limit: 1,
                 part: Some(StreamPart::After(token.mark - 1)),
+                generation: 0,
             };
             requests.push(follow(
                 now,

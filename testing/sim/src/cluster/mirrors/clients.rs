@@ -48,6 +48,7 @@ pub(super) fn operations(number: usize, client: usize) -> Vec<Operation> {
         1 => all.push(Operation::Delete { key: key(own), condition: condition() }),
         2 => all.push(put(own, None)),
         3 => all.push(Operation::Append {
+            delay: None,
             key: key(STREAM.into()),
             value: n.to_string().into(),
             ttl: None,

@@ -96,19 +96,24 @@ pub(super) const CHANNEL: RouteInfo = RouteInfo {
 
 const STREAMS_PARAMETERS: &[&str] = &["prefix", "limit", "cursor", "encoding"];
 
-pub(super) const STREAMS: RouteInfo = get(
-    "/v1/streams",
-    Permission::Keys,
-    &[("GET", STREAMS_PARAMETERS), ("HEAD", STREAMS_PARAMETERS)],
-);
+pub(super) const STREAMS: RouteInfo = RouteInfo {
+    path: "/v1/streams",
+    permission: Permission::Keys,
+    allow: "GET, HEAD, POST",
+    methods: &[
+        ("GET", STREAMS_PARAMETERS),
+        ("HEAD", STREAMS_PARAMETERS),
+        ("POST", &["method", "wait"]),
+    ],
+};
 
 pub(super) const STREAM: RouteInfo = RouteInfo {
     path: "/v1/streams/{name}",
     permission: Permission::Keys,
     allow: "GET, POST, DELETE",
     methods: &[
-        ("GET", &["after", "limit", "wait", "encoding"]),
-        ("POST", &["ttl"]),
+        ("GET", &["after", "limit", "wait", "generation", "encoding"]),
+        ("POST", &["ttl", "delay"]),
         ("DELETE", &[]),
     ],
 };
@@ -116,10 +121,32 @@ pub(super) const STREAM: RouteInfo = RouteInfo {
 pub(super) const STREAM_INFO: RouteInfo = get("/v1/streams/{name}/info", Permission::Keys, PLAIN);
 pub(super) const GROUP: RouteInfo = RouteInfo {
     path: "/v1/streams/{name}/groups/{group}",
-    allow: "DELETE",
-    methods: &[("DELETE", &[])],
+    allow: "PUT, DELETE",
+    methods: &[("PUT", &[]), ("DELETE", &[])],
     ..STREAM
 };
+pub(super) const STREAM_SETTINGS: RouteInfo = RouteInfo {
+    path: "/v1/streams/{name}/settings",
+    allow: "PUT",
+    methods: &[("PUT", &[])],
+    ..STREAM
+};
+pub(super) const TRIM: RouteInfo = post("/v1/streams/{name}/trim", Permission::Keys);
+
+const PAGED: &[(&str, &[&str])] = &[("GET", &["limit", "cursor"]), ("HEAD", &["limit", "cursor"])];
+
+pub(super) const PENDING: RouteInfo =
+    get("/v1/streams/{name}/groups/{group}/pending", Permission::Keys, PAGED);
+pub(super) const DEAD: RouteInfo =
+    get("/v1/streams/{name}/groups/{group}/dead", Permission::Keys, PAGED);
+pub(super) const EXTEND: RouteInfo =
+    post("/v1/streams/{name}/groups/{group}/extend", Permission::Keys);
+pub(super) const RELEASE: RouteInfo =
+    post("/v1/streams/{name}/groups/{group}/release", Permission::Keys);
+pub(super) const RETRY: RouteInfo =
+    post("/v1/streams/{name}/groups/{group}/retry", Permission::Keys);
+pub(super) const DISCARD: RouteInfo =
+    post("/v1/streams/{name}/groups/{group}/discard", Permission::Keys);
 pub(super) const ACK: RouteInfo = post("/v1/streams/{name}/groups/{group}/ack", Permission::Keys);
 
 pub(super) const CLAIM: RouteInfo = RouteInfo {
@@ -250,7 +277,7 @@ const fn post(path: &'static str, permission: Permission) -> RouteInfo {
 }
 
 /// Every route of the API.
-pub const ROUTES: [&RouteInfo; 51] = [
+pub const ROUTES: [&RouteInfo; 59] = [
     &KEY,
     &INCREMENT,
     &EXPIRE,
@@ -268,6 +295,14 @@ pub const ROUTES: [&RouteInfo; 51] = [
     &GROUP,
     &CLAIM,
     &ACK,
+    &EXTEND,
+    &RELEASE,
+    &RETRY,
+    &DISCARD,
+    &PENDING,
+    &DEAD,
+    &STREAM_SETTINGS,
+    &TRIM,
     &SESSIONS,
     &CLUSTER,
     &OVERVIEW,

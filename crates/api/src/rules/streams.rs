@@ -1,0 +1,96 @@
+//! The limits and defaults of requests for streams.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringfort_request::{
+    Code, Consistency, GROUP_BYTES_MAX, List, MESSAGES_MAX, MessageIds, Operation, Receipt, Refusal,
+};
+use ringfort_types::Key;
+use ringfort_types::limits::{TTL_MS_MAX, VERSION_MAX};
+
+use super::operation::stream_name;
+use crate::walks;
+
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
+pub(crate) const LEASE_DEFAULT: Duration = Duration::from_secs(30);
+/// The messages of a read, or of a page of pending or dead ones.
+pub(crate) const LIMIT_DEFAULT: u32 = 100;
+/// Each stream of a page costs a read.
+pub(crate) const PAGE_STREAMS_MAX: usize = 100;
+
+pub(crate) fn invalid(detail: impl Into<Cow<'static, str>>) -> Refusal {
+    Refusal::not_applied(Code::InvalidArgument, detail)
+}
+
+/// An append. A delay of 0 is no delay.
+pub(crate) fn append(
+    name: Key,
+    value: Bytes,
+    ttl: Option<Duration>,
+    delay: Option<Duration>,
+) -> Result<Operation, Refusal> {
+    let delay = delay.filter(|delay| !delay.is_zero());
+    delay.map(|delay| pause_ms(delay, "delay")).transpose()?;
+    if delay.zip(ttl).is_some_and(|(delay, ttl)| delay >= ttl) {
+        return Err(invalid(
+            "the delay must be shorter than the ttl, or the message would expire before any group receives it",
+        ));
+    }
+    Ok(Operation::Append { key: stream_name(name)?, value, ttl, delay })
+}
+
+/// A delay or a backoff in milliseconds. `name` is the parameter that has it.
+pub(crate) fn pause_ms(pause: Duration, name: &str) -> Result<u64, Refusal> {
+    let ms = u64::try_from(pause.as_millis()).ok().filter(|ms| *ms <= TTL_MS_MAX);
+    ms.ok_or_else(|| invalid(format!("{name} is at most 10000d")))
+}
+
+/// A lease that has been checked like a time to live, in milliseconds.
+pub(crate) fn lease_ms(lease: Option<Duration>) -> u64 {
+    u64::try_from(lease.unwrap_or(LEASE_DEFAULT).as_millis()).unwrap_or(u64::MAX)
+}
+
+pub(crate) fn group(name: Bytes) -> Result<Bytes, Refusal> {
+    let is_name = (1..=GROUP_BYTES_MAX).contains(&name.len()) && str::from_utf8(&name).is_ok();
+    let detail = || format!("the name of a group is 1 to {GROUP_BYTES_MAX} bytes of UTF-8");
+    is_name.then_some(name).ok_or_else(|| invalid(detail()))
+}
+
+/// The first id that a new group delivers.
+pub(crate) fn start(id: u64) -> Result<u64, Refusal> {
+    let detail = || format!("the id at which a group starts is from 1 to {VERSION_MAX}");
+    (1..=VERSION_MAX).contains(&id).then_some(id).ok_or_else(|| invalid(detail()))
+}
+
+pub(crate) fn receipts(receipts: &[String]) -> Result<Vec<Receipt>, Refusal> {
+    check_count(receipts.len(), "receipts")?;
+    let parse = |(position, text): (usize, &String)| {
+        text.parse()
+            .map_err(|_| invalid(format!("receipts[{position}] is not the receipt of a claim")))
+    };
+    receipts.iter().enumerate().map(parse).collect()
+}
+
+pub(crate) fn ids(ids: Vec<u64>) -> Result<MessageIds, Refusal> {
+    check_count(ids.len(), "ids").map(|()| MessageIds { ids })
+}
+
+fn check_count(count: usize, what: &str) -> Result<(), Refusal> {
+    if (1..=MESSAGES_MAX as usize).contains(&count) {
+        return Ok(());
+    }
+    Err(invalid(format!("the request needs 1 to {MESSAGES_MAX} {what}")))
+}
+
+/// The listing of the names of streams.
+pub(crate) fn names(prefix: Bytes, limit: usize) -> List {
+    // Names with a zero byte at their beginning are the nodes' own.
+    let start = Bytes::from_static(&[1]);
+    List {
+        limit,
+        of_streams: true,
+        ..walks::counting(prefix, start, Bytes::new(), Consistency::Linearizable)
+    }
+}

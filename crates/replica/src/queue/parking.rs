@@ -1,0 +1,141 @@
+//! Parked messages. The group `None` stands for the stream itself, which parks the messages that are appended with a delay.
+
+use bytes::Bytes;
+use prost::Message;
+use ringfort_request::ChangeKind;
+
+use super::tree::Key;
+use super::{OVERHEAD_BYTES, Queue};
+use crate::layout;
+use crate::machine::MachineError;
+use crate::messages::{self, Parked, Pending};
+
+impl Queue<'_> {
+    pub(super) fn parked(
+        &mut self,
+        group: Option<usize>,
+        id: u64,
+    ) -> Result<Option<Parked>, MachineError> {
+        if self.trees(group).1.schedule.is_none() {
+            return Ok(None);
+        }
+        let stored = self.records.get(&self.parked_key(group, id))?;
+        stored.map(|stored| messages::decode(&stored)).transpose()
+    }
+
+    /// Parks a message, or changes its record.
+    pub(super) fn park(
+        &mut self,
+        group: Option<usize>,
+        id: u64,
+        parked: Parked,
+    ) -> Result<(), MachineError> {
+        self.remove_parked(group, id)?;
+        let (mut pages, trees) = self.trees(group);
+        pages.insert(trees.schedule, parked.place(id), id)?;
+        if group.is_none() {
+            pages.include(trees.skipped, (id, id))?;
+        }
+        self.count_parked(group, parked, 1);
+        let (key, name) = (self.parked_key(group, id), self.group_name(group));
+        self.records.count_added(key.len() as u64 + OVERHEAD_BYTES);
+        self.records.put(key, parked.encode_to_vec().into(), Bytes::new());
+        self.note(ChangeKind::Parked, id, parked.waits_until(), &|| parked.state(&name));
+        Ok(())
+    }
+
+    /// Takes a message out of a group's schedule.
+    pub(super) fn unpark(&mut self, group: usize, id: u64) -> Result<Option<Parked>, MachineError> {
+        let parked = self.remove_parked(Some(group), id)?;
+        if parked.is_some() {
+            let name = self.group_name(Some(group));
+            self.note(ChangeKind::Unparked, id, None, &|| Parked::default().state(&name));
+        }
+        Ok(parked)
+    }
+
+    /// Removes the record of a parked message without a note for backups.
+    pub(super) fn remove_parked(
+        &mut self,
+        group: Option<usize>,
+        id: u64,
+    ) -> Result<Option<Parked>, MachineError> {
+        let Some(parked) = self.parked(group, id)? else { return Ok(None) };
+        let (mut pages, trees) = self.trees(group);
+        pages.remove(trees.schedule, parked.place(id))?;
+        self.count_parked(group, parked, -1);
+        let key = self.parked_key(group, id);
+        self.records.count_removed(key.len() as u64 + OVERHEAD_BYTES, key.len() as u64);
+        self.records.delete(key);
+        Ok(Some(parked))
+    }
+
+    /// The place and the id of the first message of a schedule from a place on.
+    pub(super) fn scheduled(
+        &mut self,
+        group: Option<usize>,
+        from: Key,
+    ) -> Result<Option<(Key, u64)>, MachineError> {
+        let (mut pages, trees) = self.trees(group);
+        pages.next(trees.schedule.as_ref(), from)
+    }
+
+    /// The waiting message of a schedule whose time has come first, with that time.
+    pub(super) fn first_due(
+        &mut self,
+        group: Option<usize>,
+    ) -> Result<Option<(u64, u64)>, MachineError> {
+        let first = self.scheduled(group, (1, 0))?.map(|((due, _), id)| (due, id));
+        // The earliest place has the time 1, even while the shard's time is 0.
+        Ok(first.filter(|(due, _)| *due <= self.at.now.0.max(1)))
+    }
+
+    /// Parks a message whose delivery has failed: until `due`, or as a dead message.
+    pub(super) fn give_back(
+        &mut self,
+        group: usize,
+        failed: Pending,
+        due: u64,
+    ) -> Result<(), MachineError> {
+        if self.message(failed.id)?.is_none() {
+            self.record_mut(group).miss();
+            return Ok(());
+        }
+        let is_dead = self.record(group).rules().is_dead_after(failed.deliveries);
+        self.park(
+            Some(group),
+            failed.id,
+            Parked { due, deliveries: failed.deliveries, is_dead, turn: 0 },
+        )
+    }
+
+    /// Parks the pending messages whose lease has ended, if they are dead or have to wait for the group's backoff.
+    pub(super) fn park_lapsed(&mut self, group: usize) -> Result<(), MachineError> {
+        let (now, record) = (self.at.now.0, self.record_mut(group));
+        let Some(rules) = record.settings else { return Ok(()) };
+        let due =
+            |pending: &Pending| pending.due.saturating_add(rules.backoff_after(pending.deliveries));
+        let lapsed = Vec::from_iter(record.pending.extract_if(.., |pending| {
+            pending.due <= now && (due(pending) > now || rules.is_dead_after(pending.deliveries))
+        }));
+        lapsed.into_iter().try_for_each(|failed| self.give_back(group, failed, due(&failed)))
+    }
+
+    fn count_parked(&mut self, group: Option<usize>, parked: Parked, change: i64) {
+        let count = match group {
+            None if parked.turn > 0 => return,
+            None => &mut self.stream.delayed,
+            Some(group) if parked.is_dead => &mut self.record_mut(group).dead,
+            Some(group) => &mut self.record_mut(group).waiting,
+        };
+        *count = count.saturating_add_signed(change);
+    }
+
+    fn group_name(&self, group: Option<usize>) -> Bytes {
+        group.map(|group| self.groups[group].name.clone()).unwrap_or_default()
+    }
+
+    fn parked_key(&self, group: Option<usize>, id: u64) -> Bytes {
+        layout::parked_key(self.stream.generation, id, &self.group_name(group), self.name)
+    }
+}

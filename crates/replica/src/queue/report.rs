@@ -1,0 +1,125 @@
+//! Answers reads about groups.
+//!
+//! A lease ends without a command. So a report counts a pending message as what the next claim will make of it, if that is a dead message.
+
+use bytes::Bytes;
+use ringfort_request::{GroupInfo, GroupPage, MESSAGES_MAX, Message, Messages};
+
+use super::{OpenGroup, Queue};
+use crate::machine::MachineError;
+use crate::messages::{Group, Parked, Pending};
+
+impl Queue<'_> {
+    /// The state of the stream and of all its groups.
+    pub(crate) fn info(&mut self) -> Result<Messages, MachineError> {
+        let mut answer = self.answer();
+        for group in self.all_groups()? {
+            let since = self.waiting_since(group)?;
+            let oldest_waiting_ms = since.map_or(0, |since| self.at.now.0.saturating_sub(since));
+            answer.groups.push(GroupInfo { oldest_waiting_ms, ..self.counts(group) });
+        }
+        Ok(answer)
+    }
+
+    /// The state of a group that need not exist yet, with [`Messages::more`] set if a claim has something to do.
+    pub(crate) fn claimable(&mut self, name: &Bytes) -> Result<Messages, MachineError> {
+        let group = self.group(name)?.unwrap_or_else(|| {
+            self.groups.push(OpenGroup {
+                name: name.clone(),
+                record: Group::default(),
+                is_changed: false,
+            });
+            self.groups.len() - 1
+        });
+        let pending = &self.record(group).pending;
+        let more = pending.iter().any(|pending| pending.due <= self.at.now.0)
+            || pending.len() < MESSAGES_MAX as usize
+                && (self.next_plain(group)?.is_some()
+                    || self.first_due(Some(group))?.is_some()
+                    || self.next_turn(group)?.is_some()
+                    || self.first_due(None)?.is_some());
+        Ok(Messages { more, groups: vec![self.counts(group)], ..self.answer() })
+    }
+
+    /// One page of a group's dead or pending messages. The answer has no group if the group does not exist.
+    pub(crate) fn list(
+        &mut self,
+        page: &GroupPage,
+        limit: u32,
+        of_dead: bool,
+    ) -> Result<Messages, MachineError> {
+        let Some(group) = self.group(&page.group)? else { return Ok(self.answer()) };
+        let limit = limit.min(MESSAGES_MAX) as usize;
+        let pending = self.record(group).pending.iter();
+        let listed = pending
+            .filter(|pending| pending.id > page.after && self.has_died(group, pending) == of_dead);
+        let mut items =
+            Vec::from_iter(listed.map(|&Pending { id, due, deliveries, .. }| Message {
+                id,
+                deliveries,
+                lease_ms: due.saturating_sub(self.at.now.0).saturating_sub(1),
+                ..Message::default()
+            }));
+        let mut after = page.after;
+        for _ in (0..=limit).filter(|_| of_dead) {
+            let next = self.scheduled(Some(group), (Parked::DEAD, after.saturating_add(1)))?;
+            let Some((_, id)) = next else { break };
+            let deliveries = self.parked(Some(group), id)?.unwrap_or_default().deliveries;
+            items.push(Message { id, deliveries, ..Message::default() });
+            after = id;
+        }
+        items.sort_by_key(|item| item.id);
+        let more = items.len() > limit;
+        items.truncate(limit);
+        Ok(Messages { items, more, groups: vec![self.counts(group)], ..self.answer() })
+    }
+
+    /// The state of a group, without the age of its oldest message.
+    pub(super) fn counts(&self, group: usize) -> GroupInfo {
+        let (record, stream) = (self.record(group), &self.stream);
+        let died =
+            record.pending.iter().filter(|pending| self.has_died(group, pending)).count() as u64;
+        let passed = record.passed.unwrap_or(record.cursor.max(stream.first.saturating_sub(1)));
+        GroupInfo {
+            name: self.groups[group].name.clone(),
+            pending: record.pending.len() as u64 - died,
+            backlog: stream.last.saturating_sub(passed).min(stream.count),
+            waiting: record.waiting,
+            dead: record.dead + died,
+            missed: record.missed,
+            oldest_waiting_ms: 0,
+            max_deliveries: record.rules().max_deliveries,
+            backoff_ms: record.rules().backoff_ms,
+        }
+    }
+
+    /// Whether the lease of a message's last delivery has ended.
+    fn has_died(&self, group: usize, pending: &Pending) -> bool {
+        pending.due <= self.at.now.0 && self.record(group).rules().is_dead_after(pending.deliveries)
+    }
+
+    /// The earliest time from which one of the group's unfinished messages could be delivered.
+    fn waiting_since(&mut self, group: usize) -> Result<Option<u64>, MachineError> {
+        let record = self.record(group);
+        // A restored lease has no time.
+        let alive = record
+            .pending
+            .iter()
+            .filter(|pending| pending.due > 0 && !self.has_died(group, pending));
+        let lapsed = alive
+            .map(|pending| {
+                pending.due.saturating_add(record.rules().backoff_after(pending.deliveries))
+            })
+            .min();
+        let plain = match self.next_plain(group)? {
+            Some(id) => self.message(id)?.and_then(|(head, _)| head.appended).map(|time| time.0),
+            None => None,
+        };
+        let delayed = match self.next_turn(group)? {
+            Some((_, id)) => self.parked(None, id)?.map(|parked| parked.due),
+            None => self.first_due(None)?.map(|(due, _)| due),
+        };
+        let waiting = self.first_due(Some(group))?.map(|(due, _)| due);
+        Ok([lapsed, plain, delayed, waiting].into_iter().flatten().min())
+    }
+}

@@ -1,0 +1,246 @@
+//! A sorted map of numbers, as a B+ tree whose pages are records of the store.
+//!
+//! The state machine cannot scan its staged writes, and a scan of an engine on disk has to pass all keys that were deleted recently. A tree
+//! finds the next entry with a few gets instead. The root page is a field of the tree's owner, so a small tree costs no record.
+//! Pages are never merged; a page is removed when it becomes empty.
+
+use bytes::Bytes;
+use prost::Message;
+
+use super::Records;
+use crate::machine::MachineError;
+use crate::{layout, messages};
+
+/// A page with more entries is split.
+const ENTRIES_MAX: usize = if cfg!(test) { 4 } else { 48 };
+const MALFORMED: MachineError = MachineError::Malformed("index of a stream");
+
+pub(crate) type Key = (u64, u64);
+
+/// A page, which is also the root of the pages below it.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Tree {
+    /// Three numbers for each entry: its key and its value. The entries are sorted.
+    #[prost(uint64, repeated, tag = 1)]
+    numbers: Vec<u64>,
+    /// Whether the values are the numbers of pages. Such a page has the keys from its entry's key on, and the first has all lower keys too.
+    #[prost(bool, tag = 2)]
+    is_inner: bool,
+}
+
+impl Tree {
+    fn entries(&self) -> &[[u64; 3]] {
+        self.numbers.as_chunks().0
+    }
+
+    fn search(&self, key: Key) -> Result<usize, usize> {
+        self.entries().binary_search_by_key(&key, |[major, minor, _]| (*major, *minor))
+    }
+
+    /// The position and the number of the child to which a key belongs.
+    fn child(&self, key: Key) -> Result<(usize, u64), MachineError> {
+        let others = self.entries().get(1..).ok_or(MALFORMED)?;
+        let position = others.partition_point(|[major, minor, _]| (*major, *minor) <= key);
+        Ok((position, self.entries()[position][2]))
+    }
+
+    fn insert_at(&mut self, position: usize, (major, minor): Key, value: u64) {
+        self.numbers.splice(3 * position..3 * position, [major, minor, value]);
+    }
+
+    fn remove_at(&mut self, position: usize) {
+        self.numbers.drain(3 * position..3 * position + 3);
+    }
+
+    /// Takes the upper half of a page that is too large, with the half's first key.
+    fn split(&mut self) -> Option<(Key, Self)> {
+        let len = self.entries().len();
+        (len > ENTRIES_MAX).then(|| {
+            let numbers = self.numbers.split_off(3 * (len / 2));
+            ((numbers[0], numbers[1]), Self { numbers, is_inner: self.is_inner })
+        })
+    }
+}
+
+/// The pages of all trees of one stream. An empty tree is `None`.
+pub(super) struct Pages<'a> {
+    pub(super) records: &'a mut dyn Records,
+    pub(super) generation: u64,
+    /// The number of the newest page.
+    pub(super) newest: &'a mut u64,
+}
+
+impl Pages<'_> {
+    /// The first entry whose key is at least `from`.
+    pub(super) fn next(
+        &mut self,
+        tree: Option<&Tree>,
+        from: Key,
+    ) -> Result<Option<(Key, u64)>, MachineError> {
+        let Some(page) = tree else { return Ok(None) };
+        if !page.is_inner {
+            let (Ok(position) | Err(position)) = page.search(from);
+            return Ok(page
+                .entries()
+                .get(position)
+                .map(|&[major, minor, value]| ((major, minor), value)));
+        }
+        // No page is empty, so at most two children are read.
+        for [.., number] in &page.entries()[page.child(from)?.0..] {
+            let child = self.load(*number)?;
+            if let Some(found) = self.next(Some(&child), from)? {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Adds an entry, or replaces its value.
+    pub(super) fn insert(
+        &mut self,
+        tree: &mut Option<Tree>,
+        key: Key,
+        value: u64,
+    ) -> Result<(), MachineError> {
+        let root = tree.get_or_insert_default();
+        self.insert_below(root, key, value)?;
+        if let Some(((major, minor), upper)) = root.split() {
+            let numbers = vec![0, 0, self.add(root), major, minor, self.add(&upper)];
+            *root = Tree { numbers, is_inner: true };
+        }
+        Ok(())
+    }
+
+    /// Returns whether `page` itself has changed.
+    fn insert_below(
+        &mut self,
+        page: &mut Tree,
+        key: Key,
+        value: u64,
+    ) -> Result<bool, MachineError> {
+        if !page.is_inner {
+            match page.search(key) {
+                Ok(position) => page.numbers[3 * position + 2] = value,
+                Err(position) => page.insert_at(position, key, value),
+            }
+            return Ok(true);
+        }
+        let (position, number) = page.child(key)?;
+        let mut child = self.load(number)?;
+        if !self.insert_below(&mut child, key, value)? {
+            return Ok(false);
+        }
+        let upper = child.split();
+        self.save(number, &child);
+        let Some((first, upper)) = upper else { return Ok(false) };
+        page.insert_at(position + 1, first, self.add(&upper));
+        Ok(true)
+    }
+
+    pub(super) fn remove(&mut self, tree: &mut Option<Tree>, key: Key) -> Result<(), MachineError> {
+        let Some(root) = tree else { return Ok(()) };
+        self.remove_below(root, key)?;
+        while let (true, &[[.., only]]) = (root.is_inner, root.entries()) {
+            *root = self.load(only)?;
+            self.records.delete(layout::page_key(self.generation, only));
+        }
+        tree.take_if(|root| root.numbers.is_empty());
+        Ok(())
+    }
+
+    /// Returns whether `page` itself has changed.
+    fn remove_below(&mut self, page: &mut Tree, key: Key) -> Result<bool, MachineError> {
+        if !page.is_inner {
+            return Ok(page.search(key).map(|position| page.remove_at(position)).is_ok());
+        }
+        let (position, number) = page.child(key)?;
+        let mut child = self.load(number)?;
+        if !self.remove_below(&mut child, key)? {
+            return Ok(false);
+        }
+        if child.numbers.is_empty() {
+            self.records.delete(layout::page_key(self.generation, number));
+            page.remove_at(position);
+        } else {
+            self.save(number, &child);
+        }
+        Ok(child.numbers.is_empty())
+    }
+
+    fn load(&mut self, number: u64) -> Result<Tree, MachineError> {
+        messages::decode(
+            &self.records.get(&layout::page_key(self.generation, number))?.ok_or(MALFORMED)?,
+        )
+    }
+
+    fn save(&mut self, number: u64, page: &Tree) {
+        let key = layout::page_key(self.generation, number);
+        self.records.put(key, page.encode_to_vec().into(), Bytes::new());
+    }
+
+    fn add(&mut self, page: &Tree) -> u64 {
+        *self.newest += 1;
+        self.save(*self.newest, page);
+        *self.newest
+    }
+}
+
+/// A set of ids is a tree that maps the last id of each range to its first. Ranges that touch each other are joined.
+impl Pages<'_> {
+    /// The first range that has `id` or lies after it.
+    pub(super) fn range_from(
+        &mut self,
+        set: Option<&Tree>,
+        id: u64,
+    ) -> Result<Option<(u64, u64)>, MachineError> {
+        Ok(self.next(set, (id, 0))?.map(|((last, _), first)| (first, last)))
+    }
+
+    /// The lowest id from `id` on that is not in the set.
+    pub(super) fn skip(&mut self, set: Option<&Tree>, id: u64) -> Result<u64, MachineError> {
+        Ok(self
+            .range_from(set, id)?
+            .filter(|(first, _)| *first <= id)
+            .map_or(id, |(_, last)| last + 1))
+    }
+
+    pub(super) fn include(
+        &mut self,
+        set: &mut Option<Tree>,
+        (mut first, mut last): (u64, u64),
+    ) -> Result<(), MachineError> {
+        while let Some(other) = self
+            .range_from(set.as_ref(), first.saturating_sub(1))?
+            .filter(|other| other.0 <= last + 1)
+        {
+            self.remove(set, (other.1, 0))?;
+            (first, last) = (first.min(other.0), last.max(other.1));
+        }
+        self.insert(set, (last, 0), first)
+    }
+
+    pub(super) fn exclude(&mut self, set: &mut Option<Tree>, id: u64) -> Result<(), MachineError> {
+        let Some((first, last)) = self.range_from(set.as_ref(), id)?.filter(|range| range.0 <= id)
+        else {
+            return Ok(());
+        };
+        if id < last {
+            self.insert(set, (last, 0), id + 1)?
+        } else {
+            self.remove(set, (last, 0))?
+        }
+        if first < id { self.insert(set, (id - 1, 0), first) } else { Ok(()) }
+    }
+
+    /// Removes the ranges that end before `id`.
+    pub(super) fn drop_before(
+        &mut self,
+        set: &mut Option<Tree>,
+        id: u64,
+    ) -> Result<(), MachineError> {
+        while let Some((_, last)) = self.range_from(set.as_ref(), 0)?.filter(|range| range.1 < id) {
+            self.remove(set, (last, 0))?;
+        }
+        Ok(())
+    }
+}

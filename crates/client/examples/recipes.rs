@@ -1,9 +1,11 @@
 //! The recipes of the manual. `RINGFORT_URL` names an empty cluster.
 
 use std::collections::HashMap;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use ringfort_client::prelude::*;
+use ringfort_client::{GroupOptions, Retention};
 use serde_json::json;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
@@ -114,21 +116,26 @@ async fn cache(store: &Store) -> Result<String> {
 }
 
 async fn job_queue(store: &Store) -> Result<String> {
-    store.append("jobs", "resize 17").ttl(7 * 24 * 60 * MINUTE).await?;
-    let (jobs, (done, mut reports)) = (store.stream("jobs")?, tokio::sync::mpsc::channel(1));
-    let consumer = jobs.consume("workers", Duration::from_secs(1), async |job| -> Result<bool> {
-        // The first attempt fails, so the job comes again after its lease.
-        if job.deliveries == 1 {
-            return Ok(false);
-        }
-        done.send(format!("{} is done in delivery {}", text(&job.message.value)?, job.deliveries))
-            .await?;
-        Ok(true)
-    });
-    tokio::select! {
-        Err(error) = consumer => Err(error),
-        Some(report) = reports.recv() => Ok(report),
-    }
+    let jobs = store.stream("jobs")?;
+    let group = GroupOptions::default().max_deliveries(5).backoff(Duration::from_millis(100));
+    jobs.configure_group("workers", group).await?;
+    jobs.set_retention(Retention::Unacknowledged).await?;
+    store.append("jobs", "resize 17").await?;
+    let report = OnceLock::new();
+    // A real consumer has no limit, and keeps running.
+    let consumer = jobs.consumer("workers").concurrency(4).limit(2);
+    consumer
+        .run(async |job| -> Result<bool> {
+            // The first attempt fails, so the job comes again after the backoff.
+            if job.deliveries == 1 {
+                return Ok(false);
+            }
+            let name = text(&job.message.value)?;
+            report.get_or_init(|| format!("{name} is done in delivery {}", job.deliveries));
+            Ok(true)
+        })
+        .await?;
+    Ok(report.into_inner().ok_or("the job is not done")?)
 }
 
 async fn outbox(store: &Store) -> Result<String> {

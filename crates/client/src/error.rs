@@ -158,6 +158,14 @@ impl Error {
         self.refusal().is_some_and(is_not_primary)
     }
 
+    /// Whether the history that the call wanted to continue is gone, for example because a stream was created again. [`Error::code`] has no
+    /// code for that.
+    #[must_use]
+    pub fn is_history_gone(&self) -> bool {
+        let gone = ringfort_request::Code::HistoryGone.status();
+        matches!(&self.failure, Failure::Refused(rejection) if rejection.status == gone)
+    }
+
     /// The cause of the refusal, with the server's own type. It may change.
     #[doc(hidden)]
     #[must_use]
@@ -177,6 +185,7 @@ impl Error {
     pub fn code_name(&self) -> &'static str {
         match &self.failure {
             Failure::Refused(_) if self.is_not_primary() => "not_primary",
+            Failure::Refused(_) if self.is_history_gone() => "history_gone",
             Failure::Refused(rejection) => {
                 let is_foreign = rejection.status < 400
                     || rejection.refusal.code == Code::RouteNotFound

@@ -78,6 +78,7 @@ pub use calls::changes::{
     ClusterOverview, ClusterRecovery, ClusterSettings, ClusterTask, ClusterUpgrade, ClusterZone,
     EngineTables,
 };
+pub use calls::consumer::{Consumer, ConsumerWarning};
 pub use calls::envelope::Envelope;
 pub use calls::in_place::{Increment, Incremented, WriteOptions};
 pub use calls::keys::{
@@ -85,12 +86,13 @@ pub use calls::keys::{
 };
 pub use calls::local_copy::LocalCopy;
 pub use calls::lock::{Lock, LockError, LockOptions};
-pub use calls::messages::{
-    Claimed, Delivery, GroupInfo, Message, MessageStream, Messages, StreamInfo,
-};
+pub use calls::messages::{Claimed, Delivery, Message, MessageStream, Messages};
+pub use calls::queues::{GroupMessage, GroupOptions, GroupPage, GroupStart, Trim, Trimmed};
 pub use calls::range_delete::{DeletedPart, RangeDelete};
 pub use calls::ranges::FolderPage;
 pub use calls::scan::Scan;
+pub use calls::stream_info::{GroupInfo, ListedStream, Retention, StreamInfo, StreamPage};
+pub use calls::stream_reader::{StreamEvent, StreamReader};
 pub use calls::transaction::Transaction;
 pub use calls::txn::{Committed, Txn, TxnFault};
 pub use calls::watch::{Change, Event, Watch, WatchOptions};

@@ -46,7 +46,7 @@ const SLEEPS: &[(&str, &str)] = &[
     ("crates/api/src/consumers.rs", "the pause before a retry"),
     ("crates/client/src/calls/local_copy.rs", "the pause before a retry"),
     ("crates/client/src/calls/watch.rs", "the pause before a retry"),
-    ("crates/ringfort/src/commands/stream.rs", "the pause before a retry"),
+    ("crates/ringfort/src/commands/stream/read.rs", "the pause before a retry"),
     ("crates/client/src/calls/transaction.rs", "the pause after a conflict"),
     ("crates/client/src/clock.rs", "the intervals of renewals, and of polls for a held lock"),
     ("crates/ringfort/src/commands/lock/group.rs", "nothing announces the end of a process group"),

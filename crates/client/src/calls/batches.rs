@@ -58,6 +58,17 @@ impl Op {
         Self(Operation::Append { key: stream, value: value.into(), ttl, delay: None })
     }
 
+    /// As [`MessageStream::append_delayed`](crate::MessageStream::append_delayed). It takes no condition.
+    pub fn append_delayed(
+        stream: Key,
+        value: impl Into<Bytes>,
+        delay: Duration,
+        ttl: Option<Duration>,
+    ) -> Self {
+        let delay = (!delay.is_zero()).then(|| delay.max(Duration::from_millis(1)));
+        Self(Operation::Append { key: stream, value: value.into(), ttl, delay })
+    }
+
     /// Writes only if the key is at this version. 0: only if it is absent.
     pub fn if_version(self, version: Version) -> Self {
         self.only_if(Condition::version(version))

@@ -7,16 +7,19 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method};
 use ringfort_request::{Done, Operation};
 use ringfort_retry::RetrySafety;
+use ringfort_types::request::Identity;
 use ringfort_types::{Code, Key, Version, format_duration};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use crate::calls::batches::Op;
+use crate::calls::envelope::Envelope;
 use crate::calls::keys::identity;
+use crate::calls::stream_info::StreamInfo;
 use crate::client::{Client, is_success};
 use crate::encoding::call::Call;
 use crate::encoding::{wire, write_wire};
 use crate::error::Error;
-use crate::options::Bounds;
 
 /// A durable stream of messages; see [`Client::stream`].
 ///
@@ -44,11 +47,12 @@ pub struct Message {
 pub struct Messages {
     /// In the order of their ids.
     pub items: Vec<Message>,
-    /// Earlier messages have expired.
+    /// Earlier messages have expired, or were removed.
     pub first_id: u64,
     /// The id of the latest append.
     pub last_id: u64,
-    /// If it has changed, the stream was deleted: read again from 0. It is 0 while the stream does not exist.
+    /// If it has changed, the stream was deleted: read again from 0. It is 0 while the stream does not exist. [`MessageStream::reader`]
+    /// handles that for you.
     pub generation: u64,
 }
 
@@ -58,48 +62,90 @@ pub struct Messages {
 pub struct Delivery {
     /// The message.
     pub message: Message,
-    /// For [`MessageStream::ack`].
+    /// For [`MessageStream::ack`], [`MessageStream::extend`] and [`MessageStream::release`].
     pub receipt: String,
     /// How often it was claimed, with this time.
     pub deliveries: u64,
 }
 
 /// The result of [`MessageStream::claim`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Claimed {
     /// Those whose lease had ended come first.
     pub items: Vec<Delivery>,
     /// The ids of messages that expired before they were acknowledged.
     pub expired: Vec<u64>,
+    /// The total number of messages that expired or were trimmed before the group finished them.
+    pub missed: u64,
+    /// The group's backoff. An answer with items lacks it only if the cluster cannot extend or release.
+    pub backoff: Option<Duration>,
 }
 
-/// The state of a stream.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, serde::Serialize)]
-#[non_exhaustive]
-pub struct StreamInfo {
-    /// No message has a lower id.
-    pub first_id: u64,
-    /// The id of the latest append.
-    pub last_id: u64,
-    /// The number of stored messages.
-    pub messages: u64,
-    /// Their size.
-    pub bytes: u64,
-    /// Its groups of consumers.
-    pub groups: Vec<GroupInfo>,
+/// A request below the path of a stream.
+pub(crate) struct Route {
+    pub(crate) method: Method,
+    /// The rest of the path, and the query.
+    pub(crate) rest: String,
+    pub(crate) body: Option<serde_json::Value>,
+    pub(crate) wait: Duration,
+    /// Shortens the client's timeout.
+    pub(crate) timeout_max: Duration,
+    pub(crate) identity: Identity,
 }
 
-/// The state of a group of consumers.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, serde::Serialize)]
-#[non_exhaustive]
-pub struct GroupInfo {
-    /// Its name.
-    pub name: String,
-    /// Messages that were claimed and not acknowledged.
-    pub pending: u64,
-    /// At most so many messages were never claimed.
-    pub backlog: u64,
+impl Route {
+    pub(crate) fn new(method: Method, rest: impl Into<String>) -> Self {
+        Self {
+            method,
+            rest: rest.into(),
+            body: None,
+            wait: Duration::ZERO,
+            timeout_max: Duration::MAX,
+            identity: Identity::None,
+        }
+    }
+
+    pub(crate) fn of_group(method: Method, group: &str, rest: &str) -> Self {
+        Self::new(method, format!("/groups/{}{rest}", wire::encode_segment(group.as_bytes())))
+    }
+
+    pub(crate) fn with(self, body: serde_json::Value) -> Self {
+        Self { body: Some(body), ..self }
+    }
+}
+
+/// A step for some deliveries of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    Ack,
+    /// With the new lease.
+    Extend(Duration),
+    /// With the delay. `None`: the group's backoff.
+    Release(Option<Duration>),
+}
+
+impl Step {
+    pub(crate) fn route(self, group: &str, receipts: &[&str]) -> Route {
+        let (rest, time) = match self {
+            Self::Ack => ("/ack", None),
+            Self::Extend(lease) => ("/extend", Some(("lease", lease))),
+            Self::Release(delay) => ("/release", delay.map(|delay| ("delay", delay))),
+        };
+        let mut body = serde_json::json!({ "receipts": receipts });
+        if let Some((name, time)) = time {
+            body[name] = format_duration(time).into();
+        }
+        Route::of_group(Method::POST, group, rest).with(body)
+    }
+}
+
+/// The results of a request for several receipts or ids.
+pub(crate) struct Results {
+    /// Whether each receipt or id was found.
+    pub(crate) found: Vec<bool>,
+    /// Whether an earlier attempt may have been applied.
+    pub(crate) may_be_repeated: bool,
 }
 
 #[derive(Default, Deserialize)]
@@ -110,6 +156,8 @@ struct Answer {
     last_id: u64,
     generation: u64,
     expired: Vec<u64>,
+    missed: u64,
+    backoff_ms: Option<u64>,
     results: Vec<AckAnswer>,
     deleted: bool,
 }
@@ -167,15 +215,25 @@ impl Client {
 
 #[expect(clippy::missing_errors_doc, reason = "the type documents them")]
 impl MessageStream<'_> {
-    /// Adds a message, and returns its id. Without a time to live it stays until the stream is deleted.
+    /// Adds a message, and returns its id. Without a time to live, the message stays until it is trimmed or the stream is deleted.
     pub async fn append(
         &self,
         value: impl Into<Bytes>,
         ttl: Option<Duration>,
         idempotency_key: Option<&str>,
     ) -> Result<u64, Error> {
-        let operation =
-            Operation::Append { key: self.name.clone(), value: value.into(), ttl, delay: None };
+        self.append_delayed(value, Duration::ZERO, ttl, idempotency_key).await
+    }
+
+    /// Adds a message that no group receives before the delay has passed. Plain reads see the message at once.
+    pub async fn append_delayed(
+        &self,
+        value: impl Into<Bytes>,
+        delay: Duration,
+        ttl: Option<Duration>,
+        idempotency_key: Option<&str>,
+    ) -> Result<u64, Error> {
+        let Op(operation) = Op::append_delayed(self.name.clone(), value, delay, ttl);
         let Done::Appended(id) =
             self.client.requester().write(&operation, &identity(idempotency_key)).await?.done
         else {
@@ -184,10 +242,25 @@ impl MessageStream<'_> {
         Ok(id)
     }
 
-    /// Reads up to 1,000 messages behind an id. If there is none, it waits for up to 60 s.
+    /// Reads up to 1,000 messages after an id. If there is none, it waits for up to 60 s.
     pub async fn read(&self, after: u64, limit: u32, wait: Duration) -> Result<Messages, Error> {
-        let query = format!("?after={after}&limit={limit}");
-        self.send((Method::GET, &query, None), wait, |answer: Answer| {
+        self.read_generation(0, after, limit, wait).await
+    }
+
+    /// As [`MessageStream::read`], but fails with [`history_gone`](Error::is_history_gone) if the stream is no longer the one with this
+    /// [generation](Messages::generation). 0 accepts any stream.
+    pub async fn read_generation(
+        &self,
+        generation: u64,
+        after: u64,
+        limit: u32,
+        wait: Duration,
+    ) -> Result<Messages, Error> {
+        let mut query = format!("?after={after}&limit={limit}");
+        if generation > 0 {
+            query += &format!("&generation={generation}");
+        }
+        self.send(Route { wait, ..Route::new(Method::GET, query) }, |answer: Answer| {
             let items =
                 deliveries(answer.items)?.into_iter().map(|delivery| delivery.message).collect();
             Ok(Messages {
@@ -208,27 +281,48 @@ impl MessageStream<'_> {
         lease: Duration,
         wait: Duration,
     ) -> Result<Claimed, Error> {
-        let rest =
-            format!("{}/claim?limit={limit}&lease={}", path_of(group), format_duration(lease));
-        self.send((Method::POST, &rest, None), wait, |answer: Answer| {
-            Ok(Claimed { items: deliveries(answer.items)?, expired: answer.expired })
+        let rest = format!("/claim?limit={limit}&lease={}", format_duration(lease));
+        let route = Route { wait, ..Route::of_group(Method::POST, group, &rest) };
+        self.send(route, |answer: Answer| {
+            Ok(Claimed {
+                items: deliveries(answer.items)?,
+                expired: answer.expired,
+                missed: answer.missed,
+                backoff: answer.backoff_ms.map(Duration::from_millis),
+            })
         })
         .await
     }
 
     /// Ends deliveries. Returns false for each that had ended before: by another claim, or by an attempt whose answer was lost.
     pub async fn ack(&self, group: &str, receipts: &[&str]) -> Result<Vec<bool>, Error> {
-        let (rest, body) =
-            (path_of(group) + "/ack", serde_json::json!({ "receipts": receipts }).to_string());
-        self.send((Method::POST, &rest, Some(body)), Duration::ZERO, |answer: Answer| {
-            Ok(answer.results.iter().map(|result| result.status == 200).collect())
-        })
-        .await
+        self.found(Step::Ack.route(group, receipts), receipts.len()).await
+    }
+
+    /// Lets the leases of deliveries end after `lease` from now. Their receipts stay valid. Returns false for each delivery that had ended.
+    pub async fn extend(
+        &self,
+        group: &str,
+        receipts: &[&str],
+        lease: Duration,
+    ) -> Result<Vec<bool>, Error> {
+        self.found(Step::Extend(lease).route(group, receipts), receipts.len()).await
+    }
+
+    /// Gives messages back, to be delivered again after the delay, or without a delay after the group's backoff. A message that has used up
+    /// its deliveries becomes dead. Returns false for each delivery that had ended before.
+    pub async fn release(
+        &self,
+        group: &str,
+        receipts: &[&str],
+        delay: Option<Duration>,
+    ) -> Result<Vec<bool>, Error> {
+        self.found(Step::Release(delay).route(group, receipts), receipts.len()).await
     }
 
     /// Its state. `None`: it does not exist.
     pub async fn info(&self) -> Result<Option<StreamInfo>, Error> {
-        match self.send((Method::GET, "/info", None), Duration::ZERO, Ok).await {
+        match self.send(Route::new(Method::GET, "/info"), Ok).await {
             Err(error) if error.code() == Some(Code::KeyNotFound) => Ok(None),
             result => result.map(Some),
         }
@@ -236,33 +330,58 @@ impl MessageStream<'_> {
 
     /// Deletes its messages and groups. Returns whether it existed. The ids of a new stream of this name begin at 1.
     pub async fn delete(&self) -> Result<bool, Error> {
-        self.send((Method::DELETE, "", None), Duration::ZERO, |answer: Answer| Ok(answer.deleted))
-            .await
+        self.send(Route::new(Method::DELETE, ""), |answer: Answer| Ok(answer.deleted)).await
     }
 
     /// Deletes a group. Returns whether it existed. A new group of this name begins with the first message.
     pub async fn delete_group(&self, group: &str) -> Result<bool, Error> {
-        self.send((Method::DELETE, &path_of(group), None), Duration::ZERO, |answer: Answer| {
-            Ok(answer.deleted)
+        let route = Route::of_group(Method::DELETE, group, "");
+        self.send(route, |answer: Answer| Ok(answer.deleted)).await
+    }
+
+    pub(crate) fn name(&self) -> &Key {
+        &self.name
+    }
+
+    /// Sends a request for `count` receipts or ids, and returns whether each was found.
+    pub(crate) async fn found(&self, route: Route, count: usize) -> Result<Vec<bool>, Error> {
+        Ok(self.results(route, count).await.map_err(name_old_server)?.found)
+    }
+
+    /// The same with the server's own refusal, also if the server lacks the route.
+    pub(crate) async fn results(&self, route: Route, count: usize) -> Result<Results, Error> {
+        self.exchange(route, |answer: Answer, may_be_repeated| {
+            if answer.results.len() != count {
+                return Err(format!("{} results for {count} messages", answer.results.len()));
+            }
+            let found = answer.results.iter().map(|result| result.status == 200).collect();
+            Ok(Results { found, may_be_repeated })
         })
         .await
     }
 
-    async fn send<A: DeserializeOwned, T>(
+    pub(crate) async fn send<A: DeserializeOwned, T>(
         &self,
-        (method, rest, body): (Method, &str, Option<String>),
-        wait: Duration,
+        route: Route,
         convert: impl FnOnce(A) -> Result<T, String>,
     ) -> Result<T, Error> {
-        let mut requester = self.client.requester();
-        let Bounds { timeout, deadline, .. } = &mut requester.bounds;
+        self.exchange(route, |answer, _| convert(answer)).await.map_err(name_old_server)
+    }
+
+    /// `convert` is also told whether an earlier attempt may have been applied.
+    async fn exchange<A: DeserializeOwned, T>(
+        &self,
+        Route { method, rest, body, wait, timeout_max, identity }: Route,
+        convert: impl FnOnce(A, bool) -> Result<T, String>,
+    ) -> Result<T, Error> {
         // A server refuses a longer wait.
         let wait = wait.min(Duration::from_secs(60));
-        (*timeout, *deadline) = (*timeout + wait, *deadline + wait);
-        // A repeated claim or acknowledgement loses nothing. A repeated delete could hit a new stream.
+        let timeout = self.client.options.timeout.min(timeout_max) + wait;
+        let requester = self.client.requester_for(Envelope::new(timeout));
+        // A repeated step of a group or a repeated setting loses nothing. A repeated delete could hit a new stream.
         let safety = match method {
             Method::GET => RetrySafety::Read,
-            Method::POST => RetrySafety::Idempotent,
+            Method::POST | Method::PUT => RetrySafety::Idempotent,
             _ => RetrySafety::NotIdempotent,
         };
         let target = format!("/v1/streams/{}{rest}", wire::encode_segment(self.name.as_bytes()));
@@ -274,18 +393,18 @@ impl MessageStream<'_> {
         };
         if let Some(body) = body {
             call = Call {
-                body: body.into(),
+                body: body.to_string().into(),
                 ..call.header(CONTENT_TYPE, HeaderValue::from_static(wire::JSON))
             };
         }
-        let answer = requester
-            .execute(Some(&self.name), &call, is_success)
-            .await
-            .map_err(|error| write_wire::name_old_server(error, true))?;
-        self.client.decode(&call, &answer, |answer| convert(wire::json(&answer.body)?))
+        write_wire::add_identity(&mut call, &identity)?;
+        let answer = requester.execute(Some(&self.name), &call, is_success).await?;
+        self.client.decode(&call, &answer, |answer| {
+            convert(wire::json(&answer.body)?, answer.may_be_repeated)
+        })
     }
 }
 
-fn path_of(group: &str) -> String {
-    format!("/groups/{}", wire::encode_segment(group.as_bytes()))
+fn name_old_server(error: Error) -> Error {
+    write_wire::name_old_server(error, true)
 }

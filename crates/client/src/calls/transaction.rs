@@ -121,6 +121,17 @@ impl Transaction<'_> {
         self.state().messages.push(Op::append(stream.clone(), value, ttl));
     }
 
+    /// Adds a message to a stream at the commit. No group receives the message before the delay has passed.
+    pub fn append_delayed(
+        &self,
+        stream: &Key,
+        value: impl Into<Bytes>,
+        delay: Duration,
+        ttl: Option<Duration>,
+    ) {
+        self.state().messages.push(Op::append_delayed(stream.clone(), value, delay, ttl));
+    }
+
     /// Lets the commit fail unless a key is at this version. [`Client::transact`] does not run its function again for that.
     pub fn require_version(&self, key: &Key, version: Version) {
         self.state().required.push((key.clone(), Condition::version(version)));

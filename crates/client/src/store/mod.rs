@@ -20,7 +20,9 @@ pub use self::listing::Listing;
 pub use self::locks::LockRequest;
 pub use self::request::{Request, kind};
 pub use self::transact::StoreTransaction;
-use crate::{Client, Error, LocalCopy, MessageStream, RangeDelete, Watch, WatchOptions};
+use crate::{
+    Client, Error, ListedStream, LocalCopy, MessageStream, RangeDelete, Watch, WatchOptions,
+};
 
 /// The future of a builder that is awaited.
 type Pending<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -85,6 +87,19 @@ impl Store {
     /// The stream with this name, to read or [consume](MessageStream::consume) it.
     pub fn stream(&self, name: impl AsRef<[u8]>) -> Result<MessageStream<'_>, Error> {
         Ok(self.0.stream(&key_of(name, false)?))
+    }
+
+    /// All streams whose names have a prefix, in the order of their names.
+    pub async fn streams(&self, prefix: impl AsRef<[u8]>) -> Result<Vec<ListedStream>, Error> {
+        let (prefix, mut streams, mut cursor) = (bytes_of(prefix), Vec::new(), None);
+        loop {
+            let page = self.0.list_streams(&prefix, cursor.as_deref()).await?;
+            streams.extend(page.streams);
+            cursor = page.next_cursor;
+            if cursor.is_none() {
+                return Ok(streams);
+            }
+        }
     }
 }
 

@@ -113,6 +113,15 @@ impl<'a, K> Request<'a, K> {
         })
     }
 
+    /// Keeps the message of an append from all groups until this time has passed.
+    pub fn delay(self, time: Duration) -> Self {
+        self.change("a delay", |operation| {
+            let Operation::Append { delay, .. } = operation else { return None };
+            *delay = (!time.is_zero()).then(|| whole_ms(time));
+            Some(())
+        })
+    }
+
     /// Lets a put keep the deadline of its key.
     pub fn keep_ttl(self) -> Self {
         self.change("keep_ttl", |operation| {

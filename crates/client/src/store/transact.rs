@@ -96,6 +96,19 @@ impl StoreTransaction<'_> {
             .map(|stream| self.0.append(&stream, bytes_of(value), ttl.map(whole_ms)))
     }
 
+    /// Adds a message to a stream at the commit. No group receives the message before the delay has passed.
+    pub fn append_delayed(
+        &self,
+        stream: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        delay: Duration,
+        ttl: Option<Duration>,
+    ) -> Result<(), Error> {
+        let (stream, value) = (key_of(stream, true)?, bytes_of(value));
+        self.0.append_delayed(&stream, value, whole_ms(delay), ttl.map(whole_ms));
+        Ok(())
+    }
+
     /// As [`Transaction::require_lock`].
     pub fn require_lock(&self, lock: &Lock) {
         self.0.require_lock(lock);

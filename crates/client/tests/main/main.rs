@@ -4,6 +4,7 @@
 
 mod auth;
 mod changes;
+mod consumer;
 mod failover;
 mod fake;
 mod gateway;

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use ringfort_client::GroupStart;
 
 use super::Connection;
 
@@ -19,15 +20,22 @@ Examples:
 
 pub(super) const STREAM_EXAMPLES: &str = "\
 Examples:
-  ringfort stream add jobs 'resize 17' --ttl 7d
-  ringfort stream read jobs --follow
-  ringfort stream consume jobs --group workers -- ./work.sh";
+  ringfort stream group jobs --max-deliveries 5 --backoff 10s
+  ringfort stream retain jobs unacknowledged
+  ringfort stream add jobs 'resize 17'
+  ringfort stream consume jobs --concurrency 4 -- ./work.sh
+  ringfort stream dead jobs
+  ringfort stream read events --follow";
 
 const CONSUME_HELP: &str = "\
 The command runs once for each message, which is its standard input. It gets RINGFORT_MESSAGE_ID and
 RINGFORT_MESSAGE_DELIVERIES. If it exits with 0, the message is acknowledged. Otherwise the group gets
-the message again after its lease. After SIGTERM or SIGINT the consumer waits for the running command; Ctrl-C
-reaches that command too.";
+the message again after its backoff. Without a backoff, the message returns after one lease, and that
+time doubles with each delivery.
+
+The lease is extended while the command runs. The command and its child processes are killed after
+--job-timeout, and if the lease is lost. After SIGTERM or SIGINT the consumer waits for the running
+commands; Ctrl-C reaches those commands too.";
 
 #[derive(Debug, Args)]
 pub(crate) struct Following {
@@ -84,8 +92,50 @@ pub(crate) struct Named {
     pub(crate) connection: Connection,
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct NamedGroup {
+    #[command(flatten)]
+    pub(crate) stream: Named,
+    /// The consumer group
+    #[arg(long, default_value = "default")]
+    pub(crate) group: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct GroupListing {
+    #[command(flatten)]
+    pub(crate) of: NamedGroup,
+    /// Print at most this many messages
+    #[arg(long, value_name = "N")]
+    pub(crate) limit: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub(crate) enum Retain {
+    /// Remove a message when every group has finished it
+    Unacknowledged,
+    /// Keep a message until it expires or is trimmed
+    All,
+}
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum StreamCommand {
+    /// List the streams, with the totals of their groups
+    List {
+        /// List only the streams whose names have this prefix
+        #[arg(long)]
+        prefix: Option<OsString>,
+        #[command(flatten)]
+        connection: Connection,
+    },
+    #[command(flatten)]
+    OfStream(OneStreamCommand),
+    #[command(flatten)]
+    OfQueue(QueueCommand),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum OneStreamCommand {
     /// Append a message, and print its id
     Add {
         #[command(flatten)]
@@ -96,6 +146,9 @@ pub(crate) enum StreamCommand {
         /// How long the message is kept [default: until the stream is deleted]
         #[arg(long, value_name = "TIME", value_parser = ringfort_types::parse_duration)]
         ttl: Option<Duration>,
+        /// Deliver the message to no group before this time has passed
+        #[arg(long, value_name = "TIME", value_parser = ringfort_types::parse_duration)]
+        delay: Option<Duration>,
     },
     /// Print messages: the id and the value
     Read {
@@ -104,6 +157,9 @@ pub(crate) enum StreamCommand {
         /// Start after this message id
         #[arg(long, value_name = "ID", default_value_t = 0)]
         after: u64,
+        /// Start from the beginning if the stream no longer has this generation, which `stream info -o json` shows
+        #[arg(long, value_name = "N")]
+        generation: Option<u64>,
         /// Exit after this many messages
         #[arg(long, value_name = "N")]
         limit: Option<u64>,
@@ -126,6 +182,66 @@ pub(crate) enum StreamCommand {
     },
 }
 
+#[derive(Debug, Subcommand)]
+pub(crate) enum QueueCommand {
+    /// Create a consumer group, or replace its limit of deliveries and its backoff
+    Group {
+        #[command(flatten)]
+        of: NamedGroup,
+        /// The first message of a new group: beginning, end, or an id
+        #[arg(long, default_value = "beginning", value_parser = parse_start)]
+        start: GroupStart,
+        /// How often a message is delivered before it is dead [default: no limit]
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+        max_deliveries: Option<u32>,
+        /// The pause before a failed message is delivered again; it doubles with each delivery
+        #[arg(long, default_value = "0s", value_name = "TIME", value_parser = ringfort_types::parse_duration)]
+        backoff: Duration,
+    },
+    /// Print the messages that consumers hold: the id, the deliveries, and the rest of the lease
+    Pending(GroupListing),
+    /// Print the messages that have used up their deliveries: the id, the deliveries, and the value
+    Dead(GroupListing),
+    /// Deliver dead messages again, and print their number; exits 1 if a message is not dead
+    Retry {
+        #[command(flatten)]
+        of: NamedGroup,
+        /// The ids of the messages
+        #[arg(value_name = "ID", required_unless_present = "all", conflicts_with = "all")]
+        ids: Vec<u64>,
+        /// Retry all dead messages of the group
+        #[arg(long)]
+        all: bool,
+    },
+    /// Finish pending, waiting or dead messages without their work, and print their number; exits 1 for any other message
+    Discard {
+        #[command(flatten)]
+        of: NamedGroup,
+        /// The ids of the messages
+        #[arg(value_name = "ID", required = true)]
+        ids: Vec<u64>,
+    },
+    /// Set which messages a stream keeps
+    Retain {
+        #[command(flatten)]
+        stream: Named,
+        /// The messages to keep
+        #[arg(value_enum)]
+        messages: Retain,
+    },
+    /// Remove old messages, also unfinished ones, and print their number
+    Trim {
+        #[command(flatten)]
+        stream: Named,
+        /// Remove the messages with lower ids
+        #[arg(long, value_name = "ID", required_unless_present = "keep", conflicts_with = "keep")]
+        before: Option<u64>,
+        /// Keep only this many of the newest messages
+        #[arg(long, value_name = "N")]
+        keep: Option<u64>,
+    },
+}
+
 #[derive(Debug, Args)]
 pub(crate) struct ConsumeArguments {
     #[command(flatten)]
@@ -136,9 +252,15 @@ pub(crate) struct ConsumeArguments {
     /// The consumer group; each message goes to one consumer of the group
     #[arg(long, default_value = "default")]
     pub(crate) group: String,
-    /// How long the command may take before another consumer gets the message
+    /// How long a message stays reserved if this consumer stops responding
     #[arg(long, default_value = "30s", value_name = "TIME", value_parser = ringfort_types::parse_duration)]
     pub(crate) lease: Duration,
+    /// How many commands run at a time
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    pub(crate) concurrency: u16,
+    /// How long a command may run before it is killed and its job has failed [default: 30 leases]
+    #[arg(long, value_name = "TIME", value_parser = ringfort_types::parse_duration)]
+    pub(crate) job_timeout: Option<Duration>,
     /// Exit after this many deliveries, whether or not the command succeeded
     #[arg(long, value_name = "N")]
     pub(crate) count: Option<u64>,
@@ -148,6 +270,16 @@ pub(crate) struct ConsumeArguments {
 }
 
 impl StreamCommand {
+    pub(crate) fn connection(&self) -> &Connection {
+        match self {
+            Self::List { connection, .. } => connection,
+            Self::OfStream(command) => &command.stream().connection,
+            Self::OfQueue(command) => &command.stream().connection,
+        }
+    }
+}
+
+impl OneStreamCommand {
     pub(crate) fn stream(&self) -> &Named {
         match self {
             Self::Add { stream, .. }
@@ -156,5 +288,26 @@ impl StreamCommand {
             | Self::Delete { stream, .. } => stream,
             Self::Consume(arguments) => &arguments.stream,
         }
+    }
+}
+
+impl QueueCommand {
+    pub(crate) fn stream(&self) -> &Named {
+        match self {
+            Self::Group { of, .. }
+            | Self::Pending(GroupListing { of, .. })
+            | Self::Dead(GroupListing { of, .. })
+            | Self::Retry { of, .. }
+            | Self::Discard { of, .. } => &of.stream,
+            Self::Retain { stream, .. } | Self::Trim { stream, .. } => stream,
+        }
+    }
+}
+
+fn parse_start(text: &str) -> Result<GroupStart, &'static str> {
+    match text {
+        "beginning" => Ok(GroupStart::Beginning),
+        "end" => Ok(GroupStart::End),
+        id => id.parse().map(GroupStart::Id).map_err(|_| "use beginning, end, or a message id"),
     }
 }

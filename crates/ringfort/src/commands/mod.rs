@@ -8,7 +8,6 @@ mod check_config;
 mod cluster;
 mod completions;
 mod confirm;
-mod consume;
 mod copy;
 mod delete_range;
 mod dev;

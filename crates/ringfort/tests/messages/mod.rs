@@ -1,5 +1,7 @@
 //! `kv watch`, `stream` and `bench --watchers` with a real node. The transcripts of the manual show the usual cases.
 
+mod old_server;
+mod queues;
 mod tokens;
 
 use std::time::Duration;
@@ -28,10 +30,7 @@ fn a_consumer_that_is_stopped_finishes_and_acknowledges_its_job() {
     std::fs::write(home.join("go"), "").unwrap();
     assert!(consumer.wait(Duration::from_secs(60)).unwrap().success());
     let info = target.run(&["stream", "info", "s", "-o", "json"]).exits(0).json();
-    assert_eq!(
-        info["groups"],
-        serde_json::json!([{"name": "default", "pending": 0, "backlog": 1}])
-    );
+    assert_eq!([&info["groups"][0]["pending"], &info["groups"][0]["backlog"]], [0, 1]);
     target.run(&["stream", "consume", "s", "--", "./absent"]).exits(127).says("absent");
     target.run(&["stream", "delete", "s"]).exits(0);
     target.run(&["stream", "info", "s"]).exits(1);

@@ -1,0 +1,55 @@
+//! The problems that a consumer reports without ending.
+
+use std::fmt;
+use std::sync::Arc;
+
+use crate::error::Error;
+
+/// The caller's function for warnings.
+pub(super) type Warn<'a> = dyn Fn(ConsumerWarning) + Send + Sync + 'a;
+
+/// A problem that does not end a [`Consumer`](crate::Consumer). Its text is a sentence for a log.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum ConsumerWarning {
+    /// The handler of the message with this id has succeeded, but the delivery had ended before. The work may be done twice.
+    AckRefused(u64),
+    /// The delivery of the message with this id has ended while its handler ran. The handler was cancelled.
+    LeaseLost(u64),
+    /// The handler of the message with this id was cancelled at its timeout.
+    TimedOut(u64),
+    /// The message with this id has expired before it was acknowledged.
+    Expired(u64),
+    /// This is the total number of messages that expired or were trimmed before the group finished them. It is reported when it has risen.
+    Missed(u64),
+    /// The acknowledgement or release of the message with this id has failed. The message may return when its lease ends.
+    Unsettled(u64, Arc<Error>),
+    /// A request has failed, and will be repeated. Further failures are reported only after a request has succeeded.
+    Retrying(Error),
+}
+
+impl fmt::Display for ConsumerWarning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::AckRefused(id) => write!(
+                f,
+                "message {id} may be done twice: its delivery had ended before it was acknowledged; is the lease too short?"
+            ),
+            Self::LeaseLost(id) => write!(
+                f,
+                "the work on message {id} is cancelled: another consumer has claimed the message, or it was removed"
+            ),
+            Self::TimedOut(id) => write!(
+                f,
+                "the work on message {id} is cancelled: it has taken longer than the timeout of a job"
+            ),
+            Self::Expired(id) => write!(f, "message {id} has expired before it was acknowledged"),
+            Self::Missed(total) => write!(
+                f,
+                "messages have expired or were trimmed before the group finished them: {total} missed in total"
+            ),
+            Self::Unsettled(id, error) => write!(f, "message {id} may be done twice: {error}"),
+            Self::Retrying(error) => write!(f, "{error}; trying again"),
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! A reader that keeps its position in a stream, and notices when the stream is replaced.
+
+use std::time::Duration;
+
+use ringfort_types::Code;
+
+use crate::calls::messages::{MessageStream, Messages};
+use crate::error::Error;
+
+/// See [`MessageStream::reader`].
+#[must_use = "a reader sends no request until it is read"]
+pub struct StreamReader<'a> {
+    stream: MessageStream<'a>,
+    after: u64,
+    /// 0 while the stream is unknown or absent.
+    generation: u64,
+    /// Whether a server has confirmed the position. Until then no read waits, so that a wrong position is noticed at once.
+    is_confirmed: bool,
+    /// Servers of version 0.2.0 refuse a read with a generation, but report the generation in each answer.
+    sends_generation: bool,
+}
+
+/// What a [`StreamReader`] returns.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StreamEvent {
+    /// The next messages. There are none if the wait has ended.
+    Messages(Messages),
+    /// The stream was deleted, created again or restored, so the ids that you have seen mean nothing now. The reader starts over.
+    Replaced,
+}
+
+impl<'a> MessageStream<'a> {
+    /// Reads the messages after an id, and starts over if the stream is replaced.
+    ///
+    /// To continue in a later process, store [`StreamReader::position`], and pass both numbers here. With the generation 0, a new stream is
+    /// noticed at the start only if it is shorter than `after`.
+    pub fn reader(&self, generation: u64, after: u64) -> StreamReader<'a> {
+        let stream = self.clone();
+        StreamReader { stream, after, generation, is_confirmed: false, sends_generation: true }
+    }
+}
+
+impl StreamReader<'_> {
+    /// Returns up to 1,000 further messages. If there is none, it waits for up to 60 s. Nothing is lost if the future is dropped.
+    ///
+    /// # Errors
+    /// See [`Error`]. The next call continues at the same position.
+    pub async fn next(&mut self, limit: u32, wait: Duration) -> Result<StreamEvent, Error> {
+        loop {
+            let waits = self.is_confirmed || wait.is_zero();
+            let read = match self.read(limit, if waits { wait } else { Duration::ZERO }).await {
+                Err(error) if error.is_history_gone() => return Ok(self.start_over()),
+                read => read?,
+            };
+            if read.last_id < self.after || ![0, read.generation].contains(&self.generation) {
+                return Ok(self.start_over());
+            }
+            (self.generation, self.is_confirmed) = (read.generation, true);
+            self.after = read.items.last().map_or(self.after, |message| message.id);
+            if waits || !read.items.is_empty() {
+                return Ok(StreamEvent::Messages(read));
+            }
+        }
+    }
+
+    /// The generation of the stream, and the id of the last message that was returned.
+    #[must_use]
+    pub fn position(&self) -> (u64, u64) {
+        (self.generation, self.after)
+    }
+
+    async fn read(&mut self, limit: u32, wait: Duration) -> Result<Messages, Error> {
+        if self.sends_generation && self.generation > 0 {
+            match self.stream.read_generation(self.generation, self.after, limit, wait).await {
+                // The second code is that of a refusal which asks for an upgrade of the server.
+                Err(error)
+                    if matches!(error.code(), Some(Code::InvalidArgument | Code::Conflict))
+                        && !error.is_history_gone() => {}
+                result => return result,
+            }
+            let read = self.stream.read(self.after, limit, wait).await?;
+            self.sends_generation = false;
+            return Ok(read);
+        }
+        self.stream.read(self.after, limit, wait).await
+    }
+
+    fn start_over(&mut self) -> StreamEvent {
+        (self.generation, self.after, self.is_confirmed) = (0, 0, false);
+        StreamEvent::Replaced
+    }
+}

@@ -1,0 +1,84 @@
+//! The command that works on one message.
+//!
+//! The command stays in the consumer's process group, so that Ctrl-C and a signal to that group reach it. A command that is cancelled is
+//! therefore killed together with its descendants, and not by its group.
+
+use std::ffi::OsString;
+use std::io::{self, ErrorKind};
+use std::process::{ExitStatus, Stdio};
+
+use ringfort_client::Delivery;
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::io::AsyncWriteExt;
+use tokio::process::{Child, Command};
+
+use crate::exit::{Exit, Failure};
+use crate::output;
+
+/// Kills a command that still runs when it is dropped.
+struct Job(Child);
+
+/// Runs the command with the message as its input. Dropping the future kills the command.
+pub(super) async fn run(command: &[OsString], delivery: &Delivery) -> Result<ExitStatus, Failure> {
+    let failed = |error: io::Error| {
+        let exit =
+            if error.kind() == ErrorKind::NotFound { Exit::NotFound } else { Exit::NotStarted };
+        Failure::new(exit, format_args!("{}: {error}", command[0].display()))
+    };
+    let child = Command::new(&command[0])
+        .args(&command[1..])
+        .env("RINGFORT_MESSAGE_ID", delivery.message.id.to_string())
+        .env("RINGFORT_MESSAGE_DELIVERIES", delivery.deliveries.to_string())
+        .stdin(Stdio::piped())
+        .spawn();
+    let mut job = Job(child.map_err(failed)?);
+    if let Some(mut input) = job.0.stdin.take() {
+        // A command need not read its message.
+        input.write_all(&delivery.message.value).await.or_else(|error| {
+            if error.kind() == ErrorKind::BrokenPipe { Ok(()) } else { Err(failed(error)) }
+        })?;
+    }
+    job.0.wait().await.map_err(failed)
+}
+
+impl Drop for Job {
+    fn drop(&mut self) {
+        // A command that has ended has no id.
+        let root = self.0.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
+        let (mut stopped, mut level) = (Vec::new(), Vec::from_iter(root));
+        // A stopped process neither starts nor reaps a child, so no descendant escapes and no id is used again.
+        while !level.is_empty() {
+            level.retain(|process| send(*process, Signal::STOP));
+            let children = children_of(&level);
+            stopped.append(&mut level);
+            level = children;
+        }
+        for process in stopped.into_iter().rev() {
+            send(process, Signal::KILL);
+        }
+    }
+}
+
+/// Returns whether the process has got the signal.
+fn send(process: Pid, signal: Signal) -> bool {
+    let sent = kill_process(process, signal);
+    if let Some(error) = sent.err().filter(|error| *error != Errno::SRCH) {
+        let id = process.as_raw_nonzero();
+        output::say(&format!("ringfort: process {id} of a cancelled job keeps running: {error}"));
+    }
+    sent.is_ok()
+}
+
+fn children_of(parents: &[Pid]) -> Vec<Pid> {
+    let child = |entry: std::fs::DirEntry| {
+        // Other entries are no processes, and a process may end at any time.
+        let process = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
+        let stat = std::fs::read(entry.path().join("stat")).ok()?;
+        // The file has `ID (NAME) STATE PARENT …`.
+        let stat = String::from_utf8_lossy(&stat);
+        let parent = stat.rsplit_once(") ")?.1.split(' ').nth(1)?.parse().ok()?;
+        parents.contains(&Pid::from_raw(parent)?).then_some(process)
+    };
+    std::fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(child).collect()
+}

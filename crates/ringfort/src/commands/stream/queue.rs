@@ -1,0 +1,185 @@
+//! The commands that administer a job queue: the settings of groups, pending and dead messages, and retention.
+
+use std::time::Duration;
+
+use ringfort_client::{
+    Client, Error, GroupMessage, GroupOptions, GroupPage, MessageStream, Retention, Trim,
+};
+use ringfort_request::MESSAGES_MAX;
+use ringfort_types::format_duration;
+use serde_json::{Value, json};
+
+use crate::arguments::Connection;
+use crate::arguments::messages::{GroupListing, Named, QueueCommand, Retain};
+use crate::commands::kv;
+use crate::exit::{Exit, Failure};
+use crate::output::{self, Format};
+
+struct Queue<'a> {
+    connection: &'a Connection,
+    client: &'a Client,
+    stream: MessageStream<'a>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum List {
+    Pending,
+    Dead,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Change {
+    Retry,
+    Discard,
+}
+
+pub(super) async fn run(command: &QueueCommand) -> Result<Exit, Failure> {
+    let Named { name, connection } = command.stream();
+    let (name, client) = (kv::key(name.clone())?, connection.client()?);
+    let queue = Queue { connection, client: &client, stream: client.stream(&name) };
+    let stream = &queue.stream;
+    match command {
+        QueueCommand::Group { of, start, max_deliveries, backoff } => {
+            let options = GroupOptions::default().start(*start).backoff(*backoff);
+            let options = max_deliveries.map_or(options, |limit| options.max_deliveries(limit));
+            let created =
+                queue.call(async || stream.configure_group(&of.group, options).await).await?;
+            queue.answer(if created { "created" } else { "updated" }, &json!({"created": created}));
+        }
+        QueueCommand::Pending(listing) => queue.print(List::Pending, listing).await?,
+        QueueCommand::Dead(listing) => queue.print(List::Dead, listing).await?,
+        QueueCommand::Retry { of, all: true, .. } => queue.retry_all(&of.group).await?,
+        QueueCommand::Retry { of, ids, .. } => {
+            return queue.change(Change::Retry, &of.group, ids).await;
+        }
+        QueueCommand::Discard { of, ids } => {
+            return queue.change(Change::Discard, &of.group, ids).await;
+        }
+        QueueCommand::Retain { messages, .. } => {
+            let retain = match messages {
+                Retain::Unacknowledged => Retention::Unacknowledged,
+                Retain::All => Retention::All,
+            };
+            queue.call(async || stream.set_retention(retain).await).await?;
+            if connection.output == Format::Json {
+                output::print_answer(&json!({ "retain": retain }));
+            }
+        }
+        QueueCommand::Trim { before, keep, .. } => {
+            let trim = before.map(Trim::Before).or(keep.map(Trim::Keep));
+            let trim = trim.ok_or_else(|| Failure::usage("give --before or --keep"))?;
+            let trimmed = queue.call(async || stream.trim(trim).await).await?;
+            queue.answer(&trimmed.trimmed.to_string(), &json!(trimmed));
+        }
+    }
+    Ok(Exit::Done)
+}
+
+impl Queue<'_> {
+    async fn print(&self, list: List, listing: &GroupListing) -> Result<(), Failure> {
+        let (mut left, mut cursor) = (listing.limit.unwrap_or(u64::MAX), None);
+        while left > 0 {
+            let limit = u32::try_from(left).unwrap_or(u32::MAX).min(MESSAGES_MAX);
+            let page = self.page(list, &listing.of.group, limit, cursor.as_deref()).await?;
+            for message in &page.items {
+                self.print_message(list, message).await?;
+            }
+            (left, cursor) = (left.saturating_sub(page.items.len() as u64), page.next_cursor);
+            if cursor.is_none() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn print_message(&self, list: List, message: &GroupMessage) -> Result<(), Failure> {
+        let GroupMessage { id, deliveries, lease_ms, .. } = *message;
+        let mut document = json!(message);
+        let mut last = lease_ms.map(|ms| format_duration(Duration::from_millis(ms)));
+        if list == List::Dead {
+            let read = async || self.stream.read(id.saturating_sub(1), 1, Duration::ZERO).await;
+            // The message may have expired since it was listed.
+            let found = self.call(read).await?.items.pop().filter(|found| found.id == id);
+            if let (Some(found), Some(members)) = (found, document.as_object_mut()) {
+                output::put_bytes(members, "value", &found.value);
+                last = Some(output::escape(&found.value));
+            }
+        }
+        match self.connection.output {
+            Format::Table => {
+                output::print_line(&format!("{id}\t{deliveries}\t{}", last.unwrap_or_default()))?;
+            }
+            Format::Json => output::print_json(&document)?,
+        }
+        Ok(())
+    }
+
+    async fn retry_all(&self, group: &str) -> Result<(), Failure> {
+        let (mut retried, mut cursor) = (0, None);
+        loop {
+            let page = self.page(List::Dead, group, MESSAGES_MAX, cursor.as_deref()).await?;
+            let ids: Vec<_> = page.items.iter().map(|message| message.id).collect();
+            retried += ids.len() - self.apply(Change::Retry, group, &ids).await?.len();
+            cursor = page.next_cursor;
+            if cursor.is_none() {
+                self.answer(&retried.to_string(), &json!({ "retried": retried, "not_found": [] }));
+                return Ok(());
+            }
+        }
+    }
+
+    async fn change(&self, change: Change, group: &str, ids: &[u64]) -> Result<Exit, Failure> {
+        let not_found = self.apply(change, group, ids).await?;
+        let (member, state) = match change {
+            Change::Retry => ("retried", "dead"),
+            Change::Discard => ("discarded", "pending, waiting or dead"),
+        };
+        let changed = ids.len() - not_found.len();
+        self.answer(&changed.to_string(), &json!({ member: changed, "not_found": not_found }));
+        if self.connection.output == Format::Table {
+            for id in &not_found {
+                output::say(&format!("ringfort: message {id} is not {state} in this group"));
+            }
+        }
+        Ok(if not_found.is_empty() { Exit::Done } else { Exit::No })
+    }
+
+    /// Returns the ids to which the change does not apply.
+    async fn apply(&self, change: Change, group: &str, ids: &[u64]) -> Result<Vec<u64>, Failure> {
+        let mut not_found = Vec::new();
+        for ids in ids.chunks(MESSAGES_MAX as usize) {
+            let call = async || match change {
+                Change::Retry => self.stream.retry(group, ids).await,
+                Change::Discard => self.stream.discard(group, ids).await,
+            };
+            let results = ids.iter().zip(self.call(call).await?);
+            not_found.extend(results.filter(|(_, is_found)| !is_found).map(|(id, _)| *id));
+        }
+        Ok(not_found)
+    }
+
+    async fn page(
+        &self,
+        list: List,
+        group: &str,
+        limit: u32,
+        cursor: Option<&str>,
+    ) -> Result<GroupPage, Failure> {
+        self.call(async || match list {
+            List::Pending => self.stream.pending(group, limit, cursor).await,
+            List::Dead => self.stream.dead(group, limit, cursor).await,
+        })
+        .await
+    }
+
+    async fn call<T>(&self, call: impl AsyncFn() -> Result<T, Error>) -> Result<T, Failure> {
+        self.connection.call(self.client, call).await
+    }
+
+    fn answer(&self, text: &str, document: &Value) {
+        match self.connection.output {
+            Format::Table => output::print_answer(&text),
+            Format::Json => output::print_answer(document),
+        }
+    }
+}

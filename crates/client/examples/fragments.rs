@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ringfort_client::prelude::*;
+use ringfort_client::{Delivery, EntryPage, Error, LocalCopy};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -17,6 +18,44 @@ pub async fn options(store: &Store) -> Result<Vec<Effect>> {
     let transfer = store.txn().check("name/fern").if_version(version);
     let effects = transfer.increment("from", -30).min(0).increment("to", 30).await?;
     Ok(effects)
+}
+
+pub async fn unchanged(store: &Store) -> Result<()> {
+    let entry = store.get("settings").await?;
+    store.put_json("settings", &["dark", "compact"]).if_unchanged(&entry).await?;
+    Ok(())
+}
+
+pub async fn many(store: &Store) -> Result<(Vec<Option<Entry>>, EntryPage)> {
+    store.put_many([("user/1", "ada"), ("user/2", "ben")], None).await?;
+    let users = store.get_many(["user/1", "user/2"]).await?;
+    let first = store.scan_page("user/", 20, None).await?;
+    Ok((users, first))
+}
+
+pub async fn consume(
+    store: &Store,
+    shutdown: impl Future<Output = ()>,
+    resize: impl AsyncFn(Delivery) -> bool,
+) -> Result<()> {
+    let consumer = store.stream("jobs")?.consumer("workers").concurrency(8);
+    consumer.run_until(shutdown, async |job| Ok::<_, Error>(resize(job).await)).await?;
+    Ok(())
+}
+
+pub async fn registry(store: &Store) -> Result<LocalCopy> {
+    let registration = store.keep_alive("web/1", "10.0.0.7:8080", Duration::from_secs(30)).await?;
+    let copy = store.local_copy_with("web/", |key, value| println!("{key:?}: {value:?}")).await?;
+    registration.close().await?;
+    Ok(copy)
+}
+
+#[cfg(target_os = "linux")]
+pub async fn test_server() -> Result<()> {
+    let server = ringfort_client::testing::TestServer::start()?;
+    let store = server.store()?;
+    assert_eq!(store.increment("visits", 1).await?, 1);
+    Ok(())
 }
 
 pub async fn transact(store: &Store) -> Result<()> {
@@ -58,6 +97,8 @@ pub fn settings<F: Future<Output = std::io::Result<String>> + Send + 'static>(
     let store = ringfort_client::Config::from_env()?
         .tokens(fetch_token)
         .tracing(move || ringfort_client::TraceContext::new(&current_traceparent()?))
+        .prefix("shop/")
+        .on_call(|call| println!("{} took {:?}", call.operation, call.latency))
         .with(|builder| builder.route(false)) // Use only the given endpoints: a load balancer.
         .build()?;
     Ok(store)

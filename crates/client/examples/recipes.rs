@@ -31,14 +31,10 @@ pub(crate) async fn main() -> Result<()> {
 
 async fn session(store: &Store) -> Result<String> {
     let key = "session/7f3a";
-    store.put(key, json!({"user": "ada"}).to_string()).ttl(30 * MINUTE).await?;
+    store.put_json(key, &json!({"user": "ada"})).ttl(30 * MINUTE).await?;
     // Each visit extends it. The condition keeps an update from bringing it back.
     store.expire(key, 30 * MINUTE).await?;
-    store
-        .put(key, json!({"user": "ada", "theme": "dark"}).to_string())
-        .keep_ttl()
-        .if_exists()
-        .await?;
+    store.put_json(key, &json!({"user": "ada", "theme": "dark"})).keep_ttl().if_exists().await?;
     let data: HashMap<String, String> = store.get(key).await?.ok_or("no session")?.json()?;
     store.delete(key).await?;
     let state = match store.expire(key, 30 * MINUTE).await {
@@ -69,12 +65,13 @@ async fn rate_limiter(store: &Store) -> Result<String> {
 }
 
 async fn service_registry(store: &Store) -> Result<String> {
-    // An instance repeats this every 10 s.
-    store.put("services/api/1", "10.0.0.7:8080").ttl(MINUTE / 2).await?;
+    // The key is renewed for as long as this instance runs.
+    let registration = store.keep_alive("services/api/1", "10.0.0.7:8080", MINUTE / 2).await?;
     let (mut instances, mut addresses) = (store.scan("services/api/"), Vec::new());
     while let Some(instance) = instances.next().await? {
         addresses.push(instance.text()?.to_owned());
     }
+    registration.close().await?;
     Ok(addresses.join(", "))
 }
 

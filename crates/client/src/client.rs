@@ -18,6 +18,7 @@ use crate::error::{Error, Failure};
 use crate::execution::endpoints;
 use crate::execution::retry::{BUDGET, GATEWAY_BUDGET, Retries};
 use crate::execution::tokens::{self, Tokens};
+use crate::hook::{CallReport, Hook};
 use crate::options::{Bounds, Options};
 use crate::routing::{Health, Mode, Routing, Settings};
 use crate::security::{Credentials, Security};
@@ -36,6 +37,7 @@ pub struct Client {
     pub(crate) routing: Option<Arc<Routing>>,
     pub(crate) sessions: Option<Sessions>,
     pub(crate) current_trace: Option<CurrentTrace>,
+    pub(crate) on_call: Option<Hook>,
     pub(crate) tokens: Option<Tokens>,
     retries: Retries,
     pub(crate) options: Options,
@@ -119,6 +121,7 @@ impl Client {
             routing,
             sessions: None,
             current_trace: None,
+            on_call: None,
             tokens: None,
             retries,
             options,
@@ -148,6 +151,16 @@ impl Client {
         current: impl Fn() -> Option<TraceContext> + Send + Sync + 'static,
     ) -> Self {
         self.current_trace = Some(AssertUnwindSafe(Box::new(current)));
+        self
+    }
+
+    /// Reports the latency, the attempts and the error of each call for keys, channels and streams, for example to record metrics.
+    ///
+    /// `report` runs in the task that makes the call, so it must not block. A method that needs several requests, such as a listing or a
+    /// transaction with reads, reports each of them. A call whose future is dropped is not reported.
+    #[must_use]
+    pub fn on_call(mut self, report: impl Fn(&CallReport<'_>) + Send + Sync + 'static) -> Self {
+        self.on_call = Some(AssertUnwindSafe(Box::new(report)));
         self
     }
 

@@ -130,6 +130,31 @@ impl Error {
         }
     }
 
+    /// The refusal of one operation of a batch, as an error.
+    pub(crate) fn of_refusal(refusal: Refusal) -> Self {
+        let (status, outcome) = (refusal.code.status(), refusal.outcome);
+        let rejection = Rejection { status, refusal, request_id: None, retry_after: None };
+        Self {
+            endpoint: None,
+            failure: Failure::Refused(Box::new(rejection)),
+            outcome,
+            attempts: 1,
+        }
+    }
+
+    /// Adds a key to the message, unless the failure is that of a connection or of the whole cluster.
+    pub(crate) fn about(mut self, key: &[u8]) -> Self {
+        let suffix = format!(" (key {:?})", String::from_utf8_lossy(key));
+        match &mut self.failure {
+            Failure::Refused(rejection) if !is_not_primary(&rejection.refusal) => {
+                rejection.refusal.detail.to_mut().push_str(&suffix);
+            }
+            Failure::Invalid(detail) | Failure::Malformed(detail) => detail.push_str(&suffix),
+            _ => {}
+        }
+        self
+    }
+
     /// The outcome of the write. `None` for reads.
     #[must_use]
     pub fn outcome(&self) -> Option<Outcome> {

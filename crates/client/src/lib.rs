@@ -35,6 +35,7 @@
 
 // The layers, from the top. Each imports only from those below it.
 //
+//   testing     a server for the tests of applications
 //   store       the interface for applications
 //   builder     creates clients and gateways
 //   gateway     the calls of routers
@@ -60,11 +61,14 @@ mod execution;
 mod gateway;
 mod generated;
 mod handshake;
+mod hook;
 mod options;
 mod routing;
 mod security;
 mod sessions;
 mod store;
+#[cfg(target_os = "linux")]
+pub mod testing;
 mod tls;
 mod transport;
 
@@ -107,11 +111,14 @@ pub use endpoint::{Endpoint, EndpointError};
 pub use error::{ConnectError, Error, Failure, Rejection};
 pub use gateway::Gateway;
 pub use gateway::scan::GatewayScan;
+pub use hook::CallReport;
 pub use options::Options;
 pub use routing::node_address::NodeAddress;
 pub use routing::{Health, NodeHealth};
 pub use security::{Credentials, Security};
-pub use store::{Config, Entry, Listing, LockRequest, Request, Store, StoreTransaction, kind};
+pub use store::{
+    Config, Entry, EntryPage, KeptKey, Listing, LockRequest, Request, Store, StoreTransaction, kind,
+};
 pub use tls::Tls;
 pub use transport::protocol::Protocol;
 pub use transport::stream::Stream;

@@ -108,6 +108,24 @@ impl Client {
         Self::with_security(&[endpoint], self.options, security)?.ready().await
     }
 
+    /// Checks that a server answers, and accepts the client's credentials. It needs no permission.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn ping(&self) -> Result<(), Error> {
+        #[derive(serde::Deserialize)]
+        struct Nodes {
+            #[serde(rename = "nodes")]
+            _nodes: serde::de::IgnoredAny,
+        }
+
+        let requester = self.requester();
+        let call = requester.call(Method::GET, "/v1/cluster/nodes".into(), RetrySafety::Read);
+        let call = call.named("ping");
+        let answer = requester.execute(None, &call, is_success).await?;
+        self.decode(&call, &answer, |answer| wire::json::<Nodes>(&answer.body).map(drop))
+    }
+
     /// Returns the metrics of the node, in the Prometheus text format.
     ///
     /// # Errors

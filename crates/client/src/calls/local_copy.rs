@@ -1,6 +1,7 @@
 //! A copy of a prefix in memory that a watch keeps current.
 
 use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,9 @@ use crate::error::Error;
 
 /// The pause after a refusal that does not pass by itself. The client may get new credentials.
 const PAUSE: Duration = Duration::from_secs(2);
+
+/// The caller's function for changes. It gets no value for a key that is gone.
+pub(crate) type OnChange = Box<dyn FnMut(&[u8], Option<&[u8]>) + Send>;
 
 /// See [`Client::local_copy`]. Its reads send no request. It may show a part of a transaction before the rest.
 pub struct LocalCopy {
@@ -42,13 +46,21 @@ impl Client {
         self: &Arc<Self>,
         prefix: impl Into<Bytes>,
     ) -> Result<LocalCopy, Error> {
+        self.local_copy_of(WatchOptions::prefix(prefix), None).await
+    }
+
+    pub(crate) async fn local_copy_of(
+        self: &Arc<Self>,
+        keys: WatchOptions,
+        on_change: Option<OnChange>,
+    ) -> Result<LocalCopy, Error> {
         let (sender, state) = watch::channel(State {
             items: BTreeMap::new(),
             confirmed: Instant::now(),
             error: None,
         });
         let (ready, is_ready) = oneshot::channel();
-        let task = Task(tokio::spawn(follow(Arc::clone(self), prefix.into(), sender, ready)));
+        let task = Task(tokio::spawn(follow(Arc::clone(self), keys, sender, ready, on_change)));
         is_ready.await.unwrap_or_else(|_| Err(Error::invalid("the runtime has ended", false)))?;
         let mut copy = LocalCopy { state, _task: task };
         copy.state.mark_unchanged();
@@ -58,11 +70,12 @@ impl Client {
 
 async fn follow(
     client: Arc<Client>,
-    prefix: Bytes,
+    keys: WatchOptions,
     state: watch::Sender<State>,
     ready: oneshot::Sender<Result<(), Error>>,
+    mut on_change: Option<OnChange>,
 ) {
-    let mut watch = match client.watch(WatchOptions::prefix(prefix).with_state()).await {
+    let mut watch = match client.watch(keys.with_state()).await {
         Ok(watch) => watch,
         Err(error) => return drop(ready.send(Err(error))),
     };
@@ -79,6 +92,12 @@ async fn follow(
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
+        };
+        let changes = match on_change.is_some() && ready.is_none() {
+            true => {
+                changes_of(&event, &state.borrow().items, next.as_ref().map(|(items, _)| items))
+            }
+            false => Vec::new(),
         };
         state.send_if_modified(|state| {
             let (is_shown, had_error) = (next.is_none(), state.error.take().is_some());
@@ -103,9 +122,45 @@ async fn follow(
             }
             next.is_none() || had_error
         });
+        if let Some(on_change) = &mut on_change {
+            report(on_change, changes);
+        }
         if let Some(ready) = ready.take_if(|_| next.is_none()) {
             // If the caller has gone, this task is aborted.
             drop(ready.send(Ok(())));
+        }
+    }
+}
+
+/// The keys that an event changes in the copy, with their new values. `next` is the state that is being received after a reset.
+fn changes_of(
+    event: &Event,
+    shown: &BTreeMap<Key, Change>,
+    next: Option<&BTreeMap<Key, Change>>,
+) -> Vec<(Key, Option<Bytes>)> {
+    let put = |change: &Change| (change.key.clone(), Some(change.value.clone()));
+    match (event, next) {
+        (Event::Put(change), None) => vec![put(change)],
+        (Event::Delete(change) | Event::Expire(change), None) => vec![(change.key.clone(), None)],
+        (Event::Current, Some(next)) => {
+            let gone = shown.keys().filter(|key| !next.contains_key(*key));
+            // After a restore, another value can have the same version.
+            let is_new = |new: &&Change| {
+                let old = shown.get(&new.key);
+                old.is_none_or(|old| old.version != new.version || old.value != new.value)
+            };
+            let written = next.values().filter(is_new).map(put);
+            gone.map(|key| (key.clone(), None)).chain(written).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// A panic of the caller's function must not freeze the copy.
+fn report(on_change: &mut OnChange, changes: Vec<(Key, Option<Bytes>)>) {
+    for (key, value) in changes {
+        if catch_unwind(AssertUnwindSafe(|| on_change(key.as_bytes(), value.as_deref()))).is_err() {
+            tracing::warn!(?key, "the function for the changes of a local copy has panicked");
         }
     }
 }

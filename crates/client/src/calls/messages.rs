@@ -389,7 +389,11 @@ impl MessageStream<'_> {
         let mut call = Call {
             is_slow: !wait.is_zero(),
             waits_until,
-            ..requester.call(method, target, safety)
+            ..requester.call(method, target, safety).named(if wait.is_zero() {
+                "stream"
+            } else {
+                "stream_wait"
+            })
         };
         if let Some(body) = body {
             call = Call {

@@ -18,6 +18,7 @@ pub(crate) mod messages;
 pub(crate) mod queues;
 pub(crate) mod range_delete;
 pub(crate) mod ranges;
+mod repeats;
 pub(crate) mod requests;
 pub(crate) mod scan;
 pub(crate) mod stream_info;

@@ -149,7 +149,7 @@ impl Requester<'_> {
         safety: RetrySafety,
         identity: Identity,
     ) -> Result<DeletedPart, Error> {
-        let call = self.call(Method::POST, "/v1/delete".into(), safety);
+        let call = self.call(Method::POST, "/v1/delete".into(), safety).named("delete_range");
         let call = Call { body, has_many_keys: true, is_slow: self.client.is_monitored(), ..call };
         let mut call = call.header(CONTENT_TYPE, HeaderValue::from_static(wire::JSON));
         write_wire::add_identity(&mut call, &identity)?;

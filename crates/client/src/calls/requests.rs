@@ -23,6 +23,7 @@ use crate::encoding::single_wire::http_form;
 use crate::encoding::trace::TraceContext;
 use crate::encoding::{batch_wire, wire, write_wire};
 use crate::error::Error;
+use crate::hook::CallReport;
 use crate::options::Bounds;
 use crate::security::Credentials;
 use crate::transport::protocol::Protocol;
@@ -189,7 +190,7 @@ impl Requester<'_> {
         let reads = !operations.iter().all(Operation::is_write);
         let target =
             if reads && self.wants_base64() { "/v1/batch?encoding=base64" } else { "/v1/batch" };
-        let mut call = self.call_for_many(Method::POST, target.into(), safety);
+        let mut call = self.call_for_many(Method::POST, target.into(), safety).named("batch");
         let invalid = |why| Error::invalid(why, writes);
         let is_new = operations.iter().any(batch_wire::is_new);
         // An older node would ignore a new field in protobuf. In JSON it refuses it.
@@ -212,7 +213,7 @@ impl Requester<'_> {
         Ok((results, answer.may_be_repeated))
     }
 
-    /// Executes a call, and tells the envelope about a server that gave no answer.
+    /// Executes a call, reports it to the hook, and tells the envelope about a server that gave no answer.
     pub(crate) async fn execute(
         &self,
         key: Option<&Key>,
@@ -220,6 +221,12 @@ impl Requester<'_> {
         accepts: fn(StatusCode) -> bool,
     ) -> Result<Answer, Error> {
         let result = self.client.execute_for(self.bounds, key, call, accepts).await;
+        if let (Some(hook), Some(operation)) = (&self.client.on_call, call.name) {
+            let attempts =
+                result.as_ref().map_or_else(|error| error.attempts, |answer| answer.attempts);
+            let latency = (self.bounds.deadline - self.bounds.timeout).elapsed();
+            hook.0(&CallReport { operation, latency, attempts, error: result.as_ref().err() });
+        }
         let unanswered = match &result {
             Ok(answer) => answer.unanswered.as_deref().map(|(endpoint, at)| (endpoint, *at)),
             Err(error) => error.unanswered().map(|endpoint| (endpoint, Instant::now())),
@@ -233,7 +240,8 @@ impl Requester<'_> {
 
     /// The request for one key.
     fn call_for_one(&self, single: Single, safety: RetrySafety) -> Result<Call, Error> {
-        let call = self.reading(self.call(Method::GET, String::new(), safety), single.consistency);
+        let call = self.call(Method::GET, String::new(), safety).named(single.name());
+        let call = self.reading(call, single.consistency);
         if self.client.shared.protocol == Protocol::Auto && single.suits_pipe(safety) {
             return Ok(Call { single: Some(single), ..call });
         }
@@ -248,7 +256,7 @@ impl Requester<'_> {
 
     /// The same for a call about a range, whose target has its other parameters.
     fn listing(&self, call: Call, query: &ListQuery) -> Call {
-        with_limit(self.reading(call, query.consistency))
+        with_limit(self.reading(call.named("scan"), query.consistency))
     }
 
     /// The request of a batch or a listing.

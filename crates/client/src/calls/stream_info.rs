@@ -125,7 +125,7 @@ impl Client {
             target += &format!("&cursor={}", wire::encode_query(cursor.as_bytes()));
         }
         let requester = self.requester();
-        let call = requester.call(Method::GET, target, RetrySafety::Read);
+        let call = requester.call(Method::GET, target, RetrySafety::Read).named("streams");
         let answer = requester.execute(None, &call, is_success).await;
         let answer = answer.map_err(|error| write_wire::name_old_server(error, true))?;
         self.decode(&call, &answer, |answer| {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_request::Condition;
+use ringfort_request::{Condition, Operation};
 use ringfort_types::request::{Consistency, Found};
 use ringfort_types::{Code, Key, Outcome, Version};
 use tokio::time::Instant;
@@ -104,6 +104,18 @@ impl Transaction<'_> {
         self.state()
             .writes
             .insert(key.clone(), (Op::put(key.clone(), value.clone(), ttl), Some(value)));
+    }
+
+    /// Sets a key at the commit, and keeps its deadline. After an earlier write of this transaction, that write's deadline stays.
+    pub fn put_keeping_ttl(&self, key: &Key, value: impl Into<Bytes>) {
+        let (value, mut state) = (value.into(), self.state());
+        let put = match state.writes.get(key) {
+            None | Some((Op(Operation::PutKeepingTtl { .. }), _)) => {
+                Op::put_keeping_ttl(key.clone(), value.clone())
+            }
+            Some((Op(earlier), _)) => Op::put(key.clone(), value.clone(), earlier.ttl()),
+        };
+        state.writes.insert(key.clone(), (put, Some(value)));
     }
 
     /// Removes a key at the commit.

@@ -156,7 +156,7 @@ impl Requester<'_> {
         let body = batch_wire::encode_txn(checks, operations);
         let body = body.map_err(|why| Error::invalid(why, safety.is_write()))?;
         let target = if self.wants_base64() { "/v1/txn?encoding=base64" } else { "/v1/txn" };
-        let call = self.call(Method::POST, target.into(), safety);
+        let call = self.call(Method::POST, target.into(), safety).named("txn");
         let call = Call { body, checks: checks.len(), has_many_keys: true, ..call };
         let mut call = call.header(CONTENT_TYPE, HeaderValue::from_static(wire::JSON));
         // A shortened attempt would lose its place in the queue of a lock.

@@ -1,6 +1,6 @@
 //! A watch that reconnects by itself, and drops the changes that it has returned before.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use ringfort_request::{ChangeKind, FROM_STATE, Note, Selector, WatchBatch, Watch
 use ringfort_types::{Key, Version};
 use tokio::time::Instant;
 
+use crate::calls::repeats::Repeats;
 use crate::calls::watch_lines::WatchLines;
 use crate::client::Client;
 use crate::clock::jittered;
@@ -17,21 +18,31 @@ use crate::error::Error;
 /// The pause before a new connection doubles from the first of these to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// Versions are remembered for at least this long, and until the token has changed twice. No repeat is older.
-const REMEMBERED: Duration = Duration::from_secs(10);
 
 /// What [`Client::watch`] watches. It begins with the next change.
 #[derive(Clone, Debug)]
 #[must_use]
-pub struct WatchOptions(ringfort_request::Watch);
+pub struct WatchOptions {
+    request: ringfort_request::Watch,
+    /// The number of bytes at the beginning of each key that events leave out.
+    hidden_bytes: usize,
+}
 
 impl WatchOptions {
     fn new(is_channel: bool, prefix: Bytes, is_exact: bool) -> Self {
-        Self(ringfort_request::Watch {
+        let request = ringfort_request::Watch {
             selector: Selector { is_channel, prefix, is_exact, has_streams: false },
             from: WatchFrom::Now,
             keys_only: false,
-        })
+        };
+        Self { request, hidden_bytes: 0 }
+    }
+
+    /// Watches the names below a prefix, and leaves that prefix out of events.
+    pub(crate) fn below(mut self, prefix: &[u8]) -> Self {
+        let name = &mut self.request.selector.prefix;
+        *name = [prefix, &name[..]].concat().into();
+        Self { hidden_bytes: prefix.len(), ..self }
     }
 
     /// One key.
@@ -61,13 +72,13 @@ impl WatchOptions {
 
     /// Continues behind a [`Watch::token`].
     pub fn after(mut self, token: &str) -> Self {
-        self.0.from = WatchFrom::parse(token);
+        self.request.from = WatchFrom::parse(token);
         self
     }
 
     /// Leaves out the values of keys.
     pub fn keys_only(mut self) -> Self {
-        self.0.keys_only = true;
+        self.request.keys_only = true;
         self
     }
 }
@@ -121,11 +132,8 @@ pub struct Watch<'a> {
     pause: Duration,
     /// The time of the next connection. It outlasts a future that is dropped.
     retry_at: Option<Instant>,
-    /// The latest versions that were returned: since `rotated`, and in the period before.
-    versions: [HashMap<Bytes, u64>; 2],
-    rotated: Instant,
-    /// When it has connected again, as long as repeats may come.
-    resumed: Option<Instant>,
+    repeats: Repeats,
+    hidden_bytes: usize,
 }
 
 impl Client {
@@ -147,20 +155,19 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn watch(&self, options: WatchOptions) -> Result<Watch<'_>, Error> {
-        let mut lines = self.requester().watch(&options.0).await?;
-        let (first, (changes, note, token, versions)) = (lines.next().await, Default::default());
+        let mut lines = self.requester().watch(&options.request).await?;
+        let (first, (changes, note, token)) = (lines.next().await, Default::default());
         let mut watch = Watch {
             client: self,
-            request: options.0,
+            request: options.request,
+            hidden_bytes: options.hidden_bytes,
             lines: Some(lines),
             changes,
             note,
             token,
             pause: PAUSE_MIN,
             retry_at: None,
-            resumed: None,
-            versions,
-            rotated: Instant::now(),
+            repeats: Repeats::new(Instant::now()),
         };
         if watch.request.from == WatchFrom::Now {
             // Without a token, a new connection could miss changes.
@@ -193,7 +200,10 @@ impl Watch<'_> {
             let opened = self.client.requester().watch(&self.request).await;
             (self.pause, self.retry_at) = ((self.pause * 2).min(PAUSE_MAX), None);
             match opened {
-                Ok(lines) => (self.lines, self.resumed) = (Some(lines), Some(Instant::now())),
+                Ok(lines) => {
+                    self.lines = Some(lines);
+                    self.repeats.handle_reconnect(Instant::now());
+                }
                 Err(error) if error.is_transient() => {}
                 Err(error) => return Err(error),
             }
@@ -225,16 +235,13 @@ impl Watch<'_> {
             Note::Progress(behind_ms) => {
                 let behind = Duration::from_millis(behind_ms);
                 self.pause = PAUSE_MIN;
-                // A line may have waited in the socket, so this does not depend on the time of its reading alone.
-                self.resumed.take_if(|resumed| {
-                    behind < REMEMBERED / 4 && resumed.elapsed() > REMEMBERED / 4
-                });
+                self.repeats.handle_progress(Instant::now(), behind);
                 Some(Event::Progress(behind))
             }
             Note::End(_) => {
                 self.lines = None;
                 (self.request.from == WatchFrom::State).then(|| {
-                    self.versions = Default::default();
+                    self.repeats = Repeats::new(Instant::now());
                     Event::Reset
                 })
             }
@@ -245,26 +252,17 @@ impl Watch<'_> {
     fn advance(&mut self) {
         let Some(token) = self.token.take().filter(|token| token != self.token()) else { return };
         self.request.from = WatchFrom::parse(&token);
-        if self.resumed.is_none() && self.rotated.elapsed() >= REMEMBERED {
-            (self.versions[1], self.rotated) =
-                (std::mem::take(&mut self.versions[0]), Instant::now());
-        }
+        self.repeats.handle_new_token(Instant::now());
     }
 
-    /// `None`: it is a repeat.
+    /// `None`: it is a repeat, or its key is only the hidden prefix.
     fn event_of(&mut self, change: &ringfort_request::Change) -> Option<Event> {
-        if self
-            .versions
-            .iter()
-            .find_map(|versions| versions.get(&change.key))
-            .is_some_and(|seen| *seen >= change.version)
-        {
+        if !self.repeats.is_new(&change.key, change.version) {
             return None;
         }
-        self.versions[0].insert(change.key.clone(), change.version);
         let txn = Some(change.txn.clone()).filter(|txn| !txn.is_empty());
         let own = Change {
-            key: Key::new(change.key.clone()).ok()?,
+            key: Key::new(change.key.slice(self.hidden_bytes.min(change.key.len())..)).ok()?,
             value: change.value.clone(),
             version: Version(change.version),
             ttl_ms: change.ttl_ms,

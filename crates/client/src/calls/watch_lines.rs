@@ -76,7 +76,10 @@ impl Requester<'_> {
             .expect("a string takes any text");
         target += if watch.keys_only && !selector.is_channel { "&keys_only=true" } else { "" };
         target += if self.wants_base64() { "&encoding=base64" } else { "" };
-        let call = Call { takes_stream: true, ..self.call(Method::GET, target, RetrySafety::Read) };
+        let call = Call {
+            takes_stream: true,
+            ..self.call(Method::GET, target, RetrySafety::Read).named("watch")
+        };
         let key = Key::new(selector.prefix.clone()).ok().filter(|_| selector.is_exact);
         let answer = self
             .execute(key.as_ref(), &call, |status| {

@@ -22,6 +22,8 @@ pub(crate) struct Answer {
     pub(crate) may_be_repeated: bool,
     /// The last server that gave no answer to an earlier attempt of a routing client, and when that attempt ended.
     pub(crate) unanswered: Option<Box<(Endpoint, Instant)>>,
+    /// The number of attempts, including the one that got this response.
+    pub(crate) attempts: u32,
     /// The endpoint that responded.
     pub(crate) endpoint: Endpoint,
 }

@@ -19,6 +19,8 @@ const LARGE_BODY: usize = 64 << 10;
 /// A request, in a form that can be sent repeatedly.
 #[derive(Clone)]
 pub(crate) struct Call {
+    /// The operation as the caller's hook sees it. `None`: the hook is not called.
+    pub(crate) name: Option<&'static str>,
     pub(crate) method: Method,
     /// The encoded path and query.
     pub(crate) target: String,
@@ -52,6 +54,7 @@ pub(crate) struct Call {
 impl Call {
     pub(crate) fn new(method: Method, target: String, safety: RetrySafety) -> Self {
         Self {
+            name: None,
             method,
             target,
             headers: Vec::new(),
@@ -69,6 +72,10 @@ impl Call {
             takes_stream: false,
             waits_until: None,
         }
+    }
+
+    pub(crate) fn named(self, name: &'static str) -> Self {
+        Self { name: Some(name), ..self }
     }
 
     pub(crate) fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {
@@ -110,6 +117,19 @@ pub(crate) struct Single {
 }
 
 impl Single {
+    /// The operation as the caller's hook sees it.
+    pub(crate) fn name(&self) -> &'static str {
+        match self.operation {
+            Operation::Get { .. } => "get",
+            Operation::Delete { .. } => "delete",
+            Operation::Increment { .. } => "increment",
+            Operation::Expire { .. } => "expire",
+            Operation::Publish { .. } => "publish",
+            Operation::Append { .. } => "append",
+            _ => "put",
+        }
+    }
+
     pub(crate) fn is_get(&self) -> bool {
         matches!(self.operation, Operation::Get { .. })
     }

@@ -304,6 +304,7 @@ mod tests {
             body: Bytes::from_static(body.as_bytes()),
             may_be_repeated: false,
             unanswered: None,
+            attempts: 1,
             endpoint: crate::endpoint::Endpoint::default(),
         };
         let refusal =

@@ -104,7 +104,7 @@ impl<'a> Attempt<'a> {
                 return Ok(end);
             }
             if wake >= self.until {
-                return Err(Failure::TimedOut { after: self.bounds.timeout, sent: place.leave() });
+                return Err(self.timed_out(place.leave()));
             }
             if should_leave(place.is_sent()) {
                 return Err(hanging(place.leave()));
@@ -160,12 +160,21 @@ impl<'a> Attempt<'a> {
             }
             let sent = progress.is_sent.load(Relaxed);
             if wake >= limit {
-                return Err(Failure::TimedOut { after: self.bounds.timeout, sent });
+                return Err(self.timed_out(sent));
             }
             if should_leave(sent) {
                 return Err(hanging(sent));
             }
         }
+    }
+
+    /// A server answers before the attempt's time ends. If it has not, a NAT or a firewall may have dropped the idle connections too, so
+    /// the next attempt takes a new connection.
+    fn timed_out(&self, sent: bool) -> Failure {
+        if sent {
+            self.pool.close_idle();
+        }
+        Failure::TimedOut { after: self.bounds.timeout, sent }
     }
 
     async fn exchange(&self, progress: &Progress) -> Result<Answer, Failure> {
@@ -311,6 +320,7 @@ impl<'a> Attempt<'a> {
             piped: None,
             may_be_repeated: false,
             unanswered: None,
+            attempts: 1,
             endpoint,
         }
     }

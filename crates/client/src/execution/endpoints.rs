@@ -52,11 +52,12 @@ pub(crate) async fn execute(
         let until =
             if call.needs_all_time() { deadline } else { deadline.min(Instant::now() + share) };
         let attempt = Attempt { until, ..Attempt::new(pool, call, bounds) };
+        let attempts = u32::try_from(made).unwrap_or(u32::MAX).saturating_add(1);
         let failure = match attempt.run(|_| false).await {
             Ok(answer) if accepts(answer.status) => {
                 retries.handle_answer(endpoint);
                 let may_be_repeated = state.may_be_applied();
-                return Ok(Answer { may_be_repeated, ..answer });
+                return Ok(Answer { may_be_repeated, attempts, ..answer });
             }
             Ok(answer) => wire::refused(&answer, call.safety, call.checks),
             Err(failure) => failure,
@@ -70,7 +71,7 @@ pub(crate) async fn execute(
             endpoint: Some(pool.endpoint().clone()),
             failure,
             outcome: state.outcome(),
-            attempts: u32::try_from(made).unwrap_or(u32::MAX).saturating_add(1),
+            attempts,
         };
         // The refusal of a mirror says more than an endpoint that is down.
         if error.is_not_primary() && latest.connect_error().is_some() {

@@ -80,9 +80,11 @@ impl Tokens {
             Err(failure) => return Err(Error { failure, ..refused }),
         }
         match execute().await {
-            Ok(answer) => {
-                Ok(Answer { may_be_repeated: answer.may_be_repeated || is_in_doubt, ..answer })
-            }
+            Ok(answer) => Ok(Answer {
+                may_be_repeated: answer.may_be_repeated || is_in_doubt,
+                attempts: answer.attempts + refused.attempts,
+                ..answer
+            }),
             Err(error) if is_in_doubt => Err(Error { outcome: refused.outcome, ..error }),
             Err(error) => Err(error),
         }

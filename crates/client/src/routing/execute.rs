@@ -95,6 +95,7 @@ impl Routing {
                     node.status().handle_answer(self.time(Instant::now()));
                     return Ok(Answer {
                         may_be_repeated: execution.state.may_be_applied(),
+                        attempts: execution.attempts(),
                         unanswered: execution.unanswered,
                         ..answer
                     });
@@ -138,6 +139,11 @@ impl<'a> Execution<'a> {
         Attempt { pool: &node.pool, call, bounds, until: now + server_time, server_time }
     }
 
+    /// The number of attempts, including the one that is under way.
+    fn attempts(&self) -> u32 {
+        self.error.as_ref().map_or(1, |error| error.attempts.saturating_add(1))
+    }
+
     /// Records a failed attempt. Returns whether the call continues.
     fn handle_failure(
         &mut self,
@@ -172,7 +178,7 @@ impl<'a> Execution<'a> {
             endpoint: Some(node.pool.endpoint().clone()),
             failure,
             outcome: self.state.outcome(),
-            attempts: self.error.as_ref().map_or(1, |error| error.attempts.saturating_add(1)),
+            attempts: self.attempts(),
         };
         self.round.mismatches +=
             usize::from(error.connect_error().is_some_and(ConnectError::is_tls_mismatch));

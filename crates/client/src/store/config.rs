@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::Read;
+use std::panic::AssertUnwindSafe;
 use std::path::Path;
 
 use ringfort_types::{parse_duration, text_file};
@@ -9,7 +10,8 @@ use ringfort_types::{parse_duration, text_file};
 use super::Store;
 use super::url::Url;
 use crate::execution::tokens::{self, Fetch, Fetched, Tokens};
-use crate::{Builder, Client, Credentials, Error, Security, Tls, TraceContext};
+use crate::hook::Hook;
+use crate::{Builder, CallReport, Client, Credentials, Error, Security, Tls, TraceContext};
 
 const FILE_BYTES_MAX: usize = 64 << 10;
 
@@ -23,6 +25,8 @@ pub struct Config {
     has_user: bool,
     fetch: Option<Fetch>,
     trace: Option<Box<dyn Fn() -> Option<TraceContext> + Send + Sync>>,
+    on_call: Option<Hook>,
+    prefix: Vec<u8>,
 }
 
 impl Store {
@@ -71,6 +75,16 @@ impl Config {
         Self { trace: Some(Box::new(current)), ..self }
     }
 
+    /// As [`Client::on_call`].
+    pub fn on_call(self, report: impl Fn(&CallReport<'_>) + Send + Sync + 'static) -> Self {
+        Self { on_call: Some(AssertUnwindSafe(Box::new(report))), ..self }
+    }
+
+    /// As [`Store::with_prefix`].
+    pub fn prefix(self, prefix: impl AsRef<[u8]>) -> Self {
+        Self { prefix: prefix.as_ref().to_vec(), ..self }
+    }
+
     /// Changes further settings, such as [`Builder::route`] behind a load balancer.
     pub fn with(self, change: impl FnOnce(Builder) -> Builder) -> Self {
         Self { builder: change(self.builder), ..self }
@@ -83,7 +97,9 @@ impl Config {
         }
         let mut client = self.builder.build()?;
         client.tokens = self.fetch.map(Tokens::new);
-        Ok(self.trace.into_iter().fold(client, Client::with_tracing).into())
+        client.on_call = self.on_call;
+        let client = self.trace.into_iter().fold(client, Client::with_tracing);
+        Ok(Store::from(client).with_prefix(self.prefix))
     }
 
     fn of(url: &Url) -> Result<Self, Error> {
@@ -100,6 +116,8 @@ impl Config {
             has_user,
             fetch: None,
             trace: None,
+            on_call: None,
+            prefix: Vec::new(),
         };
         let Some(path) = url.get("token_file").map(str::to_owned) else { return Ok(config) };
         only_line("token", &path)?;

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use ringfort_types::request::{Consistency, Item};
+use bytes::Bytes;
+use ringfort_types::limits::LIST_LIMIT_MAX;
+use ringfort_types::request::{Consistency, Found, Item};
 
-use super::{Entry, Store, bytes_of};
-use crate::{Client, Error, ListQuery};
+use super::{Entry, Store};
+use crate::{Error, ListQuery};
 
 /// The keys of a range in byte order, with one page in memory. It is not a snapshot, but a key that exists throughout appears exactly once.
 ///
@@ -13,21 +15,47 @@ use crate::{Client, Error, ListQuery};
 /// See [`Error`]. After an error, the next call continues with the first key that was not returned.
 #[must_use = "a listing sends no request until it is read"]
 pub struct Listing<'a> {
-    client: &'a Client,
+    store: &'a Store,
     query: ListQuery,
     is_reversed: bool,
     max_staleness: Option<Duration>,
-    page: std::vec::IntoIter<Item>,
+    page: std::vec::IntoIter<Entry>,
     has_more: bool,
 }
 
+/// One page of a listing; see [`Listing::page`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct EntryPage {
+    /// The keys of the page. Only the last page has fewer than the limit.
+    pub items: Vec<Entry>,
+    /// The cursor of the next page, which is safe in a URL. `None`: this page is the last one.
+    pub next_cursor: Option<String>,
+}
+
 impl Store {
+    /// Returns one page of the keys with a prefix; see [`Listing::page`].
+    pub async fn scan_page(
+        &self,
+        prefix: impl AsRef<[u8]>,
+        limit: usize,
+        cursor: Option<&str>,
+    ) -> Result<EntryPage, Error> {
+        self.scan(prefix).page(limit, cursor).await
+    }
+
     /// Lists the keys with a prefix. An empty one lists all keys.
     pub fn scan(&self, prefix: impl AsRef<[u8]>) -> Listing<'_> {
-        let query =
-            ListQuery { prefix: bytes_of(prefix), limit: Some(1000), ..ListQuery::default() };
+        // The key that is only the store's prefix does not belong to the store.
+        let start = if self.prefix.is_empty() { Bytes::new() } else { self.prefixed([0]) };
+        let query = ListQuery {
+            prefix: self.prefixed(prefix),
+            start,
+            limit: Some(1000),
+            ..ListQuery::default()
+        };
         Listing {
-            client: &self.0,
+            store: self,
             query,
             is_reversed: false,
             max_staleness: None,
@@ -40,13 +68,16 @@ impl Store {
 impl Listing<'_> {
     /// Only the keys from this one on.
     pub fn start(mut self, start: impl AsRef<[u8]>) -> Self {
-        self.query.start = bytes_of(start);
+        if !start.as_ref().is_empty() || self.store.prefix.is_empty() {
+            self.query.start = self.store.prefixed(start);
+        }
         self
     }
 
     /// Only the keys before this one.
     pub fn end(mut self, end: impl AsRef<[u8]>) -> Self {
-        self.query.end = Some(bytes_of(end));
+        let is_empty = end.as_ref().is_empty();
+        self.query.end = Some(if is_empty { Bytes::new() } else { self.store.prefixed(end) });
         self
     }
 
@@ -81,20 +112,27 @@ impl Listing<'_> {
     /// The next key. `None`: there is no further one.
     pub async fn next(&mut self) -> Result<Option<Entry>, Error> {
         while self.page.len() == 0 && self.has_more {
-            let requester = self.client.requester_within(self.max_staleness);
-            let (page, ..) = match self.is_reversed {
-                true => requester.list_reverse(&self.query).await?,
-                false => requester.list(&self.query).await?,
-            };
+            let page = self.fetch().await?;
             self.has_more = page.next_cursor.is_some();
             (self.page, self.query.cursor) = (page.items.into_iter(), page.next_cursor);
         }
-        Ok(self.page.next().map(|Item { key, value, version, ttl_ms }| Entry {
-            key: key.to_bytes(),
-            value,
-            version,
-            ttl: ttl_ms.map(Duration::from_millis),
-        }))
+        Ok(self.page.next())
+    }
+
+    /// Returns up to `limit` keys, and the cursor from which a later listing with the same options continues. That suits the pages of a web API.
+    pub async fn page(mut self, limit: usize, cursor: Option<&str>) -> Result<EntryPage, Error> {
+        let mut items = Vec::new();
+        self.query.cursor = cursor.map(str::to_owned);
+        loop {
+            // A server ends its page early if the values are large.
+            self.query.limit = Some((limit - items.len()).min(LIST_LIMIT_MAX));
+            let page = self.fetch().await?;
+            items.extend(page.items);
+            if items.len() >= limit || page.next_cursor.is_none() {
+                return Ok(EntryPage { items, next_cursor: page.next_cursor });
+            }
+            self.query.cursor = page.next_cursor;
+        }
     }
 
     /// All further keys, in memory.
@@ -108,6 +146,18 @@ impl Listing<'_> {
 
     /// Counts the keys of the whole range, without fetching them.
     pub async fn count(self) -> Result<u64, Error> {
-        self.client.count_within(&self.query, self.max_staleness).await
+        self.store.client.count_within(&self.query, self.max_staleness).await
+    }
+
+    async fn fetch(&self) -> Result<EntryPage, Error> {
+        let requester = self.store.client.requester_within(self.max_staleness);
+        let (page, ..) = match self.is_reversed {
+            true => requester.list_reverse(&self.query).await?,
+            false => requester.list(&self.query).await?,
+        };
+        let items = page.items.into_iter().filter_map(|Item { key, value, version, ttl_ms }| {
+            self.store.entry(&key, Found { version, value, ttl_ms })
+        });
+        Ok(EntryPage { items: items.collect(), next_cursor: page.next_cursor })
     }
 }

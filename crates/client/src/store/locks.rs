@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_types::Key;
 
-use super::{Pending, Store, bytes_of, key_of};
+use super::{Pending, Store, bytes_of};
 use crate::calls::lock::candidate_of;
 use crate::{Error, Lock, LockError, LockOptions};
 
@@ -23,7 +23,7 @@ impl Store {
     pub fn lock(&self, key: impl AsRef<[u8]>) -> LockRequest<'_> {
         LockRequest {
             store: self,
-            key: key_of(key, false),
+            key: self.key(key, false),
             candidate: None,
             options: LockOptions::default(),
         }
@@ -57,8 +57,8 @@ impl<'a> IntoFuture for LockRequest<'a> {
     type IntoFuture = Pending<'a, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(
-            async move { self.store.0.lock_as(&self.key?, self.candidate, self.options).await },
-        )
+        Box::pin(async move {
+            self.store.client.lock_as(&self.key?, self.candidate, self.options).await
+        })
     }
 }

@@ -2,8 +2,10 @@
 
 mod config;
 mod entry;
+mod kept;
 mod listing;
 mod locks;
+mod many;
 mod request;
 mod transact;
 mod url;
@@ -13,10 +15,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_types::Key;
+use ringfort_types::request::Found;
 
 pub use self::config::Config;
 pub use self::entry::Entry;
-pub use self::listing::Listing;
+pub use self::kept::KeptKey;
+pub use self::listing::{EntryPage, Listing};
 pub use self::locks::LockRequest;
 pub use self::request::{Request, kind};
 pub use self::transact::StoreTransaction;
@@ -42,13 +46,29 @@ type Pending<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// # Errors
 /// See [`Error`].
 #[derive(Clone)]
-pub struct Store(Arc<Client>);
+pub struct Store {
+    client: Arc<Client>,
+    /// Precedes each key and name on the server.
+    prefix: Bytes,
+}
 
 impl Store {
     /// The client below it, which also administers the cluster.
     #[must_use]
     pub fn client(&self) -> &Arc<Client> {
-        &self.0
+        &self.client
+    }
+
+    /// A store with the same connections, which puts a prefix before each key and before the names of channels, streams and locks. Results
+    /// leave the prefix out, and listings and watches stay inside it. [`Store::client`] has no prefix.
+    #[must_use]
+    pub fn with_prefix(&self, prefix: impl AsRef<[u8]>) -> Self {
+        Self { client: Arc::clone(&self.client), prefix: self.prefixed(prefix) }
+    }
+
+    /// As [`Client::ping`].
+    pub async fn ping(&self) -> Result<(), Error> {
+        self.client.ping().await
     }
 
     /// Deletes all keys with a prefix that is not empty, and returns their number. It is not atomic.
@@ -56,62 +76,104 @@ impl Store {
         if prefix.as_ref().is_empty() {
             return Err(Error::invalid("the prefix is empty, so it would delete all keys", true));
         }
-        self.0.delete_range(&RangeDelete::prefix(bytes_of(prefix))).await
+        self.client.delete_range(&RangeDelete::prefix(self.prefixed(prefix))).await
     }
 
     /// Watches all keys with a prefix, from now on.
     pub async fn watch_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<Watch<'_>, Error> {
-        self.0.watch(WatchOptions::prefix(bytes_of(prefix))).await
+        self.watch(WatchOptions::prefix(bytes_of(prefix))).await
     }
 
     /// Watches one key, from now on.
     pub async fn watch_key(&self, key: impl AsRef<[u8]>) -> Result<Watch<'_>, Error> {
-        self.0.watch(WatchOptions::key(&key_of(key, false)?)).await
+        self.watch(WatchOptions::key(&key_of(key, false)?)).await
     }
 
     /// Listens to a channel, from now on.
     pub async fn subscribe(&self, channel: impl AsRef<[u8]>) -> Result<Watch<'_>, Error> {
-        self.0.watch(WatchOptions::channel(&key_of(channel, false)?)).await
+        self.watch(WatchOptions::channel(&key_of(channel, false)?)).await
     }
 
     /// Watches with further options, such as the existing keys or a token.
     pub async fn watch(&self, options: WatchOptions) -> Result<Watch<'_>, Error> {
-        self.0.watch(options).await
+        self.client.watch(options.below(&self.prefix)).await
     }
 
     /// As [`Client::local_copy`].
     pub async fn local_copy(&self, prefix: impl AsRef<[u8]>) -> Result<LocalCopy, Error> {
-        self.0.local_copy(bytes_of(prefix)).await
+        let keys = WatchOptions::prefix(bytes_of(prefix)).below(&self.prefix);
+        self.client.local_copy_of(keys, None).await
+    }
+
+    /// As [`Store::local_copy`], with a function that gets the key and the new value of each later change, or no value if the key is gone.
+    ///
+    /// The function runs in the copy's task after the copy has changed, so it must not block. After an outage, it gets the differences.
+    pub async fn local_copy_with(
+        &self,
+        prefix: impl AsRef<[u8]>,
+        on_change: impl FnMut(&[u8], Option<&[u8]>) + Send + 'static,
+    ) -> Result<LocalCopy, Error> {
+        let keys = WatchOptions::prefix(bytes_of(prefix)).below(&self.prefix);
+        self.client.local_copy_of(keys, Some(Box::new(on_change))).await
     }
 
     /// The stream with this name, to read or [consume](MessageStream::consume) it.
     pub fn stream(&self, name: impl AsRef<[u8]>) -> Result<MessageStream<'_>, Error> {
-        Ok(self.0.stream(&key_of(name, false)?))
+        Ok(self.client.stream(&self.key(name, false)?))
     }
 
     /// All streams whose names have a prefix, in the order of their names.
     pub async fn streams(&self, prefix: impl AsRef<[u8]>) -> Result<Vec<ListedStream>, Error> {
-        let (prefix, mut streams, mut cursor) = (bytes_of(prefix), Vec::new(), None);
+        let (prefix, mut streams, mut cursor) = (self.prefixed(prefix), Vec::new(), None);
         loop {
-            let page = self.0.list_streams(&prefix, cursor.as_deref()).await?;
-            streams.extend(page.streams);
+            let page = self.client.list_streams(&prefix, cursor.as_deref()).await?;
+            streams.extend(page.streams.into_iter().filter_map(|stream| {
+                Some(ListedStream { name: self.unprefixed(&stream.name)?, ..stream })
+            }));
             cursor = page.next_cursor;
             if cursor.is_none() {
                 return Ok(streams);
             }
         }
     }
+
+    /// The key on the server.
+    fn key(&self, key: impl AsRef<[u8]>, is_write: bool) -> Result<Key, Error> {
+        // An empty key is refused also with a prefix.
+        let bytes = if key.as_ref().is_empty() { Bytes::new() } else { self.prefixed(key) };
+        Key::new(bytes).map_err(|error| Error::invalid(error.to_string(), is_write))
+    }
+
+    fn prefixed(&self, bytes: impl AsRef<[u8]>) -> Bytes {
+        [&self.prefix[..], bytes.as_ref()].concat().into()
+    }
+
+    /// The key as the caller knows it. `None`: it is only the prefix.
+    fn unprefixed(&self, key: &Bytes) -> Option<Bytes> {
+        (key.len() > self.prefix.len()).then(|| key.slice(self.prefix.len()..))
+    }
+
+    /// `None`: the key is only the prefix.
+    fn entry(&self, key: &Key, Found { version, value, ttl_ms }: Found) -> Option<Entry> {
+        let (key, ttl) = (self.unprefixed(&key.to_bytes())?, ttl_ms.map(Duration::from_millis));
+        Some(Entry { key, value, version, ttl })
+    }
+
+    /// Adds a key to the message of an error.
+    fn name_key(&self, error: Error, key: &Key) -> Error {
+        error.about(&self.unprefixed(&key.to_bytes()).unwrap_or_default())
+    }
 }
 
 impl From<Client> for Store {
     fn from(client: Client) -> Self {
-        Self(Arc::new(client))
+        Self { client: Arc::new(client), prefix: Bytes::new() }
     }
 }
 
 impl std::fmt::Debug for Store {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("Store").field(&self.0.endpoints().collect::<Vec<_>>()).finish()
+        f.debug_tuple("Store").field(&self.client.endpoints().collect::<Vec<_>>()).finish()
     }
 }
 

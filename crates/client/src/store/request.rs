@@ -6,12 +6,13 @@ use std::time::Duration;
 use ringfort_request::{Condition, Operation};
 use ringfort_types::request::Consistency;
 use ringfort_types::{Key, Refusal, Version};
+use serde::Serialize;
 
 use self::kind::{Batch, Get, Txn, Write};
-use super::{Entry, Pending, Store, bytes_of, key_of, whole_ms};
+use super::{Entry, Pending, Store, bytes_of, whole_ms};
 use crate::calls::batches::effect_of;
 use crate::calls::keys::identity;
-use crate::{Client, Effect, Error, Increment, Lock, Op};
+use crate::{Effect, Error, Increment, Lock, Op};
 
 /// What a [`Request`] is, and so what it returns.
 pub mod kind {
@@ -38,7 +39,7 @@ pub mod kind {
 /// ```
 #[must_use = "it sends nothing until it is awaited"]
 pub struct Request<'a, K> {
-    client: &'a Client,
+    store: &'a Store,
     /// The first mistake replaces them.
     operations: Result<Vec<Operation>, Error>,
     idempotency_key: Option<String>,
@@ -54,7 +55,7 @@ macro_rules! operations {
         impl Store {$(
             $(#[$doc])*
             pub fn $name(&self, $key: impl AsRef<[u8]> $(, $argument: $type)*) -> Request<'_, $kind> {
-                Request::new(&self.0).add($key, |$key| $op.0)
+                Request::new(self).add($key, |$key| $op.0)
             }
         )*}
         operations!(@many Batch $($(#[$doc])* $name($key $(, $argument: $type)*) = $op;)*);
@@ -88,14 +89,23 @@ operations! {
 }
 
 impl Store {
-    /// Begins a batch of up to 1,000 operations.
+    /// As [`Store::put`], with the JSON of a value. [`Entry::json`] reads it.
+    pub fn put_json(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: &(impl Serialize + ?Sized),
+    ) -> Request<'_, Write<Version>> {
+        Request::new(self).add_json(key, value)
+    }
+
+    /// Begins a batch of up to 1,000 operations. Each has its own result; [`Store::get_many`] and [`Store::put_many`] fail as a whole.
     pub fn batch(&self) -> Request<'_, Batch> {
-        Request::new(&self.0)
+        Request::new(self)
     }
 
     /// Begins a transaction on up to 100 keys: all its operations take effect at one moment, or none does.
     pub fn txn(&self) -> Request<'_, Txn> {
-        Request::new(&self.0)
+        Request::new(self)
     }
 }
 
@@ -148,6 +158,11 @@ impl<'a, K> Request<'a, K> {
         self.only_if(Condition::version(version))
     }
 
+    /// Requires that the key is as a get has returned it: at the version of this entry, or absent.
+    pub fn if_unchanged<'e>(self, read: impl Into<Option<&'e Entry>>) -> Self {
+        self.if_version(read.into().map_or(Version::ABSENT, |entry| entry.version))
+    }
+
     /// Requires that the key is absent.
     pub fn if_absent(self) -> Self {
         self.if_version(Version::ABSENT)
@@ -168,10 +183,10 @@ impl<'a, K> Request<'a, K> {
         Self { idempotency_key: Some(key.into()), ..self }
     }
 
-    fn new(client: &'a Client) -> Self {
+    fn new(store: &'a Store) -> Self {
         let (operations, consistency) = (Ok(Vec::new()), Consistency::Linearizable);
         Self {
-            client,
+            store,
             operations,
             idempotency_key: None,
             is_atomic: false,
@@ -182,8 +197,23 @@ impl<'a, K> Request<'a, K> {
     }
 
     fn add(self, key: impl AsRef<[u8]>, operation: impl FnOnce(Key) -> Operation) -> Self {
+        let operation = self.store.key(key, true).map(operation);
+        self.push(operation)
+    }
+
+    fn add_json(self, key: impl AsRef<[u8]>, value: &(impl Serialize + ?Sized)) -> Self {
+        match serde_json::to_vec(value) {
+            Ok(json) => self.add(key, |key| Op::put(key, json, None).0),
+            Err(error) => {
+                let detail = format!("the value cannot be written as JSON: {error}");
+                self.push(Err(Error::invalid(detail, true).about(key.as_ref())))
+            }
+        }
+    }
+
+    fn push(self, operation: Result<Operation, Error>) -> Self {
         let operations = self.operations.and_then(|mut operations| {
-            operations.push(operation(key_of(key, true)?));
+            operations.push(operation?);
             Ok(operations)
         });
         Self { operations, ..self }
@@ -231,6 +261,11 @@ impl Request<'_, Get> {
 }
 
 impl Request<'_, Batch> {
+    /// As [`Store::put_json`].
+    pub fn put_json(self, key: impl AsRef<[u8]>, value: &(impl Serialize + ?Sized)) -> Self {
+        self.add_json(key, value)
+    }
+
     /// Lets all operations take effect at one point, or none. Their keys need one hash tag.
     pub fn atomic(self) -> Self {
         Self { is_atomic: true, ..self }
@@ -238,6 +273,11 @@ impl Request<'_, Batch> {
 }
 
 impl Request<'_, Txn> {
+    /// As [`Store::put_json`].
+    pub fn put_json(self, key: impl AsRef<[u8]>, value: &(impl Serialize + ?Sized)) -> Self {
+        self.add_json(key, value)
+    }
+
     /// Checks a key before the operations. A condition such as [`Request::if_version`] has to follow.
     pub fn check(self, key: impl AsRef<[u8]>) -> Self {
         self.add(key, |key| Operation::Check { key, condition: Condition::Always })
@@ -246,7 +286,8 @@ impl Request<'_, Txn> {
     /// Checks that a lock is still held.
     pub fn check_lock(self, lock: &Lock) -> Self {
         let (key, value) = lock.proof();
-        self.check(key.as_bytes()).if_value(value)
+        self.push(Ok(Operation::Check { key: key.clone(), condition: Condition::Always }))
+            .if_value(value)
     }
 }
 
@@ -258,27 +299,26 @@ impl<'a> IntoFuture for Request<'a, Get> {
         Box::pin(async move {
             let operations = self.operations.map_err(|error| Error { outcome: None, ..error })?;
             let key = operations[0].key();
-            let requester = self.client.requester_within(self.max_staleness);
-            Ok(requester.get(key, self.consistency).await?.found.map(|found| Entry {
-                key: key.to_bytes(),
-                value: found.value,
-                version: found.version,
-                ttl: found.ttl_ms.map(Duration::from_millis),
-            }))
+            let requester = self.store.client.requester_within(self.max_staleness);
+            let got = requester.get(key, self.consistency).await;
+            let got = got.map_err(|error| self.store.name_key(error, key))?;
+            Ok(got.found.and_then(|found| self.store.entry(key, found)))
         })
     }
 }
 
 impl<T> Request<'_, Write<T>> {
     async fn write(self) -> Result<Effect, Error> {
-        let (operations, requester) = (self.operations?, self.client.requester());
+        let (operations, requester) = (self.operations?, self.store.client.requester());
         let identity = identity(self.idempotency_key.as_deref());
         let result = match operations[0].condition() {
             // No header carries this condition.
-            Condition::ValueIs(_) => requester.txn(&operations, &identity).await?.remove(0),
-            _ => requester.write(&operations[0], &identity).await?,
+            Condition::ValueIs(_) => {
+                requester.txn(&operations, &identity).await.map(|mut all| all.remove(0))
+            }
+            _ => requester.write(&operations[0], &identity).await,
         };
-        Ok(effect_of(result.done))
+        Ok(effect_of(result.map_err(|error| self.store.name_key(error, operations[0].key()))?.done))
     }
 }
 
@@ -312,7 +352,8 @@ impl<'a> IntoFuture for Request<'a, Batch> {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
             let operations: Vec<_> = self.operations?.into_iter().map(Op).collect();
-            self.client
+            self.store
+                .client
                 .run_batch(&operations, self.is_atomic, self.idempotency_key.as_deref())
                 .await
         })
@@ -329,10 +370,17 @@ impl<'a> IntoFuture for Request<'a, Txn> {
             let mut operations = self.operations?;
             operations.sort_by_key(|operation| !matches!(operation, Operation::Check { .. }));
             let results = self
+                .store
                 .client
                 .requester()
                 .txn(&operations, &identity(self.idempotency_key.as_deref()))
-                .await?;
+                .await
+                .map_err(|error| {
+                    match error.refusal().and_then(|refusal| operations.get(refusal.failed_op?)) {
+                        Some(failed) => self.store.name_key(error, failed.key()),
+                        None => error,
+                    }
+                })?;
             Ok(results.into_iter().map(|result| effect_of(result.done)).collect())
         })
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_types::{Code, Outcome, Version};
 
-use super::{Store, bytes_of, key_of, whole_ms};
+use super::{Store, bytes_of, whole_ms};
 use crate::calls::transaction::Conflicts;
 use crate::{Error, Lock, Transaction};
 
@@ -14,7 +14,10 @@ use crate::{Error, Lock, Transaction};
 /// # Errors
 /// A key is empty or too long. For reads, see also [`Error`].
 #[derive(Clone)]
-pub struct StoreTransaction<'a>(Transaction<'a>);
+pub struct StoreTransaction<'a> {
+    inner: Transaction<'a>,
+    store: &'a Store,
+}
 
 impl Store {
     /// Runs a function, and commits its writes if nothing that it has read has changed; see [`Client::transact`](crate::Client::transact).
@@ -22,7 +25,9 @@ impl Store {
         &'a self,
         mut function: impl FnMut(StoreTransaction<'a>) -> F,
     ) -> Result<T, E> {
-        self.0.transact(|transaction| function(StoreTransaction(transaction))).await
+        self.client
+            .transact(|transaction| function(StoreTransaction { inner: transaction, store: self }))
+            .await
     }
 
     /// Replaces the value of a key by a function's result, and returns that. `None` stands for an absent key. The time to live stays. If the
@@ -57,12 +62,21 @@ impl Store {
 impl StoreTransaction<'_> {
     /// The value of a key: the one that this transaction has written or read before, or else the present one.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, Error> {
-        self.0.get(&key_of(key, false)?).await
+        self.inner.get(&self.store.key(key, false)?).await
     }
 
-    /// Sets a key at the commit. It does not expire.
+    /// Sets a key at the commit. It does not expire, also if it had a time to live.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<(), Error> {
-        key_of(key, true).map(|key| self.0.put(&key, bytes_of(value), None))
+        self.store.key(key, true).map(|key| self.inner.put(&key, bytes_of(value), None))
+    }
+
+    /// As [`Transaction::put_keeping_ttl`].
+    pub fn put_keeping_ttl(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+    ) -> Result<(), Error> {
+        self.store.key(key, true).map(|key| self.inner.put_keeping_ttl(&key, bytes_of(value)))
     }
 
     /// Sets a key with a time to live at the commit.
@@ -72,17 +86,19 @@ impl StoreTransaction<'_> {
         value: impl AsRef<[u8]>,
         ttl: Duration,
     ) -> Result<(), Error> {
-        key_of(key, true).map(|key| self.0.put(&key, bytes_of(value), Some(whole_ms(ttl))))
+        self.store
+            .key(key, true)
+            .map(|key| self.inner.put(&key, bytes_of(value), Some(whole_ms(ttl))))
     }
 
     /// Removes a key at the commit.
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<(), Error> {
-        key_of(key, true).map(|key| self.0.delete(&key))
+        self.store.key(key, true).map(|key| self.inner.delete(&key))
     }
 
     /// Sends a message to a channel at the commit.
     pub fn publish(&self, channel: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<(), Error> {
-        key_of(channel, true).map(|channel| self.0.publish(&channel, bytes_of(value)))
+        self.store.key(channel, true).map(|channel| self.inner.publish(&channel, bytes_of(value)))
     }
 
     /// Adds a message to a stream at the commit.
@@ -92,8 +108,9 @@ impl StoreTransaction<'_> {
         value: impl AsRef<[u8]>,
         ttl: Option<Duration>,
     ) -> Result<(), Error> {
-        key_of(stream, true)
-            .map(|stream| self.0.append(&stream, bytes_of(value), ttl.map(whole_ms)))
+        self.store
+            .key(stream, true)
+            .map(|stream| self.inner.append(&stream, bytes_of(value), ttl.map(whole_ms)))
     }
 
     /// Adds a message to a stream at the commit. No group receives the message before the delay has passed.
@@ -104,13 +121,13 @@ impl StoreTransaction<'_> {
         delay: Duration,
         ttl: Option<Duration>,
     ) -> Result<(), Error> {
-        let (stream, value) = (key_of(stream, true)?, bytes_of(value));
-        self.0.append_delayed(&stream, value, whole_ms(delay), ttl.map(whole_ms));
+        let (stream, value) = (self.store.key(stream, true)?, bytes_of(value));
+        self.inner.append_delayed(&stream, value, whole_ms(delay), ttl.map(whole_ms));
         Ok(())
     }
 
     /// As [`Transaction::require_lock`].
     pub fn require_lock(&self, lock: &Lock) {
-        self.0.require_lock(lock);
+        self.inner.require_lock(lock);
     }
 }

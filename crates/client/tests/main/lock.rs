@@ -121,3 +121,16 @@ async fn a_release_deletes_only_the_own_key() {
         assert_eq!(writes(&fake)[1..], *deletes);
     }
 }
+
+#[tokio::test]
+async fn a_release_that_was_cancelled_can_be_repeated() {
+    let fake = serve([ABSENT, written(1), Act::Hang, CONFLICT, ABSENT]).await;
+    let lock = acquire(&fake).await.unwrap();
+    tokio::select! {
+        released = lock.unlock() => panic!("{released:?}"),
+        () = async { while writes(&fake).len() < 2 { tokio::task::yield_now().await } } => {}
+    }
+    assert!(matches!(lock.lost().await, LockError::Released));
+    lock.unlock().await.unwrap();
+    assert_eq!(writes(&fake), ["PUT *", "DELETE 1", "DELETE 1"]);
+}

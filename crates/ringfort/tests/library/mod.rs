@@ -3,6 +3,7 @@
 mod counters;
 mod nginx;
 mod pipes;
+mod store;
 mod streams;
 
 use std::error::Error;

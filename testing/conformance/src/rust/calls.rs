@@ -5,7 +5,7 @@ use ringfort_client::prelude::*;
 use ringfort_client::{Error, Request};
 use serde_json::{Value, json};
 
-use super::wire::{Answer, Failed, base64, bytes, duration, effect, number, optional_bytes};
+use super::wire::{Answer, Failed, base64, bytes, duration, effect, list, number, optional_bytes};
 
 /// Adds the operations of a command to a batch or a transaction.
 macro_rules! with_operations {
@@ -32,7 +32,7 @@ pub(super) async fn run(store: &Store, name: &str, command: &Value) -> Answer {
         "call" => call(store, command).await?,
         "batch" => batch(store, command).await?,
         "txn" => txn(store, command).await?,
-        "scan" => scan(store, command).await?,
+        "scan" | "scan_page" => scan(store, command, name == "scan_page").await?,
         "count" => store.scan(prefix).count().await?.into(),
         "delete_prefix" => store.delete_prefix(prefix).await?.into(),
         "update" => {
@@ -45,15 +45,28 @@ pub(super) async fn run(store: &Store, name: &str, command: &Value) -> Answer {
             new.await?.map(base64).into()
         }
         "transfer" => transfer(store, command).await?,
-        "read" => {
-            let [after, limit] = ["after", "limit"].map(|name| command[name].as_u64().unwrap_or(0));
-            let (limit, wait) =
-                (u32::try_from(limit).context("limit")?, duration(&command["wait_ms"]));
-            let read = store
-                .stream(bytes(&command["stream"]))?
-                .read(after, limit, wait.unwrap_or_default())
-                .await?;
-            read.items.iter().map(|it| json!({"id": it.id, "value": base64(&it.value)})).collect()
+        "ping" => json!(store.ping().await?),
+        "streams" => {
+            store.streams("").await?.iter().map(|it| json!({"key": base64(&it.name)})).collect()
+        }
+        "get_many" => {
+            let keys: Vec<_> = list(&command["items"]).map(|it| bytes(&it["key"])).collect();
+            store.get_many(keys).await?.into_iter().map(|entry| entry.map(got)).collect()
+        }
+        "put_many" => {
+            let items: Vec<_> = list(&command["items"])
+                .map(|it| (bytes(&it["key"]), bytes(&it["value"])))
+                .collect();
+            json!(store.put_many(items, duration(&command["ttl_ms"])).await?)
+        }
+        "put_json" => json!({"version": store.put_json(key, &command["json"]).await?.0}),
+        "put_unchanged" => {
+            let read = store.get(&key).await?;
+            if let Some(op) = command.get("between") {
+                call(store, &json!({"op": op})).await?;
+            }
+            let put = store.put(key, bytes(&command["value"])).if_unchanged(&read);
+            json!({"version": put.await?.0})
         }
         "leader" => store.leader(key).await?.map(base64).into(),
         _ => return Err(anyhow!("no such command").into()),
@@ -79,10 +92,13 @@ async fn call(store: &Store, command: &Value) -> Answer {
         _ => {
             let get =
                 if command["stale"] == true { store.get(key).stale() } else { store.get(key) };
-            let shown = |it: Entry| json!({"value": base64(it.value), "version": it.version.0, "ttl_ms": it.ttl.map(|ttl| ttl.as_millis())});
-            get.await?.map(shown).into()
+            get.await?.map(got).into()
         }
     })
+}
+
+fn got(entry: Entry) -> Value {
+    json!({"value": base64(entry.value), "version": entry.version.0, "ttl_ms": entry.ttl.map(|ttl| ttl.as_millis())})
 }
 
 fn with_options<'a, K>(request: Request<'a, K>, op: &Value) -> Request<'a, K> {
@@ -91,6 +107,7 @@ fn with_options<'a, K>(request: Request<'a, K>, op: &Value) -> Request<'a, K> {
             ("ttl_ms", _) if op["op"] != "expire" => {
                 request.ttl(duration(value).unwrap_or_default())
             }
+            ("delay_ms", _) => request.delay(duration(value).unwrap_or_default()),
             ("keep_ttl", _) => request.keep_ttl(),
             ("min", _) => request.min(number(value).unwrap_or(0)),
             ("max", _) => request.max(number(value).unwrap_or(0)),
@@ -131,13 +148,13 @@ async fn txn(store: &Store, command: &Value) -> Answer {
     Ok(effects.iter().map(effect).collect())
 }
 
-async fn scan(store: &Store, command: &Value) -> Answer {
+async fn scan(store: &Store, command: &Value, is_page: bool) -> Answer {
     let options = command.as_object().into_iter().flatten();
     let listing = options.fold(store.scan(bytes(&command["prefix"])), |listing, (name, value)| {
         match name.as_str() {
             "start" => listing.start(bytes(value)),
             "end" => listing.end(bytes(value)),
-            "reverse" => listing.reverse(),
+            "reverse" if *value == true => listing.reverse(),
             "keys_only" => listing.keys_only(),
             "page_size" => {
                 listing.page_size(value.as_u64().and_then(|size| size.try_into().ok()).unwrap_or(0))
@@ -146,6 +163,13 @@ async fn scan(store: &Store, command: &Value) -> Answer {
         }
     });
     let shown = |it: &Entry| json!({"key": base64(&it.key), "value": base64(&it.value), "version": it.version.0});
+    if is_page {
+        let limit = command["limit"].as_u64().unwrap_or(0).try_into().context("limit")?;
+        let page = listing.page(limit, command["cursor"].as_str()).await?;
+        return Ok(
+            json!({"items": Vec::from_iter(page.items.iter().map(shown)), "cursor": page.next_cursor}),
+        );
+    }
     Ok(listing.all().await?.iter().map(shown).collect())
 }
 
@@ -162,13 +186,12 @@ async fn transfer(store: &Store, command: &Value) -> Answer {
             if balance < 0 {
                 return Err(Failed(Value::Null));
             }
-            txn.put(key, balance.to_string())?;
+            match command["keep_ttl"] == true {
+                true => txn.put_keeping_ttl(key, balance.to_string())?,
+                false => txn.put(key, balance.to_string())?,
+            }
         }
         Ok(true.into())
     });
     result.await.or_else(|failed| if failed.0.is_null() { Ok(false.into()) } else { Err(failed) })
-}
-
-fn list(member: &Value) -> std::slice::Iter<'_, Value> {
-    member.as_array().map_or(&[][..], Vec::as_slice).iter()
 }

@@ -1,22 +1,28 @@
-//! The commands for what lasts: watches, local copies, consumers and locks.
+//! The commands for what lasts: watches, local copies, consumers, kept keys, test servers and locks.
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use ringfort_client::prelude::*;
-use ringfort_client::{LocalCopy, Lock, LockRequest, Watch};
+use ringfort_client::testing::TestServer;
+use ringfort_client::{KeptKey, LocalCopy, Lock, LockRequest, Watch};
 use ringfort_types::Key;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::Driver;
-use super::wire::{Answer, Failed, base64, bytes, duration, optional_bytes};
+use super::consumers::Running;
+use super::wire::{Answer, Failed, base64, bytes, duration, emit, optional_bytes};
 
 pub(super) enum Handle {
     Task(JoinHandle<()>),
     Copy(LocalCopy),
+    Consumer(Running),
+    Kept(Arc<KeptKey>),
+    Server(TestServer),
     /// The task reports its loss.
     Lock(Arc<Lock>, JoinHandle<()>),
 }
@@ -31,10 +37,14 @@ impl Driver {
         let id = &command["handle"];
         let (handle, result) = match name {
             "watch" => (watch(store, command).await?, Value::Null),
-            "copy" => {
-                (Handle::Copy(store.local_copy(bytes(&command["prefix"])).await?), Value::Null)
+            "copy" => (Handle::Copy(copy(&store, command).await?), Value::Null),
+            "consume" => (Handle::Consumer(Running::start(store, command.clone())), Value::Null),
+            "keep_alive" => {
+                let (key, value) = (bytes(&command["key"]), bytes(&command["value"]));
+                let kept =
+                    store.keep_alive(key, value, duration(&command["ttl_ms"]).unwrap_or_default());
+                (Handle::Kept(Arc::new(kept.await?)), Value::Null)
             }
-            "consume" => (Handle::Task(spawn(id, consume(store, command.clone()))), Value::Null),
             "lock" => lock(&store, command).await?,
             "copied" => {
                 let state = self.state();
@@ -54,29 +64,79 @@ impl Driver {
                 txn.put(bytes(&command["key"]), bytes(&command["value"])).await?;
                 return Ok(Value::Null);
             }
-            _ => {
-                let handle = self.state().handles.remove(id).context("no such handle")?;
-                return stop(handle).await;
-            }
+            _ => return Err(anyhow!("no such command").into()),
         };
         self.state().handles.insert(id.clone(), handle);
         Ok(result)
     }
+
+    pub(super) async fn run_without_client(&self, name: &str, command: &Value) -> Answer {
+        let id = &command["handle"];
+        match name {
+            "test_server" => {
+                let binary = command["binary"].as_str().unwrap_or("").to_owned();
+                let started =
+                    tokio::task::spawn_blocking(|| TestServer::start_binary(binary)).await;
+                let server = started.context("the start")?.context("the test server")?;
+                let result = json!({"url": server.url()});
+                self.state().handles.insert(id.clone(), Handle::Server(server));
+                Ok(result)
+            }
+            "finish" => {
+                if let Some(Handle::Consumer(consumer)) = self.state().handles.get(id) {
+                    consumer.finish(command);
+                }
+                Ok(Value::Null)
+            }
+            _ => self.stop(id).await,
+        }
+    }
+
+    async fn stop(&self, id: &Value) -> Answer {
+        let handle = self.state().handles.remove(id).context("no such handle")?;
+        let keep = |handle| drop(self.state().handles.insert(id.clone(), handle));
+        match handle {
+            Handle::Copy(_) => {}
+            Handle::Task(task) => {
+                task.abort();
+                // It has ended by itself, or is cancelled.
+                drop(task.await);
+            }
+            Handle::Server(server) => {
+                tokio::task::spawn_blocking(|| drop(server)).await.context("the test server")?;
+            }
+            Handle::Consumer(consumer) => {
+                keep(Handle::Consumer(consumer.clone()));
+                consumer.stop().await?;
+            }
+            Handle::Kept(kept) => {
+                keep(Handle::Kept(Arc::clone(&kept)));
+                kept.close().await?;
+            }
+            Handle::Lock(lock, task) => {
+                task.abort();
+                keep(Handle::Lock(Arc::clone(&lock), task));
+                lock.unlock().await?;
+            }
+        }
+        self.state().handles.remove(id);
+        Ok(Value::Null)
+    }
 }
 
-async fn stop(handle: Handle) -> Answer {
-    let (task, lock) = match handle {
-        Handle::Copy(_) => return Ok(Value::Null),
-        Handle::Task(task) => (task, None),
-        Handle::Lock(lock, task) => (task, Some(lock)),
-    };
-    task.abort();
-    // It has ended by itself, or is cancelled.
-    drop(task.await);
-    if let Some(lock) = lock {
-        Arc::into_inner(lock).context("the lock is in use")?.release().await?;
+async fn copy(store: &Store, command: &Value) -> Result<LocalCopy, Failed> {
+    let (prefix, id) = (bytes(&command["prefix"]), command["handle"].clone());
+    if command["on_change"] != true {
+        return Ok(store.local_copy(prefix).await?);
     }
-    Ok(Value::Null)
+    let copy = store.local_copy_with(prefix, move |key, value| {
+        let mut event = json!({"type": "change", "key": base64(key)});
+        if let Some(value) = value {
+            event["value"] = base64(value);
+        }
+        emit(&id, &event);
+    });
+    Ok(copy.await?)
 }
 
 async fn watch(store: Store, command: &Value) -> Result<Handle, Failed> {
@@ -123,28 +183,16 @@ async fn follow(id: &Value, mut watch: Watch<'_>) -> Result<Infallible, Failed> 
     }
 }
 
-async fn consume(store: Store, command: Value) -> Result<Infallible, Failed> {
-    let (group, lease) = (command["group"].as_str().unwrap_or(""), duration(&command["lease_ms"]));
-    let handler = |it: ringfort_client::Delivery| {
-        let (id, value) = (it.message.id, base64(it.message.value));
-        emit(
-            &command["handle"],
-            &json!({"type": "delivery", "id": id, "value": value, "deliveries": it.deliveries}),
-        );
-        std::future::ready(Ok(it.deliveries > 1 || command["fail_first"] != true))
-    };
-    store
-        .stream(bytes(&command["stream"]))?
-        .consume(group, lease.unwrap_or_default(), handler)
-        .await
-}
-
 async fn lock(store: &Store, command: &Value) -> Result<(Handle, Value), Failed> {
     let key = bytes(&command["key"]);
     let request = optional_bytes(&command["value"])
         .map_or_else(|| store.lock(&key), |value| store.elect(&key, value));
     let request = duration(&command["wait_ms"]).into_iter().fold(request, LockRequest::wait);
-    let lock = Arc::new(request.ttl(duration(&command["ttl_ms"]).unwrap_or_default()).await?);
+    let request = request.ttl(duration(&command["ttl_ms"]).unwrap_or_default());
+    let patience = duration(&command["cancel_ms"]).unwrap_or(Duration::MAX);
+    let cancelled =
+        |_| Failed(json!({"code": "cancelled", "message": "the acquisition was cancelled"}));
+    let lock = Arc::new(tokio::time::timeout(patience, request).await.map_err(cancelled)??);
     let (watched, id, result) = (
         Arc::clone(&lock),
         command["handle"].clone(),
@@ -157,19 +205,7 @@ async fn lock(store: &Store, command: &Value) -> Result<(Handle, Value), Failed>
     Ok((Handle::Lock(lock, task), result))
 }
 
-fn spawn(
-    id: &Value,
-    run: impl Future<Output = Result<Infallible, Failed>> + Send + 'static,
-) -> JoinHandle<()> {
-    let id = id.clone();
-    tokio::spawn(async move { report(&id, run).await })
-}
-
 async fn report(id: &Value, run: impl Future<Output = Result<Infallible, Failed>>) {
     let Err(Failed(error)) = run.await;
     emit(id, &json!({"type": "error", "error": error}));
-}
-
-fn emit(id: &Value, event: &Value) {
-    println!("{}", json!({"handle": id, "event": event}));
 }

@@ -1,21 +1,23 @@
 //! The driver of the Rust client.
 
 mod calls;
+mod consumers;
 mod handles;
 mod puts;
 #[path = "../../../../crates/client/examples/recipes.rs"]
 mod recipes;
+mod streams;
 mod wire;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context, anyhow};
-use ringfort_client::{Config, Store, TraceContext};
+use ringfort_client::{CallReport, Config, Error, Store, TraceContext};
 use serde_json::{Value, json};
 
 use self::handles::Handle;
-use self::wire::{Answer, Failed};
+use self::wire::{Answer, Failed, bytes, emit};
 
 tokio::task_local! {
     static TRACEPARENT: Option<String>;
@@ -68,17 +70,38 @@ impl Driver {
             let config = command["url"].as_str().map_or_else(Config::from_env, Config::from_url)?;
             let config =
                 config.tracing(|| TraceContext::new(&TRACEPARENT.try_with(Clone::clone).ok()??));
+            let mut config = config.prefix(bytes(&command["prefix"]));
+            if let Some(handle) = command.get("handle").cloned() {
+                config = config.on_call(move |call| report_call(&handle, call));
+            }
             let store =
                 config.with(|builder| builder.route(command["is_proxied"] != true)).build()?;
             self.state().clients.insert(client.clone(), store);
             return Ok(Value::Null);
         }
+        if matches!(name, "test_server" | "stop" | "finish") {
+            return self.run_without_client(name, command).await;
+        }
         let store = self.state().clients.get(client).cloned().context("no such client")?;
         match name {
             "close" => Ok(json!(self.state().clients.remove(client).map(drop))),
             "puts" => puts::count(&store, command).await,
+            _ if command["handle"].is_null() && !command["stream"].is_null() => {
+                streams::run(&store, name, command).await
+            }
             _ if command["handle"].is_null() => calls::run(&store, name, command).await,
             _ => self.run_with_handle(store, name, command).await,
         }
     }
+}
+
+fn report_call(handle: &Value, call: &CallReport<'_>) {
+    let event = json!({
+        "type": "call",
+        "operation": call.operation,
+        "latency_ms": call.latency.as_secs_f64() * 1000.0,
+        "attempts": call.attempts,
+        "code": call.error.map(Error::code_name),
+    });
+    emit(handle, &event);
 }

@@ -83,3 +83,11 @@ pub(super) fn effect(effect: &Effect) -> Value {
         _ => Value::Null,
     }
 }
+
+pub(super) fn list(member: &Value) -> std::slice::Iter<'_, Value> {
+    member.as_array().map_or(&[][..], Vec::as_slice).iter()
+}
+
+pub(super) fn emit(id: &Value, event: &Value) {
+    println!("{}", json!({"handle": id, "event": event}));
+}

@@ -55,7 +55,10 @@ pub(super) async fn acquire(
     let (mut pause, mut extra, mut was_held, mut watches) = (PAUSE_MIN, 0, false, true);
     loop {
         let error = match contender.attempt().await {
-            Ok(acquired) => return Ok(acquired),
+            Ok(acquired) => {
+                contender.unsettled = None;
+                return Ok(acquired);
+            }
             Err(error) => error,
         };
         let is_held = matches!(error, LockError::Held);
@@ -130,15 +133,26 @@ impl Contender<'_> {
             self.candidate.as_deref(),
             self.ttl,
         )?;
-        match holder.put(Version::ABSENT).await {
-            Ok(tenure) => Ok(Acquired { holder, fencing_number: tenure.version, tenure }),
-            Err(error) if is_conflict(&error) => Err(LockError::Held),
-            Err(error) => {
-                if error.outcome() == Some(Outcome::Unknown) {
-                    self.unsettled = Some(Unsettled { holder, version: None });
-                }
-                Err(error.into())
-            }
+        // The put is unsettled from now on, because this future may be dropped.
+        let earlier = self.unsettled.replace(Unsettled { holder: holder.clone(), version: None });
+        let error = match holder.put(Version::ABSENT).await {
+            Ok(tenure) => return Ok(Acquired { holder, fencing_number: tenure.version, tenure }),
+            Err(error) => error,
+        };
+        if error.outcome() != Some(Outcome::Unknown) {
+            self.unsettled = earlier;
+        }
+        Err(if is_conflict(&error) { LockError::Held } else { error.into() })
+    }
+}
+
+/// An acquisition that fails or is cancelled leaves no lock.
+impl Drop for Contender<'_> {
+    fn drop(&mut self) {
+        if let (Some(put), Ok(runtime)) =
+            (self.unsettled.take(), tokio::runtime::Handle::try_current())
+        {
+            runtime.spawn(put.holder.abandon());
         }
     }
 }

@@ -23,6 +23,8 @@ pub enum LockError {
     NotRenewed(Option<Arc<Error>>),
     /// A call failed.
     Call(Arc<Error>),
+    /// The holder has called [`Lock::unlock`](crate::Lock::unlock).
+    Released,
 }
 
 impl LockError {
@@ -32,7 +34,7 @@ impl LockError {
         match self {
             Self::Held => "lock_held",
             Self::Evicts(_) | Self::EvictionUnknown(_) => "lock_refused",
-            Self::Removed | Self::NotRenewed(_) => "lock_lost",
+            Self::Removed | Self::NotRenewed(_) | Self::Released => "lock_lost",
             Self::Call(error) => error.code_name(),
         }
     }
@@ -77,6 +79,7 @@ impl fmt::Display for LockError {
                  or try again if it has just started"
             ),
             Self::Removed => f.write_str("the key of the lock was deleted or overwritten"),
+            Self::Released => f.write_str("the lock was released"),
             Self::NotRenewed(None) => f.write_str("the lock was not renewed in time"),
             Self::NotRenewed(Some(error)) => write!(f, "the lock was not renewed in time: {error}"),
             Self::Call(error) => error.fmt(f),

@@ -22,6 +22,8 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A holder checks at most this often whether a node has begun to evict.
 const EVICTION_INTERVAL: Duration = Duration::from_secs(10);
 const RELEASE_ATTEMPTS: u32 = 3;
+/// The pauses before the looks at the key of an acquisition that was given up.
+const ABANDON_PAUSES_MS: [u64; 3] = [0, 250, 1000];
 
 /// What a holder knows about its lock.
 #[derive(Clone)]
@@ -45,6 +47,11 @@ impl Tenure {
         } else {
             self.deadline.saturating_sub(clock::now())
         }
+    }
+
+    /// Ends the tenure for a release. Without a deadline, no renewal that is under way can revive it.
+    pub(super) fn give_up(&mut self) {
+        (self.deadline, self.ended) = (Duration::ZERO, Some(LockError::Released));
     }
 
     /// Why the lock is lost, or is about to be.
@@ -145,11 +152,26 @@ impl Holder {
         }
     }
 
-    pub(super) async fn release(&self, tenure: &Tenure) -> Result<(), LockError> {
-        if tenure.remaining().is_zero() {
-            return Err(tenure.cause());
+    /// Deletes the key of a put whose result nobody waits for. That put may still be on its way, so this looks several times.
+    pub(super) async fn abandon(self) {
+        for pause in ABANDON_PAUSES_MS.map(Duration::from_millis) {
+            clock::sleep(pause).await;
+            // If all attempts fail, the key expires.
+            let Ok(Some(version)) = self.own_version().await else { continue };
+            let condition = Condition::version(version);
+            if self.write(&Operation::Delete { key: self.key.clone(), condition }).await.is_ok() {
+                return;
+            }
         }
-        let (mut version, mut may_be_deleted) = (tenure.version, false);
+    }
+
+    /// `may_be_deleted`: an earlier release has begun.
+    pub(super) async fn release(
+        &self,
+        tenure: &Tenure,
+        mut may_be_deleted: bool,
+    ) -> Result<(), LockError> {
+        let mut version = tenure.version;
         let mut attempts = 0;
         loop {
             let condition = Condition::version(version);

@@ -19,7 +19,7 @@ mod holder;
 mod options;
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -61,7 +61,8 @@ impl Client {
     ///
     /// # Errors
     /// The lock is still held when the wait ends, a node evicts keys, or a call fails. Once the lock was found held, an outage of the cluster
-    /// does not end the wait. After an error, or if the future is dropped, the key may be taken for one time to live.
+    /// does not end the wait. After an error, or if the future is dropped, a task deletes the key if this call has taken it. If no server
+    /// answers that task, the key may be taken for one time to live.
     pub async fn lock(
         self: &Arc<Self>,
         key: &Key,
@@ -84,7 +85,13 @@ impl Client {
         let holder = Arc::new(acquired.holder);
         let tenure = watch::Sender::new(acquired.tenure);
         let renewal = tokio::spawn(Arc::clone(&holder).renew(tenure.clone()));
-        Ok(Lock { holder, fencing_number: acquired.fencing_number, tenure, renewal })
+        Ok(Lock {
+            holder,
+            fencing_number: acquired.fencing_number,
+            tenure,
+            renewal,
+            released: OnceLock::new(),
+        })
     }
 }
 
@@ -95,6 +102,8 @@ pub struct Lock {
     fencing_number: Version,
     tenure: watch::Sender<Tenure>,
     renewal: JoinHandle<()>,
+    /// The tenure when the first release began, or why the lock was lost before.
+    released: OnceLock<Result<Tenure, LockError>>,
 }
 
 impl Lock {
@@ -151,9 +160,27 @@ impl Lock {
     /// # Errors
     /// [`LockError::Call`]: the key may stay until it expires. Any other error says why the lock was lost before this call.
     pub async fn release(self) -> Result<(), LockError> {
+        self.unlock().await
+    }
+
+    /// As [`Lock::release`], but you keep the lock's handle, so you can repeat a call that has failed or whose future was dropped. The lock
+    /// counts as lost from the first call on.
+    ///
+    /// # Errors
+    /// As [`Lock::release`].
+    pub async fn unlock(&self) -> Result<(), LockError> {
         self.renewal.abort();
-        let tenure = self.tenure.borrow().clone();
-        self.holder.release(&tenure).await
+        let mut is_repeated = true;
+        let tenure = self.released.get_or_init(|| {
+            is_repeated = false;
+            let tenure = self.tenure.borrow().clone();
+            if tenure.remaining().is_zero() {
+                return Err(tenure.cause());
+            }
+            self.tenure.send_modify(Tenure::give_up);
+            Ok(tenure)
+        });
+        self.holder.release(&tenure.clone()?, is_repeated).await
     }
 }
 

@@ -1,0 +1,79 @@
+//! The commands for streams that end with their answer.
+
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use ringfort_client::{GroupOptions, GroupStart, MessageStream, Retention, Store, Trim};
+use serde_json::{Value, json};
+
+use super::wire::{Answer, base64, bytes, duration, list};
+
+pub(super) async fn run(store: &Store, name: &str, command: &Value) -> Answer {
+    let stream = store.stream(bytes(&command["stream"]))?;
+    let number = |name: &str| command[name].as_u64().unwrap_or(0);
+    let limit = u32::try_from(number("limit")).context("limit")?;
+    let group = command["group"].as_str().unwrap_or("");
+    let lease = duration(&command["lease_ms"]).unwrap_or_default();
+    let receipts: Vec<_> = list(&command["receipts"]).filter_map(Value::as_str).collect();
+    let ids: Vec<_> = list(&command["ids"]).filter_map(Value::as_u64).collect();
+    Ok(match name {
+        "read" => {
+            let wait = duration(&command["wait_ms"]).unwrap_or_default();
+            let read = stream.read_generation(number("generation"), number("after"), limit, wait);
+            let items = read.await?.items;
+            items.iter().map(|it| json!({"id": it.id, "value": base64(&it.value)})).collect()
+        }
+        "info" => json!(stream.info().await?),
+        "set_retention" => {
+            let retain =
+                if command["retain"] == "all" { Retention::All } else { Retention::Unacknowledged };
+            stream.set_retention(retain).await?;
+            Value::Null
+        }
+        "trim" => {
+            let trim = command["before"].as_u64().map_or(Trim::Keep(number("keep")), Trim::Before);
+            stream.trim(trim).await?.trimmed.into()
+        }
+        "configure_group" => stream.configure_group(group, group_options(command)).await?.into(),
+        "claim" => {
+            let items = stream.claim(group, limit, lease, Duration::ZERO).await?.items.into_iter();
+            items
+                .map(|it| json!({"id": it.message.id, "value": base64(it.message.value), "deliveries": it.deliveries, "receipt": it.receipt}))
+                .collect()
+        }
+        "ack" => stream.ack(group, &receipts).await?.into(),
+        "extend" => stream.extend(group, &receipts, lease).await?.into(),
+        "release" => stream.release(group, &receipts, duration(&command["delay_ms"])).await?.into(),
+        "pending" | "dead" => messages(&stream, group, name == "dead").await?,
+        "retry" => stream.retry(group, &ids).await?.into(),
+        "discard" => stream.discard(group, &ids).await?.into(),
+        _ => return Err(anyhow!("no such command").into()),
+    })
+}
+
+fn group_options(command: &Value) -> GroupOptions {
+    let start = match command["start"].as_u64() {
+        Some(id) => GroupStart::Id(id),
+        None if command["start"] == "end" => GroupStart::End,
+        None => GroupStart::Beginning,
+    };
+    let backoff = duration(&command["backoff_ms"]).unwrap_or_default();
+    let options = GroupOptions::default().start(start).backoff(backoff);
+    let limit = command["max_deliveries"].as_u64().and_then(|limit| limit.try_into().ok());
+    limit.into_iter().fold(options, GroupOptions::max_deliveries)
+}
+
+async fn messages(stream: &MessageStream<'_>, group: &str, are_dead: bool) -> Answer {
+    let (mut all, mut cursor) = (Vec::new(), None);
+    loop {
+        let page = match are_dead {
+            true => stream.dead(group, 1000, cursor.as_deref()).await?,
+            false => stream.pending(group, 1000, cursor.as_deref()).await?,
+        };
+        all.extend(page.items.iter().map(|it| json!({"id": it.id, "deliveries": it.deliveries})));
+        cursor = page.next_cursor;
+        if cursor.is_none() {
+            return Ok(all.into());
+        }
+    }
+}

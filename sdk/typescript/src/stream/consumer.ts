@@ -144,7 +144,9 @@ export class Consumer {
     if (isDone && !lease.isLost) {
       const verdict = await this.#acknowledgements.add(receipt).catch((it) => this.#fail(it));
       const message = `the acknowledgement of message ${id} was refused, so the job may run twice`;
-      if (verdict === "refused") this.#warn({ kind: "ack_refused", id, message });
+      // With a server of version 0.2.0, only a program that has asked for warnings gets this one.
+      const isWanted = backoffMs !== undefined || this.#options.onWarning !== undefined;
+      if (verdict === "refused" && isWanted) this.#warn({ kind: "ack_refused", id, message });
     } else if (backoffMs !== undefined && !lease.isLost) {
       const doubledMs = Math.min(this.#leaseMs * 2 ** (deliveries - 1), DELAY_MAX_MS);
       const delayMs = backoffMs > 0 ? undefined : Math.max(this.#leaseMs, doubledMs);

@@ -57,7 +57,8 @@ export function toJson(value: unknown): string {
 export function toBinary(bytes: Uint8Array): string {
   let binary = "";
   for (let at = 0; at < bytes.length; at += 8192) {
-    binary += String.fromCharCode(...bytes.subarray(at, at + 8192));
+    // Spreading the bytes would go through their iterator, which is much slower.
+    binary += Reflect.apply(String.fromCharCode, undefined, bytes.subarray(at, at + 8192));
   }
   return binary;
 }

@@ -1,6 +1,14 @@
 // Requests that go through a range, page by page. Each page has its own timeout.
 
-import { type Data, percentEncode, toBase64, toBytes } from "./bytes.js";
+import {
+  type Bytes,
+  type Data,
+  fromBase64,
+  percentEncode,
+  toBase64,
+  toBinary,
+  toBytes,
+} from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import type { Command, Core } from "./core.js";
 import { invalid, RingfortError } from "./errors.js";
@@ -33,7 +41,7 @@ export interface PageOptions extends Omit<ScanOptions, "pageSize"> {
 
 export interface ItemPage {
   items: Item[];
-  /** It is safe to use in a URL. The last page has none, and may be empty. */
+  /** It is safe to use in a URL. The last page has none. */
   nextCursor?: string;
 }
 
@@ -42,6 +50,7 @@ interface Listing<T> extends Pick<Command<T>, "operation" | "key" | "path"> {
   content(page: json.Json): T;
 }
 
+const PAGE_SIZE_MAX = 10_000;
 const RANGE = [...CALL, "prefix", "start", "end", "stale", "maxStalenessMs"];
 
 export async function* scan(core: Core, options: ScanOptions): AsyncGenerator<Item, void> {
@@ -51,19 +60,27 @@ export async function* scan(core: Core, options: ScanOptions): AsyncGenerator<It
     yield* items;
 }
 
+/** A server's cursor is bound to the size of its pages, so this cursor is the page's last key. */
 export async function scanPage(core: Core, options: PageOptions): Promise<ItemPage> {
   checkMembers(options, [...RANGE, "reverse", "keysOnly", "limit", "cursor"]);
-  const limit = whole(options.limit ?? 100, "limit", 1, 10_000);
-  const items: Item[] = [];
-  let cursor: string | undefined = options.cursor ?? "";
-  // A server may return fewer items than there are.
-  while (cursor !== undefined && items.length < limit) {
-    const listing = itemListing(core, options, limit - items.length);
-    const next: Page<Item[]> = await page(core, listing, cursor, options);
-    items.push(...next.content);
-    cursor = next.cursor;
+  const { limit: given = 100, cursor, ...range } = options;
+  const limit = whole(given, "limit", 1, PAGE_SIZE_MAX);
+  const last = cursor ? fromCursor(cursor) : undefined;
+  if (last) {
+    // A cursor may come from a stranger, so it can only narrow the range.
+    const side = range.reverse ? "end" : "start";
+    const bound = range[side] === undefined ? undefined : toBinary(toBytes(range[side], side));
+    const isOutside = bound && (range.reverse ? toBinary(last) > bound : toBinary(last) < bound);
+    if (!isOutside) range[side] = last;
   }
-  return { items, nextCursor: cursor };
+  const items: Item[] = [];
+  // The listing may begin with the cursor's key, and one more item shows that a page follows.
+  const pageSize = Math.min(limit + 2, PAGE_SIZE_MAX);
+  for await (const item of scan(core, { ...range, pageSize })) {
+    if (items.length === limit) return { items, nextCursor: toCursor((items.at(-1) as Item).key) };
+    if (items.length > 0 || !last || toBinary(item.key) !== toBinary(last)) items.push(item);
+  }
+  return { items };
 }
 
 export async function count(core: Core, options: RangeOptions): Promise<number> {
@@ -114,25 +131,26 @@ export async function* pages<T>(
   listing: Listing<T>,
   options: CallOptions,
 ): AsyncGenerator<T, void> {
+  const read = pageReader(listing.content);
   for (let cursor: string | undefined = ""; cursor !== undefined; ) {
-    const next: Page<T> = await page(core, listing, cursor, options);
-    yield next.content;
-    cursor = next.cursor;
+    const query = cursor === "" ? "" : `cursor=${encodeURIComponent(cursor)}`;
+    const path: string = (listing.path + query).replace(/[?&]$/, "");
+    const page = await core.request({ ...listing, method: "GET", path, read }, options);
+    yield page.content;
+    cursor = page.cursor;
   }
 }
 
-type Page<T> = { content: T; cursor?: string };
+function toCursor(key: Bytes): string {
+  const base64 = toBase64(key).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
+  return `k${base64}`;
+}
 
-function page<T>(
-  core: Core,
-  listing: Listing<T>,
-  cursor: string,
-  options: CallOptions,
-): Promise<Page<T>> {
-  const query = cursor === "" ? "" : `cursor=${percentEncode(toBytes(cursor, "cursor"))}`;
-  const path = (listing.path + query).replace(/[?&]$/, "");
-  const read = pageReader(listing.content);
-  return core.request({ ...listing, method: "GET", path, read }, options);
+function fromCursor(cursor: string): Bytes {
+  if (typeof cursor !== "string" || !/^k[\w-]*$/.test(cursor) || cursor.length % 4 === 2) {
+    throw invalid("the cursor is not the nextCursor of a page");
+  }
+  return fromBase64(cursor.slice(1).replaceAll("-", "+").replaceAll("_", "/"));
 }
 
 function itemListing(core: Core, options: ScanOptions, limit: number): Listing<Item[]> {

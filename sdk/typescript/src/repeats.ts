@@ -19,12 +19,14 @@ export class Repeats {
   /** When the watch has reconnected, as long as repeats may come. */
   #resumedAt?: number;
 
+  constructor(private readonly bytesMax = BYTES_MAX) {}
+
   /** Remembers a change, and returns whether it is new. */
   admit({ key, version }: Item): boolean {
     const name = toBinary(key);
     const known = this.#recent.get(name) ?? this.#earlier.get(name) ?? this.#held.get(name) ?? 0;
     if (known >= version) return false;
-    if (this.#recent.bytes >= BYTES_MAX) this.#rotate();
+    if (this.#recent.bytes >= this.bytesMax) this.#rotate();
     this.#recent.add(name, version);
     return true;
   }
@@ -32,7 +34,7 @@ export class Repeats {
   noteResume(): void {
     for (const [name, version] of [...this.#earlier, ...this.#recent])
       this.#held.add(name, version);
-    this.#held.shrink();
+    this.#held.shrink(this.bytesMax);
     [this.#earlier, this.#recent] = [new Versions(), new Versions()];
     [this.#resumedAt, this.#rotationsSinceResume] = [now(), 0];
   }
@@ -66,9 +68,9 @@ class Versions extends Map<string, number> {
   }
 
   /** Forgets the oldest changes until the rest is within the limit. */
-  shrink(): void {
+  shrink(bytesMax: number): void {
     for (const name of this.keys()) {
-      if (this.bytes <= BYTES_MAX) return;
+      if (this.bytes <= bytesMax) return;
       this.delete(name);
       this.bytes -= name.length + ENTRY_BYTES;
     }

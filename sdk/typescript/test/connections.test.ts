@@ -38,7 +38,7 @@ for (const library of ["fetch", "node:http"]) {
       Array.from({ length: 8 }, () => client.txn({ ops: [{ op: "get", key: "k" }] })),
     );
     assert.ok(forget() >= 4);
-    assert.ok(await client.get("k", { timeoutMs: 2000 }));
+    assert.ok(await client.get("k"));
   });
 
   test(`${library} tries every address of a name`, async (t) => {
@@ -113,9 +113,12 @@ test("a watch that stays behind keeps only the versions from before it has recon
 });
 
 test("a watch forgets the oldest versions if its token does not change", () => {
-  const repeats = new Repeats();
-  const large = (number: number) => change(`${number}`.padEnd(4096));
-  for (let number = 0; number < 17_000; number++) repeats.admit(large(number));
-  assert.equal(repeats.admit(large(16_999)), false);
-  assert.equal(repeats.admit(large(0)), true);
+  for (const reconnects of [false, true]) {
+    const repeats = new Repeats(1000);
+    for (let number = 0; number < 100; number++) {
+      repeats.admit(change(`${number}`));
+      if (reconnects) repeats.noteResume();
+    }
+    assert.deepEqual([repeats.admit(change("95")), repeats.admit(change("0"))], [false, true]);
+  }
 });

@@ -62,21 +62,29 @@ test("getMany asks again for values that did not fit into an answer", async () =
   await assert.rejects(client.getMany("abc"), { code: "invalid_argument" });
 });
 
-test("scanPage fills its limit from short pages, within the client's prefix", async () => {
+test("scanPage fills its limit from short pages, and its cursor stays within the range", async () => {
+  const keyAt = (count: number) => [{ key_b64: btoa(`app/${count % 3 || 3}`), version: 1 }];
   const { client, seen } = mock(
-    (_, count) =>
-      Response.json({
-        items: [{ key_b64: btoa(`app/${count}`), version: 1 }],
-        next_cursor: `c${count}`,
-      }),
+    (_, count) => Response.json({ items: keyAt(count), next_cursor: "c" }),
     { prefix: "app/" },
   );
-  const { items, nextCursor } = await client.scanPage({ limit: 2, start: "1" });
-  assert.deepEqual([items.map(({ key }) => key.text()), nextCursor], [["1", "2"], "c2"]);
-  assert.equal(
-    seen[1]?.url.search,
-    "?prefix=app%2F&start=app%2F1&encoding=base64&limit=1&cursor=c1",
+  const { items, nextCursor: cursor } = await client.scanPage({ limit: 2 });
+  assert.deepEqual(
+    items.map(({ key }) => key.text()),
+    ["1", "2"],
   );
+  // A server refuses its cursor with other parameters.
+  assert.equal(seen[1]?.url.search, `${seen[0]?.url.search}&cursor=c`);
+  for (const [range, query] of [
+    [{}, "start=app%2F2"],
+    [{ start: "3" }, "start=app%2F3"],
+    [{ reverse: true, end: "3" }, "end=app%2F2"],
+    [{ reverse: true, end: "1" }, "end=app%2F1"],
+  ] as const) {
+    await client.scanPage({ ...range, cursor, limit: 1 });
+    assert.match(seen.at(-1)?.url.search ?? "", new RegExp(`prefix=app%2F&${query}&`));
+  }
+  await assert.rejects(client.scanPage({ cursor: "junk" }), { code: "invalid_argument" });
 });
 
 test("a write in doubt does not get the refusal of its neighbour", async () => {

@@ -14,7 +14,7 @@ use ringfort_types::{ClusterId, Key, Monotonic, NodeId, NodeNumber, Outcome, Ses
 
 use crate::backups::{BackupsView, Schedule};
 use crate::budget::{Budget, Reservation};
-use crate::diagnostics::{Inquiry, InquiryAnswers, LocksView};
+use crate::diagnostics::{Inquiry, InquiryAnswers, LocksView, QueuesView};
 use crate::report::ClusterReport;
 use crate::resources::Resources;
 use crate::upstream::{LocalFuture, Upstream};
@@ -420,6 +420,11 @@ pub trait Serving: 'static {
     /// The locks of transactions in the shards that this node leads.
     fn locks(&self) -> impl Future<Output = LocksView> {
         std::future::ready(LocksView::default())
+    }
+
+    /// The streams and consumer groups that matter most in the shards that this node leads.
+    fn queues(&self) -> impl Future<Output = QueuesView> {
+        std::future::ready(QueuesView::default())
     }
 
     /// The shard of a key, for routes that explain.

@@ -12,6 +12,9 @@ pub struct Resources {
     /// The memory. `None`: no limit is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<Room>,
+    /// How much streams take, with the remedy. `None`: the node is not short of space, or its streams take little of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub streams_warning: Option<String>,
     /// The slowest sync of the log in the last seconds, in microseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slowest_sync_us: Option<u64>,

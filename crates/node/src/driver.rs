@@ -31,7 +31,7 @@ use crate::member_input::MemberInput;
 use crate::outbox::UnsentReason;
 use crate::view::WorkerView;
 use crate::worker::admission::{AdmissionReport, Measurement, room_of};
-use crate::worker::{PeerAccess, Worker, WorkerError};
+use crate::worker::{PeerAccess, Worker, WorkerError, queues};
 
 mod member_tick;
 mod watch;
@@ -75,6 +75,8 @@ pub enum Input {
     WallClock(u64),
     /// The disk and the memory were measured. The host sends this about every 500 ms, and gets an [`Output::Admission`].
     Measured(Measurement),
+    /// Begins the surveys of streams that are due, with the space of the node's other workers. A host that shows them sends this about every 500 ms.
+    SurveyStreams { elsewhere: queues::StreamSpace },
     /// For the first worker: from now on the node evicts keys when it is short of room.
     StartEviction,
     /// The answer to [`Output::MeasureForEviction`]. `None`: the disk has a fault that eviction does not mend.
@@ -372,6 +374,7 @@ impl<W: Waiter> Driver<W> {
             }
             Input::WallClock(unix_ms) => worker.stale.set_wall_clock(now, unix_ms),
             Input::Measured(measurement) => self.handle_measurement(measurement),
+            Input::SurveyStreams { elsewhere } => queues::begin(worker, now, elsewhere),
             Input::StartEviction => self.coordinator.start_eviction(now),
             Input::MeasuredForEviction(measured) => {
                 self.coordinator.handle_measurement(now, worker, self.member.as_ref(), measured);

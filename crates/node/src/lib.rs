@@ -181,6 +181,7 @@ pub use open::{
 pub use outbox::UnsentReason;
 pub use readiness::Routes;
 pub use ringfort_proto::StreamId;
+pub use ringfort_replica::QueueFigures;
 pub use ringfort_request::Stages;
 
 pub use view::WorkerView;
@@ -188,6 +189,7 @@ pub use worker::admission::{
     AdmissionReport, Fullness, FullnessMonitor, Holdings, Measurement, Memory, MemoryReport,
     MemoryShare, Space, log_takes, log_target, memory_remedy, room_of,
 };
+pub use worker::queues::{LedQueues, StreamSpace};
 pub use worker::{
     HistoryLimits, LifecycleError, Reach, ShardLead, ShardSummary, Worker, WorkerConfig,
     WorkerError, WorkerStats,

@@ -7,6 +7,7 @@ use ringfort_types::{Applied, GroupId, Index, Monotonic, NodeNumber, ReplicaId, 
 
 use crate::forward::ForwardStats;
 use crate::worker::admission::Holdings;
+use crate::worker::queues::{self, LedQueues, StreamSpace};
 use crate::worker::{Reach, ShardLead, ShardSummary, Worker, WorkerStats, open_shards, replica_of};
 
 /// The state of a worker, for status, readiness, metrics and the checks of the simulator. It changes nothing.
@@ -57,6 +58,18 @@ impl<'a, W> WorkerView<'a, W> {
     #[must_use]
     pub fn history_bytes(&self) -> u64 {
         open_shards(self.0).map(|(_, replica)| replica.history_bytes()).sum()
+    }
+
+    /// The streams and consumer groups of the shards that it leads.
+    #[must_use]
+    pub fn led_queues(&self, now: Monotonic) -> LedQueues {
+        queues::led(self.0, now)
+    }
+
+    /// How much of the data of its replicas is in streams.
+    #[must_use]
+    pub fn stream_space(&self) -> StreamSpace {
+        queues::space(self.0)
     }
 
     /// How often this worker has asked a shard to trim its history.

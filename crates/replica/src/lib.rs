@@ -52,6 +52,7 @@
 mod batches;
 pub mod command;
 mod fetch;
+mod figures;
 mod history;
 mod interface;
 mod layout;
@@ -69,6 +70,7 @@ mod staged;
 mod txn_command;
 
 pub use fetch::{Fetcher, fetch_key, fetch_list};
+pub use figures::QueueFigures;
 pub use interface::{ChunkRequest, Install, Load, Output, ReplicaConfig, ReplicaStatus, Ticket};
 pub use machine::{
     Answer, ApplyOutput, ExpiredKeys, Machine, MachineError, NewHistory, Removed, Reply,
@@ -77,6 +79,6 @@ pub use machine::{
 pub use read::{ListPage, ListQuery, ReadResult, first_keys};
 pub use replica::{
     Attempt, Attempted, ClockMark, CommandMemory, Evictable, EvictionPlace, HeldLock, LargestPuts,
-    Milestones, ProbeOutcome, Replica, Submitted,
+    Milestones, ProbeOutcome, Replica, Submitted, SurveyStep,
 };
 pub use retry::encode_reply;

@@ -12,6 +12,7 @@ mod log;
 mod memory;
 mod node;
 mod peers;
+pub(crate) mod queues;
 mod raft;
 mod stages;
 mod starting;

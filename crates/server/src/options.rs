@@ -275,11 +275,18 @@ pub struct ProcessOptions {
     pub stop_timeout: Duration,
     /// Whether the dashboard is served.
     pub dashboard: bool,
+    /// Whether metrics have the names of streams and groups even if their reader may not read the streams.
+    pub stream_names_in_metrics: bool,
 }
 
 impl Default for ProcessOptions {
     fn default() -> Self {
-        Self { workers: 0, stop_timeout: Duration::from_secs(10), dashboard: true }
+        Self {
+            workers: 0,
+            stop_timeout: Duration::from_secs(10),
+            dashboard: true,
+            stream_names_in_metrics: false,
+        }
     }
 }
 

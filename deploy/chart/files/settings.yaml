@@ -25,6 +25,7 @@ storage.sync_delay_max_us: integer
 server.workers: integer
 server.stop_timeout: text
 server.dashboard: boolean
+server.stream_names_in_metrics: boolean
 limits.max_value_bytes: size
 limits.max_request_bytes: size
 limits.idempotency_bytes: size

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::{Deserialize, Serialize};
 
-use super::{RequestRecord, TrafficView};
+use super::{QueuesView, RequestRecord, TrafficView};
 use crate::resources::Resources;
 use crate::text::escape;
 
@@ -38,6 +38,8 @@ pub struct DiagnosticsReport {
     pub requests: RequestsView,
     /// The locks of transactions in the shards that it leads.
     pub locks: LocksView,
+    /// The streams and consumer groups that matter most in the shards that it leads.
+    pub queues: QueuesView,
     /// With `full=true`: the latest lines of its log.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub log: Vec<String>,
@@ -57,6 +59,7 @@ impl DiagnosticsReport {
                 *name = KeyName::default();
             }
         }
+        self.queues.keep_names(&may_show);
         self.traffic.keys.retain(|key| key.is_busy() || key.name != KeyName::default());
     }
 }

@@ -63,6 +63,7 @@ impl Diagnostics {
             traffic: self.traffic(backend.now()),
             requests: self.requests(backend.now()),
             locks: backend.locks().await,
+            queues: backend.queues().await,
             ..DiagnosticsReport::default()
         }
     }

@@ -14,6 +14,7 @@
 mod document;
 mod inquiry;
 mod queue;
+mod queues;
 mod recent;
 mod record;
 mod recorder;
@@ -31,6 +32,7 @@ pub use document::{DiagnosticsReport, KeyName, LockView, LocksView, RequestsView
 pub(crate) use inquiry::INQUIRED_REQUESTS;
 pub use inquiry::{Inquiry, InquiryAnswers};
 pub use queue::{TraceQueue, TraceStatus, TracedRequest};
+pub use queues::{GroupView, QueuesView, STREAMS_REMEDY, StreamView, name_label, streams_warning};
 pub use record::{Blame, RequestRecord, StageRecord};
 pub(crate) use recorder::Recorder;
 use recorder::WorkerMemory;

@@ -253,7 +253,7 @@ fn full_disks(cluster: &ClusterReport) -> Option<String> {
         true => {
             "free space there, or start the nodes that are down; until then deletes and reads may fail too"
         }
-        false => "free space there, enlarge the disk, or delete keys",
+        false => "free space there, enlarge the disk, or delete keys or messages",
     };
     Some(format!("puts are refused if they need {nodes}, whose {disks} full: {remedy}"))
 }
@@ -263,7 +263,7 @@ fn full_memory(cluster: &ClusterReport) -> Option<String> {
     let full = cluster.warnings.iter().filter_map(|warning| FullMemory::parse(warning));
     let nodes = named(cluster, &full.map(|full| full.node).collect::<Vec<_>>())?;
     Some(format!(
-        "puts are refused because the memory of {nodes} is full: delete keys, or give more memory"
+        "puts are refused because the memory of {nodes} is full: delete keys or messages, or give more memory"
     ))
 }
 

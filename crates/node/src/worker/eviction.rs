@@ -276,7 +276,7 @@ impl<W> Worker<W> {
 
     /// The explanation in the refusal of a put, with the reason why nothing is evicted.
     pub(super) fn full_detail(&self, full: Full, group: GroupId, growth: u64) -> String {
-        let detail = self.explain_full(full, group, growth);
+        let detail = self.explain_full(full, group, growth) + &self.explain_streams(full);
         let open = self.replicas.get(group).ok();
         let prospect = open.and_then(|open| self.eviction_for(full, group, open, growth));
         let Some(Prospect::NoRoom(reason)) = prospect else { return detail };

@@ -189,6 +189,7 @@ impl<W> Worker<W> {
                 open.replica.handle_fetched();
                 self.replicas.mark_dirty(group);
             }
+            super::queues::handle_fetched(self, now, group);
             let waiting = self.fetches.waiting.remove(&group).unwrap_or_default();
             self.fetches.len -= waiting.len();
             for mut waiting in waiting {

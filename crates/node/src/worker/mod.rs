@@ -71,6 +71,7 @@ mod peer_access;
 mod peer_requests;
 mod peers;
 mod placement;
+pub(crate) mod queues;
 mod removal;
 mod replicas;
 mod request_table;

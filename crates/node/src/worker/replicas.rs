@@ -78,6 +78,8 @@ pub(super) struct Replicas {
     pub(super) clocks: Clocks,
     /// How much history the replicas keep.
     pub(super) retention: super::retention::Retention,
+    /// The shards whose streams are being surveyed.
+    pub(super) surveys: super::queues::Surveys,
     /// By group; `None` where another worker owns the group or this node has no replica of it.
     slots: Vec<Option<Slot>>,
     /// This worker's groups, in order.
@@ -102,6 +104,7 @@ impl Replicas {
             engine,
             settings,
             retention: super::retention::Retention::default(),
+            surveys: super::queues::Surveys::default(),
             clocks,
             slots: (0..groups).map(|_| None).collect(),
             own: Vec::new(),

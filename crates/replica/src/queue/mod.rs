@@ -47,7 +47,7 @@ mod tree;
 /// The most ids without a message that a claim passes, or an expiry in search of the first message.
 const SEARCH_MAX: usize = 64;
 /// What a stream, a message or a parked message takes besides its key and value. Unlike keys, they are not counted elsewhere.
-const OVERHEAD_BYTES: u64 = 96;
+pub(crate) const OVERHEAD_BYTES: u64 = 96;
 
 /// The store of a shard. A preview needs only the methods without a default.
 pub(crate) trait Records {

@@ -47,6 +47,8 @@ pub use reads::ProbeOutcome;
 use reads::Reads;
 use snapshots::Snapshots;
 pub use submitted::Submitted;
+use survey::Survey;
+pub use survey::SurveyStep;
 
 mod backup;
 mod clock;
@@ -74,6 +76,7 @@ mod restore;
 mod snapshots;
 mod state;
 mod submitted;
+mod survey;
 
 #[derive(Debug)]
 struct Proposal {
@@ -132,6 +135,7 @@ pub struct Replica {
     reads: Reads,
     holds: Holds,
     snapshots: Snapshots,
+    survey: Survey,
     /// Requests that were refused between two polls.
     refused: Vec<(Ticket, ProposeError)>,
     /// Set if a payload of this turn was refused. All later ones are refused too, until the queue
@@ -206,6 +210,7 @@ impl Replica {
             reads: Reads::default(),
             holds: Holds::default(),
             snapshots: Snapshots::new(config.seed),
+            survey: Survey::default(),
             refused: Vec::new(),
             refusing: None,
             expiry: ExpiryState::default(),

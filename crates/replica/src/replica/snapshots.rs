@@ -385,6 +385,7 @@ impl Replica {
         }
         let initial = snapshot.configuration.clone();
         self.machine = Machine::open(engine, self.group, initial, self.levels.known, self.seed)?;
+        self.survey = super::Survey::default();
         if *self.machine.configuration() != snapshot.configuration {
             return Err(differs("another configuration"));
         }

@@ -1,9 +1,10 @@
 //! Which settings belong to a node, and which to a router.
 
 /// A router accepts these, so that the sections that it shares with a node can be copied. They have no effect on it.
-const OF_NODES_ONLY: [&str; 7] = [
+const OF_NODES_ONLY: [&str; 8] = [
     "listen.peer",
     "listen.advertise_peer",
+    "server.stream_names_in_metrics",
     "limits.idempotency_bytes",
     "limits.memory_bytes",
     "limits.snapshot_bytes_per_second",

@@ -190,6 +190,11 @@ pub(crate) static SETTINGS: &[Setting] = &[
         show: |s| json!(s.server.dashboard),
     },
     Setting {
+        key: "server.stream_names_in_metrics",
+        set: set!(server.stream_names_in_metrics, |value| value.boolean()?),
+        show: |s| json!(s.server.stream_names_in_metrics),
+    },
+    Setting {
         key: "limits.max_value_bytes",
         set: set!(limits.max_value_bytes, |value| value.size(1..=REQUEST_MAX)?),
         show: |s| json!(format_size(s.limits.max_value_bytes as u64)),

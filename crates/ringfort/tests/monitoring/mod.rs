@@ -1,5 +1,7 @@
 //! The alert rules and the dashboard, with Prometheus' own programs.
 
+mod queues;
+
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -93,6 +95,8 @@ fn a_real_prometheus_fills_the_dashboard_and_names_a_dead_node() {
     let router = Router::start(&cluster.ports(), |options| options.binary(executable())).unwrap();
     let mut prometheus = Prometheus::start(&cluster.ports(), router.port());
     let mut client = router.client();
+    cluster.await_feature_level().unwrap();
+    queues::fill_queue(&mut client);
     let dashboard: Value =
         serde_json::from_str(&read("deploy/chart/files/dashboard.json")).unwrap();
     let panels = dashboard["panels"].as_array().unwrap().iter();

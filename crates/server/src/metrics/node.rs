@@ -17,6 +17,7 @@ use super::engine::EngineMetrics;
 use super::gossip::GossipMetrics;
 use super::log::LogFigures;
 use super::peers::PeerMetrics;
+use super::queues::QueueMetrics;
 use super::raft::RaftTotals;
 use super::stages::StageMetrics;
 use super::{disk, forwards, log, memory, streams, tasks, transactions, watches};
@@ -42,6 +43,7 @@ pub(crate) struct NodeMetrics {
     pub(crate) pending: u64,
     pub(crate) traces: TraceMetrics,
     pub(crate) coordinators: CoordinatorMetrics,
+    pub(crate) queues: QueueMetrics,
     pub(crate) workers: Vec<WorkerStats>,
     pub(crate) forwards: Vec<ForwardStats>,
     pub(crate) shards: Vec<ShardSummary>,
@@ -69,6 +71,7 @@ impl Collector for NodeMetrics {
             &self.coordinators.locks,
             &mut encoder,
         )?;
+        self.queues.encode(&mut encoder)?;
         self.encode_shards(&mut encoder)?;
         self.engine.encode(&mut encoder)?;
         let departed = self.workers.iter().map(|worker| worker.departed);

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_api::diagnostics::{Inquiry, InquiryAnswers, LocksView};
+use ringfort_api::diagnostics::{Inquiry, InquiryAnswers, LocksView, QueuesView};
 use ringfort_api::{
     Administration, BackupsView, Budget, ClusterReport, ClusterUpdate, Keys, MetricsFormat,
     Observation, Reservation, Resources, Room, Schedule, Serving, Stream, Watching,
@@ -30,7 +30,7 @@ use crate::worker::starting::Starting;
 use crate::worker::streams::NodeStream;
 use crate::worker::unavailable::{explained, explained_listing};
 use crate::worker::watches::NodeWatch;
-use crate::worker::{locks, readiness, scrape};
+use crate::worker::{locks, queues, readiness, scrape};
 use crate::{backups, mirror};
 
 /// The backend of the client connections of one thread. A node that starts has the same type, so that the API is compiled only once for both.
@@ -400,6 +400,7 @@ impl Serving for NodeBackend {
         Resources {
             disk: Some(room(disk.free, disk.reserve, disk.is_full)),
             memory: (memory.limit > 0).then(|| room(free_memory, memory.reserve, memory.is_full)),
+            streams_warning: queues::warning(shared),
             slowest_sync_us: shared
                 .log_stats
                 .slowest_sync(clock::now())
@@ -413,6 +414,11 @@ impl Serving for NodeBackend {
     async fn locks(&self) -> LocksView {
         let Some(host) = self.running() else { return LocksView::default() };
         locks::view(host).await
+    }
+
+    async fn queues(&self) -> QueuesView {
+        let Some(host) = self.running() else { return QueuesView::default() };
+        queues::view(host).await
     }
 
     fn shard_of(&self, key: &Key) -> ShardId {

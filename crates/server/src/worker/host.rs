@@ -44,6 +44,7 @@ use crate::storage::memory::MemoryMonitor;
 use crate::worker::inbox::Inbox;
 use crate::worker::inflight::{Executing, Waiter};
 use crate::worker::peer_connections::PeerConnections;
+use crate::worker::queues::{self, StreamSpaces};
 use crate::worker::stream_queues::Queues;
 use crate::worker::unsynced::Unsynced;
 
@@ -80,6 +81,10 @@ pub(crate) struct NodeInfo {
     /// Whether this node evicts keys when it is full.
     pub(crate) evicts: bool,
     pub(crate) has_backup_target: bool,
+    pub(crate) has_health_listener: bool,
+    /// Whether metrics have the names of streams and groups even if their reader may not read the streams.
+    pub(crate) shows_stream_names: bool,
+    pub(crate) stream_spaces: StreamSpaces,
     /// The tables of the engine, if it has any.
     pub(crate) tables: Option<Arc<dyn TableStore>>,
     pub(crate) failed_compactions: FailedCompactions,
@@ -127,6 +132,7 @@ impl Shared {
         warnings.extend(self.accounts.authenticator.provider_status().warnings);
         warnings.extend(self.info.configured.warnings(&self.map()));
         warnings.extend(self.info.diagnostics.trace_status().and_then(|status| status.warning));
+        warnings.extend(queues::warning(self));
         warnings.extend(self.backup_obstacle().map(String::from));
         warnings.extend_from_slice(&self.info.warnings);
         warnings.extend_from_slice(&self.formation.borrow().seed_problems);

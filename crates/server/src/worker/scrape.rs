@@ -17,7 +17,7 @@ use crate::metrics::{
 };
 use crate::peers::PeerStats;
 use crate::worker::host::Host;
-use crate::worker::{locks, readiness};
+use crate::worker::{locks, queues, readiness};
 
 /// The metrics of one worker's thread.
 struct WorkerMetrics {
@@ -85,6 +85,7 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> String {
         all.coordinators.transactions.push(worker.transactions);
     }
     all.coordinators.locks = locks::view(host).await;
+    all.queues = queues::metrics(host).await;
     all.tasks = view::tasks(host, &host.shared.map()).await.unwrap_or_default();
     let own = |host: &Host| {
         host.with_driver(|driver| {

@@ -25,7 +25,7 @@ use crate::worker::eviction::EvictionLog;
 use crate::worker::host::{Host, NodeWorker, WorkerInput};
 use crate::worker::inflight::Waiter;
 use crate::worker::repairs::RepairLog;
-use crate::worker::{measurements, peer_events, readiness};
+use crate::worker::{measurements, peer_events, queues, readiness};
 
 /// How often deadlines and expiry are looked at.
 const TICK: Duration = Duration::from_millis(20);
@@ -114,6 +114,7 @@ impl Turns {
                 let measure =
                     |worker: NodeWorker<'_>| measurements::for_admission(&self.host, &worker);
                 self.host.handle(Input::Measured(self.host.with_worker(measure)));
+                queues::survey(&self.host);
                 self.announce_status();
             }
             if let Some(formation) = &self.formation {

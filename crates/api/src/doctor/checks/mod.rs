@@ -5,6 +5,7 @@ mod load;
 mod locks;
 mod mirror;
 mod nodes;
+mod queues;
 #[cfg(test)]
 mod tests;
 mod uniformity;
@@ -34,6 +35,7 @@ pub fn all(survey: &Survey) -> Vec<Finding> {
         findings.extend(uniformity::versions(cluster, survey));
     }
     findings.extend(locks::old(survey));
+    findings.extend(queues::findings(survey));
     findings.extend(uniformity::settings(survey));
     findings.sort_by_key(|finding| finding.severity);
     findings

@@ -1,6 +1,6 @@
 //! What is wrong with single nodes and routers.
 
-use crate::diagnostics::DiagnosticsReport;
+use crate::diagnostics::{DiagnosticsReport, STREAMS_REMEDY};
 use crate::{ClusterReport, NodeView, Room};
 use ringfort_types::{Code, FullDisk, FullMemory, Lagging};
 
@@ -10,13 +10,14 @@ use crate::doctor::survey::{Missing, Survey};
 use crate::health::{RESTORE_REMEDY, restore_warning, unfinished_restore};
 use crate::text::{date, human_size};
 
-const FREE_DISK: &str = "free space on the disk, enlarge the disk, delete keys, or add a node";
+const FREE_DISK: &str =
+    "free space on the disk, enlarge the disk, delete keys or messages, or add a node";
 
 /// The remedy for a node with this engine.
 fn free_memory(engine: Option<&str>) -> &'static str {
     match engine {
         Some("lsm" | "rocksdb") => "lower storage.cache_bytes, or give the node more memory",
-        _ => "delete keys, give the node more memory, or add a node",
+        _ => "delete keys or messages, give the node more memory, or add a node",
     }
 }
 
@@ -126,6 +127,11 @@ pub(super) fn resources(survey: &Survey) -> Vec<Finding> {
         let memory = memory
             .and_then(|memory| room("memory", memory, free_memory(setting("storage.engine"))));
         findings.extend(disk.into_iter().chain(memory).map(|finding| finding.on(node)));
+        if let Some(warning) = &resources.streams_warning {
+            let finding = Finding::of_sentence(Warning, "large_streams", warning).on(node);
+            let unknown = || "the node has added up the sizes of its streams".to_owned();
+            findings.push(finding.evidence(super::queues::largest(survey).unwrap_or_else(unknown)));
+        }
         for warning in &resources.certificate_warnings {
             let severity = if warning.contains("has expired") { Critical } else { Warning };
             let evidence = "the certificates that the process has in use; `ringfort certs show FILE` has the dates";
@@ -266,8 +272,11 @@ pub(super) fn warnings(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding>
         };
         let is_known = |report: &DiagnosticsReport| {
             let mut own = report.resources.certificate_warnings.iter().chain(&report.trace_warning);
+            // The sizes in the warning about streams change, and its remedy does not.
+            let is_of_streams =
+                report.resources.streams_warning.is_some() && sentence.ends_with(STREAMS_REMEDY);
             // Gossip may shorten a warning.
-            own.any(|own| own.starts_with(sentence.trim_end_matches('…')))
+            is_of_streams || own.any(|own| own.starts_with(sentence.trim_end_matches('…')))
         };
         (!survey.report_of(node).is_some_and(is_known))
             .then(|| Finding::of_sentence(Warning, "warning", sentence).on(node))

@@ -6,7 +6,7 @@ use ringfort_types::{GroupId, NodeNumber, ReplicaId, join_names};
 use super::disk::Full;
 use super::memory::FullMemory;
 use crate::pending::Kind;
-use crate::worker::Worker;
+use crate::worker::{Worker, queues};
 
 const REMEDY: &str = "free space there, or delete keys; deletes and reads still work";
 /// The remedy if no majority of the logs takes entries.
@@ -36,6 +36,26 @@ impl<W> Worker<W> {
             }
             Full::Memory(full) => self.disk.memory.detail(full, &own),
         }
+    }
+
+    /// What [`Self::explain_full`] is followed by if streams take the space. It names no stream, because the client may not be allowed to read it.
+    pub(in crate::worker) fn explain_streams(&self, full: Full) -> String {
+        let space = queues::space_of_node(self);
+        let is_of_data = match full {
+            Full::OwnDisk | Full::QuorumOfDisks => true,
+            Full::Memory(FullMemory::Unmeasured) => false,
+            Full::Memory(_) => self.disk.memory.holds_data(),
+        };
+        if !is_of_data || !space.is_notable() {
+            return String::new();
+        }
+        format!(
+            "; streams take {} of the {} MiB of data on node {}: find them with `ringfort stream list`, and remove messages with \
+             `ringfort stream retain` or `ringfort stream trim`",
+            space.stream_bytes >> 20,
+            space.data_bytes >> 20,
+            self.node_name(self.config.node)
+        )
     }
 
     /// The refusal of a command for which the log has no space until it gets another segment.

@@ -44,7 +44,12 @@ impl Bundle {
     }
 
     pub(super) fn write(self, mut survey: Survey) -> Result<(), Failure> {
-        survey.reports.iter_mut().for_each(|report| report.keep_keys(|_| false));
+        for report in &mut survey.reports {
+            report.keep_keys(|_| false);
+            // The names of streams are as private as keys.
+            let lines = report.metrics.split_inclusive('\n');
+            report.metrics = lines.filter(|line| !line.contains("{stream=\"")).collect();
+        }
         let (name, written) = match self {
             Self::File { path, file } => {
                 let synced = pack(file.as_file(), survey).and_then(|()| file.as_file().sync_all());

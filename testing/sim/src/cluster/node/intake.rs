@@ -60,6 +60,7 @@ impl Sourced for WorkerInput {
                 | Input::Member(_)
                 | Input::WallClock(_)
                 | Input::Measured(_)
+                | Input::SurveyStreams { .. }
                 | Input::StartEviction
                 | Input::MeasuredForEviction(_),
             ) => Source::Host,

@@ -1,0 +1,199 @@
+//! Reads all streams of a shard in small steps, for metrics and diagnostics.
+//!
+//! A *pass* lists the streams page by page, and adds up their figures. It reads only the applied state, so it needs no entry and no
+//! message, and a quiesced group stays quiesced. Followers make passes too: their streams take space, and a new leader has its figures at once.
+//!
+//! Invariants:
+//! - A step does a bounded amount of work, and never waits for the disk.
+//! - A pass is repeated only if a stream has changed, or if a group has unfinished messages, whose state depends on the time.
+//! - The pause after a pass is at least as long as the pass.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringfort_engine::StorageEngine;
+use ringfort_request::{MARKS_STREAM, Messages, Operation, Selector};
+use ringfort_types::{Key, Monotonic};
+
+use super::Replica;
+use super::follow::query_of;
+use crate::fetch::{Fetcher, Preview, fetch_list};
+use crate::figures::QueueFigures;
+use crate::machine::MachineError;
+use crate::queue::{Context, OVERHEAD_BYTES, Queue};
+use crate::read::{self, ListQuery, Times};
+
+const PAUSE_MIN: Duration = Duration::from_millis(800);
+/// The number of streams whose records are fetched together.
+const PAGE_STREAMS: usize = 32;
+/// A step ends with the stream that reaches this much work.
+const STEP_WORK: u64 = 64;
+/// So many pending messages take about as long to read as one small record.
+const PENDING_PER_WORK: u64 = 64;
+
+/// What a step of the survey has done.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SurveyStep {
+    /// The cost of the step, in reads of small records.
+    pub work: u64,
+    /// Whether the next step needs something that the engine is reading from the disk.
+    pub waits: bool,
+}
+
+/// The result of the latest pass, and the pass that is under way. It describes one [`Machine`](crate::Machine), and is replaced with it.
+#[derive(Debug, Default)]
+pub(super) struct Survey {
+    latest: Option<Box<Pass>>,
+    running: Option<Box<Pass>>,
+    due: Monotonic,
+}
+
+#[derive(Debug, Default)]
+struct Pass {
+    began: Monotonic,
+    /// The value of [`Replica::stream_changes`] at the beginning.
+    changes: u64,
+    /// Streams that were listed and not read yet.
+    unread: Vec<Bytes>,
+    after: Option<Key>,
+    is_listed: bool,
+    figures: QueueFigures,
+    /// What the streams add to the size of the shard.
+    stored_bytes: u64,
+}
+
+impl Replica {
+    /// Whether a pass is under way or due.
+    #[must_use]
+    pub fn wants_survey(&self, now: Monotonic) -> bool {
+        self.survey.running.is_some() || now >= self.survey.due && !self.is_survey_current()
+    }
+
+    /// The figures of the shard's streams, and how old they may be. `None`: the first pass has not ended.
+    #[must_use]
+    pub fn queue_figures(&self, now: Monotonic) -> Option<(QueueFigures, Duration)> {
+        let Some(pass) = &self.survey.latest else {
+            return self.is_survey_current().then(Default::default);
+        };
+        let age = if self.is_survey_current() { Duration::ZERO } else { now.since(pass.began) };
+        Some((pass.figures.clone(), age))
+    }
+
+    /// The part of [`Replica::size`] that streams take.
+    #[must_use]
+    pub fn stream_bytes(&self) -> u64 {
+        let size = self.size();
+        // This case is exact, also if appends fill the node between two passes. A mirror's size includes its staged changes.
+        if size.keys == 0 && self.machine.is_primary() {
+            return size.bytes;
+        }
+        self.survey.latest.as_ref().map_or(0, |pass| pass.stored_bytes.min(size.bytes))
+    }
+
+    /// Begins or continues a pass.
+    ///
+    /// # Errors
+    /// The engine failed. The replica must stop.
+    pub fn survey_streams(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        now: Monotonic,
+    ) -> Result<SurveyStep, MachineError> {
+        let mut pass = self.survey.running.take().unwrap_or_else(|| {
+            Box::new(Pass { began: now, changes: self.stream_changes(), ..Pass::default() })
+        });
+        let mut step = SurveyStep { work: 1, waits: false };
+        if pass.unread.is_empty() {
+            self.list_streams(engine, now, &mut pass, &mut step)?;
+        }
+        for name in std::mem::take(&mut pass.unread) {
+            if step.work >= STEP_WORK {
+                pass.unread.push(name);
+            } else if let Some(info) = self.stream_info(engine, now, &name, &mut step)? {
+                pass.add(&name, info);
+            } else {
+                step.waits = true;
+                pass.unread.push(name);
+            }
+        }
+        pass.figures.shorten();
+        if pass.is_listed && pass.unread.is_empty() {
+            let due = now + PAUSE_MIN.max(now.since(pass.began));
+            self.survey = Survey { latest: Some(pass), running: None, due };
+        } else {
+            self.survey.running = Some(pass);
+        }
+        Ok(step)
+    }
+
+    /// Whether another pass would find the same figures.
+    fn is_survey_current(&self) -> bool {
+        let Some(pass) = &self.survey.latest else { return self.size().bytes == 0 };
+        let total = &pass.figures.total;
+        pass.changes == self.stream_changes() && total.backlog + total.pending + total.waiting == 0
+    }
+
+    /// A number that rises when a stream or the role of the shard changes.
+    fn stream_changes(&self) -> u64 {
+        self.machine.stream_changes.total + self.machine.intake.mirror.serial
+    }
+
+    /// Lists the next page of streams, or has it fetched.
+    fn list_streams(
+        &self,
+        engine: &mut dyn StorageEngine,
+        now: Monotonic,
+        pass: &mut Pass,
+        step: &mut SurveyStep,
+    ) -> Result<(), MachineError> {
+        let query = ListQuery {
+            after: pass.after.clone(),
+            limit: PAGE_STREAMS,
+            key_bytes_max: 8 << 10,
+            ..query_of(Operation::STREAMS, &Selector::default())
+        };
+        step.waits = !fetch_list(engine, self.group, &query);
+        if step.waits {
+            return Ok(());
+        }
+        let (applied, locks) = (self.machine.time(), &self.machine.locks);
+        let times = Times { applied, now: self.clock.now(now), locks };
+        let page = read::list(engine, self.group, &query, times)?;
+        step.work += (page.records / PAGE_STREAMS) as u64;
+        let names = page.items.iter().map(|item| Bytes::copy_from_slice(item.key.as_bytes()));
+        pass.unread.extend(names.filter(|name| name != MARKS_STREAM));
+        (pass.is_listed, pass.after) = (page.behind.is_none(), page.behind);
+        Ok(())
+    }
+
+    /// The state of a stream and its groups. `None`: a record is being fetched.
+    fn stream_info(
+        &self,
+        engine: &mut dyn StorageEngine,
+        now: Monotonic,
+        name: &[u8],
+        step: &mut SurveyStep,
+    ) -> Result<Option<Messages>, MachineError> {
+        let at = Context::of(self.clock.now(now), self.levels.active, &self.machine.intake.mirror);
+        let mut fetcher = Fetcher::new(engine);
+        let mut records = Preview { fetcher: &mut fetcher, group: self.group, may_block: false };
+        // No consumer works on a mirror, and its groups would repeat the alerts of the primary.
+        let info = Queue::change(&mut records, at, name, |queue| {
+            if at.is_primary { queue.info() } else { Ok(queue.answer()) }
+        });
+        let groups = info.iter().flat_map(|info| &info.groups);
+        step.work += 1 + groups.map(|group| 1 + group.pending / PENDING_PER_WORK).sum::<u64>();
+        if fetcher.finish(0).is_some() { Ok(None) } else { info.map(Some) }
+    }
+}
+
+impl Pass {
+    fn add(&mut self, name: &Bytes, info: Messages) {
+        // The stream may have been deleted since it was listed.
+        if info.generation > 0 {
+            let record_bytes = name.len() as u64 + OVERHEAD_BYTES;
+            self.stored_bytes += info.bytes + (info.count + 1) * record_bytes;
+            self.figures.add_stream(name, info);
+        }
+    }
+}

@@ -263,3 +263,39 @@ tests:
     alert_rule_test:
       - {alertname: RingfortRequestsSlow, eval_time: 70m}
       - {alertname: RingfortMixedVersions, eval_time: 70m}
+  # Node b takes over a queue from node a, whose consumers have stopped. Later, the dead messages are retried.
+  - interval: 1m
+    input_series:
+      - {series: 'ringfort_queue_group_oldest_waiting_seconds{stream="jobs",group="workers",instance="a:7402"}', values: '0+60x18 stale'}
+      - {series: 'ringfort_queue_group_oldest_waiting_seconds{stream="jobs",group="workers",instance="b:7402"}', values: '_x19 1140+60x20'}
+      - {series: 'ringfort_queue_group_dead_messages{stream="jobs",group="workers",instance="a:7402"}', values: '0x15 2x2 stale'}
+      - {series: 'ringfort_queue_group_dead_messages{stream="jobs",group="workers",instance="b:7402"}', values: '_x19 2x10 0x10'}
+    alert_rule_test:
+      - {alertname: RingfortJobsWaiting, eval_time: 15m}
+      - alertname: RingfortJobsWaiting
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {"severity": "warning", "stream": "jobs", "group": "workers"}
+            exp_annotations: {"summary": "Messages of the stream jobs have waited for the group workers for over 15 minutes", "runbook": "docs/operate/alerts.md#ringfortjobswaiting"}
+      - {alertname: RingfortDeadMessages, eval_time: 15m}
+      - alertname: RingfortDeadMessages
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {"severity": "warning", "stream": "jobs", "group": "workers"}
+            exp_annotations: {"summary": "The group workers of the stream jobs has dead messages", "runbook": "docs/operate/alerts.md#ringfortdeadmessages"}
+      - {alertname: RingfortDeadMessages, eval_time: 35m}
+  # The count of missed messages moves from node a to node b, with a gap and an overlap. It rises only after 40 minutes.
+  - interval: 1m
+    input_series:
+      - {series: 'ringfort_queue_missed_messages{instance="a:7402"}', values: '7x19 0x4 7 0x100'}
+      - {series: 'ringfort_queue_missed_messages{instance="b:7402"}', values: '0x22 7x16 8x80'}
+    alert_rule_test:
+      - {alertname: RingfortMessagesMissed, eval_time: 25m}
+      - {alertname: RingfortMessagesMissed, eval_time: 27m}
+      - {alertname: RingfortMessagesMissed, eval_time: 39m}
+      - alertname: RingfortMessagesMissed
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {"severity": "warning"}
+            exp_annotations: {"summary": "Messages expired or were trimmed before a consumer group had finished them", "runbook": "docs/operate/alerts.md#ringfortmessagesmissed"}
+      - {alertname: RingfortMessagesMissed, eval_time: 80m}

@@ -129,6 +129,28 @@ groups:
         annotations:
           summary: 'One key of shard {{ $labels.shard }}, which {{ $labels.leader }} leads, gets at least a quarter of the single-key operations'
           runbook: docs/operate/alerts.md#ringforthotkey
+      - alert: RingfortJobsWaiting
+        expr: 'max by (job, namespace, stream, group) (ringfort_queue_group_oldest_waiting_seconds) > 900'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Messages of the stream {{ $labels.stream }} have waited for the group {{ $labels.group }} for over 15 minutes'
+          runbook: docs/operate/alerts.md#ringfortjobswaiting
+      - alert: RingfortDeadMessages
+        expr: 'max by (job, namespace, stream, group) (ringfort_queue_group_dead_messages) > 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The group {{ $labels.group }} of the stream {{ $labels.stream }} has dead messages'
+          runbook: docs/operate/alerts.md#ringfortdeadmessages
+      # The median ignores the moments in which no node or two nodes report a shard, because its leader changes.
+      - alert: RingfortMessagesMissed
+        expr: 'sum by (job, namespace) (ringfort_queue_missed_messages) > quantile_over_time(0.5, sum by (job, namespace) (ringfort_queue_missed_messages)[1h:1m])'
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Messages expired or were trimmed before a consumer group had finished them'
+          runbook: docs/operate/alerts.md#ringfortmessagesmissed
       - alert: RingfortCompactionsFailing
         expr: 'increase(ringfort_engine_compactions_failed_total[5m]) > 0'
         for: 5m

@@ -13,7 +13,7 @@ import { OverviewPage } from "./pages/overview/page";
 import { RequestsPage } from "./pages/requests";
 import { ShardsPage } from "./pages/shards/page";
 import { SignInPage } from "./pages/sign-in";
-import { StreamsPage } from "./pages/streams";
+import { StreamsPage } from "./pages/streams/page";
 import { may } from "./rights";
 import { link, route } from "./route";
 import { hasToken, session, signOut } from "./session";

@@ -212,5 +212,18 @@ export interface StreamInfo {
   last_id: number;
   messages: number;
   bytes: number;
-  groups: { name: string; pending: number; backlog: number }[];
+  retain?: "all" | "unacknowledged";
+  delayed?: number;
+  groups: GroupInfo[];
+}
+
+/** A node of version 0.2.0 leaves out the optional members. */
+export interface GroupInfo {
+  name: string;
+  backlog: number;
+  pending: number;
+  waiting?: number;
+  dead?: number;
+  missed?: number;
+  oldest_waiting_ms?: number;
 }

@@ -197,7 +197,10 @@ impl<W: Waiter> Coordinator<W> {
     /// Executes this worker's part of a request.
     pub(crate) fn handle_part(&mut self, now: Monotonic, worker: &mut Worker<W>, part: Part<W>) {
         let Part { waiter, context, request } = part;
-        let at_once = with_waiter(waiter, |waiter| worker.request(now, &context, request, waiter));
+        let at_once = with_waiter(waiter, |waiter| {
+            let result = worker.request(now, &context, request, waiter);
+            result.map(|result| self.transactions.limit_read(result))
+        });
         self.effects.extend(at_once);
     }
 

@@ -12,7 +12,9 @@
 
 use std::collections::BTreeMap;
 
-use ringfort_request::{OperationResult, Page, Refusal, RequestResult, Response, Stage, Stages};
+use ringfort_request::{
+    OperationResult, Page, Refusal, RequestResult, Response, ShardAnswer, Stage, Stages,
+};
 use ringfort_retry::RetryState;
 use ringfort_types::{NodeNumber, Outcome, ShardId};
 
@@ -206,13 +208,19 @@ impl<W> Worker<W> {
         let bytes_max = self.config.unapplied_bytes_max;
         match waiter {
             Waiter::Host(host) => {
-                // An atomic batch was executed as a whole, and is answered as a whole.
-                let is_atomic = match &result {
-                    Ok(Response::Shard(answer)) => answer.is_of_transaction(),
-                    result => matches!(result, Ok(Response::Batch(_))),
+                let (result, is_counted) = match &result {
+                    // The read of a transaction has changed nothing, so it can be refused. The reads of a single transaction always fit.
+                    Ok(Response::Shard(answer)) if matches!(**answer, ShardAnswer::Snapshot(_)) => {
+                        let bytes_max = bytes_max.max(self.config.answer_bytes_max + 1);
+                        let fits = self.requests.bytes_left(bytes_max) > 0;
+                        (if fits { result } else { Err(self.overloaded(false)) }, true)
+                    }
+                    // An atomic batch was executed as a whole, and is answered as a whole.
+                    Ok(Response::Shard(answer)) if answer.is_of_transaction() => (result, false),
+                    Ok(Response::Batch(_)) => (result, false),
+                    _ => (self.fit_for_host(result), true),
                 };
-                let result = if is_atomic { result } else { self.fit_for_host(result) };
-                let bytes = if is_atomic { 0 } else { read_bytes(&result) };
+                let bytes = if is_counted { read_bytes(&result) } else { 0 };
                 self.requests.push(host, result, stages, bytes);
             }
             Waiter::Peer { node, id, shards } => {

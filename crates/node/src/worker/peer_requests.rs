@@ -4,7 +4,7 @@ use ringfort_cluster::control::ClusterMap;
 use ringfort_proto::{ForwardResult, ForwardedRequest, ForwardedResponse, RequestId, peer};
 use ringfort_request::{
     Code, Consistency, Context, Done, GetResult, Operation, OperationResult, Refusal, Request,
-    RequestResult, Response, Stages, TxnStep,
+    RequestResult, Response, ShardAnswer, Stages, TxnStep,
 };
 use ringfort_types::{Monotonic, NodeNumber, ReplicaId, ShardId, Term};
 
@@ -303,7 +303,11 @@ fn may_be_dropped(response: &Response) -> bool {
         Response::Read(_)
         | Response::Page(_)
         | Response::Operation(OperationResult { done: Done::Consumed(_), .. }) => true,
-        Response::Shard(answer) => !answer.is_of_transaction(),
+        Response::Shard(answer) => !matches!(**answer, ShardAnswer::Prepared(_)),
+        // A transaction or an atomic batch that has only read.
+        Response::Batch(results) => results
+            .iter()
+            .all(|result| matches!(result, Ok(OperationResult { done: Done::Read(_), .. }))),
         _ => false,
     }
 }
@@ -326,9 +330,11 @@ fn queue_reply(
             if may_be_dropped(&response) && !outbox.fits(to, bytes) =>
         {
             bytes = 0;
-            ForwardResult::Refused(
-                response.dropped(Refusal::new(Code::Unavailable, TOO_MANY_ANSWERS)),
-            )
+            let why = match response {
+                Response::Batch(_) => Refusal::not_applied(Code::Unavailable, TOO_MANY_ANSWERS),
+                _ => Refusal::new(Code::Unavailable, TOO_MANY_ANSWERS),
+            };
+            ForwardResult::Refused(response.dropped(why))
         }
         // Values have grown since a transaction was admitted. A frame that is too large would never leave.
         ForwardResult::Served { .. } if bytes > ringfort_types::limits::REQUEST_BYTES_MAX => {

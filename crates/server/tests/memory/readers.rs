@@ -22,6 +22,8 @@ enum Asks {
 /// The requests for the key `large`, and for the stream `jobs`.
 fn routes() -> Vec<Asks> {
     const GETS: &str = r#"{"ops":[{"op":"get","key":"large"}]}"#;
+    const ATOMIC: &str = r#"{"atomic":true,"ops":[{"op":"get","key":"large"}]}"#;
+    const WRITES: &str = r#"{"ops":[{"op":"get","key":"large"},{"op":"delete","key":"absent"}]}"#;
     let key = || "large".into();
     let get = v1::operation::Op::Get(v1::operation::Get { key: key() });
     let ops = vec![v1::Operation { op: Some(get) }];
@@ -30,7 +32,9 @@ fn routes() -> Vec<Asks> {
         Asks::Http("GET", "/v1/kv/large", ""),
         Asks::Http("GET", "/v1/kv?prefix=large", ""),
         Asks::Http("POST", "/v1/batch", GETS),
+        Asks::Http("POST", "/v1/batch", ATOMIC),
         Asks::Http("POST", "/v1/txn", GETS),
+        Asks::Http("POST", "/v1/txn", WRITES),
         Asks::Http("GET", "/v1/watch?key=large&from=state", ""),
         Asks::Http("GET", "/v1/streams/jobs", ""),
         Asks::Http("POST", "/v1/streams/jobs/groups/{}/claim", ""),
@@ -84,7 +88,11 @@ fn connect(server: &Server, request: &[u8]) -> Result<TcpStream> {
 
 impl Asks {
     fn send(&self, server: &Server, reader: usize) -> Result<TcpStream> {
-        let request = match self {
+        connect(server, &self.request(server, reader))
+    }
+
+    fn request(&self, server: &Server, reader: usize) -> Vec<u8> {
+        match self {
             Self::Http(method, target, body) => {
                 // A stream has at most 64 groups.
                 let target = target.replace("{}", &format!("{}-{}", server.port(), reader % 24));
@@ -98,8 +106,7 @@ impl Asks {
             Self::Grpc(method, message) => {
                 [http2_preface(), call(1, method, message, 1, 1)].concat()
             }
-        };
-        connect(server, &request)
+        }
     }
 
     /// Reads the beginning of the answer, and no more. Returns false if the request was refused, or its answer has no large value.
@@ -182,24 +189,11 @@ fn slow_readers(readers: usize, limit_mib: u64) -> Result<()> {
     ensure!(node.client().put("large", &value(1))?.status == 200);
     wait_until("streams", TIMEOUT, || Ok(append(&node, "jobs", &value(2)).ok()))?;
     for (name, server) in [("node", &node), ("router", &*router)] {
-        let waiting = Asks::Http(
-            "GET",
-            if name == "node" {
-                "/v1/streams/node?wait=60s"
-            } else {
-                "/v1/streams/router?wait=60s"
-            },
-            "",
-        );
-        let listening = Asks::Http(
-            "GET",
-            if name == "node" {
-                "/v1/watch?key=node&from=state"
-            } else {
-                "/v1/watch?key=router&from=state"
-            },
-            "",
-        );
+        let targets = match name {
+            "node" => ["/v1/streams/node?wait=60s", "/v1/watch?key=node&from=state"],
+            _ => ["/v1/streams/router?wait=60s", "/v1/watch?key=router&from=state"],
+        };
+        let [waiting, listening] = targets.map(|target| Asks::Http("GET", target, ""));
         for (number, asks) in [waiting, listening].into_iter().chain(routes()).enumerate() {
             let mut streams =
                 (0..readers).map(|reader| asks.send(server, reader)).collect::<Result<Vec<_>>>()?;
@@ -223,6 +217,10 @@ fn slow_readers(readers: usize, limit_mib: u64) -> Result<()> {
             for (reader, stream) in streams.iter_mut().enumerate() {
                 refused.extend((!asks.is_served(stream)? && is_for_all).then_some(reader));
             }
+            ensure!(
+                number != 1 || refused.is_empty(),
+                "{name}: open watches have ended: {refused:?}"
+            );
             // A burst may exceed the limit. The readers that come again share the value with those that were served.
             for &reader in &refused {
                 streams[reader] = asks.send(server, reader)?;
@@ -237,6 +235,10 @@ fn slow_readers(readers: usize, limit_mib: u64) -> Result<()> {
                 asks.name(),
                 refused.len()
             );
+            // An unoptimized node may need over a second for the burst. The router then counts it as down until its next check.
+            wait_until("the router", TIMEOUT, || {
+                Ok(router.client().is_ok("/readyz").then_some(()))
+            })?;
             for server in [&node, &*router] {
                 expect_small_requests(server)?;
                 expect_below(server, limit_mib * MIB)?;
@@ -254,9 +256,31 @@ fn slow_readers_share_a_large_value_on_every_route() -> Result<()> {
 }
 
 #[test]
-#[ignore = "slow: 28,000 connections with large answers"]
+#[ignore = "slow: 32,000 connections with large answers"]
 fn slow_thousand_readers_share_a_large_value_on_every_route() -> Result<()> {
     slow_readers(1000, 256)
+}
+
+#[test]
+fn a_burst_of_transactions_does_not_keep_a_copy_for_each_reader() -> Result<()> {
+    let mut node = start_node(128)?;
+    ensure!(node.client().put("large", &value(1))?.status == 200);
+    wait_until("the feature level", TIMEOUT, || Ok(append(&node, "jobs", b"1").ok()))?;
+    let asks = Asks::Http("POST", "/v1/txn", r#"{"ops":[{"op":"get","key":"large"}]}"#);
+    // The requests arrive together on connections that are already accepted.
+    let open = |_| -> Result<TcpStream> {
+        let mut stream = connect(&node, b"GET /livez HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")?;
+        ensure!(stream.read(&mut [0; 4096])? > 0);
+        Ok(stream)
+    };
+    let mut streams = (0..200).map(open).collect::<Result<Vec<_>>>()?;
+    let request = asks.request(&node, 0);
+    node.pause()?;
+    streams.iter_mut().try_for_each(|stream| stream.write_all(&request))?;
+    node.resume()?;
+    let served = streams.iter_mut().map(|stream| asks.is_served(stream));
+    ensure!(served.collect::<Result<Vec<_>>>()?.contains(&true));
+    expect_below(&node, 96 * MIB)
 }
 
 #[test]

@@ -21,7 +21,7 @@ mod votes;
 use std::collections::{BTreeMap, VecDeque};
 
 use ringfort_replica::Ticket;
-use ringfort_request::{Code, Refusal, RequestResult, Stages};
+use ringfort_request::{Code, Refusal, RequestResult, Response, ShardAnswer, Stages};
 use ringfort_types::Monotonic;
 
 use super::layout::Layout;
@@ -44,6 +44,8 @@ pub(super) struct Transactions {
     bytes: usize,
     resolver: Resolver,
     results: VecDeque<(Sent, RequestResult)>,
+    /// The size of the values that this worker's shards have read for transactions since the last poll.
+    read_bytes: usize,
     stats: TxnStats,
 }
 
@@ -57,6 +59,7 @@ impl Transactions {
             bytes: 0,
             resolver: Resolver::new(config.guards),
             results,
+            read_bytes: 0,
             stats,
         }
     }
@@ -69,6 +72,20 @@ impl Transactions {
         !self.results.is_empty()
     }
 
+    /// Replaces the read of a transaction by a refusal if this worker has read too much since the last poll. One turn may begin any number
+    /// of reads, each with a copy of its values. The reads of a single transaction always fit.
+    pub(super) fn limit_read(&mut self, result: RequestResult) -> RequestResult {
+        if let Ok(Response::Shard(answer)) = &result
+            && matches!(**answer, ShardAnswer::Snapshot(_))
+        {
+            if self.read_bytes > self.config.unapplied_bytes_max.max(self.config.answer_bytes_max) {
+                return Err(Refusal::new(Code::Overloaded, TOO_MANY));
+            }
+            self.read_bytes += answer.read_bytes();
+        }
+        result
+    }
+
     /// Takes the result of a request to a shard. The next poll handles it.
     pub(super) fn handle_result(&mut self, sent: Sent, result: RequestResult) {
         self.results.push_back((sent, result));
@@ -77,6 +94,7 @@ impl Transactions {
     /// Does what is due, and returns the requests to shards.
     pub(super) fn poll<W>(&mut self, now: Monotonic, worker: &mut TxnAccess<'_, W>) -> Requests {
         let mut requests = Vec::new();
+        self.read_bytes = 0;
         while let Some((sent, result)) = self.results.pop_front() {
             match sent {
                 Sent::Errand(errand) => {

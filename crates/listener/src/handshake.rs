@@ -11,6 +11,10 @@ use tokio_rustls::server::TlsStream;
 
 use crate::log_throttle::LogThrottle;
 
+/// The encrypted bytes that wait for a slow reader: one record of TLS. Unlike an answer, they cannot be shared with other readers. The
+/// library's default is four times as much.
+const UNSENT_BYTES_MAX: usize = 16 << 10;
+
 static FAILED: LogThrottle = LogThrottle::new();
 static REFUSED: LogThrottle = LogThrottle::new();
 
@@ -29,7 +33,9 @@ pub async fn handshake(
     let peer = peer_of(&stream);
     // Boxed: its state is large, and not needed for the rest of the connection.
     let accepted = Box::pin(acceptor.accept(stream)).await;
-    let Accepted { stream, certificate } = accepted.inspect_err(|error| log(&peer, error)).ok()?;
+    let Accepted { mut stream, certificate } =
+        accepted.inspect_err(|error| log(&peer, error)).ok()?;
+    stream.get_mut().1.set_buffer_limit(Some(UNSENT_BYTES_MAX));
     let certificate = certificate.map(|one| Box::new(Presented(one)) as Box<dyn PeerCertificate>);
     Some((Box::new(stream), Peer { certificate, ..peer }))
 }

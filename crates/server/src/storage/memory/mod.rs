@@ -217,6 +217,8 @@ impl MemoryMonitor {
 
 /// The memory of an idle connection.
 const CLIENT_BYTES: u64 = 24 << 10;
+/// The memory of a connection with TLS, whose buffers hold an encrypted part of an answer while its client is slow.
+const TLS_CLIENT_BYTES: u64 = 64 << 10;
 
 /// Lowers sizes that are too large for the memory.
 fn fit(options: &mut ServerOptions, memory: Memory) {
@@ -227,7 +229,8 @@ fn fit(options: &mut ServerOptions, memory: Memory) {
     let cache_max = size((memory.limit - memory.reserve()) / CACHE_SHARE);
     options.storage.cache_bytes = options.storage.cache_bytes.min(cache_max);
     // Idle clients must not fill the node: connections get half of it, and watchers a quarter.
-    let clients = size(memory.limit / CLIENT_BYTES / memory.workers.max(1));
+    let client_bytes = if options.client_tls.is_some() { TLS_CLIENT_BYTES } else { CLIENT_BYTES };
+    let clients = size(memory.limit / client_bytes / memory.workers.max(1));
     options.limits.connections = options.limits.connections.min(clients / 2);
     options.limits.watchers = options.limits.watchers.min(clients / 4);
 }

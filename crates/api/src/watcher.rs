@@ -78,7 +78,7 @@ impl Watcher {
         let late = |_| {
             Refusal::new(
                 Code::Timeout,
-                "a shard of the watch has no leader, or has not answered in time",
+                "a shard of the watch has no leader or has not answered in time, or the watch has waited for memory (limits.inflight_bytes)",
             )
         };
         let mut watcher =

@@ -23,7 +23,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(8);
 /// A batch ends with the line that reaches this size, or that has a new token.
 const BATCH_BYTES: usize = 16 << 10;
 
-/// Of all watches of a router, so many may receive a line that is longer than a batch. The others leave theirs with the node meanwhile.
+/// Of all watches of a router, so many may receive a line that is longer than a batch. The others wait in order, and leave
+/// their lines with the node meanwhile.
 static LONG_LINES: Semaphore = Semaphore::const_new(8);
 
 /// The lines of a watch, with the router's own types. They may change.
@@ -141,15 +142,8 @@ impl WatchLines {
                         && self.long_line.is_none()
                         && events.line_bytes() > BATCH_BYTES
                     {
-                        let Ok(Ok(permit)) =
-                            tokio::time::timeout(SILENCE_MAX / 2, LONG_LINES.acquire()).await
-                        else {
-                            return WatchBatch::end(Refusal::new(
-                                Code::Unavailable,
-                                "too many watchers of this router are taking large values",
-                            ));
-                        };
-                        self.long_line = Some(permit);
+                        // The semaphore is never closed.
+                        self.long_line = LONG_LINES.acquire().await.ok();
                     }
                     let silent_at =
                         *self.silent_at.get_or_insert_with(|| Instant::now() + SILENCE_MAX);

@@ -20,7 +20,7 @@ const UNCOUNTED_BYTES: usize = 16 << 10;
 /// A response that pauses for this long gives up its turn, so that a stalled node does not hold up the answers of others.
 const STALL_MAX: Duration = Duration::from_millis(200);
 /// The most that a connection reads before it is counted.
-pub(crate) const READ_BUFFER_BYTES: usize = 64 << 10;
+pub(crate) const READ_BUFFER_BYTES: usize = 32 << 10;
 /// The most that all HTTP/2 streams together receive before it is counted. Further calls use HTTP/1.1, where it waits in the socket.
 const WINDOWS_BYTES_MAX: u32 = 32 << 20;
 

@@ -156,6 +156,12 @@ impl<'a, W> WorkerView<'a, W> {
         self.0.nodes_without_memory()
     }
 
+    /// The shards that this worker leads and whose memory for idempotency keys is nearly or completely full.
+    #[must_use]
+    pub fn short_of_idempotency_memory(&self) -> Vec<ShardId> {
+        self.0.short_of_idempotency_memory()
+    }
+
     /// The first group whose last compaction has failed, with the reason.
     #[must_use]
     pub fn failed_compaction(&self) -> Option<(GroupId, &'a TableError)> {

@@ -297,47 +297,7 @@ impl<W> Worker<W> {
         {
             return Err(unqueued(kind, refusal));
         }
-        let growth = growth_of(&self.replicas, group, operations, step);
-        let elsewhere =
-            step.filter(|_| *identity != CommandIdentity::None).map_or(0, TxnStep::read_elsewhere);
-        let configuration = || Some(open.replica.configuration());
-        let full = self.disk.full_for(self.config.node, group, configuration, growth);
-        let needs_memory = self.config.guards.has(NodeGuard::PutsNeedMemory);
-        let full = full.filter(|full| needs_memory || !matches!(full, Full::Memory(_)));
-        let retry_full = !open.replica.can_remember(
-            engine,
-            identity,
-            operations,
-            elsewhere,
-            self.config.retry_bytes_max,
-        );
-        if let Some((code, detail)) = super::compactions::backlog_refusal(engine, group, growth)
-            && !open.replica.remembers(engine, identity, operations)
-        {
-            return Err(refused(kind, code, detail));
-        }
-        // A repeated write gets its first answer even if the limits are reached: it adds nothing.
-        if (full.is_some() || retry_full) && !open.replica.remembers(engine, identity, operations) {
-            if let Some(full) = full {
-                self.disk.refuse(now, growth, full);
-                return Err(refused(
-                    kind,
-                    self.disk.code(full),
-                    self.full_detail(full, group, growth),
-                ));
-            }
-            let detail = match identity {
-                CommandIdentity::Session(_) => {
-                    "the memory for sessions is full (limits.idempotency_bytes)"
-                }
-                _ => "the memory for idempotency keys is full (limits.idempotency_bytes)",
-            };
-            return Err(refused(kind, Code::Overloaded, detail));
-        }
-        if !open.replica.leads() {
-            return Err(unqueued(kind, Refusal::of(Cause::NoLeader)));
-        }
-        self.disk.admit(growth);
+        self.admit(now, command)?;
         let ticket = self.requests.pending.insert(accepted, context.deadline, kind, waiter());
         let enqueued = self.replicas.update(group, |open, engine| {
             if !self.config.guards.has(NodeGuard::PendingPutsExpire) {
@@ -358,6 +318,56 @@ impl<W> Worker<W> {
             return Ok(());
         }
         self.replicas.mark_dirty(group);
+        Ok(())
+    }
+
+    /// Checks that the disks and the memory have room for a command and for its remembered answer, and counts both.
+    ///
+    /// # Errors
+    /// There is no room, or this node does not lead the command's shard.
+    fn admit(&mut self, now: Monotonic, command: &Command<'_>) -> Result<(), Refusal> {
+        let &Command { group, identity, operations, step, kind, .. } = command;
+        let replica = &self.replicas.get(group).map_err(|refusal| unqueued(kind, refusal))?.replica;
+        let engine = self.replicas.engine.as_ref();
+        let growth = growth_of(&self.replicas, group, operations, step);
+        let elsewhere =
+            step.filter(|_| *identity != CommandIdentity::None).map_or(0, TxnStep::read_elsewhere);
+        let configuration = replica.configuration();
+        let full = self.disk.full_for(self.config.node, group, || Some(configuration), growth);
+        let needs_memory = self.config.guards.has(NodeGuard::PutsNeedMemory);
+        let full = full.filter(|full| needs_memory || !matches!(full, Full::Memory(_)));
+        let retry_max = self.config.retry_bytes_max;
+        let retry_full = !replica.can_remember(engine, identity, operations, elsewhere, retry_max);
+        let backlog = super::compactions::backlog_refusal(engine, group, growth);
+        let (mut overwrite, mut answer) = (None, None);
+        // A repeated write gets its first answer even if the limits are reached: it adds nothing.
+        if (backlog.is_some() || full.is_some() || retry_full)
+            && !replica.remembers(engine, identity, operations)
+        {
+            if let Some((code, detail)) = backlog {
+                return Err(refused(kind, code, detail));
+            }
+            if let Some(full) = full {
+                if self.disk.can_overwrite(configuration, growth) {
+                    let (reserves, workers) = (&self.disk.reserves, self.config.workers);
+                    overwrite = reserves.for_overwrite((replica, engine), command, growth, workers);
+                }
+                if overwrite.is_none() {
+                    self.disk.refuse(now, growth, full);
+                    let detail = self.full_detail(full, group, growth);
+                    return Err(refused(kind, self.disk.code(full), detail));
+                }
+            }
+            if retry_full {
+                let draw = self.disk.reserves.for_answer((replica, engine), command, retry_max);
+                answer = Some(draw.ok_or_else(|| cannot_remember(kind, identity))?);
+            }
+        }
+        if !replica.leads() {
+            return Err(unqueued(kind, Refusal::of(Cause::NoLeader)));
+        }
+        self.disk.reserves.take(now, group, overwrite, answer);
+        self.disk.admit(growth);
         Ok(())
     }
 
@@ -434,6 +444,15 @@ pub(super) fn growth_of(
             * growth((operation.key().as_bytes().len() + value) as u64)
     };
     operations.iter().map(of).sum()
+}
+
+/// The refusal of a command for whose answer its shard has no memory.
+fn cannot_remember(kind: Kind, identity: &CommandIdentity) -> Refusal {
+    let detail = match identity {
+        CommandIdentity::Session(_) => "the memory for sessions is full (limits.idempotency_bytes)",
+        _ => "the memory for idempotency keys is full (limits.idempotency_bytes)",
+    };
+    refused(kind, Code::Overloaded, detail)
 }
 
 /// A refusal of a command that was not enqueued.

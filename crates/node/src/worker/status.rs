@@ -71,6 +71,18 @@ impl<W> Worker<W> {
         holdings
     }
 
+    /// The shards that this worker leads and that have used seven eighths of their memory for idempotency keys.
+    #[must_use]
+    pub fn short_of_idempotency_memory(&self) -> Vec<ShardId> {
+        let short_bytes = self.config.retry_bytes_max / 8 * 7;
+        let is_short = |group: &&GroupId| {
+            self.replicas.get(**group).is_ok_and(|open| {
+                open.replica.leads() && open.replica.idempotency_bytes() >= short_bytes
+            })
+        };
+        self.replicas.groups().iter().filter(is_short).filter_map(|group| group.shard()).collect()
+    }
+
     /// Whether every open group of this worker has caught up as far as it can by itself. A group whose only voter is this node has to serve
     /// reads.
     #[must_use]

@@ -152,7 +152,7 @@ impl Replica {
         match identity {
             CommandIdentity::None => true,
             CommandIdentity::Key { .. } => {
-                let used = self.retry_bytes_reserved() - self.machine.session_bytes();
+                let used = self.idempotency_bytes();
                 let own = self.command_memory(engine, identity, operations).remembered;
                 used + own + read_elsewhere as u64 <= bytes_max
             }
@@ -165,6 +165,12 @@ impl Replica {
                 used <= limit || self.machine.freed_bytes(engine, write) >= Some(used - limit)
             }
         }
+    }
+
+    /// The bytes that count towards the limit for idempotency keys.
+    #[must_use]
+    pub fn idempotency_bytes(&self) -> u64 {
+        self.retry_bytes_reserved() - self.machine.session_bytes()
     }
 
     /// Bytes of remembered answers and sessions, including those of pending commands.

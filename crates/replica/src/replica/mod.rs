@@ -68,6 +68,7 @@ mod log_size;
 mod messages;
 mod milestones;
 mod mirror;
+mod overwrites;
 mod pending_deadlines;
 mod proposals;
 mod quiesce;

@@ -30,6 +30,7 @@ use crate::storage::disk::FileDisk;
 use crate::storage::engines::{Engines, FailedCompactions};
 use crate::storage::memory::MemoryMonitor;
 use crate::worker::host::NodeInfo;
+use crate::worker::idempotency::IdempotencyShortage;
 use crate::worker::inflight::Waiter;
 
 /// If memory is scarce, about this many bytes of the log are read at once.
@@ -125,6 +126,7 @@ pub(crate) fn reopen_node(
         stream_spaces: crate::worker::queues::StreamSpaces::default(),
         tables: engines.tables(),
         failed_compactions: FailedCompactions::default(),
+        idempotency: IdempotencyShortage::default(),
         warnings: warnings(control.map(), options, &sizes),
         configured,
         is_removed: false.into(),

@@ -41,6 +41,7 @@ use crate::storage::disk_space::DiskSpace;
 use crate::storage::engines::FailedCompactions;
 use crate::storage::log_thread::LogInput;
 use crate::storage::memory::MemoryMonitor;
+use crate::worker::idempotency::IdempotencyShortage;
 use crate::worker::inbox::Inbox;
 use crate::worker::inflight::{Executing, Waiter};
 use crate::worker::peer_connections::PeerConnections;
@@ -88,6 +89,7 @@ pub(crate) struct NodeInfo {
     /// The tables of the engine, if it has any.
     pub(crate) tables: Option<Arc<dyn TableStore>>,
     pub(crate) failed_compactions: FailedCompactions,
+    pub(crate) idempotency: IdempotencyShortage,
     pub(crate) warnings: Vec<String>,
     /// This node knows that it was removed from its cluster.
     pub(crate) is_removed: AtomicBool,
@@ -126,6 +128,7 @@ impl Shared {
         let mut warnings = self.certificates.warnings();
         warnings.extend(self.refusals.warnings(&self.map()));
         warnings.extend(self.info.failed_compactions.warning());
+        warnings.extend(self.info.idempotency.warning());
         let (map, lagging) = (self.map(), self.laggards().nodes());
         let lagging = lagging.into_iter().filter_map(|node| map.name_of(node));
         warnings.extend(lagging.map(|id| Lagging::new(id.as_str()).to_string()));

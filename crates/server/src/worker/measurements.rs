@@ -37,6 +37,7 @@ pub(crate) fn report(host: &Host, worker: &NodeWorker<'_>, report: &AdmissionRep
     let &AdmissionReport { space, disk_refused, disk_is_full, memory } = report;
     shared.memory.handle_worker(number, memory);
     shared.info.failed_compactions.handle_worker(number, worker.failed_compaction());
+    shared.info.idempotency.handle_worker(number, worker.short_of_idempotency_memory());
     // A refusal is reported even if there is space again by now.
     shared.disk_space.handle_worker(number, &space, disk_is_full || disk_refused);
     let growth = space.growth_max();

@@ -3,6 +3,7 @@
 pub(crate) mod backend;
 pub(crate) mod eviction;
 pub(crate) mod host;
+pub(crate) mod idempotency;
 pub(crate) mod inbox;
 pub(crate) mod inflight;
 mod locks;

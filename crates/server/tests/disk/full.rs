@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use ringfort_testkit::http::{HttpClient, Response};
+use ringfort_testkit::http::{HttpClient, Request, Response};
 use ringfort_testkit::{Server, ServerOptions, Tmpfs, wait_until};
 use ringfort_types::FullDisk;
 
@@ -38,6 +38,27 @@ pub(crate) fn expect_full(response: &Response) -> Result<()> {
         "{} {body}",
         response.status
     );
+    Ok(())
+}
+
+/// Takes a lock, and returns its version.
+pub(crate) fn acquire(client: &mut HttpClient) -> Result<u64> {
+    let response = client.send(&Request {
+        method: "PUT",
+        target: "/v1/kv/lock?ttl=1h",
+        headers: &[],
+        body: b"holder",
+    })?;
+    response.json()["version"].as_u64().with_context(|| response.text())
+}
+
+/// Renews the lock as the SDKs do.
+pub(crate) fn expect_renewal(client: &mut HttpClient, version: u64) -> Result<()> {
+    let version = format!("\"{version}\"");
+    let headers = &[("if-match", version.as_str()), ("idempotency-key", "renewal")];
+    let request = Request { method: "PUT", target: "/v1/kv/lock?ttl=1h", headers, body: b"holder" };
+    let response = client.send(&request)?;
+    ensure!(response.status == 200, "{}", response.text());
     Ok(())
 }
 
@@ -112,6 +133,7 @@ fn expect_told(client: &mut HttpClient, is_full: bool) -> Result<()> {
 fn run(server: &mut Server, disk: &Path) -> Result<()> {
     let mut client = server.client();
     expect_told(&mut client, false)?;
+    let lock = acquire(&mut client)?;
     let stored = fill(&mut client, 0)?;
     expect_told(&mut client, true)?;
     ensure!(stored > 20, "only {stored} puts before the disk was full");
@@ -126,6 +148,7 @@ fn run(server: &mut Server, disk: &Path) -> Result<()> {
     // Another program takes the space that was reserved.
     take_the_rest(&disk.join("rest"))?;
     let stored = fill(&mut client, stored)?;
+    expect_renewal(&mut client, lock)?;
     for number in 1..6 {
         delete(&mut client, number).context("on a disk without a byte left")?;
     }

@@ -5,6 +5,7 @@
 
 mod cluster;
 mod disk_engine;
+mod idempotency;
 mod readers;
 mod router;
 
@@ -16,7 +17,7 @@ use ringfort_testkit::{Server, ServerOptions, wait_until};
 use ringfort_types::FullMemory;
 use serde_json::json;
 
-use crate::disk::full::expect_full;
+use crate::disk::full::{acquire, expect_full, expect_renewal};
 
 const MIB: u64 = 1 << 20;
 const LIMIT: u64 = 192 * MIB;
@@ -142,6 +143,7 @@ fn expect_shown(client: &mut HttpClient, is_full: bool) -> Result<()> {
 fn run(server: &mut Server) -> Result<()> {
     let mut client = server.client();
     expect_shown(&mut client, false)?;
+    let lock = acquire(&mut client)?;
     let (stored, said) = fill(&mut client, 0)?;
     println!("{stored} puts of {VALUE_BYTES} bytes, then {said}");
     ensure!(stored > 60, "only {stored} puts before the memory was full");
@@ -151,6 +153,7 @@ fn run(server: &mut Server) -> Result<()> {
         expect_value(&mut client, number)?;
     }
     read_and_delete(&mut client)?;
+    expect_renewal(&mut client, lock)?;
     expect_below(server, LIMIT)?;
 
     // A start needs no more memory, and continues in the same state.

@@ -9,11 +9,12 @@ use ringfort_log::Headroom;
 use ringfort_proto::peer::{self, Channel};
 use ringfort_raft::{Configuration, Guards, quorum_value};
 use ringfort_request::Code;
-use ringfort_types::{GroupId, Monotonic, NodeNumber};
+use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId};
 
 use super::capacities::Rooms;
 use super::memory::{FullMemory, MemoryAdmission};
 use super::peer_budgets::PeerDiskSpace;
+use super::reserves::Reserves;
 use crate::worker::Worker;
 use crate::worker::eviction::Eviction;
 
@@ -45,6 +46,7 @@ pub(in crate::worker) struct DiskAdmission {
     pub(in crate::worker) memory: MemoryAdmission,
     pub(in crate::worker) eviction: Eviction,
     pub(in crate::worker) rooms: Rooms,
+    pub(in crate::worker) reserves: Reserves,
     /// When the free space is announced next.
     announce_due: Monotonic,
     /// The node is stopping.
@@ -62,6 +64,7 @@ impl Default for DiskAdmission {
             memory: MemoryAdmission::default(),
             eviction: Eviction::default(),
             rooms: Rooms::default(),
+            reserves: Reserves::default(),
             announce_due: Monotonic::default(),
             stops: false,
         }
@@ -172,6 +175,24 @@ impl DiskAdmission {
         lacks_disk || memory.is_some_and(|full| full != FullMemory::Unmeasured)
     }
 
+    /// Whether the logs of a majority of a group's voters take entries.
+    pub(super) fn has_quorum_of_logs(&self, configuration: &Configuration) -> bool {
+        let logs = |id: ReplicaId| {
+            u64::from(!self.peers.is_silent(id.node()) && !self.rooms.has_full_log(id.node()))
+        };
+        quorum_value(configuration, Guards::default(), logs).is_some_and(|logs| logs > 0)
+    }
+
+    /// Whether an overwrite that is charged `growth` bytes can be committed although a node is full, without taking the memory that
+    /// this node needs for its own work.
+    pub(in crate::worker) fn can_overwrite(
+        &self,
+        configuration: &Configuration,
+        growth: u64,
+    ) -> bool {
+        growth <= self.memory.intake_max() && self.has_quorum_of_logs(configuration)
+    }
+
     /// Which disks keep a group from growing.
     ///
     /// The leader's own disk must always have space, because the leader needs its log. The catalog is exempt and may use the reserve: its
@@ -222,6 +243,7 @@ impl DiskAdmission {
         self.peers.handle_tick(now, nodes);
         self.memory.handle_tick(now, nodes);
         self.rooms.retain(nodes);
+        self.reserves.handle_tick(now, self.headroom.is_short());
         let memory = self.memory.announced();
         // Earlier versions know only this figure.
         let bytes = self.own().min(memory);
@@ -322,8 +344,6 @@ impl<W> Worker<W> {
 
 #[cfg(test)]
 mod tests {
-    use ringfort_types::ReplicaId;
-
     use super::*;
     use crate::worker::admission::Memory;
 

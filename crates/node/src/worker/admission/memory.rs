@@ -53,6 +53,11 @@ impl MemoryAdmission {
         self.share.growth_max
     }
 
+    /// The number of bytes that this worker may still take from the reserve for writes.
+    pub(super) fn intake_max(&self) -> u64 {
+        self.share.intake_max
+    }
+
     /// Whether all data is in memory.
     pub(in crate::worker) fn holds_data(&self) -> bool {
         self.share.memory.holds_data
@@ -183,10 +188,17 @@ impl MemoryAdmission {
     }
 
     /// Takes a message of another leader, without the entries for which there is no memory. Returns whether anything is left of it.
-    fn accept(&mut self, message: &mut Message) -> bool {
+    fn accept(
+        &mut self,
+        message: &mut Message,
+        is_overwrite: impl Fn(&CommandOperation) -> bool,
+    ) -> bool {
         match &mut message.body {
             Body::Append { entries, .. } if !entries.is_empty() => {
-                let accepted = entries.iter().take_while(|entry| self.accept_entry(entry)).count();
+                let accepted = entries
+                    .iter()
+                    .take_while(|entry| self.accept_entry(entry, &is_overwrite))
+                    .count();
                 entries.truncate(accepted);
                 accepted > 0
             }
@@ -195,12 +207,17 @@ impl MemoryAdmission {
         }
     }
 
-    /// Deletes and expiry are always accepted: they free memory.
-    fn accept_entry(&mut self, entry: &Entry) -> bool {
+    /// Deletes and expiry are always accepted: they free memory. So are small overwrites, which leaders admit although this node is full.
+    /// The deletes after them could not arrive otherwise.
+    fn accept_entry(
+        &mut self,
+        entry: &Entry,
+        is_overwrite: impl Fn(&CommandOperation) -> bool,
+    ) -> bool {
         let MemoryShare { growth_max, intake_max, .. } = &mut self.share;
         let mut bytes = entry.payload.len() as u64;
         if bytes > *intake_max {
-            bytes = put_bytes(entry);
+            bytes = put_bytes(entry, is_overwrite);
         }
         let is_accepted = take(intake_max, bytes);
         if is_accepted {
@@ -217,15 +234,16 @@ fn take(left: &mut u64, bytes: u64) -> bool {
     rest.is_some()
 }
 
-/// Bytes of keys and values that an entry writes. 0 if it cannot be read: the replica finds that out and closes.
-fn put_bytes(entry: &Entry) -> u64 {
+/// Bytes of keys and values that an entry writes, without overwrites. 0 if it cannot be read: the replica finds that out and closes.
+fn put_bytes(entry: &Entry, is_overwrite: impl Fn(&CommandOperation) -> bool) -> u64 {
     let Ok(mut payload) = PayloadReader::new(entry.payload.clone(), FeatureLevel::NEWEST) else {
         return 0;
     };
     let mut bytes = 0;
     while let Ok(Some(command)) = payload.command() {
         let Command::Operations(of) = command else { continue };
-        for CommandOperation { data_key, action, .. } in &of.operations {
+        let growing = of.operations.iter().filter(|operation| !is_overwrite(operation));
+        for CommandOperation { data_key, action, .. } in growing {
             let value = match action {
                 Action::Put { value, .. }
                 | Action::PutKeepingTtl(value)
@@ -272,7 +290,12 @@ impl<W> Worker<W> {
         {
             return false;
         }
-        group == GroupId::CATALOG || self.disk.memory.accept(message)
+        let replicas = &self.replicas;
+        let is_overwrite = |operation: &CommandOperation| {
+            let engine = replicas.engine.as_ref();
+            replicas.get(group).is_ok_and(|open| open.replica.is_overwritten_by(engine, operation))
+        };
+        group == GroupId::CATALOG || self.disk.memory.accept(message, is_overwrite)
     }
 
     /// Other nodes that have announced that their memory is full, as far as this worker knows.

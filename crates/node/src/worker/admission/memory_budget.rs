@@ -6,8 +6,8 @@
 //!                                                  └─────────── reserve ─────────────────┘
 //! ```
 //!
-//! A put is refused if it would reach into the reserve. Deletes, expiry and the catalog use the reserve. So do the entries of shards that
-//! other nodes lead, because those nodes may learn late that this one is full; but a part stays free even then.
+//! A put is refused if it would reach into the reserve. Deletes, expiry, small overwrites and the catalog use the reserve.
+//! So do the entries of shards that other nodes lead, because those nodes may learn late that this one is full; but a part stays free even then.
 
 /// The inputs of the decision, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

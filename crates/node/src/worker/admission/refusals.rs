@@ -77,12 +77,10 @@ impl<W> Worker<W> {
         let voters = self.configuration(group).into_iter().flat_map(|configuration| {
             configuration.members().into_iter().filter(|id| configuration.is_voter(*id))
         });
-        let voters: Vec<_> = voters.map(ReplicaId::node).collect();
-        let logs =
-            |node: &&NodeNumber| !peers.is_silent(**node) && !self.disk.rooms.has_full_log(**node);
-        let takes_deletes = voters.iter().filter(logs).count() * 2 > voters.len();
+        let takes_deletes =
+            self.configuration(group).is_some_and(|of| self.disk.has_quorum_of_logs(of));
         let remedy = if takes_deletes { REMEDY } else { REMEDY_WITHOUT_LOGS };
-        let nodes = voters.into_iter().filter(|node| peers.of(*node, group) < growth);
+        let nodes = voters.map(ReplicaId::node).filter(|node| peers.of(*node, group) < growth);
         let explain = |node| match peers.is_silent(node) {
             true => format!("node {} does not answer", self.node_name(node)),
             false => format!("node {} is full", self.node_name(node)),

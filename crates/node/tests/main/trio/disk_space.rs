@@ -28,7 +28,7 @@ pub(super) fn begin(seed: u64) -> (Trio, u16, [u16; 2]) {
 }
 
 /// Sets how many bytes a node may grow, and waits until it has announced that.
-fn set_space(trio: &mut Trio, node: u16, bytes: u64) {
+pub(super) fn set_space(trio: &mut Trio, node: u16, bytes: u64) {
     trio.node(node).worker().set_growth_max(bytes);
     trio.run(Duration::from_millis(60));
 }
@@ -50,13 +50,12 @@ pub(super) fn a_key() -> Key {
     (0..).map(name).find(|key| shard_of(key) == SHARDS[0]).unwrap()
 }
 
+/// Puts a new key of the first shard, because a full node still accepts small overwrites.
 pub(super) fn put(trio: &mut Trio, leader: u16, bytes: usize) -> Result<(), Refusal> {
+    let mut names = (0..).map(|number| Key::new(format!("{}-{number}", trio.writes)).unwrap());
+    let key = names.find(|key| shard_of(key) == SHARDS[0]).unwrap();
     let value = Bytes::from(vec![7; bytes]);
-    write(
-        trio,
-        leader,
-        Operation::Put { key: a_key(), value, ttl: None, condition: Condition::Always },
-    )
+    write(trio, leader, Operation::Put { key, value, ttl: None, condition: Condition::Always })
 }
 
 pub(super) fn refused(answer: Result<(), Refusal>) -> String {
@@ -273,15 +272,17 @@ fn a_full_log_keeps_space_for_its_compaction() {
         let raft = trio.summary(full, SHARDS[0]).unwrap().status.unwrap().raft;
         raft.durable < trio.leader_commit()
     };
+    let value = Bytes::from(vec![7; 4000]);
+    let overwrite = Operation::Put { key: a_key(), value, ttl: None, condition: Condition::Always };
     let mut puts = 0;
     while !lags(&trio) {
         puts += 1;
         assert!(puts < 500, "its log takes more than the disk");
-        put(&mut trio, leader, 4000).unwrap();
+        write(&mut trio, leader, overwrite.clone()).unwrap();
         trio.pass(Duration::from_millis(20));
     }
     for _ in 0..10 {
-        put(&mut trio, leader, 4000).unwrap();
+        write(&mut trio, leader, overwrite.clone()).unwrap();
     }
     let delete = Operation::Delete { key: a_key(), condition: Condition::Always };
     write(&mut trio, leader, delete).unwrap();

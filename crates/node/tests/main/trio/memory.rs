@@ -18,7 +18,7 @@ fn share(used: u64) -> MemoryShare {
 
 /// Sets how much memory a node uses, and waits until it has announced that twice: a single announcement may be about puts that it has not
 /// measured yet.
-fn set_memory(trio: &mut Trio, node: u16, used: u64) {
+pub(super) fn set_memory(trio: &mut Trio, node: u16, used: u64) {
     trio.node(node).worker().set_memory(share(used));
     trio.run(Duration::from_millis(1_100));
 }

@@ -8,6 +8,7 @@ mod leadership_transfer;
 mod lifecycle;
 mod listings;
 mod memory;
+mod overwrites;
 mod placement;
 mod quarantine;
 mod random;

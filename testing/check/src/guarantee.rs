@@ -17,6 +17,14 @@ pub enum Guarantee {
     AtLeastOnce,
     /// A message is delivered again only after its lease, and not after its acknowledgement.
     Leased,
+    /// No message is delivered during its delay or its backoff, or to a group that starts after it.
+    NotEarly,
+    /// A message is dead after exactly as many failed deliveries as its group allows.
+    DeliveryLimit,
+    /// A message that is removed before a group has finished it counts once as missed by that group.
+    MissedAreCounted,
+    /// Retention removes the messages that every group has finished, and no others.
+    Retained,
 }
 
 impl Guarantee {
@@ -31,6 +39,10 @@ impl Guarantee {
             Self::Genuine => "genuine",
             Self::AtLeastOnce => "at_least_once",
             Self::Leased => "leased",
+            Self::NotEarly => "not_early",
+            Self::DeliveryLimit => "delivery_limit",
+            Self::MissedAreCounted => "missed_are_counted",
+            Self::Retained => "retained",
         }
     }
 

@@ -29,7 +29,7 @@
 //!
 //! A key that is incremented repeats its values, so it has other rules: see `counters`.
 //!
-//! What watchers and consumers got is checked apart: see [`check_watches`] and [`check_deliveries`].
+//! What watchers and consumers got is checked apart: see [`check_watches`], [`check_deliveries`] and [`check_jobs`].
 //!
 //! # Requirements
 //! No value is put twice on the same key, so each value identifies its put. All times are from one clock. The history contains all
@@ -46,6 +46,7 @@ mod event;
 mod facts;
 mod guarantee;
 mod history;
+mod jobs;
 mod joined;
 mod problem;
 mod report;
@@ -63,6 +64,7 @@ pub use deliveries::{Ack, Delivery, check_deliveries};
 pub use event::{Condition, Event, Member, Operation, Outcome};
 pub use guarantee::{Breach, Guarantee};
 pub use history::{HistoryError, read_history, write_history};
+pub use jobs::{Job, JobAction, JobEnds, JobGroup, JobHistory, JobOutcome, JobStep, check_jobs};
 pub use report::{Report, Rule, Verdict, Violation};
 pub use watches::{Line, Watched, check_watches};
 

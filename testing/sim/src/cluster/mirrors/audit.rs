@@ -11,10 +11,10 @@ use ringfort_request::{BackupCall, BackupPage, BackupRead, BackupStep, Code, Ide
 
 use super::clients::{self, STREAM};
 use super::host::Site;
-use super::journal::{State, apply, difference, violation};
-use super::operator;
+use super::journal::{Items, State, difference, violation};
 use super::watcher::Watcher;
 use super::world::World;
+use super::{jobs, operator};
 use crate::cluster::calls::shard_of;
 use crate::cluster::mix::{MILLI, SECOND};
 use crate::cluster::report::Violation;
@@ -30,34 +30,44 @@ pub(super) async fn check_both(
 ) -> Result<usize, Violation> {
     loop {
         let primary = operator::settle(world).await;
-        let Some((state, probes)) = check_primary(world, primary, watchers).await? else {
+        let Some((items, probes)) = check_primary(world, primary, watchers).await? else {
             continue;
         };
         world.stage.replace(format!("the mirror of site {primary} lacks {probes:?}"));
         let reach_probes = async {
             loop {
                 world.pause(2 * PAUSE).await;
-                match state_of(world, 1 - primary).await {
-                    Ok(copy) if probes.iter().all(|probe| copy.contains_key(probe)) => return copy,
+                match items_of(world, 1 - primary).await {
+                    Ok(copy) if probes.iter().all(|probe| copy.state.contains_key(probe)) => {
+                        return copy;
+                    }
                     _ => {}
                 }
             }
         };
         let Some(copy) = world.within(READER_TIMEOUT, reach_probes).await else { continue };
-        if let Some(what) = difference(&lasting(copy), &lasting(state)) {
+        if let Some(what) = difference(&lasting(copy.state), &lasting(items.state)) {
             return Err(violation("a_mirror_has_the_history_of_its_primary", what));
+        }
+        if !jobs::compare(
+            world,
+            "a_mirror_has_the_queue_of_its_primary",
+            &copy.queue,
+            &items.queue,
+        )? {
+            continue;
         }
         world.note(1 - primary, "mirrors compared");
         return Ok(primary);
     }
 }
 
-/// Pauses the clients, and checks the primary. Returns its state and the probes, or `None` if the site is not the primary.
+/// Pauses the clients, and checks the primary. Returns its items and the probes, or `None` if the site is not the primary.
 pub(super) async fn check_primary(
     world: &World,
     site: usize,
     watchers: &mut [Watcher; 2],
-) -> Result<Option<(State, Vec<String>)>, Violation> {
+) -> Result<Option<(Items, Vec<String>)>, Violation> {
     world.is_paused.set(true);
     world.stage.replace("a write of a client is not acknowledged".into());
     while world.journal.borrow().writes.iter().any(|write| write.acknowledged.is_none()) {
@@ -65,7 +75,7 @@ pub(super) async fn check_primary(
     }
     loop {
         let Some(probes) = probe(world, site).await else { return Ok(None) };
-        let state = settled_state_of(world, site).await;
+        let Items { state, queue } = settled_items_of(world, site).await;
         world.journal.borrow().check(&state)?;
         world.journal.borrow_mut().add_branch(&state, world.now());
         world.stage.replace(format!("the watcher of site {site} lacks {probes:?}"));
@@ -78,7 +88,7 @@ pub(super) async fn check_primary(
         }
         world.count("watchers compared");
         repeat_lost_writes(world, site, &state).await?;
-        return Ok(Some((state, probes)));
+        return Ok(Some((Items { state, queue }, probes)));
     }
 }
 
@@ -130,15 +140,15 @@ pub(super) async fn probe_each(world: &World, site: usize) -> Vec<Option<String>
 }
 
 /// Reads a primary that gets no writes, after its transactions have ended.
-pub(super) async fn settled_state_of(world: &World, site: usize) -> State {
+pub(super) async fn settled_items_of(world: &World, site: usize) -> Items {
     let read = async || {
         // A cut waits for the late parts of all committed transactions.
         world.ask(site, KeyRequest::Cut).await?.into_other()?;
-        state_of(world, site).await
+        items_of(world, site).await
     };
     loop {
         match read().await {
-            Ok(state) => return state,
+            Ok(items) => return items,
             Err(refusal) => _ = world.stage.replace(format!("site {site} answers {refusal:?}")),
         }
         world.pause(PAUSE).await;
@@ -146,8 +156,8 @@ pub(super) async fn settled_state_of(world: &World, site: usize) -> State {
 }
 
 /// Reads all shards of a site, one after the other.
-pub(super) async fn state_of(world: &World, site: usize) -> Result<State, Refusal> {
-    let (host, mut state) = (Site::new(world, site), State::new());
+pub(super) async fn items_of(world: &World, site: usize) -> Result<Items, Refusal> {
+    let (host, mut items) = (Site::new(world, site), Items::default());
     for shard in 0..world.shards {
         let (mut after, mut cursor) = (None, Some(Bytes::new()));
         while cursor.is_some() {
@@ -166,18 +176,18 @@ pub(super) async fn state_of(world: &World, site: usize) -> Result<State, Refusa
                     "the shard has changed between two pages",
                 ));
             }
-            page.changes.iter().for_each(|change| apply(&mut state, change));
+            page.changes.iter().for_each(|change| items.apply(change));
             (after, cursor) = (Some(page.through), page.cursor);
         }
     }
-    Ok(state)
+    Ok(items)
 }
 
 /// Waits until all leases have expired in both clusters.
 pub(super) async fn await_expiry(world: &World) {
-    let has_no_lease = |state: State| !state.keys().any(|key| key.starts_with("lease/"));
+    let has_no_lease = |items: Items| !items.state.keys().any(|key| key.starts_with("lease/"));
     for site in [0, 1] {
-        while !state_of(world, site).await.is_ok_and(has_no_lease) {
+        while !items_of(world, site).await.is_ok_and(has_no_lease) {
             world.pause(2 * PAUSE).await;
             operator::settle(world).await;
             world.stage.replace(format!("site {site} keeps a lease"));

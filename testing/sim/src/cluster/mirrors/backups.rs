@@ -21,7 +21,7 @@ use ringfort_request::{
 use ringfort_types::Monotonic;
 
 use super::host::{Site, description};
-use super::journal::{Content, State, TOLERANCE, apply, content_of, violation};
+use super::journal::{Items, TOLERANCE, content_of, violation};
 use super::world::World;
 use crate::cluster::mix::{MILLI, SECOND};
 use crate::cluster::report::Violation;
@@ -136,7 +136,7 @@ fn faulty_target(world: &Rc<World>, site: usize) -> Target {
 pub(super) async fn restore_any(
     world: &Rc<World>,
     primary: usize,
-) -> Result<Option<Content>, Violation> {
+) -> Result<Option<Items>, Violation> {
     let site = world.index(2);
     let Some(first_ms) = first_label(world, site).await? else { return Ok(None) };
     let at_ms = first_ms + world.below(world.unix_ms().saturating_sub(first_ms) + 1);
@@ -196,7 +196,7 @@ pub(super) async fn check_points(world: &World, site: usize) -> Result<(), Viola
     let Some(first_ms) = first_label(world, site).await? else { return Ok(()) };
     let mut at_ms = world.unix_ms() + 1;
     while at_ms >= first_ms {
-        let (Verified { unix_ms: label, taken_unix_ms, .. }, content) =
+        let (Verified { unix_ms: label, taken_unix_ms, .. }, items) =
             read_point(world, site, at_ms).await?;
         let (journal, time) = (world.journal.borrow(), world.time_of(label));
         // A primary's point is labelled just after its cut. A mirror's point has all that was acknowledged before its label.
@@ -208,7 +208,8 @@ pub(super) async fn check_points(world: &World, site: usize) -> Result<(), Viola
                     time.saturating_sub(TOLERANCE)..=u64::MAX,
                 ),
             };
-        journal.check_moment(&content, &time).map_err(|why| {
+        let checked = journal.check_moment(&content_of(&items.state), &time);
+        items.queue.contradiction().map_or(checked, Err).map_err(|why| {
             violation(
                 "a_restore_point_is_one_moment",
                 format!("point {label} of site {site}: {why}"),
@@ -231,21 +232,21 @@ async fn read_point(
     world: &World,
     site: usize,
     at_ms: u64,
-) -> Result<(Verified, Content), Violation> {
+) -> Result<(Verified, Items), Violation> {
     let model = RefCell::new(Model::default());
     let host = Process(world, async |call: BackupCall| Ok(model.borrow_mut().answer(call)));
     let point = restore(&host, (&Target::in_memory(&world.stores[site]), None), at_ms, false).await;
     let point = point.map_err(|error| {
         violation("backups_can_be_read", format!("site {site} at {at_ms}: {error}"))
     })?;
-    Ok((point, content_of(&model.borrow().items)))
+    Ok((point, model.take().items))
 }
 
 /// An empty cluster of one shard, which accepts one restore.
 #[derive(Default)]
 struct Model {
     restore: RestoreState,
-    items: State,
+    items: Items,
 }
 
 impl Model {
@@ -257,7 +258,7 @@ impl Model {
                 let RestoreStep { prefix, plan, load, .. } =
                     RestoreStep::decode(step).expect("a restore has encoded it");
                 if let Some(load) = load {
-                    load.changes.iter().for_each(|change| apply(&mut self.items, change));
+                    load.changes.iter().for_each(|change| self.items.apply(change));
                     self.restore.loaded = load.through;
                 } else {
                     self.restore.serial += 1;

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use ringfort_request::{Change, ChangeKind, Operation};
 
 use super::clients::{STREAM, TTL, operations};
+use super::jobs::records::Records;
 use crate::cluster::mix::MILLI;
 use crate::cluster::report::Violation;
 
@@ -72,6 +73,8 @@ pub(super) struct Journal {
     /// When a backup has asked a primary for a cut, by the site and the Unix time of the answer in milliseconds.
     pub(super) cuts: BTreeMap<(usize, u64), u64>,
     pub(super) is_mirrored_since: Option<u64>,
+    /// Until this time, a call of the job queue's client may still take effect.
+    pub(super) queue_in_doubt_until: u64,
     base: Content,
     /// The number of the first write that follows the base.
     first: usize,
@@ -81,11 +84,27 @@ pub(super) struct Journal {
 /// Versions and values, by key. A message has the name of its stream and its id as its key.
 pub(super) type State = BTreeMap<String, (u64, String)>;
 
+/// All that a cluster or a restore point has.
+#[derive(Debug, Default)]
+pub(super) struct Items {
+    pub(super) state: State,
+    pub(super) queue: Records,
+}
+
+impl Items {
+    /// Applies an item or a change.
+    pub(super) fn apply(&mut self, change: &Change) {
+        if !self.queue.apply(change) {
+            apply(&mut self.state, change);
+        }
+    }
+}
+
 /// The numbers that the clients' transactions have written, by key, without leases. A message is counted under its stream and its value.
 pub(super) type Content = BTreeMap<String, i64>;
 
 /// Applies an item or a change to a state.
-pub(super) fn apply(state: &mut State, change: &Change) {
+fn apply(state: &mut State, change: &Change) {
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     let (key, item) = (text(&change.key), (change.version, text(&change.value)));
     match change.kind() {

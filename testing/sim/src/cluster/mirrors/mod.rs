@@ -6,6 +6,7 @@
 //! A run consists of [`rounds`]. In each round, the [`operator`] changes the roles of the clusters, or a cluster is rolled back to earlier disks,
 //! recovered from a lost majority, or restored from a backup. After each round, the [`audit`] compares both clusters, a [`watcher`] and the
 //! answers of sessions with the [`journal`] of what the clients were told. At the end, every restore point is compared with the journal too.
+//! The primary also has a queue of [`jobs`], whose records are compared in the same audits.
 
 mod audit;
 mod backups;
@@ -13,6 +14,7 @@ mod clients;
 #[cfg(test)]
 mod distant;
 mod host;
+mod jobs;
 mod journal;
 mod operator;
 mod rounds;
@@ -28,7 +30,7 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{Either, join_all, join4, select};
+use futures_util::future::{Either, join_all, join5, select};
 use ringfort_types::FeatureLevel;
 
 use self::world::World;
@@ -167,7 +169,8 @@ impl Sites {
 
     fn run(&self, faults_for: u64) -> Result<Counts, Violation> {
         let (world, until) = (&self.world, CALM + faults_for);
-        let others = join4(
+        let others = join5(
+            jobs::run(world),
             join_all((0..clients::COUNT).map(|client| clients::run(world, client))),
             join_all([0, 1].map(|site| host::supervise(world, site, until))),
             join_all([0, 1].map(|site| backups::take(world, site))),

@@ -84,7 +84,7 @@ async fn rejoin(world: &World, site: usize) -> Result<(), Refusal> {
         disaster.saved.extend(saved);
     }
     // The rejoin deletes a history that restore points may belong to.
-    let state = audit::state_of(world, site).await?;
+    let state = audit::items_of(world, site).await?.state;
     // The fenced state lasts until the runner has begun to clear it, which faults can delay for any time.
     world.journal.borrow_mut().add_branch(&state, u64::MAX);
     command(world, site, Action::Rejoin, false).await?;

@@ -8,7 +8,7 @@ use super::host::Site;
 use super::journal::{content_of, difference, violation};
 use super::watcher::Watcher;
 use super::world::World;
-use super::{audit, backups, operator};
+use super::{audit, backups, jobs, operator};
 use crate::cluster::mix::{MILLI, SECOND};
 use crate::cluster::report::Violation;
 
@@ -48,6 +48,7 @@ pub(super) async fn run(world: &Rc<World>, until: u64) -> Result<(), Violation> 
             break;
         }
     }
+    jobs::drain(world, primary, &audit::settled_items_of(world, primary).await.queue).await?;
     if world.below(4) == 0 {
         audit::await_expiry(world).await;
     }
@@ -108,7 +109,7 @@ impl Round<'_> {
             world.with_run(primary, |run| run.roll_back(image));
             self.note_setback(primary);
             world.note(primary, "rollbacks of a primary");
-            let base = content_of(&audit::settled_state_of(world, primary).await);
+            let base = content_of(&audit::settled_items_of(world, primary).await.state);
             let checked = world.journal.borrow().check_moment(&base, &(taken..=taken));
             checked.map_err(|why| violation("an_image_is_one_moment", why))?;
             world.journal.borrow_mut().begin_with(base);
@@ -196,7 +197,7 @@ impl Round<'_> {
         );
         for _ in 0..REFUSALS_MAX {
             if audit::probe(world, site).await.is_some() {
-                let base = content_of(&audit::settled_state_of(world, site).await);
+                let base = content_of(&audit::settled_items_of(world, site).await.state);
                 world.journal.borrow_mut().begin_with(base);
                 self.work(2 * SECOND).await;
                 return Ok(());
@@ -221,9 +222,13 @@ impl Round<'_> {
         }
         let Some(point) = backups::restore_any(world, primary).await? else { return Ok(()) };
         world.journal.borrow_mut().extend_branch(world.now());
-        let base = content_of(&audit::settled_state_of(world, primary).await);
-        if let Some(what) = difference(&base, &point) {
+        let restored = audit::settled_items_of(world, primary).await;
+        let base = content_of(&restored.state);
+        if let Some(what) = difference(&base, &content_of(&point.state)) {
             return Err(violation("a_restore_yields_its_point", what));
+        }
+        if jobs::compare(world, "a_restore_yields_its_point", &restored.queue, &point.queue)? {
+            world.count("queues compared: after a restore");
         }
         world.journal.borrow_mut().begin_with(base);
         self.work(SECOND).await;

@@ -20,6 +20,7 @@ use super::calls;
 pub(super) use super::calls::shard_of;
 use super::consumers::Consumers;
 use super::cuts::Cuts;
+use super::jobs::Jobs;
 use super::listings::Listing;
 use super::mix::{MILLI, Mix, SECOND, about};
 use super::mutants::Mutant;
@@ -121,6 +122,7 @@ pub(super) struct Clients {
     pub(super) sweeper: Sweeper,
     pub(super) watchers: Watchers,
     pub(super) consumers: Consumers,
+    pub(super) jobs: Option<Jobs>,
     pub(super) cuts: Cuts,
 }
 
@@ -146,6 +148,7 @@ impl Clients {
             sweeper: Sweeper::default(),
             watchers: Watchers::default(),
             consumers: Consumers::default(),
+            jobs: None,
             cuts: Cuts::default(),
         }
     }

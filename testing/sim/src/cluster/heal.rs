@@ -34,6 +34,7 @@ impl Run {
         })?;
         self.serve_all(deadline)?;
         self.run_until(deadline, |run| run.clients.consumers.are_done())?;
+        self.run_until(deadline, Self::jobs_are_done)?;
         self.finish_watchers(deadline)?;
         self.run_until(deadline, |run| {
             run.opinions_agree()?;

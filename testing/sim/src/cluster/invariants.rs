@@ -191,6 +191,7 @@ impl Run {
         }
         self.check_watchers()?;
         self.check_consumers()?;
+        self.check_jobs()?;
         self.check_cuts()?;
         self.versions_are_used_once()
     }

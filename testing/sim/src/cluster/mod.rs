@@ -71,6 +71,7 @@ mod full_memory;
 mod gossip_scenarios;
 mod heal;
 mod invariants;
+mod jobs;
 #[cfg(test)]
 mod large_scenarios;
 mod lease_attack;
@@ -146,6 +147,7 @@ use sites::Sites;
 use sizes::Sizes;
 
 pub use figures::{Figures, POINTS, REQUIRED};
+pub use jobs::QueueDefect;
 pub use mutants::{Mutant, Trial, mutants, try_mutant};
 pub use report::{Count, Outcome, Totals, Violation};
 pub use scale::{Phase, measure_gossip, measure_scale};
@@ -163,7 +165,7 @@ pub struct RunOptions {
     pub on_disk: bool,
     /// The run has long failures of nodes, and repairs. Otherwise the seed chooses.
     pub outages: bool,
-    /// Clients also use counters and transactions, list in reverse, delete ranges, watch, consume a stream, and take cuts.
+    /// Clients also use counters and transactions, list in reverse, delete ranges, watch, consume a stream and a job queue, and take cuts.
     pub counters: bool,
     /// The nodes are in three sites, with delays between them. Sites and links fail, and leader zones and timeouts change.
     pub sites: bool,
@@ -315,6 +317,7 @@ impl Run {
             self.choose_watch_limits();
             self.start_watchers();
             self.start_consumers();
+            self.start_jobs();
             self.start_cuts();
         }
         for fault in Fault::ALL {
@@ -387,6 +390,15 @@ impl Run {
                 Ok(())
             }
             Event::Watcher(watcher) => self.wake_watcher(watcher),
+            Event::Reply { client, request, reply } if client >= jobs::FIRST => {
+                self.answer_job_client(client, request, Some(reply))
+            }
+            Event::Broken { client, request, sent: false } if client >= jobs::FIRST => {
+                self.answer_job_client(client, request, None)
+            }
+            Event::Client { client, wake } if client >= jobs::FIRST => {
+                self.wake_job_client(client, wake)
+            }
             Event::Reply { client, request, reply } if client >= consumers::FIRST => {
                 self.answer_consumer(client, request, reply)
             }

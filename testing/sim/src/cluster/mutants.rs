@@ -7,7 +7,7 @@ use ringfort_node::NodeGuard;
 use ringfort_raft::Guard;
 
 use super::broken_engine::{BrokenEngine, EngineFault};
-use super::{RunOptions, Violation, run};
+use super::{QueueDefect, RunOptions, Violation, run};
 
 /// Something that is broken on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +44,8 @@ pub enum Mutant {
     ClockStops,
     /// Clocks drift five times as much as leases allow.
     Drift,
+    /// A job queue has a defect.
+    Queue(QueueDefect),
 }
 
 impl Mutant {
@@ -52,10 +54,10 @@ impl Mutant {
         matches!(self, Self::Tables(_) | Self::WithoutTables(_))
     }
 
-    /// Whether the mutant changes only transactions, watches or cuts.
+    /// Whether the mutant changes only transactions, watches, cuts or job queues.
     fn needs_counters(self) -> bool {
         use NodeGuard as G;
-        let Self::WithoutNode(guard) = self else { return false };
+        let Self::WithoutNode(guard) = self else { return matches!(self, Self::Queue(_)) };
         matches!(
             guard,
             G::ListingsWaitForLocks
@@ -144,6 +146,11 @@ pub fn mutants() -> Vec<(&'static str, Mutant)> {
         ("trimmed history is skipped", Mutant::WithoutNode(NodeGuard::TrimmedHistoryIsGone)),
         ("a hold ends unnoticed", Mutant::WithoutNode(NodeGuard::CutsNeedTheirHold)),
         ("a cut lacks its late parts", Mutant::WithoutNode(NodeGuard::CutsHaveLateParts)),
+        ("a job ignores its delay", Mutant::Queue(QueueDefect::DelayIgnored)),
+        ("a job loses its extension", Mutant::Queue(QueueDefect::ExtensionLost)),
+        ("a job ignores its backoff", Mutant::Queue(QueueDefect::BackoffIgnored)),
+        ("a job is missed and not counted", Mutant::Queue(QueueDefect::MissedNotCounted)),
+        ("a job is removed while it is dead", Mutant::Queue(QueueDefect::DeadRemoved)),
     ]
 }
 

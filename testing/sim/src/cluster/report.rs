@@ -92,6 +92,42 @@ counts! {
     Deliveries = "deliveries",
     /// Those of them that had been claimed before.
     Redeliveries = "redeliveries",
+    /// Messages that were appended to the job queue.
+    Jobs = "jobs",
+    /// Jobs with a delay.
+    JobsDelayed = "jobs_delayed",
+    /// Jobs with a delay that a transaction has appended.
+    JobsDelayedInTxns = "jobs_delayed_in_transactions",
+    /// Jobs with a time to live.
+    JobsExpiring = "jobs_expiring",
+    /// Groups of the job queue.
+    JobGroups = "job_groups",
+    /// Groups that start after the first job.
+    JobGroupsLate = "job_groups_started_later",
+    /// Jobs in the answers to claims.
+    JobDeliveries = "job_deliveries",
+    /// Accepted extensions of leases.
+    LeasesExtended = "job_leases_extended",
+    /// Jobs that consumers gave back.
+    JobsReleased = "jobs_released",
+    /// Receipts that were no longer valid.
+    ReceiptsRefused = "job_receipts_refused",
+    /// Receipts and ids in calls of unknown outcome.
+    JobStepsUnknown = "job_steps_unknown",
+    /// Dead jobs that were retried.
+    JobsRetried = "jobs_retried",
+    /// Jobs that were discarded.
+    JobsDiscarded = "jobs_discarded",
+    /// Jobs that a group has certainly finished, summed over the groups.
+    JobsFinished = "jobs_finished",
+    /// Jobs that were dead at the end, summed over the groups.
+    JobsDead = "jobs_dead",
+    /// Jobs that were counted as missed, summed over the groups.
+    JobsMissed = "jobs_missed",
+    /// Jobs that trims have removed.
+    JobsTrimmed = "jobs_trimmed",
+    /// Jobs that retention has removed.
+    JobsRemoved = "jobs_removed_by_retention",
     /// Cuts that were taken and compared.
     CutsTaken = "cuts_taken",
     /// Their holds.

@@ -1,0 +1,56 @@
+use super::QueueDefect;
+use crate::cluster::mutants::{Mutant, try_mutant};
+use crate::cluster::report::{Count, Totals};
+use crate::cluster::{RunOptions, run};
+
+const SECONDS: u64 = 20;
+
+#[test]
+fn job_queues_keep_their_promises_under_faults() {
+    let situations = [
+        Count::JobsDelayedInTxns,
+        Count::JobGroupsLate,
+        Count::LeasesExtended,
+        Count::JobsReleased,
+        Count::ReceiptsRefused,
+        Count::JobsRetried,
+        Count::JobsDiscarded,
+        Count::JobsDead,
+        Count::JobsMissed,
+        Count::JobsTrimmed,
+        Count::JobsRemoved,
+    ];
+    let mut totals = Totals::default();
+    let has_seen_all = (0..30).any(|seed| {
+        let outcome = run(RunOptions {
+            seed,
+            seconds: SECONDS,
+            mutant: None,
+            on_disk: seed % 2 == 1,
+            outages: false,
+            counters: true,
+            sites: false,
+            trace: false,
+        });
+        assert_eq!(outcome.violation, None, "seed {seed}");
+        situations.iter().for_each(|count| totals.add(*count, outcome.totals.of(*count)));
+        situations.iter().all(|count| totals.of(*count) > 0)
+    });
+    assert!(has_seen_all, "{totals:?}");
+}
+
+#[test]
+#[ignore = "slow: a campaign for each mutant"]
+fn slow_each_defect_of_a_queue_breaks_its_guarantee() {
+    for (defect, names) in [
+        (QueueDefect::DelayIgnored, &["not_early"][..]),
+        (QueueDefect::ExtensionLost, &["leased", "not_early"]),
+        (QueueDefect::BackoffIgnored, &["leased", "not_early"]),
+        (QueueDefect::MissedNotCounted, &["missed_are_counted"]),
+        (QueueDefect::DeadRemoved, &["retained", "at_least_once", "missed_are_counted"]),
+    ] {
+        let caught = try_mutant(Mutant::Queue(defect), 0, 40, SECONDS).caught;
+        let is_named = caught.as_ref().is_some_and(|(_, broken)| names.contains(&broken.name));
+        assert!(is_named, "{defect:?}: {caught:?}");
+    }
+}

@@ -26,6 +26,7 @@ jobs:
           - part: campaign
           - part: faults
             apt: iproute2 nftables
+          - part: jobs
           - part: upgrade
           - part: sdks
             apt: python3-venv

@@ -7,7 +7,7 @@ pub mod workspace;
 use std::process::ExitCode;
 
 /// The commands that the lab implements, with a summary of each.
-pub const LAB_COMMANDS: [(&str, &str); 20] = [
+pub const LAB_COMMANDS: [(&str, &str); 22] = [
     ("dist", "Build the optimized executable"),
     ("release", "Build everything that a release publishes"),
     ("slow-tests", "Run the tests that take too long for CI"),
@@ -17,10 +17,12 @@ pub const LAB_COMMANDS: [(&str, &str); 20] = [
     ("chart-test", "Test the Helm chart in a cluster"),
     ("package-test", "Test the Debian package"),
     ("upgrade-test", "Test the upgrade from earlier releases"),
+    ("jobs-test", "Test a job queue while consumers and nodes are killed"),
     ("peers", "Install the programs that the benchmarks need"),
     ("compare", "Compare Ringfort with etcd and with Valkey or Redis"),
     ("compare-builds", "Compare two executables or two configurations"),
     ("engines", "Compare the storage engines"),
+    ("jobs", "Compare a job queue with Valkey or Redis and with NATS JetStream"),
     ("failover", "Measure a failover"),
     ("restart", "Measure a restart"),
     ("catch-up", "Measure how a node catches up"),

@@ -21,6 +21,7 @@ pub(crate) enum System {
     Ringfort,
     Etcd,
     Redis,
+    Nats,
 }
 
 impl System {
@@ -29,6 +30,7 @@ impl System {
             Self::Ringfort => "ringfort",
             Self::Etcd => "etcd",
             Self::Redis => "redis",
+            Self::Nats => "nats",
         }
     }
 }

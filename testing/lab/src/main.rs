@@ -16,6 +16,8 @@ mod faults;
 mod fuzz;
 mod idle;
 mod instructions;
+mod jobs;
+mod jobs_test;
 mod launcher;
 mod load;
 mod options;
@@ -59,6 +61,8 @@ enum Command {
     PackageTest(package::Options),
     /// Upgrade three nodes of an earlier release under load: hold the upgrade, go back, and finish it
     UpgradeTest(upgrade::Options),
+    /// Work off a job queue on three nodes while consumers and nodes are killed, and check that no job is lost
+    JobsTest(jobs_test::Options),
     /// Install the programs that the benchmarks need (needs root)
     Peers,
     /// Compare one node and three with etcd and with Valkey or Redis, and write the result to docs/reference/benchmarks.md
@@ -67,6 +71,8 @@ enum Command {
     CompareBuilds(builds::Options),
     /// Compare the storage engines, and write the result to docs/reference/benchmarks.md
     Engines(engines::Options),
+    /// Compare a job queue on one node with Valkey or Redis, and on three nodes with NATS JetStream
+    Jobs(jobs::Options),
     /// Measure how long writes fail after kill -9 of the node that leads the most shards, compared with etcd
     Failover(failover::Options),
     /// Measure how long a node with many records takes to start, and its memory
@@ -95,10 +101,12 @@ fn main() -> ExitCode {
         Command::ChartTest(options) => kubernetes::run(root, &options),
         Command::PackageTest(options) => package::run(root, &options),
         Command::UpgradeTest(options) => upgrade::run(root, &options),
+        Command::JobsTest(options) => jobs_test::run(root, &options),
         Command::Peers => peers::install(),
         Command::Compare(options) => compare::run(root, &options),
         Command::CompareBuilds(options) => builds::run(root, &options),
         Command::Engines(options) => engines::run(root, &options),
+        Command::Jobs(options) => jobs::run(root, &options),
         Command::Failover(options) => failover::run(root, &options),
         Command::Restart(options) => restart::run(root, &options),
         Command::CatchUp(options) => catch_up::run(root, &options),

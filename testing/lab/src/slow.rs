@@ -11,7 +11,7 @@ use xtask::workspace::{self, target_directory};
 use crate::deploy::{compose, kubernetes, package};
 use crate::options::up_to;
 use crate::programs::execute;
-use crate::{faults, upgrade};
+use crate::{faults, jobs_test, upgrade};
 
 const SEEDS_MAX: u64 = 100_000;
 
@@ -37,6 +37,8 @@ enum Part {
     Faults,
     /// upgrade-test, from each release
     Upgrade,
+    /// jobs-test, with a million jobs
+    Jobs,
     /// sdk/check all
     Sdks,
     /// deploy-test
@@ -79,6 +81,7 @@ fn run_part(root: &Path, part: Part, seeds: u64) -> anyhow::Result<()> {
         Part::Campaign => campaign(root, seeds),
         Part::Faults => faults::run(root, &faults::Options::upgrading_from(upgrade::LAST_RELEASE)),
         Part::Upgrade => upgrade::run(root, &upgrade::Options::default()),
+        Part::Jobs => jobs_test::run(root, &jobs_test::Options::full()),
         Part::Sdks => execute(Command::new(root.join("sdk/check")).arg("all")),
         Part::Containers => compose::run(root, &compose::Options::default()),
         Part::Chart => kubernetes::run(root, &kubernetes::Options::default()),

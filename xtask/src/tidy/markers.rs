@@ -113,6 +113,7 @@ const SLEEPS: &[(&str, &str)] = &[
     ("testing/lab/src/catch_up.rs", "a warm-up is a time"),
     ("testing/lab/src/idle.rs", "what idle nodes use is measured over a time"),
     ("testing/lab/src/failover/lanes.rs", "an open loop begins its writes at fixed times"),
+    ("testing/lab/src/jobs/drive.rs", "an open loop begins its appends at fixed times"),
     ("testing/lab/src/still.rs", "a thread that wakes up late was held up"),
     ("testing/lab/src/overload.rs", "samples memory during a load of a given length"),
 ];

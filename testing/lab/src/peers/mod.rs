@@ -12,10 +12,11 @@ pub(crate) use self::servers::{Peer, redis_family};
 use crate::programs::{execute, is_installed};
 
 /// Each program with its package, its purpose, and the service that Debian starts after the installation.
-const PEERS: [(&str, &str, &str, Option<&str>); 4] = [
+const PEERS: [(&str, &str, &str, Option<&str>); 5] = [
     ("valgrind", "valgrind", "counts instructions", None),
     ("etcd", "etcd-server", "compared with", Some("etcd")),
     ("redis-server", "redis-server", "compared with", Some("redis-server")),
+    ("nats-server", "nats-server", "compared with", Some("nats-server")),
     ("perf", "linux-perf", "samples for the CPU table", None),
 ];
 

@@ -1,4 +1,4 @@
-//! Runs the servers that Ringfort is compared with: etcd, Valkey or Redis, and haproxy.
+//! Runs the servers that Ringfort is compared with: etcd, Valkey or Redis, NATS, and haproxy.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
@@ -29,7 +29,7 @@ listen ringfort
   timeout server 60s
 ";
 
-/// The members of etcd, or a single server of another kind. They are killed when this is dropped.
+/// The members of etcd or NATS, or a single server of another kind. They are killed when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Peer {
     /// The protocol that the members speak.
@@ -76,6 +76,21 @@ impl Peer {
         // An empty value of `--save` turns snapshots off.
         member.line.push(String::new());
         Self::start(System::Redis, vec![member], lab)
+    }
+
+    /// Starts a cluster of NATS with JetStream and default settings.
+    pub(crate) fn nats(size: usize, lab: &LabDirectory) -> anyhow::Result<Self> {
+        let (clients, peers) = (free_ports(size)?, free_ports(size)?);
+        let routes: Vec<_> = peers.iter().map(|port| format!("nats://127.0.0.1:{port}")).collect();
+        let member = |at: usize| {
+            let (port, own, all) = (clients[at], &routes[at], routes.join(","));
+            let flags = format!(
+                "--name m{at} --addr 127.0.0.1 --port {port} --jetstream --store_dir m{at} \
+                 --cluster_name lab --cluster {own} --routes {all}"
+            );
+            Member::new("nats-server", &flags, port)
+        };
+        Self::start(System::Nats, (0..size).map(member).collect(), lab)
     }
 
     /// Starts haproxy in front of the nodes with these client ports.
@@ -156,6 +171,7 @@ fn serves(system: System, port: u16) -> bool {
         System::Ringfort => client.is_ok("/readyz"),
         System::Etcd => client.is_ok("/health"),
         System::Redis => ping(port).is_ok_and(|answer| &answer == b"+PONG\r\n"),
+        System::Nats => client.is_listening(),
     }
 }
 

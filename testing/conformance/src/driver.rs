@@ -73,8 +73,9 @@ impl Driver {
     pub(crate) fn send(&self, mut command: Value) -> Result<u64> {
         let id = self.number();
         let is_transfer = command["do"] == "transfer";
+        let is_group = command["do"] == "configure_group";
         let is_bytes = |name: &str| {
-            BYTES.split(' ').any(|known| known == name)
+            BYTES.split(' ').any(|known| known == name) && !(is_group && name == "start")
                 || is_transfer && ["from", "to"].contains(&name)
         };
         convert(&mut command, false, &is_bytes, &encode)?;
@@ -94,7 +95,9 @@ impl Driver {
     pub(crate) fn answer(&self, id: u64) -> Result<Result<Value, Value>> {
         let mut answer = self.inbox.wait("an answer", |lines| lines.answers.remove(&id))?;
         if !answer["error"].is_null() {
-            return Ok(Err(answer["error"].take()));
+            let mut error = answer["error"].take();
+            convert(&mut error, false, &|name| name == "key", &decode)?;
+            return Ok(Err(error));
         }
         let mut result = answer["ok"].take();
         convert(&mut result, true, &|name| matches!(name, "key" | "value"), &decode)?;

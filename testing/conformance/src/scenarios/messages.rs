@@ -67,7 +67,8 @@ pub(super) fn consumers(scene: &Scene<'_>) -> Result<()> {
     let info = format!("/v1/streams/{}/info", stream.replace('/', "%2F"));
     wait_until("the acknowledgement", TIMEOUT, || {
         let groups = HttpClient::new(scene.ports[0]).get(&info)?.json()["groups"].take();
-        Ok((groups == json!([{"name": "a/b c", "pending": 0, "backlog": 0}])).then_some(()))
+        let state = ["name", "pending", "backlog"].map(|member| &groups[0][member]);
+        Ok((json!(state) == json!(["a/b c", 0, 0])).then_some(()))
     })?;
     client.stop(&consumer)
 }

@@ -1,7 +1,9 @@
 //! The scenarios, by name.
 
 mod bytes;
+mod calls;
 mod configuration;
+mod consumers;
 mod failures;
 mod gathering;
 mod keys;
@@ -9,6 +11,8 @@ mod load;
 mod locks;
 mod messages;
 mod mirrors;
+mod queues;
+mod recovery;
 mod transactions;
 mod watches;
 
@@ -29,7 +33,7 @@ pub(crate) enum Kind {
     Kills,
     /// Only against the nodes.
     Direct,
-    /// As `Direct`, except in a browser, which has neither files nor variables.
+    /// As `Direct`, except in a browser, which has no files, variables or control of its connections.
     Files,
     /// As `Direct`, except in Rust, which gathers calls in pipes.
     Batches,
@@ -55,6 +59,15 @@ pub(crate) const ALL: &[Scenario] = scenarios![
     Both keys::times_to_live,
     Both keys::counters,
     Both keys::listings,
+    Direct calls::safe_condition,
+    Direct calls::many_keys,
+    Both calls::pages,
+    Direct calls::json_and_kept_deadline,
+    Direct calls::client_prefix,
+    Direct calls::hook_and_ping,
+    Direct calls::changes_of_a_copy,
+    Direct calls::kept_keys,
+    Files calls::test_server,
     Both bytes::any_key,
     Direct bytes::large_values,
     Both transactions::batches,
@@ -66,6 +79,15 @@ pub(crate) const ALL: &[Scenario] = scenarios![
     Both messages::channels,
     Both messages::streams,
     Both messages::consumers,
+    Both queues::deliveries,
+    Both queues::retention,
+    Both queues::delays_and_generations,
+    Direct consumers::long_jobs,
+    Both consumers::concurrency,
+    Direct consumers::failed_jobs,
+    Direct consumers::refusals,
+    Direct consumers::interruptions,
+    Direct consumers::old_router,
     Both locks::exclusion,
     Both locks::loss,
     Both locks::election,
@@ -75,6 +97,10 @@ pub(crate) const ALL: &[Scenario] = scenarios![
     Direct failures::foreign_answers,
     Direct failures::failover,
     Direct failures::budget,
+    Files recovery::silent_connections,
+    Batches recovery::refusal_of_another_call,
+    Direct recovery::repeated_release,
+    Direct recovery::cancelled_acquisition,
     Both gathering::own_results,
     Batches gathering::few_requests,
     Batches gathering::refusals_within_a_batch,

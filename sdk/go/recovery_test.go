@@ -132,9 +132,16 @@ func TestAPageIsFilledFromShortAnswers(t *testing.T) {
 		return page
 	})
 	next().reply(200, `{"items":[{"key_b64":"YQ=="}],"next_cursor":"c1"}`)
-	second := next()
-	second.reply(200, `{"items":[{"key_b64":"Yg=="}],"next_cursor":"c2"}`)
-	if page := within(t, result); len(page.Items) != 2 || page.Cursor != "c2" || !strings.Contains(second.URL.RawQuery, "cursor=c1&encoding=base64&limit=1") {
-		t.Errorf("got %+v after %s", page, second.URL)
+	next().reply(200, `{"items":[{"key_b64":"Yg=="},{"key_b64":"Yw=="}],"next_cursor":null}`)
+	page := within(t, result)
+	if len(page.Items) != 2 {
+		t.Errorf("got %+v", page)
+	}
+	// A cursor comes from a web client, and must not widen the listing.
+	for start, want := range map[string]string{"a": "c", "d": "d"} {
+		go client.ScanPage(ctx, ScanOptions{Start: start}, page.Cursor)
+		if got := next().URL.Query().Get("start"); got != want {
+			t.Errorf("the next page starts at %q, not at %q", got, want)
+		}
 	}
 }

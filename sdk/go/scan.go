@@ -13,7 +13,10 @@ import (
 	"strconv"
 )
 
-const pageSizeDefault = 100
+const (
+	pageSizeDefault = 100
+	pageSizeMax     = 10_000
+)
 
 // ScanOptions select the items of [Client.Scan]. The zero value selects all.
 type ScanOptions struct {
@@ -44,19 +47,38 @@ type ItemPage struct {
 }
 
 // ScanPage returns one page of [Client.Scan], for example for a web API. The cursor is empty for the first page. Each page except the
-// last has PageSize items; the last one may be empty.
+// last has PageSize items. A cursor is safe in a URL, reveals a key, and cannot lead outside the options.
 func (c *Client) ScanPage(ctx context.Context, options ScanOptions, cursor string, staleness ...Option) (ItemPage, error) {
-	// A server may end its answer early, at a limit of bytes or work.
-	for page, limit := (ItemPage{Cursor: cursor}), cmp.Or(options.PageSize, pageSizeDefault); ; {
-		options.PageSize = limit - len(page.Items)
-		part, err := c.scanOnce(ctx, options, page.Cursor, staleness)
+	// The cursor is a bound, because that of the server allows no other limit, and the server may end a page early.
+	bound, err := base64.RawURLEncoding.DecodeString(cursor)
+	limit := cmp.Or(options.PageSize, pageSizeDefault)
+	switch {
+	case err != nil:
+		return ItemPage{}, invalid("the cursor is not one that ScanPage has returned")
+	case limit < 0 || limit > pageSizeMax:
+		return ItemPage{}, invalid("a page has 1 to %d items", pageSizeMax)
+	case !options.Reverse:
+		options.Start = max(options.Start, string(bound))
+	case cursor != "":
+		options.End = min(cmp.Or(options.End, string(bound)), string(bound))
+	}
+	// One more item shows whether another page follows.
+	options.PageSize = min(limit+1, pageSizeMax)
+	var page ItemPage
+	for item, err := range c.Scan(ctx, options, staleness...) {
 		if err != nil {
 			return ItemPage{}, err
 		}
-		if page.Items, page.Cursor = append(page.Items, part.Items...), part.Cursor; page.Cursor == "" || len(page.Items) >= limit {
-			return page, nil
+		if len(page.Items) == limit {
+			if options.Reverse {
+				item = page.Items[limit-1]
+			}
+			page.Cursor = base64.RawURLEncoding.EncodeToString([]byte(item.Key))
+			break
 		}
+		page.Items = append(page.Items, item)
 	}
+	return page, nil
 }
 
 func (c *Client) scanOnce(ctx context.Context, options ScanOptions, cursor string, staleness []Option) (ItemPage, error) {

@@ -6,7 +6,18 @@ use ringfort_testkit::{binary, free_ports, wait_until};
 use serde_json::{Value, json};
 
 use super::watches::{interrupt, lose_history, next};
+use crate::language::Language;
 use crate::scene::{Client, Scene, TIMEOUT, column, increment, url, verdict};
+
+/// The released error type of Rust cannot gain a field, so only its message has the key.
+#[track_caller]
+fn assert_names(scene: &Scene<'_>, error: &Value, key: &str) {
+    let is_named = match scene.language {
+        Language::Rust => error["message"].as_str().is_some_and(|message| message.contains(key)),
+        _ => error["key"] == key,
+    };
+    assert!(is_named, "{error} does not name {key}");
+}
 
 /// The condition also holds a write back if the get has found no key.
 pub(super) fn safe_condition(scene: &Scene<'_>) -> Result<()> {
@@ -18,7 +29,7 @@ pub(super) fn safe_condition(scene: &Scene<'_>) -> Result<()> {
             json!({"do": "put_unchanged", "key": key, "value": "own", "between": between});
         let error = client.error(command)?;
         assert_eq!(verdict(&error), "precondition_failed not_applied");
-        assert_eq!(error["key"], key);
+        assert_names(scene, &error, &key);
     }
     for value in ["created", "replaced"] {
         client.ok(json!({"do": "put_unchanged", "key": fresh, "value": value}))?;
@@ -111,7 +122,7 @@ pub(super) fn client_prefix(scene: &Scene<'_>) -> Result<()> {
     let (copy, _) = client.open(json!({"do": "copy", "prefix": "k"}))?;
     assert_eq!(keys(json!({"do": "copied", "handle": copy}))?, json!(["k1", "k2"]));
     let taken = json!({"op": "put", "key": "k1", "value": "", "if_exists": false});
-    assert_eq!(client.error(taken)?["key"], "k1");
+    assert_names(scene, &client.error(taken)?, "k1");
     let (lock, _) = client.open(json!({"do": "lock", "key": "lock", "ttl_ms": 60_000}))?;
     assert!(plain.value(&full("lock"))?.is_string());
     client.ok(json!({"do": "fenced_put", "handle": lock, "key": "k3", "value": "3"}))?;
@@ -134,7 +145,7 @@ pub(super) fn hook_and_ping(scene: &Scene<'_>) -> Result<()> {
     assert_eq!([&call["operation"], &call["code"]], [&json!("increment"), &Value::Null]);
     assert!(call["attempts"].as_u64() >= Some(3) && call["latency_ms"].is_number(), "{call}");
     proxy.disturb_writes([Fault::refusal(507, "storage_full")]);
-    assert_eq!(client.error(json!({"op": "put", "key": key, "value": ""}))?["key"], key);
+    assert_names(scene, &client.error(json!({"op": "put", "key": key, "value": ""}))?, &key);
     let call = scene.driver.event(&hook)?;
     let members = ["operation", "code", "attempts"].map(|member| &call[member]);
     assert_eq!(json!(members), json!(["put", "storage_full", 1]));

@@ -65,7 +65,8 @@ func (k *KeptKey) renew(ctx context.Context, sent stamp) {
 	h := k.holder
 	for pause := h.ttl / 3; nap(ctx, func() time.Duration { return pause - sent.age() }); {
 		sent = stampNow()
-		err := h.do(ctx, OpExpire(h.key, h.ttl, IfValue(h.value))).Err
+		// Unlike with a lock, a late renewal still counts, so the call has the whole timeout.
+		err := h.client.doUngathered(ctx, OpExpire(h.key, h.ttl, IfValue(h.value))).Err
 		if code := codeOf(err); (code == ErrPreconditionFailed || code == ErrKeyNotFound) && ctx.Err() == nil {
 			// Close waits for this put, which could otherwise arrive after the delete.
 			err = h.client.doUngathered(context.WithoutCancel(ctx), OpPut(h.key, h.value, TTL(h.ttl), IfExists(false))).Err

@@ -126,7 +126,10 @@ func consume(ctx context.Context, stream *ringfort.Stream, c *command) (any, err
 		// The handler fails only on purpose.
 		OnError: func(ringfort.Delivery, error) {},
 		OnWarning: func(w ringfort.Warning) {
-			c.emit(object{"type": "warning", "kind": w.Kind, "id": w.Delivery.ID, "missed": w.Missed})
+			// The suite knows only the kinds that all SDKs have.
+			if w.Kind != ringfort.WarningReleaseFailed {
+				c.emit(object{"type": "warning", "kind": w.Kind, "id": w.Delivery.ID, "missed": w.Missed})
+			}
 		},
 	}
 	c.startLoop(ctx, func(ctx context.Context) error { return stream.ConsumeWith(ctx, c.Group, config, c.handle) })

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use ringfort_types::limits::LIST_LIMIT_MAX;
 use ringfort_types::request::{Consistency, Found, Item};
@@ -121,18 +123,32 @@ impl Listing<'_> {
 
     /// Returns up to `limit` keys, and the cursor from which a later listing with the same options continues. That suits the pages of a web API.
     pub async fn page(mut self, limit: usize, cursor: Option<&str>) -> Result<EntryPage, Error> {
-        let mut items = Vec::new();
-        self.query.cursor = cursor.map(str::to_owned);
-        loop {
-            // A server ends its page early if the values are large.
-            self.query.limit = Some((limit - items.len()).min(LIST_LIMIT_MAX));
-            let page = self.fetch().await?;
-            items.extend(page.items);
-            if items.len() >= limit || page.next_cursor.is_none() {
-                return Ok(EntryPage { items, next_cursor: page.next_cursor });
-            }
-            self.query.cursor = page.next_cursor;
+        if limit == 0 {
+            return Err(Error::invalid("the limit of a page must be at least 1", false));
         }
+        // A server ends its pages early if values are large, so its cursors do not fit these pages. This cursor is the last key.
+        let last = cursor.map(|cursor| URL_SAFE_NO_PAD.decode(cursor)).transpose();
+        let last = last.map_err(|_| Error::invalid("the cursor is not that of a page", false))?;
+        if let Some(last) = &last {
+            let (last, query) = (self.store.prefixed(last), &mut self.query);
+            match self.is_reversed {
+                true => query.end = query.end.take().into_iter().chain([last]).min(),
+                false => query.start = last.max(query.start.clone()),
+            }
+        }
+        // The two further keys are the last one of the page before, and the one that shows whether a page follows.
+        self.query.limit = Some(limit.saturating_add(2).min(LIST_LIMIT_MAX));
+        let mut items: Vec<Entry> = Vec::new();
+        while let Some(entry) = self.next().await? {
+            if items.len() == limit {
+                let next_cursor = items.last().map(|last| URL_SAFE_NO_PAD.encode(&last.key));
+                return Ok(EntryPage { items, next_cursor });
+            }
+            if last.as_deref() != Some(&entry.key[..]) {
+                items.push(entry);
+            }
+        }
+        Ok(EntryPage { items, next_cursor: None })
     }
 
     /// All further keys, in memory.

@@ -34,12 +34,14 @@ async fn many_large_values_are_split_and_a_partial_write_is_not_denied()
 -> Result<(), Box<dyn Error>> {
     let server = TestServer::start_binary(executable())?;
     let store = ringfort_client::Store::from_url(&format!("{}?timeout=60s", server.url()))?;
-    let (keys, value) = (["a", "b", "c", "d", "e"], vec![b'x'; 4 << 20]);
+    let (keys, value) = (["a", "b", "c", "d", "e"], vec![b'x'; 2 << 20]);
     store.put_many(keys.map(|key| (key, &value)), None).await?;
     let entries = store.get_many(keys).await?;
     assert!(entries.iter().all(|entry| entry.as_ref().is_some_and(|entry| entry.value == value)));
     let page = store.scan_page("", 4, None).await?;
     assert_eq!((page.items.len(), page.next_cursor.is_some()), (4, true));
+    let last = store.scan_page("", 4, page.next_cursor.as_deref()).await?;
+    assert!(last.items.len() == 1 && last.items[0].key == "e" && last.next_cursor.is_none());
     let too_large = [("small", vec![]), ("large", vec![b'x'; 9 << 20])];
     assert_eq!(store.put_many(too_large, None).await.unwrap_err().outcome, Some(Outcome::Unknown));
     Ok(())

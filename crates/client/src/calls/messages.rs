@@ -19,7 +19,7 @@ use crate::calls::stream_info::StreamInfo;
 use crate::client::{Client, is_success};
 use crate::encoding::call::Call;
 use crate::encoding::{wire, write_wire};
-use crate::error::Error;
+use crate::error::{Error, Failure};
 
 /// A durable stream of messages; see [`Client::stream`].
 ///
@@ -409,6 +409,12 @@ impl MessageStream<'_> {
     }
 }
 
-fn name_old_server(error: Error) -> Error {
+fn name_old_server(mut error: Error) -> Error {
+    // Version 0.2.0 has the path of a group, but only for a delete.
+    if let Failure::Refused(rejection) = &mut error.failure
+        && rejection.refusal.code == Code::MethodNotAllowed
+    {
+        rejection.refusal.code = Code::RouteNotFound;
+    }
     write_wire::name_old_server(error, true)
 }

@@ -65,3 +65,10 @@ fn a_reader_compares_generations_itself_and_info_needs_no_new_member() {
     assert_eq!(stream("read s --after 1 --generation 8").text(), "");
     assert!(stream("info s").text().ends_with("group default: 0 pending, 2 not claimed\n"));
 }
+
+#[test]
+fn a_new_command_asks_for_an_upgrade() {
+    let refusal = r#"{"status":405,"code":"method_not_allowed","detail":"only DELETE"}"#;
+    let endpoint = scripted(move |_| ("405 Method Not Allowed", refusal.into()));
+    run(&["stream", "group", "s", "--endpoint", &endpoint]).exits(3).says("upgrade it");
+}

@@ -1,6 +1,7 @@
 """Calls every gRPC method of Ringfort. docs/reference/grpc.md shows how to generate the client.
 
-It writes and removes keys that begin with "tour/". Changes of the cluster are dry runs.
+It writes and removes keys and streams that begin with "tour/".
+Changes of the cluster are dry runs.
 """
 
 import argparse
@@ -19,9 +20,10 @@ from grpc_reflection.v1alpha.proto_reflection_descriptor_database import (
     ProtoReflectionDescriptorDatabase,
 )
 from grpc_status import rpc_status
-from ringfort.v1 import cluster_pb2, kv_pb2
+from ringfort.v1 import cluster_pb2, kv_pb2, streams_pb2
 from ringfort.v1.cluster_pb2_grpc import ClusterStub
 from ringfort.v1.kv_pb2_grpc import KVStub
+from ringfort.v1.streams_pb2_grpc import StreamsStub
 
 # In seconds. The server stops working on a call when its deadline has passed.
 TIMEOUT = 30
@@ -188,6 +190,55 @@ def many_keys(kv: KVStub) -> None:
     print("scanned and removed:", removed)
 
 
+def job_queue(streams: StreamsStub) -> None:
+    """Sets up a queue, lets a job fail until it is dead, and retries the job."""
+    stream, group = b"tour/jobs", "workers"
+    retention = streams_pb2.SetRetentionRequest(
+        stream=stream, retain=streams_pb2.RETENTION_UNACKNOWLEDGED
+    )
+    streams.SetRetention(retention, timeout=TIMEOUT)
+    settings = streams_pb2.ConfigureGroupRequest(stream=stream, group=group, max_deliveries=1)
+    streams.ConfigureGroup(settings, timeout=TIMEOUT)
+    for value, delay in ((b"soon", timedelta(milliseconds=50)), (b"later", timedelta(hours=1))):
+        append = streams_pb2.AppendRequest(stream=stream, value=value)
+        append.delay.FromTimedelta(delay)
+        streams.Append(append, timeout=TIMEOUT)
+    read = streams.Read(streams_pb2.ReadRequest(stream=stream), timeout=TIMEOUT)
+    print("appended:", *(message.value for message in read.messages))
+
+    claim = streams_pb2.ClaimRequest(stream=stream, group=group)
+    claim.wait.FromTimedelta(timedelta(seconds=20))
+    receipts = [job.receipt for job in streams.Claim(claim, timeout=TIMEOUT).deliveries]
+    extend = streams_pb2.ExtendRequest(stream=stream, group=group, receipts=receipts)
+    streams.Extend(extend, timeout=TIMEOUT)
+    page = streams_pb2.ListDeliveriesRequest(stream=stream, group=group)
+    pending = [item.id for item in streams.ListPending(page, timeout=TIMEOUT).items]
+    release = streams_pb2.ReleaseRequest(stream=stream, group=group, receipts=receipts)
+    streams.Release(release, timeout=TIMEOUT)
+    dead = [item.id for item in streams.ListDead(page, timeout=TIMEOUT).items]
+    print("pending:", pending, "and then dead:", dead)
+
+    ids = streams_pb2.IdsRequest(stream=stream, group=group, ids=dead)
+    streams.Retry(ids, timeout=TIMEOUT)
+    receipts = [job.receipt for job in streams.Claim(claim, timeout=TIMEOUT).deliveries]
+    ack = streams_pb2.AckRequest(stream=stream, group=group, receipts=receipts)
+    acknowledged = streams.Ack(ack, timeout=TIMEOUT).found
+    discarded = streams.Discard(ids, timeout=TIMEOUT).found
+    print("retried and acknowledged:", *acknowledged, "left to discard:", *discarded)
+    clean_up(streams, stream, group)
+
+
+def clean_up(streams: StreamsStub, stream: bytes, group: str) -> None:
+    """Trims a stream, which makes its group miss a job, and deletes both."""
+    trimmed = streams.Trim(streams_pb2.TrimRequest(stream=stream, keep=0), timeout=TIMEOUT).trimmed
+    info = streams.GetInfo(streams_pb2.StreamRequest(stream=stream), timeout=TIMEOUT)
+    print("trimmed:", trimmed, "missed:", info.groups[0].missed)
+    streams.DeleteGroup(streams_pb2.GroupRequest(stream=stream, group=group), timeout=TIMEOUT)
+    listed = streams.ListStreams(streams_pb2.ListStreamsRequest(prefix=b"tour/"), timeout=TIMEOUT)
+    print("streams:", *(each.name for each in listed.streams))
+    streams.DeleteStream(streams_pb2.StreamRequest(stream=stream), timeout=TIMEOUT)
+
+
 def administration(cluster: ClusterStub) -> None:
     """Reads the state of the cluster, and asks what some changes would do."""
     status = cluster.GetStatus(cluster_pb2.GetStatusRequest(), timeout=TIMEOUT)
@@ -250,6 +301,7 @@ def main() -> None:
         watch(kv)
         folders(kv)
         many_keys(kv)
+        job_queue(StreamsStub(channel))
         administration(ClusterStub(channel))
         standard_services(channel)
 

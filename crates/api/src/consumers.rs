@@ -198,13 +198,18 @@ impl<B: Keys> Consumer<'_, B> {
 
     /// Executes a step, after the creation of the stream if that is necessary. So a full node refuses the step only for a new stream.
     async fn creating(&self, group: Bytes, step: ConsumeStep) -> Result<Messages, Refusal> {
-        loop {
-            let answer = self.step(group.clone(), step.clone(), Identity::None).await?;
-            if answer.generation > 0 {
-                return self.sweep(&answer).await.map(|()| answer);
-            }
+        let mut answer = self.step(group.clone(), step.clone(), Identity::None).await?;
+        if answer.first_id == 0 {
             self.step(Bytes::new(), ConsumeStep::Create(()), Identity::None).await?;
+            answer = self.step(group, step, Identity::None).await?;
         }
+        if answer.first_id == 0 {
+            return Err(Refusal::not_applied(
+                Code::Conflict,
+                "another client has deleted the stream meanwhile",
+            ));
+        }
+        self.sweep(&answer).await.map(|()| answer)
     }
 
     /// Removes the messages that a change has left finished by all groups.

@@ -264,13 +264,17 @@ fn refusals(path: &str, method: &str) -> Vec<Code> {
     };
     if path == "/v1/watch" || path.starts_with("/v1/channels") || path.starts_with("/v1/streams") {
         codes.extend([Code::Overloaded, Code::Conflict]);
-        match method {
-            "POST" if path.ends_with('}') => {
-                codes.extend([Code::IdempotencyMismatch, Code::StorageFull]);
-            }
-            "GET" if !path.starts_with("/v1/streams") => codes.push(Code::HistoryGone),
-            _ => codes.extend(path.ends_with("info").then_some(Code::KeyNotFound)),
-        }
+        use Code::{HistoryGone, IdempotencyMismatch, KeyNotFound, StorageFull};
+        codes.extend_from_slice(match (method, path.rsplit('/').next().unwrap()) {
+            ("POST", "{name}") => &[IdempotencyMismatch, StorageFull],
+            ("POST", "streams") => &[IdempotencyMismatch, StorageFull, KeyNotFound, HistoryGone],
+            ("POST", "trim") => &[IdempotencyMismatch, KeyNotFound],
+            ("POST", "ack" | "extend" | "release" | "retry" | "discard") => &[IdempotencyMismatch],
+            ("PUT", _) => &[StorageFull],
+            ("GET", "watch" | "channels" | "{name}") => &[HistoryGone],
+            (_, "info" | "pending" | "dead") => &[KeyNotFound],
+            _ => &[],
+        });
     } else if !path.contains("cluster") {
         codes.push(Code::Overloaded);
         if !matches!(method, "GET" | "HEAD") {
@@ -287,7 +291,7 @@ fn refusals(path: &str, method: &str) -> Vec<Code> {
         "/v1/kv/{key}" | "/v1/count" => codes.push(Code::NotPrimary),
         _ => {}
     }
-    if path.contains("cluster") && !path.ends_with("init") && !matches!(method, "GET" | "HEAD") {
+    if path.contains("cluster") && !matches!(method, "GET" | "HEAD") {
         codes.push(Code::Conflict);
     }
     codes

@@ -183,7 +183,9 @@ impl Fake {
             // Real nodes test what these do.
             Operation::Publish { .. } => Done::Put(self.next_version()),
             Operation::Append { .. } => Done::Appended(self.next_version().0),
-            Operation::Consume { .. } => Done::Consumed(Box::default()),
+            Operation::Consume { .. } => {
+                Done::Consumed(Box::new(Messages { first_id: 1, ..Messages::default() }))
+            }
             Operation::Check { .. } | Operation::OnShard { .. } => {
                 unreachable!("only nodes make it")
             }
@@ -263,13 +265,17 @@ impl Keys for Fake {
         &self,
         context: &Context,
         _: &Key,
-        _: StreamRead,
+        read: StreamRead,
         wait: Duration,
     ) -> Result<Messages, Refusal> {
         self.begin(context).await?;
         // No message comes.
         tokio::time::sleep(wait).await;
-        Ok(Messages { first_id: 1, ..Messages::default() })
+        let groups = vec![
+            Default::default();
+            usize::from(read.level() == ringfort_types::FeatureLevel::QUEUES)
+        ];
+        Ok(Messages { first_id: 1, groups, ..Messages::default() })
     }
 
     async fn get(&self, context: &Context, get: Get) -> Result<GetResult, Refusal> {

@@ -68,6 +68,24 @@ async fn try_method(stub: &Stub, path: &str) -> Code {
                 Err(status) => status.code(),
             };
         }
+        "Trim" => {
+            let bound = Some(v1::trim_request::Bound::Keep(1));
+            stub.stream(path, v1::TrimRequest { stream: "a".into(), bound, ..Default::default() })
+                .await
+        }
+        "Ack" | "Extend" | "Release" => {
+            let (stream, group, receipts) = ("a".into(), "g".into(), vec!["1-1".into()]);
+            stub.stream(path, v1::AckRequest { stream, group, receipts, ..Default::default() })
+                .await
+        }
+        "Retry" | "Discard" => {
+            let (stream, group) = ("a".into(), "g".into());
+            stub.stream(path, v1::IdsRequest { stream, group, ids: vec![1], ..Default::default() })
+                .await
+        }
+        "ConfigureGroup" | "DeleteGroup" | "Claim" | "ListPending" | "ListDead" => {
+            stub.stream(path, v1::GroupRequest { stream: "a".into(), group: "g".into() }).await
+        }
         "ServerReflectionInfo" => stub.stream(path, super::reflection::list_services()).await,
         // The first field is a key, a prefix or a node.
         _ => stub.stream(path, "a".to_owned()).await,
@@ -89,7 +107,7 @@ fn every_method_requires_what_the_table_declares() {
         }
         for (grants, granted, methods) in [
             (json!([]), Permission::Identity, 8),
-            (json!([{"prefix": "a", "allow": ["read", "write"]}]), Permission::Keys, 22),
+            (json!([{"prefix": "a", "allow": ["read", "write"]}]), Permission::Keys, 39),
             (json!([{"allow": ["cluster"]}]), Permission::Verb(Verb::Cluster), 13),
         ] {
             grant(&house, grants).await;

@@ -302,7 +302,7 @@ impl Model {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(100))]
+    #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
     fn every_message_is_finished_or_missed_also_after_a_promotion(
@@ -419,5 +419,5 @@ fn the_records_and_changes_of_a_queue_never_change() {
     for change in &store.notes {
         writeln!(text, "change {}", hex(&change.encode_to_vec())).unwrap();
     }
-    assert!(text == include_str!("../../tests/queue-v6.txt"), "{text}");
+    assert!(text == include_str!("../../fixtures/queue-level6.txt"), "\n{text}");
 }

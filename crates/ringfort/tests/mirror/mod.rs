@@ -3,6 +3,7 @@
 mod clients;
 mod disasters;
 mod histories;
+mod queues;
 mod recoveries;
 mod refusals;
 mod revocations;

@@ -20,6 +20,9 @@ fn needed(path: &str, method: &str) -> Result<&'static str> {
         "auth/token" => "password",
         "/metrics" | "cluster/samples" => "metrics",
         "backup" => "backup",
+        // Its sample is refused before a name is known. The tests of gRPC check the calls that it carries.
+        "streams" if method == "POST" => "identity",
+        "streams/{name}/groups/{group}" if method == "PUT" => "read+write",
         "kv" | "kv/{key}" | "count" | "streams" if matches!(method, "GET" | "HEAD") => "read",
         "watch" | "channels" | "channels/{name}" | "streams/{name}" | "streams/{name}/info"
             if matches!(method, "GET" | "HEAD") =>
@@ -36,7 +39,15 @@ fn needed(path: &str, method: &str) -> Result<&'static str> {
         | "streams/{name}/groups/{group}" => "write",
         "increment/{key}"
         | "streams/{name}/groups/{group}/claim"
-        | "streams/{name}/groups/{group}/ack" => "read+write",
+        | "streams/{name}/settings"
+        | "streams/{name}/trim"
+        | "streams/{name}/groups/{group}/ack"
+        | "streams/{name}/groups/{group}/extend"
+        | "streams/{name}/groups/{group}/release"
+        | "streams/{name}/groups/{group}/retry"
+        | "streams/{name}/groups/{group}/discard"
+        | "streams/{name}/groups/{group}/pending"
+        | "streams/{name}/groups/{group}/dead" => "read+write",
         "cluster"
         | "cluster/overview"
         | "diagnostics"
@@ -69,13 +80,34 @@ pub(crate) fn sample(path: &str, method: &str) -> (String, Value, u16) {
         ("/v1/watch" | "/v1/channels" | "/v1/channels/{name}", "GET") => {
             return (target + "?from=wrong", Value::Null, 400);
         }
-        ("/v1/streams/{name}/info", _) => {
+        (
+            "/v1/streams/{name}/info"
+            | "/v1/streams/{name}/groups/{group}/pending"
+            | "/v1/streams/{name}/groups/{group}/dead",
+            _,
+        ) => {
             return (target.replace("spare", "absent"), Value::Null, 404);
         }
         ("/v1/streams/{name}/groups/{group}/claim", _) => {
             return (target.replace("spare", "absent"), Value::Null, 200);
         }
-        ("/v1/streams/{name}/groups/{group}/ack", _) => (json!({"receipts": ["1-1"]}), 200),
+        (
+            "/v1/streams/{name}/groups/{group}/ack"
+            | "/v1/streams/{name}/groups/{group}/extend"
+            | "/v1/streams/{name}/groups/{group}/release",
+            _,
+        ) => (json!({"receipts": ["1-1"]}), 200),
+        (
+            "/v1/streams/{name}/groups/{group}/retry" | "/v1/streams/{name}/groups/{group}/discard",
+            _,
+        ) => (json!({"ids": [1]}), 200),
+        ("/v1/streams/{name}/groups/{group}" | "/v1/streams/{name}/settings", "PUT") => {
+            (json!({}), 200)
+        }
+        ("/v1/streams/{name}/trim", _) => {
+            return (target.replace("spare", "absent"), json!({"keep": 1}), 404);
+        }
+        ("/v1/streams", "POST") => (json!({}), 415),
         ("/v1/streams/{name}", "GET") => (Value::Null, 200),
         ("/v1/delete", _) => (json!({"prefix": "a"}), 200),
         ("/v1/batch" | "/v1/txn", _) => (json!({"ops": [{"op": "delete", "key": "a"}]}), 200),

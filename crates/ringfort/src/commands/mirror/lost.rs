@@ -90,6 +90,12 @@ impl<'a> File<'a> {
 /// `None`: it is the progress of consumers, or what follows from other lines.
 fn line_of(lost: &Lost) -> Option<Value> {
     let (op, change) = match lost {
+        // Only the delay of an append has an empty state.
+        Lost::Item(delay) | Lost::Change(delay)
+            if delay.kind() == ChangeKind::Parked && delay.value.is_empty() =>
+        {
+            ("delay", delay)
+        }
         Lost::History(shard) => return Some(json!({ "op": "history_gone", "shard": shard })),
         Lost::Item(item) if item.kind() == ChangeKind::Put => ("key", item),
         Lost::Item(item) if item.kind() == ChangeKind::Appended => ("message", item),
@@ -110,7 +116,7 @@ fn line_of(lost: &Lost) -> Option<Value> {
     }
     let number = if change.kind().is_of_stream() { "id" } else { "version" };
     line.extend((*version > 0).then(|| (number.into(), json!(version))));
-    line.extend(due_ms.map(|_| ("expires".into(), json!(true))));
+    line.extend(due_ms.filter(|_| op != "delay").map(|_| ("expires".into(), json!(true))));
     line.extend((!txn.is_empty()).then(|| ("txn".into(), json!(txn))));
     Some(line.into())
 }

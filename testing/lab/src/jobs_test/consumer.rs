@@ -11,9 +11,6 @@ use serde_json::{Value, json};
 use super::nodes::Nodes;
 use super::{GROUP, JOB_BYTES, always_fails, is_slow, number};
 
-const LEASE: Duration = Duration::from_secs(2);
-/// How long a slow job takes. The consumer works on other jobs meanwhile.
-const SLOW: Duration = Duration::from_secs(3);
 const CLAIM_LIMIT: usize = 50;
 
 /// A job that has been claimed, and does not fail.
@@ -23,13 +20,13 @@ struct Running {
     ends: Instant,
 }
 
-/// Consumes jobs until the process is killed.
-pub(super) fn run(mut nodes: Nodes, file: &Path) -> anyhow::Result<()> {
+/// Consumes jobs until the process is killed. While a slow job runs, the consumer works on other jobs.
+pub(super) fn run(mut nodes: Nodes, lease: Duration, file: &Path) -> anyhow::Result<()> {
     let mut file = File::options().create(true).append(true).open(file)?;
     // The predecessor of this process may have been killed in the middle of a write.
     let length = file.metadata()?.len();
     file.set_len(length - length % 8)?;
-    let claim = format!("{GROUP}/claim?limit={CLAIM_LIMIT}&lease={}s&wait=100ms", LEASE.as_secs());
+    let claim = format!("{GROUP}/claim?limit={CLAIM_LIMIT}&lease={}s&wait=100ms", lease.as_secs());
     let (mut running, mut extended) = (Vec::new(), Instant::now());
     loop {
         let (answer, mut failed) = (nodes.call("POST", &claim, &Value::Null)?, Vec::new());
@@ -43,7 +40,7 @@ pub(super) fn run(mut nodes: Nodes, file: &Path) -> anyhow::Result<()> {
                     running.push(Running {
                         id,
                         receipt,
-                        ends: if is_slow(id) { now + SLOW } else { now },
+                        ends: if is_slow(id) { now + lease * 3 / 2 } else { now },
                     });
                 }
             }
@@ -52,9 +49,9 @@ pub(super) fn run(mut nodes: Nodes, file: &Path) -> anyhow::Result<()> {
         file.write_all(&Vec::from_iter(done.iter().flat_map(|job| job.id.to_le_bytes())))?;
         step(&mut nodes, "ack", &json!({ "receipts": receipts(&done) }))?;
         step(&mut nodes, "release", &json!({ "receipts": failed }))?;
-        if extended.elapsed() >= LEASE / 3 {
+        if extended.elapsed() >= lease / 3 {
             extended = Instant::now();
-            let lease = format!("{}s", LEASE.as_secs());
+            let lease = format!("{}s", lease.as_secs());
             let body = json!({ "receipts": receipts(&running), "lease": lease });
             // A job whose lease is lost belongs to another consumer.
             let mut accepted = step(&mut nodes, "extend", &body)?.into_iter();

@@ -23,9 +23,11 @@ use crate::programs::tethered;
 
 const STREAM: &str = "/v1/streams/jobs";
 const GROUP: &str = "/v1/streams/jobs/groups/workers";
+const JOBS: u64 = 1_000_000;
 const CONSUMERS: usize = 8;
 /// A job's value is its id, with leading zeros.
 const JOB_BYTES: usize = 100;
+const LEASE_SECONDS: u64 = 2;
 const APPENDS_PER_BATCH: u64 = 500;
 /// The work has so many parts. A consumer is killed after each part but the last one.
 const PARTS: u64 = 20;
@@ -39,8 +41,11 @@ pub(crate) struct Options {
     #[command(flatten)]
     executable: Executable,
     /// The number of jobs
-    #[arg(long, default_value_t = 1_000_000, value_parser = up_to(10_000_000))]
+    #[arg(long, default_value_t = JOBS, value_parser = up_to(10_000_000))]
     jobs: u64,
+    /// The lease of a job. A slow job takes one and a half leases
+    #[arg(long, default_value_t = LEASE_SECONDS, value_parser = up_to(60))]
+    lease_seconds: u64,
     /// Be one of the test's consumers, and append the ids of completed jobs to this file
     #[arg(long, hide = true, requires = "ports")]
     consume_into: Option<PathBuf>,
@@ -53,7 +58,13 @@ impl Options {
     /// The options of the part `jobs` of the slow tests.
     pub(crate) fn full() -> Self {
         let executable = Executable::default();
-        Self { executable, jobs: 1_000_000, consume_into: None, ports: Vec::new() }
+        Self {
+            executable,
+            jobs: JOBS,
+            lease_seconds: LEASE_SECONDS,
+            consume_into: None,
+            ports: Vec::new(),
+        }
     }
 }
 
@@ -67,7 +78,11 @@ fn is_slow(id: u64) -> bool {
 
 pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
     if let Some(file) = &options.consume_into {
-        return consumer::run(Nodes::new(&options.ports), file);
+        return consumer::run(
+            Nodes::new(&options.ports),
+            Duration::from_secs(options.lease_seconds),
+            file,
+        );
     }
     let launcher = Launcher::new(root, options.executable.resolve(root)?)?;
     let mut cluster = launcher.cluster()?;
@@ -76,7 +91,14 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
     let mut nodes = Nodes::new(&ports);
     nodes.call("PUT", GROUP, &json!({"max_deliveries": 5, "backoff": "100ms"}))?;
     nodes.call("PUT", &format!("{STREAM}/settings"), &json!({"retain": "unacknowledged"}))?;
-    let mut test = Test { launcher: &launcher, nodes, ports: ports.clone(), jobs, bytes_max: 0 };
+    let mut test = Test {
+        launcher: &launcher,
+        nodes,
+        ports: ports.clone(),
+        jobs,
+        lease_seconds: options.lease_seconds,
+        bytes_max: 0,
+    };
     let info = thread::scope(|scope| {
         let producer = scope.spawn(|| produce(Nodes::new(&ports), jobs));
         let info = test.work_off(&mut cluster);
@@ -121,6 +143,7 @@ struct Test<'a> {
     nodes: Nodes,
     ports: Vec<u16>,
     jobs: u64,
+    lease_seconds: u64,
     /// The largest size of the stream that was seen.
     bytes_max: u64,
 }
@@ -180,6 +203,7 @@ impl Test<'_> {
         let ports = Vec::from_iter(ports.map(u16::to_string)).join(",");
         let mut command = tethered(std::env::current_exe()?);
         command.args(["jobs-test", "--ports", &ports, "--consume-into"]).arg(self.file_of(number));
+        command.args(["--lease-seconds", &self.lease_seconds.to_string()]);
         Process::start(command, &self.launcher.directory.file(&format!("consumer{number}.log")))
     }
 

@@ -34,7 +34,7 @@ impl Admin {
         Self {
             groups_wanted: 1 + random.index(GROUPS.len()),
             changes_retention: !random.one_in(4),
-            trims_until: if random.one_in(2) { random.below(length + 1) } else { 0 },
+            trims_until: if random.one_in(2) { random.between(length / 2, length) } else { 0 },
             has_stream: false,
             creating: None,
             listed: (0, Vec::new()),

@@ -179,18 +179,17 @@ fn names_are_hidden_from_those_who_may_not_read_the_streams() {
 }
 
 #[test]
-fn a_node_that_finished_jobs_have_filled_says_so_and_its_remedy_works() {
-    let target = Target::with(|options| options.set("limits.memory_bytes", "96MiB"));
+fn a_node_that_jobs_have_filled_says_so_and_its_remedy_works() {
+    let target = Target::with(|options| options.set("limits.memory_bytes", "80MiB"));
     let (client, job) = (&mut target.server.client(), vec![b'j'; 400_000]);
-    let work = || {
+    append(client, "jobs", b"finished");
+    let receipts = claim(client, "1h");
+    call(client, "POST", "jobs/groups/workers/ack", &receipts);
+    let fill = || {
         let answer = append(client, "jobs", &job);
-        if answer.status == 200 {
-            let receipts = claim(client, "1h");
-            call(client, "POST", "jobs/groups/workers/ack", &receipts);
-        }
         Ok((answer.status == 507).then(|| answer.text()))
     };
-    let refusal = wait_until("the node to be full", TIMEOUT, work).unwrap();
+    let refusal = wait_until("the node to be full", TIMEOUT, fill).unwrap();
     assert!(refusal.contains("streams take") && refusal.contains("stream retain"), "{refusal}");
     let await_text = |command: &[&str], text: &str| {
         let look = || Ok(Some(target.run(command)).filter(|ran| ran.text().contains(text)));
@@ -201,8 +200,9 @@ fn a_node_that_finished_jobs_have_filled_says_so_and_its_remedy_works() {
     assert_eq!(doctor.text().matches("streams take").count(), 1, "{doctor:?}");
 
     assert!(target.run(&["stream", "list"]).exits(0).text().contains("jobs"));
-    target.run(&["stream", "trim", "jobs", "--before", "2"]).exits(0);
     target.run(&["stream", "retain", "jobs", "unacknowledged"]).exits(0);
+    assert_eq!(call(client, "GET", "jobs/info", &Value::Null)["first_id"], 2);
+    target.run(&["stream", "trim", "jobs", "--keep", "1"]).exits(0);
     let accepts = || Ok((append(client, "jobs", &job).status == 200).then_some(()));
     wait_until("the node to accept a job", TIMEOUT, accepts).unwrap();
     let is_quiet =

@@ -254,3 +254,14 @@ fn a_node_that_evicts_may_be_almost_full() {
     };
     assert_eq!(found(evicting), [""; 0]);
 }
+
+#[test]
+fn a_group_is_reported_after_a_long_wait_or_with_dead_messages() {
+    let with = |oldest_waiting_ms, dead| {
+        let group = crate::diagnostics::GroupView { oldest_waiting_ms, dead, ..Default::default() };
+        found(|_, survey| survey.reports[1].queues.groups.push(group))
+    };
+    assert_eq!(with(899_999, 0), [""; 0]);
+    assert_eq!(with(900_000, 0), ["jobs_wait -"]);
+    assert_eq!(with(1, 1), ["dead_messages -"]);
+}

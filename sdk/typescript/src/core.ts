@@ -101,7 +101,7 @@ export class Core implements CallContext, FlightContext {
       );
     }
     const connections = fetch ? { fetch } : nodeFetch(settings, this.closing);
-    this.transport = new Transport(settings.endpoints, connections ?? globalFetch(this.closing));
+    this.transport = new Transport(settings.endpoints, connections ?? globalFetch());
     this.credentials = new Credentials(
       { ...settings, timeoutMs: this.timeoutMs },
       token,

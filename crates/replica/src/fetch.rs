@@ -227,12 +227,18 @@ impl<'a> Fetcher<'a> {
             is_complete |= layout::parse_forget_key(&last).is_none_or(|(time, _)| time > now);
             start = layout::after(&last);
         }
+        let mut messages = BTreeMap::<Bytes, Vec<u64>>::new();
         for record in due {
             if let Some((id, name)) = layout::parse_message_key(&record) {
-                self.preview(group, context, name, |queue| queue.expire(id));
+                messages.entry(record.slice_ref(name)).or_default().push(id);
             }
             let is_session = layout::is_session_key(&record);
             self.key(group, record, is_session);
+        }
+        for (name, ids) in messages {
+            self.preview(group, context, &name, |queue| {
+                ids.iter().try_for_each(|id| queue.expire(*id))
+            });
         }
     }
 }

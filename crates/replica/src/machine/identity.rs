@@ -1,5 +1,7 @@
 //! Identities: a write that was executed before gets its remembered answer.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine};
 use ringfort_request::ChangeKind;
@@ -124,13 +126,14 @@ impl Machine {
             start = layout::after(&last);
         }
         self.next_forget = next;
+        let mut messages = BTreeMap::<Bytes, Vec<u64>>::new();
         for forget_key in due {
             let (_, record_key) = layout::parse_forget_key(&forget_key)
                 .ok_or(MachineError::Malformed("forget key"))?;
             let record_key = forget_key.slice_ref(record_key);
             self.staged.delete(forget_key.clone());
             if let Some((id, name)) = layout::parse_message_key(&record_key) {
-                self.forget_message(engine, id, name)?;
+                messages.entry(record_key.slice_ref(name)).or_default().push(id);
                 continue;
             }
             match layout::is_session_key(&record_key) {
@@ -138,7 +141,7 @@ impl Machine {
                 false => self.forget_record(engine, record_key)?,
             }
         }
-        Ok(())
+        messages.iter().try_for_each(|(name, ids)| self.forget_messages(engine, name, ids))
     }
 }
 

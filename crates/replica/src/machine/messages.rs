@@ -96,14 +96,14 @@ impl Machine {
         self.change_stream(engine, name, |queue| queue.consume(consume))
     }
 
-    /// Removes a message whose deadline has passed.
-    pub(super) fn forget_message(
+    /// Removes messages whose deadline has passed. The stream and its groups are written once for all of them.
+    pub(super) fn forget_messages(
         &mut self,
         engine: &dyn StorageEngine,
-        id: u64,
         name: &[u8],
+        ids: &[u64],
     ) -> Result<(), MachineError> {
-        self.change_stream(engine, name, |queue| queue.expire(id))
+        self.change_stream(engine, name, |queue| ids.iter().try_for_each(|id| queue.expire(*id)))
     }
 
     /// Applies the change of a restore or a mirror.

@@ -184,8 +184,23 @@ impl<B: Keys> Consumer<'_, B> {
     }
 
     /// The answer counts the messages that all steps have removed.
-    pub(crate) async fn trim(&self, trim: Trim, identity: Identity) -> Result<Messages, Refusal> {
-        let mut all = existing(self.step(Bytes::new(), ConsumeStep::Trim(trim), identity).await?)?;
+    pub(crate) async fn trim(
+        &self,
+        mut trim: Trim,
+        identity: Identity,
+    ) -> Result<Messages, Refusal> {
+        let first = Consume { group: Bytes::new(), step: Some(ConsumeStep::Trim(trim)) };
+        let (all, is_repeated) = self.write(first, identity).await?;
+        let mut all = existing(all)?;
+        // Only the first step has the identity. The others must not remove more because messages were appended after that step.
+        trim.before = trim.before.min(all.last_id + 1);
+        if is_repeated && all.more {
+            let now = self.follow(StreamRead::default()).await.map_err(partly)?;
+            all.more = now.generation == all.generation;
+            if trim.keep > 0 {
+                trim.keep = trim.keep.saturating_add(now.last_id.saturating_sub(all.last_id));
+            }
+        }
         while all.more {
             let next = self
                 .step(Bytes::new(), ConsumeStep::Trim(trim), Identity::None)

@@ -4,7 +4,7 @@
 //! Heads come first: puts, deletes and expiry need nothing else. They also tell the sizes of the values
 //! that other operations read, which are then fetched within a budget in bytes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine, Value};
@@ -46,12 +46,23 @@ pub struct Fetcher<'a> {
     values: Vec<(GroupId, Bytes)>,
     /// What the previews of commands on streams have written so far: the head and the length of each record, or its removal.
     written: BTreeMap<Bytes, Option<(Bytes, usize)>>,
+    /// How many versions the previews have taken.
+    versions: u64,
+    /// The streams whose preview has failed halfway. Their written records contradict each other, so they get no further preview.
+    abandoned: BTreeSet<Vec<u8>>,
 }
 
 impl<'a> Fetcher<'a> {
     /// Begins without commands.
     pub fn new(engine: &'a mut dyn StorageEngine) -> Self {
-        Self { engine, missing: None, values: Vec::new(), written: BTreeMap::new() }
+        Self {
+            engine,
+            missing: None,
+            values: Vec::new(),
+            written: BTreeMap::new(),
+            versions: 0,
+            abandoned: BTreeSet::new(),
+        }
     }
 
     /// Begins to read what a put without a condition replaces. Only applying it needs that, so it can be proposed meanwhile.

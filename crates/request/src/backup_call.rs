@@ -98,6 +98,9 @@ pub struct Description {
     /// The nodes whose room is known.
     #[prost(message, repeated, tag = 5)]
     pub nodes: Vec<NodeCapacity>,
+    /// The cluster's active feature level. Ringfort 0.2.0 leaves it 0.
+    #[prost(uint32, tag = 6)]
+    pub feature_level: u32,
 }
 
 /// How much more data a node can store.

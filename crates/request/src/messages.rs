@@ -151,6 +151,9 @@ pub struct Release {
     /// The time before the next delivery. With `None`, the group's backoff applies.
     #[prost(uint64, optional, tag = 2)]
     pub delay_ms: Option<u64>,
+    /// The consumer has not begun the work, so these deliveries do not count.
+    #[prost(bool, tag = 3)]
+    pub is_unstarted: bool,
 }
 
 /// The settings of a consumer group.

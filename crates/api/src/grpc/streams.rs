@@ -297,11 +297,12 @@ fn step_of(method: &str, request: Bytes) -> Result<(Bytes, String, ConsumeStep, 
             (stream, group, ConsumeStep::Extend(extend), idempotency_key)
         }
         "Release" => {
-            let v1::ReleaseRequest { stream, group, receipts, idempotency_key, delay } =
+            let v1::ReleaseRequest { stream, group, receipts, idempotency_key, delay, unstarted } =
                 decode(request)?;
             let release = Release {
                 receipts: streams::receipts(&receipts)?,
                 delay_ms: pause_ms(delay, "delay")?,
+                is_unstarted: unstarted,
             };
             (stream, group, ConsumeStep::Release(release), idempotency_key)
         }

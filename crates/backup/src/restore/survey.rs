@@ -1,6 +1,7 @@
 //! What a restore point needs of a cluster, and whether the cluster has it.
 
 use ringfort_request::{ChangeKind, Description};
+use ringfort_types::FeatureLevel;
 use ringfort_types::limits::KEY_BYTES_MAX;
 
 use super::claims::CALL_BYTES;
@@ -23,6 +24,8 @@ pub(super) struct Needs {
     entry_bytes_max: u64,
     /// The room of the items, without later changes.
     copied_bytes: u64,
+    /// Whether some entries need the feature level of job queues.
+    has_queues: bool,
 }
 
 /// Reads all files, and passes their entries to the local copy.
@@ -38,6 +41,7 @@ pub(super) async fn read(
             let Some(rest) = change.key.strip_prefix(prefix).map(<[u8]>::len) else { continue };
             let (least, most) = needs.rests.unwrap_or((rest, rest));
             needs.rests = Some((least.min(rest), most.max(rest)));
+            needs.has_queues |= change.kind().is_of_queue();
             if matches!(change.kind(), ChangeKind::Put | ChangeKind::Appended) {
                 needs.value_bytes_max = needs.value_bytes_max.max(change.value.len() as u64);
             }
@@ -75,6 +79,11 @@ impl Needs {
             return Err(Error::Usage(format!(
                 "with --into, a key would have {bytes} bytes; keys have 1 to {KEY_BYTES_MAX}"
             )));
+        }
+        if self.has_queues && cluster.feature_level < FeatureLevel::QUEUES.0.into() {
+            return Err(Error::Cluster(
+                "the backup has job queues, which need feature level 6: upgrade all nodes, and run `ringfort cluster upgrade finish` if the upgrade is held".into(),
+            ));
         }
         let value = self.value_bytes_max;
         let call = self.entry_bytes_max + 2 * mapping.range.len() as u64 + CALL_BYTES;

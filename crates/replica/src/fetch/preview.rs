@@ -59,6 +59,12 @@ impl Records for Preview<'_, '_> {
     fn delete(&mut self, key: Bytes) {
         self.fetcher.written.insert(key, None);
     }
+
+    /// A version becomes the generation of a new stream, which must differ from that of every other stream.
+    fn next_version(&mut self) -> u64 {
+        self.fetcher.versions += 1;
+        u64::MAX - self.fetcher.versions
+    }
 }
 
 impl Fetcher<'_> {
@@ -70,9 +76,14 @@ impl Fetcher<'_> {
         name: &[u8],
         change: impl FnOnce(&mut Queue<'_>) -> Result<T, MachineError>,
     ) -> Option<T> {
+        if self.abandoned.contains(name) {
+            return None;
+        }
         let mut records = Preview { fetcher: self, group, may_block: false };
         // A true error is reported when the entry is applied.
-        Queue::change(&mut records, context, name, change).ok()
+        let result = Queue::change(&mut records, context, name, change).ok();
+        self.abandoned.extend(result.is_none().then(|| name.to_vec()));
+        result
     }
 
     /// Adds what an operation on a stream reads.

@@ -28,7 +28,8 @@ impl Queue<'_> {
         let lapsed = pending.iter().filter(|pending| pending.due <= now.0).copied();
         let mut lapsed = Vec::from_iter(lapsed.take(claim.limit as usize + SEARCH_MAX)).into_iter();
         let (mut answer, mut bytes) = (self.answer(), 0);
-        for _ in 0..claim.limit as usize + SEARCH_MAX {
+        let mut steps = claim.limit as usize + SEARCH_MAX;
+        while steps > 0 {
             if answer.items.len() >= claim.limit as usize
                 || bytes >= ANSWER_BYTES
                 || !self.records.may_read_more()
@@ -52,8 +53,10 @@ impl Queue<'_> {
                     (id, deliveries)
                 }
                 Taken::New(id) => (id, 0),
+                // Only `room` limits these, because no message is read for them.
                 Taken::Foreign => continue,
             };
+            steps -= 1;
             let stored = self.message(id)?;
             let record = self.record_mut(group);
             if let Taken::New(_) = taken {
@@ -113,13 +116,12 @@ impl Queue<'_> {
         }
         let plain = self.next_plain(group)?;
         let record = self.record_mut(group);
-        if let Some((turn, id)) = ready.filter(|(_, id)| plain.is_none_or(|plain| *id < plain)) {
+        let start = record.rules().start;
+        if let Some((turn, id)) =
+            ready.filter(|(_, id)| plain.is_none_or(|plain| (start..plain).contains(id)))
+        {
             record.turn = turn;
-            return Ok(Some(if id < record.rules().start {
-                Taken::Foreign
-            } else {
-                Taken::New(id)
-            }));
+            return Ok(Some(if id < start { Taken::Foreign } else { Taken::New(id) }));
         }
         record.cursor = plain.unwrap_or(record.cursor);
         Ok(plain.map(Taken::New))

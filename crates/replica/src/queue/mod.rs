@@ -59,9 +59,7 @@ pub(crate) trait Records {
     fn put(&mut self, key: Bytes, head: Bytes, body: Bytes);
     fn delete(&mut self, key: Bytes);
 
-    fn next_version(&mut self) -> u64 {
-        u64::MAX
-    }
+    fn next_version(&mut self) -> u64;
 
     /// Whether the entry may read another value.
     fn may_read_more(&self) -> bool {

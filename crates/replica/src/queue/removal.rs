@@ -35,7 +35,10 @@ impl Queue<'_> {
 
     /// Removes at most 1,000 of the oldest messages.
     pub(super) fn trim(&mut self, Trim { before, keep }: Trim) -> Result<Messages, MachineError> {
-        let (count, mut steps) = (self.stream.count, 0..MESSAGES_MAX);
+        // Each group may have parked each message.
+        let groups = if self.stream.is_queue { self.stream.groups.len() } else { 0 };
+        let (count, mut steps) =
+            (self.stream.count, 0..MESSAGES_MAX as usize / groups.div_ceil(4).max(1));
         let more = loop {
             let Some(id) =
                 self.stored_after(0)?.filter(|id| *id < before && self.stream.count > keep)
@@ -150,7 +153,12 @@ impl Queue<'_> {
         }
         let (delay, mut is_missed) = (self.parked(None, id)?, false);
         for group in self.all_groups()? {
-            if self.record(group).is_before(id, delay) {
+            let record = self.record(group);
+            if let Some(position) =
+                record.position(id).filter(|at| self.has_died(group, &record.pending[*at]))
+            {
+                self.record_mut(group).pending.remove(position);
+            } else if record.is_before(id, delay) {
                 self.record_mut(group).pass();
             } else if self.unpark(group, id)?.is_none() {
                 continue;

@@ -23,7 +23,10 @@ impl Queue<'_> {
 
     /// The state of a group that need not exist yet, with [`Messages::more`] set if a claim has something to do.
     pub(crate) fn claimable(&mut self, name: &Bytes) -> Result<Messages, MachineError> {
-        let group = self.group(name)?.unwrap_or_else(|| {
+        let known = self.group(name)?;
+        // Retention waits only for groups that exist, so a consumer has to create its group before any message arrives.
+        let must_create = known.is_none() && self.stream.removes_finished;
+        let group = known.unwrap_or_else(|| {
             self.groups.push(OpenGroup {
                 name: name.clone(),
                 record: Group::default(),
@@ -32,7 +35,8 @@ impl Queue<'_> {
             self.groups.len() - 1
         });
         let pending = &self.record(group).pending;
-        let more = pending.iter().any(|pending| pending.due <= self.at.now.0)
+        let more = must_create
+            || pending.iter().any(|pending| pending.due <= self.at.now.0)
             || pending.len() < MESSAGES_MAX as usize
                 && (self.next_plain(group)?.is_some()
                     || self.first_due(Some(group))?.is_some()
@@ -94,7 +98,7 @@ impl Queue<'_> {
     }
 
     /// Whether the lease of a message's last delivery has ended.
-    fn has_died(&self, group: usize, pending: &Pending) -> bool {
+    pub(super) fn has_died(&self, group: usize, pending: &Pending) -> bool {
         pending.due <= self.at.now.0 && self.record(group).rules().is_dead_after(pending.deliveries)
     }
 

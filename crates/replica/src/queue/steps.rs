@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ringfort_request::{
-    ChangeKind, Consume, ConsumeStep, GroupSettings, MESSAGES_MAX, Messages, Receipt,
+    ChangeKind, Consume, ConsumeStep, GroupSettings, MESSAGES_MAX, Messages, Receipt, Release,
 };
 use ringfort_types::FeatureLevel;
 use ringfort_types::limits::VERSION_MAX;
@@ -28,7 +28,7 @@ impl Queue<'_> {
             }
             Some(ConsumeStep::Release(release)) => {
                 self.with_each(name, &release.receipts, |queue, group, receipt| {
-                    queue.release(group, receipt, release.delay_ms)
+                    queue.release(group, receipt, release)
                 })?
             }
             Some(ConsumeStep::Retry(retry)) => self.with_each(name, &retry.ids, Self::retry)?,
@@ -121,16 +121,17 @@ impl Queue<'_> {
         &mut self,
         group: usize,
         receipt: Receipt,
-        delay_ms: Option<u64>,
+        release: &Release,
     ) -> Result<bool, MachineError> {
         let Some(position) = self.delivery(group, receipt) else { return Ok(false) };
-        let failed = self.record_mut(group).pending.remove(position);
-        let due = match delay_ms
-            .unwrap_or_else(|| self.record(group).rules().backoff_after(failed.deliveries))
-        {
-            0 => self.at.now.0,
-            delay_ms => self.at.after(delay_ms),
-        };
+        let mut failed = self.record_mut(group).pending.remove(position);
+        failed.deliveries = failed.deliveries.saturating_sub(release.is_unstarted.into());
+        let backoff_ms = self.record(group).rules().backoff_after(failed.deliveries);
+        let due =
+            match release.delay_ms.unwrap_or(if release.is_unstarted { 0 } else { backoff_ms }) {
+                0 => self.at.now.0,
+                delay_ms => self.at.after(delay_ms),
+            };
         self.give_back(group, failed, due).map(|()| true)
     }
 

@@ -95,7 +95,15 @@ impl Store {
     }
 
     fn release(&mut self, group: &'static str, receipts: Vec<Receipt>, delay_ms: u64) -> Vec<bool> {
-        self.step(group, ConsumeStep::Release(Release { receipts, delay_ms: Some(delay_ms) })).found
+        self.step(
+            group,
+            ConsumeStep::Release(Release {
+                is_unstarted: false,
+                receipts,
+                delay_ms: Some(delay_ms),
+            }),
+        )
+        .found
     }
 
     fn info(&mut self) -> Messages {
@@ -358,6 +366,41 @@ fn a_claim_reads_few_records_behind_many_delayed_waiting_dead_and_expired_messag
     assert!(store.reads - reads < 150, "{}", store.reads - reads);
     let GroupInfo { backlog, pending, waiting, dead, missed, .. } = store.info().groups[0];
     assert_eq!([backlog, pending, waiting, dead, missed], [3000, 2, 3000, 3000, 3000]);
+}
+
+#[test]
+fn a_group_that_starts_at_the_end_is_not_held_up_by_earlier_delayed_messages() {
+    let mut store = Store { now: 1, ..Store::default() };
+    (0..1500).for_each(|_| _ = store.append(1));
+    store.step(
+        "g",
+        ConsumeStep::Configure(GroupSettings {
+            start: GroupSettings::END,
+            ..GroupSettings::default()
+        }),
+    );
+    let (plain, delayed) = (store.append(0), store.append(5));
+    store.now += 10;
+    let claimed =
+        Vec::from_iter((0..3).flat_map(|_| store.claim("g", 1, 1000)).map(|receipt| receipt.id));
+    assert_eq!(claimed, [plain, delayed]);
+}
+
+#[test]
+fn an_unstarted_delivery_does_not_count_and_a_trimmed_dead_message_is_missed_at_once() {
+    let mut store = Store { now: 1, ..Store::default() };
+    store.append(0);
+    store.step(
+        "g",
+        ConsumeStep::Configure(GroupSettings { start: 0, max_deliveries: 1, backoff_ms: 99 }),
+    );
+    let receipts = store.claim("g", 1, 1);
+    store.step("g", ConsumeStep::Release(Release { receipts, delay_ms: None, is_unstarted: true }));
+    assert_eq!(store.claim("g", 1, 1).len(), 1);
+    store.now += 10;
+    assert_eq!(store.dead("g"), [1]);
+    store.step("", ConsumeStep::Trim(Trim { before: 2, keep: 0 }));
+    assert_eq!((store.dead("g").len(), store.info().groups[0].missed), (0, 1));
 }
 
 #[test]

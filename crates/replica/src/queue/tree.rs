@@ -213,7 +213,7 @@ impl Pages<'_> {
             .range_from(set.as_ref(), first.saturating_sub(1))?
             .filter(|other| other.0 <= last + 1)
         {
-            self.remove(set, (other.1, 0))?;
+            self.remove_range(set, other.1)?;
             (first, last) = (first.min(other.0), last.max(other.1));
         }
         self.insert(set, (last, 0), first)
@@ -239,8 +239,16 @@ impl Pages<'_> {
         id: u64,
     ) -> Result<(), MachineError> {
         while let Some((_, last)) = self.range_from(set.as_ref(), 0)?.filter(|range| range.1 < id) {
-            self.remove(set, (last, 0))?;
+            self.remove_range(set, last)?;
         }
         Ok(())
+    }
+
+    /// Fails if a damaged tree keeps the range, because the caller would then find the range again and again.
+    fn remove_range(&mut self, set: &mut Option<Tree>, last: u64) -> Result<(), MachineError> {
+        let before = self.range_from(set.as_ref(), last)?.map(|range| range.1);
+        self.remove(set, (last, 0))?;
+        let after = self.range_from(set.as_ref(), last)?.map(|range| range.1);
+        if before == Some(last) && after != before { Ok(()) } else { Err(MALFORMED) }
     }
 }

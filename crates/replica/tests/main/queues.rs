@@ -30,7 +30,7 @@ fn the_bytes_of_the_commands_of_queues_never_change() {
             }),
         ),
         ("g", ConsumeStep::Extend(Extend { receipts: receipts.clone(), lease_ms: 5 })),
-        ("g", ConsumeStep::Release(Release { receipts, delay_ms: Some(0) })),
+        ("g", ConsumeStep::Release(Release { is_unstarted: false, receipts, delay_ms: Some(0) })),
         ("g", ConsumeStep::Retry(ids.clone())),
         ("g", ConsumeStep::Discard(ids)),
         ("", ConsumeStep::Trim(Trim { before: 6, keep: 7 })),

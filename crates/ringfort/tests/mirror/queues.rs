@@ -4,7 +4,7 @@ use ringfort_testkit::http::Request;
 use serde_json::{Value, json};
 
 use super::support::Pair;
-use crate::backup::support::{Shell, single};
+use crate::backup::support::{Shell, cluster, single};
 
 /// Leaves a stream with one dead, one waiting, one pending, one delayed and one new message. One message is missed, and one is finished.
 fn fill(shell: &Shell<'_>, name: &str) {
@@ -61,6 +61,13 @@ fn the_first_backup_with_a_queue_is_restored() {
     let shell = Shell::new(home.path(), nodes.ports());
     shell.ok("backup restore f/queue-v1.rfb");
     check(&shell, "jobs");
+
+    let held = cluster(1, |_, options| options.set("cluster.hold_upgrade", "true"));
+    let shell = Shell::new(home.path(), held.ports());
+    shell.ok("kv put kept 1");
+    shell.run("backup restore f/queue-v1.rfb --replace --yes").exits(3).says("feature level 6");
+    assert_eq!(shell.ok("kv get kept").text(), "1");
+    assert_eq!(shell.post("/v1/streams/jobs?delay=1s", &json!({})).status, 409);
 }
 
 #[test]

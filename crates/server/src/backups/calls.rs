@@ -130,6 +130,7 @@ async fn describe(host: &Host, origin: Origin) -> Result<Description, Refusal> {
         value_bytes_max: limits.value_bytes_max as u64,
         request_bytes_max: limits.request_bytes_max as u64,
         nodes: map.members().filter_map(capacity).collect(),
+        feature_level: map.settings().feature_level.0.into(),
     })
 }
 

@@ -144,6 +144,45 @@ fn expired_jobs_are_counted_and_skipped_and_long_streams_are_swept_and_trimmed()
 }
 
 #[test]
+fn a_repeated_trim_spares_later_jobs_and_an_idle_consumer_holds_its_jobs_back_from_retention()
+-> Result<()> {
+    let server = ServerOptions::new().start()?;
+    let mut jobs = Jobs(server.client().with_timeout(TIMEOUT));
+    jobs.send("PUT", "settings", json!({"retain": "unacknowledged"}))?;
+    assert_eq!((jobs.claim("")?, jobs.counts()?), (json!({"items": []}), json!([0, 0, 0, 0, 0])));
+    for keep in [0, 3] {
+        let mut keyed = Jobs(
+            server
+                .client()
+                .with_timeout(TIMEOUT)
+                .with_header("Idempotency-Key", &format!("keep{keep}")),
+        );
+        (0..2).try_for_each(|_| jobs.append(600, json!({})))?;
+        keyed.send("POST", "trim", json!({ "keep": keep }))?;
+        jobs.append(5, json!({}))?;
+        keyed.send("POST", "trim", json!({ "keep": keep }))?;
+        assert_eq!(jobs.get("/info")?["messages"], keep + 5);
+    }
+    Ok(())
+}
+
+#[test]
+fn one_entry_creates_two_streams_with_large_indexes_on_disk() -> Result<()> {
+    let server =
+        ServerOptions::new().set("cluster.shards", "1").set("storage.engine", "lsm").start()?;
+    let append =
+        |key: &str, delay: &str| json!({"op": "append", "key": key, "value": "", "delay": delay});
+    let mut ops =
+        Vec::from_iter((0..50).flat_map(|_| [append("jobs", "1h"), append("jobs", "0s")]));
+    ops.extend(vec![append("other", "1h"); 100]);
+    ops.push(append("jobs", "1h"));
+    let mut jobs = Jobs(server.client().with_timeout(TIMEOUT));
+    send(&mut jobs.0, "POST", "/v1/batch", &json!({ "ops": ops }))?;
+    assert_eq!(jobs.get("/info")?["delayed"], 51);
+    Ok(())
+}
+
+#[test]
 fn malformed_requests_are_refused_with_their_cause() -> Result<()> {
     let server = ServerOptions::new().start()?;
     let mut jobs = Jobs(server.client().with_timeout(TIMEOUT));

@@ -1302,6 +1302,9 @@ pub struct ReleaseRequest {
     /// Not set: the backoff of the group.
     #[prost(message, optional, tag = "5")]
     pub delay: ::core::option::Option<::prost_types::Duration>,
+    /// The consumer has not begun the work. The deliveries then do not count towards `max_deliveries`, and have no backoff.
+    #[prost(bool, tag = "6")]
+    pub unstarted: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IdsRequest {

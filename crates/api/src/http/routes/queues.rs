@@ -41,6 +41,7 @@ pub(super) enum Change {
 struct Members<'a> {
     receipts: Option<Vec<String>>,
     ids: Option<Vec<u64>>,
+    unstarted: Option<bool>,
     #[serde(borrow)]
     lease: Option<Member<'a>>,
     #[serde(borrow)]
@@ -65,6 +66,7 @@ impl Members<'_> {
         let members = [
             ("receipts", self.receipts.is_some()),
             ("ids", self.ids.is_some()),
+            ("unstarted", self.unstarted.is_some()),
             ("lease", self.lease.is_some()),
             ("delay", self.delay.is_some()),
             ("start", self.start.is_some()),
@@ -99,6 +101,7 @@ impl Members<'_> {
             GroupStep::Release => ConsumeStep::Release(Release {
                 receipts: receipts()?,
                 delay_ms: pause_ms(self.delay.take(), "delay")?,
+                is_unstarted: self.unstarted.take().unwrap_or(false),
             }),
             GroupStep::Retry => ConsumeStep::Retry(ids()?),
             GroupStep::Discard => ConsumeStep::Discard(ids()?),

@@ -38,13 +38,21 @@ impl Worker {
             3 | 4 => {
                 let delay_ms = [None, Some(0), Some(random.between(1, 2_000))][random.index(3)];
                 let receipts = Vec::from_iter(self.held.pop());
-                return Some(ConsumeStep::Release(Release { receipts, delay_ms }));
+                return Some(ConsumeStep::Release(Release {
+                    is_unstarted: false,
+                    receipts,
+                    delay_ms,
+                }));
             }
             _ => {}
         }
         let receipts = Vec::from_iter(self.held.extract_if(.., succeeds));
         Some(if receipts.is_empty() {
-            ConsumeStep::Release(Release { receipts: self.held.split_off(0), delay_ms: None })
+            ConsumeStep::Release(Release {
+                is_unstarted: false,
+                receipts: self.held.split_off(0),
+                delay_ms: None,
+            })
         } else {
             ConsumeStep::Ack(Ack { receipts })
         })

@@ -37,6 +37,7 @@ pub(super) struct Site<'a> {
 pub(super) fn description(origin: Origin, shards: u32) -> Bytes {
     let (value_bytes_max, request_bytes_max) = (REQUEST_BYTES_MAX, REQUEST_BYTES_MAX);
     let description = Description {
+        feature_level: ringfort_types::FeatureLevel::NEWEST.0.into(),
         origin,
         shards,
         value_bytes_max,

@@ -83,7 +83,11 @@ async fn consume(world: &World, site: usize, group: &'static str) -> Result<Mess
     let step = match world.below(5) {
         _ if receipts.is_empty() || world.is_paused.get() => return Ok(claimed),
         0 => return Ok(claimed),
-        1 | 2 => ConsumeStep::Release(Release { receipts, delay_ms: choose_delay(world) }),
+        1 | 2 => ConsumeStep::Release(Release {
+            is_unstarted: false,
+            receipts,
+            delay_ms: choose_delay(world),
+        }),
         _ => ConsumeStep::Ack(Ack { receipts }),
     };
     execute(world, site, group, Some(step)).await.map(|_| claimed)

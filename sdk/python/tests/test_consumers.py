@@ -194,7 +194,8 @@ def test_missed_messages_are_reported_when_they_rise_and_a_stop_returns_unbegun_
     offer(server)
     server.routes["claim"] = lambda _: (200, claims.pop(0))
     stream.consume("g", fail, on_warning=warn)
-    assert (totals, sent(server, "release")) == ([2, 3], [{"receipts": ["r1"], "delay": "0s"}])
+    assert totals == [2, 3]
+    assert sent(server, "release") == [{"receipts": ["r1"], "delay": "0s", "unstarted": True}]
 
 
 def test_a_delivery_can_be_passed_to_another_process() -> None:

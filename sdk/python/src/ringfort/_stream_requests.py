@@ -96,6 +96,11 @@ def release(route: Route, receipts: Sequence[str], delay: float | None) -> Reque
     return _each(route, "/release", "receipts", receipts, members)
 
 
+def release_unstarted(route: Route, receipts: Sequence[str]) -> Request[list[bool]]:
+    """Gives back messages that no handler has seen. Their deliveries do not count."""
+    return _each(route, "/release", "receipts", receipts, {"delay": "0s", "unstarted": True})
+
+
 def retry(route: Route, ids: Sequence[int]) -> Request[list[bool]]:
     return _each(route, "/retry", "ids", ids, {})
 

@@ -13,6 +13,7 @@ from ringfort._engine.consumers.leases import ClaimedJob, Leases, Terms, lacks_r
 from ringfort._engine.engine import Engine
 from ringfort._engine.scope import Scope
 from ringfort._options import Tally
+from ringfort._wire import Request
 from ringfort.errors import ClosedError, RingfortError, TransientError
 
 _WAIT = 10
@@ -66,7 +67,9 @@ class Consumer:
         if has_succeeded:
             await self._acknowledge(job)
         elif job.backoff is not None and job.cancellation != "lease_lost":
-            await self._release([job], None if job.backoff else self._default_backoff(job))
+            delay = None if job.backoff else self._default_backoff(job)
+            receipts = [job.delivery.receipt]
+            await self._release(_stream_requests.release(self._terms.route, receipts, delay))
         self._free += 1
 
     async def stop(self) -> None:
@@ -138,11 +141,10 @@ class Consumer:
         for job in jobs:
             self._leases.drop(job)
         if jobs:
-            await self._release(jobs, 0)
+            receipts = [job.delivery.receipt for job in jobs]
+            await self._release(_stream_requests.release_unstarted(self._terms.route, receipts))
 
-    async def _release(self, jobs: list[ClaimedJob], delay: float | None) -> None:
-        receipts = [job.delivery.receipt for job in jobs]
-        request = _stream_requests.release(self._terms.route, receipts, delay)
+    async def _release(self, request: Request[list[bool]]) -> None:
         try:
             await self._engine.send(request, self._terms.options)
         except RingfortError as error:

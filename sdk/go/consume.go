@@ -122,7 +122,8 @@ func (c *consumer) run(ctx context.Context) error {
 			<-c.slots
 		}
 		if c.isStopping(claiming) && claimed.BackoffMs != nil {
-			c.giveBack(ctx, new(time.Duration), claimed.Deliveries...)
+			// These deliveries do not count towards the group's limit.
+			c.giveBack(ctx, map[string]any{"delay": "0s", "unstarted": true}, claimed.Deliveries...)
 			break
 		}
 		for _, delivery := range claimed.Deliveries {
@@ -206,18 +207,14 @@ func (c *consumer) fail(err error) {
 	c.stopClaims()
 }
 
-// giveBack releases messages; a nil delay stands for the group's backoff. If that fails, their leases end by themselves.
-func (c *consumer) giveBack(ctx context.Context, delay *time.Duration, deliveries ...Delivery) {
+// giveBack releases messages with these members of the request. If that fails, their leases end by themselves.
+func (c *consumer) giveBack(ctx context.Context, body map[string]any, deliveries ...Delivery) {
 	receipts := make([]string, len(deliveries))
 	for i, delivery := range deliveries {
 		receipts[i] = delivery.Receipt
 	}
-	var err error
-	if ctx = context.WithoutCancel(ctx); delay == nil {
-		_, err = c.stream.Release(ctx, c.group, receipts...)
-	} else {
-		_, err = c.stream.ReleaseAfter(ctx, c.group, *delay, receipts...)
-	}
+	body["receipts"] = receipts
+	err := c.stream.decide(context.WithoutCancel(ctx), c.group, "release", body, len(receipts), ErrPreconditionFailed).err
 	if err != nil && !lacksRoute(err) && codeOf(err) != ErrCancelled {
 		for _, delivery := range deliveries {
 			c.warn(Warning{Kind: WarningReleaseFailed, Delivery: delivery, Err: err})

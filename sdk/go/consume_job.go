@@ -40,7 +40,11 @@ func (j *job) run(ctx context.Context) error {
 		fatal = err
 	}
 	if j.canRelease() && j.interruption != WarningLeaseLost {
-		c.giveBack(ctx, j.retryDelay(ctx, err), j.delivery)
+		body := map[string]any{}
+		if delay := j.retryDelay(ctx, err); delay != nil {
+			body["delay"] = milliseconds(*delay)
+		}
+		c.giveBack(ctx, body, j.delivery)
 	}
 	return fatal
 }

@@ -117,7 +117,10 @@ func TestAJobThatIsInterruptedOrNotBegunIsGivenBackAtOnce(t *testing.T) {
 			return ctx.Err()
 		})
 		next().claimed(members, 1)
-		next().is(t, "release", `"delay":"0s"`).results(applied)
+		release := next().is(t, "release", `"delay":"0s"`)
+		if release.results(applied); strings.Contains(release.body, `"unstarted":true`) == (members == canExtend) {
+			t.Errorf("after a claim with %s, the release is %s", members, release.body)
+		}
 		if err := within(t, ended); !errors.Is(err, context.Canceled) {
 			t.Errorf("the loop has ended with %v", err)
 		}

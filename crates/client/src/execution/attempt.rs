@@ -168,11 +168,11 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// A server answers before the attempt's time ends. If it has not, a NAT or a firewall may have dropped the idle connections too, so
-    /// the next attempt takes a new connection.
+    /// A server answers before the attempt's time ends. If it has not, a NAT or a firewall may have dropped the unused connections too,
+    /// so the next attempt must not take those.
     fn timed_out(&self, sent: bool) -> Failure {
         if sent {
-            self.pool.close_idle();
+            self.pool.close_unused();
         }
         Failure::TimedOut { after: self.bounds.timeout, sent }
     }

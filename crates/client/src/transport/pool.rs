@@ -12,6 +12,7 @@
 use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
@@ -31,6 +32,8 @@ use crate::transport::stream::Stream;
 
 /// The maximum number of idle connections. Others are closed after their response.
 const IDLE_MAX: usize = 1024;
+/// A connection that has carried a response within this time is known to work.
+const IN_USE: Duration = Duration::from_millis(500);
 
 /// A connection that can carry one request at a time.
 pub(crate) struct Connection {
@@ -121,6 +124,13 @@ impl Pool {
         self.lock().retain(|idle| self.is_usable(idle));
         self.http2.close_expired();
         self.pipes.close_expired();
+    }
+
+    /// Closes the idle connections that have not been used just now. Those in use stay, so timeouts under load cause no storm of connections.
+    /// A pipe notices its own silence.
+    pub(crate) fn close_unused(&self) {
+        self.lock().retain(|idle| idle.since.elapsed() < IN_USE);
+        self.http2.close_unused(IN_USE);
     }
 
     /// Closes all idle connections.

@@ -95,6 +95,11 @@ impl Connections {
         });
     }
 
+    /// Gives up the connections that have had no call for this long.
+    pub(crate) fn close_unused(&self, time: Duration) {
+        self.lock().entries.retain(|entry| entry.calls > 0 || entry.progressed.elapsed() < time);
+    }
+
     /// Gives up all connections. Their calls continue.
     pub(crate) fn close_all(&self) {
         self.lock().entries.clear();

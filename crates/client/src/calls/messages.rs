@@ -123,6 +123,8 @@ pub(crate) enum Step {
     Extend(Duration),
     /// With the delay. `None`: the group's backoff.
     Release(Option<Duration>),
+    /// A release without a delay of messages whose work has not begun. Their deliveries do not count.
+    ReleaseUnstarted,
 }
 
 impl Step {
@@ -131,10 +133,14 @@ impl Step {
             Self::Ack => ("/ack", None),
             Self::Extend(lease) => ("/extend", Some(("lease", lease))),
             Self::Release(delay) => ("/release", delay.map(|delay| ("delay", delay))),
+            Self::ReleaseUnstarted => ("/release", Some(("delay", Duration::ZERO))),
         };
         let mut body = serde_json::json!({ "receipts": receipts });
         if let Some((name, time)) = time {
             body[name] = format_duration(time).into();
+        }
+        if self == Self::ReleaseUnstarted {
+            body["unstarted"] = true.into();
         }
         Route::of_group(Method::POST, group, rest).with(body)
     }

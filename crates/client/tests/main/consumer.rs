@@ -1,12 +1,12 @@
 //! The requests of a consumer, against scripted servers. The tests of `ringfort stream consume` have real nodes.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ringfort_client::{Delivery, Error};
 use ringfort_types::Key;
 
-use crate::fake::{Act, Fake};
+use crate::fake::{Act, Fake, Seen};
 
 const TWO_JOBS: &str = r#"{"backoff_ms":0,"missed":4,"items":[{"id":1,"value":"","receipt":"a","deliveries":3},
     {"id":2,"value":"","receipt":"b","deliveries":3}]}"#;
@@ -66,4 +66,24 @@ async fn the_error_of_a_handler_ends_the_consumer_after_the_other_handlers() {
     assert_eq!(consumer.run(handler).await.unwrap_err().to_string(), "broken");
     let seen = fake.seen();
     assert!(seen[1].line().contains("/release") && seen[2].line().contains("/ack"), "{seen:?}");
+}
+
+/// The stop comes when the server has the claim.
+#[tokio::test]
+async fn jobs_that_arrive_after_the_stop_are_given_back_unstarted() {
+    let (claimed, mut stop) = tokio::sync::mpsc::channel(1);
+    let respond = move |request: &Seen| match request.line().contains("/claim") {
+        true => claimed.try_send(()).ok().map(|()| Act::Answer(200, "", TWO_JOBS)),
+        false => Some(ACCEPTED),
+    };
+    let fake = Fake::responding(Arc::new(respond), None).await;
+    let client = fake.client();
+    let consumer = client.stream(&Key::new("s").unwrap()).consumer("g").concurrency(2);
+    let handler = |job: Delivery| -> std::future::Ready<Result<bool, Error>> { panic!("{job:?}") };
+    consumer.run_until(async { stop.recv().await.unwrap() }, handler).await.unwrap();
+    let body: serde_json::Value = serde_json::from_slice(&fake.seen()[1].body).unwrap();
+    assert_eq!(
+        body,
+        serde_json::json!({"receipts": ["a", "b"], "delay": "0ms", "unstarted": true})
+    );
 }

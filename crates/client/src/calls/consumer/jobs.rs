@@ -185,7 +185,7 @@ impl Jobs {
             for Delivery { message, receipt, .. } in items.into_iter().filter(|_| backoff.is_some())
             {
                 let job = Job { id: message.id, receipt, is_in_doubt: false };
-                self.finished.push((Step::Release(Some(Duration::ZERO)), job));
+                self.finished.push((Step::ReleaseUnstarted, job));
             }
             return Ok(Vec::new());
         }

@@ -223,7 +223,7 @@ impl<'a> Consumer<'a> {
         let texts: Vec<_> = receipts.jobs.iter().map(|job| job.receipt.as_str()).collect();
         let timeout_max = match receipts.step {
             Step::Extend(lease) => EXTENSION_TIMEOUT_MIN.max(lease / 3),
-            Step::Ack | Step::Release(_) => Duration::MAX,
+            Step::Ack | Step::Release(_) | Step::ReleaseUnstarted => Duration::MAX,
         };
         let route = Route { timeout_max, ..receipts.step.route(&self.group, &texts) };
         Box::pin(async move {

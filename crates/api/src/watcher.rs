@@ -129,19 +129,50 @@ impl Watcher {
 }
 
 /// Counts the changes of a batch towards the budget. Small changes never wait, so that stalled readers of large values do not delay them.
+///
+/// The large values are counted together. A watch that kept some of them while it waited for the others could wait for itself.
 async fn hold(budget: &Budget, batch: &mut WatchBatch) -> Reservation {
-    let mut small_bytes = 0;
-    for change in &mut batch.changes {
-        if change.value.len() < COUNTED_BYTES_MIN {
-            small_bytes += change.bytes();
-            continue;
+    let (large, small): (Vec<_>, Vec<_>) =
+        batch.changes.iter_mut().partition(|change| change.value.len() >= COUNTED_BYTES_MIN);
+    let values = loop {
+        let mut values = Vec::from_iter(large.iter().map(|change| change.value.clone()));
+        if budget.hold(&mut values, 0).is_ok() {
+            break values;
         }
+        // A failed attempt may have taken shared copies, which count.
+        drop(values);
+        budget.until_free(large.iter().map(|change| change.value.len()).sum()).await;
+    };
+    for (change, value) in large.into_iter().zip(values) {
         let change = Arc::make_mut(change);
-        while budget.hold([&mut change.value], 0).is_err() {
-            budget.until_free(change.value.len()).await;
-        }
-        // The key may be a slice of the copy that the shared value has replaced.
-        change.key = Bytes::copy_from_slice(&change.key);
+        // The key may be a slice of the copy that the shared value replaces.
+        (change.key, change.value) = (Bytes::copy_from_slice(&change.key), value);
     }
-    budget.reserve_anyway(small_bytes)
+    budget.reserve_anyway(small.iter().map(|change| change.bytes()).sum())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::Waker;
+
+    use super::*;
+
+    #[test]
+    fn a_watch_holds_nothing_while_it_waits_for_the_budget() {
+        let values = [Bytes::from(vec![1; 20_000]), Bytes::from(vec![2; 1_040_000])];
+        let mut batch = WatchBatch { changes: vec![Arc::default(); 2], ..WatchBatch::default() };
+        for (change, value) in batch.changes.iter_mut().zip(&values) {
+            Arc::make_mut(change).value = value.clone();
+        }
+        let budget = Budget::new(1 << 20);
+        let other_reader = budget.share(values[0].clone()).unwrap();
+        let mut context = std::task::Context::from_waker(Waker::noop());
+        let mut held = pin!(hold(&budget, &mut batch));
+        assert!(held.as_mut().poll(&mut context).is_pending());
+        drop(other_reader);
+        assert_eq!(budget.bytes(), 0);
+        assert!(held.as_mut().poll(&mut context).is_ready());
+        assert_eq!(budget.bytes(), 1_060_000);
+    }
 }

@@ -3,7 +3,7 @@
 
 use ringfort_log::Headroom;
 use ringfort_proto::peer::{self, Channel, Frame};
-use ringfort_raft::{Body, Message};
+use ringfort_raft::{Body, Message, ReportedLoss};
 use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId};
 
 use super::Worker;
@@ -64,6 +64,9 @@ impl<W> Worker<W> {
         if is_full && has_payload(&message) || !self.fit_into_memory(group, &mut message) {
             return;
         }
+        if self.would_pad_full_log(group, &message) {
+            return;
+        }
         if let Body::AppendAck { index } = message.body {
             self.outbox.handle_ack(group, message.from, index);
         }
@@ -72,6 +75,19 @@ impl<W> Worker<W> {
             open.replica.handle_message(now, message);
             self.replicas.mark_dirty(group);
         }
+    }
+
+    /// Whether a message asks for empty entries while the log of one of the shard's nodes is full. A full log accepts empty entries, so
+    /// they would take what is left of it. The follower asks again after each heartbeat.
+    fn would_pad_full_log(&self, group: GroupId, message: &Message) -> bool {
+        let Body::AppendReject { previous, lost: ReportedLoss::Entries, .. } = message.body else {
+            return false;
+        };
+        let Ok(open) = self.replicas.get(group) else { return false };
+        let members = open.replica.configuration().members();
+        let is_full = self.disk.is_exhausted()
+            || members.iter().any(|member| self.disk.rooms.has_full_log(member.node()));
+        is_full && group != GroupId::CATALOG && previous > open.replica.status().raft.last
     }
 
     /// Takes back a frame that no connection accepted: the node has received nothing of it.

@@ -348,13 +348,19 @@ impl<W> Worker<W> {
                 return Err(refused(kind, code, detail));
             }
             if let Some(full) = full {
-                if self.disk.can_overwrite(configuration, growth) {
+                let (node, level) = (self.config.node, self.replicas.settings.levels.active);
+                let may_draw = self.disk.can_overwrite(node, group, configuration, growth, level)
+                    && replica.is_small_overwrite(engine, operations);
+                if may_draw {
                     let (reserves, workers) = (&self.disk.reserves, self.config.workers);
                     overwrite = reserves.for_overwrite((replica, engine), command, growth, workers);
                 }
                 if overwrite.is_none() {
                     self.disk.refuse(now, growth, full);
-                    let detail = self.full_detail(full, group, growth);
+                    let mut detail = self.full_detail(full, group, growth);
+                    if may_draw {
+                        detail += "; this write does not grow the data, but its share of the reserve for small overwrites is used up";
+                    }
                     return Err(refused(kind, self.disk.code(full), detail));
                 }
             }

@@ -41,6 +41,25 @@ impl Replica {
         bytes.is_some_and(|bytes| bytes <= OVERWRITE_BYTES_MAX)
     }
 
+    /// The size of the value, if a small overwrite only sets the time to live of a key: it changes no value, or puts the stored one again.
+    #[must_use]
+    pub fn renewed_bytes(
+        &self,
+        engine: &dyn StorageEngine,
+        operation: &Operation,
+    ) -> Option<usize> {
+        let data_key = layout::data_key_of(operation);
+        let (_, bytes) = self.stored(engine, &data_key)?;
+        let is_renewal = match operation {
+            Operation::Expire { ttl: Some(_), .. } => true,
+            Operation::Put { value, ttl: Some(_), .. } if value.len() == bytes => {
+                matches!(engine.get(self.group, &data_key), Ok(Some(stored)) if stored.ends_with(value))
+            }
+            _ => false,
+        };
+        is_renewal.then_some(bytes)
+    }
+
     /// Whether an operation in another leader's entry may be part of a [small overwrite](Self::is_small_overwrite).
     #[must_use]
     pub fn is_overwritten_by(

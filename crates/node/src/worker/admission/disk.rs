@@ -9,7 +9,7 @@ use ringfort_log::Headroom;
 use ringfort_proto::peer::{self, Channel};
 use ringfort_raft::{Configuration, Guards, quorum_value};
 use ringfort_request::Code;
-use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId};
+use ringfort_types::{FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId};
 
 use super::capacities::Rooms;
 use super::memory::{FullMemory, MemoryAdmission};
@@ -20,6 +20,8 @@ use crate::worker::eviction::Eviction;
 
 /// How often this worker announces its free space to other nodes. It does so at once when the space runs out or comes back.
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
+/// From this level on, a follower without memory accepts small overwrites. An earlier version drops them, and so all deletes after them.
+const OVERWRITES_LEVEL: FeatureLevel = FeatureLevel(6);
 
 /// What refuses a put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -184,13 +186,20 @@ impl DiskAdmission {
     }
 
     /// Whether an overwrite that is charged `growth` bytes can be committed although a node is full, without taking the memory that
-    /// this node needs for its own work.
+    /// this node needs for its own work. `level` is the active feature level.
     pub(in crate::worker) fn can_overwrite(
         &self,
+        node: NodeNumber,
+        group: GroupId,
         configuration: &Configuration,
         growth: u64,
+        level: FeatureLevel,
     ) -> bool {
-        growth <= self.memory.intake_max() && self.has_quorum_of_logs(configuration)
+        let followers_accept = level >= OVERWRITES_LEVEL
+            || self.memory.full_peer_for(node, group, || Some(configuration), growth).is_none();
+        followers_accept
+            && growth <= self.memory.intake_max()
+            && self.has_quorum_of_logs(configuration)
     }
 
     /// Which disks keep a group from growing.
@@ -243,7 +252,8 @@ impl DiskAdmission {
         self.peers.handle_tick(now, nodes);
         self.memory.handle_tick(now, nodes);
         self.rooms.retain(nodes);
-        self.reserves.handle_tick(now, self.headroom.is_short());
+        let is_peer_full = self.peers.full(now).next().is_some();
+        self.reserves.handle_tick(now, self.headroom.is_short(), is_peer_full);
         let memory = self.memory.announced();
         // Earlier versions know only this figure.
         let bytes = self.own().min(memory);

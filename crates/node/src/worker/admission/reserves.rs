@@ -1,9 +1,9 @@
 //! Decides which writes are admitted although a limit is reached, and owns the [reserves](super::reserve) from which they draw.
 //!
-//! | what is full | may draw from half of the reserve | may draw from all of it |
-//! | --- | --- | --- |
-//! | the memory or the disk of a node | small writes that do not grow the data | those that renew a lock |
-//! | a shard's memory for idempotency keys | all writes | transactions, atomic batches and deletes |
+//! | what is full | may draw from half of the reserve | from three quarters | from all of it |
+//! | --- | --- | --- | --- |
+//! | the memory or the disk of a node | small writes that do not grow the data | those that only renew a time to live | conditional renewals of a short value, as for locks |
+//! | a shard's memory for idempotency keys | all writes | | transactions, atomic batches and deletes |
 //!
 //! An overwrite adds no data, but its entry, its remembered answer and its record in the history take space for a while.
 
@@ -21,6 +21,8 @@ use crate::worker::large::Command;
 /// The reserve for overwrites of all workers of a node. It is half of the smallest reserve of memory, and writes are charged more than
 /// twice the memory that they keep.
 const OVERWRITES_BYTES: u64 = 16 << 20;
+/// The longest value that counts as a lock's: the id of a holder, and the address of a candidate in an election.
+const LOCK_VALUE_BYTES_MAX: usize = 256;
 /// A shard's reserve for idempotency keys, as a fraction of the limit.
 const ANSWERS_SHARE: u64 = 4;
 
@@ -33,7 +35,7 @@ pub(in crate::worker) struct Reserves {
 }
 
 impl Reserves {
-    /// The draw with which a full node can accept a command that is charged `growth` bytes, if there is one.
+    /// The draw with which a full node can accept a small overwrite that is charged `growth` bytes, if there is one.
     pub(in crate::worker) fn for_overwrite(
         &self,
         (replica, engine): (&Replica, &dyn StorageEngine),
@@ -49,10 +51,19 @@ impl Reserves {
             // The next write of a session frees the answer.
             CommandIdentity::Session(_) | CommandIdentity::None => 0,
         };
-        let draw = Draw::new(operations, growth + remembered + read_elsewhere(command));
-        let size = part(OVERWRITES_BYTES / u64::from(workers), is_renewal(operations));
-        (self.overwrites.fits(&draw, size, 0) && replica.is_small_overwrite(engine, operations))
-            .then_some(draw)
+        let renewed = match operations {
+            [operation] => replica.renewed_bytes(engine, operation),
+            _ => None,
+        };
+        let mut draw = Draw::new(operations, growth + remembered + read_elsewhere(command));
+        draw.is_short_renewal = renewed.is_some_and(|bytes| bytes <= LOCK_VALUE_BYTES_MAX);
+        let quarters = match renewed {
+            Some(_) if draw.is_short_renewal && is_by_holder(operations) => 4,
+            Some(_) => 3,
+            None => 2,
+        };
+        let size = OVERWRITES_BYTES / u64::from(workers) * quarters / 4;
+        self.overwrites.fits(&draw, size, 0).then_some(draw)
     }
 
     /// The draw with which a shard can remember the answer to a command beyond its limit of `bytes_max`, if there is one.
@@ -68,7 +79,8 @@ impl Reserves {
         }
         let remembered = replica.command_memory(engine, identity, operations).remembered;
         let draw = Draw::new(operations, remembered + read_elsewhere(command));
-        let size = part(bytes_max / ANSWERS_SHARE, atomic || is_delete(operations));
+        let whole = bytes_max / ANSWERS_SHARE;
+        let size = if atomic || is_delete(operations) { whole } else { whole / 2 };
         // Earlier leaders may have drawn from the reserve too.
         let used_min = replica.idempotency_bytes().saturating_sub(bytes_max);
         let unused = Reserve::default();
@@ -92,20 +104,18 @@ impl Reserves {
     }
 
     /// Advances the time. While the log gets no new segments, the reserve for overwrites is not refilled: deletes need the rest of the log.
-    pub(super) fn handle_tick(&mut self, now: Monotonic, is_log_short: bool) {
+    ///
+    /// Another node announces such a log only as a full disk. A full disk usually has a working log, and must not end any lock. So while
+    /// another node's disk is full, only the draws of short renewals return.
+    pub(super) fn handle_tick(&mut self, now: Monotonic, is_log_short: bool, is_peer_full: bool) {
         if !is_log_short {
-            self.overwrites.handle_tick(now);
+            self.overwrites.handle_tick(now, is_peer_full);
         }
         self.answers.retain(|_, reserve| {
-            reserve.handle_tick(now);
+            reserve.handle_tick(now, false);
             !reserve.is_unused()
         });
     }
-}
-
-/// The part of a reserve from which a command may draw.
-fn part(size: u64, has_priority: bool) -> u64 {
-    if has_priority { size } else { size / 2 }
 }
 
 /// The bytes that other shards have read for the remembered answer of a transaction.
@@ -114,12 +124,11 @@ fn read_elsewhere(command: &Command<'_>) -> u64 {
     step.map_or(0, TxnStep::read_elsewhere) as u64
 }
 
-/// Whether a write extends a time to live on the condition that its writer still holds the key.
-fn is_renewal(operations: &[Operation]) -> bool {
+/// Whether a write has the condition that its writer still holds the key.
+fn is_by_holder(operations: &[Operation]) -> bool {
     matches!(
         operations,
-        [Operation::Put { ttl: Some(_), condition, .. }
-            | Operation::Expire { ttl: Some(_), condition, .. }]
+        [Operation::Put { condition, .. } | Operation::Expire { condition, .. }]
             if matches!(condition, Condition::VersionIn(_) | Condition::ValueIs(_))
     )
 }

@@ -19,7 +19,10 @@ use crate::support::{Requests, context, shard_of};
 
 /// Gives all nodes the placements, and the first shard a leader. Returns the leader and the other two.
 pub(super) fn begin(seed: u64) -> (Trio, u16, [u16; 2]) {
-    let mut trio = Trio::new(seed);
+    begin_with(Trio::new(seed))
+}
+
+pub(super) fn begin_with(mut trio: Trio) -> (Trio, u16, [u16; 2]) {
     send_placements(&mut trio);
     let leader = trio.elect(SHARDS[0]);
     let mut others = (0..3).filter(|node| *node != leader);

@@ -9,6 +9,7 @@ mod lifecycle;
 mod listings;
 mod memory;
 mod overwrites;
+mod padding;
 mod placement;
 mod quarantine;
 mod random;
@@ -32,7 +33,9 @@ use ringfort_proto::peer::{Frame, consensus::Body};
 use ringfort_raft::{Configuration, Reads};
 use ringfort_request::{Condition, Identity, Operation, RequestResult, Write};
 use ringfort_sim::{PowerLoss, SimDisk, SimNode, SimNodeOptions};
-use ringfort_types::{GroupId, Index, Key, Levels, Monotonic, NodeNumber, ReplicaId, ShardId};
+use ringfort_types::{
+    FeatureLevel, GroupId, Index, Key, Levels, Monotonic, NodeNumber, ReplicaId, ShardId,
+};
 
 use crate::feature_levels::{NEW, OLD};
 use crate::support::{Requests, context, options, shard_of};
@@ -117,6 +120,11 @@ impl Trio {
 
     /// With other limits until a node starts again.
     fn limited(seed: u64, raft: Settings, limits: WorkerLimits) -> Self {
+        Self::at_level(seed, raft, limits, OLD)
+    }
+
+    /// With another feature level until a node starts again.
+    fn at_level(seed: u64, raft: Settings, limits: WorkerLimits, level: FeatureLevel) -> Self {
         let mut trio = Self {
             raft,
             nodes: Vec::new(),
@@ -136,7 +144,7 @@ impl Trio {
         for node in 0..3 {
             let disk = SimDisk::new(seed * 16 + u64::from(node));
             let mut options = node_options(node, CreatedGroups::None);
-            (options.raft, options.limits) = (raft, limits);
+            (options.raft, options.limits, options.levels.active) = (raft, limits, level);
             let mut started = SimNode::start(disk, options, trio.now).unwrap();
             started.settle().unwrap();
             assert!(started.has_groups());

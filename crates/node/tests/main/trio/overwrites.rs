@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfort_node::WorkerLimits;
 use ringfort_request::{Condition, Operation, Refusal};
-use ringfort_types::{GroupId, Key, Version};
+use ringfort_types::{FeatureLevel, GroupId, Key, Version};
 
-use super::disk_space::{begin, put, refused, set_space, write};
+use super::disk_space::{begin, begin_with, put, refused, set_space, write};
 use super::memory::set_memory;
-use super::{SHARDS, Trio};
+use super::{SHARDS, Trio, settings};
 use crate::support::shard_of;
 
 const TTL: Option<Duration> = Some(Duration::from_secs(3600));
@@ -30,7 +31,8 @@ fn renew(trio: &mut Trio, leader: u16) -> Result<(), Refusal> {
 
 /// Three nodes with a lock, a value of 4,000 bytes, and one of 5,000 bytes.
 fn with_keys(seed: u64) -> (Trio, u16, [u16; 2]) {
-    let (mut trio, leader, others) = begin(seed);
+    let trio = Trio::at_level(seed, settings(), WorkerLimits::default(), FeatureLevel::NEWEST);
+    let (mut trio, leader, others) = begin_with(trio);
     for (number, bytes, ttl) in [(0, 32, TTL), (1, 4000, None), (2, 5000, None)] {
         write(&mut trio, leader, set(&key(number), bytes, ttl, Condition::Always)).unwrap();
     }
@@ -92,4 +94,39 @@ fn a_busy_key_on_a_full_node_leaves_the_reserve_to_the_others() {
     refused(write(&mut trio, leader, busy));
     renew(&mut trio, leader).unwrap();
     write(&mut trio, leader, set(&key(2), 100, None, Condition::Always)).unwrap();
+}
+
+#[test]
+fn other_writes_with_a_time_to_live_leave_a_part_of_the_reserve_to_locks() {
+    let (mut trio, leader, [one, _]) = with_keys(93);
+    let keys = Vec::from_iter((10..40).map(key));
+    for key in keys.iter().chain([&key(3)]) {
+        write(&mut trio, leader, set(key, 4000, TTL, Condition::Always)).unwrap();
+    }
+    set_memory(&mut trio, one, 230);
+    let held = Condition::VersionIn((1..2000).map(Version).collect());
+    // Each put changes the value, so it is no renewal.
+    let puts = keys.iter().cycle().zip(0_u16..1500).map(|(key, number)| {
+        let value = number.to_le_bytes().repeat(2000).into();
+        Operation::Put { key: key.clone(), value, ttl: TTL, condition: held.clone() }
+    });
+    let mut answers = puts.map(|put| write(&mut trio, leader, put)).enumerate();
+    let (accepted, answer) = answers.find(|(_, answer)| answer.is_err()).unwrap();
+    assert!(refused(answer).contains("reserve for small overwrites"));
+    assert!((950..1030).contains(&accepted), "half of 16 MiB, at 8 kB each: {accepted}");
+    // Python and TypeScript keep a key alive with an unconditional put. That is a renewal too.
+    for _ in 0..50 {
+        write(&mut trio, leader, set(&key(3), 4000, TTL, Condition::Always)).unwrap();
+    }
+    renew(&mut trio, leader).unwrap();
+}
+
+#[test]
+fn during_an_upgrade_no_overwrite_is_sent_to_a_follower_without_memory() {
+    let (mut trio, leader, [one, _]) = begin(94);
+    write(&mut trio, leader, set(&key(0), 32, TTL, Condition::Always)).unwrap();
+    set_memory(&mut trio, leader, 230);
+    renew(&mut trio, leader).unwrap();
+    set_memory(&mut trio, one, 230);
+    refused(renew(&mut trio, leader));
 }

@@ -37,6 +37,10 @@ pub(super) struct Records {
     record: ByteRecord,
     separator: u8,
     lines: Lines,
+    /// Whether the line before the first record ends with CR alone.
+    uses_returns: Option<bool>,
+    /// The first line whose predecessor ends otherwise: with LF instead of CR alone, or the reverse.
+    pub(super) mixed_line: Option<u64>,
 }
 
 impl Records {
@@ -49,7 +53,14 @@ impl Records {
             .buffer_capacity(BUFFER_BYTES)
             .from_reader(Kept { text, bytes: Vec::new(), start: 0 });
         let lines = Lines::starting_at(line);
-        Self { reader, record: ByteRecord::new(), separator, lines }
+        Self {
+            reader,
+            record: ByteRecord::new(),
+            separator,
+            lines,
+            uses_returns: None,
+            mixed_line: None,
+        }
     }
 
     pub(super) fn next(&mut self) -> Result<Option<Record<'_>>, ReadError> {
@@ -60,7 +71,7 @@ impl Records {
         let is_too_long = kept.is_full();
         let (empty_lines, raw) = split_line_ends(kept.pass(length));
         self.lines.count(empty_lines);
-        let line = self.lines.line;
+        let Lines { line, is_after_return } = self.lines;
         self.lines.count(raw);
         match read {
             Ok(true) => {}
@@ -71,6 +82,9 @@ impl Records {
                 return Err(ReadError::file(line, cause));
             }
             Err(error) => return Err(io::Error::from(error).into()),
+        }
+        if *self.uses_returns.get_or_insert(is_after_return) != is_after_return {
+            self.mixed_line.get_or_insert(line);
         }
         let cells = cells(&self.record, raw, self.separator);
         let cells = cells.map_err(|cause| ReadError::file(line, cause))?;

@@ -35,6 +35,9 @@ impl CsvRows {
                 return Ok(Some(row));
             }
         }
+        if let Some(line) = self.records.mixed_line {
+            notes.add(line, "the file mixes CR and LF as line ends, and both begin a row: put a cell that contains one in quotes");
+        }
         let cause =
             "the last row looks like the sum of a spreadsheet: remove it, or put its key in quotes";
         self.sum_line.take().map_or(Ok(None), |line| Err(ReadError::row(line, cause)))

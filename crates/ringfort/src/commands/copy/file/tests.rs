@@ -326,3 +326,11 @@ fn tables_for_people_are_refused() {
     }
     assert_eq!(read_with("", "key,value\n---,\n-,-\n").unwrap().0, "---= -=-");
 }
+
+#[test]
+fn a_stray_carriage_return_is_noted() {
+    let (rows, notes) = read("key,value\na,x\ry,w\nb,z\n").unwrap();
+    assert_eq!(brief(&rows), "a=x y=w b=z");
+    assert!(notes.starts_with("3: the file mixes CR and LF"), "{notes}");
+    assert_eq!(read("key,value\r\na,\"x\ry\"\nb,z\r\nc,1\r").unwrap().1, "");
+}

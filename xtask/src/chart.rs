@@ -13,7 +13,7 @@ const ALL_PARTS: &str = "--set serviceMonitor.enabled=true,networkPolicy.enabled
                          --set alerts.enabled=true,dashboard.enabled=true,serviceAccount.create=true --set 'gateway.parentRefs[0].name=edge'";
 
 /// Flags of Helm, and a text in the result.
-const RENDERED: [(&str, &str); 25] = [
+const RENDERED: [(&str, &str); 26] = [
     ("--set nodes.config.cluster.shards=256", "shards = 256\n"),
     (
         "--set-json 'nodes.config.limits={\"inflight_bytes\": 300000000}'",
@@ -39,6 +39,10 @@ const RENDERED: [(&str, &str); 25] = [
         "--set 'router.extraVolumes[0].name=a,router.extraVolumes[0].secret.secretName=b'",
         "secretName: b\n",
     ),
+    (
+        "--set 'nodes.extraEnv[0].name=POD_NAME,nodes.extraEnv[0].value=a' --show-only templates/nodes.yaml | grep -B3 'name: ZONE'",
+        "name: POD_NAME\n",
+    ),
     ("--set nodes.spread=required", "whenUnsatisfiable: DoNotSchedule"),
     ("--values deploy/chart/values-three-sites.yaml", "trafficDistribution: PreferClose\n"),
     ("--set mirror.secret=east", "password_file = \"/mirror/password\""),
@@ -48,7 +52,7 @@ const RENDERED: [(&str, &str); 25] = [
 ];
 
 /// Flags of Helm, and a text in the error.
-const REFUSED: [(&str, &str); 10] = [
+const REFUSED: [(&str, &str); 12] = [
     ("--set nodes.replicas=2", "less available than one"),
     ("--set nodes.replica=5", "replica"),
     ("--set nodes.config.cluster.replace=ringfort-0", "replace"),
@@ -56,6 +60,11 @@ const REFUSED: [(&str, &str); 10] = [
     ("--set nodes.config.cluster.shards=many", "shards"),
     ("--set router.config.storage.engine=lsm", "storage"),
     ("--set patches.statefulset.spec.replicas=1", "statefulset"),
+    ("--set 'nodes.extraVolumes[0].name=tls'", "another name than tls"),
+    (
+        "--set 'router.extraVolumeMounts[0].name=a,router.extraVolumeMounts[0].mountPath=/temporary'",
+        "another path than /temporary",
+    ),
     ("--set tls.mode=none", "authentication needs TLS"),
     ("--set tls.mode=secrets", "needs tls."),
     ("--set gateway.http.enabled=true", "needs gateway.parentRefs"),

@@ -86,26 +86,43 @@ affinity:
 
 {{/* The `env` of a node or a router. Takes the chart's own variables as a list in YAML, and the values of nodes or router. */}}
 {{- define "ringfort.variables" -}}
+{{- /* Kubernetes expands $(NAME) only from earlier variables. So a further variable comes first, unless it refers to another. */ -}}
 {{- $extra := dict -}}
-{{- range (last .).extraEnv }}{{ $_ := set $extra .name true }}{{ end -}}
+{{- $early := list -}}
+{{- $late := list -}}
+{{- range (last .).extraEnv -}}
+{{- $_ := set $extra .name true -}}
+{{- $variable := deepCopy . -}}
+{{- if not (kindIs "invalid" .value) }}{{ $_ := set $variable "value" (include "ringfort.text" .value) }}{{ end -}}
+{{- if contains "$(" (toString $variable.value) }}{{ $late = append $late $variable }}{{ else }}{{ $early = append $early $variable }}{{ end -}}
+{{- end -}}
 env:
+  {{- range $early }}
+  - {{ toJson . }}
+  {{- end }}
   {{- /* The root file system is read-only. A restore or an import from standard input needs temporary files. */}}
   {{- range append (first . | fromYamlArray) (dict "name" "TMPDIR" "value" "/temporary") }}
   {{- if not (hasKey $extra .name) }}
   - {{ toJson . }}
   {{- end }}
   {{- end }}
-  {{- range (last .).extraEnv }}
-  {{- $variable := deepCopy . }}
-  {{- if not (kindIs "invalid" .value) }}{{ $_ := set $variable "value" (include "ringfort.text" .value) }}{{ end }}
-  - {{ toJson $variable }}
+  {{- range $late }}
+  - {{ toJson . }}
   {{- end }}
+{{- end -}}
+
+{{/* The names of the chart's own volumes. Each is mounted at /NAME. */}}
+{{- define "ringfort.ownVolumes" -}}
+authority, backup-key, ca, config, crl, data, mirror, password, temporary, tls
 {{- end -}}
 
 {{/* The last items of `volumeMounts` of a node or a router. Takes the values of nodes or router. */}}
 {{- define "ringfort.furtherMounts" -}}
 - {name: temporary, mountPath: /temporary}
 {{- range .extraVolumeMounts }}
+{{- if has (toString .mountPath | trimAll "/") (include "ringfort.ownVolumes" . | splitList ", ") }}
+{{- fail (printf "extraVolumeMounts: choose another path than %s. The chart mounts its own volumes at these directories of /: %s" .mountPath (include "ringfort.ownVolumes" .)) }}
+{{- end }}
 - {{ toJson . }}
 {{- end }}
 {{- end -}}
@@ -114,6 +131,9 @@ env:
 {{- define "ringfort.furtherVolumes" -}}
 - {name: temporary, emptyDir: {}}
 {{- range .extraVolumes }}
+{{- if has .name (include "ringfort.ownVolumes" . | splitList ", ") }}
+{{- fail (printf "extraVolumes: choose another name than %s. The chart's own volumes have these names: %s" .name (include "ringfort.ownVolumes" .)) }}
+{{- end }}
 - {{ toJson . }}
 {{- end }}
 {{- end -}}

@@ -6,6 +6,10 @@ use super::{Queue, SEARCH_MAX};
 use crate::machine::MachineError;
 use crate::messages::{ANSWER_BYTES, Parked, Pending};
 
+/// How many delayed messages from before its group's start a claim passes before it prefers other messages, and at most.
+const FOREIGN_FIRST: usize = 128;
+const FOREIGN_MAX: usize = 1000;
+
 /// A message that a claim has taken out of its state.
 enum Taken {
     /// The lease of this delivery has ended.
@@ -28,8 +32,8 @@ impl Queue<'_> {
         let lapsed = pending.iter().filter(|pending| pending.due <= now.0).copied();
         let mut lapsed = Vec::from_iter(lapsed.take(claim.limit as usize + SEARCH_MAX)).into_iter();
         let (mut answer, mut bytes) = (self.answer(), 0);
-        let mut steps = claim.limit as usize + SEARCH_MAX;
-        while steps > 0 {
+        let (mut steps, mut foreign) = (claim.limit as usize + SEARCH_MAX, 0);
+        while steps > 0 && foreign < FOREIGN_MAX {
             if answer.items.len() >= claim.limit as usize
                 || bytes >= ANSWER_BYTES
                 || !self.records.may_read_more()
@@ -41,9 +45,9 @@ impl Queue<'_> {
                 record.position(lapsed.id).map(|position| record.pending.remove(position));
                 Taken::Lapsed(lapsed)
             } else if room > 0
-                && let Some(taken) = self.take(group)?
+                && let Some(taken) = self.take(group, foreign < FOREIGN_FIRST)?
             {
-                room -= 1;
+                room -= usize::from(!matches!(taken, Taken::Foreign));
                 taken
             } else {
                 break;
@@ -53,8 +57,10 @@ impl Queue<'_> {
                     (id, deliveries)
                 }
                 Taken::New(id) => (id, 0),
-                // Only `room` limits these, because no message is read for them.
-                Taken::Foreign => continue,
+                Taken::Foreign => {
+                    foreign += 1;
+                    continue;
+                }
             };
             steps -= 1;
             let stored = self.message(id)?;
@@ -86,12 +92,12 @@ impl Queue<'_> {
     }
 
     /// Takes waiting and new messages in turns, so that neither kind can hold up the other.
-    fn take(&mut self, group: usize) -> Result<Option<Taken>, MachineError> {
+    fn take(&mut self, group: usize, may_skip: bool) -> Result<Option<Taken>, MachineError> {
         let waiting = self.first_due(Some(group))?;
         if (waiting.is_none() || self.record(group).prefers_new)
-            && let Some(new) = self.take_new(group)?
+            && let Some(new) = self.take_new(group, may_skip)?
         {
-            self.record_mut(group).prefers_new = false;
+            self.record_mut(group).prefers_new &= matches!(new, Taken::Foreign);
             return Ok(Some(new));
         }
         let Some((due, id)) = waiting else { return Ok(None) };
@@ -105,7 +111,7 @@ impl Queue<'_> {
     }
 
     /// Takes the next message without a delay or the next one whose delay has ended, whichever was appended first.
-    fn take_new(&mut self, group: usize) -> Result<Option<Taken>, MachineError> {
+    fn take_new(&mut self, group: usize, may_skip: bool) -> Result<Option<Taken>, MachineError> {
         let mut ready = self.next_turn(group)?;
         if ready.is_none()
             && let Some((due, id)) = self.first_due(None)?
@@ -117,8 +123,8 @@ impl Queue<'_> {
         let plain = self.next_plain(group)?;
         let record = self.record_mut(group);
         let start = record.rules().start;
-        if let Some((turn, id)) =
-            ready.filter(|(_, id)| plain.is_none_or(|plain| (start..plain).contains(id)))
+        if let Some((turn, id)) = ready
+            .filter(|(_, id)| plain.is_none_or(|plain| *id < plain && (may_skip || *id >= start)))
         {
             record.turn = turn;
             return Ok(Some(if id < start { Taken::Foreign } else { Taken::New(id) }));

@@ -1,10 +1,11 @@
 //! Job queues in backups and mirrors.
 
+use ringfort_testkit::ServerOptions;
 use ringfort_testkit::http::Request;
 use serde_json::{Value, json};
 
 use super::support::Pair;
-use crate::backup::support::{Shell, cluster, single};
+use crate::backup::support::{Shell, single};
 
 /// Leaves a stream with one dead, one waiting, one pending, one delayed and one new message. One message is missed, and one is finished.
 fn fill(shell: &Shell<'_>, name: &str) {
@@ -62,8 +63,9 @@ fn the_first_backup_with_a_queue_is_restored() {
     shell.ok("backup restore f/queue-v1.rfb");
     check(&shell, "jobs");
 
-    let held = cluster(1, |_, options| options.set("cluster.hold_upgrade", "true"));
-    let shell = Shell::new(home.path(), held.ports());
+    let options = ServerOptions::new().binary(crate::support::executable());
+    let held = options.set("cluster.hold_upgrade", "true").start().unwrap();
+    let shell = Shell::new(home.path(), vec![held.port()]);
     shell.ok("kv put kept 1");
     shell.run("backup restore f/queue-v1.rfb --replace --yes").exits(3).says("feature level 6");
     assert_eq!(shell.ok("kv get kept").text(), "1");

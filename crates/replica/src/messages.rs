@@ -115,6 +115,9 @@ pub(crate) struct Parked {
     pub(crate) is_dead: bool,
     #[prost(uint64, tag = 4)]
     pub(crate) turn: u64,
+    /// The claim whose lease has ended, because its receipt is valid until the next claim. 0 after a release.
+    #[prost(uint64, tag = 5)]
+    pub(crate) claim: u64,
 }
 
 impl Parked {

@@ -105,7 +105,7 @@ impl Queue<'_> {
         self.park(
             Some(group),
             failed.id,
-            Parked { due, deliveries: failed.deliveries, is_dead, turn: 0 },
+            Parked { due, deliveries: failed.deliveries, is_dead, turn: 0, claim: failed.claim },
         )
     }
 

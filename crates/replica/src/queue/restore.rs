@@ -141,7 +141,7 @@ impl Queue<'_> {
             return self.park(
                 Some(group),
                 id,
-                Parked { due, deliveries, is_dead: state.is_dead, turn: 0 },
+                Parked { due, deliveries, is_dead: state.is_dead, ..Parked::default() },
             );
         }
         // If the message has not been copied yet, its delay will be copied after it.

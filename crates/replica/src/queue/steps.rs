@@ -9,7 +9,7 @@ use ringfort_types::limits::VERSION_MAX;
 
 use super::{Queue, SEARCH_MAX};
 use crate::machine::MachineError;
-use crate::messages::Parked;
+use crate::messages::{Parked, Pending};
 
 impl Queue<'_> {
     /// `None`: the stream has too many groups for another one.
@@ -23,7 +23,7 @@ impl Queue<'_> {
             }
             Some(ConsumeStep::Extend(extend)) => {
                 self.with_each(name, &extend.receipts, |queue, group, receipt| {
-                    Ok(queue.extend(group, receipt, extend.lease_ms))
+                    queue.extend(group, receipt, extend.lease_ms)
                 })?
             }
             Some(ConsumeStep::Release(release)) => {
@@ -95,26 +95,49 @@ impl Queue<'_> {
         Ok(Messages { found, ..Messages::default() })
     }
 
-    /// The position of the pending delivery that a receipt names.
-    fn delivery(&mut self, group: usize, receipt: Receipt) -> Option<usize> {
+    /// The position of the pending delivery that a receipt names. A message that was parked at the end of that lease becomes pending again.
+    fn delivery(
+        &mut self,
+        group: usize,
+        Receipt { id, claim }: Receipt,
+    ) -> Result<Option<usize>, MachineError> {
         let record = self.record_mut(group);
-        record
-            .position(receipt.id)
-            .filter(|position| record.pending[*position].claim == receipt.claim)
+        if let Some(position) = record.position(id) {
+            return Ok((record.pending[position].claim == claim).then_some(position));
+        }
+        let Some(parked) =
+            self.parked(Some(group), id)?.filter(|parked| claim > 0 && parked.claim == claim)
+        else {
+            return Ok(None);
+        };
+        self.unpark(group, id)?;
+        let pending = &mut self.record_mut(group).pending;
+        let position = pending.partition_point(|pending| pending.id < id);
+        pending.insert(position, Pending { id, claim, due: 0, deliveries: parked.deliveries });
+        Ok(Some(position))
     }
 
     fn acknowledge(&mut self, group: usize, receipt: Receipt) -> Result<bool, MachineError> {
-        let Some(position) = self.delivery(group, receipt) else { return Ok(false) };
+        let Some(position) = self.delivery(group, receipt)? else { return Ok(false) };
         self.record_mut(group).pending.remove(position);
         self.remove_if_finished(receipt.id).map(|()| true)
     }
 
-    fn extend(&mut self, group: usize, receipt: Receipt, lease_ms: u64) -> bool {
-        let Some(position) = self.delivery(group, receipt) else { return false };
+    fn extend(
+        &mut self,
+        group: usize,
+        receipt: Receipt,
+        lease_ms: u64,
+    ) -> Result<bool, MachineError> {
+        let record = self.record(group);
+        if record.pending.len() >= MESSAGES_MAX as usize && record.position(receipt.id).is_none() {
+            return Ok(false);
+        }
+        let Some(position) = self.delivery(group, receipt)? else { return Ok(false) };
         let due = self.at.after(lease_ms);
         let pending = &mut self.record_mut(group).pending[position];
         pending.due = pending.due.max(due);
-        true
+        Ok(true)
     }
 
     fn release(
@@ -123,7 +146,7 @@ impl Queue<'_> {
         receipt: Receipt,
         release: &Release,
     ) -> Result<bool, MachineError> {
-        let Some(position) = self.delivery(group, receipt) else { return Ok(false) };
+        let Some(position) = self.delivery(group, receipt)? else { return Ok(false) };
         let mut failed = self.record_mut(group).pending.remove(position);
         failed.deliveries = failed.deliveries.saturating_sub(release.is_unstarted.into());
         let backoff_ms = self.record(group).rules().backoff_after(failed.deliveries);
@@ -132,7 +155,7 @@ impl Queue<'_> {
                 0 => self.at.now.0,
                 delay_ms => self.at.after(delay_ms),
             };
-        self.give_back(group, failed, due).map(|()| true)
+        self.give_back(group, Pending { claim: 0, ..failed }, due).map(|()| true)
     }
 
     fn retry(&mut self, group: usize, id: u64) -> Result<bool, MachineError> {

@@ -404,6 +404,26 @@ fn an_unstarted_delivery_does_not_count_and_a_trimmed_dead_message_is_missed_at_
 }
 
 #[test]
+fn a_receipt_outlasts_its_lease_until_the_next_delivery() {
+    for max_deliveries in [0, 1] {
+        let mut store = Store { now: 1, ..Store::default() };
+        (0..2).for_each(|_| _ = store.append(0));
+        store.step(
+            "g",
+            ConsumeStep::Configure(GroupSettings { start: 0, max_deliveries, backoff_ms: 99 }),
+        );
+        let receipts = store.claim("g", 2, 1);
+        store.now += 10;
+        assert_eq!(store.claim("g", 2, 1), []);
+        let extend = Extend { receipts: vec![receipts[1]], lease_ms: 5 };
+        assert_eq!(store.step("g", ConsumeStep::Extend(extend)).found, [true]);
+        assert_eq!(store.step("g", ConsumeStep::Ack(Ack { receipts })).found, [true, true]);
+        let group = &store.info().groups[0];
+        assert_eq!([group.pending, group.waiting, group.dead], [0; 3]);
+    }
+}
+
+#[test]
 fn failing_messages_and_new_ones_take_turns() {
     let mut store = Store { now: 1, ..Store::default() };
     (0..6).for_each(|_| _ = store.append(0));

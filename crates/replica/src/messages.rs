@@ -238,6 +238,11 @@ impl Group {
         self.settings.unwrap_or_default()
     }
 
+    /// The time from which a message is delivered again if its lease ends.
+    pub(crate) fn returns_at(&self, pending: &Pending) -> u64 {
+        pending.due.saturating_add(self.rules().backoff_after(pending.deliveries))
+    }
+
     /// The position of the message `id` among the pending ones.
     pub(crate) fn position(&self, id: u64) -> Option<usize> {
         self.pending.binary_search_by_key(&id, |pending| pending.id).ok()

@@ -12,6 +12,8 @@ const FORMAT_SESSIONS: u8 = 2;
 const FORMAT_HISTORY: u8 = 3;
 /// The format once the history has a fingerprint.
 const FORMAT_FINGERPRINT: u8 = 4;
+/// The format while a lease or a delay of a job queue has not ended.
+const FORMAT_QUEUES: u8 = 5;
 
 /// Counters that are part of the replicated state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,6 +31,8 @@ pub(crate) struct Meta {
     /// Bytes of sessions and their answers.
     pub(crate) session_bytes: u64,
     pub(crate) history: Extent,
+    /// All leases and delays of job queues have ended at this time.
+    pub(crate) queues_due: ShardTime,
 }
 
 /// Which records the history has.
@@ -68,10 +72,12 @@ const BYTES: usize = 41;
 const BYTES_SESSIONS: usize = BYTES + 8;
 const BYTES_HISTORY: usize = BYTES_SESSIONS + 40;
 const BYTES_FINGERPRINT: usize = BYTES_HISTORY + 8;
+const BYTES_QUEUES: usize = BYTES_FINGERPRINT + 8;
 
 impl Meta {
     pub(crate) fn encode(self) -> Bytes {
         let (format, len) = match self.session_bytes {
+            _ if self.queues_due > self.time => (FORMAT_QUEUES, BYTES_QUEUES),
             _ if self.history.fingerprint > 0 => (FORMAT_FINGERPRINT, BYTES_FINGERPRINT),
             _ if self.history.end > 0 => (FORMAT_HISTORY, BYTES_HISTORY),
             0 => (FORMAT, BYTES),
@@ -94,8 +100,11 @@ impl Meta {
                 out.put_u64_le(number);
             }
         }
-        if format == FORMAT_FINGERPRINT {
+        if format >= FORMAT_FINGERPRINT {
             out.put_u64_le(self.history.fingerprint);
+        }
+        if format >= FORMAT_QUEUES {
+            out.put_u64_le(self.queues_due.0);
         }
         out.freeze()
     }
@@ -108,6 +117,7 @@ impl Meta {
                 | (FORMAT_SESSIONS, BYTES_SESSIONS)
                 | (FORMAT_HISTORY, BYTES_HISTORY)
                 | (FORMAT_FINGERPRINT, BYTES_FINGERPRINT)
+                | (FORMAT_QUEUES, BYTES_QUEUES)
         ) {
             return None;
         }
@@ -126,6 +136,7 @@ impl Meta {
                 trimmed: Trimmed { through: next(), bytes: next(), oldest: ShardTime(next()) },
                 fingerprint: next(),
             },
+            queues_due: ShardTime(next()),
         };
         (meta.revision <= VERSION_MAX).then_some(meta)
     }

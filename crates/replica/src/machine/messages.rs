@@ -59,6 +59,10 @@ impl Records for Staged<'_> {
         self.machine.forget_at(due, key);
     }
 
+    fn await_time(&mut self, due: ShardTime) {
+        self.machine.meta.queues_due = self.machine.meta.queues_due.max(due);
+    }
+
     fn count_added(&mut self, bytes: u64) {
         self.machine.meta.bytes += bytes;
     }

@@ -357,6 +357,11 @@ impl Machine {
         self.next_due
     }
 
+    /// Whether a key, or a lease or a delay of a job queue, waits for a time. The shard's time then has to survive restarts.
+    pub(crate) fn awaits_time(&self) -> bool {
+        self.next_due.is_some() || self.meta.queues_due > self.meta.time
+    }
+
     /// Takes what was removed since the last call.
     pub fn take_removed(&mut self) -> Removed {
         std::mem::take(&mut self.removed)

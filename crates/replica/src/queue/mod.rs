@@ -72,6 +72,9 @@ pub(crate) trait Records {
     /// Has a message expire.
     fn forget_at(&mut self, _due: ShardTime, _key: &Bytes) {}
 
+    /// Has the leader write time stamps until a lease or a delay has ended. A restart would otherwise begin the wait again.
+    fn await_time(&mut self, _due: ShardTime) {}
+
     /// Raises the size of the shard.
     fn count_added(&mut self, _bytes: u64) {}
 
@@ -143,6 +146,8 @@ impl<'a> Queue<'a> {
         let Self { records, stream, groups, .. } = queue;
         for OpenGroup { name: group, record, .. } in groups.iter().filter(|group| group.is_changed)
         {
+            let returns = record.pending.iter().map(|pending| record.returns_at(pending));
+            returns.filter(|_| stream.is_queue).for_each(|due| records.await_time(ShardTime(due)));
             records.note(record.kind(), name, Head::default(), &|| record.state(group));
             records.put(
                 layout::group_key(stream.generation, group),

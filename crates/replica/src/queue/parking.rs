@@ -37,6 +37,7 @@ impl Queue<'_> {
             pages.include(trees.skipped, (id, id))?;
         }
         self.count_parked(group, parked, 1);
+        self.records.await_time(parked.waits_until().unwrap_or_default());
         let (key, name) = (self.parked_key(group, id), self.group_name(group));
         self.records.count_added(key.len() as u64 + OVERHEAD_BYTES);
         self.records.put(key, parked.encode_to_vec().into(), Bytes::new());

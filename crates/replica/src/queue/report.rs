@@ -110,11 +110,7 @@ impl Queue<'_> {
             .pending
             .iter()
             .filter(|pending| pending.due > 0 && !self.has_died(group, pending));
-        let lapsed = alive
-            .map(|pending| {
-                pending.due.saturating_add(record.rules().backoff_after(pending.deliveries))
-            })
-            .min();
+        let lapsed = alive.map(|pending| record.returns_at(pending)).min();
         let plain = match self.next_plain(group)? {
             Some(id) => self.message(id)?.and_then(|(head, _)| head.appended).map(|time| time.0),
             None => None,

@@ -84,10 +84,10 @@ impl Replica {
         self.clock.now(now)
     }
 
-    /// A mark to save, if the log has grown since the last one. Returned only while keys have
+    /// A mark to save, if the log has grown since the last one. Returned only while keys or queues have
     /// deadlines or answers are remembered, and when the log up to the mark is durable.
     pub fn clock_mark(&mut self) -> Option<ClockMark> {
-        let is_wanted = self.machine.next_due().is_some() || self.machine.next_forget().is_some();
+        let is_wanted = self.machine.awaits_time() || self.machine.next_forget().is_some();
         let index = self.raft.durable();
         // Under load, the end of the log is never durable. The only voter does not need that.
         let is_possible = index == self.raft.last().index || self.leads() && self.is_only_voter();

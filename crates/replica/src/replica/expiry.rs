@@ -39,7 +39,7 @@ use super::{EvictionPlace, Replica};
 use crate::machine::{ExpiredKeys, MachineError};
 use crate::read;
 
-/// How often a leader writes a time stamp while keys have deadlines. A start without a
+/// How often a leader writes a time stamp while keys or queues have deadlines. A start without a
 /// [`ClockMark`](super::ClockMark), for example after a power loss, may lose this much of the
 /// shard's time.
 pub(super) const STAMP_INTERVAL: Duration = Duration::from_millis(500);
@@ -191,7 +191,7 @@ impl Replica {
             self.expiry.round = Some(ExpiryRound { at, evict, after: None });
         }
         self.continue_expiry(engine)?;
-        let stamp = stamp_due && self.machine.next_due().is_some();
+        let stamp = stamp_due && self.machine.awaits_time();
         let forget = self.machine.next_forget().is_some_and(|due| due <= self.clock.now(now));
         if is_idle && !self.expiry.queued && (stamp || forget) {
             self.enqueue_expire(&[]);

@@ -22,12 +22,12 @@ impl Replica {
         self.raft.is_quiesced()
     }
 
-    /// Whether this replica needs no ticks: its group is quiesced, and it is not a leader with keys
-    /// or remembered answers that expire, or with transactions. A follower needs ticks nevertheless while no heartbeat
+    /// Whether this replica needs no ticks: its group is quiesced, and it is not a leader with keys,
+    /// leases, delays or remembered answers that expire, or with transactions. A follower needs ticks nevertheless while no heartbeat
     /// between nodes covers it.
     #[must_use]
     pub fn needs_no_ticks(&self) -> bool {
-        let due = self.machine.next_due().is_some()
+        let due = self.machine.awaits_time()
             || self.machine.next_forget().is_some()
             || self.has_transactions()
             || !self.locking.is_idle();

@@ -52,6 +52,6 @@ fn the_bytes_of_the_commands_of_queues_never_change() {
     let payload = payload.finish(bench.now, FeatureLevel::STREAMS);
     let entry = Entry { term: Term(1), index: Index(1), payload: payload.clone() };
     bench.machine.apply(&mut bench.engine, &[entry], &mut ApplyOutput::default()).unwrap();
-    let found = format!("{}\n{}\n", hex(&payload), records(&bench, 7).join("\n"));
+    let found = format!("{}\n{}\n", hex(&payload), records(&bench, 0).join("\n"));
     assert!(found == include_str!("../../fixtures/queue-commands-level6.txt"), "\n{found}");
 }

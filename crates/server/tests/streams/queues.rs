@@ -183,6 +183,25 @@ fn one_entry_creates_two_streams_with_large_indexes_on_disk() -> Result<()> {
 }
 
 #[test]
+fn a_restart_does_not_begin_a_lease_again() -> Result<()> {
+    let mut server = ServerOptions::new().start()?;
+    let mut jobs = Jobs(server.client().with_timeout(TIMEOUT));
+    jobs.append(1, json!({"delay": "1ms"}))?;
+    jobs.claim("lease=1h&wait=20s")?;
+    let left =
+        |jobs: &mut Jobs| Ok(jobs.get("/groups/g/pending")?["items"][0]["lease_ms"].as_u64());
+    let before = wait_until("three seconds of the lease", TIMEOUT, || {
+        Ok(left(&mut jobs)?.filter(|ms| *ms < 3_597_000))
+    })?;
+    server.kill()?;
+    server.restart()?;
+    let mut jobs = Jobs(server.client().with_timeout(TIMEOUT));
+    let after = wait_until("the lease", TIMEOUT, || left(&mut jobs))?;
+    assert!(after <= before + 1000, "{before} ms were left, and then {after} ms");
+    Ok(())
+}
+
+#[test]
 fn malformed_requests_are_refused_with_their_cause() -> Result<()> {
     let server = ServerOptions::new().start()?;
     let mut jobs = Jobs(server.client().with_timeout(TIMEOUT));

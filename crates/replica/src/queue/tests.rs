@@ -106,6 +106,10 @@ impl Store {
         .found
     }
 
+    #[expect(
+        clippy::redundant_closure_for_method_calls,
+        reason = "the method is not generic over the lifetime"
+    )]
     fn info(&mut self) -> Messages {
         self.with(|queue| queue.info())
     }
@@ -184,7 +188,7 @@ impl Model {
         let (name, now, last) = (GROUPS[group], self.store.now, self.ready.len() as u64);
         let id = 1 + x % last.max(1);
         let receipts = self.groups.get(name).map(|group| &group.receipts[..]).unwrap_or_default();
-        let receipt = receipts.iter().rev().nth(x as usize % 6).copied().unwrap_or_default();
+        let receipt = receipts.iter().rev().nth((x % 6) as usize).copied().unwrap_or_default();
         let hold = |is_done: bool, until: u64, groups: &mut BTreeMap<_, ModelGroup>| {
             is_done.then(|| groups.get_mut(name).unwrap().not_before.insert(receipt.id, until))
         };
@@ -199,10 +203,10 @@ impl Model {
             }
             30..45 => _ = self.claim(name, 1 + (x % 7) as u32, y),
             45..58 => {
-                self.finish(name, receipt.id, ConsumeStep::Ack(Ack { receipts: vec![receipt] }))
+                self.finish(name, receipt.id, ConsumeStep::Ack(Ack { receipts: vec![receipt] }));
             }
             58..70 => {
-                _ = hold(self.store.release(name, vec![receipt], y)[0], now + y, &mut self.groups)
+                _ = hold(self.store.release(name, vec![receipt], y)[0], now + y, &mut self.groups);
             }
             70..73 => {
                 let extend = Extend { receipts: vec![receipt], lease_ms: y };
@@ -213,8 +217,9 @@ impl Model {
                 );
             }
             73..76 => {
-                _ = self.store.step(name, ConsumeStep::Retry(MessageIds { ids: vec![id] })).found[0]
-                    .then(|| self.groups.get_mut(name).unwrap().not_before.insert(id, now))
+                _ = self.store.step(name, ConsumeStep::Retry(MessageIds { ids: vec![id] })).found
+                    [0]
+                .then(|| self.groups.get_mut(name).unwrap().not_before.insert(id, now));
             }
             76..79 => self.finish(name, id, ConsumeStep::Discard(MessageIds { ids: vec![id] })),
             79..83 => {
@@ -226,13 +231,13 @@ impl Model {
                 self.lost.extend(
                     stored
                         .iter()
-                        .take(stored.len().saturating_sub(y as usize))
+                        .take(stored.len().saturating_sub(usize::try_from(y).unwrap()))
                         .filter(|old| **old < id),
                 );
                 self.store.step("", ConsumeStep::Trim(Trim { before: id, keep: y }));
             }
             84..88 => {
-                let start = [0, GroupSettings::END, id + 1][y as usize % 3];
+                let start = [0, GroupSettings::END, id + 1][(y % 3) as usize];
                 self.add_group(name, start);
                 self.store.step(
                     name,

@@ -225,9 +225,9 @@ impl Pages<'_> {
             return Ok(());
         };
         if id < last {
-            self.insert(set, (last, 0), id + 1)?
+            self.insert(set, (last, 0), id + 1)?;
         } else {
-            self.remove(set, (last, 0))?
+            self.remove(set, (last, 0))?;
         }
         if first < id { self.insert(set, (id - 1, 0), first) } else { Ok(()) }
     }

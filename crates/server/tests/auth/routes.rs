@@ -107,14 +107,14 @@ pub(crate) fn sample(path: &str, method: &str) -> (String, Value, u16) {
         ("/v1/streams/{name}/trim", _) => {
             return (target.replace("spare", "absent"), json!({"keep": 1}), 404);
         }
-        ("/v1/streams", "POST") => (json!({}), 415),
+
         ("/v1/streams/{name}", "GET") => (Value::Null, 200),
         ("/v1/delete", _) => (json!({"prefix": "a"}), 200),
         ("/v1/batch" | "/v1/txn", _) => (json!({"ops": [{"op": "delete", "key": "a"}]}), 200),
         ("/v1/cluster/settings", "PATCH") => (json!({"moves_max": 2}), 200),
         ("/v1/cluster/nodes/{id}", "PATCH") => (json!({"zone": "a"}), 400),
         ("/v1/cluster/init", _) => (Value::Null, 409),
-        ("/v1/backup", _) => (json!({}), 415),
+        ("/v1/backup", _) | ("/v1/streams", "POST") => (json!({}), 415),
         ("/v1/backup/schedule", "PUT") => (json!({"enabled": false}), 200),
         ("/v1/mirror", "POST") => (json!({"action": "stop"}), 200),
         ("/v1/auth/enable", _) => (json!({"password": "again"}), 409),

@@ -1,7 +1,7 @@
 //! The versions that a watch has returned, so that it can drop the changes that a new connection repeats.
 //!
 //! A connection repeats only changes after the watch's token, which is a few seconds old. So versions are kept in periods, and a period ends
-//! only when the token advances. The number of periods is limited, also for a watch that never catches up.
+//! when the token advances or the period is full. The number of periods is limited, also for a watch that never catches up.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -15,6 +15,9 @@ const PERIOD: Duration = Duration::from_secs(10);
 const PERIODS: usize = 2;
 /// The limit while repeats may still come. Their replay takes much less time, because the caller does not see them.
 const PERIODS_MAX: usize = 6;
+
+/// A period with so many keys ends even if the token has not advanced, as during a large initial state.
+const KEYS_MAX: usize = 200_000;
 
 pub(super) struct Repeats {
     /// The latest version of each key that was returned in a period, beginning with the present period.
@@ -35,6 +38,10 @@ impl Repeats {
         let is_new = returned.is_none_or(|returned| *returned < version);
         if is_new {
             self.periods[0].insert(key.clone(), version);
+        }
+        if self.periods[0].len() >= KEYS_MAX {
+            self.periods.push_front(HashMap::new());
+            self.periods.truncate(PERIODS_MAX);
         }
         is_new
     }

@@ -127,12 +127,23 @@ impl Listing<'_> {
             return Err(Error::invalid("the limit of a page must be at least 1", false));
         }
         // A server ends its pages early if values are large, so its cursors do not fit these pages. This cursor is the last key.
-        let last = cursor.map(|cursor| URL_SAFE_NO_PAD.decode(cursor)).transpose();
+        let last = cursor
+            .filter(|cursor| !cursor.is_empty())
+            .map(|cursor| URL_SAFE_NO_PAD.decode(cursor))
+            .transpose();
         let last = last.map_err(|_| Error::invalid("the cursor is not that of a page", false))?;
         if let Some(last) = &last {
             let (last, query) = (self.store.prefixed(last), &mut self.query);
             match self.is_reversed {
-                true => query.end = query.end.take().into_iter().chain([last]).min(),
+                true => {
+                    query.end = query
+                        .end
+                        .take()
+                        .into_iter()
+                        .filter(|end| !end.is_empty())
+                        .chain([last])
+                        .min()
+                }
                 false => query.start = last.max(query.start.clone()),
             }
         }

@@ -35,7 +35,8 @@ time doubles with each delivery.
 
 The lease is extended while the command runs. The command and its child processes are killed after
 --job-timeout, and if the lease is lost. After SIGTERM or SIGINT the consumer waits for the running
-commands; Ctrl-C reaches those commands too.";
+commands; Ctrl-C reaches those commands too. A process that has detached itself from the command is
+not killed, and a consumer that gets SIGKILL cannot kill anything.";
 
 #[derive(Debug, Args)]
 pub(crate) struct Following {

@@ -32,6 +32,8 @@ fn a_consumer_that_is_stopped_finishes_and_acknowledges_its_job() {
     let info = target.run(&["stream", "info", "s", "-o", "json"]).exits(0).json();
     assert_eq!([&info["groups"][0]["pending"], &info["groups"][0]["backlog"]], [0, 1]);
     target.run(&["stream", "consume", "s", "--", "./absent"]).exits(127).says("absent");
+    let after = target.run(&["stream", "info", "s", "-o", "json"]).exits(0).json();
+    assert_eq!(after["groups"][0]["backlog"], 1, "no job was claimed for it");
     target.run(&["stream", "delete", "s"]).exits(0);
     target.run(&["stream", "info", "s"]).exits(1);
 }

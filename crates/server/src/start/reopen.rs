@@ -29,9 +29,11 @@ use crate::start::startup_warnings::{configured, warnings};
 use crate::storage::disk::FileDisk;
 use crate::storage::engines::{Engines, FailedCompactions};
 use crate::storage::memory::MemoryMonitor;
+use crate::worker::budget_shortage::BudgetShortage;
 use crate::worker::host::NodeInfo;
 use crate::worker::idempotency::IdempotencyShortage;
 use crate::worker::inflight::Waiter;
+use crate::worker::stream_spaces::StreamSpaces;
 
 /// If memory is scarce, about this many bytes of the log are read at once.
 const LOADED_BYTES_MAX: u64 = 16 << 20;
@@ -123,10 +125,11 @@ pub(crate) fn reopen_node(
         has_backup_target: options.backup.target.is_some(),
         has_health_listener: options.listen.health.is_some(),
         shows_stream_names: options.server.stream_names_in_metrics,
-        stream_spaces: crate::worker::queues::StreamSpaces::default(),
+        stream_spaces: StreamSpaces::default(),
         tables: engines.tables(),
         failed_compactions: FailedCompactions::default(),
         idempotency: IdempotencyShortage::default(),
+        budget: BudgetShortage::default(),
         warnings: warnings(control.map(), options, &sizes),
         configured,
         is_removed: false.into(),

@@ -41,12 +41,13 @@ use crate::storage::disk_space::DiskSpace;
 use crate::storage::engines::FailedCompactions;
 use crate::storage::log_thread::LogInput;
 use crate::storage::memory::MemoryMonitor;
+use crate::worker::budget_shortage::BudgetShortage;
 use crate::worker::idempotency::IdempotencyShortage;
 use crate::worker::inbox::Inbox;
 use crate::worker::inflight::{Executing, Waiter};
 use crate::worker::peer_connections::PeerConnections;
-use crate::worker::queues::{self, StreamSpaces};
 use crate::worker::stream_queues::Queues;
+use crate::worker::stream_spaces::StreamSpaces;
 use crate::worker::unsynced::Unsynced;
 
 /// The state of a worker's core, for reading.
@@ -90,6 +91,7 @@ pub(crate) struct NodeInfo {
     pub(crate) tables: Option<Arc<dyn TableStore>>,
     pub(crate) failed_compactions: FailedCompactions,
     pub(crate) idempotency: IdempotencyShortage,
+    pub(crate) budget: BudgetShortage,
     pub(crate) warnings: Vec<String>,
     /// This node knows that it was removed from its cluster.
     pub(crate) is_removed: AtomicBool,
@@ -129,17 +131,34 @@ impl Shared {
         warnings.extend(self.refusals.warnings(&self.map()));
         warnings.extend(self.info.failed_compactions.warning());
         warnings.extend(self.info.idempotency.warning());
+        warnings.extend(self.info.budget.warning());
         let (map, lagging) = (self.map(), self.laggards().nodes());
         let lagging = lagging.into_iter().filter_map(|node| map.name_of(node));
         warnings.extend(lagging.map(|id| Lagging::new(id.as_str()).to_string()));
         warnings.extend(self.accounts.authenticator.provider_status().warnings);
         warnings.extend(self.info.configured.warnings(&self.map()));
         warnings.extend(self.info.diagnostics.trace_status().and_then(|status| status.warning));
-        warnings.extend(queues::warning(self));
+        warnings.extend(self.streams_warning());
         warnings.extend(self.backup_obstacle().map(String::from));
         warnings.extend_from_slice(&self.info.warnings);
         warnings.extend_from_slice(&self.formation.borrow().seed_problems);
         warnings
+    }
+
+    /// The warning of a node that is full or almost full, if its streams take much of the space.
+    fn streams_warning(&self) -> Option<String> {
+        let space = Some(self.info.stream_spaces.total()).filter(|space| space.is_notable())?;
+        let (disk, memory) = (self.disk_space.figures(), self.memory.figures());
+        // The doctor uses the same margin. A node that evicts is meant to be almost full.
+        let is_low =
+            |free: u64, reserve: u64| !self.info.evicts && free < reserve.saturating_mul(2);
+        let lacks_disk = disk.is_full || is_low(disk.free, disk.reserve);
+        let lacks_memory =
+            memory.is_full || is_low(memory.limit.saturating_sub(memory.used), memory.reserve);
+        let is_in_memory = self.info.tables.is_none();
+        (lacks_disk || lacks_memory && is_in_memory).then(|| {
+            ringfort_api::diagnostics::streams_warning(space.stream_bytes, space.data_bytes)
+        })
     }
 
     /// Why this node makes no backups although it has a target, with the remedy.

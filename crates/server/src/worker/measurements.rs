@@ -38,6 +38,11 @@ pub(crate) fn report(host: &Host, worker: &NodeWorker<'_>, report: &AdmissionRep
     shared.memory.handle_worker(number, memory);
     shared.info.failed_compactions.handle_worker(number, worker.failed_compaction());
     shared.info.idempotency.handle_worker(number, worker.short_of_idempotency_memory());
+    shared.info.budget.handle_worker(
+        ringfort_listener::clock::now(),
+        number,
+        host.inflight.refusals(),
+    );
     // A refusal is reported even if there is space again by now.
     shared.disk_space.handle_worker(number, &space, disk_is_full || disk_refused);
     let growth = space.growth_max();

@@ -1,6 +1,7 @@
 //! A worker's thread: the host of its driver, and what passes requests, frames and measurements in and results out.
 
 pub(crate) mod backend;
+pub(crate) mod budget_shortage;
 pub(crate) mod eviction;
 pub(crate) mod host;
 pub(crate) mod idempotency;
@@ -18,6 +19,7 @@ mod samples;
 pub(crate) mod scrape;
 pub(crate) mod starting;
 pub(crate) mod stream_queues;
+pub(crate) mod stream_spaces;
 pub(crate) mod streams;
 pub(crate) mod turns;
 pub(crate) mod unavailable;

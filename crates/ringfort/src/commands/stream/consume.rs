@@ -32,6 +32,7 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let connection = &arguments.stream.connection;
     kv::positive(Some(arguments.lease), "--lease")?;
+    job::check(&arguments.command[0])?;
     let mut consumer = stream
         .consumer(&arguments.group)
         .lease(arguments.lease)

@@ -3,8 +3,10 @@
 //! The command stays in the consumer's process group, so that Ctrl-C and a signal to that group reach it. A command that is cancelled is
 //! therefore killed together with its descendants, and not by its group.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 
 use ringfort_client::Delivery;
@@ -19,13 +21,32 @@ use crate::output;
 /// Kills a command that still runs when it is dropped.
 struct Job(Child);
 
+/// Refuses a program that cannot be run, before any job has used up a delivery for it.
+pub(super) fn check(program: &OsStr) -> Result<(), Failure> {
+    let places = match std::env::var_os("PATH") {
+        _ if program.as_encoded_bytes().contains(&b'/') => vec![PathBuf::from(program)],
+        Some(path) => {
+            std::env::split_paths(&path).map(|directory| directory.join(program)).collect()
+        }
+        // The system then has directories of its own.
+        None => return Ok(()),
+    };
+    let mut files = places.iter().filter_map(|place| place.metadata().ok()).peekable();
+    let error = if files.peek().is_none() { Errno::NOENT } else { Errno::ACCESS };
+    match files.any(|file| file.is_file() && file.permissions().mode() & 0o111 != 0) {
+        true => Ok(()),
+        false => Err(not_run(program, &error.into())),
+    }
+}
+
+fn not_run(program: &OsStr, error: &io::Error) -> Failure {
+    let exit = if error.kind() == ErrorKind::NotFound { Exit::NotFound } else { Exit::NotStarted };
+    Failure::new(exit, format_args!("{}: {error}", program.display()))
+}
+
 /// Runs the command with the message as its input. Dropping the future kills the command.
 pub(super) async fn run(command: &[OsString], delivery: &Delivery) -> Result<ExitStatus, Failure> {
-    let failed = |error: io::Error| {
-        let exit =
-            if error.kind() == ErrorKind::NotFound { Exit::NotFound } else { Exit::NotStarted };
-        Failure::new(exit, format_args!("{}: {error}", command[0].display()))
-    };
+    let failed = |error: io::Error| not_run(&command[0], &error);
     let child = Command::new(&command[0])
         .args(&command[1..])
         .env("RINGFORT_MESSAGE_ID", delivery.message.id.to_string())

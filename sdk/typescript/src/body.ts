@@ -9,10 +9,12 @@ const decoder = new TextDecoder();
 export class Malformed extends Error {}
 
 export async function readBytes(response: Response): Promise<Uint8Array> {
-  const reader = response.body?.getReader();
+  // The `fetch` of a program may have no web streams, as in node-fetch and in mocks.
+  if (!response.body?.getReader) return new Uint8Array(await response.arrayBuffer());
+  const reader = response.body.getReader();
   const chunks: Uint8Array[] = [];
   let length = 0;
-  for (let next = await reader?.read(); next?.value; next = await reader?.read()) {
+  for (let next = await reader.read(); next.value; next = await reader.read()) {
     length += next.value.length;
     if (length > BYTES_MAX) throw new Malformed(`it has more than ${BYTES_MAX} bytes`);
     chunks.push(next.value);
@@ -28,5 +30,6 @@ export async function readBytes(response: Response): Promise<Uint8Array> {
 }
 
 export async function readText(response: Response): Promise<string> {
+  if (!response.body?.getReader) return response.text();
   return decoder.decode(await readBytes(response));
 }

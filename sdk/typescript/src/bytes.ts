@@ -18,10 +18,19 @@ export class Bytes extends Uint8Array {
     return JSON.parse(this.text());
   }
 
-  /** The same as `text`, so that `Number(value)` and template strings do not see the bytes' codes. */
+  /** The text, for `Number(value)` and template strings. Invalid UTF-8 gives codes, as in "255,1". */
   override toString(encoding = "utf8"): string {
-    if (/^utf-?8$/i.test(encoding)) return this.text();
-    throw new TypeError(`Bytes are decoded only as UTF-8; use Buffer.from(bytes) for ${encoding}`);
+    if (!/^utf-?8$/i.test(encoding)) {
+      throw new TypeError(
+        `Bytes are decoded only as UTF-8; use Buffer.from(bytes) for ${encoding}`,
+      );
+    }
+    try {
+      return this.text();
+    } catch {
+      // Replacement characters would give different keys the same string.
+      return super.toString();
+    }
   }
 }
 
@@ -45,12 +54,19 @@ export function ownName(name: Data): Data {
 export function toJson(value: unknown): string {
   let text: string | undefined;
   try {
-    text = JSON.stringify(value);
+    text = JSON.stringify(value, refuseLossy);
   } catch (error) {
-    throw invalid("the value cannot be written as JSON", error);
+    throw invalid(`the value cannot be written as JSON: ${error}`, error);
   }
   if (text === undefined) throw invalid(`a value of the type ${typeof value} is not JSON`);
   return text;
+}
+
+/** `JSON.stringify` would write these objects as `{}`, or with a member for each byte. */
+function refuseLossy(_: string, value: unknown): unknown {
+  const type = (value as Partial<Promise<unknown>> | undefined)?.[Symbol.toStringTag] ?? "";
+  if (!["Promise", "Map", "Set", "Uint8Array"].includes(type)) return value;
+  throw new TypeError(`JSON cannot express a ${type}`);
 }
 
 /** One character for each byte. Such strings compare like the bytes, and serve as keys of maps. */

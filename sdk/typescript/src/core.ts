@@ -73,6 +73,10 @@ export const BATCH: Plan<Prepared> = {
 export class Core implements CallContext, FlightContext {
   readonly #closer = new AbortController();
   readonly closing: AbortSignal = this.#closer.signal;
+  readonly #disconnecter = new AbortController();
+  /** Aborts after `closing`, once no work of `stayConnected` is left. */
+  readonly disconnecting: AbortSignal = this.#disconnecter.signal;
+  #stayers = 0;
   readonly timeoutMs: number;
   /** Whether the URL has a path. */
   readonly hasPath: boolean;
@@ -100,18 +104,38 @@ export class Core implements CallContext, FlightContext {
         "the option `fetch` excludes ca, cert and key: configure them in that function",
       );
     }
-    const connections = fetch ? { fetch } : nodeFetch(settings, this.closing);
+    const connections = fetch ? { fetch } : nodeFetch(settings, this.disconnecting);
     this.transport = new Transport(settings.endpoints, connections ?? globalFetch());
     this.credentials = new Credentials(
       { ...settings, timeoutMs: this.timeoutMs },
       token,
-      this.closing,
+      this.disconnecting,
     );
     this.sessions = new Sessions(this.transport);
   }
 
   close(): void {
     this.#closer.abort();
+    if (this.#stayers === 0) this.#disconnecter.abort();
+  }
+
+  /** Keeps the connections until `work` has ended, even if the client is closed meanwhile. */
+  async stayConnected<T>(work: () => Promise<T>): Promise<T> {
+    this.#stayers += 1;
+    try {
+      return await work();
+    } finally {
+      this.#stayers -= 1;
+      if (this.closing.aborted) this.close();
+    }
+  }
+
+  /** Executes a write that `close` does not cancel. Returns its result or its error. */
+  async cleanUp(operation: Operation, timeoutMs: number): Promise<unknown> {
+    const call = new Call({ timeoutMs, closing: this.disconnecting }, {});
+    const part = call.add(prepare(operation, this.prefix), true);
+    await call.run(() => void this.fly(BATCH, [part]));
+    return part.result;
   }
 
   /** Begins a call. Only a write takes an idempotency key. */

@@ -20,7 +20,7 @@ const SHARED_TIME_MIN_MS = 500;
 
 export interface FlightContext extends RetryContext {
   readonly sessions: Sessions;
-  readonly closing: AbortSignal;
+  readonly disconnecting: AbortSignal;
 }
 
 /** How a write may be repeated: with a number or an idempotency key, freely, or not in doubt. */
@@ -120,7 +120,7 @@ export class Flight<S> implements Carrier {
 
   /** Obtains the credentials and the number, and returns the headers. */
   async #prepare(): Promise<Result<Record<string, string>>> {
-    const { credentials, sessions, closing } = this.#context;
+    const { credentials, sessions, disconnecting } = this.#context;
     const authorization = await credentials.header();
     if ("code" in authorization) return authorization;
     const login: Attempt["headers"] = authorization.value
@@ -136,7 +136,7 @@ export class Flight<S> implements Carrier {
       const ticket = await sessions.take(endpoint, () => ({
         endpoint,
         headers: login,
-        signal: closing,
+        signal: disconnecting,
         ...this.#limits(),
       }));
       if ("code" in ticket) return ticket;

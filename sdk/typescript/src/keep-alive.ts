@@ -1,3 +1,4 @@
+import { abandon } from "./abandon.js";
 import { Bytes, type Data, toBytes } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import type { Core } from "./core.js";
@@ -12,7 +13,8 @@ const RETRY_PAUSE_MAX_MS = 1000;
 type Put = { op: "put"; key: Bytes; value: Bytes; ttlMs: number };
 
 /**
- * A key that is put again after each third of its time to live, so it also returns if it was lost.
+ * A key that is renewed after each third of its time to live, and put again if it was lost.
+ * If another client stores a different value, that value stays, and `error` is `precondition_failed`.
  * It keeps the process alive until it is closed. If the process dies, the key expires.
  */
 export class KeptKey implements AsyncDisposable {
@@ -46,7 +48,12 @@ export class KeptKey implements AsyncDisposable {
       ttlMs: duration(ttlMs, "ttlMs"),
     };
     const sentAt = now();
-    await core.operate(put, options, true);
+    await core.stayConnected(() =>
+      core.operate(put, options, true).catch((error: RingfortError) => {
+        if (error.outcome === "unknown") abandon(core, put.key, put.value);
+        throw error;
+      }),
+    );
     return new KeptKey(core, put, sentAt);
   }
 
@@ -85,13 +92,24 @@ export class KeptKey implements AsyncDisposable {
       if (signal.aborted) return;
       const sentAt = now();
       try {
-        await this.#core.operate(this.#put, { timeoutMs }, true);
+        await this.#renewOnce({ timeoutMs });
         [this.#error, due] = [undefined, sentAt + intervalMs];
       } catch (error) {
         if (!this.#error && !signal.aborted) warn(`a key is not kept alive for now: ${error}`);
         this.#error = error as RingfortError;
+        if (hasCode(error, "precondition_failed")) due = sentAt + intervalMs;
         await sleep(jittered(Math.min(intervalMs / 4, RETRY_PAUSE_MAX_MS)), signal);
       }
+    }
+  }
+
+  async #renewOnce(options: CallOptions): Promise<void> {
+    const { key, value, ttlMs } = this.#put;
+    try {
+      await this.#core.operate({ op: "expire", key, ttlMs, ifValue: value }, options, true);
+    } catch (error) {
+      if (!hasCode(error, "precondition_failed") && !hasCode(error, "key_not_found")) throw error;
+      await this.#core.operate({ ...this.#put, ifExists: false }, options, true);
     }
   }
 }

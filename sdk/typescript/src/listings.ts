@@ -147,7 +147,7 @@ function toCursor(key: Bytes): string {
 }
 
 function fromCursor(cursor: string): Bytes {
-  if (typeof cursor !== "string" || !/^k[\w-]*$/.test(cursor) || cursor.length % 4 === 2) {
+  if (typeof cursor !== "string" || !/^k[\w-]+$/.test(cursor) || cursor.length % 4 === 2) {
     throw invalid("the cursor is not the nextCursor of a page");
   }
   return fromBase64(cursor.slice(1).replaceAll("-", "+").replaceAll("_", "/"));
@@ -173,11 +173,13 @@ function pageReader<T>(content: (page: json.Json) => T) {
 function rangeQuery(core: Core, options: RangeOptions): string {
   let query = consistency(options);
   if (query !== "") query += "&";
-  for (const name of ["prefix", "start", "end"] as const) {
-    const data = options[name];
-    if (data === undefined && name !== "prefix") continue;
-    const bound = percentEncode(core.prefix.add(data === undefined ? "" : data, name));
-    if (data !== undefined || bound !== "") query += `${name}=${bound}&`;
+  const { prefix = "", start = "", end = "" } = options;
+  const isEmpty = (data: Data, name: string) => toBytes(data, name).length === 0;
+  // A key that equals the client's prefix has no name in this client.
+  const skipsPrefix = !core.prefix.isEmpty && isEmpty(prefix, "prefix") && isEmpty(start, "start");
+  for (const [name, data] of Object.entries({ prefix, start: skipsPrefix ? "\0" : start, end })) {
+    if (isEmpty(data, name) && (name !== "prefix" || core.prefix.isEmpty)) continue;
+    query += `${name}=${percentEncode(core.prefix.add(data, name))}&`;
   }
   return query;
 }

@@ -20,7 +20,9 @@ export async function getMany(
   options: CallOptions,
 ): Promise<(Item | undefined)[]> {
   checkMembers(options, CALL);
-  const gets = listOf(keys, "keys").map((key) => prepare({ op: "get", key }, core.prefix));
+  const gets = Array.from(iterable(keys, "keys"), (key) =>
+    prepare({ op: "get", key }, core.prefix),
+  );
   const items = new Map<Prepared, Item | undefined>();
   const queue = split(gets);
   for (let next = queue.pop(); next; next = queue.pop()) {
@@ -45,7 +47,8 @@ export async function putMany(
   options: Expiry & CallOptions,
 ): Promise<number[]> {
   checkMembers(options, [...CALL, "ttlMs"]);
-  const puts = listOf(entries, "entries").map((entry) => {
+  // Each entry is encoded before the next is taken, because a generator may reuse its buffer.
+  const puts = Array.from(iterable(entries, "entries"), (entry) => {
     if (!Array.isArray(entry)) throw invalid("each entry must be a pair of a key and a value");
     return prepare(
       { op: "put", key: entry[0], value: entry[1], ttlMs: options.ttlMs },
@@ -67,9 +70,9 @@ export async function putMany(
   return versions;
 }
 
-function listOf<T>(given: Iterable<T>, what: string): T[] {
+function iterable<T>(given: Iterable<T>, what: string): Iterable<T> {
   // A string is iterable too, and would stand for its characters.
-  if (typeof given === "object" && given?.[Symbol.iterator]) return [...given];
+  if (typeof given === "object" && given?.[Symbol.iterator]) return given;
   throw invalid(`the ${what} must be an array or another iterable object`);
 }
 

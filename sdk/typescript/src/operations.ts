@@ -149,12 +149,16 @@ function otherMembers(op: Operation["op"], members: Members): string {
   return ttl === undefined ? text : `${text},"ttl":"${ttl}"`;
 }
 
+/** The check of a lock keeps the prefix of the lock's client, so it also holds in other clients. */
+export const prefixOfCheckKey = new WeakMap<object, Prefix>();
+
 export function prepareCheck(check: Check, prefix: Prefix): PreparedCheck {
   checkMembers(check, ["key", ...CONDITION], "a check");
   const text = condition(check);
   if (text === "") throw invalid("a check needs ifUnchanged, ifVersion, ifExists or ifValue");
-  const key = toBase64(prefix.name(check.key));
-  return { key, prefix, json: `{"key_b64":"${key}"${text}}` };
+  const own = prefixOfCheckKey.get(check.key as object) ?? prefix;
+  const key = toBase64(own.name(check.key));
+  return { key, prefix: own, json: `{"key_b64":"${key}"${text}}` };
 }
 
 /** Reads the answer of a batch or a transaction. */

@@ -11,6 +11,10 @@ export class Prefix {
     this.#bytes = new Bytes(toBytes(prefix, "prefix"));
   }
 
+  get isEmpty(): boolean {
+    return this.#bytes.length === 0;
+  }
+
   /** The server's name for a key, stream or channel of the caller. */
   name(name: Data): Uint8Array {
     const bytes = this.add(name, "key");

@@ -213,8 +213,10 @@ export class Watch implements AsyncIterableIterator<WatchEvent>, Disposable {
     if (!("key" in line)) return line.type === "current" ? { ...line, type: "current" } : undefined;
     const { only } = this.#target;
     const isWanted = only === undefined || only === percentEncode(line.key);
-    if (!isWanted || !this.#repeats.admit(line)) return undefined;
-    return { ...line, key: this.#core.prefix.strip(line.key) };
+    // A key that equals the client's prefix has no name in this client.
+    const key = this.#core.prefix.strip(line.key);
+    if (!isWanted || key.length === 0 || !this.#repeats.admit(line)) return undefined;
+    return { ...line, key };
   }
 
   async #reconnect(): Promise<undefined> {

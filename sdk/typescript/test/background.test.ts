@@ -4,12 +4,12 @@ import { test } from "node:test";
 import { mock, OK, results, type Seen, until } from "./mock.js";
 
 /** A cluster in which the lock is free. `renew` answers the requests behind the acquiring put. */
-function lockMock(renew: (request: Seen) => Response | Promise<Response>) {
+function lockMock(renew: (request: Seen) => Response | Promise<Response>, options = {}) {
   return mock((request, count) => {
     if (count === 1) return Response.json({ nodes: [{ id: "a", state: "active", evicts: false }] });
     if (count === 2) return results({ status: 404, code: "key_not_found" });
     return count === 3 ? results(OK) : renew(request);
-  });
+  }, options);
 }
 
 test("a lock is lost before its key expires if no renewal is confirmed", async () => {
@@ -116,6 +116,25 @@ test("a cancelled acquisition deletes its own value, and does not wait for that"
   client.close();
 });
 
+test("the cleanup of an acquisition outlasts close, and waits for a late put", async () => {
+  const { client, seen } = mock((request, count) => {
+    if (count === 1) return Response.json({ nodes: [{ id: "a", evicts: false }] });
+    if (count === 2) return results({ status: 404, code: "key_not_found" });
+    if (count === 3) return request.hang();
+    const early = { status: 412, code: "precondition_failed", outcome: "not_applied" };
+    return results(count === 4 ? early : { status: 200, deleted: true });
+  });
+  const lock = client.lock("k");
+  await until(() => seen.length === 3);
+  client.close();
+  await assert.rejects(lock, { code: "cancelled" });
+  await until(() => seen.length === 5);
+  assert.deepEqual(
+    seen.slice(2).map(({ ops }) => ops[0]?.op),
+    ["put", "delete", "delete"],
+  );
+});
+
 test("a release that was cancelled can be repeated", async () => {
   const { client, seen } = lockMock(() => results({ status: 200, deleted: true }));
   const lock = await client.lock("k");
@@ -126,4 +145,20 @@ test("a release that was cancelled can be repeated", async () => {
     seen.slice(3).map(({ ops }) => ops[0]?.op),
     ["delete"],
   );
+});
+
+test("the check of a lock names the same key in a client with another prefix", async () => {
+  const { client } = lockMock(() => results(OK), { prefix: "app/" });
+  const { check } = await client.lock("k");
+  client.close();
+  const other = mock(() => results());
+  await other.client.txn({ checks: [check], ops: [] });
+  assert.equal(JSON.parse(other.seen[0]?.body ?? "").checks[0].key_b64, btoa("app/k"));
+});
+
+test("a release in an outage ends after the timeout", async () => {
+  const { client, seen } = lockMock((request) => request.hang(), { timeoutMs: 1000 });
+  const lock = await client.lock("k");
+  await assert.rejects(lock.release(), { code: "timeout" });
+  assert.match(seen.map(({ ops }) => ops?.[0]?.op).join(" "), /put( delete)+( get)+$/);
 });

@@ -7,9 +7,9 @@ import { mock, OK, refusal, refuse, results, succeed, until } from "./mock.js";
 
 const bytes = (text: string) => new Bytes(Buffer.from(text));
 
-test("a value converts to its text, and binary data throws", () => {
+test("a value converts to its text, and binary data to its codes", () => {
   assert.deepEqual([Number(bytes("5")), `${bytes("hi")}!`], [5, "hi!"]);
-  assert.throws(() => String(new Bytes([255])), TypeError);
+  assert.equal(String(new Bytes([255, 1])), "255,1");
   assert.throws(() => bytes("hi").toString("hex"), TypeError);
 });
 
@@ -82,9 +82,87 @@ test("scanPage fills its limit from short pages, and its cursor stays within the
     [{ reverse: true, end: "1" }, "end=app%2F1"],
   ] as const) {
     await client.scanPage({ ...range, cursor, limit: 1 });
-    assert.match(seen.at(-1)?.url.search ?? "", new RegExp(`prefix=app%2F&${query}&`));
+    assert.match(
+      seen.at(-1)?.url.search ?? "",
+      new RegExp(`prefix=app%2F&(start=app%2F%00&)?${query}&`),
+    );
   }
-  await assert.rejects(client.scanPage({ cursor: "junk" }), { code: "invalid_argument" });
+  for (const cursor of ["junk", "k"]) {
+    await assert.rejects(client.scanPage({ cursor }), { code: "invalid_argument" });
+  }
+});
+
+test("a client with a prefix ignores empty bounds, and the key that equals its prefix", async () => {
+  const put = (key: string) => ({ type: "put", key_b64: btoa(key), value_b64: "", version: 1 });
+  const lines = [put("app/"), put("app/a")].map((it) => JSON.stringify({ token: "t", ...it }));
+  const { client, seen } = mock(
+    (_, count) =>
+      count === 1
+        ? Response.json({ items: [], next_cursor: null })
+        : new Response(`${lines.join("\n")}\n`),
+    { prefix: "app/" },
+  );
+  await client.scanPage({ start: "", end: "" });
+  assert.match(seen[0]?.url.search ?? "", /^\?prefix=app%2F&start=app%2F%00&encoding/);
+  using watch = await client.watch({ prefix: "" });
+  const { value } = await watch.next();
+  assert.equal(value?.type === "put" && value.key.text(), "a");
+});
+
+test("putMany encodes each entry at once, and putJson refuses what JSON loses", async () => {
+  const { client, seen } = mock(succeed);
+  function* entries() {
+    const buffer = Buffer.alloc(1);
+    for (const key of ["1", "2"]) yield [key, buffer.fill(key)] as const;
+  }
+  await client.putMany(entries());
+  assert.deepEqual(
+    seen[0]?.ops.map(({ value_b64 }) => value_b64),
+    [btoa("1"), btoa("2")],
+  );
+  for (const value of [Promise.resolve(), new Map(), bytes("1"), { tags: new Set() }]) {
+    await assert.rejects(client.putJson("k", value), { code: "invalid_argument" });
+  }
+});
+
+test("a kept key that is cancelled during its put is deleted", async () => {
+  const stopper = new AbortController();
+  const { client, seen } = mock((request, count) =>
+    count === 1 ? request.hang() : results({ ...OK, deleted: true }),
+  );
+  const kept = client.keepAlive("k", "v", 30_000, { signal: stopper.signal });
+  await until(() => seen.length === 1);
+  stopper.abort();
+  await assert.rejects(kept, { code: "cancelled" });
+  await until(() => seen.length === 2);
+  assert.deepEqual(seen[1]?.ops, [{ op: "delete", key_b64: btoa("k"), if_value_b64: btoa("v") }]);
+});
+
+test("a fetch without web streams works", async () => {
+  for (const body of [undefined, {}]) {
+    const { client } = mock(() => {
+      const real = results({ ...OK, value_b64: btoa("v") });
+      return { status: 200, headers: real.headers, body, text: () => real.text() } as Response;
+    });
+    assert.equal((await client.get("k"))?.value.text(), "v");
+  }
+});
+
+test("a kept key is put again only if it is absent", async (t) => {
+  t.mock.method(console, "warn", () => {});
+  const { client, seen } = mock((_, count) =>
+    results(count === 1 ? OK : refusal("precondition_failed", 412)),
+  );
+  const kept = await client.keepAlive("k", "v", 600);
+  await until(() => kept.error?.code === "precondition_failed");
+  await kept.close();
+  assert.deepEqual(
+    seen.slice(1, 3).map(({ ops: [op] }) => [op?.op, op?.if_value_b64 ?? op?.if_exists]),
+    [
+      ["expire", btoa("v")],
+      ["put", false],
+    ],
+  );
 });
 
 test("a write in doubt does not get the refusal of its neighbour", async () => {
@@ -158,7 +236,7 @@ test("a local copy reports changes, and the differences after a reset", async ()
   assert.deepEqual(changes, ["a=2", "c=undefined", "b=restored"]);
 });
 
-test("a kept key is put again after a failure, and deleted after its last renewal", async (t) => {
+test("a kept key is renewed again after a failure, and deleted after its last renewal", async (t) => {
   const log = t.mock.method(console, "warn", () => {});
   const { client, seen } = mock((_, count) =>
     count === 2 ? results(refusal("storage_full", 507)) : results({ ...OK, deleted: true }),
@@ -170,7 +248,7 @@ test("a kept key is put again after a failure, and deleted after its last renewa
   await kept.close();
   assert.deepEqual(
     seen.map(({ ops }) => ops[0]?.op),
-    ["put", "put", "put", "delete"],
+    ["put", "expire", "expire", "delete"],
   );
   assert.deepEqual([seen[3]?.ops[0]?.if_value_b64, log.mock.callCount()], [btoa("v"), 1]);
 });

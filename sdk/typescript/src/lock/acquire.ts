@@ -44,7 +44,8 @@ export async function acquire(
   const scope = new Scope(signal, core.closing);
   try {
     const newHolder = () => new Holder(core, name, ttl, value);
-    return await new Contender(core, name, newHolder, scope.signal).contend(end);
+    const contender = new Contender(core, name, newHolder, scope.signal);
+    return await core.stayConnected(() => contender.contend(end));
   } catch (error) {
     throw withKey(error, name);
   } finally {

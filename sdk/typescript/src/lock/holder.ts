@@ -1,10 +1,10 @@
+import { abandon } from "../abandon.js";
 import { Bytes, toBinary, toBytes } from "../bytes.js";
 import type { Core } from "../core.js";
 import type { Item, Operation } from "../operations.js";
 import { now } from "../time.js";
 
 const ID_DIGITS = 32;
-const ABANDON_MS = 1000;
 
 /** What a confirmed put gives its holder. The times count from before it was sent. */
 export interface Tenure {
@@ -48,8 +48,7 @@ export class Holder {
 
   /** Tries in the background to undo a put that may have been applied. Otherwise the key expires. */
   abandon(): void {
-    const operation = { op: "delete", key: this.key, ifValue: this.value } as const;
-    this.core.operate(operation, { timeoutMs: ABANDON_MS }, true).catch(() => {});
+    abandon(this.core, this.key, this.value);
   }
 
   /** The version of the key, if it belongs to this holder. */

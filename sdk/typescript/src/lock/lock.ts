@@ -7,7 +7,7 @@
 import { Bytes } from "../bytes.js";
 import { hasCode, RingfortError, withKey } from "../errors.js";
 import { checkMembers } from "../members.js";
-import type { Check } from "../operations.js";
+import { type Check, prefixOfCheckKey } from "../operations.js";
 import { onAbort, Scope } from "../signals.js";
 import { jittered, now, sleep, sleepUntil } from "../time.js";
 import { warn } from "../warnings.js";
@@ -63,7 +63,9 @@ export class Lock implements AsyncDisposable {
 
   /** Lets a transaction succeed only while this holder has the lock. */
   get check(): Check {
-    return { key: new Bytes(this.#holder.key), ifValue: new Bytes(this.#holder.value) };
+    const key = new Bytes(this.#holder.key);
+    prefixOfCheckKey.set(key, this.#holder.core.prefix);
+    return { key, ifValue: new Bytes(this.#holder.value) };
   }
 
   /**
@@ -143,19 +145,23 @@ export class Lock implements AsyncDisposable {
   async #delete(signal?: AbortSignal): Promise<void> {
     let { version } = this.#tenure;
     const isOver = () => now() >= this.#tenure.deadline;
+    const end = now() + this.#holder.core.timeoutMs;
     for (let attempt = 1; ; attempt++) {
+      let isAnswered = false;
       const error = await this.#holder.delete(version, signal).catch((it: RingfortError) => it);
       if (!error) return;
       this.#mayBeDeleted ||= error.outcome === "unknown";
       if (this.#mayBeDeleted || error.code === "precondition_failed") {
         // If this read fails, the next attempt or its error follows.
-        const own = await this.#holder.ownVersion(signal).catch(() => version);
+        const own = await this.#holder.ownVersion(signal).catch(() => null);
+        isAnswered = own !== null;
         // After the deadline, the key may simply have expired.
         if (own === undefined && (this.#mayBeDeleted || isOver())) return;
         if (own === undefined) throw withKey(lost(REMOVED), this.#holder.key);
-        version = own;
+        version = own ?? version;
       }
-      if (attempt < RELEASE_ATTEMPTS && !isOver() && error.code !== "cancelled") continue;
+      const mayRetry = error.code !== "cancelled" && (isAnswered || now() < end);
+      if (attempt < RELEASE_ATTEMPTS && !isOver() && mayRetry) continue;
       throw this.#mayBeDeleted ? Object.assign(error, { outcome: "unknown" }) : error;
     }
   }

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from ringfort import AsyncClient, Client, LockLostError, LockRefusedError
+from ringfort import AsyncClient, Client, LockLostError, LockRefusedError, TransientError
 from tests.server import ABSENT, STORED, WAIT_MAX, Batch, Reply, Server, nodes, results
 
 
@@ -74,3 +74,29 @@ def test_a_cancelled_acquisition_deletes_its_own_value(server: Server) -> None:
             assert (await arrival()).ops == [{"op": "delete"} | own]
 
     asyncio.run(main())
+
+
+def test_a_cancelled_block_does_not_wait_for_a_silent_server(server: Server) -> None:
+    server.script(results(ABSENT), results(STORED))
+
+    async def main() -> None:
+        async with AsyncClient(server.url, timeout=20) as client:
+            with pytest.raises(asyncio.CancelledError) as raised:
+                async with client.lock("a", ttl=1000):
+                    server.reply = server.store_after_gate
+                    raise asyncio.CancelledError
+            assert "in the background" in raised.value.__notes__[0]
+            server.gate.set()
+
+    asyncio.run(main())
+
+
+def test_a_release_in_an_outage_ends_after_the_timeout(server: Server) -> None:
+    server.script(results(ABSENT), results(STORED))
+    with Client(server.url, timeout=2) as client:
+        lock = client.lock("a", ttl=1000).acquire()
+        server.reply = server.store_after_gate
+        with pytest.raises(TransientError):
+            lock.release()
+    kinds = [batch.ops[0]["op"] for batch in server.batches[2:]]
+    assert kinds == sorted(kinds), "a delete has followed the read"

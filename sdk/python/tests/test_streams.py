@@ -1,5 +1,8 @@
 """The calls that manage streams, and the messages of a transaction."""
 
+import dataclasses
+import json
+
 import pytest
 
 from ringfort import (
@@ -17,7 +20,7 @@ from tests.server import ABSENT, STORED, Server, refusal, results
 
 
 def test_info_and_deletes_have_their_routes(server: Server, client: Client) -> None:
-    groups = [{"name": "g", "pending": 5, "backlog": 6}]
+    groups = [{"name": "g", "pending": 5, "backlog": 6, "backoff_ms": 7}]
     server.others = [
         (200, {"first_id": 1, "last_id": 2, "messages": 3, "bytes": 4, "groups": groups}),
         (200, {"deleted": False}),
@@ -25,7 +28,10 @@ def test_info_and_deletes_have_their_routes(server: Server, client: Client) -> N
         (404, ABSENT),
     ]
     stream = client.stream("a/b")
-    assert stream.info() == StreamInfo(1, 2, 3, 4, [GroupInfo("g", 5, 6)])
+    info = stream.info()
+    assert info and info == StreamInfo(1, 2, 3, 4, [GroupInfo("g", 5, 6)])
+    assert '"backoff_ms": 7' in json.dumps(dataclasses.asdict(info))
+    assert info.groups[0].backoff.total_seconds() == 0.007
     assert (stream.delete_group("g/h"), stream.delete(), stream.info()) == (False, True, None)
     assert [(request.method, request.path) for request in server.requests[:3]] == [
         ("GET", "/v1/streams/a%2Fb/info"),

@@ -1,6 +1,7 @@
 """Ordinary programs that must not go wrong silently."""
 
 import asyncio
+import pickle
 import re
 
 import pytest
@@ -174,3 +175,13 @@ def test_gevent_is_refused_by_name(server: Server) -> None:
             print(error, threading.active_count())
     """
     assert re.search("gevent has patched .* 1$", run_program(server, program))
+
+
+def test_put_many_refuses_a_flat_list(client: Client) -> None:
+    with pytest.raises(InvalidArgumentError, match="pair"):
+        client.put_many(["k1", "v1"])  # type: ignore[list-item]
+
+
+def test_a_client_says_why_it_cannot_be_pickled(client: Client) -> None:
+    with pytest.raises(TypeError, match="in each process"):
+        pickle.dumps(client)

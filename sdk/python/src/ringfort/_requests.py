@@ -70,8 +70,7 @@ def scan(
             _wire.item(binary(i, "key").removeprefix(scope), binary(i, "value", b""), i)
             for i in page["items"]
         ]
-        # A key that equals the client's prefix has no name in this client.
-        return [item for item in items if item.key], _wire.optional(page, "next_cursor", str)
+        return items, _wire.optional(page, "next_cursor", str)
 
     query = {**parameters, "cursor": cursor, "encoding": "base64"}
     return Request("GET", _wire.target("/v1/kv", query), decode)

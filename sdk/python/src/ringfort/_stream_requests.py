@@ -3,7 +3,6 @@
 import json
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from datetime import timedelta
 from typing import TypeVar
 
 from ringfort._arguments import as_delay, as_key, as_milliseconds
@@ -205,9 +204,9 @@ def _info(stream: Document) -> StreamInfo:
             waiting=group.get("waiting", 0),
             dead=group.get("dead", 0),
             missed=group.get("missed", 0),
-            oldest_waiting=duration(group, "oldest_waiting_ms") or timedelta(0),
+            oldest_waiting_ms=group.get("oldest_waiting_ms") or 0,
             max_deliveries=group.get("max_deliveries"),
-            backoff=duration(group, "backoff_ms") or timedelta(0),
+            backoff_ms=group.get("backoff_ms") or 0,
         )
         for group in stream["groups"]
     ]

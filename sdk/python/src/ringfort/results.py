@@ -177,35 +177,44 @@ class Claim:
 
 @dataclass(frozen=True, slots=True)
 class GroupInfo:
-    """The state of a group of consumers."""
+    """The state of a group of consumers. `==` compares only the first three fields."""
 
     name: str
     pending: int
     """Messages that were claimed and not acknowledged."""
     backlog: int
     """At most so many messages were never claimed."""
-    waiting: int = 0
+    waiting: int = field(default=0, compare=False)
     """Messages that were given back, and will be delivered again."""
-    dead: int = 0
+    dead: int = field(default=0, compare=False)
     """Messages that have used up `max_deliveries`."""
-    missed: int = 0
+    missed: int = field(default=0, compare=False)
     """Messages that expired or were trimmed before the group had finished them."""
-    oldest_waiting: timedelta = timedelta(0)
-    """For how long the oldest deliverable message has been deliverable."""
-    max_deliveries: int | None = None
-    backoff: timedelta = timedelta(0)
+    oldest_waiting_ms: int = field(default=0, compare=False)
+    max_deliveries: int | None = field(default=None, compare=False)
+    backoff_ms: int = field(default=0, compare=False)
+
+    @property
+    def oldest_waiting(self) -> timedelta:
+        """For how long the oldest deliverable message has been deliverable."""
+        return timedelta(milliseconds=self.oldest_waiting_ms)
+
+    @property
+    def backoff(self) -> timedelta:
+        """The group's backoff, as `configure_group` has set it."""
+        return timedelta(milliseconds=self.backoff_ms)
 
 
 @dataclass(frozen=True, slots=True)
 class StreamInfo:
-    """The state of a stream."""
+    """The state of a stream. `==` compares only the first five fields."""
 
     first_id: int
     last_id: int
     messages: int
     bytes: int
     groups: list[GroupInfo]
-    generation: int = 0
-    retain: Retention = "all"
-    delayed: int = 0
+    generation: int = field(default=0, compare=False)
+    retain: Retention = field(default="all", compare=False)
+    delayed: int = field(default=0, compare=False)
     """Messages whose delay has not passed yet."""

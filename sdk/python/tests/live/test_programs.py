@@ -6,6 +6,8 @@ import os
 import subprocess
 import sys
 import textwrap
+import time
+from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -25,6 +27,13 @@ from ringfort import (
 from ringfort.testing import Server, ServerError
 
 WAIT_MAX = 20
+
+
+def wait_until(holds: Callable[[], object]) -> None:
+    deadline = time.monotonic() + WAIT_MAX
+    while not holds():
+        assert time.monotonic() < deadline
+        time.sleep(0.02)
 
 
 def run(program: str) -> str:
@@ -131,6 +140,7 @@ def test_a_prefix_covers_ranges_stale_gets_and_checks(ringfort_client: Client) -
     with Client(prefix="p/") as client, client.lock("lock") as lock:
         assert [item.key for item in client.scan(start="b", end="l")] == [b"b", b"c"]
         assert [item.key for item in client.scan(end="b")] == [b"a"]
+        assert client.count() == len(list(client.scan())) == 4
         assert client.get("q", stale=True) is None
         with pytest.raises(PreconditionFailedError) as raised:
             client.txn([Put("d", "")], checks=[lock.check, Check("q", if_exists=True)])
@@ -148,15 +158,62 @@ def test_pages_are_full_and_stay_within_their_prefix(ringfort_client: Client) ->
     foreign = ringfort_client.scan_page("z", limit=1, cursor=first.next_cursor)
     assert [item.key for item in foreign.items] == [b"z"]
     assert not ringfort_client.scan_page("a", cursor=first.next_cursor).items
-    with pytest.raises(InvalidArgumentError):
-        ringfort_client.scan_page(cursor="?")
+    for cursor in ("?", "=", "\n"):
+        with pytest.raises(InvalidArgumentError):
+            ringfort_client.scan_page(cursor=cursor)
 
 
-def test_a_kept_key_leaves_the_key_of_its_successor(ringfort_client: Client) -> None:
-    with ringfort_client.keep_alive("service", "address"):
-        version = ringfort_client.put("service", "address")
+def test_a_kept_key_returns_but_leaves_the_key_of_its_successor(ringfort_client: Client) -> None:
+    with ringfort_client.keep_alive("service", "old", ttl=3) as kept:
+        ringfort_client.delete("service")
+        wait_until(lambda: ringfort_client.get("service"))
+        version = ringfort_client.put("service", "new")
+        wait_until(lambda: isinstance(kept.error, PreconditionFailedError))
     item = ringfort_client.get("service")
     assert item and item.version == version
+
+
+@pytest.mark.usefixtures("ringfort_server")
+@pytest.mark.parametrize("first_use", ["client.ping()", "flags.items()"])
+def test_a_callback_goes_on_after_a_fork(first_use: str) -> None:
+    program = f"""
+        import logging, queue, sys
+        logging.basicConfig(stream=sys.stdout, format="%(message).22s")
+        client, changes = ringfort.Client(), queue.Queue()
+        flags = client.local_copy("", on_change=lambda key, _: changes.put(key)).open()
+        if os.fork():
+            os.wait()
+        else:
+            {first_use}
+            client.put("flag", "")
+            print(changes.get(timeout=10), flush=True)
+    """
+    assert sorted(run(program).splitlines()) == ["The process has forked", "b'flag'"]
+
+
+@pytest.mark.parametrize("kind", [Client, AsyncClient])
+def test_the_fixture_refuses_an_earlier_client(
+    kind: Callable[[], object], request: pytest.FixtureRequest
+) -> None:
+    client = kind()
+    with pytest.raises(pytest.fail.Exception, match="created before the fixture"):
+        request.getfixturevalue("ringfort_server")
+    del client
+
+
+def test_a_server_ends_with_a_killed_program(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    program = """
+        import ringfort.testing
+        print(ringfort.testing.Server().url, flush=True)
+        os._exit(0)
+    """
+    url = run(program)
+    wait_until(lambda: not os.listdir(tmp_path))
+    with Client(url) as client, pytest.raises(TransientError):
+        client.ping(timeout=0.2)
 
 
 def test_a_server_cleans_up_and_explains_a_failed_start(

@@ -59,6 +59,9 @@ class AsyncClient(AsyncKeys):
     def __repr__(self) -> str:
         return f"<AsyncClient {','.join(self._core.settings.endpoints)}>"
 
+    def __reduce__(self) -> str:
+        raise TypeError("a Ringfort client cannot be pickled or copied: create one in each process")
+
     async def __aenter__(self) -> Self:
         return self
 

@@ -3,6 +3,7 @@
 import logging
 import os
 import time
+import weakref
 from collections.abc import Awaitable, Callable, Hashable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
@@ -20,6 +21,9 @@ from ringfort.operations import Operation
 from ringfort.results import CallReport
 
 T = TypeVar("T")
+
+clients_without_url: "weakref.WeakSet[AsyncCore]" = weakref.WeakSet()
+"""The open clients that have their settings from the environment, for the pytest fixture."""
 
 
 class AsyncCore:
@@ -40,6 +44,10 @@ class AsyncCore:
         self._trace_context = trace_context
         self._runtimes: dict[Hashable, AsyncRuntime] = {}
         self._is_closed = False
+        self.resumers: set[Callable[[], None]] = set()
+        """Each new runtime calls these functions, which continue local copies after a fork."""
+        if url is None:
+            clients_without_url.add(self)
 
     def runtime(self) -> AsyncRuntime:
         """A forked process gets its own, and with it its own connections and session."""
@@ -50,6 +58,8 @@ class AsyncCore:
                 if other.is_over:
                     self._runtimes.pop(other_place, None)
             runtime = self._runtimes.setdefault(place, AsyncRuntime(self.settings, self._token))
+            for resume in self.resumers.copy():
+                resume()
         if runtime is None or self._is_closed:
             raise closed()
         return runtime
@@ -118,5 +128,7 @@ class AsyncCore:
 
     async def close(self) -> None:
         self._is_closed = True
+        clients_without_url.discard(self)
+        self.resumers.clear()
         for runtime in self._runtimes.copy().values():
             await runtime.close()

@@ -4,7 +4,7 @@ import hashlib
 import re
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
-from typing import TypeVar, Unpack
+from typing import TypeVar, Unpack, cast
 
 from ringfort import _requests
 from ringfort._arguments import (
@@ -112,7 +112,13 @@ class AsyncKeys:
         The timeout applies to each request.
         """
         pairs = items.items() if isinstance(items, Mapping) else items
-        puts = [Put(key, value, ttl=ttl) for key, value in pairs]
+        puts = []
+        for pair in pairs:
+            # A string of two characters would pass as a key and a value.
+            if isinstance(cast(object, pair), str):
+                raise invalid("each item must be a pair of a key and a value")
+            key, value = pair
+            puts.append(Put(key, value, ttl=ttl))
         return await self._all("put_many", puts, timeout)
 
     async def delete(
@@ -369,6 +375,9 @@ class AsyncKeys:
 
     def _range(self, prefix: Data, start: Data | None, end: Data | None) -> dict[str, bytes]:
         bounds = {"prefix": self._prefix + as_bytes(prefix)}
+        if self._prefix and not as_bytes(prefix):
+            # A key that equals the client's prefix has no name in this client.
+            bounds["start"] = self._prefix + b"\0"
         for name, bound in (("start", start), ("end", end)):
             # The server takes an empty bound as no bound.
             if bound is not None and as_bytes(bound):

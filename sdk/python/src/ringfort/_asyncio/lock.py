@@ -11,6 +11,9 @@ from ringfort._on_asyncio import AsyncRuntime
 from ringfort.errors import LockLostError, RingfortError
 from ringfort.operations import Check
 
+_INTERRUPTED_WAIT = 1
+"""A block that is cancelled or interrupted waits so many seconds for its release."""
+
 
 class AsyncLock:
     """An acquired lock. One that cannot be renewed counts as lost shortly before it expires."""
@@ -52,7 +55,10 @@ class AsyncLock:
     async def _leave(self, error: BaseException | None) -> None:
         was_released = self._keeper.is_released
         try:
-            await self.release()
+            if error is None or isinstance(error, Exception):
+                await self.release()
+            else:
+                await self._runtime.end(lambda: self._keeper.release(_INTERRUPTED_WAIT))
         except RingfortError as failure:
             if error is not None:
                 if failure is not error:

@@ -1,4 +1,4 @@
-"""Keeps a key alive. Each renewal is a put, which also brings back a key that was lost."""
+"""Keeps a key alive. A renewal brings back a lost key, and leaves another value alone."""
 
 import asyncio
 import logging
@@ -8,8 +8,8 @@ from ringfort._engine import clock
 from ringfort._engine.engine import Engine
 from ringfort._engine.scope import closed, stop
 from ringfort._options import Options
-from ringfort.errors import PreconditionFailedError, RingfortError
-from ringfort.operations import Condition, Delete, Put
+from ringfort.errors import KeyNotFoundError, PreconditionFailedError, RingfortError
+from ringfort.operations import Delete, Expire, Put
 
 _RETRY_PAUSE_MAX = 1
 
@@ -20,31 +20,36 @@ class Presence:
     ) -> None:
         self.error: RingfortError | None = None
         self._engine = engine
-        self._put = Put(key, value, ttl=ttl)
-        self._value = value
+        self._key, self._value, self._ttl = key, value, ttl
         self._interval = ttl / 3
         self._options = options
-        self._is_own: Condition | None = None
-        """Holds while the key is the one that this object has put. None: there is no such key."""
+        self._may_exist = False
         self._task: asyncio.Task[None] | None = None
         self._writing = asyncio.Lock()
 
     async def open(self) -> None:
         began = clock.since_boot()
-        await self._write(self._options)
+        put = Put(self._key, self._value, ttl=self._ttl)
+        async with self._writing:
+            self._may_exist = True
+            try:
+                await self._engine.call(put, self._options, alone=True)
+            except RingfortError as error:
+                self._may_exist = error.outcome != "not_applied"
+                raise
         self._task = self._engine.scope.spawn(lambda: self._renew(began + self._interval))
 
     async def close(self) -> None:
-        """Deletes the key, unless another client has written it. It can be repeated."""
+        """Deletes the key, unless the key has another value. It can be repeated."""
         # A put that is under way could arrive after the delete.
         async with self._writing:
             await stop(self._task)
-            if self._is_own is None or self._engine.scope.is_closed:
+            if not self._may_exist or self._engine.scope.is_closed:
                 return
             with suppress(PreconditionFailedError):
-                delete = Delete(self._put.key, **self._is_own)
+                delete = Delete(self._key, if_value=self._value)
                 await self._engine.call(delete, self._options, alone=True)
-            self._is_own = self.error = None
+            self._may_exist, self.error = False, None
 
     async def abandon(self) -> None:
         """Undoes an `open` that has failed or was interrupted."""
@@ -55,14 +60,12 @@ class Presence:
 
     async def _write(self, options: Options) -> None:
         async with self._writing:
-            earlier, self._is_own = self._is_own, {"if_value": self._value}
             try:
-                version = await self._engine.call(self._put, options, alone=True)
-            except RingfortError as error:
-                if error.outcome == "not_applied":
-                    self._is_own = earlier
-                raise
-            self._is_own = {"if_version": version}
+                expire = Expire(self._key, self._ttl, if_value=self._value)
+                await self._engine.call(expire, options, alone=True)
+            except (KeyNotFoundError, PreconditionFailedError):
+                put = Put(self._key, self._value, ttl=self._ttl, if_exists=False)
+                await self._engine.call(put, options, alone=True)
 
     async def _renew(self, due: float) -> None:
         # A request that hangs must leave time for another one.
@@ -79,7 +82,8 @@ class Presence:
                         message = "A key was not renewed, and may expire. The client retries: %s"
                         logging.getLogger("ringfort").warning(message, error)
                     self.error = error
-                    pause = clock.jittered(min(self._interval / 4, _RETRY_PAUSE_MAX))
-                    due = clock.since_boot() + pause
+                    if not isinstance(error, PreconditionFailedError):
+                        pause = clock.jittered(min(self._interval / 4, _RETRY_PAUSE_MAX))
+                        due = clock.since_boot() + pause
         finally:
             self.error = closed("the key is no longer renewed")

@@ -60,6 +60,9 @@ class Client(Keys):
     def __repr__(self) -> str:
         return f"<Client {','.join(self._core.settings.endpoints)}>"
 
+    def __reduce__(self) -> str:
+        raise TypeError("a Ringfort client cannot be pickled or copied: create one in each process")
+
     def __enter__(self) -> Self:
         return self
 

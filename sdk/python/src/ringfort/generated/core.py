@@ -4,6 +4,7 @@
 import logging
 import os
 import time
+import weakref
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
@@ -21,6 +22,9 @@ from ringfort.operations import Operation
 from ringfort.results import CallReport
 
 T = TypeVar("T")
+
+clients_without_url: "weakref.WeakSet[Core]" = weakref.WeakSet()
+"""The open clients that have their settings from the environment, for the pytest fixture."""
 
 
 class Core:
@@ -41,6 +45,10 @@ class Core:
         self._trace_context = trace_context
         self._runtimes: dict[Hashable, Runtime] = {}
         self._is_closed = False
+        self.resumers: set[Callable[[], None]] = set()
+        """Each new runtime calls these functions, which continue local copies after a fork."""
+        if url is None:
+            clients_without_url.add(self)
 
     def runtime(self) -> Runtime:
         """A forked process gets its own, and with it its own connections and session."""
@@ -51,6 +59,8 @@ class Core:
                 if other.is_over:
                     self._runtimes.pop(other_place, None)
             runtime = self._runtimes.setdefault(place, Runtime(self.settings, self._token))
+            for resume in self.resumers.copy():
+                resume()
         if runtime is None or self._is_closed:
             raise closed()
         return runtime
@@ -119,5 +129,7 @@ class Core:
 
     def close(self) -> None:
         self._is_closed = True
+        clients_without_url.discard(self)
+        self.resumers.clear()
         for runtime in self._runtimes.copy().values():
             runtime.close()

@@ -17,11 +17,14 @@ class KeptKey:
 
     @property
     def error(self) -> RingfortError | None:
-        """Why the latest renewal has failed. The client keeps trying."""
+        """Why the latest renewal has failed. The client keeps trying.
+
+        It is a `PreconditionFailedError` while the key has another value.
+        """
         return self._presence.error
 
     def close(self) -> None:
-        """Ends the renewals, and deletes the key unless another client has written the key since.
+        """Ends the renewals, and deletes the key unless the key has another value.
 
         If the delete fails, you can repeat the call. Otherwise the key expires.
         """

@@ -12,6 +12,9 @@ from ringfort.errors import LockLostError, RingfortError
 from ringfort.generated.core import Core
 from ringfort.operations import Check
 
+_INTERRUPTED_WAIT = 1
+"""A block that is cancelled or interrupted waits so many seconds for its release."""
+
 
 class Lock:
     """An acquired lock. One that cannot be renewed counts as lost shortly before it expires."""
@@ -53,7 +56,10 @@ class Lock:
     def _leave(self, error: BaseException | None) -> None:
         was_released = self._keeper.is_released
         try:
-            self.release()
+            if error is None or isinstance(error, Exception):
+                self.release()
+            else:
+                self._runtime.end(lambda: self._keeper.release(_INTERRUPTED_WAIT))
         except RingfortError as failure:
             if error is not None:
                 if failure is not error:

@@ -5,6 +5,7 @@ import os
 import threading
 import weakref
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import timedelta
 from functools import partial
 from typing import Self
@@ -20,6 +21,8 @@ from ringfort.generated.core import Core
 from ringfort.results import Event, Item
 
 OnChange = Callable[[bytes, Item | None], object]
+
+_cores_with_callbacks: weakref.WeakSet[Core] = weakref.WeakSet()
 
 
 class Watch:
@@ -104,6 +107,7 @@ class LocalCopy:
     def close(self) -> None:
         """Stops following changes. The items stay as they are."""
         self._copier.is_closed = True
+        self._core.resumers.discard(self._resume)
         self._runtime.end(self._copier.close)
         self._finalizer.detach()
 
@@ -121,8 +125,15 @@ class LocalCopy:
             self._runtime.reopen_copy(self._reopen)
         return self._copier
 
+    def _resume(self) -> None:
+        # A copy for asyncio cannot go on, which must not fail another call of the client.
+        with suppress(ClosedError):
+            self._own_copier()
+
     def _reopen(self) -> None:
         """The first use after a fork waits for the present state, for up to the timeout."""
+        # A new runtime resumes this copy, so it must exist before the mutex is taken.
+        self._core.runtime()
         with self._reopening.setdefault(os.getpid(), threading.Lock()):
             if not self._runtime.is_inherited:
                 return
@@ -166,4 +177,20 @@ def open_copy(core: Core, prefix: bytes, on_change: OnChange | None) -> LocalCop
     except BaseException:
         copy.close()
         raise
+    if on_change is not None:
+        core.resumers.add(copy._resume)
+        _cores_with_callbacks.add(core)
     return copy
+
+
+def _warn_of_fork() -> None:
+    if any(core.resumers for core in _cores_with_callbacks):
+        warn_once(
+            "The process has forked while a local copy with on_change is open. The callback does "
+            "not run in a child that never uses the client, or that uses asyncio. If the child "
+            "needs the callback, open the copy after the fork."
+        )
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_parent=_warn_of_fork)

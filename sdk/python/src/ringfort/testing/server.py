@@ -19,6 +19,8 @@ _STARTS_MAX = 5
 _PORTS = range(10_000, 32_000, 2)
 """The kernel gives higher ports to outgoing connections."""
 _DEFAULTS = {"cluster.shards": "4"}
+_GUARD = 'exec 3<&0; (read -r _ <&3 || { kill -9 $$; rm -rf "$0"; }) >/dev/null 2>&1 & exec "$@"'
+"""Cleans up if its input ends without a line, as when the process of the tests is killed."""
 
 
 class ServerError(RuntimeError):
@@ -78,11 +80,12 @@ class Server:
         variables = {
             name: it for name, it in os.environ.items() if not name.startswith("RINGFORT_")
         }
+        guard = ["/bin/sh", "-c", _GUARD, str(directory)] if os.name == "posix" else []
         with (directory / "log").open("wb") as log:
             process = subprocess.Popen(
-                [*command, "--data-dir", str(directory / "data")],
+                [*guard, *command, "--data-dir", str(directory / "data")],
                 env=variables,
-                stdin=subprocess.DEVNULL,
+                stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=log,
             )
@@ -107,7 +110,7 @@ def _stop(owner: int, process: "subprocess.Popen[bytes]", directory: Path) -> No
     with process:
         process.terminate()
         try:
-            process.wait(_STOP_TIME_MAX)
+            process.communicate(b"\n", _STOP_TIME_MAX)
         except subprocess.TimeoutExpired:
             process.kill()
     shutil.rmtree(directory)

@@ -92,6 +92,7 @@ class Holder:
 
     async def release(self) -> None:
         """Deletes the key. After an error other than `LockLostError`, it can be repeated."""
+        end = clock.since_boot() + self._terms.options.timeout
         for attempts_left in reversed(range(_RELEASE_ATTEMPTS)):
             try:
                 delete = Delete(self._terms.key, if_version=self._version)
@@ -100,10 +101,10 @@ class Holder:
             except RingfortError as error:
                 failure = error
             self._may_be_deleted |= failure.outcome == "unknown"
-            is_gone = False
+            is_gone = is_answered = False
             if self._may_be_deleted or isinstance(failure, PreconditionFailedError):
                 try:
-                    is_gone = not await self._find_version()
+                    is_gone, is_answered = not await self._find_version(), True
                 except RingfortError as error:
                     failure = error
             # After the deadline, the key may simply have expired.
@@ -111,7 +112,8 @@ class Holder:
                 return
             if is_gone:
                 raise LockLostError(_REMOVED)
-            if not (attempts_left and self.remaining()):
+            is_outage = not is_answered and clock.since_boot() >= end
+            if is_outage or not (attempts_left and self.remaining()):
                 raise failure
 
     async def abandon(self) -> None:

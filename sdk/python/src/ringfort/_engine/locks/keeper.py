@@ -8,7 +8,7 @@ from ringfort._engine.locks import eviction
 from ringfort._engine.locks.contender import Contender
 from ringfort._engine.locks.holder import Holder, Terms
 from ringfort._engine.scope import closed, is_set_within, stop
-from ringfort.errors import LockLostError, LockRefusedError, RingfortError
+from ringfort.errors import DeadlineError, LockLostError, LockRefusedError, RingfortError
 
 _EVICTION_INTERVAL = 10
 _NAP = 0.25
@@ -40,7 +40,7 @@ class Keeper:
         await is_set_within(self._has_ended, wait)
         return None if self.is_released or not self._holder else self._holder.loss()
 
-    async def release(self) -> None:
+    async def release(self, wait: float | None = None) -> None:
         """The release goes on if its caller is cancelled. If it fails, it can be repeated."""
         holder = self._holder
         if self._is_freed or holder is None:
@@ -54,7 +54,9 @@ class Keeper:
             self.is_released = True
             self._releasing = self._engine.scope.spawn_cleanup(lambda: self._free(holder))
         releasing = self._releasing
-        await asyncio.wait([releasing])
+        await asyncio.wait([releasing], timeout=wait)
+        if not releasing.done():
+            raise DeadlineError("the release goes on in the background")
         if failure := closed() if releasing.cancelled() else releasing.result():
             failure.key = self._terms.key
             raise failure

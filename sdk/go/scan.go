@@ -53,7 +53,7 @@ func (c *Client) ScanPage(ctx context.Context, options ScanOptions, cursor strin
 	bound, err := base64.RawURLEncoding.DecodeString(cursor)
 	limit := cmp.Or(options.PageSize, pageSizeDefault)
 	switch {
-	case err != nil:
+	case err != nil || cursor != "" && len(bound) == 0:
 		return ItemPage{}, invalid("the cursor is not one that ScanPage has returned")
 	case limit < 0 || limit > pageSizeMax:
 		return ItemPage{}, invalid("a page has 1 to %d items", pageSizeMax)
@@ -87,7 +87,7 @@ func (c *Client) scanOnce(ctx context.Context, options ScanOptions, cursor strin
 		return ItemPage{}, refused
 	}
 	query.Set("encoding", "base64")
-	setUnlessZero(query, "prefix", c.prefix+options.Prefix)
+	c.setPrefix(query, options.Prefix)
 	for name, bound := range map[string]string{"start": options.Start, "end": options.End} {
 		if bound != "" {
 			query.Set(name, c.prefix+bound)
@@ -112,6 +112,14 @@ func (c *Client) scanOnce(ctx context.Context, options ScanOptions, cursor strin
 	return page, nil
 }
 
+// setPrefix selects the keys with a prefix. It leaves out a key that equals the client's prefix, which has no name in this client.
+func (c *Client) setPrefix(query url.Values, prefix string) {
+	setUnlessZero(query, "prefix", c.prefix+prefix)
+	if c.prefix != "" && prefix == "" {
+		query.Set("start", c.prefix+"\x00")
+	}
+}
+
 // Count returns the number of keys with a prefix. It is not a snapshot. Each page has its own timeout. It takes [Stale] and
 // [MaxStaleness].
 func (c *Client) Count(ctx context.Context, prefix string, options ...Option) (int64, error) {
@@ -119,7 +127,7 @@ func (c *Client) Count(ctx context.Context, prefix string, options ...Option) (i
 	if refused != nil {
 		return 0, refused
 	}
-	query.Set("prefix", c.prefix+prefix)
+	c.setPrefix(query, prefix)
 	for sum := int64(0); ; {
 		var page struct {
 			Count  *int64

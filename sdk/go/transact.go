@@ -31,8 +31,9 @@ type Tx struct {
 }
 
 type txWrite struct {
-	op    Op
-	value []byte // nil for a delete
+	op      Op
+	value   []byte // nil for a delete
+	options []Option
 }
 
 // Transact runs a function, and commits its writes if no key that it has read has changed. Otherwise it runs the function again, for up
@@ -154,7 +155,17 @@ func (tx *Tx) fetch(ctx context.Context, keys []string) ([]Result, error) {
 func (tx *Tx) Put(key string, value []byte, options ...Option) {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
-	tx.writes[key] = txWrite{OpPut(key, value, options...), append([]byte{}, value...)}
+	op := OpPut(key, value, options...)
+	if earlier, wasWritten := tx.writes[key]; wasWritten && op.err == nil && op.options.kinds&takesKeepTTL != 0 {
+		// Only the last write of a key is sent, so it takes over the time to live of the one before.
+		isTTL := func(option Option) bool { return option.kind&takesTTL != 0 }
+		options = slices.DeleteFunc(slices.Clone(options), isTTL)
+		if at := slices.IndexFunc(earlier.options, isTTL); at >= 0 {
+			options = append(options, earlier.options[at])
+		}
+		op = OpPut(key, value, options...)
+	}
+	tx.writes[key] = txWrite{op, append([]byte{}, value...), slices.Clone(options)}
 }
 
 // Delete removes a key at the commit.

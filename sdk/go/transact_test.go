@@ -38,3 +38,17 @@ func TestTransactSaysThatItGaveUpAndOnWhichKey(t *testing.T) {
 	next().results(`{"status":412,` + refusal + `}`)
 	check(within(t, done))
 }
+
+func TestKeepTTLCountsTheEarlierWritesOfItsTransaction(t *testing.T) {
+	tx := &Tx{writes: map[string]txWrite{}}
+	tx.Put("set", nil, TTL(time.Second))
+	tx.Delete("deleted")
+	for key, want := range map[string]string{"set": `,"ttl":"1000ms"`, "deleted": "", "stored": `,"ttl":"keep"`} {
+		for range 2 {
+			tx.Put(key, nil, KeepTTL())
+			if got := tx.writes[key].op.options.members; got != want {
+				t.Errorf("the put of %q has %q, not %q", key, got, want)
+			}
+		}
+	}
+}

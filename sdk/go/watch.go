@@ -212,7 +212,8 @@ func (w *Watch) handle(l *line) (Event, bool) {
 	switch {
 	case l.Type.isChange():
 		event.Item, event.Txn = l.item(w.client.unprefixed(string(l.Key))), l.Txn
-		isNew = (w.only == "" || w.only == event.Key) && w.repeats.admit(event.Key, event.Version)
+		// A key that equals the client's prefix has no name in this client.
+		isNew = event.Key != "" && (w.only == "" || w.only == event.Key) && w.repeats.admit(event.Key, event.Version)
 	case l.Type == EventCurrent:
 		isNew = true
 	case l.Type == EventProgress:

@@ -190,6 +190,16 @@ pub(super) fn kept_keys(scene: &Scene<'_>) -> Result<()> {
     wait_until("the key to return", TIMEOUT, || Ok((get()?["value"] == "here").then_some(())))?;
     client.stop(&kept)?;
     assert_eq!(get()?, Value::Null);
+
+    // Another owner's value stays. The expiry of a second key shows that renewals were due.
+    let (kept, _) =
+        client.open(json!({"do": "keep_alive", "key": key, "value": "old", "ttl_ms": 1500}))?;
+    client.put(&key, "new")?;
+    let timer = scene.key("timer");
+    client.ok(json!({"op": "put", "key": timer, "value": "", "ttl_ms": 1200}))?;
+    wait_until("the timer", TIMEOUT, || Ok(client.value(&timer)?.is_null().then_some(())))?;
+    client.stop(&kept)?;
+    assert_eq!(client.value(&key)?, "new");
     Ok(())
 }
 

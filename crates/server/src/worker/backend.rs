@@ -400,7 +400,7 @@ impl Serving for NodeBackend {
         Resources {
             disk: Some(room(disk.free, disk.reserve, disk.is_full)),
             memory: (memory.limit > 0).then(|| room(free_memory, memory.reserve, memory.is_full)),
-            streams_warning: queues::warning(shared),
+            streams_warning: shared.streams_warning(),
             slowest_sync_us: shared
                 .log_stats
                 .slowest_sync(clock::now())

@@ -146,7 +146,7 @@ impl Shared {
     }
 
     /// The warning of a node that is full or almost full, if its streams take much of the space.
-    fn streams_warning(&self) -> Option<String> {
+    pub(super) fn streams_warning(&self) -> Option<String> {
         let space = Some(self.info.stream_spaces.total()).filter(|space| space.is_notable())?;
         let (disk, memory) = (self.disk_space.figures(), self.memory.figures());
         // The doctor uses the same margin. A node that evicts is meant to be almost full.

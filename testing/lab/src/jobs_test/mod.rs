@@ -120,8 +120,9 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Appends the jobs in order, each exactly once.
+/// Appends the jobs in order, each exactly once. One shard could not remember a million idempotency keys, so the producer uses a session.
 fn produce(mut nodes: Nodes, jobs: u64) -> anyhow::Result<()> {
+    let session = number(&nodes.call("POST", "/v1/sessions", &Value::Null)?["session"])?;
     for batch in 0..jobs.div_ceil(APPENDS_PER_BATCH) {
         let first = batch * APPENDS_PER_BATCH + 1;
         let append =
@@ -130,7 +131,7 @@ fn produce(mut nodes: Nodes, jobs: u64) -> anyhow::Result<()> {
         let answer = nodes.post_once(
             "/v1/batch",
             &json!({"ops": ops, "atomic": true}),
-            &first.to_string(),
+            &format!("{session}, {0}, {0}", batch + 1),
         )?;
         let result = &answer["results"][0];
         ensure!(result["id"] == first, "the append of job {first} has got {result}");

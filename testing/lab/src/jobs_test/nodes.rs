@@ -30,14 +30,14 @@ impl Nodes {
         self.send(method, target, body, None)
     }
 
-    /// Sends a request with an idempotency key.
+    /// Sends a request with its position in a session.
     pub(super) fn post_once(
         &mut self,
         target: &str,
         body: &Value,
-        key: &str,
+        position: &str,
     ) -> anyhow::Result<Value> {
-        self.send("POST", target, body, Some(("Idempotency-Key", key)))
+        self.send("POST", target, body, Some(("Ringfort-Session", position)))
     }
 
     fn send(

@@ -136,13 +136,8 @@ impl Listing<'_> {
             let (last, query) = (self.store.prefixed(last), &mut self.query);
             match self.is_reversed {
                 true => {
-                    query.end = query
-                        .end
-                        .take()
-                        .into_iter()
-                        .filter(|end| !end.is_empty())
-                        .chain([last])
-                        .min()
+                    let end = query.end.take().filter(|end| !end.is_empty());
+                    query.end = end.into_iter().chain([last]).min();
                 }
                 false => query.start = last.max(query.start.clone()),
             }

@@ -122,7 +122,8 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
 
 /// Appends the jobs in order, each exactly once. One shard could not remember a million idempotency keys, so the producer uses a session.
 fn produce(mut nodes: Nodes, jobs: u64) -> anyhow::Result<()> {
-    let session = number(&nodes.call("POST", "/v1/sessions", &Value::Null)?["session"])?;
+    let opened = nodes.call("POST", "/v1/sessions", &Value::Null)?;
+    let session = opened["session"].as_str().context("no session was opened")?;
     for batch in 0..jobs.div_ceil(APPENDS_PER_BATCH) {
         let first = batch * APPENDS_PER_BATCH + 1;
         let append =

@@ -30,6 +30,7 @@ PAGES_WITH_TRANSCRIPTS = {
     "clients.md",
     "import-and-export.md",
     "isolation.md",
+    "queues.md",
 }
 NODES = {"tutorial.md": 3}
 SOURCE_FILES = {"python": "main.py", "ts": "main.ts", "js": "main.ts", "go": "main.go"}

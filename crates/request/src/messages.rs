@@ -287,7 +287,7 @@ pub struct GroupInfo {
     /// How many messages have expired or were trimmed before the group had finished them.
     #[prost(uint64, tag = 6)]
     pub missed: u64,
-    /// For how long the oldest message that could be delivered has been waiting. 0 if there is none.
+    /// For how long the oldest message that could be delivered has been waiting. 0 if there is no such message.
     #[prost(uint64, tag = 7)]
     pub oldest_waiting_ms: u64,
     /// As in [`GroupSettings`].

@@ -248,7 +248,7 @@ impl MessageStream<'_> {
         Ok(id)
     }
 
-    /// Reads up to 1,000 messages after an id. If there is none, it waits for up to 60 s.
+    /// Reads up to 1,000 messages after an id. If there is no such message, the call waits for up to 60 s.
     pub async fn read(&self, after: u64, limit: u32, wait: Duration) -> Result<Messages, Error> {
         self.read_generation(0, after, limit, wait).await
     }

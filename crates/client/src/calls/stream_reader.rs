@@ -42,7 +42,7 @@ impl<'a> MessageStream<'a> {
 }
 
 impl StreamReader<'_> {
-    /// Returns up to 1,000 further messages. If there is none, it waits for up to 60 s. Nothing is lost if the future is dropped.
+    /// Returns up to 1,000 further messages. Without a new message, the call waits for up to 60 s. Nothing is lost if the future is dropped.
     ///
     /// # Errors
     /// See [`Error`]. The next call continues at the same position.

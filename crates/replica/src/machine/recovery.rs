@@ -98,7 +98,7 @@ impl Machine {
         (known != MirrorAnswer::default()).then_some(known)
     }
 
-    /// Gives all streams a new generation, because the ids of lost appends will be used again. Their readers then start anew.
+    /// Gives all streams a new generation, because the ids of lost appends will be used again. Their readers then start from the beginning.
     fn renew_generations(&mut self) {
         if self.is_primary() {
             self.intake.mirror.generation_min = self.meta.revision;

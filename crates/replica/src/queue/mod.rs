@@ -210,7 +210,7 @@ impl<'a> Queue<'a> {
         });
     }
 
-    /// Stores a message under an id that has none.
+    /// Stores a message under an id that has no message yet.
     fn add_message(&mut self, id: u64, due: Option<ShardTime>, value: Bytes) {
         self.stream.count += 1;
         self.stream.bytes += value.len() as u64;

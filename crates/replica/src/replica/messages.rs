@@ -84,7 +84,7 @@ impl Replica {
                     answer.items.push(Message { id: *id, value, ..Message::default() });
                 }
             }
-            // A reader can be ahead of a stream only if the stream has begun anew.
+            // A reader can be ahead of a stream only if the stream was created again.
             has_news = answer.through > after || after > answer.last_id;
         }
         Ok(if attempt.may_wait && !has_news {

@@ -152,7 +152,7 @@ impl Holder {
         }
     }
 
-    /// Deletes the key of a put whose result nobody waits for. That put may still be on its way, so this looks several times.
+    /// Deletes the key of a put whose caller has stopped waiting. That put may still be on its way, so the key is checked several times.
     pub(super) async fn abandon(self) {
         for pause in ABANDON_PAUSES_MS.map(Duration::from_millis) {
             clock::sleep(pause).await;

@@ -59,6 +59,20 @@ pub enum NodeGuard {
     CutsNeedTheirHold,
     /// A cut has the parts of committed transactions that were still locked.
     CutsHaveLateParts,
+    /// A round of Redis programs runs only after the other writes of Redis keys have been applied.
+    RoundsWaitForWrites,
+    /// Other writes and new locks of Redis keys are held back while programs wait for them, so that no program starves.
+    RoundsGetTheirTurn,
+    /// A Redis program waits for the locks on its keys, and on the range that it lists.
+    RoundsWaitForLocks,
+    /// A repeated Redis request gets its remembered answer.
+    RoundsRememberAnswers,
+    /// A Redis read waits until the leadership is confirmed.
+    RedisReadsAreConfirmed,
+    /// A Redis read regards a key as expired only if the log does.
+    RedisExpiryIsLogged,
+    /// `WATCH` notices a key that was created and removed again.
+    WatchSeesRemovals,
 }
 
 /// Which guards are in place.

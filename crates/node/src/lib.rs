@@ -191,8 +191,8 @@ pub use worker::admission::{
 };
 pub use worker::queues::{LedQueues, StreamSpace};
 pub use worker::{
-    HistoryLimits, LifecycleError, Reach, ShardLead, ShardSummary, Worker, WorkerConfig,
-    WorkerError, WorkerStats,
+    HistoryLimits, LifecycleError, Reach, RoundStats, ShardLead, ShardSummary, Worker,
+    WorkerConfig, WorkerError, WorkerStats,
 };
 
 /// What a host runs next to the workers: the log, and the engines that it creates for them.

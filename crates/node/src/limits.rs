@@ -42,6 +42,8 @@ pub struct WorkerLimits {
     pub watch_page_bytes: usize,
     /// The maximum number of shards whose positions a watch token contains. Default 256; at least 1.
     pub token_positions_max: usize,
+    /// The size at which a page of a Redis collection is split, in bytes. Default 1 KiB; at least 64.
+    pub redis_page_bytes: usize,
 }
 
 impl Default for WorkerLimits {
@@ -59,6 +61,7 @@ impl Default for WorkerLimits {
             watch_queue_max: 1024,
             watch_page_bytes: 64 << 10,
             token_positions_max: 256,
+            redis_page_bytes: 1024,
         }
     }
 }

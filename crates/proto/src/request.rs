@@ -84,7 +84,7 @@ struct WireFollow {
     shard: u32,
     #[prost(uint64, tag = 2)]
     wait_ms: u64,
-    #[prost(oneof = "Followed", tags = "3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "Followed", tags = "3, 4, 5, 6, 7, 8, 9")]
     what: Option<Followed>,
 }
 
@@ -114,6 +114,7 @@ fn request_to_wire(request: Request, shard_keys: &ShardKeys) -> What {
             let wire = WireFollow { shard: follow.shard.0, wait_ms, what: Some(follow.what) };
             What::Follow(wire.encode_to_vec().into())
         }
+        Request::Redis(_, request) => What::Redis(request.encode_to_vec().into()),
         Request::ShardWrite(write) => What::Write(peer::Write {
             operation: Some(shard_keys.operation(&write).into()),
             identity: identity_to_wire(write.identity),
@@ -142,6 +143,7 @@ fn request_of_wire(shard: ShardId, wire: What) -> Result<Request, DecodeError> {
             let (shard, wait) = (ShardId(shard), Duration::from_millis(wait_ms));
             Request::Follow(Box::new(Follow { shard, wait, what }))
         }
+        What::Redis(wire) => Request::Redis(shard, Arc::new(embedded("request.redis", wire)?)),
         What::Part(wire) => part(wire)?,
         What::List(mut wire) => {
             let shards = shards_of_wire("list.shards", std::mem::take(&mut wire.shards))?;

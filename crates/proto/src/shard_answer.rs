@@ -29,6 +29,8 @@ pub(crate) fn encode(answer: ShardAnswer) -> Encoded {
         ShardAnswer::Backup(page) => Encoded::Message(page.encode_to_vec()),
         ShardAnswer::Restore(state) => Encoded::Message(state.encode_to_vec()),
         ShardAnswer::Mirror(answer) => Encoded::Message(answer.encode_to_vec()),
+        ShardAnswer::Redis(answer) => Encoded::Message(answer.encode_to_vec()),
+        ShardAnswer::Woken(woken) => Encoded::Message(woken.encode_to_vec()),
         ShardAnswer::Prepared(Prepared { results, lock }) => {
             with_numbers(results, &[Version(lock)])
         }
@@ -51,7 +53,9 @@ pub(crate) fn of_message(request: &Request, bytes: Bytes, replayed: bool) -> Opt
             Followed::Backup(_) => decode(bytes, ShardAnswer::Backup),
             Followed::Restore(_) => decode(bytes, ShardAnswer::Restore),
             Followed::Mirror(_) => decode(bytes, ShardAnswer::Mirror),
+            Followed::Redis(_) => decode(bytes, ShardAnswer::Woken),
         },
+        Request::Redis(..) => decode(bytes, ShardAnswer::Redis),
         Request::ShardWrite(write) => match write.step {
             ShardStep::Restore(_) => decode(bytes, ShardAnswer::Restore),
             ShardStep::Mirror(_) => decode(bytes, ShardAnswer::Mirror),

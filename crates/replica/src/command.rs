@@ -8,6 +8,7 @@
 //!            04 step of a transaction, see `txn_command.rs`
 //!            05 record       `Record` in protobuf(v,…), see `recording.rs`
 //!            06 trim         last position(v)  bytes of all records up to it(v)  time stamp of the next(v)
+//!            07 round of Redis programs, see `round_command.rs`
 //! flags      bit 0: atomic
 //! identity   00 none
 //!            01 key          principal(v,…)  idempotency key(v,…)  position(2)
@@ -52,9 +53,10 @@ use ringfort_types::{FeatureLevel, Key, NamespaceId, SessionId, ShardTime, Versi
 use crate::layout::{DATA_PREFIX_BYTES, put_data_key};
 pub use crate::meta::Trimmed;
 pub use crate::recording::Record;
-use crate::txn_command;
+pub use crate::round_command::{RememberedAnswer, Round};
+use crate::varint::{put_bytes, put_varint};
+use crate::{round_command, txn_command};
 pub use read::{DecodeError, PayloadReader};
-pub(crate) use read::{read_bytes, read_count, read_varint};
 
 mod read;
 
@@ -245,6 +247,8 @@ pub enum Command {
     Record(Record),
     /// Removes the oldest records of the history.
     Trim(Trimmed),
+    /// The effects of Redis programs.
+    Round(Round),
 }
 
 /// Builds payloads, one after another.
@@ -337,6 +341,13 @@ impl PayloadBuilder {
         for number in [through, bytes, oldest.0] {
             put_varint(out, number);
         }
+    }
+
+    /// Adds a round of Redis programs.
+    pub fn round(&mut self, round: &Round) {
+        let out = self.begin_command();
+        out.put_u8(7);
+        round_command::put(out, round);
     }
 
     fn begin_command(&mut self) -> &mut BytesMut {
@@ -491,17 +502,4 @@ fn put_condition(out: &mut BytesMut, condition: &Condition) {
             out.put_u64_le(version.0);
         }
     }
-}
-
-pub(crate) fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
-    put_varint(out, bytes.len() as u64);
-    out.put_slice(bytes);
-}
-
-pub(crate) fn put_varint(out: &mut BytesMut, mut value: u64) {
-    while value >= 0x80 {
-        out.put_u8((value & 0x7f) as u8 | 0x80);
-        value >>= 7;
-    }
-    out.put_u8((value & 0x7f) as u8);
 }

@@ -8,10 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine, Value};
+use ringfort_request::redis::Effect;
 use ringfort_request::{Change, ChangeKind, MirrorAction, MirrorShard, MirrorStep, Operation};
 use ringfort_types::{Entry, FeatureLevel, GroupId, Key, NamespaceId, ShardTime};
 
-use crate::command::{Action, Command, CommandIdentity, PayloadReader, SessionWrite};
+use crate::command::{Action, Command, CommandIdentity, PayloadReader, Round, SessionWrite};
 use crate::machine::decode_page;
 use crate::queue::Context;
 use crate::read::ListQuery;
@@ -159,6 +160,18 @@ impl<'a> Fetcher<'a> {
         }
     }
 
+    /// Adds what a round of Redis programs replaces.
+    fn round(&mut self, group: GroupId, round: Round) {
+        for effect in round.effects {
+            if let Effect::Put { key, .. } | Effect::Delete { key } = effect {
+                self.key(group, key, false);
+            }
+        }
+        for answer in round.answers {
+            self.key(group, layout::redis_session_key(answer.session), true);
+        }
+    }
+
     /// Adds what a restore or a mirror replaces.
     fn restored(&mut self, group: GroupId, context: Context, changes: &[Change]) {
         for change in changes {
@@ -300,6 +313,7 @@ pub(crate) fn fetch_entries(
                     });
                     fetcher.operations(group, &command.identity, keys);
                 }
+                Command::Round(round) => fetcher.round(group, round),
                 Command::Release(_) | Command::Record(_) | Command::Trim(_) => {}
                 Command::Expire(due) => {
                     due.into_iter().for_each(|(key, _)| fetcher.key(group, key, false));

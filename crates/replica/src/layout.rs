@@ -230,6 +230,11 @@ pub(crate) fn is_session_key(key: &[u8]) -> bool {
     key.first() == Some(&SESSION)
 }
 
+/// The key of a session of Redis connections. No user has a name with a zero byte.
+pub(crate) fn redis_session_key(session: SessionId) -> Bytes {
+    session_key(session, b"\0redis")
+}
+
 /// The key of the long answers to one request of a session.
 pub(crate) fn session_answers_key(session_key: &[u8], sequence: u64) -> Bytes {
     [&[SESSION_ANSWER][..], &session_key[1..], &sequence.to_be_bytes()].concat().into()

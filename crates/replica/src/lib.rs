@@ -41,6 +41,7 @@
 //!   A repeated write of a session gets its first answer or is refused, while the shard knows the session.
 //! - **Locks.** A locked key neither changes nor expires until its lock is resolved. No linearizable read shows a key that a
 //!   transaction may have changed. A decision counts only in an entry of the term of its attempt.
+//! - **Rounds.** No entry that changes a Redis key lies between the state on which a round of Redis programs ran and the round's own entry.
 //! - **History.** A change that is recorded is in the same batch as its data. A reader is told when changes behind its position are missing.
 //! - **Creation and removal.** A node creates or removes a replica only when it is instructed to,
 //!   never because of a message. The new replica has a higher id than all replicas of the group that
@@ -63,22 +64,25 @@ mod meta;
 mod queue;
 mod read;
 mod recording;
+mod removals;
 mod replica;
 mod retry;
+mod round_command;
 mod session;
 mod staged;
 mod txn_command;
+mod varint;
 
 pub use fetch::{Fetcher, fetch_key, fetch_list};
 pub use figures::QueueFigures;
 pub use interface::{ChunkRequest, Install, Load, Output, ReplicaConfig, ReplicaStatus, Ticket};
 pub use machine::{
-    Answer, ApplyOutput, ExpiredKeys, Machine, MachineError, NewHistory, Removed, Reply,
+    Answer, ApplyOutput, ExpiredKeys, Machine, MachineError, NewHistory, Recalled, Removed, Reply,
     RoleChange, Unsuitable, stored_configuration,
 };
 pub use read::{ListPage, ListQuery, ReadResult, first_keys};
 pub use replica::{
     Attempt, Attempted, ClockMark, CommandMemory, Evictable, EvictionPlace, HeldLock, LargestPuts,
-    Milestones, ProbeOutcome, Replica, Submitted, SurveyStep,
+    Milestones, ProbeOutcome, Reading, RedisReader, Replica, RoundWait, Submitted, SurveyStep,
 };
 pub use retry::encode_reply;

@@ -14,8 +14,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ringfort_request::TxnId;
 use ringfort_types::{Monotonic, ShardTime, Version};
 
-use crate::command::{put_bytes, put_varint, read_bytes, read_varint};
 use crate::layout::Head;
+use crate::varint::{put_bytes, put_varint, read_bytes, read_varint};
 
 /// What one attempt has prepared in a shard.
 #[derive(Clone, Debug)]

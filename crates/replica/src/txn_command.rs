@@ -14,7 +14,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ringfort_request::{Decision, TxnId, TxnStep};
 use ringfort_types::{ShardId, Term};
 
-use crate::command::{put_bytes, put_varint, read_bytes, read_count, read_varint};
+use crate::varint::{put_bytes, put_varint, read_bytes, read_count, read_varint};
 
 const ID_BYTES: usize = 20;
 

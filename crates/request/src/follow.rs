@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ringfort_types::ShardId;
 
+use crate::redis::RedisWait;
 use crate::{BackupRead, CutRead, HistoryRead, MirrorRead, RestoreRead, StreamRead};
 
 /// A read that may wait. It does not count among the requests of a worker.
@@ -32,4 +33,6 @@ pub enum Followed {
     Restore(RestoreRead),
     #[prost(message, tag = 8)]
     Mirror(MirrorRead),
+    #[prost(message, tag = 9)]
+    Redis(RedisWait),
 }

@@ -25,6 +25,7 @@ mod mutant;
 mod operation;
 pub mod pipe;
 mod range;
+pub mod redis;
 mod refusal;
 mod released;
 mod request;

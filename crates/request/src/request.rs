@@ -1,10 +1,12 @@
 //! Requests to a node, independent of any protocol.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_types::{Key, Monotonic, ShardId};
 
+use crate::redis::RedisRequest;
 use crate::{Consistency, Follow, Identity, Operation, Principal, ShardWrite, Trace, TxnRequest};
 
 /// The context of a request: its sender, its deadline and its trace.
@@ -98,6 +100,8 @@ pub enum Request {
     Follow(Box<Follow>),
     /// A step of a restore, a mirror or the delete of a range.
     ShardWrite(ShardWrite),
+    /// Redis programs, for the shard of their database.
+    Redis(ShardId, Arc<RedisRequest>),
     /// One page of the keys of some shards.
     List { list: List, shards: Vec<ShardId> },
 }
@@ -121,6 +125,7 @@ impl Request {
             Self::Txn(txn) => Some(txn.shard),
             Self::Follow(follow) => Some(follow.shard),
             Self::ShardWrite(write) => Some(write.shard),
+            Self::Redis(shard, _) => Some(*shard),
             _ => None,
         }
     }

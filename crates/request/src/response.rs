@@ -165,13 +165,16 @@ impl Response {
         }
     }
 
-    /// The refusal that takes the place of this response if there is no memory for it. A claim has leased its messages all the same, so its
-    /// refusal must not promise that nothing has happened.
+    /// The refusal that takes the place of this response if there is no memory for it. A claim has leased its messages all the same, and
+    /// Redis programs have run, so their refusals must not promise that nothing has happened.
     #[must_use]
     pub fn dropped(&self, why: Refusal) -> Refusal {
         match self {
             Self::Operation(OperationResult { done: Done::Consumed(_), .. }) => {
                 Refusal::unknown(Code::Unavailable, why.detail)
+            }
+            Self::Shard(answer) if matches!(**answer, ShardAnswer::Redis(_)) => {
+                Refusal::unknown(Code::Overloaded, why.detail)
             }
             _ => why,
         }

@@ -28,6 +28,7 @@ use std::time::Duration;
 use prost::Message;
 use ringfort_types::{FeatureLevel, ShardId};
 
+use crate::redis::{RedisAnswer, RedisRequest, RedisWait, RedisWoken};
 use crate::response::mismatch;
 use crate::{
     BackupPage, BackupRead, CutRead, Follow, Followed, HistoryPage, HistoryRead, Identity,
@@ -40,7 +41,7 @@ use crate::{
 pub trait ShardRequest: Sized {
     /// What the shard answers.
     type Answer: Answer;
-    /// The request with its shard: a [`Follow`], a [`ShardWrite`] or a [`TxnRequest`].
+    /// The request with its shard: a [`Follow`], a [`ShardWrite`], a [`TxnRequest`], or a pair of both.
     type Addressed;
 
     /// Addresses the request. The sender keeps the second value until the result arrives.
@@ -64,6 +65,13 @@ impl<R: ShardRequest> Expected<R> {
     /// The request was refused, or the result belongs to another request.
     pub fn answer(self, result: RequestResult) -> Result<R::Answer, Refusal> {
         sealed::FromResponse::from_response(result?).ok_or_else(mismatch)
+    }
+}
+
+impl<R> Default for Expected<R> {
+    /// For a sender that has passed its request to a host, which addresses it.
+    fn default() -> Self {
+        Self(PhantomData)
     }
 }
 
@@ -135,6 +143,8 @@ pub enum ShardAnswer {
     Mirror(MirrorAnswer),
     Prepared(Prepared),
     Snapshot(SnapshotResults),
+    Redis(RedisAnswer),
+    Woken(RedisWoken),
 }
 
 impl ShardAnswer {
@@ -155,6 +165,8 @@ impl ShardAnswer {
             Self::Backup(page) => page.encoded_len(),
             Self::Restore(state) => state.encoded_len(),
             Self::Mirror(answer) => answer.encoded_len(),
+            Self::Redis(answer) => answer.encoded_len(),
+            Self::Woken(woken) => woken.encoded_len(),
             Self::Prepared(Prepared { results, .. })
             | Self::Snapshot(SnapshotResults { results, .. }) => {
                 results.iter().map(crate::Done::read_bytes).sum()
@@ -197,6 +209,8 @@ answers! {
     Mirror(MirrorAnswer),
     Prepared(Prepared),
     Snapshot(SnapshotResults),
+    Redis(RedisAnswer),
+    Woken(RedisWoken),
 }
 
 impl Answer for RangeDeleted {}
@@ -233,6 +247,8 @@ pairs! {
     BackupRead => BackupPage, in Follow = follow(Followed::Backup);
     RestoreRead => RestoreState, in Follow = follow(Followed::Restore);
     MirrorRead => MirrorAnswer, in Follow = follow(Followed::Mirror);
+    RedisWait => RedisWoken, in Follow = follow(Followed::Redis);
+    Arc<RedisRequest> => RedisAnswer, in (ShardId, Arc<RedisRequest>) = |request, shard| (shard, request);
     ListedKeys => RangeDeleted, in ShardWrite = write(ShardStep::DeleteListed);
     RestoreStep => RestoreState, in ShardWrite = write(ShardStep::Restore);
     MirrorStep => MirrorAnswer, in ShardWrite = write(ShardStep::Mirror);

@@ -38,6 +38,8 @@ impl FeatureLevel {
     pub const FINGERPRINTS: Self = Self(6);
     /// Streams are job queues: they have delays, dead messages and retention.
     pub const QUEUES: Self = Self(6);
+    /// Leaders run Redis commands, and log their effects as rounds.
+    pub const REDIS: Self = Self(6);
     /// The highest level that this version supports. It increases with every change that an earlier version could not apply.
     pub const NEWEST: Self = Self(6);
 }

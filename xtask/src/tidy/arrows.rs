@@ -6,7 +6,7 @@ use super::Finding;
 
 /// Arrows of each crate, besides the one to `types` that everyone has.
 #[rustfmt::skip]
-const ARROWS: [(&str, &[&str]); 33] = [
+const ARROWS: [(&str, &[&str]); 34] = [
     ("types", &[]),
     ("request", &[]),
     ("raft", &[]),
@@ -17,8 +17,9 @@ const ARROWS: [(&str, &[&str]); 33] = [
     ("engine", &["disk"]),
     ("tables", &["engine"]),
     ("replica", &["request", "disk", "raft", "log", "engine"]),
+    ("redis", &["request"]),
     ("cluster", &["raft", "placement", "disk", "log", "proto"]),
-    ("node", &["request", "cluster", "raft", "placement", "retry", "disk", "log", "engine", "replica", "proto", "mirror"]),
+    ("node", &["request", "cluster", "raft", "placement", "retry", "disk", "log", "engine", "replica", "proto", "mirror", "redis"]),
     ("proto", &["request", "raft"]),
     ("dial", &[]),
     ("auth", &["request", "tls"]),
@@ -26,13 +27,13 @@ const ARROWS: [(&str, &[&str]); 33] = [
     ("api", &["request", "auth", "mirror"]),
     ("listener", &["request", "auth", "tls", "api"]),
     ("otlp", &["request", "api"]),
-    ("server", &["request", "cluster", "node", "listener", "disk", "tables", "dial", "auth", "tls", "api", "proto", "backup", "mirror", "client"]),
+    ("server", &["request", "cluster", "node", "listener", "disk", "tables", "dial", "auth", "tls", "api", "proto", "backup", "mirror", "client", "redis"]),
     ("client", &["request", "tls", "retry", "dial"]),
     ("router", &["request", "auth", "tls", "api", "listener", "client"]),
     ("backup", &["request"]),
     ("mirror", &["request"]),
     ("bench", &["client"]),
-    ("ringfort", &["request", "api", "otlp", "server", "auth", "tls", "router", "client", "bench", "backup", "mirror"]),
+    ("ringfort", &["request", "api", "otlp", "server", "auth", "tls", "router", "client", "bench", "backup", "mirror", "redis"]),
     ("check", &[]),
     ("sim", ANY),
     ("fuzz", ANY),

@@ -1,5 +1,8 @@
 //! Which worker of a node takes a request.
 
+use std::sync::Arc;
+
+use ringfort_request::redis::RedisRequest;
 use ringfort_request::{
     Batch, DeleteRange, Follow, Followed, Get, Identity, List, Operation, ShardWrite, Write,
 };
@@ -24,6 +27,8 @@ pub enum KeyRequest {
     Follow(Box<Follow>),
     /// A step of a restore or a mirror.
     ShardWrite(ShardWrite),
+    /// Redis programs, for the shard of their database.
+    Redis(ShardId, Arc<RedisRequest>),
     /// Takes a [cut](ringfort_request::Cut).
     Cut,
     /// Takes a cut of the shards whose leaders answer.
@@ -44,6 +49,12 @@ impl From<ShardWrite> for KeyRequest {
     }
 }
 
+impl From<(ShardId, Arc<RedisRequest>)> for KeyRequest {
+    fn from((shard, request): (ShardId, Arc<RedisRequest>)) -> Self {
+        Self::Redis(shard, request)
+    }
+}
+
 impl KeyRequest {
     /// Whether the request may change something.
     #[must_use]
@@ -56,6 +67,7 @@ impl KeyRequest {
             | Self::PartialCut
             | Self::AwaitHistory => false,
             Self::Write(_) | Self::ShardWrite(_) | Self::DeleteRange(_) => true,
+            Self::Redis(_, request) => request.is_write(),
             Self::Txn(txn) => txn.operations.iter().any(Operation::is_write),
             Self::Batch(batch) => batch.atomic || batch.operations.iter().any(Operation::is_write),
         }
@@ -68,6 +80,7 @@ impl KeyRequest {
             | Self::Follow(_)
             | Self::Cut
             | Self::PartialCut
+            | Self::Redis(..)
             | Self::AwaitHistory => None,
             Self::ShardWrite(ShardWrite { identity, .. })
             | Self::Write(Write { identity, .. })
@@ -82,9 +95,11 @@ impl KeyRequest {
         let own = match (self, self.identity()) {
             (Self::Follow(follow), _) => match &follow.what {
                 Followed::Stream(read) => read.level(),
+                Followed::Redis(_) => FeatureLevel::REDIS,
                 _ => FeatureLevel::OPERATIONS,
             },
             (Self::ShardWrite(write), _) => write.step.level(),
+            (Self::Redis(..), _) => FeatureLevel::REDIS,
             (
                 Self::Write(Write { operation: Operation::Consume { .. }, .. }),
                 Some(Identity::IdempotencyKey(_)),
@@ -109,6 +124,7 @@ impl KeyRequest {
         let of = |each: &Operation| each.key().as_bytes().len() + each.value_bytes();
         match self {
             Self::ShardWrite(write) => write.step.bytes(),
+            Self::Redis(_, request) => request.bytes(),
             _ => self.operations().iter().map(of).sum(),
         }
     }
@@ -122,6 +138,7 @@ impl KeyRequest {
             | Self::ShardWrite(_)
             | Self::Cut
             | Self::PartialCut
+            | Self::Redis(..)
             | Self::AwaitHistory => &[],
             Self::Write(write) => std::slice::from_ref(&write.operation),
             Self::Batch(batch) | Self::Txn(batch) => &batch.operations,
@@ -170,6 +187,7 @@ impl Layout {
             }
             KeyRequest::Follow(follow) => return Some(self.worker_of(follow.shard)),
             KeyRequest::ShardWrite(write) => return Some(self.worker_of(write.shard)),
+            KeyRequest::Redis(shard, _) => return Some(self.worker_of(*shard)),
             KeyRequest::Batch(batch) if batch.atomic => batch.operations.first()?.key(),
             KeyRequest::Batch(_)
             | KeyRequest::List(_)

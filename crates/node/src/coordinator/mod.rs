@@ -349,6 +349,7 @@ impl<W: Waiter> Coordinator<W> {
             KeyRequest::AwaitHistory => return Some(Ok(Response::LevelReached)),
             KeyRequest::ShardWrite(write) => Request::ShardWrite(write),
             KeyRequest::Follow(follow) => Request::Follow(follow),
+            KeyRequest::Redis(shard, request) => Request::Redis(shard, request),
             KeyRequest::Batch(batch) | KeyRequest::Txn(batch) if batch.operations.is_empty() => {
                 let detail = "the batch has no operation";
                 return Some(Err(Refusal::not_applied(Code::InvalidArgument, detail)));

@@ -189,7 +189,10 @@ fn answers(request: &Request, response: &Response) -> bool {
     match (request, response) {
         (Request::Get(_), Response::Read(_))
         | (Request::Write(_), Response::Operation(_))
-        | (Request::Follow(_) | Request::ShardWrite(_) | Request::Txn(_), Response::Shard(_))
+        | (
+            Request::Follow(_) | Request::ShardWrite(_) | Request::Txn(_) | Request::Redis(..),
+            Response::Shard(_),
+        )
         | (Request::ShardWrite(_), Response::RangeDeleted(_)) => true,
         (Request::Txn(txn), Response::Batch(results)) => results.len() >= txn.operations.len(),
         // An atomic batch that is not executed is refused as a whole.

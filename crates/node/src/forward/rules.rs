@@ -44,6 +44,10 @@ impl Forwardable for Request {
         let writes = |operation: &Operation| operation.is_write();
         let (identity, writes) = match self {
             Self::Get(_) | Self::List { .. } | Self::Follow(_) => return RetrySafety::Read,
+            Self::Redis(_, request) if !request.is_write() => return RetrySafety::Read,
+            // The connection counts how often a script has lost its leader.
+            Self::Redis(_, request) if request.has_script => return RetrySafety::NotIdempotent,
+            Self::Redis(..) => return RetrySafety::Idempotent,
             Self::Write(write) => (&write.identity, true),
             Self::ShardWrite(write) => (&write.identity, true),
             Self::Atomic(batch) => (&batch.identity, batch.operations.iter().any(writes)),
@@ -74,6 +78,7 @@ impl Forwardable for Request {
             | Self::Atomic(_)
             | Self::Operations { .. }
             | Self::Txn(_)
+            | Self::Redis(..)
             | Self::Follow(_) => Consistency::Linearizable,
         };
         match consistency {
@@ -89,6 +94,7 @@ impl Forwardable for Request {
         match self {
             Self::Get(get) => get.key.as_bytes().len(),
             Self::Follow(_) => 0,
+            Self::Redis(_, request) => request.bytes(),
             Self::ShardWrite(write) => size_of::<Operation>() + write.step.bytes(),
             Self::Write(write) => of(&write.operation),
             Self::Atomic(batch) => batch.operations.iter().map(of).sum(),

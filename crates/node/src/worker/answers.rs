@@ -34,6 +34,8 @@ pub(crate) enum Waiter<W> {
     Peer { node: NodeNumber, id: u64, shards: Vec<ShardId> },
     /// The control plane on this node, with its id of the proposal to the catalog.
     Catalog(u64),
+    /// The requests of a round of Redis programs, by the number of the round.
+    Round(u64),
     /// A request that was first tried on other nodes and is now served here. Its earlier attempts may have been executed.
     Returned { waiter: Box<Waiter<W>>, attempts: RetryState, search: Search },
     /// One operation of a batch, at its position, or one part of a listing.
@@ -251,6 +253,7 @@ impl<W> Worker<W> {
                     self.answer_after(stages, waiter, result.map(Response::Operation));
                 }
             }
+            Waiter::Round(round) => super::redis::handle_result(self, round, result, stages),
             Waiter::Catalog(id) => self.requests.to_catalog.push_back((id, result)),
             Waiter::Returned { waiter, attempts, search } => {
                 self.answer_after(search.before(stages), *waiter, settled(&attempts, result));

@@ -134,7 +134,7 @@ impl<W> Worker<W> {
                 vec![(GroupId::of_shard(txn.shard), identity, own)]
             }
             // These read ahead while they proceed.
-            Request::List { .. } | Request::Follow(_) => return None,
+            Request::List { .. } | Request::Follow(_) | Request::Redis(..) => return None,
         };
         let is_blind = |(group, identity, operations): &(_, _, &[Operation])| {
             matches!(request, Request::Write(_) | Request::Operations { .. })
@@ -190,6 +190,7 @@ impl<W> Worker<W> {
                 self.replicas.mark_dirty(group);
             }
             super::queues::handle_fetched(self, now, group);
+            self.redis.handle_fetched(group);
             let waiting = self.fetches.waiting.remove(&group).unwrap_or_default();
             self.fetches.len -= waiting.len();
             for mut waiting in waiting {

@@ -92,6 +92,9 @@ pub(super) fn serve<W>(
 ) -> Option<RequestResult> {
     let (group, left) = (GroupId::of_shard(follow.shard), context.deadline.since(now));
     let left = left.saturating_sub(ANSWER_TIME.min(left / 4));
+    if let Followed::Redis(wait) = follow.what {
+        return super::redis::wait(worker, now, (group, wait, now + left.min(follow.wait)), waiter);
+    }
     let keep = Some(worker.config.history.age_max).filter(|_| !worker.disk.is_exhausted());
     let attempt = Attempt { asked: now, may_wait: true, keep, fetching: None, needs_poll: false };
     let waits_until = now + left.min(follow.wait);

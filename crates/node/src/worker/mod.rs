@@ -30,6 +30,8 @@ use list::Listings;
 pub(crate) use list::shards_of_worker;
 pub(crate) use peer_access::PeerAccess;
 use placement::Placement;
+pub use redis::RoundStats;
+use redis::Rounds;
 use replicas::{Replicas, Slot};
 use request_table::RequestTable;
 pub use retention::HistoryLimits;
@@ -72,6 +74,7 @@ mod peer_requests;
 mod peers;
 mod placement;
 pub(crate) mod queues;
+mod redis;
 mod removal;
 mod replicas;
 mod request_table;
@@ -196,6 +199,8 @@ pub struct WorkerStats {
     pub listings_put_off: u64,
     /// Snapshot chunks sent ahead of the rate limit, because the log might otherwise have been compacted before the snapshot was complete.
     pub chunks_urgent: u64,
+    /// The rounds of Redis programs.
+    pub rounds: RoundStats,
     /// The Raft counters of replicas that are closed or were removed, so that sums over all replicas never fall.
     pub departed: ringfort_raft::Counters,
 }
@@ -209,6 +214,7 @@ pub struct Worker<W> {
     fetches: Fetches<W>,
     pub(crate) stale: StaleReads,
     listings: Listings,
+    redis: Rounds<W>,
     /// Requests forwarded to other nodes.
     forwarder: Forwarder<Option<Forwarding<W>>>,
     placement: Placement,
@@ -238,9 +244,11 @@ impl<W> Worker<W> {
         engine: Box<dyn StorageEngine>,
         clocks: Clocks,
     ) -> Self {
+        let redis_seed = settings.seed ^ u64::from(config.source.0).rotate_left(41);
         Self {
             config,
             forwarder: Forwarder::new(now, forward_config(&config, &settings)),
+            redis: Rounds::new(redis_seed, config.limits.redis_page_bytes),
             replicas: Replicas::new(config.shards, settings, engine, clocks),
             requests: RequestTable::new(),
             large: LargeWrites::default(),

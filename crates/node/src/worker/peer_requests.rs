@@ -2,6 +2,7 @@
 
 use ringfort_cluster::control::ClusterMap;
 use ringfort_proto::{ForwardResult, ForwardedRequest, ForwardedResponse, RequestId, peer};
+use ringfort_request::redis::keys::{self, DATABASES};
 use ringfort_request::{
     Code, Consistency, Context, Done, GetResult, Operation, OperationResult, Refusal, Request,
     RequestResult, Response, ShardAnswer, Stages, TxnStep,
@@ -246,6 +247,10 @@ impl<W> Worker<W> {
                 fits && txn.shard == shard
             }
             Request::Follow(_) | Request::ShardWrite(_) => request.named_shard() == Some(shard),
+            Request::Redis(_, request) => {
+                request.database < DATABASES
+                    && keys::shard_of(request.database, self.config.shards) == shard
+            }
             // A listing names shards, not keys.
             Request::List { .. } => true,
         }

@@ -17,7 +17,7 @@ use super::large::Command;
 use super::replicas::Replicas;
 use super::request_table::Wanted;
 use super::stale::is_recent;
-use super::{TxnAccess, Waiter, Worker, follows};
+use super::{TxnAccess, Waiter, Worker, follows, redis};
 use crate::guard::NodeGuard;
 use crate::pending::Kind;
 
@@ -154,6 +154,9 @@ impl<W> Worker<W> {
             }
             Request::Txn(txn) => TxnAccess(self).serve(now, context, *txn, waiter),
             Request::Follow(follow) => follows::serve(self, now, context, *follow, waiter),
+            Request::Redis(shard, request) => {
+                redis::serve(self, now, context, (shard, request), waiter)
+            }
             Request::List { list, shards } => {
                 self.list_here(now, context, list, shards, waiter).err().map(Err)
             }

@@ -40,6 +40,12 @@ impl StaleReads {
         self.wall_clock = Some((now, unix_ms));
     }
 
+    /// The wall clock, in milliseconds of Unix time and rounded down, if the host has read it.
+    pub(super) fn unix_ms(&self, now: Monotonic) -> Option<u64> {
+        let (at, unix_ms) = self.wall_clock?;
+        Some(unix_ms.saturating_add(u64::try_from(now.since(at).as_millis()).ok()?))
+    }
+
     /// How far a replica of a mirror may be behind the primary.
     ///
     /// # Errors

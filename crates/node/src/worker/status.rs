@@ -35,7 +35,7 @@ impl<W> Worker<W> {
     /// Number of requests under way.
     #[must_use]
     pub fn pending(&self) -> usize {
-        self.requests.pending.len()
+        self.requests.pending.len() + self.redis.len()
     }
 
     /// Counters since the start.

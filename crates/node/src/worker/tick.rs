@@ -5,7 +5,7 @@ use ringfort_types::{GroupId, Monotonic};
 use super::placement::tick_timing;
 use super::replicas::Quiet;
 use super::status::is_led;
-use super::{Worker, follows, queues, retention, zones};
+use super::{Worker, follows, queues, redis, retention, zones};
 use crate::guard::NodeGuard;
 
 impl<W> Worker<W> {
@@ -25,6 +25,7 @@ impl<W> Worker<W> {
         self.tick_map();
         self.tick_removal(now);
         follows::tick(self, now);
+        redis::tick(self, now);
         retention::tick(self, now);
         queues::tick(self, now);
         self.outbox.retry();

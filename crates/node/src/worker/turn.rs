@@ -12,7 +12,7 @@ use ringfort_types::{GroupId, Key, Monotonic};
 use super::flush::Record;
 use super::request_table::Wanted;
 use super::submissions::Writes;
-use super::{TxnAccess, Waiter, Worker, WorkerError, follows};
+use super::{TxnAccess, Waiter, Worker, WorkerError, follows, redis};
 use crate::clocks;
 use crate::pending::{Kind, result_of};
 
@@ -85,6 +85,7 @@ impl<W> Worker<W> {
             || self.flushes.due
             || self.fetches.due
             || self.listings.due
+            || self.redis.due
             || self.requests.transactions.has_work()
             || self.forwarder.due
             || self.replicas.clocks.has_request()
@@ -129,6 +130,10 @@ impl<W> Worker<W> {
         self.poll_groups(holds, &mut out);
         // Applying entries may have ended the reason to hold commands back.
         if holds && !self.holds() {
+            self.poll_groups(false, &mut out);
+        }
+        // The entry of the previous round may just have been applied.
+        if redis::poll(self, now) {
             self.poll_groups(false, &mut out);
         }
         while self.send_chunks(&mut out) {
@@ -176,6 +181,7 @@ impl<W> Worker<W> {
             self.answer_all(refused);
         }
         follows::poll(self, now);
+        redis::wake(self, now);
         self.work_on_listings(now);
         self.forwarder.due = false;
         self.poll_forwards(now);

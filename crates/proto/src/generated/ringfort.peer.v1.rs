@@ -350,7 +350,7 @@ pub struct Request {
     /// The W3C trace context (`traceparent`). Empty: none.
     #[prost(bytes = "bytes", tag = "7")]
     pub trace: ::prost::bytes::Bytes,
-    #[prost(oneof = "request::What", tags = "10, 11, 12, 13, 14, 15, 16")]
+    #[prost(oneof = "request::What", tags = "10, 11, 12, 13, 14, 15, 16, 17")]
     pub what: ::core::option::Option<request::What>,
 }
 /// Nested message and enum types in `Request`.
@@ -375,6 +375,9 @@ pub mod request {
         /// Needs feature level 5. A `Follow`, see `docs/formats/watch.md`.
         #[prost(bytes, tag = "16")]
         Follow(::prost::bytes::Bytes),
+        /// Needs feature level 6. A `RedisRequest`, see `docs/formats/redis.md`.
+        #[prost(bytes, tag = "17")]
+        Redis(::prost::bytes::Bytes),
     }
 }
 /// A transaction, or one of its steps in the shard of the request.

@@ -11,7 +11,8 @@ use super::{
     MessageAction, Operations, Record, SessionWrite, Trimmed,
 };
 use crate::layout::DATA_PREFIX_BYTES;
-use crate::txn_command;
+use crate::varint::{read_bytes, read_count, read_data_key, read_varint};
+use crate::{round_command, txn_command};
 
 /// Why this executable cannot read a payload. The replica must stop, because other replicas may
 /// have applied the entry.
@@ -102,6 +103,7 @@ fn read_command(rest: &mut Bytes) -> Option<Command> {
             bytes: read_varint(rest)?,
             oldest: ShardTime(read_varint(rest)?),
         })),
+        7 => round_command::read(rest).map(Command::Round),
         _ => None,
     }
 }
@@ -213,32 +215,4 @@ fn read_condition(rest: &mut Bytes) -> Option<Condition> {
 fn read_versions(rest: &mut Bytes) -> Option<Box<[Version]>> {
     let count = read_count(rest, 8)?;
     (0..count).map(|_| rest.try_get_u64_le().ok().map(Version)).collect()
-}
-
-fn read_data_key(rest: &mut Bytes) -> Option<Bytes> {
-    read_bytes(rest).filter(|key| key.len() > DATA_PREFIX_BYTES && key[0] == crate::layout::DATA)
-}
-
-/// Reads the number of items that have at least `bytes_min` bytes each. Limited by the remaining
-/// bytes, so that memory can be allocated for it.
-pub(crate) fn read_count(rest: &mut Bytes, bytes_min: usize) -> Option<usize> {
-    let count = usize::try_from(read_varint(rest)?).ok()?;
-    (count <= rest.len() / bytes_min).then_some(count)
-}
-
-pub(crate) fn read_bytes(rest: &mut Bytes) -> Option<Bytes> {
-    let len = usize::try_from(read_varint(rest)?).ok()?;
-    (len <= rest.len()).then(|| rest.split_to(len))
-}
-
-pub(crate) fn read_varint(rest: &mut Bytes) -> Option<u64> {
-    let mut value = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = rest.try_get_u8().ok()?;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(value);
-        }
-    }
-    None
 }

@@ -24,12 +24,14 @@ use crate::layout;
 use crate::locks::Locks;
 use crate::meta::Meta;
 use crate::recording::Recording;
+use crate::removals::Removals;
 use crate::staged::StagedWrites;
 pub use due::ExpiredKeys;
 pub(crate) use history::TRIM_MAX;
 pub(crate) use mirror::decode_page;
 pub(crate) use operate::READ_BYTES_MAX;
 pub use recovery::{NewHistory, RoleChange};
+pub use sessions::Recalled;
 
 mod counter;
 mod due;
@@ -41,6 +43,7 @@ mod operate;
 mod records;
 mod recovery;
 mod restore;
+mod rounds;
 mod sessions;
 mod transactions;
 
@@ -208,6 +211,8 @@ pub struct Machine {
     pub(crate) prepared_since: Option<Monotonic>,
     /// No key was removed at a higher revision. It is not a part of the state.
     last_removal: Version,
+    /// When Redis keys were removed. It is not a part of the state.
+    pub(crate) removals: Removals,
     pub(crate) recording: Recording,
     pub(crate) intake: Intake,
     /// The feature level of the entry that is being applied.
@@ -288,6 +293,7 @@ impl Machine {
             commits: BTreeMap::new(),
             prepared_since: None,
             last_removal: Version(meta.revision),
+            removals: Removals::new(Version(meta.revision), hash_seed),
             recording: Recording::default(),
             intake: Intake::default(),
             level: FeatureLevel::FIRST,
@@ -485,6 +491,7 @@ impl Machine {
             }
             Command::Record(record) => self.record(at.stamp, &record),
             Command::Trim(trimmed) => self.trim(trimmed),
+            Command::Round(round) => reply = self.round(engine, at, round)?,
         }
         Ok(Answer { reply, replayed: false })
     }

@@ -9,20 +9,36 @@
 //! - While the record exists, each executed request is listed in it or is below its `lowest_open`.
 //! - An open record lists at least one request, a closed one none.
 //! - A record has one forget key: at its deadline if it is closed, otherwise then or earlier.
+//!
+//! A session of Redis connections has one open request, whose record is the bare answer. It is closed after one minute.
 
 use bytes::{Bytes, BytesMut};
 use ringfort_engine::StorageEngine;
-use ringfort_types::ShardTime;
-use ringfort_types::limits::{SESSION_CLOSED_MS, SESSION_OPEN_MAX};
+use ringfort_types::limits::{RETRY_MEMORY_MS, SESSION_CLOSED_MS, SESSION_OPEN_MAX};
+use ringfort_types::{SessionId, ShardTime};
 
 use super::records::{record_bytes, replay, retry_due};
 use super::{Answer, EntryContext, Machine, MachineError, Reply};
-use crate::command::{Operations, POSITION_SINGLE, SessionWrite};
+use crate::command::{Operations, POSITION_SINGLE, RememberedAnswer, SessionWrite};
 use crate::session::{self, OpenRequest, Session};
 use crate::staged::StoredValue;
 use crate::{layout, retry};
 
 const MALFORMED: MachineError = MachineError::Malformed("session");
+
+/// How long the answer to Redis programs is remembered. A connection retries for half of this time.
+const REDIS_MEMORY_MS: u64 = 60_000;
+
+/// What a shard knows about a request of a Redis connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Recalled {
+    /// The request has not been executed.
+    New,
+    /// The request has been executed, with this encoded answer.
+    Answered(Bytes),
+    /// The request may have been executed, but its answer is no longer known.
+    Closed,
+}
 
 impl Machine {
     pub(super) fn execute_in_session(
@@ -39,7 +55,7 @@ impl Machine {
             Some(stored) => Session::decode_and_find(stored, write.sequence).ok_or(MALFORMED)?,
             None => (Session::new(due), None),
         };
-        let lowest_open = self.lowest_trusted(session).max(write.lowest_open);
+        let lowest_open = self.lowest_trusted(session, RETRY_MEMORY_MS).max(write.lowest_open);
         match write.sequence.checked_sub(lowest_open) {
             None => return Ok(fresh(Reply::SessionExpired)),
             Some(SESSION_OPEN_MAX..) => return Ok(fresh(Reply::SessionFull)),
@@ -58,12 +74,7 @@ impl Machine {
                 (fresh(reply), Some(answers))
             }
         };
-        if session.requests().next().is_none() {
-            if stored.is_some() {
-                self.staged.delete(layout::forget_key(session.due, &key));
-            }
-            self.forget_at(due, &key);
-        }
+        self.reopen(&key, stored.is_some(), session, due);
         let added = answers.as_ref().map(|answers| OpenRequest::new(write.sequence, answers));
         let is_removed =
             |sequence| sequence < lowest_open || added.is_some() && sequence == write.sequence;
@@ -82,11 +93,72 @@ impl Machine {
         Ok(answer)
     }
 
+    /// Gives a new or closed session the forget key of an open session.
+    fn reopen(&mut self, key: &Bytes, is_stored: bool, session: Session<'_>, due: ShardTime) {
+        if session.requests().next().is_none() {
+            if is_stored {
+                self.staged.delete(layout::forget_key(session.due, key));
+            }
+            self.forget_at(due, key);
+        }
+    }
+
+    /// Replaces the answer that a session of Redis connections remembers. The leader has checked that the request was new.
+    pub(super) fn remember_for_redis(
+        &mut self,
+        engine: &dyn StorageEngine,
+        at: EntryContext,
+        RememberedAnswer { session, sequence, answer }: RememberedAnswer,
+    ) -> Result<(), MachineError> {
+        let key = layout::redis_session_key(session);
+        let stored = self.stored_session(engine, &key)?;
+        let due = ShardTime(at.stamp.0.saturating_add(REDIS_MEMORY_MS + 1));
+        let session = stored.as_deref().map_or(Some(Session::new(due)), Session::decode);
+        let mut session = session.ok_or(MALFORMED)?;
+        self.reopen(&key, stored.is_some(), session, due);
+        (session.lowest_open, session.due) = (sequence, due);
+        let added = OpenRequest::new(sequence, &answer);
+        let record = session.encode(|request| self.discard(&key, request), Some(added));
+        if added.inline.is_none() {
+            self.replace(layout::session_answers_key(&key, sequence), None, Some(answer));
+        }
+        self.replace(key, stored.as_ref().map(Bytes::len), Some(record));
+        Ok(())
+    }
+
+    /// Looks up a request of a Redis connection. `None`: the engine reads the answer from the disk first.
+    pub(crate) fn recall(
+        &self,
+        engine: &mut dyn StorageEngine,
+        (session, sequence): (SessionId, u64),
+        may_block: bool,
+    ) -> Result<Option<Recalled>, MachineError> {
+        let key = layout::redis_session_key(session);
+        if !engine.fetch(self.group, &key) && !may_block {
+            return Ok(None);
+        }
+        let Some(stored) = engine.get(self.group, &key)? else { return Ok(Some(Recalled::New)) };
+        let (session, known) = Session::decode_and_find(&stored, sequence).ok_or(MALFORMED)?;
+        if sequence < self.lowest_trusted(session, REDIS_MEMORY_MS) {
+            return Ok(Some(Recalled::Closed));
+        }
+        let Some(known) = known else { return Ok(Some(Recalled::New)) };
+        if let Some(answer) = known.inline {
+            return Ok(Some(Recalled::Answered(Bytes::copy_from_slice(answer))));
+        }
+        let key = layout::session_answers_key(&key, sequence);
+        if !engine.fetch(self.group, &key) && !may_block {
+            return Ok(None);
+        }
+        let answer = engine.get(self.group, &key)?.ok_or(MALFORMED)?;
+        Ok(Some(Recalled::Answered(answer.into_bytes())))
+    }
+
     /// The lowest sequence number that a session may use. If the session was last used before a promotion that may have lost its writes,
     /// all its requests are closed: to repeat an answer could confirm a lost write, and to execute a request could apply it twice.
-    fn lowest_trusted(&self, session: Session<'_>) -> u64 {
+    fn lowest_trusted(&self, session: Session<'_>, memory_ms: u64) -> u64 {
         let disowned_ms = self.intake.mirror.disowned_ms;
-        if disowned_ms == 0 || session.due > retry_due(ShardTime(disowned_ms)) {
+        if disowned_ms == 0 || session.due.0 > disowned_ms.saturating_add(memory_ms + 1) {
             return session.lowest_open;
         }
         let next = session.requests().map(|request| request.sequence.saturating_add(1));

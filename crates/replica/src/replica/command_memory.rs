@@ -167,6 +167,13 @@ impl Replica {
         }
     }
 
+    /// Whether there is memory for the answers of another round of Redis programs. They leave half of the reserve to other sessions.
+    #[must_use]
+    pub fn can_remember_round(&self, bytes_max: u64) -> bool {
+        let limit = bytes_max.max(IDEMPOTENCY_BYTES_DEFAULT as u64);
+        self.machine.session_bytes() <= limit.saturating_add(SESSION_RESERVE_BYTES / 2)
+    }
+
     /// The bytes that count towards the limit for idempotency keys.
     #[must_use]
     pub fn idempotency_bytes(&self) -> u64 {

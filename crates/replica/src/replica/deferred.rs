@@ -9,10 +9,12 @@
 //!                                                           ▲ applied up to here: a read finds no key
 //! ```
 //!
-//! Commands therefore wait in two cases:
+//! Commands therefore wait in these cases:
 //! - A new leader has not applied everything that earlier leaders committed.
 //! - The deadline of a pending put has passed. That takes a time to live below the time of a commit.
 //!   A put without a condition does not wait for this, because it does not depend on the old value.
+//!
+//! A command on a Redis key also waits while a [round](super::rounds) has its turn.
 //!
 //! Commands keep their order: all wait while one does.
 
@@ -22,6 +24,7 @@ use ringfort_request::{Condition, Operation};
 use ringfort_types::Monotonic;
 
 use super::pending_deadlines::PendingDeadlines;
+use super::rounds::concern_redis;
 use super::submitted::{Submitted, Waiting};
 use super::{CommandMemory, Replica};
 use crate::interface::Ticket;
@@ -84,6 +87,7 @@ impl Replica {
         };
         !self.deferred.is_empty()
             || self.is_new_leader()
+            || (self.rounds.wait.for_writes && concern_redis(operations))
             || (self.has_expired_pending_put(now) && !operations.iter().all(is_blind))
     }
 
@@ -91,6 +95,7 @@ impl Replica {
     pub(super) fn can_release_deferred(&self, now: Monotonic) -> bool {
         (!self.deferred.is_empty() || self.has_unlocked())
             && !self.is_new_leader()
+            && !self.rounds.wait.for_writes
             && !self.has_expired_pending_put(now)
     }
 

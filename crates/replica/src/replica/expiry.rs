@@ -32,10 +32,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_engine::StorageEngine;
 use ringfort_request::Operation;
+use ringfort_request::redis::keys;
 use ringfort_types::{Index, Monotonic, NamespaceId, ShardTime, Version};
 
 use super::pending_deadlines::PendingDeadlines;
 use super::{EvictionPlace, Replica};
+use crate::layout::DATA_PREFIX_BYTES;
 use crate::machine::{ExpiredKeys, MachineError};
 use crate::read;
 
@@ -86,7 +88,7 @@ impl ExpiryState {
     const PENDING_MAX: usize = 4;
 
     /// Whether the next Expire command of the round may be queued.
-    pub(super) fn can_continue(&self) -> bool {
+    fn can_continue(&self) -> bool {
         let may =
             !self.queued && !self.refused && !self.waits && self.pending.len() < Self::PENDING_MAX;
         may && self.round.is_some()
@@ -200,12 +202,18 @@ impl Replica {
         Ok(())
     }
 
+    /// Whether the next Expire command may be queued. An eviction takes turns with [Redis programs](super::rounds).
+    pub(super) fn can_continue_expiry(&self) -> bool {
+        let evicts = self.expiry.round.as_ref().is_some_and(|round| round.evict.is_some());
+        self.expiry.can_continue() && !(evicts && self.rounds.wait.for_writes)
+    }
+
     /// Queues the next Expire command of a round, if that is possible now.
     pub(super) fn continue_expiry(
         &mut self,
         engine: &mut dyn StorageEngine,
     ) -> Result<(), MachineError> {
-        if !self.expiry.can_continue() {
+        if !self.can_continue_expiry() {
             return Ok(());
         }
         let Some(round) = self.expiry.round.take() else { return Ok(()) };
@@ -225,9 +233,12 @@ impl Replica {
             }
         };
         self.expires_full += u64::from(keys.len() == keys_max);
+        let is_redis = |(key, _): &(Bytes, Version)| keys::is_name(&key[DATA_PREFIX_BYTES..]);
+        let evicts_redis = evict.is_some() && keys.iter().any(is_redis);
         self.expiry.round = behind.map(|behind| ExpiryRound { at, evict, after: Some(behind) });
         keys.retain(|(data_key, _)| self.machine.locks.of_key(data_key).is_none());
         if !keys.is_empty() {
+            self.rounds.is_queued |= evicts_redis;
             self.enqueue_expire(&keys);
             self.expiry.queued = true;
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_engine::StorageEngine;
+use ringfort_request::redis::RedisWoken;
 use ringfort_request::{Followed, Response, Selector, ShardRequest};
 use ringfort_types::{Monotonic, NamespaceId};
 
@@ -81,15 +82,15 @@ impl Replica {
         attempt: &mut Attempt,
     ) -> Result<Attempted, MachineError> {
         if !self.is_current(now, attempt.asked) {
-            // While a slow disk delays the entries of the last answer, further probes would only keep the worker busy.
-            attempt.needs_poll |=
-                !self.reads.awaits_apply() && self.probe(now) == ProbeOutcome::Sent;
+            attempt.needs_poll |= self.confirm_leadership(now);
             return Ok(Attempted::Later);
         }
         let attempted = match what {
             Followed::History(_) | Followed::Stream(_) if !self.machine.is_primary() => {
                 Attempted::NotPrimary(self.machine.intake.mirror.primary.as_str().into())
             }
+            // The worker keeps these waits itself. To end one early is harmless.
+            Followed::Redis(wait) => respond(Attempted::Answer(RedisWoken::default()), wait),
             Followed::Mirror(read) => respond(self.read_for_mirror(now, *read), read),
             Followed::History(read) => {
                 respond(self.read_history(engine, now, read, attempt)?, read)
@@ -105,6 +106,12 @@ impl Replica {
         };
         attempt.fetching = attempt.fetching.filter(|_| attempted == Attempted::Later);
         Ok(attempted)
+    }
+
+    /// Asks a majority whether this replica still leads, so that it becomes [current](Self::is_current). Returns whether a probe was sent.
+    pub fn confirm_leadership(&mut self, now: Monotonic) -> bool {
+        // While a slow disk delays the entries of the last answer, further probes would only keep the worker busy.
+        !self.reads.awaits_apply() && self.probe(now) == ProbeOutcome::Sent
     }
 
     /// A number that changes when a read may have something new.

@@ -14,6 +14,7 @@ use ringfort_engine::StorageEngine;
 use ringfort_request::{Decision, Operation, TxnId, TxnStep};
 use ringfort_types::{Key, Monotonic, NamespaceId, ShardId};
 
+use super::rounds::concern_redis;
 use super::submitted::{Submitted, Waiting};
 use super::{CommandMemory, Replica};
 use crate::interface::Ticket;
@@ -87,6 +88,11 @@ impl Locking {
             (*count, *is_write) = (*count + 1, *is_write || operation.is_write());
             self.queued.push(operation.key().clone());
         }
+    }
+
+    /// Has the waiting commands tried again, although no lock has ended.
+    pub(super) fn try_again(&mut self) {
+        self.tried_at = None;
     }
 
     /// The keys of the prepares in the queue, which becomes an entry.
@@ -206,6 +212,10 @@ impl Replica {
     ) -> Result<Option<usize>, MachineError> {
         if matches!(command.step, Some(TxnStep::Decide(Decision { locks: None, .. }))) {
             return Ok(None);
+        }
+        let is_prepare = matches!(command.step, Some(TxnStep::Prepare { .. }));
+        if is_prepare && self.rounds.wait.for_locks && concern_redis(command.operations) {
+            return Ok(Some(0));
         }
         for (position, operation) in command.operations.iter().enumerate() {
             let namespace = operation.namespace();

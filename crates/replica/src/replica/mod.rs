@@ -45,6 +45,9 @@ use log_size::LogSize;
 pub use milestones::Milestones;
 pub use reads::ProbeOutcome;
 use reads::Reads;
+pub use redis_reader::{Reading, RedisReader};
+use rounds::RoundOrder;
+pub use rounds::RoundWait;
 use snapshots::Snapshots;
 pub use submitted::Submitted;
 use survey::Survey;
@@ -73,7 +76,9 @@ mod pending_deadlines;
 mod proposals;
 mod quiesce;
 mod reads;
+mod redis_reader;
 mod restore;
+mod rounds;
 mod snapshots;
 mod state;
 mod submitted;
@@ -123,6 +128,7 @@ pub struct Replica {
     /// Commands that wait until the store shows which of their keys have expired.
     deferred: DeferredCommands,
     locking: Locking,
+    rounds: RoundOrder,
     queued: Queued,
     keyed: PendingIdempotencyKeys,
     /// Tickets of all proposed commands, followed by those of the queued ones. `None` for the
@@ -202,6 +208,7 @@ impl Replica {
             queue: PayloadBuilder::new(),
             deferred: DeferredCommands::default(),
             locking: Locking::default(),
+            rounds: RoundOrder::default(),
             queued: Queued::default(),
             keyed: PendingIdempotencyKeys::default(),
             tickets: VecDeque::new(),
@@ -495,7 +502,7 @@ impl Replica {
             self.poll_proposed(engine, out)?;
             // The poll may have applied what deferred commands wait for, or made space for more
             // Expire commands.
-            if !self.can_release_deferred(now) && !self.expiry.can_continue() {
+            if !self.can_release_deferred(now) && !self.can_continue_expiry() {
                 return Ok(());
             }
         }

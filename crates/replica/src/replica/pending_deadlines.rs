@@ -12,6 +12,8 @@ use ringfort_types::{Index, ShardTime};
 pub(super) struct PendingDeadlines {
     /// The shortest time to live in the queue.
     queued: Option<Duration>,
+    /// The earliest deadline of the rounds in the queue.
+    queued_deadline: Option<ShardTime>,
     /// Entries with their earliest deadlines. Both rise: an entry is left out if a later one has an
     /// earlier deadline.
     proposed: VecDeque<(Index, ShardTime)>,
@@ -28,17 +30,20 @@ impl PendingDeadlines {
         }
     }
 
+    pub(super) fn handle_queued_deadline(&mut self, due: ShardTime) {
+        self.queued_deadline = Some(self.queued_deadline.map_or(due, |queued| queued.min(due)));
+    }
+
     /// The queue has become an entry with this time stamp.
     pub(super) fn handle_proposed(&mut self, index: Index, stamp: ShardTime) {
-        let Some(ttl) = self.queued.take() else { return };
-        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        let due = ShardTime(stamp.0.saturating_add(ttl_ms));
+        let of_ttl = self.queued.take().map(|ttl| stamp.advanced_by(ttl));
+        let Some(due) = of_ttl.into_iter().chain(self.queued_deadline.take()).min() else { return };
         while self.proposed.pop_back_if(|(_, earlier)| *earlier >= due).is_some() {}
         self.proposed.push_back((index, due));
     }
 
     pub(super) fn handle_refused(&mut self) {
-        self.queued = None;
+        (self.queued, self.queued_deadline) = (None, None);
     }
 
     pub(super) fn handle_applied(&mut self, index: Index) {
@@ -47,7 +52,7 @@ impl PendingDeadlines {
 
     /// No pending write expires before this time. `None`: none has a time to live.
     pub(super) fn earliest(&self) -> Option<ShardTime> {
-        self.proposed.front().map(|(_, due)| *due)
+        self.proposed.front().map(|(_, due)| *due).into_iter().chain(self.queued_deadline).min()
     }
 }
 

@@ -7,6 +7,7 @@ use ringfort_types::{Applied, FeatureLevel, Monotonic, NamespaceId};
 
 use super::command_memory::{self, CommandMemory};
 use super::expiry::ExpiryState;
+use super::rounds::concern_redis;
 use super::{Milestones, Proposal, Replica, Submitted};
 use crate::command::CommandIdentity;
 use crate::interface::{Output, Ticket};
@@ -77,6 +78,7 @@ impl Replica {
         self.queued.large_puts.extend(command_memory::large_puts(operations));
         self.register_keyed(identity, operations);
         self.expiry.deadlines.handle_queued(operations);
+        self.rounds.is_queued |= concern_redis(operations);
         match step {
             None => self.queue.operations(NamespaceId::default(), identity, atomic, operations),
             Some(step) => {
@@ -119,6 +121,7 @@ impl Replica {
     /// This replica is no longer leader. Its proposals may be committed or may still become so.
     pub(super) fn step_down(&mut self, out: &mut Output) {
         self.expiry = ExpiryState::default();
+        self.rounds.step_down();
         out.lost.extend(self.reads.give_up());
         let queued = if self.queue.is_empty() { 0 } else { self.queue.commands() };
         let proposed = self.tickets.len() - queued;
@@ -174,6 +177,7 @@ impl Replica {
             Ok(position) => {
                 self.stamped = now;
                 self.expiry.handle_proposed(position.index, stamp);
+                self.rounds.handle_proposed(Some(position.index));
                 self.proposed_bytes += bytes;
                 let position = position.into();
                 let milestones = Milestones::new(self.now);
@@ -192,6 +196,7 @@ impl Replica {
             // Leadership was lost since the request arrived, or too much is uncommitted.
             Err(error) => {
                 self.refusing = Some(error);
+                self.rounds.handle_proposed(None);
                 self.keyed.end(keyed);
                 self.locking.end_pending(prepared);
                 self.refuse_queued(commands, error);

@@ -1,0 +1,153 @@
+//! The Redis requests that wait at one shard, and the reasons for which they wait.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringfort_replica::RoundWait;
+use ringfort_request::redis::RedisRequest;
+use ringfort_types::Monotonic;
+
+use super::LONG_WORK;
+use crate::worker::Waiter;
+
+/// The deadline of a round without requests.
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(5);
+/// A request is refused this long before its deadline, so that the node which sent it learns that it had no effect.
+const ANSWER_TIME: Duration = Duration::from_millis(50);
+
+/// Why a request cannot run now. Every tick ends all pauses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pause {
+    Fetch,
+    Lock,
+    /// The request would let the round grow by this much, and a node has no room for that.
+    Room(u64),
+    /// The request waits for the next tick.
+    Tick,
+    /// The request waits for the next round.
+    Round,
+}
+
+/// A request, and what its earlier runs have shown.
+pub(super) struct Waiting<W> {
+    pub(super) request: Arc<RedisRequest>,
+    pub(super) waiter: Waiter<W>,
+    pub(super) bytes: usize,
+    pub(super) since: Monotonic,
+    pub(super) deadline: Monotonic,
+    /// When the request last ran.
+    pub(super) ran: Option<Monotonic>,
+    /// The request only reads, but has to join a round.
+    joins_round: bool,
+    has_met_lock: bool,
+    /// The most work that a run has done before it met the disk, and the number of runs since then that did not get further.
+    pub(super) progress: (Duration, u32),
+    /// Why a node has no room, if that will not change by itself.
+    pub(super) lacks_room: Option<String>,
+}
+
+impl<W> Waiting<W> {
+    pub(super) fn new(request: Arc<RedisRequest>, since: Monotonic, deadline: Monotonic) -> Self {
+        Self {
+            bytes: request.bytes(),
+            request,
+            waiter: Waiter::DISCARD,
+            since,
+            deadline,
+            ran: None,
+            joins_round: false,
+            has_met_lock: false,
+            progress: (Duration::ZERO, 0),
+            lacks_room: None,
+        }
+    }
+}
+
+pub(super) struct Queue<W> {
+    pub(super) reads: VecDeque<Waiting<W>>,
+    /// The requests for the next round.
+    pub(super) writes: VecDeque<Waiting<W>>,
+    paused: Vec<(Pause, Waiting<W>)>,
+    /// No program runs before this time.
+    pub(super) rests_until: Monotonic,
+    /// Whether the last attempt to run a round has queued one.
+    pub(super) has_just_run: bool,
+    /// The number of ended locks when requests were last resumed for them.
+    locks_ended: u64,
+}
+
+impl<W> Default for Queue<W> {
+    fn default() -> Self {
+        Self {
+            reads: VecDeque::new(),
+            writes: VecDeque::new(),
+            paused: Vec::new(),
+            rests_until: Monotonic::default(),
+            has_just_run: false,
+            locks_ended: 0,
+        }
+    }
+}
+
+impl<W> Queue<W> {
+    pub(super) fn push(&mut self, mut waiting: Waiting<W>, pause: Option<Pause>) {
+        // A read that has met a lock needs the turn of a round, because new locks are held back only for rounds.
+        waiting.has_met_lock |= pause == Some(Pause::Lock);
+        waiting.joins_round |= matches!(pause, Some(Pause::Round | Pause::Lock));
+        match pause.filter(|pause| *pause != Pause::Round) {
+            Some(pause) => self.paused.push((pause, waiting)),
+            None if waiting.request.is_write() || waiting.joins_round => {
+                self.writes.push_back(waiting);
+            }
+            None => self.reads.push_back(waiting),
+        }
+    }
+
+    pub(super) fn resume(&mut self, is_over: impl Fn(Pause) -> bool) {
+        let resumed = Vec::from_iter(self.paused.extract_if(.., |(pause, _)| is_over(*pause)));
+        resumed.into_iter().for_each(|(_, waiting)| self.push(waiting, None));
+    }
+
+    pub(super) fn handle_locks_ended(&mut self, ended: u64) {
+        if std::mem::replace(&mut self.locks_ended, ended) != ended {
+            self.resume(|pause| pause == Pause::Lock);
+        }
+    }
+
+    /// Ends all pauses, and removes the requests whose time has passed.
+    pub(super) fn handle_tick(&mut self, now: Monotonic) -> Vec<Waiting<W>> {
+        let is_late = |waiting: &Waiting<W>| waiting.deadline <= now + ANSWER_TIME;
+        let (late, others): (Vec<_>, Vec<_>) = self.take_all().into_iter().partition(is_late);
+        others.into_iter().for_each(|waiting| self.push(waiting, None));
+        late
+    }
+
+    pub(super) fn take_all(&mut self) -> Vec<Waiting<W>> {
+        let paused = self.paused.drain(..).map(|(_, waiting)| waiting);
+        paused.chain(self.reads.drain(..)).chain(self.writes.drain(..)).collect()
+    }
+
+    /// Lets the shard rest after long work that began at `now`.
+    pub(super) fn rest(&mut self, now: Monotonic, work: Duration) {
+        if work >= LONG_WORK {
+            self.rests_until = now + work * 3 / 2;
+        }
+    }
+
+    /// What the replica has to hold back for these requests.
+    pub(super) fn wait(&self, now: Monotonic, is_settled: bool) -> RoundWait {
+        let mut waiting = self.paused.iter().map(|(_, waiting)| waiting).chain(&self.writes);
+        RoundWait {
+            for_writes: !self.writes.is_empty() && !is_settled && self.rests_until <= now,
+            for_locks: waiting.any(|waiting| waiting.has_met_lock),
+        }
+    }
+
+    pub(super) fn is_idle(&self, now: Monotonic) -> bool {
+        self.reads.is_empty()
+            && self.writes.is_empty()
+            && self.paused.is_empty()
+            && self.rests_until <= now
+    }
+}

@@ -1,0 +1,122 @@
+//! Decides whether the nodes of a shard have room for the effects of a Redis program.
+//!
+//! On a full node, a program that lets the data grow fails with `OOM`, and the other programs of its round proceed. A program whose first
+//! write removes or moves something may grow a little, so that workers can still empty a queue. While room is about to be made, or a
+//! node is only silent, the program waits instead.
+
+use ringfort_engine::StorageEngine;
+use ringfort_raft::Configuration;
+use ringfort_redis::{Admission, Growth};
+use ringfort_replica::Replica;
+use ringfort_request::Code;
+use ringfort_types::{GroupId, Monotonic, NodeNumber};
+
+use super::queue::{Pause, Waiting};
+use crate::worker::admission::{DiskAdmission, growth};
+use crate::worker::compactions::backlog_refusal;
+use crate::worker::{Worker, WorkerConfig};
+
+/// By how much exempt programs may let the data of a full node grow, over all its workers. It is a quarter of the smallest reserve.
+const EXEMPT_BYTES_MAX: u64 = 8 << 20;
+
+/// The growth that exempt programs have caused since there was last room for a program that adds data.
+#[derive(Debug, Default)]
+pub(super) struct Exemptions(u64);
+
+/// The room of one shard during one round.
+pub(super) struct Room<'a> {
+    shard: Option<Shard<'a>>,
+    /// The growth that the last program had to wait for.
+    pub(super) wanted: u64,
+}
+
+struct Shard<'a> {
+    disk: &'a DiskAdmission,
+    node: NodeNumber,
+    group: GroupId,
+    configuration: &'a Configuration,
+    /// How often each write is stored.
+    copies: u64,
+    has_backlog: bool,
+    exemptions: &'a mut Exemptions,
+    exempt_bytes_max: u64,
+}
+
+impl<'a> Room<'a> {
+    /// The room of requests that only read.
+    pub(super) fn none() -> Self {
+        Self { shard: None, wanted: 0 }
+    }
+
+    pub(super) fn new(
+        config: &WorkerConfig,
+        disk: &'a DiskAdmission,
+        (group, replica, engine): (GroupId, &'a Replica, &dyn StorageEngine),
+        exemptions: &'a mut Exemptions,
+    ) -> Self {
+        let shard = Shard {
+            disk,
+            node: config.node,
+            group,
+            configuration: replica.configuration(),
+            copies: 1 + u64::from(replica.is_recording()),
+            has_backlog: backlog_refusal(engine, group, 1).is_some(),
+            exemptions,
+            exempt_bytes_max: EXEMPT_BYTES_MAX / u64::from(config.workers),
+        };
+        Self { shard: Some(shard), wanted: 0 }
+    }
+
+    /// What admission charges for effects of this size and number.
+    pub(super) fn growth_of(&self, (bytes, effects): (usize, usize)) -> u64 {
+        let copies = self.shard.as_ref().map_or(0, |shard| shard.copies);
+        copies * (growth(bytes as u64) - growth(0) + effects as u64 * growth(0))
+    }
+
+    /// `lacks_room` explains why an earlier run of the program found no room, if that will not change by itself.
+    pub(super) fn admit(&mut self, program: Growth, lacks_room: Option<&str>) -> Admission {
+        let growth = self.growth_of((program.bytes, program.effects));
+        let Some(shard) = self.shard.as_mut().filter(|_| program.net_bytes > 0) else {
+            return Admission::Admit;
+        };
+        let Shard { disk, node, group, configuration, .. } = *shard;
+        let is_full = disk.full_for(node, group, || Some(configuration), growth).is_some();
+        if !is_full && !shard.has_backlog && !disk.awaits_segment(group, growth) {
+            shard.exemptions.0 = 0;
+            return Admission::Admit;
+        }
+        let exempt_bytes = shard.exemptions.0 + program.net_bytes as u64;
+        if program.removes_first && exempt_bytes <= shard.exempt_bytes_max {
+            shard.exemptions.0 = exempt_bytes;
+            return Admission::Admit;
+        }
+        self.wanted = growth;
+        lacks_room.map_or(Admission::Wait, |detail| Admission::Refuse(detail.to_owned()))
+    }
+}
+
+/// Finds out whether room will be made for a request that has found none. If not, the request runs again at once, and fails.
+pub(super) fn after_pause<W>(
+    worker: &mut Worker<W>,
+    now: Monotonic,
+    group: GroupId,
+    waiting: &mut Waiting<W>,
+    pause: Pause,
+) -> Option<Pause> {
+    let Pause::Room(growth) = pause else { return Some(pause) };
+    if worker.holds_for_room(now, group, growth) {
+        return Some(pause);
+    }
+    let open = worker.replicas.get(group).ok()?;
+    let (node, configuration) = (worker.config.node, || Some(open.replica.configuration()));
+    let full = worker.disk.full_for(node, group, configuration, growth);
+    let backlog = backlog_refusal(worker.replicas.engine.as_ref(), group, growth);
+    if let Some(full) = full.filter(|_| worker.disk.lacks_room(node, group, configuration, growth))
+    {
+        worker.disk.refuse(now, growth, full);
+        waiting.lacks_room = Some(worker.full_detail(full, group, growth));
+    } else if let Some((Code::StorageFull, detail)) = backlog {
+        waiting.lacks_room = Some(detail.into_owned());
+    }
+    waiting.lacks_room.is_none().then_some(pause)
+}

@@ -1,0 +1,164 @@
+//! The writes of a round before they become an entry. Later programs of the round see them, and a command or a program can undo its own.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use bytes::Bytes;
+use ringfort_request::redis::{Effect, keys};
+use ringfort_types::ShardTime;
+
+/// The last state of a key in a round.
+#[derive(Clone, Debug)]
+pub(crate) struct Slot {
+    /// `None`: the key is removed.
+    pub(crate) value: Option<Bytes>,
+    pub(crate) due: Option<ShardTime>,
+    /// The length of the value in the store.
+    pub(crate) stored_len: Option<usize>,
+    /// The number of the command that wrote the slot.
+    command: u64,
+}
+
+/// The size of a buffer.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Totals {
+    /// The bytes of all effects.
+    pub(crate) bytes: usize,
+    /// The bytes of the keys and values that the effects replace in the store.
+    pub(crate) replaced: usize,
+    pub(crate) effects: usize,
+}
+
+/// The state to which a buffer can return.
+#[derive(Debug, Default)]
+struct Savepoint {
+    /// The number of the first command after the savepoint.
+    command: u64,
+    totals: Totals,
+    messages: usize,
+    /// The earlier slots of the keys that were written since, each key once.
+    earlier: Vec<(Bytes, Option<Slot>)>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Buffer {
+    slots: BTreeMap<Bytes, Slot>,
+    messages: Vec<Effect>,
+    pub(crate) totals: Totals,
+    program: Savepoint,
+    command: Savepoint,
+}
+
+impl Buffer {
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&Slot> {
+        self.slots.get(key)
+    }
+
+    /// The keys with a prefix that come after `after`, each with whether it exists.
+    pub(crate) fn keys<'a>(
+        &'a self,
+        prefix: &'a [u8],
+        after: Option<&[u8]>,
+    ) -> impl Iterator<Item = (&'a Bytes, bool)> + use<'a> {
+        let after = after.filter(|after| *after >= prefix);
+        let start = after.map_or(Bound::Included(prefix), Bound::Excluded);
+        let slots = self.slots.range::<[u8], _>((start, Bound::Unbounded));
+        let slots = slots.take_while(move |(key, _)| key.starts_with(prefix));
+        slots.map(|(key, slot)| (key, slot.value.is_some()))
+    }
+
+    pub(crate) fn write(
+        &mut self,
+        key: Bytes,
+        value: Option<Bytes>,
+        due: Option<ShardTime>,
+        stored_len: Option<usize>,
+    ) {
+        let len = |value: &Option<Bytes>| value.as_ref().map_or(0, Bytes::len);
+        self.totals.bytes += len(&value);
+        let command = self.command.command;
+        let earlier = self.slots.insert(key.clone(), Slot { value, due, stored_len, command });
+        match &earlier {
+            Some(earlier) => self.totals.bytes -= len(&earlier.value),
+            None => {
+                self.totals.bytes += key.len();
+                self.totals.replaced += stored_len.map_or(0, |len| key.len() + len);
+                self.totals.effects += 1;
+            }
+        }
+        if earlier.as_ref().is_none_or(|earlier| earlier.command < command) {
+            self.command.earlier.push((key, earlier));
+        }
+    }
+
+    pub(crate) fn publish(&mut self, channel: Bytes, message: Bytes) {
+        self.totals.bytes += channel.len() + message.len();
+        self.totals.effects += 1;
+        self.messages.push(Effect::Publish { channel, message });
+    }
+
+    /// The size of the buffer before the current program.
+    pub(crate) fn before_program(&self) -> Totals {
+        self.program.totals
+    }
+
+    /// Whether the current command has written anything.
+    pub(crate) fn has_command_written(&self) -> bool {
+        !self.command.earlier.is_empty() || self.messages.len() > self.command.messages
+    }
+
+    /// Keeps the writes of the current command, and begins the next command.
+    pub(crate) fn keep_command(&mut self) {
+        let first = self.program.command;
+        let is_first_write = |(_, earlier): &(Bytes, Option<Slot>)| {
+            earlier.as_ref().is_none_or(|earlier| earlier.command < first)
+        };
+        self.program.earlier.extend(self.command.earlier.drain(..).filter(is_first_write));
+        self.command.command += 1;
+        (self.command.totals, self.command.messages) = (self.totals, self.messages.len());
+    }
+
+    pub(crate) fn undo_command(&mut self) {
+        self.totals = self.command.restore(&mut self.slots, &mut self.messages);
+    }
+
+    /// Keeps the writes of the current program, and begins the next program.
+    pub(crate) fn keep_program(&mut self) {
+        self.keep_command();
+        self.program.earlier.clear();
+        self.program.command = self.command.command;
+        (self.program.totals, self.program.messages) = (self.totals, self.messages.len());
+    }
+
+    pub(crate) fn undo_program(&mut self) {
+        self.undo_command();
+        self.totals = self.program.restore(&mut self.slots, &mut self.messages);
+        self.keep_program();
+    }
+
+    /// The last state of each key, and then the messages in their order.
+    pub(crate) fn into_effects(self) -> Vec<Effect> {
+        let effect = |(key, slot): (Bytes, Slot)| match slot.value {
+            Some(value) => Some(Effect::Put { key, value, due: slot.due }),
+            // `WATCH` notices a key that has come and gone, but nobody watches a page.
+            None if slot.stored_len.is_some() || keys::is_name(&key) => {
+                Some(Effect::Delete { key })
+            }
+            None => None,
+        };
+        self.slots.into_iter().filter_map(effect).chain(self.messages).collect()
+    }
+}
+
+impl Savepoint {
+    fn restore(&mut self, slots: &mut BTreeMap<Bytes, Slot>, messages: &mut Vec<Effect>) -> Totals {
+        for (key, earlier) in self.earlier.drain(..) {
+            match earlier {
+                Some(slot) => slots.insert(key, slot),
+                None => slots.remove(&key),
+            };
+        }
+        messages.truncate(self.messages);
+        self.totals
+    }
+}

@@ -1,0 +1,120 @@
+//! What is known about a command before it runs: its number of arguments, its keys, and who runs it.
+
+use bytes::Bytes;
+
+pub use crate::commands::{UNSUPPORTED, all, find, resolve};
+use crate::db::Db;
+use crate::error::Result;
+use crate::reply::Reply;
+
+/// Runs a command at the leader. It gets the arguments without the command's name, and their number fits [`Command::arity`].
+pub type Function = fn(&mut Db<'_>, &[Bytes]) -> Result<Reply>;
+
+/// Who runs a command.
+#[derive(Clone, Copy, Debug)]
+pub enum Runner {
+    /// The leader of the database.
+    Leader(Function),
+    /// The [connection](crate::connection::Connection), because the command concerns only its state.
+    Connection,
+    /// The host of the connection, which knows the node's users, clients and settings.
+    Host,
+}
+
+/// A command. A new command needs a function and one line in the table of its module.
+#[derive(Clone, Copy, Debug)]
+pub struct Command {
+    /// The name in lower case.
+    pub name: &'static str,
+    /// The number of words, with the name. A negative number is a minimum.
+    pub arity: i32,
+    pub runner: Runner,
+    /// The positions of the first and the last key, and the distance between keys, as `COMMAND` reports them. The name has position 0,
+    /// and -1 is the last word. Without fixed positions, all three are 0.
+    pub keys: (i8, i8, u8),
+    flags: u8,
+}
+
+impl Command {
+    /// The command may change something.
+    pub const WRITES: u8 = 1;
+    /// The command removes or moves data. A full node runs a program whose first write is such a command.
+    pub const REMOVES: u8 = 1 << 1;
+    /// The command may wait for an element.
+    pub const BLOCKS: u8 = 1 << 2;
+    /// The command runs a script.
+    pub const IS_SCRIPT: u8 = 1 << 3;
+    /// Scripts cannot call the command.
+    pub const NOT_IN_SCRIPTS: u8 = 1 << 4;
+    /// `MULTI` blocks cannot contain the command.
+    pub const NOT_IN_BLOCKS: u8 = 1 << 5;
+    /// The command needs no `AUTH`.
+    pub const IS_PUBLIC: u8 = 1 << 6;
+
+    /// A command that only reads, and whose first argument is its key.
+    #[must_use]
+    pub const fn read(name: &'static str, arity: i32, function: Function) -> Self {
+        Self { name, arity, runner: Runner::Leader(function), keys: (1, 1, 1), flags: 0 }
+    }
+
+    /// A command that may add data.
+    #[must_use]
+    pub const fn write(name: &'static str, arity: i32, function: Function) -> Self {
+        Self::read(name, arity, function).with(Self::WRITES)
+    }
+
+    /// A command that removes or moves data.
+    #[must_use]
+    pub const fn remove(name: &'static str, arity: i32, function: Function) -> Self {
+        Self::write(name, arity, function).with(Self::REMOVES)
+    }
+
+    /// A command that does not reach the leader.
+    #[must_use]
+    pub const fn local(name: &'static str, arity: i32, runner: Runner) -> Self {
+        Self { name, arity, runner, keys: (0, 0, 0), flags: Self::NOT_IN_SCRIPTS }
+    }
+
+    #[must_use]
+    pub const fn with(self, flags: u8) -> Self {
+        Self { flags: self.flags | flags, ..self }
+    }
+
+    #[must_use]
+    pub const fn with_keys(self, first: i8, last: i8, step: u8) -> Self {
+        Self { keys: (first, last, step), ..self }
+    }
+
+    #[must_use]
+    pub const fn without_keys(self) -> Self {
+        self.with_keys(0, 0, 0)
+    }
+
+    #[must_use]
+    pub fn flags(&self) -> u8 {
+        self.flags
+    }
+
+    #[must_use]
+    pub fn has(&self, flag: u8) -> bool {
+        self.flags & flag != 0
+    }
+
+    /// Whether the command can have this many words, with its name.
+    #[must_use]
+    pub fn accepts(&self, words: usize) -> bool {
+        let count = self.arity.unsigned_abs() as usize;
+        words == count || self.arity < 0 && words > count
+    }
+
+    /// The keys at fixed positions among the words of a call.
+    pub fn keys_in<'a>(&self, words: &'a [Bytes]) -> impl Iterator<Item = &'a Bytes> + use<'a> {
+        let (first, last, step) = self.keys;
+        let end = match usize::try_from(last) {
+            Ok(0) => 0,
+            Ok(last) => last + 1,
+            Err(_) => (words.len() + 1).saturating_sub(last.unsigned_abs().into()),
+        };
+        words.iter().take(end).skip(first.unsigned_abs().into()).step_by(step.max(1).into())
+    }
+}

@@ -1,0 +1,55 @@
+//! The commands of connections and transactions. Most of them do not reach the leader.
+
+use bytes::Bytes;
+
+use crate::command::Command;
+use crate::command::Runner::{Connection, Host};
+use crate::db::Db;
+use crate::error::{Error, Result};
+use crate::reply::Reply;
+
+const PUBLIC: u8 = Command::IS_PUBLIC;
+const ALONE: u8 = Command::NOT_IN_BLOCKS;
+
+pub(super) const CONNECTION: &[Command] = &[
+    Command::local("acl", -2, Host),
+    Command::local("auth", -2, Host).with(PUBLIC | ALONE),
+    Command::local("client", -2, Host),
+    Command::local("command", -1, Host),
+    Command::local("config", -2, Host),
+    Command::read("echo", 2, |_, arguments| Ok(Reply::Bulk(arguments[0].clone()))).without_keys(),
+    Command::local("flushall", -1, Connection).with(Command::WRITES | ALONE),
+    Command::local("hello", -1, Host).with(PUBLIC | ALONE),
+    Command::local("info", -1, Host),
+    Command::read("ping", -1, |_, arguments| ping(arguments)).without_keys(),
+    Command::local("quit", -1, Connection).with(PUBLIC),
+    Command::local("reset", 1, Host).with(PUBLIC),
+    Command::local("select", 2, Connection),
+    Command::read("time", 1, time).without_keys(),
+    Command::local("wait", 3, Host),
+];
+
+pub(super) const TRANSACTIONS: &[Command] = &[
+    Command::local("discard", 1, Connection),
+    Command::local("exec", 1, Connection),
+    Command::local("multi", 1, Connection),
+    Command::local("unwatch", 1, Connection),
+    Command::read("watch", -2, watch).with_keys(1, -1, 1).with(Command::NOT_IN_SCRIPTS),
+];
+
+pub(crate) fn ping(arguments: &[Bytes]) -> Result<Reply> {
+    match arguments {
+        [] => Ok(Reply::Status("PONG".into())),
+        [message] => Ok(Reply::Bulk(message.clone())),
+        _ => Err(Error::arity("ping")),
+    }
+}
+
+fn time(db: &mut Db<'_>, _: &[Bytes]) -> Result<Reply> {
+    let parts = [db.unix_ms() / 1000, db.unix_ms() % 1000 * 1000];
+    Ok(Reply::Array(parts.map(|part| Reply::bulk(part.to_string())).into()))
+}
+
+fn watch(db: &mut Db<'_>, names: &[Bytes]) -> Result<Reply> {
+    db.watch(names).map(|()| Reply::OK)
+}

@@ -1,0 +1,93 @@
+//! The table of all commands. Each module has the commands of one group, with one function for each.
+
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+
+use crate::command::Command;
+use crate::error::{Error, Result, shown};
+
+mod general;
+mod keys;
+mod strings;
+
+pub(crate) use general::ping;
+
+/// The groups, under the names that the manual uses.
+const GROUPS: [(&str, &[Command]); 4] = [
+    ("Connection and server", general::CONNECTION),
+    ("Strings", strings::COMMANDS),
+    ("Keys and expiry", keys::COMMANDS),
+    ("Transactions", general::TRANSACTIONS),
+];
+
+/// Features of Redis that Ringfort lacks, each with the names of its commands.
+pub const UNSUPPORTED: [(&str, &str); 12] = [
+    ("consumer groups", "xack xautoclaim xclaim xgroup xpending xreadgroup"),
+    ("functions", "fcall fcall_ro function"),
+    ("SORT", "sort sort_ro"),
+    (
+        "geospatial indexes",
+        "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro geosearch geosearchstore",
+    ),
+    ("HyperLogLog", "pfadd pfcount pfmerge"),
+    ("commands that span databases", "move swapdb"),
+    ("Redis's dump format", "dump migrate restore"),
+    ("cluster mode", "asking cluster readonly readwrite"),
+    ("sharded pub/sub", "spublish ssubscribe sunsubscribe"),
+    ("Redis's replication", "failover psync replconf replicaof sentinel slaveof sync waitaof"),
+    ("Redis's persistence", "bgrewriteaof bgsave lastsave save"),
+    (
+        "Redis's diagnostics and administration",
+        "debug latency memory module monitor object shutdown slowlog",
+    ),
+];
+
+const NAME_BYTES_MAX: usize = 24;
+
+static BY_NAME: LazyLock<HashMap<&[u8], &Command>> =
+    LazyLock::new(|| all().map(|(_, command)| (command.name.as_bytes(), command)).collect());
+
+/// Every command, with its group.
+pub fn all() -> impl Iterator<Item = (&'static str, &'static Command)> {
+    GROUPS.into_iter().flat_map(|(group, all)| all.iter().map(move |command| (group, command)))
+}
+
+/// The command with a name, in any letter case.
+#[must_use]
+pub fn find(name: &[u8]) -> Option<&'static Command> {
+    let mut lower = [0; NAME_BYTES_MAX];
+    let lower = lower.get_mut(..name.len())?;
+    lower.copy_from_slice(name);
+    lower.make_ascii_lowercase();
+    BY_NAME.get(&*lower).copied()
+}
+
+/// The command that the words of a call name.
+///
+/// # Errors
+/// The command is unknown, or the number of words does not fit.
+pub fn resolve(words: &[Bytes]) -> Result<&'static Command> {
+    let (name, arguments) = words.split_first().ok_or(Error::SYNTAX)?;
+    match find(name) {
+        Some(command) if command.accepts(words.len()) => Ok(command),
+        Some(command) => Err(Error::arity(command.name)),
+        None => Err(unknown(&shown(name), arguments).into()),
+    }
+}
+
+fn unknown(name: &str, arguments: &[Bytes]) -> String {
+    let lists = |names: &str| names.split(' ').any(|known| known.eq_ignore_ascii_case(name));
+    if let Some((feature, _)) = UNSUPPORTED.iter().find(|(_, names)| lists(names)) {
+        return format!("ERR unknown command '{name}': Ringfort does not support {feature}");
+    }
+    let mut beginning = String::new();
+    for argument in arguments {
+        if beginning.len() >= 128 {
+            break;
+        }
+        beginning += &format!("'{}' ", shown(argument));
+    }
+    format!("ERR unknown command '{name}', with args beginning with: {beginning}")
+}

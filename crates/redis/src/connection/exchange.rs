@@ -1,0 +1,79 @@
+//! One request on its way to the leader, and the policy for its retries.
+//!
+//! An election is only a pause: the request is sent again, with the same session and sequence number, for up to [`PATIENCE`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringfort_request::redis::RedisRequest;
+use ringfort_request::{Code, Refusal};
+use ringfort_types::{Monotonic, Outcome};
+
+/// How long a request is retried.
+pub const PATIENCE: Duration = Duration::from_secs(30);
+const ATTEMPT_TIME: Duration = Duration::from_secs(5);
+const FIRST_PAUSE: Duration = Duration::from_millis(5);
+const LONGEST_PAUSE: Duration = Duration::from_millis(100);
+/// A script that was running on this many leaders when they were lost may be what crashes them.
+const LOST_LEADERS_MAX: u32 = 2;
+
+/// What follows a refusal.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Retry,
+    /// No attempt had an effect. Every program of the request gets this error.
+    Fail(String),
+    /// No attempt had an effect. The first program gets this error, and the connection is closed.
+    GiveUp(String),
+    /// The outcome is unknown, so the connection is closed without a reply.
+    Abandon,
+}
+
+#[derive(Debug)]
+pub(super) struct Exchange {
+    pub(super) request: Arc<RedisRequest>,
+    since: Monotonic,
+    /// The next attempt is not sent before this time.
+    pub(super) next_attempt: Monotonic,
+    pause: Duration,
+    /// Whether an attempt may have been executed.
+    pub(super) is_in_doubt: bool,
+    lost_leaders: u32,
+}
+
+impl Exchange {
+    pub(super) fn new(now: Monotonic, request: RedisRequest) -> Self {
+        let (request, pause) = (Arc::new(request), FIRST_PAUSE);
+        Self { request, since: now, next_attempt: now, pause, is_in_doubt: false, lost_leaders: 0 }
+    }
+
+    /// The deadline of an attempt that is sent now.
+    pub(super) fn deadline(&self, now: Monotonic) -> Monotonic {
+        (now + ATTEMPT_TIME).min(self.since + PATIENCE).max(now + LONGEST_PAUSE)
+    }
+
+    pub(super) fn handle_refusal(&mut self, now: Monotonic, refusal: &Refusal) -> Verdict {
+        let may_have_run = self.request.is_write() && refusal.outcome != Some(Outcome::NotApplied);
+        self.is_in_doubt |= may_have_run;
+        self.lost_leaders += u32::from(may_have_run && refusal.code == Code::Unavailable);
+        let is_suspect = self.request.has_script && self.lost_leaders >= LOST_LEADERS_MAX;
+        let is_temporary =
+            matches!(refusal.code, Code::Unavailable | Code::Timeout | Code::Overloaded);
+        if is_temporary && !is_suspect && now.since(self.since) < PATIENCE {
+            self.next_attempt = now + self.pause;
+            self.pause = LONGEST_PAUSE.min(2 * self.pause);
+            return Verdict::Retry;
+        }
+        let detail = &refusal.detail;
+        match refusal.code {
+            _ if self.is_in_doubt => Verdict::Abandon,
+            // Job queues survive this code, and stop at most others.
+            _ if is_temporary => {
+                Verdict::GiveUp(format!("LOADING the database is not available: {detail}"))
+            }
+            Code::NotPrimary => Verdict::Fail(format!("READONLY {detail}")),
+            Code::StorageFull => Verdict::Fail(format!("OOM command not allowed: {detail}")),
+            _ => Verdict::Fail(format!("ERR {detail}")),
+        }
+    }
+}

@@ -1,0 +1,482 @@
+//! One client's connection: bytes go in, and requests for the leader and encoded replies come out.
+//!
+//! A host repeats three steps. It calls [`Connection::poll`], sends the [output](Connection::output) to the client, and does what the
+//! [`Action`] says. The connection takes no further command meanwhile, so a client that does not read its replies is not read either.
+//!
+//! ```text
+//!   input ─▶ Parser ─▶ Intake ─┬─ MULTI, PING, errors ───────────────┐
+//!                              ├─ AUTH, INFO, SUBSCRIBE ─▶ host ─────┼─▶ Pipeline ─▶ output
+//!                              └─ programs ─▶ Exchange ─▶ leader ────┘
+//! ```
+
+mod exchange;
+mod intake;
+mod pipeline;
+mod progress;
+mod sessions;
+mod transaction;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use ringfort_request::redis::keys::DATABASES;
+use ringfort_request::redis::{
+    Call, Ending, Program, RedisAnswer, RedisRequest, RedisWait, RedisWoken,
+};
+use ringfort_request::{Code, Refusal};
+use ringfort_types::Monotonic;
+
+pub use exchange::PATIENCE;
+use exchange::{Exchange, Verdict};
+pub use intake::Client;
+use intake::{Intake, Taken, awaits_host};
+pub use pipeline::Finished;
+use pipeline::Pipeline;
+use progress::{Blocking, Steps};
+use sessions::Session;
+pub use sessions::Sessions;
+use transaction::Transaction;
+
+use crate::command::Command;
+use crate::error::Error;
+use crate::parser::{Parser, ProtocolError};
+use crate::reply::{Protocol, Reply};
+
+/// No further command is taken while this many programs, or this many bytes of programs and output, are waiting.
+const PROGRAMS_MAX: usize = 512;
+const WAITING_BYTES_MAX: usize = 256 << 10;
+/// The largest command before `AUTH`. It leaves space for a long token.
+const PUBLIC_BYTES_MAX: usize = 32 << 10;
+
+/// The limits of a connection, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// The longest string, element or message.
+    pub value_bytes_max: usize,
+    /// The largest command or `MULTI` block. The same limit holds for its writes and its reply together.
+    pub request_bytes_max: usize,
+}
+
+/// What the host has to do, after it has sent the output.
+#[derive(Debug)]
+pub enum Action {
+    /// Add bytes to the [input](Connection::input), or [report its end](Connection::handle_end_of_input).
+    Read,
+    /// Nothing more. The output has grown large.
+    Continue,
+    /// Pass the request to the leader, and its result to [`Connection::handle_answer`]. The host must not give up before the deadline.
+    Send {
+        request: Arc<RedisRequest>,
+        deadline: Monotonic,
+    },
+    /// Let the read wait at the leader for this time, and pass its result to [`Connection::handle_woken`]. The host watches the client
+    /// meanwhile, and may drop the read at any moment.
+    Wait(RedisWait, Duration),
+    /// Poll again at this time.
+    Sleep(Monotonic),
+    /// Run a command of the [host](crate::command::Runner::Host), and pass its reply to [`Connection::handle_reply`].
+    Run(&'static Command, Vec<Bytes>),
+    Close,
+}
+
+#[derive(Debug)]
+pub struct Connection {
+    pub client: Client,
+    limits: Limits,
+    input: BytesMut,
+    parser: Parser,
+    transaction: Transaction,
+    pipeline: Pipeline,
+    /// A command that waits until the pipeline is empty, or that the host runs.
+    exclusive: Option<(&'static Command, Vec<Bytes>)>,
+    exchange: Option<Exchange>,
+    blocking: Option<Blocking>,
+    steps: Steps,
+    /// The database that `FLUSHALL` has reached.
+    flushing: u32,
+    /// The client has closed its side. The commands that have arrived still run, up to the first blocking one.
+    has_input_ended: bool,
+    /// No further command is taken, and the connection closes when the pipeline is empty.
+    is_closing: bool,
+}
+
+impl Connection {
+    #[must_use]
+    pub fn new(client: Client, limits: Limits) -> Self {
+        Self {
+            client,
+            limits,
+            input: BytesMut::new(),
+            parser: Parser::default(),
+            transaction: Transaction::default(),
+            pipeline: Pipeline::default(),
+            exclusive: None,
+            exchange: None,
+            blocking: None,
+            steps: Steps::default(),
+            flushing: 0,
+            has_input_ended: false,
+            is_closing: false,
+        }
+    }
+
+    /// The bytes that have arrived and are not parsed yet. The host appends to them.
+    pub fn input(&mut self) -> &mut BytesMut {
+        &mut self.input
+    }
+
+    /// The encoded replies. The host removes what it has sent, and may append messages for a subscriber.
+    pub fn output(&mut self) -> &mut Vec<u8> {
+        &mut self.pipeline.output
+    }
+
+    /// Takes the commands that have got their replies since the last call. The host has to call this after every poll.
+    pub fn take_finished(&mut self) -> impl Iterator<Item = Finished> {
+        self.pipeline.finished.drain(..)
+    }
+
+    /// The memory that the connection needs. It includes the rest of an argument whose length has been announced.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let unparsed = self.input.len().saturating_sub(self.parser.awaited_bytes());
+        let exclusive = self.exclusive.iter().flat_map(|(_, words)| words).map(Bytes::len);
+        let commands = self.parser.announced_bytes() + self.transaction.bytes() + unparsed;
+        let replies = self.pipeline.output.len() + self.steps.elements.len();
+        commands + exclusive.sum::<usize>() + self.pipeline.bytes + replies
+    }
+
+    /// How many bytes the input must have before the next argument is complete.
+    #[must_use]
+    pub fn awaited_bytes(&self) -> usize {
+        self.parser.awaited_bytes()
+    }
+
+    /// Whether the connection is between `MULTI` and `EXEC`.
+    #[must_use]
+    pub fn is_in_block(&self) -> bool {
+        self.transaction.is_open()
+    }
+
+    /// Whether a blocking command waits for an element.
+    #[must_use]
+    pub fn is_blocked(&self) -> bool {
+        self.blocking.is_some()
+    }
+
+    /// The client has closed the connection, or its sending side.
+    pub fn handle_end_of_input(&mut self) {
+        self.has_input_ended = true;
+    }
+
+    /// The node stops. The commands that have been taken are still answered, up to the first blocking one, and no further one is taken.
+    pub fn handle_stop(&mut self) {
+        (self.is_closing, self.has_input_ended, self.exclusive) = (true, true, None);
+    }
+
+    /// Takes the commands that have arrived, and says what to do next. `receivers` counts the node's subscribers of a channel.
+    pub fn poll(
+        &mut self,
+        now: Monotonic,
+        sessions: &mut Sessions,
+        receivers: &dyn Fn(&[u8]) -> usize,
+    ) -> Action {
+        loop {
+            if self.has_input_ended {
+                self.drop_blocking_commands(now, sessions);
+            }
+            if let Some(exchange) = &self.exchange {
+                let (request, deadline) = (Arc::clone(&exchange.request), exchange.deadline(now));
+                let is_due = exchange.next_attempt <= now;
+                return if is_due {
+                    Action::Send { request, deadline }
+                } else {
+                    Action::Sleep(exchange.next_attempt)
+                };
+            }
+            if let Some(blocking) = self.blocking.as_ref().filter(|it| it.woken_for.is_none()) {
+                match blocking.wait(now) {
+                    Some(_) if blocking.next_wait > now => {
+                        return Action::Sleep(blocking.next_wait);
+                    }
+                    Some((wait, time)) => return Action::Wait(wait, time),
+                    None => self.finish_first_with(&Reply::NullArray),
+                }
+            } else if !self.pipeline.queue.is_empty() {
+                self.send(now, sessions);
+            } else if self.exclusive.is_some() {
+                if let Some(action) = self.run_exclusive(receivers) {
+                    return action;
+                }
+            } else if self.is_closing {
+                return Action::Close;
+            } else if self.pipeline.output.len() >= WAITING_BYTES_MAX {
+                return Action::Continue;
+            } else if !self.take_commands(receivers) {
+                return if self.has_input_ended { Action::Close } else { Action::Read };
+            }
+        }
+    }
+
+    /// Handles the result of an [`Action::Send`].
+    pub fn handle_answer(
+        &mut self,
+        now: Monotonic,
+        sessions: &mut Sessions,
+        result: Result<RedisAnswer, Refusal>,
+    ) {
+        let Some(exchange) = &mut self.exchange else { return };
+        let programs = exchange.request.programs.len();
+        let result = result.and_then(|answer| checked(answer, programs));
+        let verdict = result.as_ref().err().map(|refusal| exchange.handle_refusal(now, refusal));
+        if verdict == Some(Verdict::Retry) {
+            return;
+        }
+        self.end_exchange(now, sessions, result.as_ref().map_or(0, prost::Message::encoded_len));
+        match (result, verdict) {
+            (Ok(answer), _) => self.deliver(now, answer),
+            (_, Some(Verdict::Fail(error))) => {
+                (0..programs).for_each(|_| self.finish_first_with(&Reply::error(error.clone())));
+            }
+            (_, Some(Verdict::GiveUp(error))) => {
+                self.finish_first_with(&Reply::error(error));
+                self.close_after(0);
+            }
+            _ => self.close_after(0),
+        }
+    }
+
+    /// Handles the result of an [`Action::Wait`].
+    pub fn handle_woken(&mut self, now: Monotonic, result: Result<RedisWoken, Refusal>) {
+        match (&mut self.blocking, result) {
+            (Some(blocking), Ok(woken)) => blocking.woken_for = woken.name,
+            // The command has taken nothing, so it can wait through any failure.
+            (Some(blocking), Err(_)) => blocking.pause(now),
+            (None, _) => {}
+        }
+    }
+
+    /// Handles the reply to an [`Action::Run`].
+    pub fn handle_reply(&mut self, reply: &Reply) {
+        let protocol = self.client.protocol;
+        if let Some((command, _)) = self.exclusive.take_if(|(command, _)| command.name != "exec") {
+            self.pipeline.reply(Some(command), |out| reply.encode(protocol, out));
+        } else if let Some(call) = self.transaction.calls().iter_mut().find(|it| awaits_host(it)) {
+            let mut encoded = Vec::new();
+            reply.encode(protocol, &mut encoded);
+            call.reply = Some(encoded.into());
+            self.transaction.count_reply(reply.bytes(), self.limits.request_bytes_max);
+        }
+    }
+
+    /// Returns whether anything has changed.
+    fn take_commands(&mut self, receivers: &dyn Fn(&[u8]) -> usize) -> bool {
+        let mut has_taken = false;
+        while self.exclusive.is_none()
+            && !self.is_closing
+            && self.pipeline.queue.len() < PROGRAMS_MAX
+            && self.pipeline.bytes + self.pipeline.output.len() < WAITING_BYTES_MAX
+        {
+            let is_public = !self.client.is_authenticated;
+            let bytes_max =
+                if is_public { PUBLIC_BYTES_MAX } else { self.limits.request_bytes_max };
+            match self.parser.next(&mut self.input, bytes_max) {
+                Ok(None) => break,
+                Ok(Some(words)) => self.take(words, receivers),
+                Err(error) => {
+                    let reply = match error {
+                        ProtocolError::TooLarge(_) if is_public => {
+                            "NOAUTH Authentication required.".into()
+                        }
+                        error => format!("ERR Protocol error: {error}"),
+                    };
+                    self.pipeline
+                        .reply(None, |out| Reply::error(reply).encode(Protocol::Resp2, out));
+                    self.is_closing = true;
+                }
+            }
+            has_taken = true;
+        }
+        has_taken
+    }
+
+    fn take(&mut self, words: Vec<Bytes>, receivers: &dyn Fn(&[u8]) -> usize) {
+        let mut intake = Intake {
+            client: &self.client,
+            transaction: &mut self.transaction,
+            pipeline: &mut self.pipeline,
+            bytes_max: self.limits.request_bytes_max,
+            receivers,
+        };
+        match intake.take(words) {
+            Taken::Done => {}
+            Taken::Exclusive(command, words) => self.exclusive = Some((command, words)),
+            Taken::Foreign => self.close_after(0),
+        }
+    }
+
+    /// Runs the command that has waited for all earlier ones, unless the host has to run it.
+    fn run_exclusive(&mut self, receivers: &dyn Fn(&[u8]) -> usize) -> Option<Action> {
+        let (command, mut words) = self.exclusive.clone()?;
+        let reply = match command.name {
+            "exec" => {
+                if let Some(call) = self.transaction.calls().iter().find(|it| awaits_host(it)) {
+                    let command = crate::command::find(&call.arguments[0])?;
+                    return Some(Action::Run(command, call.arguments.clone()));
+                }
+                self.exclusive = None;
+                self.take(words, receivers);
+                return None;
+            }
+            "watch" | "flushall" => {
+                if command.name == "flushall" {
+                    words[0] = Bytes::from_static(b"flushdb");
+                }
+                let calls = vec![Call { arguments: words, ..Call::default() }];
+                self.pipeline.push(
+                    command,
+                    Program { calls, ..Program::default() },
+                    command.flags(),
+                );
+                self.exclusive = None;
+                return None;
+            }
+            "select" => self.select(&words[1]).unwrap_or_else(Reply::from),
+            "quit" => {
+                self.is_closing = true;
+                Reply::OK
+            }
+            name => {
+                if name == "reset" {
+                    self.transaction = Transaction::default();
+                    (self.client.database, self.client.protocol) = (0, Protocol::Resp2);
+                }
+                return Some(Action::Run(command, words));
+            }
+        };
+        self.handle_reply(&reply);
+        None
+    }
+
+    fn select(&mut self, number: &[u8]) -> Result<Reply, Error> {
+        let database = intake::database(number)?;
+        if database != self.client.database && self.transaction.is_watching() {
+            return Err(Error::of("ERR SELECT of another database is not allowed after WATCH"));
+        }
+        self.client.database = database;
+        Ok(Reply::OK)
+    }
+
+    fn is_flushing_all(&self) -> bool {
+        self.pipeline.queue.front().is_some_and(|first| first.command.name == "flushall")
+    }
+
+    fn send(&mut self, now: Monotonic, sessions: &mut Sessions) {
+        let queue = &self.pipeline.queue;
+        let database = if self.is_flushing_all() { self.flushing } else { self.client.database };
+        let session = queue.iter().any(|queued| queued.writes).then(|| sessions.borrow(database));
+        let request = RedisRequest {
+            database,
+            is_resp3: self.client.protocol == Protocol::Resp3,
+            session: session.map_or(0, |session| session.id),
+            sequence: session.map_or(0, |session| session.sequence),
+            programs: std::mem::take(&mut self.pipeline.programs),
+            grants: self.client.grants.clone(),
+            value_bytes_max: self.limits.value_bytes_max as u64,
+            program_bytes_max: self.limits.request_bytes_max as u64,
+            woken_for: self.blocking.as_ref().and_then(|blocking| blocking.woken_for.clone()),
+            has_script: queue.iter().any(|queued| queued.has_script),
+        };
+        self.exchange = Some(Exchange::new(now, request));
+    }
+
+    fn end_exchange(&mut self, now: Monotonic, sessions: &mut Sessions, answer_bytes: usize) {
+        let Some(exchange) = self.exchange.take() else { return };
+        let request = Arc::unwrap_or_clone(exchange.request);
+        if request.is_write() {
+            let session = Session { id: request.session, sequence: request.sequence };
+            sessions.give_back(now, (request.database, session), answer_bytes);
+        }
+        self.pipeline.programs = request.programs;
+    }
+
+    fn deliver(&mut self, now: Monotonic, answer: RedisAnswer) {
+        if let [_] = answer.lengths[..] {
+            self.finish_first(&answer.replies);
+        } else if !answer.lengths.is_empty() {
+            self.pipeline.programs.drain(..answer.lengths.len());
+            (self.blocking, self.steps) = (None, Steps::default());
+            let mut rest = &answer.replies[..];
+            for len in answer.lengths {
+                self.pipeline.finish_first(rest.split_off(..len as usize).unwrap_or_default());
+            }
+        }
+        let bytes_max = self.limits.request_bytes_max;
+        match (answer.ending, self.pipeline.programs.first_mut()) {
+            (Some(Ending::Blocked(mut blocked)), Some(first)) => {
+                if let ([call], false) = (&mut first.calls[..], blocked.arguments.is_empty()) {
+                    call.arguments = std::mem::take(&mut blocked.arguments);
+                }
+                self.blocking = Some(Blocking::new(now, blocked, self.blocking.as_ref()));
+            }
+            (Some(Ending::Part(part)), Some(first)) => match self.steps.add(&part, bytes_max) {
+                Some(reply) => self.finish_first(&reply),
+                None => first.resume_after = part.resume_after,
+            },
+            (Some(Ending::Watched(watched)), _) => {
+                let result = self.transaction.watch(watched.keys, bytes_max);
+                self.finish_first_with(&result.map_or_else(Reply::from, |()| Reply::OK));
+            }
+            _ => {}
+        }
+    }
+
+    fn finish_first_with(&mut self, reply: &Reply) {
+        let mut encoded = Vec::new();
+        reply.encode(self.client.protocol, &mut encoded);
+        self.finish_first(&encoded);
+    }
+
+    fn finish_first(&mut self, reply: &[u8]) {
+        (self.blocking, self.steps) = (None, Steps::default());
+        let has_failed = reply.starts_with(b"-");
+        if self.is_flushing_all() && !has_failed && self.flushing + 1 < DATABASES {
+            self.flushing += 1;
+            self.pipeline.programs[0].resume_after = None;
+            return;
+        }
+        if has_failed && self.pipeline.queue.front().is_some_and(|it| it.command.name == "watch") {
+            self.transaction.fail_watch();
+        }
+        self.flushing = 0;
+        self.pipeline.programs.remove(0);
+        self.pipeline.finish_first(reply);
+    }
+
+    /// A blocking command must not take an element that nobody will receive. The commands behind it are dropped too, as in Redis.
+    fn drop_blocking_commands(&mut self, now: Monotonic, sessions: &mut Sessions) {
+        let blocks = |queued: &pipeline::Queued| queued.command.has(Command::BLOCKS);
+        let Some(position) = self.pipeline.queue.iter().position(blocks) else { return };
+        // A request in doubt has to be repeated as it is, to learn the replies before the blocking command.
+        if self.exchange.as_ref().is_none_or(|exchange| !exchange.is_in_doubt) {
+            self.end_exchange(now, sessions, 0);
+            self.close_after(position);
+        }
+    }
+
+    /// Drops all commands after the first `programs` programs, and closes the connection when those have their replies.
+    fn close_after(&mut self, programs: usize) {
+        self.pipeline.truncate(programs);
+        (self.is_closing, self.exclusive, self.blocking) = (true, None, None);
+    }
+}
+
+/// Checks that an answer from another node fits its request, and lets the connection advance.
+fn checked(answer: RedisAnswer, programs: usize) -> Result<RedisAnswer, Refusal> {
+    let results = answer.lengths.len() + usize::from(answer.ending.is_some());
+    let bytes: usize = answer.lengths.iter().map(|len| *len as usize).sum();
+    match (1..=programs).contains(&results) && bytes == answer.replies.len() {
+        true => Ok(answer),
+        false => Err(Refusal::unknown(Code::Internal, "the answer does not fit the request")),
+    }
+}

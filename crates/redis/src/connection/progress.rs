@@ -1,0 +1,78 @@
+//! A first program that takes more than one request: it waits for an element, or works in steps.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringfort_request::redis::{Blocked, Part, RedisWait, Shape};
+use ringfort_types::Monotonic;
+
+use crate::reply::{Protocol, Reply, put_number};
+
+/// One wait at the leader lasts at most this long, so the leader soon forgets the waits of closed connections.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+/// The pause after a wait that was refused.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// A blocking command that has found nothing.
+#[derive(Debug)]
+pub(super) struct Blocking {
+    wait: RedisWait,
+    since: Monotonic,
+    /// `None`: the command waits without a limit.
+    until: Option<Monotonic>,
+    pub(super) next_wait: Monotonic,
+    /// The key for which the leader has ended the wait. The command is then sent again.
+    pub(super) woken_for: Option<Bytes>,
+}
+
+impl Blocking {
+    /// `earlier` is the same command's previous wait.
+    pub(super) fn new(now: Monotonic, blocked: Blocked, earlier: Option<&Self>) -> Self {
+        // A timeout of 30 years has no limit either, and a longer one would overflow the clock.
+        let timeout = Some(blocked.timeout_ms).filter(|ms| (1..1 << 40).contains(ms));
+        let first = (now, timeout.map(|ms| now + Duration::from_millis(ms)));
+        let (since, until) = earlier.map_or(first, |earlier| (earlier.since, earlier.until));
+        Self { wait: blocked.wait, since, until, next_wait: now, woken_for: None }
+    }
+
+    /// The next wait and its duration. `None`: the command's timeout has passed.
+    pub(super) fn wait(&self, now: Monotonic) -> Option<(RedisWait, Duration)> {
+        let left = self.until.map_or(WAIT_MAX, |until| until.since(now).min(WAIT_MAX));
+        let waited_ms = u64::try_from(now.since(self.since).as_millis()).unwrap_or(u64::MAX);
+        (!left.is_zero()).then(|| (RedisWait { waited_ms, ..self.wait.clone() }, left))
+    }
+
+    pub(super) fn pause(&mut self, now: Monotonic) {
+        self.next_wait = self.until.map_or(now + PAUSE, |until| until.min(now + PAUSE));
+    }
+}
+
+/// The sum of the steps of a command.
+#[derive(Debug, Default)]
+pub(super) struct Steps {
+    count: u64,
+    pub(super) elements: Vec<u8>,
+}
+
+impl Steps {
+    /// Adds a step. Returns the command's reply if no further step follows.
+    pub(super) fn add(&mut self, part: &Part, bytes_max: usize) -> Option<Vec<u8>> {
+        self.count = self.count.saturating_add(part.count);
+        self.elements.extend_from_slice(&part.elements);
+        let mut reply = Vec::new();
+        match part.shape() {
+            _ if self.elements.len() > bytes_max => Reply::error(format!(
+                "ERR the reply exceeds {bytes_max} bytes (limits.max_request_bytes): use SCAN"
+            ))
+            .encode(Protocol::Resp2, &mut reply),
+            _ if part.resume_after.is_some() => return None,
+            Shape::Status => Reply::OK.encode(Protocol::Resp2, &mut reply),
+            Shape::Integer => put_number(&mut reply, b':', false, self.count),
+            Shape::Array => {
+                put_number(&mut reply, b'*', false, self.count);
+                reply.append(&mut self.elements);
+            }
+        }
+        Some(reply)
+    }
+}

@@ -1,0 +1,77 @@
+//! The sessions that the connections of one worker borrow for requests that may write (RFD 15).
+//!
+//! A session has one open request, so each request makes its shard forget the previous answer. The number of sessions is therefore
+//! that of concurrent requests, and not that of connections.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use ringfort_request::redis::RedisRequest;
+use ringfort_types::Monotonic;
+use ringfort_types::random::Random;
+
+/// An answer of this size is worth a request that only releases it.
+const LARGE_ANSWER_BYTES: usize = 4096;
+/// A session with a large answer is released when it has been idle this long.
+const IDLE_MAX: Duration = Duration::from_millis(500);
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Session {
+    pub(super) id: u64,
+    pub(super) sequence: u64,
+}
+
+/// The idle sessions of a worker.
+#[derive(Debug)]
+pub struct Sessions {
+    random: Random,
+    /// By database.
+    idle: BTreeMap<u32, Vec<Session>>,
+    /// Sessions whose shard remembers a large answer, oldest first. They are borrowed before the others.
+    large: BTreeMap<u32, VecDeque<(Session, Monotonic)>>,
+}
+
+impl Sessions {
+    /// `seed` must differ between workers and between starts, because it decides the ids of the sessions.
+    #[must_use]
+    pub fn new(seed: u64) -> Self {
+        Self { random: Random::new(seed), idle: BTreeMap::new(), large: BTreeMap::new() }
+    }
+
+    /// The next request that makes a shard forget the large answer of an idle session. The host asks twice a second, sends each request
+    /// once, and ignores the result: a shard forgets every answer after a minute.
+    pub fn poll_release(&mut self, now: Monotonic) -> Option<RedisRequest> {
+        let (database, (session, _)) = self.large.iter_mut().find_map(|(database, large)| {
+            Some((*database, large.pop_front_if(|(_, since)| now.since(*since) >= IDLE_MAX)?))
+        })?;
+        let Session { id, sequence } = session.next();
+        self.idle.entry(database).or_default().push(Session { id, sequence });
+        Some(RedisRequest { database, session: id, sequence, ..RedisRequest::default() })
+    }
+
+    pub(super) fn borrow(&mut self, database: u32) -> Session {
+        let large = self.large.get_mut(&database).and_then(VecDeque::pop_front);
+        let idle =
+            large.map(|(session, _)| session).or_else(|| self.idle.get_mut(&database)?.pop());
+        idle.unwrap_or_else(|| Session { id: self.random.next(), sequence: 0 }).next()
+    }
+
+    pub(super) fn give_back(
+        &mut self,
+        now: Monotonic,
+        (database, session): (u32, Session),
+        answer_bytes: usize,
+    ) {
+        match answer_bytes >= LARGE_ANSWER_BYTES {
+            true => self.large.entry(database).or_default().push_back((session, now)),
+            false => self.idle.entry(database).or_default().push(session),
+        }
+    }
+}
+
+impl Session {
+    /// A shard that closes an idle session also closes its next number, so every second number is skipped.
+    fn next(self) -> Self {
+        Self { sequence: self.sequence + 2, ..self }
+    }
+}

@@ -1,0 +1,126 @@
+//! The state of `MULTI` and `WATCH`. It stays in the connection until `EXEC` makes one program of it.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use ringfort_request::redis::{Call, Program, Watched};
+
+use crate::command::Command;
+use crate::error::{Error, Result};
+
+/// The commands since `MULTI`.
+#[derive(Debug, Default)]
+struct Block {
+    calls: Vec<Call>,
+    /// The flags that any of the commands has.
+    flags: u8,
+    bytes: usize,
+    /// A command was refused, so `EXEC` runs none.
+    has_failed: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Transaction {
+    block: Option<Block>,
+    watched: BTreeMap<Bytes, Watched>,
+    watched_bytes: usize,
+    /// A `WATCH` has failed. A pipelined `EXEC` must not run without its protection.
+    has_watch_failed: bool,
+}
+
+impl Transaction {
+    /// Whether the connection is between `MULTI` and `EXEC`.
+    pub(super) fn is_open(&self) -> bool {
+        self.block.is_some()
+    }
+
+    pub(super) fn is_watching(&self) -> bool {
+        !self.watched.is_empty()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.watched_bytes + self.block.as_ref().map_or(0, |block| block.bytes)
+    }
+
+    pub(super) fn open(&mut self) -> Result<()> {
+        if self.is_open() {
+            return Err(Error::of("ERR MULTI calls can not be nested"));
+        }
+        self.block = Some(Block::default());
+        Ok(())
+    }
+
+    /// Makes the open block fail, if there is one, and frees its memory.
+    pub(super) fn fail(&mut self) {
+        if let Some(block) = &mut self.block {
+            *block = Block { has_failed: true, ..Block::default() };
+        }
+    }
+
+    pub(super) fn queue(&mut self, command: &Command, call: Call, bytes_max: usize) -> Result<()> {
+        let bytes = call.bytes();
+        if self.bytes() + bytes > bytes_max {
+            return Err(too_large(bytes_max));
+        }
+        if let Some(block) = self.block.as_mut().filter(|block| !block.has_failed) {
+            block.flags |= command.flags();
+            block.bytes += bytes;
+            block.calls.push(call);
+        }
+        Ok(())
+    }
+
+    /// Counts the reply that the host has added to a call. A block that outgrows the limit fails.
+    pub(super) fn count_reply(&mut self, bytes: usize, bytes_max: usize) {
+        if let Some(block) = &mut self.block {
+            block.bytes += bytes;
+        }
+        if self.bytes() > bytes_max {
+            self.fail();
+        }
+    }
+
+    /// The calls of the open block.
+    pub(super) fn calls(&mut self) -> &mut [Call] {
+        self.block.as_mut().map_or(&mut [], |block| &mut block.calls)
+    }
+
+    /// Adds keys that are not watched yet.
+    pub(super) fn watch(&mut self, keys: Vec<Watched>, bytes_max: usize) -> Result<()> {
+        for key in keys {
+            if !self.watched.contains_key(&key.name) {
+                self.watched_bytes += 2 * size_of::<Watched>() + key.name.len();
+                // The name would keep the whole input buffer alive.
+                let name = Bytes::copy_from_slice(&key.name);
+                self.watched.insert(name.clone(), Watched { name, ..key });
+            }
+        }
+        if self.watched_bytes > bytes_max {
+            *self = Self::default();
+            return Err(too_large(bytes_max));
+        }
+        Ok(())
+    }
+
+    pub(super) fn fail_watch(&mut self) {
+        self.has_watch_failed = true;
+    }
+
+    /// Ends the block and all watches. Returns the program, with the flags of its commands.
+    pub(super) fn exec(&mut self) -> Result<(Program, u8)> {
+        let block = self.block.take().ok_or(Error::of("ERR EXEC without MULTI"))?;
+        let Self { watched, has_watch_failed, .. } = std::mem::take(self);
+        if block.has_failed || has_watch_failed {
+            return Err(Error::of("EXECABORT Transaction discarded because of previous errors."));
+        }
+        let watched = watched.into_values().collect();
+        Ok((
+            Program { calls: block.calls, is_block: true, watched, resume_after: None },
+            block.flags,
+        ))
+    }
+}
+
+fn too_large(bytes_max: usize) -> Error {
+    format!("ERR the MULTI block and its watched keys exceed {bytes_max} bytes (limits.max_request_bytes)").into()
+}

@@ -1,0 +1,40 @@
+//! The Redis protocol and the Redis commands, without sockets, clock or disk.
+//!
+//! A Redis database lives in one shard, as [ordinary keys](ringfort_request::redis::keys). The shard's leader runs the commands, and logs
+//! only their effects (`docs/rfd/0039-the-redis-protocol.md`).
+//!
+//! ```text
+//!   any node                                   leader of the database
+//!   bytes ─▶ Connection ── request ─▶ Round: programs run on the applied state and a buffer ─▶ one entry
+//!   bytes ◀─ Connection ◀── answer ── when that entry is applied ◀─────────────────────────────────┘
+//! ```
+//!
+//! A *program* is one command, one script or one `MULTI` block. A *request* has all programs that have arrived on a connection. A *round*
+//! has the waiting requests of all connections of a shard.
+//!
+//! # Invariants
+//!
+//! - A connection has one request in flight, so its replies keep their order.
+//! - A request that may write keeps its session and its sequence number across retries, so it is executed at most once.
+//! - A connection never answers a request whose outcome is unknown. It closes instead.
+//! - A command that fails changes nothing. A program that exceeds a limit changes nothing.
+//! - Work is counted, not timed, so a simulation repeats exactly.
+
+mod buffer;
+pub mod command;
+mod commands;
+pub mod connection;
+mod cursors;
+mod db;
+mod error;
+pub mod number;
+pub mod parser;
+mod reply;
+mod round;
+#[cfg(feature = "testing")]
+pub mod testing;
+
+pub use db::{Db, Entry, Leader, Moment};
+pub use error::{Error, Result};
+pub use reply::{Protocol, Reply};
+pub use round::{Admission, Growth, Round};

@@ -1,0 +1,180 @@
+//! Parses the commands of a client: arrays of bulk strings, and inline commands as people type them.
+//!
+//! A length beyond a limit is refused as soon as its header has arrived, before its content is buffered.
+
+use bytes::{Buf, Bytes, BytesMut};
+
+use crate::number::parse_integer;
+
+/// The longest inline command.
+pub const INLINE_BYTES_MAX: usize = 64 << 10;
+/// What each argument counts besides its own bytes. It is the memory that the argument needs after parsing.
+pub const ARGUMENT_BYTES: usize = size_of::<Bytes>();
+/// The longest header of an array or a string.
+const HEADER_BYTES_MAX: usize = 32;
+
+/// The input breaks the protocol or a limit. The connection cannot continue, because the start of the next command is unknown.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ProtocolError {
+    #[error("invalid multibulk length")]
+    ArrayLength,
+    #[error("invalid bulk length")]
+    BulkLength,
+    #[error("expected '$', got '{}'", char::from(*.0))]
+    NoBulk(u8),
+    #[error("a bulk string does not end with CRLF")]
+    Unterminated,
+    #[error("too big inline request")]
+    InlineTooLong,
+    #[error("unbalanced quotes in request")]
+    Quotes,
+    #[error("the command is larger than {0} bytes (limits.max_request_bytes)")]
+    TooLarge(usize),
+}
+
+/// The state of a command that has arrived in part.
+#[derive(Debug, Default)]
+pub struct Parser {
+    arguments: Vec<Bytes>,
+    /// The number of arguments that are missing. 0: no array has begun.
+    missing: usize,
+    /// The length of the next argument, once its header has been read.
+    bulk: Option<usize>,
+    /// The size of the command, as far as its headers have announced it.
+    bytes: usize,
+}
+
+impl Parser {
+    /// The memory that the incomplete command will occupy, as far as that is known.
+    #[must_use]
+    pub fn announced_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// How many bytes the input must have before the next argument is complete.
+    #[must_use]
+    pub fn awaited_bytes(&self) -> usize {
+        self.bulk.map_or(0, |len| len + 2)
+    }
+
+    /// Takes the next command from the input: its name, and then its arguments. `None`: more input is needed.
+    ///
+    /// # Errors
+    /// The input is malformed, or the command is larger than `bytes_max`.
+    pub fn next(
+        &mut self,
+        input: &mut BytesMut,
+        bytes_max: usize,
+    ) -> Result<Option<Vec<Bytes>>, ProtocolError> {
+        while self.missing == 0 {
+            if input.first() != Some(&b'*') {
+                match inline(input)? {
+                    Some(arguments) if arguments.is_empty() => continue,
+                    arguments => return Ok(arguments),
+                }
+            }
+            let Some(count) = header(input, ProtocolError::ArrayLength)? else { return Ok(None) };
+            // An empty or null array is no command.
+            self.missing = usize::try_from(count).unwrap_or(0);
+            self.announce(self.missing.saturating_mul(ARGUMENT_BYTES), bytes_max)?;
+            self.arguments = Vec::with_capacity(self.missing.min(64));
+        }
+        while self.missing > 0 {
+            let Some(len) = self.bulk_length(input, bytes_max)? else { return Ok(None) };
+            match input.get(len..len + 2) {
+                None => return Ok(None),
+                Some(b"\r\n") => self.arguments.push(input.split_to(len).freeze()),
+                Some(_) => return Err(ProtocolError::Unterminated),
+            }
+            input.advance(2);
+            (self.bulk, self.missing) = (None, self.missing - 1);
+        }
+        Ok(Some(std::mem::take(self).arguments))
+    }
+
+    fn bulk_length(
+        &mut self,
+        input: &mut BytesMut,
+        bytes_max: usize,
+    ) -> Result<Option<usize>, ProtocolError> {
+        match (self.bulk, input.first()) {
+            (None, Some(b'$')) => {}
+            (None, Some(other)) => return Err(ProtocolError::NoBulk(*other)),
+            (known, _) => return Ok(known),
+        }
+        let Some(len) = header(input, ProtocolError::BulkLength)? else { return Ok(None) };
+        let len = usize::try_from(len).map_err(|_| ProtocolError::BulkLength)?;
+        self.announce(len, bytes_max)?;
+        self.bulk = Some(len);
+        Ok(self.bulk)
+    }
+
+    fn announce(&mut self, bytes: usize, bytes_max: usize) -> Result<(), ProtocolError> {
+        let total = self.bytes.checked_add(bytes).filter(|total| *total <= bytes_max);
+        self.bytes = total.ok_or(ProtocolError::TooLarge(bytes_max))?;
+        Ok(())
+    }
+}
+
+/// Takes a line such as `*3` or `$5`, and returns its number.
+fn header(input: &mut BytesMut, invalid: ProtocolError) -> Result<Option<i64>, ProtocolError> {
+    let Some(end) = input.iter().take(HEADER_BYTES_MAX).position(|byte| *byte == b'\n') else {
+        return if input.len() < HEADER_BYTES_MAX { Ok(None) } else { Err(invalid) };
+    };
+    let number = input[1..end].strip_suffix(b"\r").and_then(parse_integer).ok_or(invalid)?;
+    input.advance(end + 1);
+    Ok(Some(number))
+}
+
+/// Takes a line, and splits it into words.
+fn inline(input: &mut BytesMut) -> Result<Option<Vec<Bytes>>, ProtocolError> {
+    let searched = &input[..input.len().min(INLINE_BYTES_MAX)];
+    let Some(end) = memchr::memchr(b'\n', searched) else {
+        let is_too_long = searched.len() == INLINE_BYTES_MAX;
+        return if is_too_long { Err(ProtocolError::InlineTooLong) } else { Ok(None) };
+    };
+    let line = input.split_to(end + 1);
+    words(&line).map(Some).ok_or(ProtocolError::Quotes)
+}
+
+/// Splits text at spaces. Double quotes allow escapes such as `\n` and `\x00`, and single quotes only `\'`. `None`: a quote is not closed.
+#[must_use]
+pub fn words(mut rest: &[u8]) -> Option<Vec<Bytes>> {
+    let mut words = Vec::new();
+    loop {
+        rest = rest.trim_ascii_start();
+        if rest.is_empty() {
+            return Some(words);
+        }
+        let end = rest.iter().position(|byte| byte.is_ascii_whitespace() || b"\"'".contains(byte));
+        let mut word = rest.split_off(..end.unwrap_or(rest.len()))?.to_vec();
+        if let [quote @ (b'"' | b'\''), quoted @ ..] = rest {
+            rest = unquote(*quote, quoted, &mut word)?;
+        }
+        words.push(word.into());
+    }
+}
+
+/// Appends the text up to the closing quote to `word`, and returns what follows that quote.
+fn unquote<'a>(quote: u8, mut rest: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]> {
+    let hex = |digit: &u8| char::from(*digit).to_digit(16).and_then(|it| u8::try_from(it).ok());
+    loop {
+        let (byte, len) = match (quote, rest) {
+            (_, []) => return None,
+            (_, [first, after @ ..]) if *first == quote => {
+                return after.first().is_none_or(u8::is_ascii_whitespace).then_some(after);
+            }
+            (b'"', [b'\\', b'x', high, low, ..]) if hex(high).and(hex(low)).is_some() => {
+                (hex(high)? << 4 | hex(low)?, 4)
+            }
+            (b'"', [b'\\', escaped, ..]) => {
+                let special = b"nrtba".iter().position(|letter| letter == escaped);
+                (special.map_or(*escaped, |position| b"\n\r\t\x08\x07"[position]), 2)
+            }
+            (b'\'', [b'\\', b'\'', ..]) => (b'\'', 2),
+            (_, [first, ..]) => (*first, 1),
+        };
+        word.push(byte);
+        rest = &rest[len..];
+    }
+}

@@ -1,0 +1,189 @@
+//! Replies, and their encoding in RESP2 and RESP3.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use ringfort_request::redis::Obstacle;
+
+use crate::error::Error;
+use crate::number::format_float;
+
+/// The version of the protocol that a connection speaks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Protocol {
+    #[default]
+    Resp2,
+    Resp3,
+}
+
+/// A reply. Where the protocol versions differ, the variant names the type of RESP3, and its comment names that of RESP2.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Reply {
+    Status(Cow<'static, str>),
+    /// The text without the `-`.
+    Error(Cow<'static, str>),
+    Integer(i64),
+    Bulk(Bytes),
+    /// A null bulk string in RESP2.
+    Null,
+    /// A null array in RESP2.
+    NullArray,
+    Array(Vec<Reply>),
+    /// A flat array in RESP2.
+    Map(Vec<(Reply, Reply)>),
+    /// An array of arrays with two elements. A flat array in RESP2.
+    Pairs(Vec<(Reply, Reply)>),
+    /// An array in RESP2.
+    Set(Vec<Reply>),
+    /// An array in RESP2.
+    Push(Vec<Reply>),
+    /// A bulk string in RESP2.
+    Double(f64),
+    /// 1 or 0 in RESP2.
+    Boolean(bool),
+    /// Text for people. A bulk string in RESP2.
+    Verbatim(Bytes),
+    /// A bulk string in RESP2.
+    BigNumber(Bytes),
+    /// Several replies to one command, as `SUBSCRIBE` has them.
+    Several(Vec<Reply>),
+}
+
+impl Reply {
+    pub const OK: Self = Self::Status(Cow::Borrowed("OK"));
+
+    /// A bulk string.
+    pub fn bulk(value: impl Into<Bytes>) -> Self {
+        Self::Bulk(value.into())
+    }
+
+    /// An error with a text that begins with its code.
+    pub fn error(text: impl Into<Cow<'static, str>>) -> Self {
+        Self::Error(text.into())
+    }
+
+    /// An integer that counts something.
+    pub fn count(count: impl TryInto<i64>) -> Self {
+        Self::Integer(count.try_into().unwrap_or(i64::MAX))
+    }
+
+    /// A bulk string, or null.
+    #[must_use]
+    pub fn optional(value: Option<Bytes>) -> Self {
+        value.map_or(Self::Null, Self::Bulk)
+    }
+
+    /// About the length of the encoding. Strings may share their memory, so a small reply can have a huge encoding.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        8 + match self {
+            Self::Status(text) | Self::Error(text) => text.len(),
+            Self::Bulk(value) | Self::Verbatim(value) | Self::BigNumber(value) => value.len(),
+            Self::Array(all) | Self::Set(all) | Self::Push(all) | Self::Several(all) => {
+                all.iter().map(Self::bytes).sum()
+            }
+            Self::Map(all) | Self::Pairs(all) => {
+                all.iter().map(|(first, second)| first.bytes() + second.bytes()).sum()
+            }
+            Self::Integer(_) | Self::Double(_) => 16,
+            Self::Null | Self::NullArray | Self::Boolean(_) => 0,
+        }
+    }
+
+    /// Appends the encoding.
+    pub fn encode(&self, protocol: Protocol, out: &mut Vec<u8>) {
+        let is_resp3 = protocol == Protocol::Resp3;
+        let mut aggregate = |kind: u8, all: &[Self]| {
+            put_length(out, if is_resp3 { kind } else { b'*' }, all.len());
+            all.iter().for_each(|each| each.encode(protocol, out));
+        };
+        match self {
+            Self::Array(all) => aggregate(b'*', all),
+            Self::Set(all) => aggregate(b'~', all),
+            Self::Push(all) => aggregate(b'>', all),
+            Self::Several(all) => all.iter().for_each(|each| each.encode(protocol, out)),
+            Self::Status(text) => put_line(out, b'+', text.as_bytes()),
+            Self::Error(text) => put_line(out, b'-', text.as_bytes()),
+            Self::Integer(number) => put_number(out, b':', *number < 0, number.unsigned_abs()),
+            Self::Null | Self::NullArray if is_resp3 => out.extend_from_slice(b"_\r\n"),
+            Self::Null => out.extend_from_slice(b"$-1\r\n"),
+            Self::NullArray => out.extend_from_slice(b"*-1\r\n"),
+            Self::Double(number) if is_resp3 => {
+                put_line(out, b',', format_float(*number).as_bytes());
+            }
+            Self::Double(number) => put_bulk(out, b'$', format_float(*number).as_bytes()),
+            Self::Boolean(value) if is_resp3 => {
+                put_line(out, b'#', if *value { b"t" } else { b"f" });
+            }
+            Self::Boolean(value) => put_length(out, b':', usize::from(*value)),
+            Self::Verbatim(text) if is_resp3 => put_bulk(out, b'=', &[b"txt:", &text[..]].concat()),
+            Self::BigNumber(digits) if is_resp3 => put_line(out, b'(', digits),
+            Self::Bulk(value) | Self::Verbatim(value) | Self::BigNumber(value) => {
+                put_bulk(out, b'$', value);
+            }
+            Self::Map(all) | Self::Pairs(all) => {
+                let is_nested = is_resp3 && matches!(self, Self::Pairs(_));
+                match is_resp3 {
+                    true => put_length(out, if is_nested { b'*' } else { b'%' }, all.len()),
+                    false => put_length(out, b'*', 2 * all.len()),
+                }
+                for (first, second) in all {
+                    if is_nested {
+                        put_length(out, b'*', 2);
+                    }
+                    first.encode(protocol, out);
+                    second.encode(protocol, out);
+                }
+            }
+        }
+    }
+}
+
+impl From<Error> for Reply {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Failed(text) => Self::Error(text),
+            Error::Denied(text) | Error::Limit(text) => Self::error(text),
+            Error::Obstacle(Obstacle::Disk) => Self::error(
+                "ERR the command, MULTI block or script reads more than the engine's cache holds, and changed nothing: do the work in smaller steps",
+            ),
+            Error::Obstacle(_) => Self::error("ERR the command cannot run at the moment"),
+        }
+    }
+}
+
+/// A line break within the text would end the reply, and the rest would be taken for the next reply.
+fn put_line(out: &mut Vec<u8>, kind: u8, text: &[u8]) {
+    out.push(kind);
+    out.extend(text.iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte }));
+    out.extend_from_slice(b"\r\n");
+}
+
+fn put_bulk(out: &mut Vec<u8>, kind: u8, value: &[u8]) {
+    out.reserve(value.len() + 16);
+    put_length(out, kind, value.len());
+    out.extend_from_slice(value);
+    out.extend_from_slice(b"\r\n");
+}
+
+/// Appends the header of a string or an aggregate.
+pub(crate) fn put_length(out: &mut Vec<u8>, kind: u8, len: usize) {
+    put_number(out, kind, false, len as u64);
+}
+
+pub(crate) fn put_number(out: &mut Vec<u8>, kind: u8, is_negative: bool, mut number: u64) {
+    out.push(kind);
+    if is_negative {
+        out.push(b'-');
+    }
+    let start = out.len();
+    loop {
+        out.push(b'0' + (number % 10) as u8);
+        number /= 10;
+        if number == 0 {
+            break;
+        }
+    }
+    out[start..].reverse();
+    out.extend_from_slice(b"\r\n");
+}

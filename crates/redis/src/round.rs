@@ -1,0 +1,242 @@
+//! Runs the programs of requests one after another, at one time, and collects their effects.
+
+use std::time::Duration;
+
+use ringfort_request::redis::{
+    Effect, Ending, Obstacle, Part, Program, RedisAnswer, RedisRequest, Shape, Store,
+};
+
+use crate::buffer::Buffer;
+use crate::command;
+use crate::db::{Db, Leader, Moment, Running, WORK_MAX};
+use crate::error::{Error, Result};
+use crate::reply::{Reply, put_length};
+
+/// A round takes no further program after this many bytes of effects and replies, or after this much work.
+const BYTES_TARGET: usize = 256 << 10;
+const WORK_TARGET: Duration = Duration::from_millis(5);
+
+/// What a program would add to a round.
+#[derive(Clone, Copy, Debug)]
+pub struct Growth {
+    /// The size and the number of the round's effects, with those of the program.
+    pub bytes: usize,
+    pub effects: usize,
+    /// By how many bytes the program lets the data grow. 0: the data shrinks or stays as large.
+    pub net_bytes: usize,
+    /// Whether the program's first write removes or moves something.
+    pub removes_first: bool,
+}
+
+/// Whether there is room for the effects of a program.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Admission {
+    Admit,
+    /// The program meets [`Obstacle::Room`].
+    Wait,
+    /// The program fails with `OOM` and this explanation.
+    Refuse(String),
+}
+
+/// The programs that become one entry. Requests that only read also use a round, which stays empty.
+#[derive(Debug)]
+pub struct Round {
+    moment: Moment,
+    buffer: Buffer,
+    reply_bytes: usize,
+    work: Duration,
+}
+
+impl Round {
+    #[must_use]
+    pub fn new(moment: Moment) -> Self {
+        Self { moment, buffer: Buffer::default(), reply_bytes: 0, work: Duration::ZERO }
+    }
+
+    /// Whether the round should take no further request.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        is_full(&self.buffer, self.reply_bytes, self.work)
+    }
+
+    /// The estimated time that the programs have taken, including those that were undone.
+    #[must_use]
+    pub fn work(&self) -> Duration {
+        self.work
+    }
+
+    /// The size and the number of the effects.
+    #[must_use]
+    pub fn size(&self) -> (usize, usize) {
+        (self.buffer.totals.bytes, self.buffer.totals.effects)
+    }
+
+    /// Runs the first programs of a request, until the round is full. `admit` is asked for each program that writes.
+    ///
+    /// # Errors
+    /// The first program has met an obstacle, and the request has changed nothing.
+    pub fn run(
+        &mut self,
+        (store, leader): (&mut dyn Store, &mut Leader),
+        request: &RedisRequest,
+        admit: &mut dyn FnMut(Growth) -> Admission,
+    ) -> std::result::Result<RedisAnswer, Obstacle> {
+        let mut db = Db::new((store, &mut self.buffer), leader, request, self.moment);
+        let (mut replies, mut answer) = (Vec::new(), RedisAnswer::default());
+        for (position, program) in request.programs.iter().enumerate() {
+            let start = replies.len();
+            let result = run_program(&mut db, program, &mut replies);
+            let result = result.and_then(|ending| check_room(&db, admit).map(|()| ending));
+            self.work += Duration::from_nanos(db.work().min(WORK_MAX));
+            match result {
+                Ok(ending) => answer.ending = ending,
+                Err(error) => {
+                    db.buffer.undo_program();
+                    replies.truncate(start);
+                    match error {
+                        Error::Obstacle(obstacle) if obstacle != Obstacle::Disk => {
+                            if obstacle == Obstacle::Fetch {
+                                prefetch(&mut db, &request.programs[position..]);
+                            }
+                            if position == 0 || obstacle == Obstacle::Failure {
+                                return Err(obstacle);
+                            }
+                            break;
+                        }
+                        error => Reply::from(error).encode(db.protocol(), &mut replies),
+                    }
+                }
+            }
+            db.buffer.keep_program();
+            if answer.ending.is_some() {
+                break;
+            }
+            answer.lengths.push(u32::try_from(replies.len() - start).unwrap_or(u32::MAX));
+            if is_full(db.buffer, self.reply_bytes + replies.len(), self.work) {
+                break;
+            }
+        }
+        answer.replies = replies.into();
+        self.reply_bytes += prost::Message::encoded_len(&answer);
+        Ok(answer)
+    }
+
+    /// Runs work of the leader itself as a program of a database, with all permissions.
+    ///
+    /// # Errors
+    /// The work has failed, and has changed nothing.
+    pub fn run_internal<T>(
+        &mut self,
+        (store, leader): (&mut dyn Store, &mut Leader),
+        database: u32,
+        work: impl FnOnce(&mut Db<'_>) -> Result<T>,
+    ) -> Result<T> {
+        let (sequence, value_bytes_max, program_bytes_max) = (1, u64::MAX, u64::MAX);
+        let request = RedisRequest {
+            database,
+            sequence,
+            value_bytes_max,
+            program_bytes_max,
+            ..RedisRequest::default()
+        };
+        let mut db = Db::new((store, &mut self.buffer), leader, &request, self.moment);
+        let result = work(&mut db);
+        self.work += Duration::from_nanos(db.work().min(WORK_MAX));
+        match result {
+            Ok(_) => self.buffer.keep_program(),
+            Err(_) => self.buffer.undo_program(),
+        }
+        result
+    }
+
+    /// The last state of each key that the programs have written, and then their messages.
+    #[must_use]
+    pub fn into_effects(self) -> Vec<Effect> {
+        self.buffer.into_effects()
+    }
+}
+
+fn is_full(buffer: &Buffer, reply_bytes: usize, work: Duration) -> bool {
+    buffer.totals.bytes + reply_bytes >= BYTES_TARGET || work >= WORK_TARGET
+}
+
+/// Appends the program's reply, or returns what the program has instead of a reply. After an error, the caller undoes the program.
+fn run_program(db: &mut Db<'_>, program: &Program, out: &mut Vec<u8>) -> Result<Option<Ending>> {
+    db.running = Running::default();
+    (db.running.is_alone, db.running.resume_after) =
+        (!program.is_block, program.resume_after.clone());
+    let start = out.len();
+    for watched in &program.watched {
+        if db.has_changed(watched)? {
+            Reply::NullArray.encode(db.protocol(), out);
+            return Ok(None);
+        }
+    }
+    if program.is_block {
+        put_length(out, b'*', program.calls.len());
+    }
+    for call in &program.calls {
+        if let Some(reply) = &call.reply {
+            out.extend_from_slice(reply);
+            continue;
+        }
+        db.running.receivers = call.receivers;
+        let result = command::resolve(&call.arguments).and_then(|it| db.call(it, &call.arguments));
+        let (reply, ending) = match (result, db.running.ending.take()) {
+            (Ok(reply), ending) => (reply, ending),
+            (Err(Error::Failed(text)), _) => (Reply::Error(text), None),
+            // A script keeps its earlier writes.
+            (Err(Error::Denied(text)), _) if !program.is_block => (Reply::error(text), None),
+            (Err(error), _) => return Err(error),
+        };
+        let bytes = reply.bytes();
+        db.check_size(out.len() - start + bytes)?;
+        db.spend(bytes as u64)?;
+        let is_step = program.resume_after.is_some() && !matches!(reply, Reply::Error(_));
+        match ending.or_else(|| is_step.then(|| Ending::Part(Part::default()))) {
+            Some(Ending::Part(part)) => return Ok(Some(Ending::Part(with_reply(db, part, reply)))),
+            Some(ending) if !program.is_block => return Ok(Some(ending)),
+            _ => reply.encode(db.protocol(), out),
+        }
+    }
+    Ok(None)
+}
+
+fn with_reply(db: &Db<'_>, part: Part, reply: Reply) -> Part {
+    let mut elements = Vec::new();
+    let (shape, count) = match reply {
+        Reply::Integer(count) => (Shape::Integer, count.unsigned_abs()),
+        Reply::Array(all) => {
+            all.iter().for_each(|each| each.encode(db.protocol(), &mut elements));
+            (Shape::Array, all.len() as u64)
+        }
+        _ => (Shape::Status, 0),
+    };
+    Part { shape: shape.into(), count, elements: elements.into(), ..part }
+}
+
+fn check_room(db: &Db<'_>, admit: &mut dyn FnMut(Growth) -> Admission) -> Result<()> {
+    let Some(removes_first) = db.running.removes_first else { return Ok(()) };
+    let (before, after) = (db.buffer.before_program(), db.buffer.totals);
+    let net_bytes = (after.bytes + before.replaced).saturating_sub(before.bytes + after.replaced);
+    match admit(Growth { bytes: after.bytes, effects: after.effects, net_bytes, removes_first }) {
+        Admission::Admit => Ok(()),
+        Admission::Wait => Err(Obstacle::Room.into()),
+        Admission::Refuse(detail) => Err(format!("OOM command not allowed: {detail}").into()),
+    }
+}
+
+/// Lets the disk read the keys of all programs at once, instead of one key in each attempt.
+fn prefetch(db: &mut Db<'_>, programs: &[Program]) {
+    const KEYS_MAX: usize = 1024;
+    let calls = programs.iter().flat_map(|program| &program.calls);
+    let names = calls
+        .filter_map(|call| Some(command::find(call.arguments.first()?)?.keys_in(&call.arguments)));
+    let mut begun = 0;
+    for name in names.flatten() {
+        begun += usize::from(!db.prefetch(name));
+        if begun == KEYS_MAX {
+            break;
+        }
+    }
+}

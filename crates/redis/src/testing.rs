@@ -1,0 +1,196 @@
+//! A shard in memory, on which tests run commands without a node. The simulator also replays histories on it.
+//!
+//! ```
+//! let mut server = ringfort_redis::testing::Server::new(1);
+//! assert_eq!(server.run("ECHO hello"), "$5\r\nhello\r\n");
+//! ```
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use bytes::Bytes;
+use ringfort_request::redis::{
+    Effect, Listing, Obstacle, RedisAnswer, RedisRequest, Store, Stored,
+};
+use ringfort_types::limits::{REQUEST_BYTES_MAX_DEFAULT, VALUE_BYTES_MAX_DEFAULT};
+use ringfort_types::{Monotonic, ShardTime, Version};
+
+use crate::connection::{Action, Client, Connection, Limits, Sessions};
+use crate::{Admission, Db, Leader, Moment, Reply, Round};
+
+/// The keys of all databases.
+#[derive(Clone, Debug, Default)]
+pub struct MemoryStore {
+    pub keys: BTreeMap<Bytes, Stored>,
+    /// The messages that were published, each with its channel.
+    pub messages: Vec<(Bytes, Bytes)>,
+    pub time: ShardTime,
+    revision: u64,
+    /// The revision of the last effect on each key.
+    touched: BTreeMap<Bytes, Version>,
+}
+
+impl MemoryStore {
+    pub fn apply(&mut self, effects: Vec<Effect>) {
+        for effect in effects {
+            self.revision += 1;
+            let version = Version(self.revision);
+            match effect {
+                Effect::Put { key, value, due } => {
+                    self.touched.insert(key.clone(), version);
+                    self.keys.insert(key, Stored { version, due, value });
+                }
+                Effect::Delete { key } => {
+                    self.keys.remove(&key);
+                    self.touched.insert(key, version);
+                }
+                Effect::Publish { channel, message } => self.messages.push((channel, message)),
+            }
+        }
+    }
+
+    fn is_alive(&self, stored: &Stored) -> bool {
+        stored.due.is_none_or(|due| due > self.time)
+    }
+}
+
+impl Store for MemoryStore {
+    fn get(&mut self, key: &[u8]) -> Result<Option<Stored>, Obstacle> {
+        Ok(self.keys.get(key).filter(|stored| self.is_alive(stored)).cloned())
+    }
+
+    fn replaces(&mut self, key: &[u8]) -> Result<Option<usize>, Obstacle> {
+        Ok(self.get(key)?.map(|stored| stored.value.len()))
+    }
+
+    fn list(
+        &mut self,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Listing, Obstacle> {
+        let after = after.filter(|after| *after >= prefix);
+        let start = after.map_or(Bound::Included(prefix), Bound::Excluded);
+        let range = self.keys.range::<[u8], _>((start, Bound::Unbounded));
+        let range = range.take_while(|(key, _)| key.starts_with(prefix));
+        let examined: Vec<_> = range.take(limit.max(1)).collect();
+        let last = examined.last().filter(|_| examined.len() >= limit);
+        let alive = examined.iter().filter(|(_, stored)| self.is_alive(stored));
+        let keys = alive.map(|(key, _)| Bytes::clone(key)).collect();
+        Ok(Listing { keys, resume_after: last.map(|(key, _)| Bytes::clone(key)) })
+    }
+
+    fn prefetch(&mut self, _: &[u8]) -> bool {
+        true
+    }
+
+    fn revision(&self) -> Version {
+        Version(self.revision)
+    }
+
+    fn has_existed_since(&mut self, key: &[u8], revision: Version) -> Result<bool, Obstacle> {
+        Ok(self.touched.get(key).is_some_and(|touched| *touched > revision))
+    }
+}
+
+/// A leader with one connection. Each request is a round of its own, and a blocking command needs a timeout, which passes at once.
+#[derive(Debug)]
+pub struct Server {
+    pub store: MemoryStore,
+    pub leader: Leader,
+    pub connection: Connection,
+    /// The wall clock at the store's time 0, in milliseconds of Unix time.
+    pub epoch_ms: u64,
+    sessions: Sessions,
+    now: Monotonic,
+}
+
+impl Server {
+    #[must_use]
+    pub fn new(seed: u64) -> Self {
+        Self {
+            store: MemoryStore::default(),
+            leader: Leader::new(seed),
+            connection: Self::connect(),
+            epoch_ms: 1_800_000_000_000,
+            sessions: Sessions::new(seed),
+            now: Monotonic(0),
+        }
+    }
+
+    /// A connection with all permissions and the default limits. A test with several clients swaps it with [`Self::connection`].
+    #[must_use]
+    pub fn connect() -> Connection {
+        let limits = Limits {
+            value_bytes_max: VALUE_BYTES_MAX_DEFAULT,
+            request_bytes_max: REQUEST_BYTES_MAX_DEFAULT,
+        };
+        Connection::new(Client { is_authenticated: true, ..Client::default() }, limits)
+    }
+
+    /// Runs inline commands, one in each line, and returns their encoded replies as text.
+    pub fn run(&mut self, lines: &str) -> String {
+        String::from_utf8_lossy(&self.feed(format!("{lines}\r\n").as_bytes())).into_owned()
+    }
+
+    /// Runs one command, and returns its encoded reply.
+    pub fn call(&mut self, words: &[impl AsRef<[u8]>]) -> Vec<u8> {
+        self.feed(&encode_command(words))
+    }
+
+    /// Passes bytes to the connection, and returns its output.
+    pub fn feed(&mut self, input: &[u8]) -> Vec<u8> {
+        self.connection.input().extend_from_slice(input);
+        let mut output = Vec::new();
+        loop {
+            let action = self.connection.poll(self.now, &mut self.sessions, &|_| 0);
+            self.connection.take_finished().for_each(drop);
+            output.append(self.connection.output());
+            match action {
+                Action::Read | Action::Close => return output,
+                Action::Continue => {}
+                Action::Sleep(until) => self.now = until,
+                Action::Wait(_, time) => self.now = self.now + time,
+                Action::Run(..) => self.connection.handle_reply(&Reply::OK),
+                Action::Send { request, .. } => {
+                    let answer = self.execute(&request);
+                    drop(request);
+                    self.connection.handle_answer(self.now, &mut self.sessions, Ok(answer));
+                }
+            }
+        }
+    }
+
+    /// Runs a request as one round, and applies its effects.
+    pub fn execute(&mut self, request: &RedisRequest) -> RedisAnswer {
+        let (mut round, admit) = (self.round(), &mut |_| Admission::Admit);
+        let answer = round.run((&mut self.store, &mut self.leader), request, admit);
+        self.store.apply(round.into_effects());
+        answer.expect("a store in memory has no obstacles")
+    }
+
+    /// Runs a function as a program of database 0, and applies its effects.
+    pub fn with_db<T>(
+        &mut self,
+        work: impl FnOnce(&mut Db<'_>) -> crate::Result<T>,
+    ) -> crate::Result<T> {
+        let mut round = self.round();
+        let result = round.run_internal((&mut self.store, &mut self.leader), 0, work);
+        self.store.apply(round.into_effects());
+        result
+    }
+
+    fn round(&self) -> Round {
+        let time = self.store.time;
+        Round::new(Moment { time, unix_ms: self.epoch_ms + time.0 })
+    }
+}
+
+/// Encodes a command as clients send it.
+#[must_use]
+pub fn encode_command(words: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let words = words.iter().map(|word| Reply::bulk(word.as_ref().to_vec()));
+    let mut out = Vec::new();
+    Reply::Array(words.collect()).encode(crate::Protocol::Resp2, &mut out);
+    out
+}

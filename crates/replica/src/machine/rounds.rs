@@ -1,0 +1,66 @@
+//! Applies the effects of Redis programs. The machine knows no Redis command: a round only puts, deletes and publishes.
+
+use bytes::Bytes;
+use ringfort_engine::StorageEngine;
+use ringfort_request::ChangeKind;
+use ringfort_request::redis::Effect;
+use ringfort_types::ShardTime;
+
+use super::operate::OldValue;
+use super::{EntryContext, Machine, MachineError, Reply};
+use crate::command::Round;
+use crate::layout::{DATA_PREFIX_BYTES, Head};
+
+impl Machine {
+    pub(super) fn round(
+        &mut self,
+        engine: &dyn StorageEngine,
+        at: EntryContext,
+        round: Round,
+    ) -> Result<Reply, MachineError> {
+        // Another leader may have written since the programs ran.
+        if round.term != at.term {
+            return Ok(Reply::Undecided);
+        }
+        for effect in round.effects {
+            match effect {
+                Effect::Put { key, value, due } => {
+                    let before = self.before_round(engine, &key, round.time)?;
+                    let head = Head { version: self.next_version(), due };
+                    self.store(key, head, value, before.as_ref());
+                }
+                Effect::Delete { key } => {
+                    if let Some(before) = self.before_round(engine, &key, round.time)? {
+                        self.delete(ChangeKind::Delete, &key, &before);
+                    } else {
+                        // The round has created the key and removed it again, which `WATCH` has to notice.
+                        let revision = self.next_version();
+                        self.removals.note(&key[DATA_PREFIX_BYTES..], revision);
+                    }
+                }
+                Effect::Publish { channel, message } => {
+                    let version = self.next_version();
+                    self.publish(&channel, version, &message);
+                }
+            }
+        }
+        for answer in round.answers {
+            self.remember_for_redis(engine, at, answer)?;
+        }
+        Ok(Reply::All(Vec::new()))
+    }
+
+    /// The value that the programs saw. A key that had expired for them is removed first, so that watchers see its expiry.
+    fn before_round(
+        &mut self,
+        engine: &dyn StorageEngine,
+        data_key: &Bytes,
+        time: ShardTime,
+    ) -> Result<Option<OldValue>, MachineError> {
+        let mut before = self.before(engine, data_key, false)?;
+        if let Some(expired) = before.take_if(|old| old.head.due.is_some_and(|due| due <= time)) {
+            self.delete(ChangeKind::Expire, data_key, &expired);
+        }
+        Ok(before)
+    }
+}

@@ -1,0 +1,179 @@
+//! The applied state of a replica as Redis programs read it.
+
+use bytes::Bytes;
+use ringfort_engine::StorageEngine;
+use ringfort_request::redis::{Listing, Obstacle, Store, Stored};
+use ringfort_types::{Key, Monotonic, NamespaceId, ShardTime, Version};
+
+use super::Replica;
+use crate::fetch::fetch_list;
+use crate::layout::{self, Head};
+use crate::machine::MachineError;
+use crate::read::{self, ListQuery, Times};
+
+/// A listing ends when its keys have this many bytes.
+const LISTING_BYTES_MAX: usize = 1 << 20;
+
+/// How programs read.
+#[derive(Clone, Copy, Debug)]
+pub struct Reading {
+    /// Whether the replies wait for an entry. Only then may a key count as expired before a time stamp says so.
+    pub is_round: bool,
+    /// How many reads may wait for the disk. With `None`, every read that misses the cache is an [`Obstacle::Fetch`].
+    pub blocking_reads: Option<u32>,
+    /// Only tests set this to false.
+    pub sees_locks: bool,
+    /// Only tests set this to false.
+    pub sees_removals: bool,
+}
+
+/// Implements [`Store`] for one moment of a replica.
+pub struct RedisReader<'a> {
+    replica: &'a Replica,
+    engine: &'a mut dyn StorageEngine,
+    now: ShardTime,
+    pub reading: Reading,
+    /// The data key of the current read.
+    data_key: Vec<u8>,
+    /// The cause of an [`Obstacle::Failure`].
+    pub failure: Option<MachineError>,
+}
+
+impl<'a> RedisReader<'a> {
+    /// The caller must know that the applied state is current, or propose a round.
+    pub fn new(
+        (replica, engine): (&'a Replica, &'a mut dyn StorageEngine),
+        now: Monotonic,
+        reading: Reading,
+    ) -> Self {
+        let now = replica.shard_time(now);
+        Self { replica, engine, now, reading, data_key: Vec::new(), failure: None }
+    }
+
+    /// Makes a key the current one, unless a transaction has locked it against this use.
+    fn select(&mut self, key: &[u8], is_write: bool) -> Result<(), Obstacle> {
+        self.set_data_key(key);
+        match self.replica.machine.locks.of_key(&self.data_key) {
+            Some(lock) if self.reading.sees_locks && (is_write || lock.is_in_doubt(self.now)) => {
+                Err(Obstacle::Lock)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn set_data_key(&mut self, key: &[u8]) {
+        self.data_key.clear();
+        layout::put_data_key(&mut self.data_key, NamespaceId::default(), key);
+    }
+
+    fn may_read(&mut self, is_in_memory: bool) -> Result<(), Obstacle> {
+        if !is_in_memory {
+            let left = self.reading.blocking_reads.ok_or(Obstacle::Fetch)?;
+            self.reading.blocking_reads = Some(left.checked_sub(1).ok_or(Obstacle::Disk)?);
+        }
+        Ok(())
+    }
+
+    fn is_expired(&self, due: Option<ShardTime>) -> Result<bool, Obstacle> {
+        match due.filter(|due| *due <= self.now) {
+            None => Ok(false),
+            Some(due) if self.reading.is_round || due <= self.replica.machine.time() => Ok(true),
+            Some(_) => Err(Obstacle::Expiry),
+        }
+    }
+
+    fn checked<T>(&mut self, result: Result<T, MachineError>) -> Result<T, Obstacle> {
+        result.map_err(|error| {
+            self.failure = Some(error);
+            Obstacle::Failure
+        })
+    }
+
+    /// The head of the current key and the length of its value, even if the key has expired.
+    fn head(&mut self) -> Result<Option<(Head, usize)>, Obstacle> {
+        let group = self.replica.group;
+        let is_in_memory = self.engine.fetch_head(group, &self.data_key);
+        self.may_read(is_in_memory)?;
+        let decode = |stored| Head::of_stored(stored).ok_or(MachineError::Malformed("value"));
+        let stored = self.engine.head(group, &self.data_key).map_err(MachineError::from);
+        self.checked(stored.and_then(|stored| stored.map(decode).transpose()))
+    }
+
+    fn head_and_value(&self) -> Result<Option<(Head, Bytes)>, MachineError> {
+        let Some(stored) = self.engine.get(self.replica.group, &self.data_key)? else {
+            return Ok(None);
+        };
+        let (head, len) = Head::decode(&stored).ok_or(MachineError::Malformed("value"))?;
+        Ok(Some((head, stored.into_bytes().split_off(len))))
+    }
+}
+
+impl Store for RedisReader<'_> {
+    fn get(&mut self, key: &[u8]) -> Result<Option<Stored>, Obstacle> {
+        self.select(key, false)?;
+        let is_in_memory = self.engine.fetch(self.replica.group, &self.data_key);
+        self.may_read(is_in_memory)?;
+        let Some((Head { version, due }, value)) = self.checked(self.head_and_value())? else {
+            return Ok(None);
+        };
+        Ok((!self.is_expired(due)?).then_some(Stored { version, due, value }))
+    }
+
+    fn replaces(&mut self, key: &[u8]) -> Result<Option<usize>, Obstacle> {
+        self.select(key, true)?;
+        let Some((head, len)) = self.head()? else { return Ok(None) };
+        Ok((!self.is_expired(head.due)?).then_some(len))
+    }
+
+    fn list(
+        &mut self,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Listing, Obstacle> {
+        let query = ListQuery {
+            namespace: NamespaceId::default(),
+            prefix: Bytes::copy_from_slice(prefix),
+            start: after.map(layout::after).unwrap_or_default(),
+            end: None,
+            after: None,
+            reverse: false,
+            limit: limit.max(1),
+            records_max: limit.max(1),
+            key_bytes_max: LISTING_BYTES_MAX,
+        };
+        let (replica, now) = (self.replica, self.now);
+        let is_in_memory = fetch_list(self.engine, replica.group, &query);
+        self.may_read(is_in_memory)?;
+        let applied = if self.reading.is_round { now } else { replica.machine.time() };
+        let times = Times { applied, now, locks: &replica.machine.locks };
+        let page = self.checked(read::list(self.engine, replica.group, &query, times))?;
+        let resume_after = page.behind.as_ref().map(Key::to_bytes);
+        let (start, end) =
+            read::bounds(&ListQuery { end: resume_after.as_deref().map(layout::after), ..query });
+        if self.reading.sees_locks && times.locks.within(&start, &end).any(|it| it.is_in_doubt(now))
+        {
+            return Err(Obstacle::Lock);
+        }
+        self.is_expired(page.first_due)?;
+        let keys = page.items.iter().map(|item| item.key.to_bytes()).collect();
+        Ok(Listing { keys, resume_after })
+    }
+
+    fn prefetch(&mut self, key: &[u8]) -> bool {
+        self.set_data_key(key);
+        self.engine.fetch(self.replica.group, &self.data_key)
+    }
+
+    fn revision(&self) -> Version {
+        self.replica.revision()
+    }
+
+    fn has_existed_since(&mut self, key: &[u8], revision: Version) -> Result<bool, Obstacle> {
+        self.select(key, false)?;
+        // An expired key may still be in the store.
+        let was_written = self.head()?.is_some_and(|(head, _)| head.version > revision);
+        let was_removed = self.replica.machine.removals.has_since(key, revision);
+        Ok(self.reading.sees_removals && (was_written || was_removed))
+    }
+}

@@ -1,0 +1,139 @@
+//! Keeps rounds of Redis programs and other writes of Redis keys apart.
+//!
+//! The leader runs a round on its applied state, and the round's effects have no conditions. That is correct only if no entry between
+//! that state and the round changes a Redis key. So a round runs only when the replica is *settled*: every such command of this leader,
+//! the previous round included, has been applied.
+//!
+//! ```text
+//!   log   … round 1 ── put over HTTP ──────────── round 2 ── next put over HTTP
+//!                           │ programs wait, and further writes of Redis keys are deferred
+//! ```
+//!
+//! Rounds and other writes thus take turns, and neither starves. Commands on other keys are deferred only behind a deferred command.
+//! The removal of an expired key needs no turn, because programs regard that key as absent. An eviction does.
+
+use ringfort_engine::StorageEngine;
+use ringfort_request::redis::{Effect, keys};
+use ringfort_request::{Operation, ShardStep};
+use ringfort_types::{FeatureLevel, Index, Monotonic, NamespaceId, SessionId};
+
+use super::Replica;
+use crate::command::Round;
+use crate::interface::Ticket;
+use crate::machine::{MachineError, Recalled};
+
+/// What the Redis programs of a shard wait for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RoundWait {
+    /// A round runs as soon as the replica is settled. Other writes of Redis keys are deferred until then.
+    pub for_writes: bool,
+    /// A program has met a lock. No further Redis key is locked until that program has run.
+    pub for_locks: bool,
+}
+
+/// The commands of this leader that may change Redis keys.
+#[derive(Debug, Default)]
+pub(super) struct RoundOrder {
+    pub(super) wait: RoundWait,
+    /// Whether the queue has such a command.
+    pub(super) is_queued: bool,
+    /// The last entry with such a command.
+    last: Index,
+}
+
+impl RoundOrder {
+    /// The queue has become an entry, or has been refused.
+    pub(super) fn handle_proposed(&mut self, index: Option<Index>) {
+        if std::mem::take(&mut self.is_queued) {
+            self.last = index.unwrap_or(self.last);
+        }
+    }
+
+    pub(super) fn step_down(&mut self) {
+        (self.wait, self.last) = (RoundWait::default(), Index::default());
+    }
+}
+
+/// Whether operations name a Redis key, or may close or load one.
+#[inline]
+pub(super) fn concern_redis(operations: &[Operation]) -> bool {
+    operations.iter().any(|operation| match operation {
+        Operation::OnShard { step: ShardStep::Restore(_) | ShardStep::Mirror(_), .. } => true,
+        _ => {
+            operation.keys().iter().any(|key| key.as_bytes().starts_with(keys::PREFIX))
+                && operation.namespace() == NamespaceId::default()
+        }
+    })
+}
+
+impl Replica {
+    /// Whether a round may run now. It then has to be [queued](Self::enqueue_round) before any other command.
+    #[must_use]
+    pub fn is_settled(&self) -> bool {
+        self.serves()
+            && self.raft.has_applied_to_current_term()
+            && !self.rounds.is_queued
+            && self.raft.applied() >= self.rounds.last
+    }
+
+    /// Says what programs wait for. Returns whether commands may have been released, so that the replica has to be polled.
+    pub fn set_round_wait(&mut self, wait: RoundWait) -> bool {
+        let before = std::mem::replace(&mut self.rounds.wait, wait);
+        if before.for_locks && !wait.for_locks {
+            self.locking.try_again();
+        }
+        before != wait && (self.can_release_deferred(self.now) || self.can_continue_expiry())
+    }
+
+    /// A number that rises when a lock ends.
+    #[must_use]
+    pub fn locks_ended(&self) -> u64 {
+        self.machine.locks.ended()
+    }
+
+    /// Whether a restore has closed any key of a database.
+    #[must_use]
+    pub fn is_database_restoring(&self, database: u32) -> bool {
+        self.restoring().is_some_and(|closed| {
+            let tag = keys::tag(database);
+            closed.starts_with(&tag) || tag.starts_with(closed)
+        })
+    }
+
+    /// Whether the history records any key, so that a write may be stored twice.
+    #[must_use]
+    pub fn is_recording(&self) -> bool {
+        !self.machine.recording.is_empty()
+    }
+
+    /// Looks up a request of a Redis connection. `None`: the engine reads from the disk first, which `may_block` rules out.
+    ///
+    /// # Errors
+    /// The engine failed. The replica must stop.
+    pub fn recall(
+        &self,
+        engine: &mut dyn StorageEngine,
+        request: (SessionId, u64),
+        may_block: bool,
+    ) -> Result<Option<Recalled>, MachineError> {
+        self.machine.recall(engine, request, may_block)
+    }
+
+    /// Queues the effects of a round.
+    pub fn enqueue_round(&mut self, now: Monotonic, ticket: Ticket, round: &Round) {
+        let now = self.advance(now);
+        // The node of the connection has seen this level, even if this node's copy of the catalog is older.
+        self.raise_level(FeatureLevel::REDIS);
+        for effect in &round.effects {
+            if let Effect::Put { due: Some(due), .. } = effect {
+                self.expiry.deadlines.handle_queued_deadline(*due);
+            }
+        }
+        let remembered = round.answers.iter().map(|answer| answer.answer.len() as u64);
+        self.queued.memory.remembered += remembered.sum::<u64>();
+        self.rounds.is_queued = true;
+        self.queue.round(round);
+        self.tickets.push_back(Some(ticket));
+        self.propose_if_large(now);
+    }
+}

@@ -1,0 +1,217 @@
+//! The messages between a Redis connection and the leader of its database. Other nodes get them as they are.
+
+use bytes::Bytes;
+
+/// The programs that a connection has received for one database, in their order.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct RedisRequest {
+    #[prost(uint32, tag = 1)]
+    pub database: u32,
+    /// Whether the replies are encoded in RESP3 instead of RESP2.
+    #[prost(bool, tag = 2)]
+    pub is_resp3: bool,
+    /// The session under which the shard remembers the answer.
+    #[prost(fixed64, tag = 3)]
+    pub session: u64,
+    /// The number of the request in its session. 0: the request only reads, and has no session.
+    #[prost(uint64, tag = 4)]
+    pub sequence: u64,
+    /// Without a program, the request only makes the shard forget the previous answer of the session.
+    #[prost(message, repeated, tag = 5)]
+    pub programs: Vec<Program>,
+    /// `None`: the caller may read and write every key.
+    #[prost(message, optional, tag = 6)]
+    pub grants: Option<Grants>,
+    /// The longest value that a program may store.
+    #[prost(uint64, tag = 7)]
+    pub value_bytes_max: u64,
+    /// The most bytes that the writes and the reply of one program may have together.
+    #[prost(uint64, tag = 8)]
+    pub program_bytes_max: u64,
+    /// The name for which a [`RedisWait`] has woken the first program.
+    #[prost(bytes = "bytes", optional, tag = 9)]
+    pub woken_for: Option<Bytes>,
+    /// Whether a program runs a script. Only the connection repeats such a request, because a script might crash each leader.
+    #[prost(bool, tag = 10)]
+    pub has_script: bool,
+}
+
+impl RedisRequest {
+    /// Whether the request may change something.
+    #[must_use]
+    pub fn is_write(&self) -> bool {
+        self.sequence > 0
+    }
+
+    /// The approximate memory that the request occupies, in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.programs.iter().map(Program::bytes).sum()
+    }
+}
+
+/// One command, one script or one `MULTI` block. A program is atomic.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Program {
+    /// Exactly one call, unless the program is a block.
+    #[prost(message, repeated, tag = 1)]
+    pub calls: Vec<Call>,
+    /// Whether the program is a `MULTI` block.
+    #[prost(bool, tag = 2)]
+    pub is_block: bool,
+    /// The block runs only if none of these keys has changed.
+    #[prost(message, repeated, tag = 3)]
+    pub watched: Vec<Watched>,
+    /// For a command that works in steps: the name after which this step begins.
+    #[prost(bytes = "bytes", optional, tag = 4)]
+    pub resume_after: Option<Bytes>,
+}
+
+impl Program {
+    /// The approximate memory that the program occupies, in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let watched = self.watched.iter().map(|key| size_of::<Watched>() + key.name.len());
+        self.calls.iter().map(Call::bytes).chain(watched).sum()
+    }
+}
+
+/// One command with its arguments.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Call {
+    /// The name of the command, and then its arguments.
+    #[prost(bytes = "bytes", repeated, tag = 1)]
+    pub arguments: Vec<Bytes>,
+    /// The encoded reply, if the connection's node has answered this command of a block.
+    #[prost(bytes = "bytes", optional, tag = 2)]
+    pub reply: Option<Bytes>,
+    /// For `PUBLISH`: the number of subscribers on the connection's node.
+    #[prost(uint32, tag = 3)]
+    pub receivers: u32,
+}
+
+impl Call {
+    /// The approximate memory that the call occupies, in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let parts = self.arguments.iter().chain(&self.reply);
+        size_of::<Self>() + parts.map(|part| size_of::<Bytes>() + part.len()).sum::<usize>()
+    }
+}
+
+/// The state of a key at the time of its `WATCH`.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Watched {
+    #[prost(bytes = "bytes", tag = 1)]
+    pub name: Bytes,
+    /// 0: the key was absent.
+    #[prost(uint64, tag = 2)]
+    pub version: u64,
+    /// The revision of the shard.
+    #[prost(uint64, tag = 3)]
+    pub revision: u64,
+}
+
+/// The prefixes of Ringfort keys that a caller may use.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Grants {
+    #[prost(bytes = "bytes", repeated, tag = 1)]
+    pub read: Vec<Bytes>,
+    #[prost(bytes = "bytes", repeated, tag = 2)]
+    pub write: Vec<Bytes>,
+}
+
+/// The replies to the first programs of a request. The connection sends the other programs again, as a new request.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct RedisAnswer {
+    /// The encoded replies, one after another.
+    #[prost(bytes = "bytes", tag = 1)]
+    pub replies: Bytes,
+    /// The length of each reply.
+    #[prost(uint32, repeated, tag = 2)]
+    pub lengths: Vec<u32>,
+    /// What the next program has returned instead of a reply.
+    #[prost(oneof = "Ending", tags = "3, 4, 5")]
+    pub ending: Option<Ending>,
+}
+
+/// The result of a program that needs more work from its connection.
+#[derive(Clone, PartialEq, Eq, prost::Oneof)]
+pub enum Ending {
+    #[prost(message, tag = 3)]
+    Blocked(Blocked),
+    #[prost(message, tag = 4)]
+    Part(Part),
+    #[prost(message, tag = 5)]
+    Watched(WatchedKeys),
+}
+
+/// A blocking command has found nothing.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Blocked {
+    #[prost(message, required, tag = 1)]
+    pub wait: RedisWait,
+    /// 0: the command waits without a limit.
+    #[prost(uint64, tag = 2)]
+    pub timeout_ms: u64,
+    /// If there are any, they replace the name and the arguments of the command. `XREAD` resolves `$` in this way.
+    #[prost(bytes = "bytes", repeated, tag = 3)]
+    pub arguments: Vec<Bytes>,
+}
+
+/// One step of a command that is too large for one round.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Part {
+    /// `None`: this was the last step.
+    #[prost(bytes = "bytes", optional, tag = 1)]
+    pub resume_after: Option<Bytes>,
+    #[prost(enumeration = "Shape", tag = 2)]
+    pub shape: i32,
+    /// What the step adds to the integer, or to the length of the array.
+    #[prost(uint64, tag = 3)]
+    pub count: u64,
+    /// The encoded elements that the step adds to the array.
+    #[prost(bytes = "bytes", tag = 4)]
+    pub elements: Bytes,
+}
+
+/// The reply that the parts of a command add up to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+pub enum Shape {
+    Status = 0,
+    Integer = 1,
+    Array = 2,
+}
+
+/// The answer to `WATCH`.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct WatchedKeys {
+    #[prost(message, repeated, tag = 1)]
+    pub keys: Vec<Watched>,
+}
+
+/// A read that waits until a blocked command may succeed. It takes nothing: the connection then sends the command again.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct RedisWait {
+    #[prost(uint32, tag = 1)]
+    pub database: u32,
+    #[prost(bytes = "bytes", repeated, tag = 2)]
+    pub names: Vec<Bytes>,
+    /// The number of the [kind](super::keys::Kind) of collection that the command needs.
+    #[prost(uint32, tag = 3)]
+    pub kind: u32,
+    /// With a revision, every change of a key after that revision ends the wait. Without one, each element ends one wait.
+    #[prost(uint64, optional, tag = 4)]
+    pub after_revision: Option<u64>,
+    /// How long the command has already waited. The command that has waited longest is woken first.
+    #[prost(uint64, tag = 5)]
+    pub waited_ms: u64,
+}
+
+/// The answer to a [`RedisWait`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct RedisWoken {
+    /// The name of the key that has ended the wait. `None`: the time has passed.
+    #[prost(bytes = "bytes", optional, tag = 1)]
+    pub name: Option<Bytes>,
+}

@@ -1,0 +1,77 @@
+//! The applied state of a shard as Redis commands read it, and the effects that they have on it.
+
+use bytes::Bytes;
+use ringfort_types::{ShardTime, Version};
+
+/// The applied state of a shard at one time. All keys are whole Ringfort keys, and an expired key is absent.
+///
+/// Every method may meet an [`Obstacle`]. The program is then undone, and runs again later.
+pub trait Store {
+    /// Reads a key.
+    fn get(&mut self, key: &[u8]) -> Result<Option<Stored>, Obstacle>;
+
+    /// Prepares a write of a key. Returns the length of the value that the write replaces.
+    fn replaces(&mut self, key: &[u8]) -> Result<Option<usize>, Obstacle>;
+
+    /// Lists the keys with a prefix in ascending order. It examines at most `limit` records, and may return fewer keys, or none.
+    fn list(
+        &mut self,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Listing, Obstacle>;
+
+    /// Begins to read a key from the disk, if the key is not in memory. Returns whether the key is in memory.
+    fn prefetch(&mut self, key: &[u8]) -> bool;
+
+    /// The revision of the shard.
+    fn revision(&self) -> Version;
+
+    /// Whether a key that is absent now may have existed since a revision.
+    fn has_existed_since(&mut self, key: &[u8], revision: Version) -> Result<bool, Obstacle>;
+}
+
+/// A key in the store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stored {
+    pub version: Version,
+    /// The key is absent from this time on.
+    pub due: Option<ShardTime>,
+    pub value: Bytes,
+}
+
+/// A part of a listing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Listing {
+    pub keys: Vec<Bytes>,
+    /// The key after which the listing continues. `None`: the listing is complete.
+    pub resume_after: Option<Bytes>,
+}
+
+/// Why a program cannot run now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// The engine reads something from the disk.
+    Fetch,
+    /// A transaction has locked a key.
+    Lock,
+    /// A key has expired by the leader's clock, but the log does not say so yet. The read has to join a round.
+    Expiry,
+    /// A node has no room for the writes at the moment.
+    Room,
+    /// The program has waited for the disk too often, because the engine's cache cannot hold what the program reads.
+    Disk,
+    /// The engine has failed, and the replica must stop.
+    Failure,
+}
+
+/// One effect of a round.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Sets a key, and its deadline.
+    Put { key: Bytes, value: Bytes, due: Option<ShardTime> },
+    /// Removes a key.
+    Delete { key: Bytes },
+    /// Publishes a message to a channel.
+    Publish { channel: Bytes, message: Bytes },
+}

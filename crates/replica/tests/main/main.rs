@@ -19,6 +19,7 @@ mod queues;
 mod recovery;
 mod replica;
 mod restore;
+mod round_format;
 mod sessions;
 mod support;
 mod transactions;

@@ -1,0 +1,57 @@
+//! A round of Redis programs in the log, and what it leaves in the store.
+
+use bytes::Bytes;
+use prost::Message;
+use ringfort_replica::ApplyOutput;
+use ringfort_replica::command::{PayloadBuilder, RememberedAnswer, Round};
+use ringfort_request::redis::{Call, Effect, Program, RedisAnswer, RedisRequest, keys};
+use ringfort_types::{Entry, FeatureLevel, Index, SessionId, ShardTime, Term, Version};
+
+use crate::sessions::{hex, records};
+use crate::support::Bench;
+
+/// Applies a round of term 1 in an entry of this term, and returns the entry's payload.
+fn apply(bench: &mut Bench, term: Term) -> Bytes {
+    let answer = RedisAnswer { replies: "+OK\r\n".into(), lengths: vec![5], ending: None };
+    let answer = answer.encode_to_vec().into();
+    let effects = vec![
+        Effect::Put { key: keys::key(3, b"a"), value: "1".into(), due: Some(ShardTime(90_000)) },
+        Effect::Delete { key: keys::key(3, b"b") },
+        Effect::Publish { channel: keys::key(3, b"c"), message: "m".into() },
+    ];
+    let answers = vec![RememberedAnswer { session: SessionId(7), sequence: 2, answer }];
+    let mut payload = PayloadBuilder::new();
+    payload.round(&Round { term: Term(1), time: ShardTime(5), effects, answers });
+    let payload = payload.finish(ShardTime(6), FeatureLevel::REDIS);
+    let entries = [Entry { term, index: Index(1), payload: payload.clone() }];
+    let applied = bench.machine.apply(&mut bench.engine, &entries, &mut ApplyOutput::default());
+    assert_eq!(applied.ok(), Some(1));
+    payload
+}
+
+#[test]
+fn the_bytes_of_a_round_and_its_request_never_change() {
+    let mut bench = Bench::new();
+    let payload = apply(&mut bench, Term(1));
+    let calls = vec![Call { arguments: vec!["INCR".into(), "a".into()], ..Call::default() }];
+    let request = RedisRequest {
+        database: 3,
+        is_resp3: true,
+        session: 7,
+        sequence: 2,
+        programs: vec![Program { calls, is_block: true, ..Program::default() }],
+        value_bytes_max: 8,
+        program_bytes_max: 9,
+        ..RedisRequest::default()
+    };
+    let (request, records) = (hex(&request.encode_to_vec()), records(&bench, 0).join("\n"));
+    let found = format!("{request}\n{}\n{records}\n", hex(&payload));
+    assert!(found == include_str!("../../fixtures/round-level6.txt"), "\n{found}");
+}
+
+#[test]
+fn a_round_has_no_effect_in_an_entry_of_another_term() {
+    let mut bench = Bench::new();
+    apply(&mut bench, Term(2));
+    assert_eq!((bench.machine.revision(), bench.machine.session_bytes()), (Version::ABSENT, 0));
+}

@@ -27,6 +27,7 @@ pub mod connection;
 mod cursors;
 mod db;
 mod error;
+pub mod glob;
 pub mod number;
 pub mod parser;
 mod reply;

@@ -47,3 +47,21 @@ pub fn format_float(number: f64) -> String {
         false => format!("{mantissa}e{exponent:+}"),
     }
 }
+
+/// The sum of two numbers as `INCRBYFLOAT` stores it: without an exponent, and with at most 17 decimals.
+///
+/// Redis adds with extended precision, so 0.1 and 0.2 make 0.3. Rounding to the decimals of the operands has the same effect.
+pub(crate) fn add_floats(left: &[u8], right: &[u8]) -> Result<String> {
+    if let (Some(left), Some(right)) = (parse_integer(left), parse_integer(right)) {
+        return Ok((i128::from(left) + i128::from(right)).to_string());
+    }
+    let (left, right) = (float(left)?, float(right)?);
+    let sum = left + right;
+    if !sum.is_finite() {
+        return Err(Error::of("ERR increment would produce NaN or Infinity"));
+    }
+    let decimals = |number: f64| number.to_string().split_once('.').map_or(0, |(_, it)| it.len());
+    let decimals = decimals(left).max(decimals(right)).min(17);
+    // Adding zero turns a negative zero into zero.
+    Ok((float(format!("{sum:.decimals$}").as_bytes())? + 0.0).to_string())
+}

@@ -8,6 +8,8 @@ use bytes::Bytes;
 use crate::command::Command;
 use crate::error::{Error, Result, shown};
 
+mod database;
+mod expiry;
 mod general;
 mod keys;
 mod strings;
@@ -15,10 +17,12 @@ mod strings;
 pub(crate) use general::ping;
 
 /// The groups, under the names that the manual uses.
-const GROUPS: [(&str, &[Command]); 4] = [
+const GROUPS: [(&str, &[Command]); 6] = [
     ("Connection and server", general::CONNECTION),
     ("Strings", strings::COMMANDS),
-    ("Keys and expiry", keys::COMMANDS),
+    ("Keys", keys::COMMANDS),
+    ("Expiry", expiry::COMMANDS),
+    ("Databases", database::COMMANDS),
     ("Transactions", general::TRANSACTIONS),
 ];
 
@@ -75,6 +79,11 @@ pub fn resolve(words: &[Bytes]) -> Result<&'static Command> {
         Some(command) => Err(Error::arity(command.name)),
         None => Err(unknown(&shown(name), arguments).into()),
     }
+}
+
+/// An option in lower case. A long word is cut, and is then still longer than every option.
+fn lowered(word: &[u8]) -> Vec<u8> {
+    word[..word.len().min(NAME_BYTES_MAX)].to_ascii_lowercase()
 }
 
 fn unknown(name: &str, arguments: &[Bytes]) -> String {

@@ -1,5 +1,226 @@
 //! Strings.
 
-use crate::command::Command;
+use bytes::Bytes;
+use ringfort_types::ShardTime;
 
-pub(super) const COMMANDS: &[Command] = &[];
+use super::expiry::{Expiry, Unit};
+use super::lowered;
+use crate::command::Command;
+use crate::db::{Db, Entry};
+use crate::error::{Error, Result};
+use crate::number::{add_floats, integer};
+use crate::reply::Reply;
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::write("append", 3, append),
+    Command::write("decr", 2, |db, it| increment(db, &it[0], -1)),
+    Command::write("decrby", 3, decrby),
+    Command::read("get", 2, |db, it| Ok(Reply::optional(read(db, &it[0])?.0))),
+    Command::remove("getdel", 2, getdel),
+    Command::write("getex", -2, getex),
+    Command::read("getrange", 4, getrange),
+    Command::write("getset", 3, getset),
+    Command::write("incr", 2, |db, it| increment(db, &it[0], 1)),
+    Command::write("incrby", 3, |db, it| increment(db, &it[0], integer(&it[1])?)),
+    Command::write("incrbyfloat", 3, incrbyfloat),
+    Command::read("mget", -2, mget).with_keys(1, -1, 1),
+    Command::write("mset", -3, mset).with_keys(1, -1, 2),
+    Command::write("msetnx", -3, msetnx).with_keys(1, -1, 2),
+    Command::write("psetex", 4, |db, it| setex(db, it, Unit::Millis, "psetex")),
+    Command::write("set", -3, set),
+    Command::write("setex", 4, |db, it| setex(db, it, Unit::Seconds, "setex")),
+    Command::write("setnx", 3, msetnx),
+    Command::write("setrange", 4, setrange),
+    Command::read("strlen", 2, strlen),
+    Command::read("substr", 4, getrange),
+];
+
+/// The options of `SET` and `GETEX`.
+#[derive(Default)]
+struct Options<'a> {
+    /// `NX` or `XX`.
+    must_exist: Option<bool>,
+    returns_old: bool,
+    time: Option<(Unit, &'a [u8])>,
+    /// `KEEPTTL` for `SET`, and `PERSIST` for `GETEX`.
+    has_ttl_flag: bool,
+}
+
+impl<'a> Options<'a> {
+    fn parse(words: &'a [Bytes], ttl_flag: &[u8]) -> Result<Self> {
+        let (mut options, mut words) = (Self::default(), words.iter());
+        while let Some(word) = words.next() {
+            match &lowered(word)[..] {
+                b"nx" if options.must_exist != Some(true) => options.must_exist = Some(false),
+                b"xx" if options.must_exist != Some(false) => options.must_exist = Some(true),
+                b"get" => options.returns_old = true,
+                flag if flag == ttl_flag => options.has_ttl_flag = true,
+                option => {
+                    let fits = |unit: &Unit| options.time.is_none_or(|(other, _)| other == *unit);
+                    let unit = Unit::of_option(option).filter(fits).ok_or(Error::SYNTAX)?;
+                    options.time = Some((unit, words.next().ok_or(Error::SYNTAX)?));
+                }
+            }
+        }
+        match options.has_ttl_flag && options.time.is_some() {
+            true => Err(Error::SYNTAX),
+            false => Ok(options),
+        }
+    }
+
+    fn expiry(&self, db: &Db<'_>, command: &str) -> Result<Expiry> {
+        self.time.map_or(Ok(Expiry::Never), |(unit, time)| unit.parse_positive(db, time, command))
+    }
+}
+
+fn set(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let (name, options) = (&arguments[0], Options::parse(&arguments[2..], b"keepttl")?);
+    let expiry = options.expiry(db, "set")?;
+    // A plain `SET` reads nothing, so it needs no permission to read.
+    let reads = options.returns_old || options.has_ttl_flag || options.must_exist.is_some();
+    let old = if reads { db.get(name)? } else { None };
+    let is_set = options.must_exist.is_none_or(|must_exist| must_exist == old.is_some());
+    let reply = match options.returns_old {
+        true => Reply::optional(old.as_ref().map(Entry::string).transpose()?),
+        false if is_set => Reply::OK,
+        false => Reply::Null,
+    };
+    if is_set {
+        let expiry = old.as_ref().filter(|_| options.has_ttl_flag).map_or(expiry, Expiry::of);
+        expiry.put(db, name, Entry::of_string(arguments[1].clone(), None))?;
+    }
+    Ok(reply)
+}
+
+fn setex(db: &mut Db<'_>, arguments: &[Bytes], unit: Unit, command: &str) -> Result<Reply> {
+    let expiry = unit.parse_positive(db, &arguments[1], command)?;
+    expiry.put(db, &arguments[0], Entry::of_string(arguments[2].clone(), None)).map(|()| Reply::OK)
+}
+
+fn getset(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let (old, _) = read(db, &arguments[0])?;
+    write(db, &arguments[0], arguments[1].clone(), None).map(|()| Reply::optional(old))
+}
+
+fn getdel(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let (old, _) = read(db, &arguments[0])?;
+    db.remove(&arguments[0]).map(|_| Reply::optional(old))
+}
+
+fn getex(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let options = Options::parse(&arguments[1..], b"persist")?;
+    if options.returns_old || options.must_exist.is_some() {
+        return Err(Error::SYNTAX);
+    }
+    let Some(entry) = db.get(&arguments[0])? else { return Ok(Reply::Null) };
+    let (value, expiry) = (entry.string()?, options.expiry(db, "getex")?);
+    if options.time.is_some() || options.has_ttl_flag && entry.due.is_some() {
+        expiry.put(db, &arguments[0], entry)?;
+    }
+    Ok(Reply::Bulk(value))
+}
+
+fn mget(db: &mut Db<'_>, names: &[Bytes]) -> Result<Reply> {
+    let get = |name: &Bytes| Ok(Reply::optional(db.get(name)?.and_then(|it| it.string().ok())));
+    names.iter().map(get).collect::<Result<_>>().map(Reply::Array)
+}
+
+fn mset(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let (pairs, []) = arguments.as_chunks() else { return Err(Error::arity("mset")) };
+    for [name, value] in pairs {
+        write(db, name, value.clone(), None)?;
+    }
+    Ok(Reply::OK)
+}
+
+fn msetnx(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let (pairs, []) = arguments.as_chunks() else { return Err(Error::arity("msetnx")) };
+    for [name, _] in pairs {
+        if db.get(name)?.is_some() {
+            return Ok(Reply::Integer(0));
+        }
+    }
+    mset(db, arguments).map(|_| Reply::Integer(1))
+}
+
+fn decrby(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let step = integer(&arguments[1])?.checked_neg();
+    increment(db, &arguments[0], step.ok_or(Error::of("ERR decrement would overflow"))?)
+}
+
+fn increment(db: &mut Db<'_>, name: &[u8], step: i64) -> Result<Reply> {
+    let (old, due) = read(db, name)?;
+    let sum = old.as_deref().map_or(Ok(0), integer)?.checked_add(step);
+    let sum = sum.ok_or(Error::of("ERR increment or decrement would overflow"))?;
+    write(db, name, sum.to_string(), due).map(|()| Reply::Integer(sum))
+}
+
+fn incrbyfloat(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    const FORMAT_WORK: u64 = 1_000;
+    let (old, due) = read(db, &arguments[0])?;
+    let old = old.as_deref().unwrap_or(b"0");
+    db.spend(FORMAT_WORK + old.len() as u64)?;
+    let sum = Bytes::from(add_floats(old, &arguments[1])?);
+    write(db, &arguments[0], sum.clone(), due).map(|()| Reply::Bulk(sum))
+}
+
+fn append(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let (old, due) = read(db, &arguments[0])?;
+    let old = old.unwrap_or_default();
+    let len = checked_len(db, old.len(), &arguments[1])?;
+    write(db, &arguments[0], [&old[..], &arguments[1]].concat(), due).map(|()| Reply::count(len))
+}
+
+fn strlen(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    Ok(Reply::count(read(db, &arguments[0])?.0.map_or(0, |value| value.len())))
+}
+
+fn getrange(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let (first, last) = (integer(&arguments[1])?, integer(&arguments[2])?);
+    let value = read(db, &arguments[0])?.0.unwrap_or_default();
+    let position = |index: i64| {
+        let distance = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);
+        if index < 0 { value.len().saturating_sub(distance) } else { distance }
+    };
+    let range = position(first)..position(last).saturating_add(1).min(value.len());
+    let is_empty = range.is_empty() || first < 0 && first > last;
+    Ok(Reply::Bulk(if is_empty { Bytes::new() } else { value.slice(range) }))
+}
+
+fn setrange(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let (name, offset, patch) = (&arguments[0], integer(&arguments[1])?, &arguments[2]);
+    let offset = usize::try_from(offset).map_err(|_| Error::of("ERR offset is out of range"))?;
+    let (old, due) = read(db, name)?;
+    let old = old.unwrap_or_default();
+    if patch.is_empty() {
+        return Ok(Reply::count(old.len()));
+    }
+    let end = checked_len(db, offset, patch)?;
+    let (mut value, len) = (old.to_vec(), end.max(old.len()));
+    value.resize(len, 0);
+    value[offset..end].copy_from_slice(patch);
+    write(db, name, value, due).map(|()| Reply::count(len))
+}
+
+/// The length of a string that ends with `tail` at `offset`. It is checked before the string is allocated.
+fn checked_len(db: &Db<'_>, offset: usize, tail: &[u8]) -> Result<usize> {
+    let limit = db.value_bytes_max();
+    offset.checked_add(tail.len()).filter(|len| *len <= limit).ok_or_else(|| {
+        format!("ERR string exceeds maximum allowed size of {limit} bytes (limits.max_value_bytes)")
+            .into()
+    })
+}
+
+/// The string of a key and its deadline.
+fn read(db: &mut Db<'_>, name: &[u8]) -> Result<(Option<Bytes>, Option<ShardTime>)> {
+    db.get(name)?.map_or(Ok((None, None)), |entry| Ok((Some(entry.string()?), entry.due)))
+}
+
+fn write(
+    db: &mut Db<'_>,
+    name: &[u8],
+    value: impl Into<Bytes>,
+    due: Option<ShardTime>,
+) -> Result<()> {
+    db.put(name, Entry::of_string(value.into(), due))
+}

@@ -4,6 +4,6 @@ use ringfort_redis::testing::Server;
 
 #[test]
 fn the_replies_of_a_pipeline_keep_their_order() {
-    let replies = Server::new(1).run("PUBLISH a b\nPING\nMULTI\nECHO x\nEXEC\nSELECT 1\nECHO y");
+    let replies = Server::new(1).run("DEL a\nPING\nMULTI\nECHO x\nEXEC\nSELECT 1\nECHO y");
     assert_eq!(replies, ":0\r\n+PONG\r\n+OK\r\n+QUEUED\r\n*1\r\n$1\r\nx\r\n+OK\r\n$1\r\ny\r\n");
 }

@@ -1,0 +1,153 @@
+//! Commands that walk over the keys of a database.
+
+use bytes::Bytes;
+
+use super::lowered;
+use crate::command::Command;
+use crate::db::Db;
+use crate::error::{Error, Result};
+use crate::glob;
+use crate::number::integer;
+use crate::reply::Reply;
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::read("dbsize", 1, dbsize).without_keys(),
+    Command::remove("flushdb", -1, flushdb).without_keys(),
+    Command::read("keys", 2, keys).without_keys(),
+    Command::read("scan", -2, scan).without_keys(),
+];
+
+/// The most keys that one listing examines.
+const LISTING_KEYS_MAX: usize = 1024;
+/// A call of `SCAN` ends after this much work, in nanoseconds.
+const SCAN_WORK: u64 = 2_000_000;
+
+/// The options of `SCAN`.
+struct Scan<'a> {
+    pattern: &'a [u8],
+    count: usize,
+    kind: Option<&'a [u8]>,
+}
+
+impl<'a> Scan<'a> {
+    fn parse(words: &'a [Bytes]) -> Result<Self> {
+        let mut scan = Self { pattern: b"*", count: 10, kind: None };
+        for option in words.chunks(2) {
+            let [name, value] = option else { return Err(Error::SYNTAX) };
+            match &lowered(name)[..] {
+                b"match" => scan.pattern = value,
+                b"type" => scan.kind = Some(value),
+                b"count" => {
+                    let count = usize::try_from(integer(value)?).ok().filter(|count| *count > 0);
+                    scan.count = count.ok_or(Error::SYNTAX)?.min(LISTING_KEYS_MAX);
+                }
+                _ => return Err(Error::SYNTAX),
+            }
+        }
+        Ok(scan)
+    }
+
+    fn selects(&self, db: &mut Db<'_>, name: &[u8]) -> Result<bool> {
+        let is_match = glob::matches(self.pattern, name, |work| db.spend(work))?;
+        let Some(wanted) = self.kind.filter(|_| is_match) else { return Ok(is_match) };
+        let kind = db.get(name)?.and_then(|entry| entry.kind().ok());
+        Ok(kind.is_some_and(|kind| wanted.eq_ignore_ascii_case(kind.name().as_bytes())))
+    }
+}
+
+fn scan(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let cursor = str::from_utf8(&arguments[0]).ok().and_then(|text| text.parse().ok());
+    let cursor = cursor.ok_or(Error::of("ERR invalid cursor"))?;
+    let scan = Scan::parse(&arguments[1..])?;
+    let prefix = prefix_of(db, scan.pattern)?;
+    // The pattern may differ from that of the previous call.
+    let after = db.cursor_position(None, cursor).filter(|after| after[..] >= prefix[..]);
+    let listing = db.names(&prefix, after.as_deref(), scan.count)?;
+    if scan.kind.is_some() {
+        prefetch(db, &listing.keys);
+    }
+    let (mut found, mut resume_after) = (Vec::new(), listing.resume_after);
+    let work_max = db.work() + SCAN_WORK;
+    for name in listing.keys {
+        if scan.selects(db, &name)? {
+            found.push(Reply::Bulk(name.clone()));
+        }
+        if db.work() >= work_max {
+            resume_after = Some(name);
+            break;
+        }
+    }
+    let cursor = resume_after.map_or(0, |name| db.cursor(None, &name));
+    Ok(Reply::Array(vec![Reply::bulk(cursor.to_string()), Reply::Array(found)]))
+}
+
+fn keys(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let (pattern, mut found, mut bytes) = (&arguments[0], Vec::new(), 0);
+    let prefix = prefix_of(db, pattern)?;
+    walk(db, &prefix, LISTING_KEYS_MAX, |db, names| {
+        for name in names {
+            if glob::matches(pattern, &name, |work| db.spend(work))? {
+                bytes += name.len();
+                found.push(Reply::Bulk(name));
+            }
+        }
+        db.check_size(bytes)
+    })?;
+    Ok(Reply::Array(found))
+}
+
+fn dbsize(db: &mut Db<'_>, _: &[Bytes]) -> Result<Reply> {
+    let mut count = 0;
+    walk(db, b"", LISTING_KEYS_MAX, |_, names| {
+        count += names.len();
+        Ok(())
+    })?;
+    Ok(Reply::count(count))
+}
+
+fn flushdb(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    match arguments {
+        [] => {}
+        [mode] if matches!(&lowered(mode)[..], b"async" | b"sync") => {}
+        _ => return Err(Error::SYNTAX),
+    }
+    db.check_whole_database()?;
+    // The removals of a step must fit into a program, even if every name has the greatest length.
+    let limit = (db.program_bytes_max() / (8 << 10)).clamp(1, LISTING_KEYS_MAX);
+    walk(db, b"", limit, |db, names| {
+        prefetch(db, &names);
+        names.iter().try_for_each(|name| db.remove(name).map(drop))
+    })?;
+    Ok(Reply::OK)
+}
+
+/// Visits the names with a prefix, in listings of `limit` keys: those of one step if the command can work in steps, and otherwise all.
+fn walk(
+    db: &mut Db<'_>,
+    prefix: &[u8],
+    limit: usize,
+    mut visit: impl FnMut(&mut Db<'_>, Vec<Bytes>) -> Result<()>,
+) -> Result<()> {
+    let mut after = db.resumed_after();
+    loop {
+        let listing = db.names(prefix, after.as_deref(), limit)?;
+        visit(db, listing.keys)?;
+        let Some(name) = listing.resume_after else { return Ok(()) };
+        if db.can_work_in_steps() {
+            db.continue_after(name);
+            return Ok(());
+        }
+        after = Some(name);
+    }
+}
+
+fn prefix_of(db: &mut Db<'_>, pattern: &[u8]) -> Result<Vec<u8>> {
+    db.spend(pattern.len() as u64).map(|()| glob::literal_prefix(pattern))
+}
+
+/// Lets the disk read all keys at once, instead of one key in each attempt.
+fn prefetch(db: &mut Db<'_>, names: &[Bytes]) {
+    for name in names {
+        db.prefetch(name);
+    }
+}

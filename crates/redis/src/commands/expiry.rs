@@ -1,0 +1,140 @@
+//! Times to live.
+
+use bytes::Bytes;
+use ringfort_types::ShardTime;
+
+use super::lowered;
+use crate::command::Command;
+use crate::db::{Db, Entry};
+use crate::error::{Error, Result, shown};
+use crate::number::integer;
+use crate::reply::Reply;
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::write("expire", -3, |db, it| expire(db, it, Unit::Seconds, "expire")),
+    Command::write("expireat", -3, |db, it| expire(db, it, Unit::UnixSeconds, "expireat")),
+    Command::read("expiretime", 2, |db, it| ttl(db, &it[0], Unit::UnixSeconds)),
+    Command::write("persist", 2, persist),
+    Command::write("pexpire", -3, |db, it| expire(db, it, Unit::Millis, "pexpire")),
+    Command::write("pexpireat", -3, |db, it| expire(db, it, Unit::UnixMillis, "pexpireat")),
+    Command::read("pexpiretime", 2, |db, it| ttl(db, &it[0], Unit::UnixMillis)),
+    Command::read("pttl", 2, |db, it| ttl(db, &it[0], Unit::Millis)),
+    Command::read("ttl", 2, |db, it| ttl(db, &it[0], Unit::Seconds)),
+];
+
+/// How a command counts time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Unit {
+    Seconds,
+    Millis,
+    UnixSeconds,
+    UnixMillis,
+}
+
+/// When a key expires. Earlier times are smaller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Expiry {
+    Passed,
+    At(ShardTime),
+    Never,
+}
+
+impl Unit {
+    /// The unit of an option of `SET` or `GETEX`, in lower case.
+    pub(super) fn of_option(option: &[u8]) -> Option<Self> {
+        match option {
+            b"ex" => Some(Self::Seconds),
+            b"px" => Some(Self::Millis),
+            b"exat" => Some(Self::UnixSeconds),
+            b"pxat" => Some(Self::UnixMillis),
+            _ => None,
+        }
+    }
+
+    /// Parses a time that has to be positive.
+    pub(super) fn parse_positive(self, db: &Db<'_>, text: &[u8], command: &str) -> Result<Expiry> {
+        let time = Some(integer(text)?).filter(|time| *time > 0);
+        time.and_then(|time| self.expiry(db, time)).ok_or_else(|| invalid_time(command))
+    }
+
+    /// `None`: the time overflows.
+    fn expiry(self, db: &Db<'_>, time: i64) -> Option<Expiry> {
+        let (now, ms) =
+            (i64::try_from(db.unix_ms()).ok()?, time.checked_mul(self.millis().into())?);
+        let unix_ms = if self.is_absolute() { ms } else { ms.checked_add(now)? };
+        Some(match u64::try_from(unix_ms.saturating_sub(now)) {
+            Ok(0) | Err(_) => Expiry::Passed,
+            Ok(ttl_ms) => Expiry::At(db.deadline(ttl_ms)),
+        })
+    }
+
+    fn millis(self) -> u32 {
+        if matches!(self, Self::Seconds | Self::UnixSeconds) { 1000 } else { 1 }
+    }
+
+    fn is_absolute(self) -> bool {
+        matches!(self, Self::UnixSeconds | Self::UnixMillis)
+    }
+}
+
+impl Expiry {
+    pub(super) fn of(entry: &Entry) -> Self {
+        entry.due.map_or(Self::Never, Self::At)
+    }
+
+    /// Sets a key with this expiry, or removes the key if the time has passed.
+    pub(super) fn put(self, db: &mut Db<'_>, name: &[u8], entry: Entry) -> Result<()> {
+        match self {
+            Self::Passed => db.remove(name).map(drop),
+            Self::At(due) => db.put(name, Entry { due: Some(due), ..entry }),
+            Self::Never => db.put(name, Entry { due: None, ..entry }),
+        }
+    }
+}
+
+fn expire(db: &mut Db<'_>, arguments: &[Bytes], unit: Unit, command: &str) -> Result<Reply> {
+    let [mut nx, mut xx, mut gt, mut lt] = [false; 4];
+    for option in &arguments[2..] {
+        match &lowered(option)[..] {
+            b"nx" => nx = true,
+            b"xx" => xx = true,
+            b"gt" => gt = true,
+            b"lt" => lt = true,
+            _ => return Err(format!("ERR Unsupported option {}", shown(option)).into()),
+        }
+    }
+    if nx && (xx || gt || lt) {
+        return Err(Error::of(
+            "ERR NX and XX, GT or LT options at the same time are not compatible",
+        ));
+    }
+    if gt && lt {
+        return Err(Error::of("ERR GT and LT options at the same time are not compatible"));
+    }
+    let new = unit.expiry(db, integer(&arguments[1])?).ok_or_else(|| invalid_time(command))?;
+    let Some(entry) = db.get(&arguments[0])? else { return Ok(Reply::Integer(0)) };
+    let (old, expires) = (Expiry::of(&entry), entry.due.is_some());
+    if nx && expires || xx && !expires || gt && new <= old || lt && new >= old {
+        return Ok(Reply::Integer(0));
+    }
+    new.put(db, &arguments[0], entry).map(|()| Reply::Integer(1))
+}
+
+fn persist(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    match db.get(&arguments[0])?.filter(|entry| entry.due.is_some()) {
+        Some(entry) => Expiry::Never.put(db, &arguments[0], entry).map(|()| Reply::Integer(1)),
+        None => Ok(Reply::Integer(0)),
+    }
+}
+
+fn ttl(db: &mut Db<'_>, name: &[u8], unit: Unit) -> Result<Reply> {
+    let Some(entry) = db.get(name)? else { return Ok(Reply::Integer(-2)) };
+    let Some(due) = entry.due else { return Ok(Reply::Integer(-1)) };
+    let ms = db.ttl_ms(due).saturating_add(if unit.is_absolute() { db.unix_ms() } else { 0 });
+    let millis = u64::from(unit.millis());
+    Ok(Reply::count(ms.saturating_add(millis / 2) / millis))
+}
+
+fn invalid_time(command: &str) -> Error {
+    format!("ERR invalid expire time in '{command}' command").into()
+}

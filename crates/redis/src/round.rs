@@ -65,6 +65,11 @@ impl Round {
         self.work
     }
 
+    /// Counts time that the store has taken.
+    pub fn add_work(&mut self, work: Duration) {
+        self.work += work;
+    }
+
     /// The size and the number of the effects.
     #[must_use]
     pub fn size(&self) -> (usize, usize) {
@@ -94,7 +99,7 @@ impl Round {
                     db.buffer.undo_program();
                     replies.truncate(start);
                     match error {
-                        Error::Obstacle(obstacle) if obstacle != Obstacle::Disk => {
+                        Error::Obstacle(obstacle) if obstacle != Obstacle::Disk || position > 0 => {
                             if obstacle == Obstacle::Fetch {
                                 prefetch(&mut db, &request.programs[position..]);
                             }

@@ -32,9 +32,10 @@ impl Removals {
         }
     }
 
-    /// Whether a key may have been removed after a revision.
-    pub(crate) fn has_since(&self, key: &[u8], revision: Version) -> bool {
-        revision < self.since || self.slots.get(self.slot(key)).is_some_and(|at| *at > revision)
+    /// Whether a key may have been removed after a revision. A removal beyond the `current` revision was rolled back.
+    pub(crate) fn has_since(&self, key: &[u8], revision: Version, current: Version) -> bool {
+        revision < self.since
+            || self.slots.get(self.slot(key)).is_some_and(|at| current.min(*at) > revision)
     }
 
     fn slot(&self, key: &[u8]) -> usize {

@@ -126,7 +126,7 @@ impl Intake<'_> {
     }
 
     fn exec(&mut self, command: &'static Command, words: Vec<Bytes>) -> Taken {
-        if self.transaction.calls().iter().any(awaits_host) {
+        if self.transaction.call_for_host().is_some() {
             return Taken::Exclusive(command, words);
         }
         match self.transaction.exec() {
@@ -146,12 +146,6 @@ impl Intake<'_> {
         self.pipeline.reply(command, |out| reply.encode(self.client.protocol, out));
         Taken::Done
     }
-}
-
-/// Whether a call of a block still needs its reply from the host.
-pub(super) fn awaits_host(call: &Call) -> bool {
-    let is_of_host = |command: &Command| matches!(command.runner, Runner::Host);
-    call.reply.is_none() && command::find(&call.arguments[0]).is_some_and(is_of_host)
 }
 
 /// Parses the argument of `SELECT`.

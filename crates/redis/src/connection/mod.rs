@@ -30,7 +30,7 @@ use ringfort_types::Monotonic;
 pub use exchange::PATIENCE;
 use exchange::{Exchange, Verdict};
 pub use intake::Client;
-use intake::{Intake, Taken, awaits_host};
+use intake::{Intake, Taken};
 pub use pipeline::Finished;
 use pipeline::Pipeline;
 use progress::{Blocking, Steps};
@@ -261,11 +261,10 @@ impl Connection {
         let protocol = self.client.protocol;
         if let Some((command, _)) = self.exclusive.take_if(|(command, _)| command.name != "exec") {
             self.pipeline.reply(Some(command), |out| reply.encode(protocol, out));
-        } else if let Some(call) = self.transaction.calls().iter_mut().find(|it| awaits_host(it)) {
+        } else {
             let mut encoded = Vec::new();
             reply.encode(protocol, &mut encoded);
-            call.reply = Some(encoded.into());
-            self.transaction.count_reply(reply.bytes(), self.limits.request_bytes_max);
+            self.transaction.handle_reply(encoded.into(), self.limits.request_bytes_max);
         }
     }
 
@@ -320,7 +319,7 @@ impl Connection {
         let (command, mut words) = self.exclusive.clone()?;
         let reply = match command.name {
             "exec" => {
-                if let Some(call) = self.transaction.calls().iter().find(|it| awaits_host(it)) {
+                if let Some(call) = self.transaction.call_for_host() {
                     let command = crate::command::find(&call.arguments[0])?;
                     return Some(Action::Run(command, call.arguments.clone()));
                 }

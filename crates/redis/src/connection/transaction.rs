@@ -1,17 +1,19 @@
 //! The state of `MULTI` and `WATCH`. It stays in the connection until `EXEC` makes one program of it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use ringfort_request::redis::{Call, Program, Watched};
 
-use crate::command::Command;
+use crate::command::{Command, Runner};
 use crate::error::{Error, Result};
 
 /// The commands since `MULTI`.
 #[derive(Debug, Default)]
 struct Block {
     calls: Vec<Call>,
+    /// The positions of the calls that still need their replies from the host.
+    for_host: VecDeque<usize>,
     /// The flags that any of the commands has.
     flags: u8,
     bytes: usize,
@@ -65,24 +67,31 @@ impl Transaction {
         if let Some(block) = self.block.as_mut().filter(|block| !block.has_failed) {
             block.flags |= command.flags();
             block.bytes += bytes;
+            if matches!(command.runner, Runner::Host) {
+                block.for_host.push_back(block.calls.len());
+            }
             block.calls.push(call);
         }
         Ok(())
     }
 
-    /// Counts the reply that the host has added to a call. A block that outgrows the limit fails.
-    pub(super) fn count_reply(&mut self, bytes: usize, bytes_max: usize) {
-        if let Some(block) = &mut self.block {
-            block.bytes += bytes;
+    /// The next call of the open block that needs its reply from the host.
+    pub(super) fn call_for_host(&self) -> Option<&Call> {
+        let block = self.block.as_ref()?;
+        block.calls.get(*block.for_host.front()?)
+    }
+
+    /// Adds the host's reply to [that call](Self::call_for_host). A block that outgrows the limit fails.
+    pub(super) fn handle_reply(&mut self, reply: Bytes, bytes_max: usize) {
+        if let Some(block) = &mut self.block
+            && let Some(position) = block.for_host.pop_front()
+        {
+            block.bytes += reply.len();
+            block.calls[position].reply = Some(reply);
         }
         if self.bytes() > bytes_max {
             self.fail();
         }
-    }
-
-    /// The calls of the open block.
-    pub(super) fn calls(&mut self) -> &mut [Call] {
-        self.block.as_mut().map_or(&mut [], |block| &mut block.calls)
     }
 
     /// Adds keys that are not watched yet.

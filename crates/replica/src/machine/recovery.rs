@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine};
 use ringfort_raft::Configuration;
+use ringfort_request::redis::Effect;
 use ringfort_request::{
     BETWEEN_CUTS, Change, MirrorAnswer, MirrorShard, NewRole, ShardRole, StoredRecord,
 };
@@ -161,6 +162,12 @@ impl Machine {
             let mut reader =
                 PayloadReader::new(entry.payload.clone(), self.known).map_err(malformed)?;
             while let Some(command) = reader.command().map_err(malformed)? {
+                if let Command::Round(round) = &command {
+                    keys.extend(round.effects.iter().filter_map(|effect| match effect {
+                        Effect::Put { key, .. } => Some(key.clone()),
+                        Effect::Delete { .. } | Effect::Publish { .. } => None,
+                    }));
+                }
                 let Command::Operations(command) = command else { continue };
                 for operation in &command.operations {
                     let Action::Restore(step) = &operation.action else { continue };

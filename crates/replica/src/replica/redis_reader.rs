@@ -173,7 +173,7 @@ impl Store for RedisReader<'_> {
         self.select(key, false)?;
         // An expired key may still be in the store.
         let was_written = self.head()?.is_some_and(|(head, _)| head.version > revision);
-        let was_removed = self.replica.machine.removals.has_since(key, revision);
+        let was_removed = self.replica.machine.removals.has_since(key, revision, self.revision());
         Ok(self.reading.sees_removals && (was_written || was_removed))
     }
 }

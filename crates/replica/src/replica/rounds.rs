@@ -20,7 +20,9 @@ use ringfort_types::{FeatureLevel, Index, Monotonic, NamespaceId, SessionId};
 use super::Replica;
 use crate::command::Round;
 use crate::interface::Ticket;
+use crate::layout;
 use crate::machine::{MachineError, Recalled};
+use crate::session::Session;
 
 /// What the Redis programs of a shard wait for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -117,6 +119,16 @@ impl Replica {
         may_block: bool,
     ) -> Result<Option<Recalled>, MachineError> {
         self.machine.recall(engine, request, may_block)
+    }
+
+    /// Whether a session of Redis connections has an answer in a record of its own.
+    #[must_use]
+    pub fn remembers_large_answer(&self, engine: &dyn StorageEngine, session: SessionId) -> bool {
+        let stored = engine.get(self.group, &layout::redis_session_key(session));
+        // An error is reported when the request is recalled.
+        let stored = stored.ok().flatten();
+        let session = stored.as_deref().and_then(Session::decode);
+        session.is_some_and(|session| session.requests().any(|request| request.inline.is_none()))
     }
 
     /// Queues the effects of a round.

@@ -62,6 +62,8 @@ struct Proposed<W> {
 
 pub(super) struct Rounds<W> {
     queues: BTreeMap<GroupId, Queue<W>>,
+    /// A turn begins with this group, which an earlier turn did not reach.
+    first: GroupId,
     proposed: BTreeMap<u64, Proposed<W>>,
     waits: Waits<W>,
     leader: Leader,
@@ -81,6 +83,7 @@ impl<W> Rounds<W> {
         leader.page_bytes = page_bytes;
         Self {
             queues: BTreeMap::new(),
+            first: GroupId::CATALOG,
             proposed: BTreeMap::new(),
             waits: Waits::default(),
             leader,
@@ -119,7 +122,10 @@ pub(super) fn serve<W>(
         return Some(Err(worker.overloaded(waiting.request.is_write())));
     }
     let may_run = rounds.work < TURN_WORK
-        && rounds.queues.get(&group).is_none_or(|queue| queue.rests_until <= now);
+        && rounds
+            .queues
+            .get(&group)
+            .is_none_or(|queue| queue.rests_until <= now && !queue.owes_round);
     let is_current = !config.guards.has(NodeGuard::RedisReadsAreConfirmed)
         || worker.replicas.get(group).is_ok_and(|open| open.replica.can_read_now(now));
     let mut pause = None;
@@ -127,7 +133,9 @@ pub(super) fn serve<W>(
         let ran = read(worker, now, group, &mut waiting);
         if worker.redis.work >= TURN_WORK {
             let rounds = &mut worker.redis;
-            rounds.queues.entry(group).or_default().rest(now, rounds.work);
+            let queue = rounds.queues.entry(group).or_default();
+            queue.rest(now, rounds.work);
+            queue.owes_round = true;
             rounds.due = true;
         }
         match ran {
@@ -163,11 +171,11 @@ pub(super) fn wait<W>(
 pub(super) fn poll<W>(worker: &mut Worker<W>, now: Monotonic) -> bool {
     (worker.redis.due, worker.redis.work) = (false, Duration::ZERO);
     let mut needs_poll = false;
-    let mut next = worker.redis.queues.keys().next().copied();
-    while let Some(group) = next {
-        next = worker.redis.queues.range(GroupId(group.0 + 1)..).next().map(|(group, _)| *group);
+    let (queues, first) = (&worker.redis.queues, worker.redis.first);
+    let groups = queues.range(first..).chain(queues.range(..first)).map(|(group, _)| *group);
+    for group in Vec::from_iter(groups) {
         if worker.redis.work >= LONG_WORK {
-            worker.redis.due = true;
+            (worker.redis.due, worker.redis.first) = (true, group);
             break;
         }
         if poll_group(worker, now, group) {
@@ -229,8 +237,14 @@ fn poll_group<W>(worker: &mut Worker<W>, now: Monotonic, group: GroupId) -> bool
             queue.handle_locks_ended(replica.locks_ended());
             if queue.rests_until <= now {
                 let before = worker.redis.work;
-                needs_poll |= run_reads(worker, now, group, &mut queue);
-                if worker.redis.work - before < LONG_WORK {
+                // After long reads, the round goes first.
+                if queue.owes_round {
+                    worker.redis.due |= !queue.reads.is_empty();
+                } else {
+                    needs_poll |= run_reads(worker, now, group, &mut queue);
+                }
+                queue.owes_round = worker.redis.work - before >= LONG_WORK;
+                if !queue.owes_round {
                     needs_poll |= run_round(worker, now, group, &mut queue);
                 }
                 queue.rest(now, worker.redis.work - before);
@@ -245,6 +259,9 @@ fn poll_group<W>(worker: &mut Worker<W>, now: Monotonic, group: GroupId) -> bool
         }
     }
     if let Ok(open) = worker.replicas.get_mut(group) {
+        if open.replica.not_primary().is_some() && queue.has_paused() {
+            needs_poll |= open.replica.confirm_leadership(now);
+        }
         let mut wait = queue.wait(now, open.replica.is_settled());
         if !worker.config.guards.has(NodeGuard::RoundsGetTheirTurn) {
             wait = ringfort_replica::RoundWait::default();
@@ -355,8 +372,8 @@ fn run_round<W>(
         }
         return false;
     };
-    worker.redis.due |= requests.is_empty() && !queue.writes.is_empty();
-    queue.has_just_run = !requests.is_empty();
+    queue.has_just_run = !requests.is_empty() || !round.answers.is_empty();
+    worker.redis.due |= !queue.has_just_run && !queue.writes.is_empty();
     if queue.has_just_run {
         propose(worker, now, group, &round, requests);
     }

@@ -73,6 +73,8 @@ pub(super) struct Queue<W> {
     pub(super) rests_until: Monotonic,
     /// Whether the last attempt to run a round has queued one.
     pub(super) has_just_run: bool,
+    /// Whether long reads have taken the place of a round.
+    pub(super) owes_round: bool,
     /// The number of ended locks when requests were last resumed for them.
     locks_ended: u64,
 }
@@ -85,6 +87,7 @@ impl<W> Default for Queue<W> {
             paused: Vec::new(),
             rests_until: Monotonic::default(),
             has_just_run: false,
+            owes_round: false,
             locks_ended: 0,
         }
     }
@@ -142,6 +145,10 @@ impl<W> Queue<W> {
             for_writes: !self.writes.is_empty() && !is_settled && self.rests_until <= now,
             for_locks: waiting.any(|waiting| waiting.has_met_lock),
         }
+    }
+
+    pub(super) fn has_paused(&self) -> bool {
+        !self.paused.is_empty()
     }
 
     pub(super) fn is_idle(&self, now: Monotonic) -> bool {

@@ -1,6 +1,6 @@
 //! Decides whether the nodes of a shard have room for the effects of a Redis program.
 //!
-//! On a full node, a program that lets the data grow fails with `OOM`, and the other programs of its round proceed. A program whose first
+//! On a full node, a program that needs space fails with `OOM`, and the other programs of its round proceed. A program whose first
 //! write removes or moves something may grow a little, so that workers can still empty a queue. While room is about to be made, or a
 //! node is only silent, the program waits instead.
 
@@ -9,10 +9,10 @@ use ringfort_raft::Configuration;
 use ringfort_redis::{Admission, Growth};
 use ringfort_replica::Replica;
 use ringfort_request::Code;
-use ringfort_types::{GroupId, Monotonic, NodeNumber};
+use ringfort_types::{FeatureLevel, GroupId, Monotonic, NodeNumber};
 
 use super::queue::{Pause, Waiting};
-use crate::worker::admission::{DiskAdmission, growth};
+use crate::worker::admission::{DiskAdmission, Full, growth};
 use crate::worker::compactions::backlog_refusal;
 use crate::worker::{Worker, WorkerConfig};
 
@@ -76,13 +76,20 @@ impl<'a> Room<'a> {
     /// `lacks_room` explains why an earlier run of the program found no room, if that will not change by itself.
     pub(super) fn admit(&mut self, program: Growth, lacks_room: Option<&str>) -> Admission {
         let growth = self.growth_of((program.bytes, program.effects));
-        let Some(shard) = self.shard.as_mut().filter(|_| program.net_bytes > 0) else {
-            return Admission::Admit;
-        };
+        let Some(shard) = &mut self.shard else { return Admission::Admit };
         let Shard { disk, node, group, configuration, .. } = *shard;
-        let is_full = disk.full_for(node, group, || Some(configuration), growth).is_some();
-        if !is_full && !shard.has_backlog && !disk.awaits_segment(group, growth) {
+        let full = disk.full_for(node, group, || Some(configuration), growth);
+        let is_disk_ready = !shard.has_backlog && !disk.awaits_segment(group, growth);
+        if full.is_none() && is_disk_ready {
             shard.exemptions.0 = 0;
+            return Admission::Admit;
+        }
+        // An overwrite frees its memory at once, but not its space on a disk.
+        if matches!(full, Some(Full::Memory(_)))
+            && program.net_bytes == 0
+            && is_disk_ready
+            && disk.can_overwrite(node, group, configuration, growth, FeatureLevel::REDIS)
+        {
             return Admission::Admit;
         }
         let exempt_bytes = shard.exemptions.0 + program.net_bytes as u64;

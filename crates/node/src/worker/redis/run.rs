@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use bytes::Bytes;
 use prost::Message;
 use ringfort_engine::StorageEngine;
 use ringfort_redis::{Leader, Moment};
@@ -21,6 +22,7 @@ use crate::worker::WorkerConfig;
 const FETCHES_MAX: u32 = 8;
 /// The most reads of one request that wait for the disk. They take about as long as a program may.
 const BLOCKING_READS_MAX: u32 = 1000;
+const BLOCKING_READ_TIME: Duration = Duration::from_micros(200);
 
 /// The result of running a request.
 pub(super) enum Ran {
@@ -79,16 +81,18 @@ impl<'a> Runner<'a> {
         self.programs.work()
     }
 
-    /// The size and the number of the effects.
+    /// The size of the effects and the remembered answers, and the number of the effects.
     pub(super) fn size(&self) -> (usize, usize) {
-        self.programs.size()
+        let (bytes, effects) = self.programs.size();
+        let answers = self.round.answers.iter().map(|remembered| remembered.answer.len());
+        (bytes + answers.sum::<usize>(), effects)
     }
 
     pub(super) fn run<W>(&mut self, waiting: &mut Waiting<W>, room: &mut Room<'_>) -> Ran {
         waiting.ran = Some(self.now);
         let (request, may_block) = (&*waiting.request, waiting.progress.1 >= FETCHES_MAX);
         let (work, begun) = (self.work(), self.engine.reads_begun());
-        let ran = self.recall(request, may_block).or_else(|| self.check(request));
+        let ran = self.recall(request, may_block).or_else(|| self.check(request, waiting.since));
         let ran = ran.unwrap_or_else(|| {
             self.execute(request, may_block, room, waiting.lacks_room.as_deref())
         });
@@ -137,12 +141,14 @@ impl<'a> Runner<'a> {
     }
 
     /// Why the shard does not run the request now, if there is a reason.
-    fn check(&self, request: &RedisRequest) -> Option<Ran> {
+    fn check(&mut self, request: &RedisRequest, since: Monotonic) -> Option<Ran> {
         let refusal = match self.replica.not_primary() {
             // A mirror's collections are inconsistent while it applies a cut, so it refuses reads too.
-            Some(shard) if !self.is_round || self.replica.can_read_now(self.now) => shard.refusal(),
-            // A former leader cannot know that the cluster is still no primary.
-            Some(_) => Refusal::of(Cause::NoLeader),
+            Some(shard) if !self.is_round || self.replica.is_current(self.now, since) => {
+                shard.refusal()
+            }
+            // A former leader cannot know that the cluster is still no primary, so the leadership is confirmed first.
+            Some(_) => return Some(Ran::Paused(Pause::Tick)),
             None if self.replica.is_database_restoring(request.database) => {
                 Refusal::of(Cause::Restoring)
             }
@@ -151,11 +157,23 @@ impl<'a> Runner<'a> {
                 && !request.programs.is_empty()
                 && !self.replica.can_remember_round(self.config.retry_bytes_max) =>
             {
+                self.release(request);
                 return Some(Ran::Paused(Pause::Tick));
             }
             None => return None,
         };
         Some(Ran::Refused(refusal.with_outcome(Outcome::NotApplied)))
+    }
+
+    /// Frees the previous answer of a session whose next request waits for memory. That answer has arrived, and no request uses the
+    /// number between two requests.
+    fn release(&mut self, request: &RedisRequest) {
+        let session = SessionId(request.session);
+        if self.replica.remembers_large_answer(self.engine, session) {
+            self.sessions.insert(request.session);
+            let (sequence, answer) = (request.sequence - 1, Bytes::new());
+            self.round.answers.push(RememberedAnswer { session, sequence, answer });
+        }
     }
 
     fn execute(
@@ -175,6 +193,8 @@ impl<'a> Runner<'a> {
         let mut store = RedisReader::new((self.replica, self.engine), self.now, reading);
         let admit = &mut |growth| room.admit(growth, lacks_room);
         let result = self.programs.run((&mut store, self.leader), request, admit);
+        let blocked = store.reading.blocking_reads.map_or(0, |left| BLOCKING_READS_MAX - left);
+        self.programs.add_work(BLOCKING_READ_TIME * blocked);
         self.failure = store.failure;
         let answer = match result {
             Ok(answer) => answer,

@@ -61,6 +61,8 @@ pub enum OperationKind {
     Append,
     /// Any other request for a stream, unless it waits.
     Stream,
+    /// The pipelined commands of a Redis connection, on their way to the leader.
+    Redis,
     /// A read or a claim that may wait for a message.
     Wait,
     /// Cluster routes, health, metrics, documents, and whatever has no route.
@@ -69,7 +71,7 @@ pub enum OperationKind {
 
 impl OperationKind {
     /// Every kind, in the order of their numbers.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::Get,
         Self::Put,
         Self::Delete,
@@ -84,6 +86,7 @@ impl OperationKind {
         Self::Publish,
         Self::Append,
         Self::Stream,
+        Self::Redis,
         Self::Wait,
         Self::Other,
     ];
@@ -106,6 +109,7 @@ impl OperationKind {
             Self::Publish => "publish",
             Self::Append => "append",
             Self::Stream => "stream",
+            Self::Redis => "redis",
             Self::Wait => "wait",
             Self::Other => "other",
         }

@@ -14,6 +14,7 @@ mod http;
 mod notes;
 mod reader;
 mod recording;
+mod redis_recording;
 mod report;
 mod resources;
 mod rules;
@@ -35,6 +36,7 @@ pub use http::request::parse_txn_file;
 pub use http::{
     BuildInfo, ConnectionError, Hosts, HttpApi, HttpOptions, OPENAPI, ROUTES, RouteInfo, Surface,
 };
+pub use redis_recording::{RedisDetails, RedisRecorder};
 pub use report::{
     ClusterReport, ClusterSettingsView, ConditionView, NodeView, ProblemView, RecoveryView,
     ReplicaView, ShardView, TablesView, TaskView, UpgradeView, ZoneView,

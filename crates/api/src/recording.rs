@@ -51,7 +51,7 @@ impl<B: Serving> Recording<'_, B> {
     #[inline]
     fn end(&self, ending: Ending) {
         let (notes, elapsed) = (self.notes, ending.at.since(self.arrived));
-        let is_logged = tracing::enabled!(target: TARGET, tracing::Level::DEBUG);
+        let is_logged = is_logged();
         // A request that waits on purpose is not slow.
         let has_keys =
             !matches!(self.progress.kind.get(), OperationKind::Other | OperationKind::Wait);
@@ -176,7 +176,12 @@ impl<B: Serving> Drop for Recording<'_, B> {
     }
 }
 
-fn log(record: &RequestRecord) {
+/// Whether the log has a line for each request.
+pub(crate) fn is_logged() -> bool {
+    tracing::enabled!(target: TARGET, tracing::Level::DEBUG)
+}
+
+pub(crate) fn log(record: &RequestRecord) {
     tracing::debug!(
         target: TARGET,
         event = "request",
@@ -197,6 +202,6 @@ fn log(record: &RequestRecord) {
     );
 }
 
-fn micros(time: Duration) -> u64 {
+pub(crate) fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }

@@ -168,7 +168,7 @@ impl Drop for Counted<'_> {
 const UNSENT_BYTES_MAX: u32 = 32 << 10;
 
 /// Prepares a client's socket. If the client is gone, the first read fails.
-fn prepare(stream: &TcpStream) {
+pub fn prepare(stream: &TcpStream) {
     // Answers are written whole: waiting for more only delays them.
     drop(stream.set_nodelay(true));
     // The kernel would otherwise take megabytes for a client that does not read, and charge them to this process's container.

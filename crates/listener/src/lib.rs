@@ -17,7 +17,7 @@ pub mod connections;
 pub mod handshake;
 pub mod limits;
 pub mod listeners;
-mod log_throttle;
+pub mod log_throttle;
 pub mod metrics;
 pub mod options;
 pub mod panics;

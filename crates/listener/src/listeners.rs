@@ -122,7 +122,8 @@ impl ClientListeners {
         there.map(open).collect()
     }
 
-    fn acceptor(&self, surface: Surface, slots: ConnectionSlots) -> Option<Acceptor> {
+    /// The TLS of a listener for one more thread. `None`: plain text.
+    pub fn acceptor(&self, surface: Surface, slots: ConnectionSlots) -> Option<Acceptor> {
         let covers_health = self.options.tls.as_ref()?.covers_health;
         let certificates = match surface {
             Surface::Client => ClientCertificates::Requested,

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 const INTERVAL: Duration = Duration::from_secs(30);
 
 /// Limits how often an event is logged. Threads share it as a static.
-pub(crate) struct LogThrottle {
+pub struct LogThrottle {
     state: Mutex<State>,
 }
 
@@ -16,13 +16,19 @@ struct State {
     suppressed: u64,
 }
 
+impl Default for LogThrottle {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl LogThrottle {
-    pub(crate) const fn new() -> Self {
+    pub const fn new() -> Self {
         Self { state: Mutex::new(State { last: None, suppressed: 0 }) }
     }
 
     /// Returns the number of events that were not logged since the last line, if a line is due.
-    pub(crate) fn due(&self, now: Instant) -> Option<u64> {
+    pub fn due(&self, now: Instant) -> Option<u64> {
         // Changed by single assignments: valid even after a panic.
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if state.last.is_some_and(|last| now.saturating_duration_since(last) < INTERVAL) {

@@ -107,6 +107,7 @@ fn of_database(record: &RequestRecord) -> Vec<KeyValue> {
 
 fn attributes(request: &TracedRequest) -> Vec<KeyValue> {
     let (record, is_grpc) = (&request.record, request.record.protocol == "grpc");
+    let is_http = !is_grpc && record.protocol != "redis";
     let error = record.failure.as_ref().map(|_| record.code.as_deref().unwrap_or("cancelled"));
     let key = record.name.bytes().map(|key| {
         String::from_utf8(key).unwrap_or_else(|not| not.as_bytes().escape_ascii().to_string())
@@ -116,8 +117,8 @@ fn attributes(request: &TracedRequest) -> Vec<KeyValue> {
         ("error.type", error),
         ("rpc.system.name", is_grpc.then_some("grpc")),
         ("rpc.method", is_grpc.then(|| request.route.trim_start_matches('/'))),
-        ("http.request.method", (!is_grpc).then(|| request.method.as_str())),
-        ("http.route", (!is_grpc).then_some(request.route)),
+        ("http.request.method", is_http.then(|| request.method.as_str())),
+        ("http.route", is_http.then_some(request.route)),
         ("client.address", record.client.as_deref()),
         ("user.name", record.user.as_deref()),
         ("ringfort.request_id", Some(&*record.request_id)),
@@ -130,7 +131,7 @@ fn attributes(request: &TracedRequest) -> Vec<KeyValue> {
         texts.into_iter().filter_map(|(name, text)| Some(KeyValue::new(name, text?.to_owned()))),
     );
     attributes.extend(
-        (!is_grpc).then(|| KeyValue::new("http.response.status_code", i64::from(record.status))),
+        is_http.then(|| KeyValue::new("http.response.status_code", i64::from(record.status))),
     );
     attributes
 }

@@ -236,6 +236,9 @@ pub(crate) struct DevArguments {
     /// The storage engine: memory, or lsm for more data than fits into memory
     #[arg(long, default_value = "memory", value_name = "ENGINE")]
     pub(crate) engine: String,
+    /// Serve the Redis protocol: the first node at this port [default: 6379], and the others at the following ports
+    #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "6379", value_parser = clap::value_parser!(u16).range(1..=65_000))]
+    pub(crate) redis: Option<u16>,
     /// Start no router
     #[arg(long)]
     pub(crate) no_router: bool,

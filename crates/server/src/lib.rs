@@ -28,6 +28,7 @@
 //! | `directory` | the data directory and its small files |
 //! | `storage` | disk, memory, engines, the log thread and the background thread |
 //! | `worker` | a worker's thread, and the backend of the API |
+//! | `redis` | the listener of the Redis protocol |
 //! | `cluster` | formation, changes, upgrades, and the recovery from a lost majority |
 //! | `peers` | connections between nodes |
 //! | `accounts` | the copy of users and roles |
@@ -45,6 +46,7 @@ mod mirror;
 mod options;
 mod peers;
 mod phase;
+mod redis;
 mod server;
 mod settings;
 mod start;

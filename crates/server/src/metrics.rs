@@ -14,6 +14,7 @@ mod node;
 mod peers;
 pub(crate) mod queues;
 mod raft;
+pub(crate) mod redis;
 mod stages;
 mod starting;
 mod streams;

@@ -132,6 +132,8 @@ pub struct ListenOptions {
     pub peer: SocketAddr,
     /// Health and metrics without credentials; `None`: off.
     pub health: Option<SocketAddr>,
+    /// The Redis protocol; `None`: off.
+    pub redis: Option<SocketAddr>,
     /// The address that clients dial, if it is not `client`.
     pub advertise_client: Option<String>,
     /// The address that other nodes dial, if it is not `peer`.
@@ -145,6 +147,7 @@ impl Default for ListenOptions {
             client: loopback(7400),
             peer: loopback(7401),
             health: None,
+            redis: None,
             advertise_client: None,
             advertise_peer: None,
         }

@@ -148,6 +148,9 @@ impl Server {
         note_created_groups(&mut disk, &mut membership.identity)?;
         await_serving(&phase, &workers_done, workers.len())?;
         tracing::info!(address = %listeners.clients.address(), "serving clients");
+        if let Some(redis) = &listeners.redis {
+            tracing::info!(address = %redis.address, "serving Redis clients");
+        }
         // The listeners are dropped here: the threads alone hold the sockets, which close when the last of them stops accepting.
         Ok(Self {
             startup_responder,

@@ -24,9 +24,9 @@ pub struct RequestRecord {
     /// The number of operations of a batch or a transaction.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub batch_size: Option<u16>,
-    /// `http` or `grpc`.
+    /// `http`, `grpc` or `redis`.
     pub protocol: String,
-    /// The HTTP status, also for gRPC. 499: the client left before the answer.
+    /// The HTTP status, also for gRPC and Redis. 499: the client left before the answer.
     pub status: u16,
     /// The code of its refusal, or that of the first failed operation of a batch.
     #[serde(skip_serializing_if = "Option::is_none")]

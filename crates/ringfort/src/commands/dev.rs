@@ -34,11 +34,12 @@ const ASK_EVERY: Duration = Duration::from_millis(20);
 const REPLICAS: u16 = 3;
 
 /// Settings that differ for each node, and what to use instead.
-const OWN: [(&str, &str); 7] = [
+const OWN: [(&str, &str); 8] = [
     ("node.id", "each node has its own, n0 and so on"),
     ("node.data_dir", "each node has its own, use --data-dir"),
     ("listen.client", "each node has its own, use --base-port"),
     ("listen.peer", "each node has its own, use --base-port"),
+    ("listen.redis", "each node has its own, use --redis"),
     ("cluster.seeds", "the nodes know each other, use --nodes"),
     ("cluster.bootstrap_expect", "every node is a founder, use --nodes"),
     ("cluster.replace", "every node is a founder, and none joins"),
@@ -57,8 +58,9 @@ pub(crate) fn run(arguments: &DevArguments) -> Result<Exit, Failure> {
     let nodes = nodes(arguments, data.path());
     check_count(data.path(), &nodes)?;
     for node in &nodes {
-        check_port(node.client_port)?;
-        check_port(node.peer_port)?;
+        check_port(node.client_port, "--base-port")?;
+        check_port(node.peer_port, "--base-port")?;
+        node.redis_port.map_or(Ok(()), |port| check_port(port, "port for --redis"))?;
     }
     let exit = super::runtime()?.block_on(run_nodes(&nodes, !arguments.no_router, data.restart()));
     data.remove()?;
@@ -131,15 +133,22 @@ fn nodes(arguments: &DevArguments, data_dir: &Path) -> Vec<NodeOptions> {
     let peer_port = |position| client_port(position) + 1;
     let seeds: Vec<_> =
         (0..count).map(|position| node_process::peer(peer_port(position))).collect();
+    let redis_port = |position: u16| Some(arguments.redis? + position);
+    let redis = |position| Some(format!("listen.redis=127.0.0.1:{}", redis_port(position)?));
     let node = |position: u16| NodeOptions {
         id: format!("n{position}"),
         client_port: client_port(position),
         peer_port: peer_port(position),
+        redis_port: redis_port(position),
         seeds: seeds.clone(),
         data_dir: data_dir.join(format!("n{position}")),
         engine: arguments.engine.clone(),
         replication_factor: count.min(REPLICAS),
-        settings: zone(position).into_iter().chain(arguments.settings.set.clone()).collect(),
+        settings: zone(position)
+            .into_iter()
+            .chain(redis(position))
+            .chain(arguments.settings.set.clone())
+            .collect(),
     };
     (0..count).map(node).collect()
 }
@@ -176,13 +185,13 @@ fn cluster_size(data_dir: &Path) -> Option<usize> {
 }
 
 /// Fails if a port is in use: another program there would answer the readiness check.
-fn check_port(port: u16) -> Result<(), Failure> {
+fn check_port(port: u16, option: &str) -> Result<(), Failure> {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let bind = || TcpListener::bind(address).map(drop);
     bind().or_else(|in_use| dev_router::claim(port).map_or(Err(in_use), |()| bind())).map_err(
         |error| {
             Failure::not_done(format_args!(
-                "{address} cannot be listened on: {error}; choose another --base-port"
+                "{address} cannot be listened on: {error}; choose another {option}"
             ))
         },
     )
@@ -257,7 +266,9 @@ async fn start_and_supervise(
 ) -> Result<Exit, Failure> {
     for node in nodes {
         let (id, port, data_dir) = (&node.id, node.client_port, node.data_dir.display());
-        say(&format!("node {id}: http://127.0.0.1:{port}, data in {data_dir}"));
+        let redis = node.redis_port.map(|port| format!(", redis://127.0.0.1:{port}"));
+        let redis = redis.unwrap_or_default();
+        say(&format!("node {id}: http://127.0.0.1:{port}{redis}, data in {data_dir}"));
         running.spawn(node_process::supervise(id.clone(), node.spawn()?, stopped.clone()));
     }
     supervise_nodes(nodes, running, start_router, restart).await

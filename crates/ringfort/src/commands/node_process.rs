@@ -23,6 +23,7 @@ pub(super) struct NodeOptions {
     pub(super) id: String,
     pub(super) client_port: u16,
     pub(super) peer_port: u16,
+    pub(super) redis_port: Option<u16>,
     /// Where the peer listeners of all nodes are, its own among them.
     pub(super) seeds: Vec<String>,
     pub(super) data_dir: PathBuf,

@@ -112,6 +112,21 @@ static RULES: &[Rule] = &[
         what: |s| taken(s.listen.health?, s.listen.peer, "listen.peer"),
     },
     Rule {
+        key: "listen.redis",
+        with: &["listen.client"],
+        what: |s| taken(s.listen.redis?, s.listen.client, "listen.client"),
+    },
+    Rule {
+        key: "listen.redis",
+        with: &["listen.peer"],
+        what: |s| taken(s.listen.redis?, s.listen.peer, "listen.peer"),
+    },
+    Rule {
+        key: "listen.redis",
+        with: &["listen.health"],
+        what: |s| taken(s.listen.redis?, s.listen.health?, "listen.health"),
+    },
+    Rule {
         key: "cluster.bootstrap_expect",
         with: &["cluster.seeds"],
         what: |s| unfit_expectation(s.cluster.expected(), &s.cluster.seeds),

@@ -1,8 +1,9 @@
 //! Which settings belong to a node, and which to a router.
 
 /// A router accepts these, so that the sections that it shares with a node can be copied. They have no effect on it.
-const OF_NODES_ONLY: [&str; 8] = [
+const OF_NODES_ONLY: [&str; 9] = [
     "listen.peer",
+    "listen.redis",
     "listen.advertise_peer",
     "server.stream_names_in_metrics",
     "limits.idempotency_bytes",

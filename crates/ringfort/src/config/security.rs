@@ -1,5 +1,6 @@
 //! What the settings for TLS and for the authentication of clients must agree on.
 
+use std::net::SocketAddr;
 use std::path::Path;
 
 use ringfort_auth::JwksSource;
@@ -25,7 +26,18 @@ pub(super) static RULES: &[Rule] = &[
             "security.root_password_file",
             "node.data_dir",
         ],
-        what: exposed,
+        what: |s| exposed(s, s.listen.client),
+    },
+    Rule {
+        key: "listen.redis",
+        with: &[
+            "security.insecure",
+            "security.client_cert",
+            "security.client_key",
+            "security.root_password_file",
+            "node.data_dir",
+        ],
+        what: |s| exposed(s, s.listen.redis?),
     },
     Rule {
         key: "listen.client",
@@ -132,11 +144,11 @@ fn unfit_password_file(settings: &Settings) -> Option<String> {
     Some(if path.exists() { why } else { why + advice })
 }
 
-fn exposed(settings: &Settings) -> Option<String> {
+fn exposed(settings: &Settings, address: SocketAddr) -> Option<String> {
     const AUTH: &str = "authentication (set security.root_password_file, or first run `ringfort auth enable` on loopback)";
     let has_auth = settings.auth.root_password_file.is_some()
         || settings.node.data_dir.join(AUTH_MARKER).exists();
-    unprotected(settings, has_auth, AUTH)
+    unprotected(settings, address, has_auth, AUTH)
 }
 
 /// Whether the cluster has authentication on is checked while the router runs.
@@ -144,12 +156,17 @@ fn exposed_router(settings: &Settings) -> Option<String> {
     const AUTH: &str = "authentication (set security.peer_ca, peer_cert and peer_key, and use https:// in router.nodes)";
     let has_auth =
         settings.security.peer_cert.is_some() && settings.router.nodes.iter().all(Endpoint::is_tls);
-    unprotected(settings, has_auth, AUTH)
+    unprotected(settings, settings.listen.client, has_auth, AUTH)
 }
 
-fn unprotected(settings: &Settings, has_auth: bool, auth: &str) -> Option<String> {
+fn unprotected(
+    settings: &Settings,
+    address: SocketAddr,
+    has_auth: bool,
+    auth: &str,
+) -> Option<String> {
     const TLS: &str = "TLS (set security.client_cert and client_key)";
-    if !settings.must_protect_clients() {
+    if !settings.must_protect(address) {
         return None;
     }
     let missing = match (settings.security.client_cert.is_some(), has_auth) {
@@ -159,8 +176,7 @@ fn unprotected(settings: &Settings, has_auth: bool, auth: &str) -> Option<String
         (false, false) => format!("{TLS} and {auth}"),
     };
     Some(format!(
-        "{} can be reached from outside this machine, and lacks {missing}; security.insecure = true allows it",
-        settings.listen.client
+        "{address} can be reached from outside this machine, and lacks {missing}; security.insecure = true allows it"
     ))
 }
 

@@ -47,7 +47,13 @@ impl Settings {
 
     /// Whether the listener for clients needs TLS and authentication.
     pub(crate) fn must_protect_clients(&self) -> bool {
-        !self.listen.client.ip().is_loopback() && !self.security.insecure
+        let redis = self.listen.redis.filter(|_| self.role == Role::Node);
+        self.must_protect(self.listen.client) || redis.is_some_and(|redis| self.must_protect(redis))
+    }
+
+    /// Whether a listener for clients needs TLS and authentication.
+    pub(crate) fn must_protect(&self, address: std::net::SocketAddr) -> bool {
+        !address.ip().is_loopback() && !self.security.insecure
     }
 }
 

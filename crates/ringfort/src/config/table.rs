@@ -96,6 +96,14 @@ pub(crate) static SETTINGS: &[Setting] = &[
         show: |s| json!(s.listen.health.map_or("off".into(), |address| address.to_string())),
     },
     Setting {
+        key: "listen.redis",
+        set: set!(listen.redis, |value| match value.string() {
+            Ok(word) if word.eq_ignore_ascii_case("off") => None,
+            _ => Some(value.address()?),
+        }),
+        show: |s| json!(s.listen.redis.map_or("off".into(), |address| address.to_string())),
+    },
+    Setting {
         key: "listen.advertise_client",
         set: set!(listen.advertise_client, |value| Some(value.dialled()?)),
         show: |s| json!(s.listen.advertise_client),

@@ -19,6 +19,7 @@ use super::log::LogFigures;
 use super::peers::PeerMetrics;
 use super::queues::QueueMetrics;
 use super::raft::RaftTotals;
+use super::redis::RedisMetrics;
 use super::stages::StageMetrics;
 use super::{disk, forwards, log, memory, streams, tasks, transactions, watches};
 use crate::storage::disk_space::DiskFigures;
@@ -44,6 +45,7 @@ pub(crate) struct NodeMetrics {
     pub(crate) traces: TraceMetrics,
     pub(crate) coordinators: CoordinatorMetrics,
     pub(crate) queues: QueueMetrics,
+    pub(crate) redis: RedisMetrics,
     pub(crate) workers: Vec<WorkerStats>,
     pub(crate) forwards: Vec<ForwardStats>,
     pub(crate) shards: Vec<ShardSummary>,
@@ -72,6 +74,7 @@ impl Collector for NodeMetrics {
             &mut encoder,
         )?;
         self.queues.encode(&mut encoder)?;
+        self.redis.encode(&self.workers, &mut encoder)?;
         self.encode_shards(&mut encoder)?;
         self.engine.encode(&mut encoder)?;
         let departed = self.workers.iter().map(|worker| worker.departed);

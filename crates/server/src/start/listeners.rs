@@ -3,11 +3,13 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ringfort_api::HttpOptions;
+use ringfort_api::{HttpOptions, Surface};
 use ringfort_listener::accept::SharedListener;
 use ringfort_listener::certificates::Certificates;
+use ringfort_listener::limits::ConnectionSlots;
 use ringfort_listener::listeners::{self, ClientListeners, ListenerOptions};
-use ringfort_tls::{RouterTrust, load_router_trust};
+use ringfort_listener::random;
+use ringfort_tls::{Acceptor, RouterTrust, load_router_trust};
 
 use crate::options::ServerOptions;
 use crate::peers::TlsError;
@@ -39,7 +41,18 @@ impl ServerOptions {
 #[derive(Debug)]
 pub(crate) struct Listeners {
     pub(crate) clients: ClientListeners,
+    pub(crate) redis: Option<SharedListener>,
     peer: SharedListener,
+}
+
+/// The socket of `listen.redis`, for one worker.
+pub(crate) struct RedisListener {
+    pub(crate) socket: std::net::TcpListener,
+    /// `None`: plain text.
+    pub(crate) tls: Option<Acceptor>,
+    /// Random numbers, from which the ids of sessions and of requests follow.
+    pub(crate) session_seed: u64,
+    pub(crate) request_seed: u64,
 }
 
 impl Listeners {
@@ -53,7 +66,26 @@ impl Listeners {
     ) -> Result<Self, StartError> {
         let routers = router_trust(options, certificates)?;
         let clients = ClientListeners::bind(options.for_clients(), routers, certificates)?;
-        Ok(Self { clients, peer: listeners::bind("listen.peer", options.listen.peer)? })
+        let redis = options.listen.redis.map(|address| listeners::bind("listen.redis", address));
+        Ok(Self {
+            clients,
+            redis: redis.transpose()?,
+            peer: listeners::bind("listen.peer", options.listen.peer)?,
+        })
+    }
+
+    /// The socket of Redis clients for one more worker. `None`: the setting is off.
+    ///
+    /// # Errors
+    /// The operating system refused a socket or random bytes.
+    pub(crate) fn redis(&self, slots: ConnectionSlots) -> std::io::Result<Option<RedisListener>> {
+        let Some(listener) = &self.redis else { return Ok(None) };
+        Ok(Some(RedisListener {
+            socket: listener.try_clone()?,
+            tls: self.clients.acceptor(Surface::Client, slots),
+            session_seed: random::u64()?,
+            request_seed: random::u64()?,
+        }))
     }
 
     /// Where other nodes connect.

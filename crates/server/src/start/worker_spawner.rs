@@ -51,7 +51,8 @@ impl WorkerSpawner<'_> {
         let mut member = Some((control, membership.clone()));
         let mut handoffs = handoffs.into_iter();
         // Each worker accepts from each listener.
-        let acceptors = parts.len() * listeners.clients.count();
+        let sockets = listeners.clients.count() + usize::from(listeners.redis.is_some());
+        let acceptors = parts.len() * sockets;
         let slots = limits::connection_slots(options.limits.connections, acceptors)
             .with_watchers(options.limits.watchers, 1);
         // Clones share what was logged about other nodes: no line comes once for each worker.
@@ -76,6 +77,7 @@ impl WorkerSpawner<'_> {
                     .clients
                     .for_thread(slots, &mut handoffs)
                     .map_err(system("a socket"))?,
+                redis: listeners.redis(slots).map_err(system("a socket"))?,
                 slots,
                 member: member.take(),
                 peer_socket: listeners.peer_socket().map_err(system("a socket"))?,

@@ -76,7 +76,7 @@ impl NodeBackend {
     }
 
     /// Has a worker execute a request, on this thread or another.
-    async fn execute(
+    pub(crate) async fn execute(
         &self,
         host: &Host,
         worker: usize,

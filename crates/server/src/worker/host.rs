@@ -37,6 +37,7 @@ use crate::fatal;
 use crate::metrics::{PublishedLogStats, RequestMetrics, StageMetrics};
 use crate::options::EngineKind;
 use crate::peers::WindowPermit;
+use crate::redis::clients::Clients;
 use crate::storage::disk_space::DiskSpace;
 use crate::storage::engines::FailedCompactions;
 use crate::storage::log_thread::LogInput;
@@ -208,6 +209,7 @@ pub(crate) struct Host {
     pub(crate) stages: RefCell<StageMetrics>,
     /// Client connections that are open.
     pub(crate) connections: OpenConnections,
+    pub(crate) redis: Clients,
     /// Never dropped: the end of the process frees the memory at once, a drop would free it record by record.
     driver: ManuallyDrop<RefCell<Driver<Waiter>>>,
     pub(crate) peers: PeerConnections,
@@ -237,6 +239,7 @@ impl Host {
             requests: RefCell::default(),
             stages: RefCell::default(),
             connections: OpenConnections::default(),
+            redis: Clients::default(),
             driver: ManuallyDrop::new(RefCell::new(driver)),
             peers,
             unsynced: RefCell::default(),

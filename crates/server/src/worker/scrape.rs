@@ -11,6 +11,7 @@ use ringfort_node::{ForwardStats, ScanStats, TxnStats, WorkerStats};
 use ringfort_types::GroupId;
 
 use crate::cluster::{recovery, view};
+use crate::metrics::redis::RedisMetrics;
 use crate::metrics::watches::WatchMetrics;
 use crate::metrics::{
     self, ClusterMetrics, GossipMetrics, NodeMetrics, ProcessMetrics, RequestMetrics, StageMetrics,
@@ -34,6 +35,7 @@ struct WorkerMetrics {
     transactions: TxnStats,
     watches: WatchMetrics,
     peers: PeerStats,
+    redis: RedisMetrics,
 }
 
 impl WorkerMetrics {
@@ -60,6 +62,7 @@ impl WorkerMetrics {
                 trims: host.with_worker(|worker| worker.history_trims()),
             },
             peers: host.peers.stats(),
+            redis: host.redis.metrics(),
         }
     }
 }
@@ -72,6 +75,7 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> String {
         let Ok(worker) = host.on_host(number, WorkerMetrics::of).await else { continue };
         all.peers.add(&host.shared.map(), &worker.peers);
         all.requests.add(&worker.requests);
+        all.redis.add(&worker.redis);
         all.stages.add(&worker.stages);
         all.connections += worker.connections as u64;
         all.inflight_bytes += worker.inflight_bytes as u64;

@@ -24,6 +24,7 @@ use crate::options::{BackupOptions, WhenFull};
 use crate::peers::{Own, PeerLinks, PeerOptions, PeerTls};
 use crate::phase::{Phase, reached};
 use crate::start::bootstrap::Membership;
+use crate::start::listeners::RedisListener;
 use crate::start::reopen::WorkerOpener;
 use crate::storage::background::Job;
 use crate::storage::disk::FileDisk;
@@ -34,7 +35,7 @@ use crate::worker::peer_connections::PeerConnections;
 use crate::worker::peer_events::PeerEvents;
 use crate::worker::turns::Turns;
 use crate::worker::{majority, samples};
-use crate::{fatal, mirror};
+use crate::{fatal, mirror, redis};
 
 /// What a worker opened: new groups whose creation has to be written, and findings for the log.
 pub(crate) type OpenedPart = Result<(Vec<GroupWrite>, Vec<String>), OpenError>;
@@ -53,6 +54,7 @@ pub(crate) struct WorkerStart {
     pub(crate) background: Sender<Job>,
     pub(crate) engine_jobs: EngineJobs,
     pub(crate) listeners: Vec<ClientListener>,
+    pub(crate) redis: Option<RedisListener>,
     pub(crate) slots: ConnectionSlots,
     /// The node's part in the catalog; the first worker has it.
     pub(crate) member: Option<(ControlPlane, Membership)>,
@@ -157,6 +159,10 @@ impl WorkerStart {
             host.handle(Input::StartEviction);
         }
         let mut serving = serve_clients(&host, self.listeners, self.slots, &phases);
+        if let Some(listener) = self.redis {
+            let (host, phases) = (Rc::clone(&host), phases.clone());
+            serving.spawn_local(redis::listener::serve(host, listener, self.slots, phases));
+        }
         if host.number == 0 {
             serving.spawn_local(scheduler::run(Rc::clone(&host), self.backup, phases.clone()));
         }

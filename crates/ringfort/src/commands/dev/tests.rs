@@ -19,6 +19,7 @@ fn started_in(nodes: Option<u16>, zones: Option<u16>, set: &[&str]) -> Vec<Vec<S
         base_port,
         data_dir: None,
         engine,
+        redis: None,
         no_router: false,
         settings,
     };

@@ -1,0 +1,99 @@
+//! The connections and commands of Redis clients, and the rounds in which leaders run the commands.
+
+use std::collections::BTreeMap;
+
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use ringfort_listener::metrics::encoding::{Encoded, counter, gauge};
+use ringfort_node::WorkerStats;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct CommandCounts {
+    pub(crate) calls: u64,
+    pub(crate) errors: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RedisMetrics {
+    pub(crate) connections: u64,
+    pub(crate) accepted: u64,
+    pub(crate) refused: u64,
+    /// By the command's name. All unknown commands count as `unknown`.
+    pub(crate) commands: BTreeMap<&'static str, CommandCounts>,
+}
+
+impl RedisMetrics {
+    /// Counts a command that has got its reply.
+    pub(crate) fn count(&mut self, command: &'static str, has_failed: bool) {
+        let counts = self.commands.entry(command).or_default();
+        counts.calls += 1;
+        counts.errors += u64::from(has_failed);
+    }
+
+    /// Adds the counts of another worker.
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.connections += other.connections;
+        self.accepted += other.accepted;
+        self.refused += other.refused;
+        for (command, added) in &other.commands {
+            let counts = self.commands.entry(command).or_default();
+            counts.calls += added.calls;
+            counts.errors += added.errors;
+        }
+    }
+
+    pub(super) fn encode(
+        &self,
+        workers: &[WorkerStats],
+        encoder: &mut DescriptorEncoder<'_>,
+    ) -> Encoded {
+        gauge(encoder, "ringfort_redis_connections", "Open Redis connections", self.connections)?;
+        let sum = |of: fn(&WorkerStats) -> u64| workers.iter().map(of).sum();
+        for (name, help, value) in [
+            ("connections_accepted", "Redis connections that were served", self.accepted),
+            ("connections_refused", "Redis connections beyond limits.connections", self.refused),
+            (
+                "rounds",
+                "Rounds in which this node ran Redis commands as their leader",
+                sum(|of| of.rounds.rounds),
+            ),
+            (
+                "round_requests",
+                "Redis requests that ran in this node's rounds. A request has the pipelined commands of one connection",
+                sum(|of| of.rounds.requests),
+            ),
+            (
+                "requests_replayed",
+                "Repeated Redis requests that got their remembered answer",
+                sum(|of| of.rounds.replayed),
+            ),
+            (
+                "requests_paused",
+                "Redis requests that waited for a lock, the disk or free space",
+                sum(|of| of.rounds.paused),
+            ),
+        ] {
+            counter(encoder, &format!("ringfort_redis_{name}"), help, value)?;
+        }
+        let help = "Redis commands that were answered, by `command`";
+        self.by_command(encoder, "ringfort_redis_commands", help, |counts| counts.calls)?;
+        let help = "Redis commands that were answered with an error, by `command`";
+        self.by_command(encoder, "ringfort_redis_command_errors", help, |counts| counts.errors)
+    }
+
+    fn by_command(
+        &self,
+        encoder: &mut DescriptorEncoder<'_>,
+        name: &str,
+        help: &str,
+        of: fn(&CommandCounts) -> u64,
+    ) -> Encoded {
+        let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+        for (command, counts) in &self.commands {
+            ConstCounter::new(of(counts))
+                .encode(metric.encode_family(&[("command", *command)])?)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,165 @@
+//! `CLIENT`: the connections of this node. Without the permission `cluster`, a user sees and closes only that user's connections.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringfort_auth::Verb;
+use ringfort_auth::audit::Attempt;
+use ringfort_listener::clock;
+use ringfort_redis::number::integer;
+use ringfort_redis::{Error, Protocol, Reply, Result};
+use ringfort_request::Refusal;
+
+use super::arguments::{self, lower, unsupported};
+use crate::redis::clients::{Client, Description};
+use crate::worker::host::Host;
+
+const SUPPORTED: &str = "GETNAME, ID, INFO, KILL, LIST, SETINFO and SETNAME";
+
+pub(super) async fn run(host: &Host, client: &Client, arguments: &[Bytes]) -> Result<Reply> {
+    let own = &client.description;
+    match (lower(&arguments[0]).as_str(), &arguments[1..]) {
+        ("id", []) => Ok(Reply::count(own.borrow().id)),
+        ("info", []) => Ok(Reply::Verbatim(line(&own.borrow()).into())),
+        ("getname", []) => {
+            let name = own.borrow().name.clone();
+            Ok(Reply::optional((!name.is_empty()).then(|| name.into())))
+        }
+        ("setname", [name]) => {
+            own.borrow_mut().name = arguments::name("Client names", name)?;
+            Ok(Reply::OK)
+        }
+        ("setinfo", [field, value]) => set_info(&mut own.borrow_mut(), &lower(field), value),
+        ("list", filter) => list(visible(host, client).await?, filter),
+        ("kill", [address]) => {
+            let filters = [b"addr", &address[..], b"skipme", b"no"].map(Bytes::copy_from_slice);
+            match kill(host, client, &filters).await? {
+                0 => Err(Error::of("ERR No such client")),
+                _ => Ok(Reply::OK),
+            }
+        }
+        ("kill", filters @ [_, ..]) => kill(host, client, filters).await.map(Reply::count),
+        (name @ ("id" | "info" | "getname" | "setname" | "setinfo" | "kill"), _) => {
+            Err(Error::arity(&format!("client|{name}")))
+        }
+        (name, _) => Err(unsupported("CLIENT", name, SUPPORTED)),
+    }
+}
+
+fn set_info(own: &mut Description, field: &str, value: &[u8]) -> Result<Reply> {
+    let text = match field {
+        "lib-name" => &mut own.library_name,
+        "lib-ver" => &mut own.library_version,
+        _ => return Err(format!("ERR Unrecognized option '{field}'").into()),
+    };
+    *text = arguments::name(field, value)?;
+    Ok(Reply::OK)
+}
+
+fn list(mut all: Vec<Description>, filter: &[Bytes]) -> Result<Reply> {
+    match (filter.first().map(|word| lower(word)).as_deref(), filter) {
+        (None, _) => {}
+        (Some("type"), [_, kind]) => keep_type(&mut all, kind)?,
+        (Some("id"), [_, ids @ ..]) if !ids.is_empty() => {
+            let mut ids = ids.iter().map(|word| id(word)).collect::<Result<Vec<_>>>()?;
+            ids.sort_unstable();
+            all.retain(|one| ids.binary_search(&one.id).is_ok());
+        }
+        _ => return Err(Error::SYNTAX),
+    }
+    Ok(Reply::Verbatim(all.iter().map(line).collect::<String>().into()))
+}
+
+/// Closes the connections that match all filters, and returns their number.
+async fn kill(host: &Host, client: &Client, filters: &[Bytes]) -> Result<usize> {
+    /// Each filter is applied to all connections.
+    const WORDS_MAX: usize = 32;
+    if filters.len() > WORDS_MAX {
+        return Err(Error::SYNTAX);
+    }
+    let (mut all, mut skips_caller) = (visible(host, client).await?, true);
+    for filter in filters.chunks(2) {
+        let [option, value] = filter else { return Err(Error::SYNTAX) };
+        match (lower(option).as_str(), lower(value).as_str()) {
+            ("id", _) => id(value).map(|id| all.retain(|one| one.id == id))?,
+            ("addr", address) => all.retain(|one| one.address.to_string() == address),
+            ("laddr", address) => all.retain(|one| one.local_address.to_string() == address),
+            ("user", _) => all.retain(|one| one.user().as_bytes() == value),
+            ("type", _) => keep_type(&mut all, value)?,
+            ("maxage", _) => {
+                let age = Duration::from_secs(integer(value)?.try_into().unwrap_or_default());
+                all.retain(|one| clock::now().since(one.opened) >= age);
+            }
+            ("skipme", answer @ ("yes" | "no")) => skips_caller = answer == "yes",
+            _ => return Err(Error::SYNTAX),
+        }
+    }
+    let own = client.description.borrow().id;
+    all.retain(|one| !skips_caller || one.id != own);
+    let action = format!("Redis CLIENT KILL of {} connections", all.len());
+    let attempt = Attempt::begin(client.login.actor(), action);
+    attempt.end(close(host, &all).await).map_err(|refusal| failed(&refusal))?;
+    Ok(all.len())
+}
+
+async fn close(host: &Host, all: &[Description]) -> std::result::Result<(), Refusal> {
+    for worker in 0..host.shared.workers.len() {
+        let ids: Vec<_> = all.iter().map(|one| one.id).collect();
+        let close = move |host: &Host| {
+            let open = host.redis.open.borrow();
+            ids.iter().filter_map(|id| open.get(id)).for_each(|client| client.close());
+        };
+        host.on_host(worker, close).await?;
+    }
+    Ok(())
+}
+
+async fn visible(host: &Host, client: &Client) -> Result<Vec<Description>> {
+    let describe = |host: &Host| -> Vec<Description> {
+        let open = host.redis.open.borrow();
+        let staying = open.values().filter(|client| !client.must_close.get());
+        staying.map(|client| client.description.borrow().clone()).collect()
+    };
+    let mut all = Vec::new();
+    for worker in 0..host.shared.workers.len() {
+        all.extend(host.on_host(worker, describe).await.map_err(|refusal| failed(&refusal))?);
+    }
+    if !client.login.may(Verb::Cluster) {
+        let user = client.login.principal();
+        all.retain(|one| one.user.as_str() == user.as_str());
+    }
+    all.sort_by_key(|one| one.id);
+    Ok(all)
+}
+
+/// Every connection has the type `normal`.
+fn keep_type(all: &mut Vec<Description>, kind: &[u8]) -> Result<()> {
+    match lower(kind).as_str() {
+        "normal" => {}
+        "master" | "replica" | "slave" | "pubsub" => all.clear(),
+        kind => return Err(format!("ERR Unknown client type '{kind}'").into()),
+    }
+    Ok(())
+}
+
+fn id(word: &[u8]) -> Result<u64> {
+    let id = integer(word).ok().and_then(|id| u64::try_from(id).ok()).filter(|id| *id > 0);
+    id.ok_or(Error::of("ERR client-id should be greater than 0"))
+}
+
+fn failed(refusal: &Refusal) -> Error {
+    format!("ERR {}", refusal.detail).into()
+}
+
+fn line(of: &Description) -> String {
+    let Description { id, address, local_address, name, database, command, .. } = of;
+    let Description { library_name, library_version, .. } = of;
+    let [age, idle] = [of.opened, of.active].map(|time| clock::now().since(time).as_secs());
+    let protocol = if of.protocol == Protocol::Resp3 { 3 } else { 2 };
+    // The name of a provider's user can have any characters.
+    let user = of.user().replace(|it: char| it.is_whitespace() || it.is_control(), "_");
+    format!(
+        "id={id} addr={address} laddr={local_address} name={name} age={age} idle={idle} flags=N db={database} sub=0 psub=0 ssub=0 \
+         cmd={command} user={user} resp={protocol} lib-name={library_name} lib-ver={library_version}\n"
+    )
+}

@@ -1,0 +1,59 @@
+//! The commands that a node answers by itself, because they concern its users, its connections or its settings.
+
+mod arguments;
+mod client;
+mod hello;
+mod info;
+mod table;
+
+use bytes::Bytes;
+use ringfort_redis::command::Command;
+use ringfort_redis::number::integer;
+use ringfort_redis::{Error, Reply, Result, connection};
+use ringfort_request::redis::keys;
+
+use self::arguments::{lower, unsupported};
+use super::clients::Client;
+use crate::worker::host::Host;
+
+/// Runs a command. The number of `words` fits the command's arity.
+pub(super) async fn run(
+    host: &Host,
+    client: &Client,
+    state: &mut connection::Client,
+    command: &Command,
+    words: &[Bytes],
+) -> Result<Reply> {
+    let (authenticator, arguments) = (&host.shared.accounts.authenticator, &words[1..]);
+    match command.name {
+        "acl" => acl(client, arguments),
+        "auth" => hello::auth(authenticator, client, arguments).await,
+        "client" => client::run(host, client, arguments).await,
+        "command" => table::run(arguments),
+        "config" => info::config(host, arguments),
+        "hello" => hello::hello(authenticator, client, state, arguments).await,
+        "info" => Ok(info::info(host, arguments).await),
+        "reset" => Ok(hello::reset(client)),
+        "wait" => wait(host, state.database, arguments),
+        name => Err(format!("ERR unknown command '{name}'").into()),
+    }
+}
+
+fn acl(client: &Client, arguments: &[Bytes]) -> Result<Reply> {
+    match (lower(&arguments[0]).as_str(), arguments.len()) {
+        ("whoami", 1) => Ok(Reply::bulk(client.description.borrow().user().to_owned())),
+        ("whoami", _) => Err(Error::arity("acl|whoami")),
+        (name, _) => Err(unsupported("ACL", name, "WHOAMI")),
+    }
+}
+
+/// Every answered write is on a majority already, so the reply is the number of followers in a majority.
+fn wait(host: &Host, database: u32, arguments: &[Bytes]) -> Result<Reply> {
+    integer(&arguments[0])?;
+    let not_a_time = |_| Error::of("ERR timeout is not an integer or out of range");
+    if integer(&arguments[1]).map_err(not_a_time)? < 0 {
+        return Err(Error::of("ERR timeout is negative"));
+    }
+    let (map, shard) = (host.shared.map(), keys::shard_of(database, host.shared.shards));
+    Ok(Reply::count(map.replicas(shard).iter().filter(|replica| replica.is_voter()).count() / 2))
+}

@@ -1,0 +1,65 @@
+//! `COMMAND`: the table of commands, as Redis reports it.
+
+use bytes::Bytes;
+use ringfort_redis::command::{self, Command, Runner};
+use ringfort_redis::{Error, Reply, Result};
+
+use super::arguments::{lower, unsupported};
+
+/// The most names in one `COMMAND INFO`. Each reply is much larger than its name.
+const NAMES_MAX: usize = 1024;
+
+pub(super) fn run(arguments: &[Bytes]) -> Result<Reply> {
+    let all = || command::all().map(|(_, command)| command);
+    let subcommand = arguments.first().map_or_else(|| "info".to_owned(), |name| lower(name));
+    match (subcommand.as_str(), arguments.get(1..).unwrap_or_default()) {
+        ("count", []) => Ok(Reply::count(all().count())),
+        ("list", []) => Ok(Reply::Array(all().map(|it| Reply::bulk(it.name)).collect())),
+        ("list", _) => Err(Error::of("ERR Ringfort does not support COMMAND LIST FILTERBY")),
+        ("docs", _) => Ok(Reply::Map(Vec::new())),
+        ("info", []) => Ok(Reply::Array(all().map(describe).collect())),
+        ("info", names) if names.len() <= NAMES_MAX => {
+            let find = |name: &Bytes| command::find(name).map_or(Reply::Null, describe);
+            Ok(Reply::Array(names.iter().map(find).collect()))
+        }
+        ("getkeys", words @ [name, ..]) => keys(name, words),
+        (name @ ("count" | "getkeys" | "info"), _) => Err(Error::arity(&format!("command|{name}"))),
+        (name, _) => Err(unsupported("COMMAND", name, "COUNT, DOCS, GETKEYS, INFO and LIST")),
+    }
+}
+
+fn keys(name: &[u8], words: &[Bytes]) -> Result<Reply> {
+    let command = command::find(name).ok_or(Error::of("ERR Invalid command specified"))?;
+    if command.keys.0 == 0 {
+        return Err(Error::of("ERR The command has no key arguments"));
+    }
+    if !command.accepts(words.len()) {
+        return Err(Error::of("ERR Invalid number of arguments specified for command"));
+    }
+    Ok(Reply::Array(command.keys_in(words).cloned().map(Reply::Bulk).collect()))
+}
+
+fn describe(command: &Command) -> Reply {
+    let (writes, (first, last, step)) = (command.has(Command::WRITES), command.keys);
+    let flags = [
+        ("write", writes),
+        ("readonly", !writes && first != 0 && matches!(command.runner, Runner::Leader(_))),
+        ("denyoom", writes && !command.has(Command::REMOVES) && first != 0),
+        ("noscript", command.has(Command::NOT_IN_SCRIPTS)),
+        ("blocking", command.has(Command::BLOCKS)),
+        ("no_auth", command.has(Command::IS_PUBLIC)),
+        ("no_multi", command.has(Command::NOT_IN_BLOCKS)),
+    ];
+    let flags = flags.into_iter().filter(|(_, is_set)| *is_set);
+    let mut fields = vec![
+        Reply::bulk(command.name),
+        Reply::Integer(command.arity.into()),
+        Reply::Set(flags.map(|(flag, _)| Reply::Status(flag.into())).collect()),
+        Reply::Integer(first.into()),
+        Reply::Integer(last.into()),
+        Reply::Integer(step.into()),
+    ];
+    // Categories of ACLs, tips, specifications of keys, and subcommands.
+    fields.resize(10, Reply::Set(Vec::new()));
+    Reply::Array(fields)
+}

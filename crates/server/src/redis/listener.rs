@@ -1,0 +1,153 @@
+//! Accepts Redis connections on a worker's thread, and does the periodic work for all of them.
+
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use ringfort_auth::Peer;
+use ringfort_listener::accept::{self, REFUSED_TIMEOUT, Slot};
+use ringfort_listener::handshake::{handshake, peer_of};
+use ringfort_listener::limits::ConnectionSlots;
+use ringfort_listener::log_throttle::LogThrottle;
+use ringfort_listener::{clock, connections};
+use ringfort_redis::connection::Sessions;
+use ringfort_tls::Acceptor;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::clients::Description;
+use super::leader::Leaders;
+use super::login::Login;
+use super::session::Session;
+use super::socket::{Reader, Socket, Writer};
+use crate::phase::{Phase, reached};
+use crate::start::listeners::RedisListener;
+use crate::worker::host::Host;
+
+/// How often answers are released, and idle connections are checked for revocations.
+const TICK: Duration = Duration::from_millis(500);
+/// How long a closed connection waits for the client to close its side. The time is shorter when the node stops.
+const LINGER_TIME: Duration = Duration::from_secs(1);
+const LINGER_TIME_AT_STOP: Duration = Duration::from_millis(100);
+
+static FULL: LogThrottle = LogThrottle::new();
+
+/// What the connections of a worker share.
+struct Service {
+    host: Rc<Host>,
+    leaders: Leaders,
+    sessions: RefCell<Sessions>,
+    tls: Option<Acceptor>,
+    phases: watch::Receiver<Phase>,
+    is_closing: Cell<bool>,
+}
+
+/// Serves Redis clients until the server stops, and the last connection is closed.
+pub(crate) async fn serve(
+    host: Rc<Host>,
+    listener: RedisListener,
+    slots: ConnectionSlots,
+    phases: watch::Receiver<Phase>,
+) {
+    let RedisListener { socket, tls, session_seed, request_seed } = listener;
+    let service = Rc::new(Service {
+        leaders: Leaders::new(&host, request_seed),
+        sessions: RefCell::new(Sessions::new(session_seed)),
+        host,
+        tls,
+        phases: phases.clone(),
+        is_closing: Cell::default(),
+    });
+    let until = async {
+        tokio::select! {
+            () = reached(phases, Phase::Stopping) => {}
+            () = service.release_answers() => {}
+            () = service.wake_outdated() => {}
+        }
+        service.is_closing.set(true);
+        service.host.redis.open.borrow().values().for_each(|client| client.close());
+    };
+    let serve_one = |stream, slot| {
+        let service = Rc::clone(&service);
+        async move {
+            if let Err(error) = service.serve_one(stream, slot).await {
+                tracing::debug!("a Redis connection ended early: {error}");
+            }
+        }
+    };
+    accept::accept(socket, accept::no_handoffs(), slots, || 0, until, serve_one).await;
+}
+
+impl Service {
+    async fn release_answers(&self) {
+        loop {
+            sleep(TICK).await;
+            let due = std::iter::from_fn(|| self.sessions.borrow_mut().poll_release(clock::now()));
+            join_all(due.map(|request| self.leaders.release(request))).await;
+        }
+    }
+
+    async fn wake_outdated(&self) {
+        loop {
+            sleep(TICK).await;
+            let (authenticator, now) = (&self.host.shared.accounts.authenticator, clock::now());
+            for client in self.host.redis.open.borrow().values() {
+                if client.login.is_outdated(authenticator, now) {
+                    client.wake.notify_one();
+                }
+            }
+        }
+    }
+
+    async fn serve_one(&self, stream: TcpStream, slot: Slot) -> io::Result<()> {
+        connections::prepare(&stream);
+        let addresses = (stream.peer_addr()?, stream.local_addr()?);
+        let Some((reader, mut writer, peer)) = self.open(stream).await else { return Ok(()) };
+        let host = &*self.host;
+        if slot == Slot::Refused {
+            host.redis.counters.borrow_mut().refused += 1;
+            if let Some(suppressed) = FULL.due(Instant::now()) {
+                tracing::warn!(
+                    suppressed,
+                    "limits.connections is reached, and new Redis connections are refused: raise the limit, or look for clients that leave connections open"
+                );
+            }
+            let refusal = writer.write_all(b"-ERR max number of clients reached\r\n");
+            timeout(REFUSED_TIMEOUT, refusal).await??;
+        }
+        let mut socket = Socket::new(reader, writer, host.inflight.clone());
+        if slot == Slot::Served && !self.is_closing.get() {
+            let description = Description::new(self.next_id(), addresses, clock::now());
+            let listed = host.redis.add(description, Login::new(peer));
+            let (leaders, sessions) = (&self.leaders, &self.sessions);
+            Session { host, leaders, sessions, client: &listed.client }.run(&mut socket).await?;
+        }
+        socket.close(if self.is_closing.get() { LINGER_TIME_AT_STOP } else { LINGER_TIME }).await
+    }
+
+    /// `None`: the TLS handshake has failed, or the server stops.
+    async fn open(&self, stream: TcpStream) -> Option<(Reader, Writer, Peer)> {
+        let Some(acceptor) = &self.tls else {
+            let peer = peer_of(&stream);
+            let (reader, writer) = stream.into_split();
+            return Some((Box::new(reader), Box::new(writer), peer));
+        };
+        let (stream, peer) = tokio::select! {
+            secured = handshake(acceptor, stream) => secured?,
+            () = reached(self.phases.clone(), Phase::Stopping) => return None,
+        };
+        let (reader, writer) = tokio::io::split(stream);
+        Some((Box::new(reader), Box::new(writer), peer))
+    }
+
+    /// The remainder of an id names the connection's worker.
+    fn next_id(&self) -> u64 {
+        let mut counters = self.host.redis.counters.borrow_mut();
+        counters.accepted += 1;
+        counters.accepted * self.host.shared.workers.len() as u64 + self.host.number as u64
+    }
+}

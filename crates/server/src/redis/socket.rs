@@ -1,0 +1,147 @@
+//! The bytes of one connection, and their share of the worker's memory budget.
+
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+use bytes::BufMut;
+use ringfort_api::{Budget, Reservation};
+use ringfort_redis::connection::Connection;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::{Instant, sleep, timeout};
+
+/// A connection with fewer bytes is not counted. The number of connections bounds these bytes.
+const COUNTED_BYTES_MIN: usize = 16 << 10;
+/// A read asks for twice as much as the previous read has returned, within these bounds.
+const READ_BYTES_MIN: usize = 4 << 10;
+const READ_BYTES_MAX: usize = 32 << 10;
+/// The most input that is buffered for a client that sends a whole pipeline before it reads the first reply.
+const READ_AHEAD_BYTES_MAX: usize = 64 << 20;
+/// A connection is closed if it holds memory and makes no progress for this long.
+const STALL_TIME: Duration = Duration::from_secs(30);
+/// How often a connection that waits for memory looks at the budget.
+pub(super) const MEMORY_PAUSE: Duration = Duration::from_millis(20);
+
+pub(super) type Reader = Box<dyn AsyncRead + Unpin>;
+pub(super) type Writer = Box<dyn AsyncWrite + Unpin>;
+
+pub(super) struct Socket {
+    reader: Reader,
+    writer: Writer,
+    budget: Budget,
+    reservation: Reservation,
+    reserved_bytes: usize,
+    read_bytes: usize,
+}
+
+impl Socket {
+    pub(super) fn new(reader: Reader, writer: Writer, budget: Budget) -> Self {
+        let reservation = Reservation::default();
+        Self { reader, writer, budget, reservation, reserved_bytes: 0, read_bytes: READ_BYTES_MIN }
+    }
+
+    /// Adds to the connection's input, once the budget allows that. Nothing is lost if the future is dropped.
+    pub(super) async fn read(&mut self, connection: &mut Connection) -> io::Result<()> {
+        self.admit(connection.bytes()).await?;
+        let missing = connection.awaited_bytes().saturating_sub(connection.input().len());
+        // A block that a client has left open is no stalled upload.
+        let may_stall =
+            self.reserved_bytes > 0 && !connection.is_in_block() || missing >= COUNTED_BYTES_MIN;
+        let (input, wanted) = (connection.input(), missing.max(self.read_bytes));
+        input.reserve(wanted);
+        if input.is_empty() && input.capacity() > 2 * wanted {
+            *input = bytes::BytesMut::with_capacity(wanted);
+        }
+        let mut space = input.limit(wanted);
+        let reading = self.reader.read_buf(&mut space);
+        let read = if may_stall { timeout(STALL_TIME, reading).await?? } else { reading.await? };
+        self.read_bytes = (2 * read).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
+        if read == 0 {
+            connection.handle_end_of_input();
+        }
+        Ok(())
+    }
+
+    /// Sends the connection's output. Many clients read only after they have sent a whole pipeline, so input is buffered meanwhile.
+    pub(super) async fn write(&mut self, connection: &mut Connection) -> io::Result<()> {
+        if connection.output().is_empty() {
+            return Ok(());
+        }
+        self.count(connection.bytes());
+        let mut output = std::mem::take(connection.output());
+        let (mut rest, mut has_ended) = (&output[..], false);
+        while !rest.is_empty() {
+            let may_read = !has_ended
+                && connection.client.is_authenticated
+                && connection.input().len() < READ_AHEAD_BYTES_MAX
+                && self.budget.free_bytes() > READ_BYTES_MAX;
+            let reader = &mut self.reader;
+            let read_ahead = async {
+                connection.input().reserve(READ_BYTES_MAX);
+                reader.read_buf(&mut connection.input().limit(READ_BYTES_MAX)).await
+            };
+            tokio::select! {
+                biased;
+                written = timeout(STALL_TIME, self.writer.write(rest)) => match written?? {
+                    0 => return Err(ErrorKind::WriteZero.into()),
+                    written => rest = &rest[written..],
+                },
+                read = read_ahead, if may_read => {
+                    // The next read reports the end again.
+                    has_ended = read? == 0;
+                    self.count(connection.bytes() + output.len());
+                }
+            }
+        }
+        timeout(STALL_TIME, self.writer.flush()).await??;
+        if output.capacity() <= COUNTED_BYTES_MIN {
+            output.clear();
+            *connection.output() = output;
+        }
+        self.count(connection.bytes());
+        Ok(())
+    }
+
+    /// Whether other connections have overdrawn the budget so far that no further reply should be fetched.
+    pub(super) fn is_overdrawn(&self, limit: usize) -> bool {
+        self.budget.bytes().saturating_sub(self.reserved_bytes) > limit.saturating_mul(2)
+    }
+
+    /// Closes the connection. Unread input would make the system reset the connection, and the client could lose its last replies. So the
+    /// input is discarded for some time.
+    pub(super) async fn close(mut self, time: Duration) -> io::Result<()> {
+        self.count(0);
+        let closing = async {
+            self.writer.shutdown().await?;
+            tokio::io::copy(&mut self.reader, &mut tokio::io::sink()).await.map(drop)
+        };
+        timeout(time, closing).await.unwrap_or(Ok(()))
+    }
+
+    /// Counts bytes that are in memory already.
+    pub(super) fn count(&mut self, bytes: usize) {
+        let bytes = if bytes < COUNTED_BYTES_MIN { 0 } else { bytes };
+        if bytes != self.reserved_bytes {
+            (self.reservation, self.reserved_bytes) = (self.budget.reserve_anyway(bytes), bytes);
+        }
+    }
+
+    /// Waits until the budget has space for so many bytes in all.
+    async fn admit(&mut self, bytes: usize) -> io::Result<()> {
+        if bytes < COUNTED_BYTES_MIN || bytes <= self.reserved_bytes {
+            self.count(bytes);
+            return Ok(());
+        }
+        let (held, began) = (self.reserved_bytes, Instant::now());
+        loop {
+            // A connection must not wait for its own reservation.
+            self.count(0);
+            let reserved = self.budget.reserve(bytes);
+            self.count(if reserved.is_ok() { bytes } else { held });
+            match reserved {
+                Ok(_) => return Ok(()),
+                Err(_) if began.elapsed() < STALL_TIME => sleep(MEMORY_PAUSE).await,
+                Err(refusal) => return Err(io::Error::other(refusal.detail.into_owned())),
+            }
+        }
+    }
+}

@@ -6,6 +6,7 @@ mod locks;
 mod mirror;
 mod nodes;
 mod queues;
+mod redis;
 #[cfg(test)]
 mod tests;
 mod uniformity;
@@ -32,6 +33,7 @@ pub fn all(survey: &Survey) -> Vec<Finding> {
         findings.extend(availability::tasks(cluster));
         findings.extend(availability::zones(cluster));
         findings.extend(load::findings(cluster, survey));
+        findings.extend(redis::large_databases(cluster, survey));
         findings.extend(uniformity::versions(cluster, survey));
     }
     findings.extend(locks::old(survey));

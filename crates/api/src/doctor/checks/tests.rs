@@ -265,3 +265,18 @@ fn a_group_is_reported_after_a_long_wait_or_with_dead_messages() {
     assert_eq!(with(900_000, 0), ["jobs_wait -"]);
     assert_eq!(with(1, 1), ["dead_messages -"]);
 }
+
+#[test]
+fn a_shard_that_a_redis_database_makes_large_is_found() {
+    let shard = ringfort_request::redis::keys::shard_of(0, 30).0 as usize;
+    let with = |listener: &str, gibibytes: u64| {
+        found(|cluster, survey| {
+            cluster.shards.iter_mut().for_each(|shard| shard.bytes = Some(5 << 30));
+            cluster.shards[shard].bytes = Some(gibibytes << 30);
+            survey.reports[0].settings.insert("listen.redis".into(), json!(listener));
+        })
+    };
+    assert_eq!(with("127.0.0.1:6379", 10), ["large_redis_database -"]);
+    assert_eq!(with("127.0.0.1:6379", 9), [""; 0]);
+    assert_eq!(with("off", 10), [""; 0]);
+}

@@ -1,0 +1,34 @@
+//! Redis databases that have outgrown their shard.
+
+use ringfort_request::redis::keys::{DATABASES, shard_of};
+
+use crate::ClusterReport;
+use crate::doctor::finding::Finding;
+use crate::doctor::finding::Severity::Warning;
+use crate::doctor::survey::Survey;
+
+/// A larger shard takes long to move and to repair.
+const DATABASE_BYTES_MAX: u64 = 4 << 30;
+
+/// Only the sizes of shards are known. Other keys spread evenly, so what a shard has beyond the smallest one counts as its database.
+pub(super) fn large_databases(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding> {
+    let nodes = survey.reports.iter().filter(|report| report.role == "node");
+    let mut listeners = nodes.filter_map(|report| report.settings.get("listen.redis"));
+    if !listeners.any(|address| address != "off") {
+        return Vec::new();
+    }
+    let shards = u32::try_from(cluster.shards.len()).unwrap_or(u32::MAX);
+    let sizes = cluster.shards.iter().filter_map(|shard| shard.bytes);
+    let others = sizes.min().filter(|_| shards > 1).unwrap_or_default();
+    let large = cluster.shards.iter().filter_map(|shard| {
+        let bytes = shard.bytes?.checked_sub(others).filter(|bytes| *bytes > DATABASE_BYTES_MAX)?;
+        let database = (0..DATABASES).find(|it| shard_of(*it, shards).0 == shard.shard)?;
+        let (shard, gibibytes) = (shard.shard, bytes as f64 / f64::from(1 << 30));
+        let title = format!("a Redis database in shard {shard} seems to be larger than 4 GiB");
+        let finding = Finding::new(Warning, "large_redis_database", title)
+            .evidence(format!("the shard has {gibibytes:.1} GiB beyond its share of the other keys, and its first database is number {database}"))
+            .remedy("a database lives in one shard, and a large shard takes long to move and to repair: spread the keys over several databases, or let keys expire");
+        Some(finding)
+    });
+    large.collect()
+}

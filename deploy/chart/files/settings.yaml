@@ -7,6 +7,7 @@ node.capacity: number
 listen.client: text
 listen.peer: text
 listen.health: textOrOff
+listen.redis: textOrOff
 listen.advertise_client: text
 listen.advertise_peer: text
 cluster.seeds: list

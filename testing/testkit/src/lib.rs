@@ -11,6 +11,7 @@
 //! - [`shim`]: a preloaded library that discards unsynced data, so that `kill -9` has the effect of a power loss.
 //! - [`http`]: a plain client that reports whether any byte of a request was sent. It shares no code with
 //!   `ringfort-client`, so a bug there cannot hide one in the server.
+//! - [`RedisClient`]: a plain client of the Redis protocol.
 //! - [`load`]: concurrent clients that record a history for `ringfort-check`.
 //! - [`Proxy`]: delays bytes, loses answers, or gives single requests a fault.
 //! - [`counter`]: shows whether retries count twice.
@@ -35,6 +36,7 @@ mod name_server;
 mod ports;
 mod process;
 pub mod proxy;
+mod redis;
 mod router;
 mod seed;
 mod server;
@@ -52,6 +54,7 @@ pub use name_server::{Behavior, NameServer};
 pub use ports::{free_port_range, free_ports};
 pub use process::{Process, Signal};
 pub use proxy::Proxy;
+pub use redis::RedisClient;
 pub use ringfort_client as client;
 pub use ringfort_types::random::Random;
 pub use router::Router;

@@ -7,8 +7,8 @@ use ringfort_redis::command::{UNSUPPORTED, all};
 const UPDATE: &str = "UPDATE_GOLDENFILES=1 cargo test -p ringfort-redis manual";
 
 fn row<'a>(title: &str, names: impl Iterator<Item = &'a str>) -> String {
-    let names: BTreeSet<String> = names.map(|name| format!("`{}`", name.to_uppercase())).collect();
-    format!("| {title} | {} |\n", Vec::from_iter(names).join(", "))
+    let names: BTreeSet<String> = names.map(str::to_uppercase).collect();
+    format!("| {title} | `{}` |\n", Vec::from_iter(names).join("`, `"))
 }
 
 fn tables() -> String {

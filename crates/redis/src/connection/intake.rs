@@ -48,6 +48,12 @@ impl Intake<'_> {
         let command = match command::resolve(&words) {
             Ok(command) => command,
             Err(_) if is_http(&words[0]) => return Taken::Foreign,
+            // A client that has sent `EXEC` takes the block for ended, whatever the reply.
+            Err(_) if words[0].eq_ignore_ascii_case(b"exec") => {
+                *self.transaction = Transaction::default();
+                let text = "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command";
+                return self.reply(command::find(&words[0]), Err(Error::of(text)));
+            }
             Err(error) => return self.refuse(command::find(&words[0]), error),
         };
         if let Err(error) = self.check(command) {

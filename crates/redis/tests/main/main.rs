@@ -1,4 +1,10 @@
 //! Tests of the Redis protocol and its commands, on a database in memory.
 
+mod any_input;
+mod differential;
 mod general;
+mod keys;
 mod manual;
+mod parser;
+mod replies;
+mod retries;

@@ -1,0 +1,119 @@
+//! What a connection does when its requests fail.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringfort_redis::connection::{Action, PATIENCE, Sessions};
+use ringfort_redis::testing::Server;
+use ringfort_request::redis::RedisRequest;
+use ringfort_request::{Code, Refusal};
+use ringfort_types::Monotonic;
+
+/// Drives the connection of a server step by step.
+struct Host {
+    server: Server,
+    sessions: Sessions,
+    now: Monotonic,
+}
+
+impl Host {
+    fn new() -> Self {
+        Self { server: Server::new(1), sessions: Sessions::new(1), now: Monotonic(0) }
+    }
+
+    /// Adds input, and returns the next request. `None`: the connection closes.
+    fn request(&mut self, input: &str) -> Option<Arc<RedisRequest>> {
+        self.server.connection.input().extend_from_slice(input.as_bytes());
+        loop {
+            match self.server.connection.poll(self.now, &mut self.sessions, &|_| 0) {
+                Action::Send { request, .. } => return Some(request),
+                Action::Sleep(until) => self.now = until,
+                Action::Close => return None,
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+
+    fn answer(&mut self, request: &RedisRequest) {
+        let answer = self.server.execute(request);
+        self.server.connection.handle_answer(self.now, &mut self.sessions, Ok(answer));
+    }
+
+    fn refuse(&mut self, refusal: Refusal) {
+        self.server.connection.handle_answer(self.now, &mut self.sessions, Err(refusal));
+    }
+
+    fn refuse_until_closed(&mut self) {
+        while self.request("").is_some() {
+            assert!(self.now < Monotonic(0) + 2 * PATIENCE);
+            self.refuse(Refusal::not_applied(Code::Unavailable, "no leader"));
+        }
+    }
+
+    fn output(&mut self) -> String {
+        String::from_utf8_lossy(&std::mem::take(self.server.connection.output())).into()
+    }
+}
+
+#[test]
+fn a_retry_repeats_its_request_and_only_a_new_request_gets_a_new_number() {
+    let mut host = Host::new();
+    let first = host.request("INCR a\n").unwrap();
+    for code in [Code::Unavailable, Code::Timeout, Code::Overloaded] {
+        host.refuse(Refusal::unknown(code, "lost"));
+        assert_eq!(host.request("INCR a\n").unwrap(), first);
+    }
+    host.answer(&first);
+    let second = host.request("").unwrap();
+    assert!(second.session == first.session && second.sequence > first.sequence);
+    host.answer(&second);
+    assert_eq!(host.output(), ":1\r\n:2\r\n:3\r\n:4\r\n");
+}
+
+#[test]
+fn a_write_in_doubt_closes_the_connection_without_a_reply() {
+    for last in [Code::Unavailable, Code::NotPrimary] {
+        let mut host = Host::new();
+        host.request("INCR a\nPING\n");
+        host.refuse(Refusal::unknown(Code::Timeout, "lost"));
+        host.refuse(Refusal::not_applied(last, "refused"));
+        host.refuse_until_closed();
+        assert_eq!(host.output(), "");
+    }
+}
+
+#[test]
+fn a_request_that_never_ran_gets_loading_after_the_retries() {
+    let mut host = Host::new();
+    host.request("INCR a\nINCR b\n");
+    host.refuse_until_closed();
+    assert!(host.now >= Monotonic(0) + PATIENCE);
+    assert_eq!(host.output(), "-LOADING the database is not available: no leader\r\n");
+}
+
+#[test]
+fn a_mirror_answers_readonly_and_keeps_the_connection() {
+    let mut host = Host::new();
+    host.request("INCR a\nPING\nGET a\n");
+    host.refuse(Refusal::not_applied(Code::NotPrimary, "mirror"));
+    assert_eq!(host.output(), "-READONLY mirror\r\n+PONG\r\n-READONLY mirror\r\n");
+    assert!(host.request("GET a\n").is_some());
+}
+
+#[test]
+fn only_a_large_answer_is_released() {
+    for (len, is_large) in [(10, false), (5000, true)] {
+        let mut host = Host::new();
+        let request = host.request(&format!("SETRANGE a {len} x\nGETDEL a\n")).unwrap();
+        host.answer(&request);
+        assert_eq!(host.sessions.poll_release(host.now), None);
+        let later = host.now + Duration::from_secs(1);
+        let release = host.sessions.poll_release(later);
+        assert_eq!(release.is_some(), is_large);
+        assert!(
+            release
+                .is_none_or(|it| it.session == request.session && it.sequence > request.sequence)
+        );
+        assert_eq!(host.sessions.poll_release(later), None);
+    }
+}

@@ -75,6 +75,9 @@ struct Arguments {
     /// Nodes are in three distant sites; sites and links fail, leader zones and timeouts change
     #[arg(long)]
     sites: bool,
+    /// Redis connections run on the nodes, and native clients write the same keys
+    #[arg(long, conflicts_with = "counters")]
+    redis: bool,
     /// Print how many rounds gossip takes in a cluster of 20 to 128 nodes, for each of --seeds
     #[arg(long, group = "mode", value_name = "NODES", value_parser = nodes(20..=128))]
     gossip: Option<usize>,
@@ -151,6 +154,7 @@ impl Arguments {
             outages: self.outages,
             counters: self.counters,
             sites: self.sites,
+            redis: self.redis,
             trace: self.trace,
         }
     }
@@ -185,8 +189,9 @@ fn print_violation(outcome: &Outcome, arguments: &Arguments) -> bool {
     let outages = if arguments.outages { " --outages" } else { "" };
     let counters = if arguments.counters { " --counters" } else { "" };
     let sites = if arguments.sites { " --sites" } else { "" };
+    let redis = if arguments.redis { " --redis" } else { "" };
     println!(
-        "  cargo run --release -p ringfort-sim --bin cluster -- --seed {seed} --seconds {seconds}{on_disk}{outages}{counters}{sites} --trace"
+        "  cargo run --release -p ringfort-sim --bin cluster -- --seed {seed} --seconds {seconds}{on_disk}{outages}{counters}{sites}{redis} --trace"
     );
     true
 }

@@ -27,6 +27,7 @@ use super::mutants::Mutant;
 use super::node::{ClientRequest, Reply};
 use super::probes::Probe;
 use super::queue::Event;
+use super::redis::Redis;
 use super::report::{Count, Violation};
 use super::session::Session;
 use super::sweeper::{self, Sweeper};
@@ -123,6 +124,7 @@ pub(super) struct Clients {
     pub(super) watchers: Watchers,
     pub(super) consumers: Consumers,
     pub(super) jobs: Option<Jobs>,
+    pub(super) redis: Option<Redis>,
     pub(super) cuts: Cuts,
 }
 
@@ -149,6 +151,7 @@ impl Clients {
             watchers: Watchers::default(),
             consumers: Consumers::default(),
             jobs: None,
+            redis: None,
             cuts: Cuts::default(),
         }
     }

@@ -35,6 +35,7 @@ impl Run {
         self.serve_all(deadline)?;
         self.run_until(deadline, |run| run.clients.consumers.are_done())?;
         self.run_until(deadline, Self::jobs_are_done)?;
+        self.run_until(deadline, Self::redis_is_done)?;
         self.finish_watchers(deadline)?;
         self.run_until(deadline, |run| {
             run.opinions_agree()?;

@@ -130,11 +130,15 @@ impl Run {
                 && !items.iter().any(|(shown, _, _)| shown == key)
         });
         let missing: Vec<_> = missing.map(|key| (key, Outcome::Absent)).collect();
-        let shown = items.iter().filter(|(key, ..)| !key.starts_with(sweeper::PREFIX)).map(
-            |(key, value, version)| {
+        // The sweeper and the Redis clients check their own keys.
+        let is_checked = |key: &str| {
+            !key.starts_with(sweeper::PREFIX)
+                && !key.as_bytes().starts_with(ringfort_request::redis::keys::PREFIX)
+        };
+        let shown =
+            items.iter().filter(|(key, ..)| is_checked(key)).map(|(key, value, version)| {
                 (key.clone(), Outcome::Found { value: value.clone(), version: *version })
-            },
-        );
+            });
         for (key, outcome) in missing.into_iter().chain(shown) {
             self.clients.history.push(Asking {
                 client: u32::try_from(client).unwrap_or(u32::MAX),

@@ -89,6 +89,7 @@ mod opinions;
 mod outages;
 mod probes;
 mod queue;
+mod redis;
 mod report;
 #[cfg(test)]
 mod room_scenarios;
@@ -169,6 +170,8 @@ pub struct RunOptions {
     pub counters: bool,
     /// The nodes are in three sites, with delays between them. Sites and links fail, and leader zones and timeouts change.
     pub sites: bool,
+    /// Redis connections run on the nodes, and native clients write the same keys. No node is small then, so no key is evicted.
+    pub redis: bool,
     /// Prints the events to standard output.
     pub trace: bool,
 }
@@ -231,7 +234,7 @@ impl Run {
         let operator = Operator::choose(options.seed, mix.nodes);
         let disk_engines = DiskEngines::choose(&options);
         let clones = Clones::choose(&options);
-        let sizes = Sizes::choose(&options);
+        let sizes = if options.redis { Sizes::default() } else { Sizes::choose(&options) };
         Self {
             outages,
             clones,
@@ -320,6 +323,9 @@ impl Run {
             self.start_jobs();
             self.start_cuts();
         }
+        if self.options.redis {
+            self.start_redis();
+        }
         for fault in Fault::ALL {
             self.plan(fault);
         }
@@ -390,6 +396,15 @@ impl Run {
                 Ok(())
             }
             Event::Watcher(watcher) => self.wake_watcher(watcher),
+            Event::Reply { client, request, reply } if client >= redis::FIRST => {
+                self.handle_redis_event(client, clients::Wake::GiveUp(request), Some(reply))
+            }
+            Event::Broken { client, request, .. } if client >= redis::FIRST => {
+                self.handle_redis_event(client, clients::Wake::GiveUp(request), None)
+            }
+            Event::Client { client, wake } if client >= redis::FIRST => {
+                self.handle_redis_event(client, wake, None)
+            }
             Event::Reply { client, request, reply } if client >= jobs::FIRST => {
                 self.answer_job_client(client, request, Some(reply))
             }

@@ -73,6 +73,23 @@ impl Mutant {
         )
     }
 
+    /// Whether the mutant changes only Redis commands.
+    fn needs_redis(self) -> bool {
+        use NodeGuard as G;
+        matches!(
+            self,
+            Self::WithoutNode(
+                G::RoundsWaitForWrites
+                    | G::RoundsGetTheirTurn
+                    | G::RoundsWaitForLocks
+                    | G::RoundsRememberAnswers
+                    | G::RedisReadsAreConfirmed
+                    | G::RedisExpiryIsLogged
+                    | G::WatchSeesRemovals
+            )
+        )
+    }
+
     /// Whether the mutant changes only nodes whose memory is full.
     pub(super) fn needs_full_memory(self) -> bool {
         matches!(
@@ -151,6 +168,8 @@ pub fn mutants() -> Vec<(&'static str, Mutant)> {
         ("a job ignores its backoff", Mutant::Queue(QueueDefect::BackoffIgnored)),
         ("a job is missed and not counted", Mutant::Queue(QueueDefect::MissedNotCounted)),
         ("a job is removed while it is dead", Mutant::Queue(QueueDefect::DeadRemoved)),
+        ("a Redis round overtakes writes", Mutant::WithoutNode(NodeGuard::RoundsWaitForWrites)),
+        ("a Redis watch misses removals", Mutant::WithoutNode(NodeGuard::WatchSeesRemovals)),
     ]
 }
 
@@ -201,6 +220,7 @@ pub fn try_mutant(mutant: Mutant, first: u64, seeds_max: u64, seconds: u64) -> T
             outages: false,
             counters: mutant.needs_counters(),
             sites: false,
+            redis: mutant.needs_redis(),
             trace: false,
         });
         if let Some(violation) = outcome.violation {

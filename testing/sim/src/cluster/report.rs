@@ -128,6 +128,10 @@ counts! {
     JobsTrimmed = "jobs_trimmed",
     /// Jobs that retention has removed.
     JobsRemoved = "jobs_removed_by_retention",
+    /// Groups of Redis commands whose replies were checked.
+    RedisTasks = "redis_tasks",
+    /// Attempts of Redis requests that found no leader, or lost it.
+    RedisRetries = "redis_retries",
     /// Cuts that were taken and compared.
     CutsTaken = "cuts_taken",
     /// Their holds.

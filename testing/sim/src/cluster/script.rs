@@ -83,6 +83,7 @@ fn cluster_with(seed: u64, nodes: usize, change: impl FnOnce(Mix) -> Mix) -> Run
         outages: false,
         counters: false,
         sites: false,
+        redis: false,
         trace: false,
     };
     let (buggify, operator) = (Buggify::none(seed), Operator::idle(nodes));

@@ -211,6 +211,7 @@ mod tests {
                 outages,
                 counters,
                 sites: false,
+                redis: false,
                 trace,
             });
             assert!(outcome.violation.is_none(), "{:?}", outcome.violation);

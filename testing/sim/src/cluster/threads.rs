@@ -101,6 +101,9 @@ impl Run {
     fn began(&mut self, node: usize, mut process: ClusterNode, findings: &[String]) {
         let now = self.machines[node].clock.at(self.now);
         process.handle_member(now, MemberInput::WallClock(self.unix_ms()));
+        if self.options.redis {
+            process.handle_wall_clock(now, self.unix_ms());
+        }
         if self.sizes.evicts {
             process.start_eviction();
         }

@@ -19,6 +19,7 @@ fn watchers_and_consumers_miss_nothing_under_faults() {
             outages: false,
             counters: true,
             sites: false,
+            redis: false,
             trace: false,
         });
         assert_eq!(outcome.violation, None);

@@ -30,6 +30,7 @@ fn options(seed: u64) -> RunOptions {
         outages: false,
         counters: false,
         sites: false,
+        redis: false,
         trace: false,
     }
 }

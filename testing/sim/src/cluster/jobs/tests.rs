@@ -30,6 +30,7 @@ fn job_queues_keep_their_promises_under_faults() {
             outages: false,
             counters: true,
             sites: false,
+            redis: false,
             trace: false,
         });
         assert_eq!(outcome.violation, None, "seed {seed}");

@@ -141,6 +141,7 @@ fn site(seed: u64, shards: u32) -> Run {
         outages: false,
         counters: false,
         sites: false,
+        redis: false,
         trace: false,
     };
     let (operator, engines) = (Operator::idle(mix.nodes), DiskEngines::choose(&options));

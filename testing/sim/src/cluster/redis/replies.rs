@@ -1,0 +1,45 @@
+//! Decodes the replies that the tasks get, in both protocol versions.
+
+/// A reply. Statuses, integers and bulk strings are all text, and none of them contains a line break here.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Value<'a> {
+    Text(&'a str),
+    Error(&'a str),
+    Null,
+    Array(Vec<Value<'a>>),
+}
+
+impl<'a> Value<'a> {
+    /// Takes the next reply from the lines of an output.
+    pub(super) fn decode(lines: &mut std::str::Lines<'a>) -> Option<Self> {
+        Some(match lines.next()?.split_at_checked(1)? {
+            ("_", "") | ("$" | "*", "-1") => Self::Null,
+            ("+" | ":", text) => Self::Text(text),
+            ("-", text) => Self::Error(text),
+            ("$", _) => Self::Text(lines.next()?),
+            ("*", count) => {
+                let elements = (0..count.parse::<usize>().ok()?).map(|_| Self::decode(lines));
+                Self::Array(elements.collect::<Option<_>>()?)
+            }
+            _ => return None,
+        })
+    }
+
+    /// The code of the first error in the reply.
+    pub(super) fn error_code(&self) -> Option<&'a str> {
+        match self {
+            Self::Error(text) => text.split(' ').next(),
+            Self::Array(elements) => elements.iter().find_map(Self::error_code),
+            Self::Text(_) | Self::Null => None,
+        }
+    }
+
+    /// The value of a counter. A missing counter is 0.
+    pub(super) fn number(&self) -> Option<u64> {
+        match self {
+            Self::Text(text) => text.parse().ok(),
+            Self::Null => Some(0),
+            Self::Error(_) | Self::Array(_) => None,
+        }
+    }
+}

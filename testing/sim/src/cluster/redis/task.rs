@@ -1,0 +1,159 @@
+//! What the clients do. Counters and the log only grow, so each reply shows its place in the order of all commands.
+
+use ringfort_node::KeyRequest;
+use ringfort_request::redis::keys;
+use ringfort_request::{Batch, Condition, Identity, Operation, Step, Write};
+use ringfort_types::Key;
+
+use crate::Random;
+
+/// The length of an id in the log.
+pub(super) const ID_BYTES: usize = 6;
+/// The two names of the key that moves.
+const PLACES: [&str; 2] = ["here", "there"];
+
+/// A client that only reads never waits for a write, so it keeps asking a leader that is cut off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    Writer,
+    Reader,
+    Mover,
+    MovesReader,
+    /// Sends native requests instead of Redis commands.
+    Native,
+}
+
+impl Role {
+    pub(super) const CLIENTS: [Self; 11] = [
+        Self::Writer,
+        Self::Writer,
+        Self::Writer,
+        Self::Reader,
+        Self::Reader,
+        Self::Reader,
+        Self::Mover,
+        Self::MovesReader,
+        Self::Native,
+        Self::Native,
+        Self::Native,
+    ];
+
+    pub(super) fn sees_moves(self) -> bool {
+        matches!(self, Self::Mover | Self::MovesReader)
+    }
+
+    /// Chooses a pipeline. The last pipeline of a writer reads all that the writer has appended.
+    pub(super) fn choose(self, random: &mut Random, is_last: bool) -> Vec<Task> {
+        use Task as T;
+        let (moving, lease) = (T::Move(random.index(2)), T::Lease(random.between(5, 200)));
+        let choices: &[Task] = match self {
+            Self::Writer if is_last => return vec![T::Append, T::ReadLog],
+            Self::Writer => {
+                &[T::Count, T::CountWatched, T::CountPair, T::Append, T::ReadLog, T::Ghost, lease]
+            }
+            Self::Reader => &[T::ReadCount, T::ReadPair, T::ReadLease, T::ReadLease],
+            Self::Mover => &[moving, T::ReadSize],
+            Self::MovesReader => &[T::ReadSize],
+            Self::Native => &[T::Count, T::CountPair, moving],
+        };
+        let count = if self == Self::Native { 1 } else { random.between(1, 3) };
+        (0..count).map(|_| choices[random.index(choices.len())]).collect()
+    }
+}
+
+/// A few commands whose replies are checked together.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Task {
+    Count,
+    /// Increments the counter unless it has changed since it was read.
+    CountWatched,
+    ReadCount,
+    /// Increments two counters atomically.
+    CountPair,
+    ReadPair,
+    Append,
+    ReadLog,
+    /// Watches a key, which is then created and removed.
+    Ghost,
+    /// Sets a key that expires after so many milliseconds, unless it exists.
+    Lease(u64),
+    ReadLease,
+    /// Moves a key to the place with this number, and counts the move.
+    Move(usize),
+    ReadSize,
+}
+
+impl Task {
+    /// The inline commands. The last one returns the id, so that a reply to another task is noticed.
+    pub(super) fn commands(self, id: u64) -> String {
+        let commands = match self {
+            Self::Count => "INCR count".into(),
+            Self::CountWatched => "WATCH count;GET count;MULTI;INCR count;EXEC".into(),
+            Self::ReadCount => "GET count".into(),
+            Self::CountPair => "MULTI;INCR left;INCR right;EXEC".into(),
+            Self::ReadPair => "MULTI;GET left;GET right;EXEC".into(),
+            Self::Append => format!("APPEND log {id:0ID_BYTES$}"),
+            Self::ReadLog => "GET log".into(),
+            // `SELECT` waits for the earlier replies, so the block runs in a later round.
+            Self::Ghost => {
+                format!("WATCH g{id};SET g{id} 1;DEL g{id};SELECT 0;MULTI;GET count;EXEC")
+            }
+            Self::Lease(ms) => format!("MULTI;SET lease {id} NX PX {ms};GET lease;EXEC"),
+            Self::ReadLease => "GET lease".into(),
+            Self::Move(to) => {
+                format!("MULTI;DEL {};SET {} 1;INCR moves;EXEC", PLACES[1 - to], PLACES[to])
+            }
+            Self::ReadSize => "MULTI;DBSIZE;GET moves;EXEC".into(),
+        };
+        format!("{commands};ECHO {id};").replace(';', "\r\n")
+    }
+
+    /// The counter that the task increments.
+    pub(super) fn counter(self) -> Option<&'static str> {
+        match self {
+            Self::Count | Self::CountWatched => Some("count"),
+            Self::CountPair => Some("pair"),
+            Self::Move(_) => Some("moves"),
+            _ => None,
+        }
+    }
+
+    /// The same task for a native client. The first operation is the increment, and transactions also write a key of the other database.
+    pub(super) fn native_request(self, moves_database: u32) -> KeyRequest {
+        let key = |database, name: &str| {
+            Key::new(keys::key(database, name.as_bytes()).to_vec()).expect("the name is short")
+        };
+        let count = |key| Operation::Increment {
+            key,
+            step: Step::by(1),
+            ttl: None,
+            condition: Condition::Always,
+        };
+        let put = |key| Operation::Put {
+            key,
+            value: "1".into(),
+            ttl: None,
+            condition: Condition::Always,
+        };
+        let identity = Identity::None;
+        let operations = match self {
+            Self::CountPair => {
+                // The key has the shard of the database, but is no Redis key, so the size of the database stays.
+                let other = [keys::tag(moves_database), b"other".into()].concat();
+                let other = Key::new(other).expect("the name is short");
+                vec![count(key(0, "left")), count(key(0, "right")), put(other)]
+            }
+            Self::Move(to) => vec![
+                count(key(moves_database, "moves")),
+                put(key(moves_database, PLACES[to])),
+                Operation::Delete {
+                    key: key(moves_database, PLACES[1 - to]),
+                    condition: Condition::Always,
+                },
+                put(key(0, "other")),
+            ],
+            _ => return KeyRequest::Write(Write { operation: count(key(0, "count")), identity }),
+        };
+        KeyRequest::Txn(Batch { operations, atomic: true, identity })
+    }
+}

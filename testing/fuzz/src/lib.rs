@@ -3,6 +3,8 @@
 //! A target takes any bytes, and panics if a parser does or if its result is wrong. It repairs checksums first, so that changed bytes get
 //! behind them. Private parsers are compiled from the files of their crates.
 
+#[path = "../../../crates/redis/tests/main/any_input.rs"]
+mod any_input;
 #[path = "../../../crates/ringfort/src/arguments/formats.rs"]
 mod arguments;
 mod backup;
@@ -21,6 +23,9 @@ mod import;
 mod log;
 mod peer;
 mod protocols;
+#[path = "../../../crates/redis/tests/main/replies.rs"]
+#[allow(dead_code)]
+mod replies;
 mod snapshot;
 #[path = "../../../crates/node/src/coordinator/watches/token.rs"]
 #[allow(dead_code)]
@@ -33,7 +38,7 @@ use import::output;
 pub type Target = fn(&[u8]) -> bool;
 
 /// Each has a corpus of its name.
-pub const TARGETS: [(&str, Target); 10] = [
+pub const TARGETS: [(&str, Target); 11] = [
     ("backup", backup::verify),
     ("credentials", credentials::authenticate),
     ("gossip", gossip::receive),
@@ -42,6 +47,7 @@ pub const TARGETS: [(&str, Target); 10] = [
     ("import", import::read),
     ("log", log::inspect),
     ("peer", peer::decode),
+    ("redis", any_input::serve),
     ("snapshot", snapshot::install),
     ("tokens", tokens::parse),
 ];

@@ -1,7 +1,7 @@
 //! Decides what becomes of each command that arrives: a reply at once, a part of a `MULTI` block, a program, or work for the host.
 
 use bytes::Bytes;
-use ringfort_request::redis::keys::DATABASES;
+use ringfort_request::redis::keys::{self, DATABASES};
 use ringfort_request::redis::{Call, Program};
 
 use super::pipeline::Pipeline;
@@ -23,6 +23,17 @@ pub struct Client {
     pub grants: Option<ringfort_request::redis::Grants>,
     /// The number of channels and patterns to which the client has subscribed.
     pub subscriptions: usize,
+}
+
+impl Client {
+    /// Whether the user may read and write every key of every database.
+    pub(super) fn may_flush_all(&self) -> bool {
+        let covers_all = |prefixes: &[Bytes]| {
+            let mut databases = (0..DATABASES).map(|database| keys::key(database, b""));
+            databases.all(|all| prefixes.iter().any(|prefix| all.starts_with(prefix)))
+        };
+        self.grants.as_ref().is_none_or(|it| covers_all(&it.read) && covers_all(&it.write))
+    }
 }
 
 /// What the connection has to do for a command.

@@ -327,6 +327,10 @@ impl Connection {
                 self.take(words, receivers);
                 return None;
             }
+            // The databases are flushed one after another, so a later refusal would come after the first ones are empty.
+            "flushall" if !self.client.may_flush_all() => Reply::error(
+                "NOPERM FLUSHALL needs the permissions read and write on all databases: use FLUSHDB for one database",
+            ),
             "watch" | "flushall" => {
                 if command.name == "flushall" {
                     words[0] = Bytes::from_static(b"flushdb");
@@ -452,7 +456,7 @@ impl Connection {
         self.pipeline.finish_first(reply);
     }
 
-    /// A blocking command must not take an element that nobody will receive. The commands behind it are dropped too, as in Redis.
+    /// A blocking command must not take an element for a client that has gone. The later commands are dropped too, as in Redis.
     fn drop_blocking_commands(&mut self, now: Monotonic, sessions: &mut Sessions) {
         let blocks = |queued: &pipeline::Queued| queued.command.has(Command::BLOCKS);
         let Some(position) = self.pipeline.queue.iter().position(blocks) else { return };

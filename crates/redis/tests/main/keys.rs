@@ -171,6 +171,23 @@ fn every_key_needs_its_grant() {
 }
 
 #[test]
+fn flushall_deletes_nothing_without_a_grant_on_every_database() {
+    let mut server = server_with_keys(2);
+    for (prefix, reply, left) in [("{redis0}/", "-NOPERM", ":2\r\n"), ("{redis", "+OK", ":0\r\n")] {
+        let (read, write) = (vec![prefix.into()], vec![prefix.into()]);
+        server.connection.client.grants = Some(Grants { read, write });
+        assert!(server.run("FLUSHALL").starts_with(reply), "{prefix}");
+        assert_eq!(server.run("DBSIZE"), left);
+    }
+}
+
+#[test]
+fn the_replies_of_the_host_keep_their_places_in_a_block() {
+    let replies = Server::new(1).run("MULTI\nINCR a\nCLIENT ID\nINCR a\nINFO\nEXEC");
+    assert!(replies.ends_with("*4\r\n:1\r\n+OK\r\n:2\r\n+OK\r\n"), "{replies}");
+}
+
+#[test]
 fn a_string_that_looks_like_a_collection_stays_a_string() {
     let (mut server, mut value) = (Server::new(1), Vec::new());
     let pages = Some(Pages { id: 1, bytes: 2, checksum: 3 });

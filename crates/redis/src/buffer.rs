@@ -140,7 +140,7 @@ impl Buffer {
     pub(crate) fn into_effects(self) -> Vec<Effect> {
         let effect = |(key, slot): (Bytes, Slot)| match slot.value {
             Some(value) => Some(Effect::Put { key, value, due: slot.due }),
-            // `WATCH` notices a key that has come and gone, but nobody watches a page.
+            // `WATCH` notices a key that has come and gone, but clients cannot watch a page.
             None if slot.stored_len.is_some() || keys::is_name(&key) => {
                 Some(Effect::Delete { key })
             }

@@ -147,10 +147,7 @@ impl Server {
         write_creations(created, &to_log, &creation_durable)?;
         note_created_groups(&mut disk, &mut membership.identity)?;
         await_serving(&phase, &workers_done, workers.len())?;
-        tracing::info!(address = %listeners.clients.address(), "serving clients");
-        if let Some(redis) = &listeners.redis {
-            tracing::info!(address = %redis.address, "serving Redis clients");
-        }
+        log_addresses(&listeners);
         // The listeners are dropped here: the threads alone hold the sockets, which close when the last of them stops accepting.
         Ok(Self {
             startup_responder,
@@ -274,5 +271,12 @@ fn join(thread: JoinHandle<()>) {
     if thread.join().is_err() {
         // The thread reported the panic itself.
         tracing::error!("a thread panicked");
+    }
+}
+
+fn log_addresses(listeners: &Listeners) {
+    tracing::info!(address = %listeners.clients.address(), "serving clients");
+    if let Some(redis) = &listeners.redis {
+        tracing::info!(address = %redis.address, "serving Redis clients");
     }
 }

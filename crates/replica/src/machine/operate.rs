@@ -275,7 +275,7 @@ impl Machine {
     ) {
         self.remove_old_value(data_key, Some(before));
         self.staged.delete(data_key.clone());
-        // A transaction took its version when it locked the key, and nobody has read the key since.
+        // A transaction took its version when it locked the key, and the lock has kept `WATCH` waiting since.
         self.removals.note(&data_key[DATA_PREFIX_BYTES..], version);
         self.note(kind, data_key, Head { version, due: None }, &Bytes::new());
     }

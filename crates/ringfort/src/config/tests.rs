@@ -574,7 +574,7 @@ fn certificates_are_to_name_the_node_that_the_data_directory_belongs_to() {
 
 #[test]
 fn the_redis_listener_has_the_rules_of_the_client_listener() {
-    let problems = |flags: &[&str]| load("", &[], flags).err().map(|all| all.to_string());
+    let problems = |flags: &[&str]| load("", &[], flags).err();
     assert!(problems(&["listen.redis=192.0.2.1:6379"]).unwrap().contains("lacks TLS"));
     assert!(problems(&["listen.redis=127.0.0.1:7400"]).unwrap().contains("the same address"));
     assert_eq!(problems(&["listen.redis=192.0.2.1:6379", "security.insecure=true"]), None);

@@ -12,7 +12,6 @@ use ringfort_request::{
 };
 use ringfort_types::{Key, Version};
 
-use super::clients::Call;
 use super::counters;
 use super::listings::Listing;
 use super::mix::Mix;
@@ -20,6 +19,23 @@ use super::node::Reply;
 use super::probes::TTL_MIN_MS;
 use super::report::Violation;
 use crate::Random;
+
+/// A client's call: one operation, a batch or a listing. It may take several requests.
+#[derive(Clone, Debug)]
+pub(super) struct Call {
+    /// The operations, each with its key.
+    pub(super) operations: Vec<(String, Operation)>,
+    /// Sent as a batch, which may be atomic.
+    pub(super) batch: Option<bool>,
+    pub(super) stale: bool,
+    pub(super) keyed: bool,
+    /// Set for a listing, which is read page by page. There are no operations then.
+    pub(super) list: Option<Listing>,
+    /// The only node that may receive the call.
+    pub(super) node: Option<usize>,
+    /// Repeated until it is answered.
+    pub(super) until_answered: bool,
+}
 
 /// The longest time to live, in milliseconds.
 pub(super) const TTL_MAX_MS: u64 = 4_000;

@@ -17,7 +17,7 @@ use ringfort_check::{Event as Asking, Member, Operation, Outcome};
 
 use super::Run;
 use super::calls;
-pub(super) use super::calls::shard_of;
+pub(super) use super::calls::{Call, shard_of};
 use super::consumers::Consumers;
 use super::cuts::Cuts;
 use super::jobs::Jobs;
@@ -58,23 +58,6 @@ pub(super) enum Wake {
     Again(u64),
     /// The end of the wait for an answer.
     GiveUp(u64),
-}
-
-/// A client's call: one operation, a batch or a listing. It may take several requests.
-#[derive(Clone, Debug)]
-pub(super) struct Call {
-    /// The operations, each with its key.
-    pub(super) operations: Vec<(String, Operation)>,
-    /// Sent as a batch, which may be atomic.
-    pub(super) batch: Option<bool>,
-    pub(super) stale: bool,
-    pub(super) keyed: bool,
-    /// Set for a listing, which is read page by page. There are no operations then.
-    pub(super) list: Option<Listing>,
-    /// The only node that may receive the call.
-    pub(super) node: Option<usize>,
-    /// Repeated until it is answered.
-    pub(super) until_answered: bool,
 }
 
 /// A call without an answer so far.

@@ -114,7 +114,7 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Looks for an earlier attempt of the request. `None`: there is none.
+    /// Looks for an earlier attempt of the request. `None`: the request has not run before.
     fn recall(&mut self, request: &RedisRequest, may_block: bool) -> Option<Ran> {
         if !request.is_write() || !self.config.guards.has(NodeGuard::RoundsRememberAnswers) {
             return None;
@@ -204,7 +204,7 @@ impl<'a> Runner<'a> {
             Err(Obstacle::Room) => return Ran::Paused(Pause::Room(room.wanted)),
             Err(Obstacle::Disk | Obstacle::Failure) => return Ran::Paused(Pause::Tick),
         };
-        // Errors and empty results are remembered too. Otherwise a late attempt could pop a job after the client was told there is none.
+        // Errors and empty results are remembered too. Otherwise a late attempt of `SET … NX` could write after the client was told that the key exists.
         if request.is_write() {
             self.sessions.insert(request.session);
             self.round.answers.push(RememberedAnswer {

@@ -12,18 +12,20 @@ mod database;
 mod expiry;
 mod general;
 mod keys;
+mod pubsub;
 mod strings;
 
 pub(crate) use general::ping;
 
 /// The groups, under the names that the manual uses.
-const GROUPS: [(&str, &[Command]); 6] = [
+const GROUPS: [(&str, &[Command]); 7] = [
     ("Connection and server", general::CONNECTION),
     ("Strings", strings::COMMANDS),
     ("Keys", keys::COMMANDS),
     ("Expiry", expiry::COMMANDS),
     ("Databases", database::COMMANDS),
     ("Transactions", general::TRANSACTIONS),
+    ("Pub/sub", pubsub::COMMANDS),
 ];
 
 /// Features of Redis that Ringfort lacks, each with the names of its commands.

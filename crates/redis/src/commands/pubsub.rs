@@ -1,0 +1,22 @@
+//! Pub/sub. The leader logs a message like a write, and each node delivers the message to its own subscribers.
+
+use bytes::Bytes;
+
+use crate::command::Command;
+use crate::command::Runner::Host;
+use crate::db::Db;
+use crate::error::Result;
+use crate::reply::Reply;
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::local("psubscribe", -2, Host).with(Command::NOT_IN_BLOCKS),
+    Command::write("publish", 3, publish).without_keys(),
+    Command::local("pubsub", -2, Host),
+    Command::local("punsubscribe", -1, Host).with(Command::NOT_IN_BLOCKS),
+    Command::local("subscribe", -2, Host).with(Command::NOT_IN_BLOCKS),
+    Command::local("unsubscribe", -1, Host).with(Command::NOT_IN_BLOCKS),
+];
+
+fn publish(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    db.publish(&arguments[0], arguments[1].clone()).map(Reply::count)
+}

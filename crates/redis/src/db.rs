@@ -3,7 +3,7 @@
 //! Every command works only through a [`Db`], which checks permissions and limits, and counts the work. A *name* is a key as Redis clients
 //! know it. An *internal name* is what follows `{redis3}~` in the key of a page or a script, and needs no permission.
 
-use std::collections::BTreeSet;
+mod access;
 
 use bytes::Bytes;
 use ringfort_request::redis::keys::{self, CollectionHead, ESCAPED, Kind, MARKER};
@@ -18,7 +18,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::buffer::Buffer;
 use crate::command::{Command, Runner};
 use crate::cursors::Cursors;
-use crate::error::{Error, Result, shown};
+use crate::error::{Error, Result};
 use crate::reply::{Protocol, Reply};
 
 /// The work that one program may do, in nanoseconds. It is far below an election timeout.
@@ -28,6 +28,8 @@ const CALL_WORK: u64 = 150;
 const READ_WORK: u64 = 400;
 const LIST_WORK: u64 = 300;
 const WRITE_WORK: u64 = 2_000;
+/// The most keys that one attempt of a program asks the disk for.
+const GUESSES_MAX: u32 = 1024;
 
 /// The times at which a round runs.
 #[derive(Clone, Copy, Debug)]
@@ -103,8 +105,12 @@ pub(crate) struct Running {
     /// Whether the first command that wrote something removes data.
     pub(crate) removes_first: Option<bool>,
     pub(crate) work: u64,
+    /// The number of keys that were taken for absent, because the engine still reads them from the disk.
+    guesses: u32,
     /// The bytes that the current command has read from the store, and may still hold.
     read_bytes: usize,
+    /// The bytes that the current command has copied out of pages. A command can name one element many times.
+    copied_bytes: usize,
 }
 
 /// A database, for the programs of one request.
@@ -137,7 +143,7 @@ impl Db<'_> {
     /// Removes a key of any type, and returns whether it existed. The sweeper removes the pages of a collection later.
     pub fn remove(&mut self, name: &[u8]) -> Result<bool> {
         self.select_name(name, true)?;
-        self.write(None)
+        Ok(self.write(None)?.is_some())
     }
 
     /// Lists the names with a prefix that the caller may read, in ascending order. It examines about `limit` keys.
@@ -180,8 +186,22 @@ impl Db<'_> {
 
     /// Sets or removes an internal key, and returns whether it existed.
     pub fn set_internal(&mut self, name: &[u8], value: Option<Bytes>) -> Result<bool> {
+        Ok(self.replace_internal(name, value)?.is_some())
+    }
+
+    /// Sets or removes an internal key, and returns the length of its earlier value.
+    pub fn replace_internal(&mut self, name: &[u8], value: Option<Bytes>) -> Result<Option<usize>> {
         self.select(keys::INTERNAL, name);
         self.write(value.map(|stored| Entry { stored, due: None }))
+    }
+
+    /// Sets an internal key that cannot exist yet. Unlike other writes, this never waits for the disk.
+    pub(crate) fn create_internal(&mut self, name: &[u8], value: Bytes) -> Result<()> {
+        self.select(keys::INTERNAL, name);
+        self.check_write(value.len())?;
+        self.spend(WRITE_WORK + 2 * value.len() as u64)?;
+        self.buffer.write(Bytes::copy_from_slice(&self.key), Some(value), None, None);
+        self.check_size(0)
     }
 
     pub fn internal_names(
@@ -196,6 +216,15 @@ impl Db<'_> {
     pub fn prefetch_internal(&mut self, name: &[u8]) -> bool {
         self.select(keys::INTERNAL, name);
         self.store.prefetch(&self.key)
+    }
+
+    /// Copies a part of a page, within the limits of a command.
+    pub(crate) fn copy(&mut self, part: &[u8]) -> Result<Bytes> {
+        self.running.copied_bytes += part.len();
+        if self.running.copied_bytes > 2 * self.program_bytes_max() {
+            return Err(self.too_large());
+        }
+        self.spend(part.len() as u64 / 4).map(|()| Bytes::copy_from_slice(part))
     }
 
     /// The length of the Ringfort key of an internal name.
@@ -244,7 +273,7 @@ impl Db<'_> {
     /// The size at which a page is split.
     #[must_use]
     pub fn page_bytes(&self) -> usize {
-        self.leader.page_bytes
+        self.leader.page_bytes.min(self.value_bytes_max() / 2)
     }
 
     /// The longest value of a key or a page.
@@ -311,7 +340,7 @@ impl Db<'_> {
         };
         self.spend(CALL_WORK + 20 * words.len() as u64)?;
         self.buffer.keep_command();
-        self.running.read_bytes = 0;
+        (self.running.read_bytes, self.running.copied_bytes) = (0, 0);
         let result = function(self, arguments);
         if result.is_err() {
             self.buffer.undo_command();
@@ -403,117 +432,6 @@ impl<'a> Db<'a> {
         let key = keys::tag(request.database);
         let (tag_len, running) = (key.len(), Running::default());
         Self { store, buffer, leader, request, moment, running, key, tag_len }
-    }
-
-    fn select(&mut self, separator: u8, name: &[u8]) {
-        self.key.truncate(self.tag_len);
-        self.key.push(separator);
-        self.key.extend_from_slice(name);
-    }
-
-    fn select_name(&mut self, name: &[u8], is_write: bool) -> Result<()> {
-        if name.len() > keys::NAME_BYTES_MAX {
-            let limit = keys::NAME_BYTES_MAX;
-            return Err(format!("ERR a key or channel may have at most {limit} bytes").into());
-        }
-        self.select(keys::NAMES, name);
-        if self.is_granted(is_write) {
-            return Ok(());
-        }
-        let (verb, key) = (if is_write { "write" } else { "read" }, shown(&self.key));
-        Err(Error::Denied(format!("NOPERM this user lacks the permission {verb} on '{key}'")))
-    }
-
-    fn is_granted(&self, is_write: bool) -> bool {
-        self.request.grants.as_ref().is_none_or(|grants| {
-            let prefixes = if is_write { &grants.write } else { &grants.read };
-            prefixes.iter().any(|prefix| self.key.starts_with(prefix))
-        })
-    }
-
-    fn read(&mut self) -> Result<Option<Entry>> {
-        self.spend(READ_WORK)?;
-        if let Some(slot) = self.buffer.get(&self.key) {
-            return Ok(slot.value.clone().map(|stored| Entry { stored, due: slot.due }));
-        }
-        let Some(stored) = self.store.get(&self.key)? else { return Ok(None) };
-        self.spend(stored.value.len() as u64 / 4)?;
-        self.running.read_bytes += stored.value.len();
-        if self.running.read_bytes > 2 * self.program_bytes_max() {
-            return Err(self.too_large());
-        }
-        Ok(Some(Entry { stored: stored.value, due: stored.due }))
-    }
-
-    fn stored_version(&mut self) -> Result<Version> {
-        let stored = self.store.get(&self.key)?;
-        self.spend(READ_WORK + stored.as_ref().map_or(0, |stored| stored.value.len() as u64 / 4))?;
-        Ok(stored.map_or(Version::ABSENT, |stored| stored.version))
-    }
-
-    /// Returns whether the key existed.
-    fn write(&mut self, entry: Option<Entry>) -> Result<bool> {
-        let len = entry.as_ref().map_or(0, |entry| entry.stored.len());
-        self.check_write(len)?;
-        let (existed, stored_len, work) = match self.buffer.get(&self.key) {
-            Some(slot) => (slot.value.is_some(), slot.stored_len, READ_WORK + len as u64 / 4),
-            None => {
-                let stored_len = self.store.replaces(&self.key)?;
-                (stored_len.is_some(), stored_len, WRITE_WORK + 2 * len as u64)
-            }
-        };
-        self.spend(work)?;
-        if existed || entry.is_some() {
-            let (value, due) = entry.map_or((None, None), |entry| (Some(entry.stored), entry.due));
-            self.buffer.write(Bytes::copy_from_slice(&self.key), value, due, stored_len);
-        }
-        self.check_size(0).map(|()| existed)
-    }
-
-    fn check_write(&self, len: usize) -> Result<()> {
-        if !self.request.is_write() {
-            return Err(Error::of("ERR a request that only reads cannot write"));
-        }
-        let limit = self.value_bytes_max();
-        match len <= limit {
-            true => Ok(()),
-            false => Err(format!(
-                "ERR a string, element or message may have at most {limit} bytes (limits.max_value_bytes)"
-            )
-            .into()),
-        }
-    }
-
-    fn list(
-        &mut self,
-        separator: u8,
-        prefix: &[u8],
-        after: Option<&[u8]>,
-        limit: usize,
-    ) -> Result<Listing> {
-        if prefix.len() > keys::NAME_BYTES_MAX {
-            return Ok(Listing::default());
-        }
-        let after = after.map(|after| [&self.key[..self.tag_len], &[separator], after].concat());
-        self.select(separator, prefix);
-        let listing = self.store.list(&self.key, after.as_deref(), limit)?;
-        let (end, mut examined) = (listing.resume_after, listing.keys.len());
-        let mut found = BTreeSet::from_iter(listing.keys);
-        let written = self.buffer.keys(&self.key, after.as_deref());
-        for (key, exists) in
-            written.take_while(|(key, _)| end.as_ref().is_none_or(|end| *key <= end))
-        {
-            examined += 1;
-            if exists {
-                found.insert(key.clone());
-            } else {
-                found.remove(key);
-            }
-        }
-        let examined = if end.is_some() { examined.max(limit.min(1024)) } else { examined };
-        self.spend(4 * READ_WORK + LIST_WORK * examined as u64)?;
-        let name = |key: Bytes| key.slice(self.tag_len + 1..);
-        Ok(Listing { keys: found.into_iter().map(name).collect(), resume_after: end.map(name) })
     }
 
     fn hash_of(&self, scope: Option<&[u8]>) -> u64 {

@@ -21,6 +21,7 @@
 //! - Work is counted, not timed, so a simulation repeats exactly.
 
 mod buffer;
+mod collection;
 pub mod command;
 mod commands;
 pub mod connection;
@@ -32,6 +33,7 @@ pub mod number;
 pub mod parser;
 mod reply;
 mod round;
+pub mod sweeper;
 #[cfg(feature = "testing")]
 pub mod testing;
 

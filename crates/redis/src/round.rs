@@ -91,7 +91,9 @@ impl Round {
         for (position, program) in request.programs.iter().enumerate() {
             let start = replies.len();
             let result = run_program(&mut db, program, &mut replies);
-            let result = result.and_then(|ending| check_room(&db, admit).map(|()| ending));
+            let result = db
+                .unless_guessed(result)
+                .and_then(|ending| check_room(&db, admit).map(|()| ending));
             self.work += Duration::from_nanos(db.work().min(WORK_MAX));
             match result {
                 Ok(ending) => answer.ending = ending,
@@ -146,6 +148,7 @@ impl Round {
         };
         let mut db = Db::new((store, &mut self.buffer), leader, &request, self.moment);
         let result = work(&mut db);
+        let result = db.unless_guessed(result);
         self.work += Duration::from_nanos(db.work().min(WORK_MAX));
         match result {
             Ok(_) => self.buffer.keep_program(),

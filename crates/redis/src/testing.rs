@@ -5,7 +5,7 @@
 //! assert_eq!(server.run("ECHO hello"), "$5\r\nhello\r\n");
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -15,7 +15,9 @@ use ringfort_request::redis::{
 use ringfort_types::limits::{REQUEST_BYTES_MAX_DEFAULT, VALUE_BYTES_MAX_DEFAULT};
 use ringfort_types::{Monotonic, ShardTime, Version};
 
+pub use crate::collection::audit::{Audit, audit};
 use crate::connection::{Action, Client, Connection, Limits, Sessions};
+use crate::sweeper;
 use crate::{Admission, Db, Leader, Moment, Reply, Round};
 
 /// The keys of all databases.
@@ -178,6 +180,29 @@ impl Server {
         let result = round.run_internal((&mut self.store, &mut self.leader), 0, work);
         self.store.apply(round.into_effects());
         result
+    }
+
+    /// Deletes the pages that no key of database 0 holds.
+    pub fn sweep(&mut self) {
+        let (mut ids, mut next) = (BTreeSet::new(), Some(Bytes::new()));
+        while let Some(after) = next {
+            let step = sweeper::walk(&mut self.store, &after, |tree| _ = ids.insert(tree.id));
+            next = step.expect("a store in memory has no obstacles");
+        }
+        while let Some(&id) = ids.first() {
+            let step = self.with_db(|db| sweeper::sweep(db, id, next.as_deref()));
+            next = step.expect("a step stays within the limits");
+            if next.is_none() {
+                ids.pop_first();
+            }
+        }
+    }
+
+    /// Checks all collections.
+    #[must_use]
+    pub fn audit(&self) -> Audit {
+        let alive = self.store.keys.iter().filter(|(_, stored)| self.store.is_alive(stored));
+        audit(alive.map(|(key, stored)| (key.clone(), stored.value.clone())))
     }
 
     fn round(&self) -> Round {

@@ -3,12 +3,16 @@
 use bytes::Bytes;
 use ringfort_request::redis::keys::{CollectionHead, Kind};
 
+use super::lowered;
+use crate::collection::Collection;
 use crate::command::Command;
-use crate::db::Db;
+use crate::db::{Db, Entry};
 use crate::error::{Error, Result};
+use crate::number::integer;
 use crate::reply::Reply;
 
 pub(super) const COMMANDS: &[Command] = &[
+    Command::write("copy", -3, copy).with_keys(1, 2, 1),
     Command::remove("del", -2, del).with_keys(1, -1, 1),
     Command::read("exists", -2, exists).with_keys(1, -1, 1),
     Command::remove("rename", 3, |db, it| rename(db, it, true).map(|_| Reply::OK))
@@ -41,10 +45,42 @@ fn rename(db: &mut Db<'_>, arguments: &[Bytes], overwrites: bool) -> Result<bool
     if from == to || !overwrites && db.get(to)?.is_some() {
         return Ok(false);
     }
-    // No command creates pages, so another API has written this value.
-    if CollectionHead::decode(&entry.stored).is_some_and(|(head, _)| head.pages.is_some()) {
-        return Err(Error::DAMAGED);
+    match paged_kind(&entry) {
+        Some(kind) => Collection::open(db, from, kind)?.move_to(db, to)?,
+        None => db.put(to, entry)?,
     }
-    db.remove(from)?;
-    db.put(to, entry).map(|()| true)
+    db.remove(from)
+}
+
+fn copy(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let (from, to) = (&arguments[0], &arguments[1]);
+    let (mut options, mut overwrites) = (arguments[2..].iter(), false);
+    while let Some(option) = options.next() {
+        match &lowered(option)[..] {
+            b"replace" => overwrites = true,
+            b"db" if integer(options.next().ok_or(Error::SYNTAX)?)? == i64::from(db.number()) => {}
+            b"db" => {
+                return Err(Error::of("ERR Ringfort does not support COPY to another database"));
+            }
+            _ => return Err(Error::SYNTAX),
+        }
+    }
+    if from == to {
+        return Err(Error::of("ERR source and destination objects are the same"));
+    }
+    let Some(entry) = db.get(from)? else { return Ok(Reply::Integer(0)) };
+    if !overwrites && db.get(to)?.is_some() {
+        return Ok(Reply::Integer(0));
+    }
+    match paged_kind(&entry) {
+        Some(kind) => Collection::open(db, from, kind)?.copy_to(db, to)?,
+        None => db.put(to, entry)?,
+    }
+    Ok(Reply::Integer(1))
+}
+
+/// `None`: the key has no pages, so its value is all of its content.
+fn paged_kind(entry: &Entry) -> Option<Kind> {
+    let (head, _) = CollectionHead::decode(&entry.stored)?;
+    head.pages.map(|_| head.kind)
 }

@@ -39,11 +39,18 @@ pub const ESCAPED: u8 = 0;
 pub const PAGE: u8 = 0x7f;
 /// Is added to the kind of a collection that has pages.
 const PAGED: u8 = 0x80;
+const HEX: &[u8; 16] = b"0123456789abcdef";
 
 /// The hash tag with which all keys of a database begin, such as `{redis3}`. It decides the shard.
 #[must_use]
 pub fn tag(database: u32) -> Vec<u8> {
-    format!("{{redis{database}}}").into_bytes()
+    // Most callers append a name.
+    let mut tag = Vec::with_capacity(64);
+    tag.put_slice(PREFIX);
+    let places = (0..=database.checked_ilog10().unwrap_or(0)).rev();
+    tag.extend(places.map(|place| HEX[(database / 10_u32.pow(place) % 10) as usize]));
+    tag.push(b'}');
+    tag
 }
 
 /// The Ringfort key of a Redis key or channel.
@@ -119,6 +126,20 @@ pub struct Pages {
     pub checksum: u32,
 }
 
+/// Identifies the pages of one collection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TreeId {
+    pub database: u32,
+    pub id: u64,
+}
+
+/// Whether a key whose value has this length can be a collection with pages.
+#[inline]
+#[must_use]
+pub fn may_have_pages(key: &[u8], value_len: usize) -> bool {
+    value_len == CollectionHead::PAGED_BYTES && is_name(key)
+}
+
 impl CollectionHead {
     /// The length of the whole value of a collection with pages.
     pub const PAGED_BYTES: usize = MARKER.len() + 1 + 8 + 8 + 8 + 4;
@@ -154,19 +175,31 @@ impl CollectionHead {
     }
 }
 
-/// What follows [`INTERNAL`] in the keys of all pages of one collection. The key of the root page has nothing more.
+/// What follows [`INTERNAL`] in the key of a page. The root page has the number 0, and its name is a prefix of all others.
 #[must_use]
-pub fn pages_name(id: u64) -> Vec<u8> {
-    format!("{}{id:016x}", char::from(PAGES)).into_bytes()
+pub fn page_name(id: u64, number: u64) -> Vec<u8> {
+    let hex = |value: u64, digits: u32| {
+        (0..digits).rev().map(move |digit| HEX[(value >> (4 * digit) & 15) as usize])
+    };
+    // The count of digits comes first, so that the pages of a queue are stored in their order.
+    let digits = (u64::BITS - number.leading_zeros()).div_ceil(4);
+    let count = hex(digits.into(), digits.min(1));
+    [PAGES].into_iter().chain(hex(id, 16)).chain(count).chain(hex(number, digits)).collect()
 }
 
 /// The database and the id of the collection to which a page belongs, and whether it is the root page. `None`: the key is no page's.
 #[must_use]
 pub fn page_of(key: &[u8]) -> Option<(u32, u64, bool)> {
-    let (database, [INTERNAL, PAGES, rest @ ..]) = split(key)? else { return None };
-    let (id, number) = rest.split_at_checked(16)?;
-    let id = u64::from_str_radix(str::from_utf8(id).ok()?, 16).ok()?;
-    Some((database, id, number.is_empty()))
+    let (database, [INTERNAL, PAGES, digits @ ..]) = split(key)? else { return None };
+    let is_hex = digits.iter().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
+    let (id, number) = digits.split_at_checked(16).filter(|_| is_hex)?;
+    Some((database, u64::from_str_radix(str::from_utf8(id).ok()?, 16).ok()?, number.is_empty()))
+}
+
+/// What follows the marker in the value of a page. `None`: the value is no page.
+#[must_use]
+pub fn page_content(value: &[u8]) -> Option<&[u8]> {
+    value.strip_prefix(MARKER)?.strip_prefix(&[PAGE])
 }
 
 #[cfg(test)]
@@ -181,7 +214,7 @@ mod tests {
             assert_eq!(split(other.as_bytes()), None, "{other}");
         }
         assert!(key(255, &[0; NAME_BYTES_MAX]).len() <= ringfort_types::limits::KEY_BYTES_MAX);
-        let root = [&b"{redis7}~"[..], &pages_name(0xab)].concat();
+        let root = [&b"{redis7}~"[..], &page_name(0xab, 0)].concat();
         assert_eq!((page_of(&root), is_name(&root)), (Some((7, 0xab, true)), false));
     }
 }

@@ -1,0 +1,230 @@
+//! Hashes, lists, sets, sorted sets and streams are all stored as one kind of tree (`docs/rfd/0040-redis-collections.md`).
+//!
+//! ```text
+//!   {redis0}/jobs ── id, checksum ─▶ {redis0}~pID ── count, checksum ─▶ {redis0}~pID…1, {redis0}~pID…2
+//!   the owner     ◀───── name ────── the root page                      leaves, or further inner pages
+//! ```
+//!
+//! A tree has *elements*, each with a key and a value, in the order of their keys. A list has empty keys, and uses only positions. A
+//! sorted set has two elements for each member, and a stream has one more element for its metadata.
+//!
+//! Other APIs can write any page. So every page is checked against the checksum in its parent, and no page can cause a panic.
+
+#[cfg(feature = "testing")]
+pub(crate) mod audit;
+mod page;
+mod pager;
+#[cfg(test)]
+mod tests;
+mod tree;
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use ringfort_request::redis::keys::{CollectionHead, Kind};
+use ringfort_types::ShardTime;
+
+use crate::db::{Db, Entry};
+use crate::error::{Error, Result};
+use page::Page;
+use pager::Pager;
+pub(crate) use pager::{Root, fetching_together};
+use tree::{Path, Target, Tree};
+
+/// A key and a value.
+pub(crate) type Element = (Bytes, Bytes);
+
+/// A removal that takes this many elements for each one that stays builds a new tree instead, and leaves the old tree to the sweeper.
+const REBUILD_RATIO: u64 = 64;
+/// Only a tree with the size of this many pages is rebuilt.
+const REBUILD_PAGES_MIN: u64 = 1024;
+
+/// A collection while one command uses it. Changes take effect when the command [saves](Self::save) the collection.
+#[derive(Debug)]
+pub(crate) struct Collection {
+    name: Bytes,
+    kind: Kind,
+    due: Option<ShardTime>,
+    tree: Tree,
+}
+
+impl Collection {
+    /// Reads a key. An absent key is an empty collection.
+    ///
+    /// # Errors
+    /// The key has another type, or is damaged.
+    pub(crate) fn open(db: &mut Db<'_>, name: &Bytes, kind: Kind) -> Result<Self> {
+        let name = name.clone();
+        let Some(entry) = db.get(&name)? else {
+            return Ok(Self { name, kind, due: None, tree: Tree::empty() });
+        };
+        if entry.kind()? != kind {
+            return Err(Error::WRONG_TYPE);
+        }
+        let (head, entries) = CollectionHead::decode(&entry.stored).ok_or(Error::DAMAGED)?;
+        let tree = Tree::new(match head.pages {
+            Some(pages) => Pager::open(db, &name, pages)?,
+            None => Page::decode(0, entries, 0).map(|(page, len)| (Pager::of_root(page), len))?,
+        });
+        let collection = Self { name, kind, due: entry.due, tree };
+        (collection.len() == head.elements).then_some(collection).ok_or(Error::DAMAGED)
+    }
+
+    /// An empty collection without a deadline, which replaces the key when it is saved.
+    pub(crate) fn new(name: &Bytes, kind: Kind) -> Self {
+        let tree = Tree { is_changed: true, ..Tree::empty() };
+        Self { name: name.clone(), kind, due: None, tree }
+    }
+
+    pub(crate) fn exists(&self) -> bool {
+        self.tree.elements > 0
+    }
+
+    /// The number of fields, members or entries, as clients count them.
+    pub(crate) fn len(&self) -> u64 {
+        match self.kind {
+            Kind::SortedSet => self.tree.elements / 2,
+            Kind::Stream => self.tree.elements.saturating_sub(1),
+            _ => self.tree.elements,
+        }
+    }
+
+    pub(crate) fn get(&mut self, db: &mut Db<'_>, key: &[u8]) -> Result<Option<Bytes>> {
+        Ok(self.find(db, key)?.1)
+    }
+
+    /// The number of elements with a smaller key.
+    pub(crate) fn rank(&mut self, db: &mut Db<'_>, key: &[u8]) -> Result<u64> {
+        Ok(self.tree.find(db, Target::Key(key))?.position)
+    }
+
+    /// The elements at these positions, as far as they exist.
+    pub(crate) fn range(&mut self, db: &mut Db<'_>, positions: Range<u64>) -> Result<Vec<Element>> {
+        if positions.is_empty() { Ok(Vec::new()) } else { self.tree.range(db, positions) }
+    }
+
+    /// Lets the disk read the pages of several keys at once.
+    pub(crate) fn prefetch(
+        &mut self,
+        db: &mut Db<'_>,
+        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<()> {
+        let keys = keys.into_iter();
+        if keys.size_hint().1.is_some_and(|count| count <= 2) {
+            return Ok(());
+        }
+        fetching_together(keys, |key| self.rank(db, key.as_ref()).map(drop))
+    }
+
+    /// Sets an element, and returns its earlier value.
+    pub(crate) fn put(
+        &mut self,
+        db: &mut Db<'_>,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<Option<Bytes>> {
+        let (path, old) = self.find(db, key)?;
+        if old.as_deref() != Some(value) {
+            self.tree.splice(db, &path, old.is_some().into(), Some((key, value)))?;
+        }
+        Ok(old)
+    }
+
+    /// Removes an element, and returns its value.
+    pub(crate) fn remove(&mut self, db: &mut Db<'_>, key: &[u8]) -> Result<Option<Bytes>> {
+        let (path, old) = self.find(db, key)?;
+        if old.is_some() {
+            self.tree.splice(db, &path, 1, None)?;
+        }
+        Ok(old)
+    }
+
+    /// Inserts an element of a list.
+    pub(crate) fn insert_at(&mut self, db: &mut Db<'_>, position: u64, value: &[u8]) -> Result<()> {
+        self.splice_at(db, position, 0, (b"", value))
+    }
+
+    /// Replaces an element of a list.
+    pub(crate) fn replace_at(
+        &mut self,
+        db: &mut Db<'_>,
+        position: u64,
+        value: &[u8],
+    ) -> Result<()> {
+        self.splice_at(db, position, 1, (b"", value))
+    }
+
+    /// Removes the elements at these positions, as far as they exist.
+    pub(crate) fn remove_range(&mut self, db: &mut Db<'_>, positions: Range<u64>) -> Result<()> {
+        let (start, mut end) = (positions.start, positions.end.min(self.tree.elements));
+        let removed = end.saturating_sub(start);
+        if removed / REBUILD_RATIO > self.tree.elements - removed
+            && self.tree.pager.stored_bytes() > REBUILD_PAGES_MIN * db.page_bytes() as u64
+        {
+            let mut kept = self.range(db, 0..start)?;
+            kept.extend(self.range(db, end..u64::MAX)?);
+            return self.rebuild(db, &kept);
+        }
+        while start < end {
+            end -= self.tree.remove_some(db, start..end)?;
+        }
+        Ok(())
+    }
+
+    /// Makes the collection count as changed, which `WATCH` notices.
+    pub(crate) fn touch(&mut self) {
+        self.tree.is_changed = true;
+    }
+
+    /// Stores the changes. The key of an empty tree is removed.
+    pub(crate) fn save(self, db: &mut Db<'_>) -> Result<()> {
+        if !self.tree.is_changed {
+            return Ok(());
+        }
+        let (exists, elements) = (self.exists(), self.len());
+        let (pages, entries) = self.tree.pager.save(db, &self.name)?;
+        if !exists {
+            return db.remove(&self.name).map(drop);
+        }
+        let mut stored = Vec::with_capacity(CollectionHead::PAGED_BYTES + entries.len());
+        CollectionHead { kind: self.kind, elements, pages }.encode(&mut stored);
+        stored.extend_from_slice(&entries);
+        db.put(&self.name, Entry { stored: stored.into(), due: self.due })
+    }
+
+    /// Gives the tree to another key. The caller removes the earlier key.
+    pub(crate) fn move_to(mut self, db: &mut Db<'_>, name: &Bytes) -> Result<()> {
+        self.touch();
+        Self { name: name.clone(), ..self }.save(db)
+    }
+
+    /// Stores the elements in a new tree under another key.
+    pub(crate) fn copy_to(mut self, db: &mut Db<'_>, name: &Bytes) -> Result<()> {
+        let elements = self.range(db, 0..u64::MAX)?;
+        self.rebuild(db, &elements)?;
+        self.move_to(db, name)
+    }
+
+    fn rebuild(&mut self, db: &mut Db<'_>, elements: &[Element]) -> Result<()> {
+        self.tree = Tree { is_changed: true, ..Tree::empty() };
+        elements.iter().try_for_each(|(key, value)| self.splice_at(db, u64::MAX, 0, (key, value)))
+    }
+
+    fn find(&mut self, db: &mut Db<'_>, key: &[u8]) -> Result<(Path, Option<Bytes>)> {
+        let path = self.tree.find(db, Target::Key(key))?;
+        let entry = self.tree.entry(&path)?.filter(|entry| entry.key == key);
+        let value = entry.map(|entry| db.copy(entry.value)).transpose()?;
+        Ok((path, value))
+    }
+
+    fn splice_at(
+        &mut self,
+        db: &mut Db<'_>,
+        position: u64,
+        removed: u64,
+        element: (&[u8], &[u8]),
+    ) -> Result<()> {
+        let path = self.tree.find(db, Target::Position(position))?;
+        self.tree.splice(db, &path, removed, Some(element)).map(drop)
+    }
+}

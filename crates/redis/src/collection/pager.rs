@@ -1,0 +1,235 @@
+//! Reads, checks and stores the pages of one tree. A command changes pages in memory, and stores each page once at its end.
+//!
+//! ```text
+//! root page    marker(4)  7f  last number(6)  owner(v,…)  level(1)  entry…
+//! other page   marker(4)  7f  level(1)  entry…
+//! ```
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use bytes::{Buf, BufMut, Bytes};
+use prost::encoding::encode_varint;
+use ringfort_request::redis::Obstacle;
+use ringfort_request::redis::keys::{self, MARKER, PAGE, Pages};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::page::{Child, Page, read_len};
+use crate::db::Db;
+use crate::error::{Error, Result};
+
+/// The number of the root page.
+pub(super) const ROOT: u64 = 0;
+/// The most pages that one attempt of a command asks the disk for.
+const FETCHES_MAX: usize = 256;
+/// The estimated time for a search in a page, in nanoseconds, besides that for its bytes.
+const VISIT_WORK: u64 = 100;
+
+#[derive(Debug, Default)]
+struct Slot {
+    page: Page,
+    /// The page's value in the database. It is empty for a new page.
+    stored: Bytes,
+    is_dirty: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Pager {
+    /// `None`: the tree has no pages in the database.
+    stored: Option<Pages>,
+    /// Numbers are never reused.
+    last_number: u64,
+    /// The pages from this number on are not in the database.
+    first_new: u64,
+    slots: BTreeMap<u64, Slot>,
+    freed: Vec<u64>,
+}
+
+/// The content of a root page.
+pub(crate) struct Root<'a> {
+    pub(super) last_number: u64,
+    /// The name of the key that holds the tree.
+    pub(crate) owner: &'a [u8],
+    pub(super) level: u8,
+    pub(super) entries: &'a [u8],
+}
+
+impl<'a> Root<'a> {
+    pub(crate) fn decode(value: &'a [u8]) -> Option<Self> {
+        let mut rest = keys::page_content(value)?;
+        let (last_number, len) = (rest.try_get_uint_le(6).ok()?, read_len(&mut rest)?);
+        let (owner, [level, entries @ ..]) = rest.split_at_checked(len)? else { return None };
+        let root = Self { last_number, owner, level: *level, entries };
+        (len <= keys::NAME_BYTES_MAX).then_some(root)
+    }
+}
+
+impl Pager {
+    /// The pager of a tree that has only this page.
+    pub(super) fn of_root(page: Page) -> Self {
+        let slots = BTreeMap::from([(ROOT, Slot { page, ..Slot::default() })]);
+        Self { stored: None, last_number: ROOT, first_new: ROOT, slots, freed: Vec::new() }
+    }
+
+    /// Reads the root page, and also returns the number of elements.
+    pub(super) fn open(db: &mut Db<'_>, owner: &[u8], pages: Pages) -> Result<(Self, u64)> {
+        let stored = read(db, pages.id, ROOT, pages.checksum)?;
+        let root = Root::decode(&stored).filter(|it| it.owner == owner).ok_or(Error::DAMAGED)?;
+        let last_number = root.last_number;
+        let (page, elements) = Page::decode(root.level, root.entries, last_number)?;
+        let slots = BTreeMap::from([(ROOT, Slot { page, stored, is_dirty: false })]);
+        let (first_new, freed) = (last_number + 1, Vec::new());
+        Ok((Self { stored: Some(pages), last_number, first_new, slots, freed }, elements))
+    }
+
+    /// The size of the pages in the database.
+    pub(super) fn stored_bytes(&self) -> u64 {
+        self.stored.map_or(0, |pages| pages.bytes)
+    }
+
+    /// Brings a page of this level into memory.
+    pub(super) fn load(&mut self, db: &mut Db<'_>, child: Child, level: u8) -> Result<&Page> {
+        let slot = match self.slots.entry(child.number) {
+            Entry::Occupied(occupied) => occupied.into_mut(),
+            Entry::Vacant(vacant) => {
+                let id = self.stored.ok_or(Error::DAMAGED)?.id;
+                let stored = read(db, id, child.number, child.checksum)?;
+                let content = keys::page_content(&stored).and_then(<[u8]>::split_first);
+                let (level, entries) = content.ok_or(Error::DAMAGED)?;
+                let (page, elements) = Page::decode(*level, entries, self.last_number)?;
+                if elements != child.elements {
+                    return Err(Error::DAMAGED);
+                }
+                vacant.insert(Slot { page, stored, is_dirty: false })
+            }
+        };
+        db.spend(VISIT_WORK + slot.page.bytes.len() as u64 / 8)?;
+        Some(&slot.page).filter(|page| page.level == level).ok_or(Error::DAMAGED)
+    }
+
+    /// A page that is in memory.
+    pub(super) fn get(&self, number: u64) -> Result<&Page> {
+        Ok(&self.slots.get(&number).ok_or(Error::DAMAGED)?.page)
+    }
+
+    /// A page that is in memory. The caller also has to change all pages above this page.
+    pub(super) fn change(&mut self, number: u64) -> Result<&mut Page> {
+        let slot = self.slots.get_mut(&number).ok_or(Error::DAMAGED)?;
+        slot.is_dirty = true;
+        Ok(&mut slot.page)
+    }
+
+    /// Whether the database has these entries under this number.
+    pub(super) fn has_stored(&self, number: u64, page: &Page) -> bool {
+        let content = self.slots.get(&number).and_then(|slot| keys::page_content(&slot.stored));
+        content.and_then(|content| content.get(1..)) == Some(&page.bytes)
+    }
+
+    /// Returns the number of the new page.
+    pub(super) fn add(&mut self, page: Page) -> u64 {
+        self.last_number += 1;
+        self.slots.insert(self.last_number, Slot { page, stored: Bytes::new(), is_dirty: true });
+        self.last_number
+    }
+
+    /// Removes a page, and returns the page if it is in memory.
+    pub(super) fn free(&mut self, number: u64) -> Option<Page> {
+        let slot = self.slots.remove(&number);
+        if slot.as_ref().is_none_or(|slot| !slot.stored.is_empty()) {
+            self.freed.push(number);
+        }
+        slot.map(|slot| slot.page)
+    }
+
+    /// Stores the changes. A tree of one page has no pages in the database: its entries are returned for the value of its key.
+    pub(super) fn save(
+        mut self,
+        db: &mut Db<'_>,
+        owner: &[u8],
+    ) -> Result<(Option<Pages>, Vec<u8>)> {
+        let only = if self.get(ROOT)?.level == 0 { self.free(ROOT) } else { None };
+        let mut writes = Vec::from_iter(self.freed.drain(..).map(|number| (number, None)));
+        let new = || Pages { id: db.random().next(), bytes: 0, checksum: 0 };
+        let mut pages = self.stored.unwrap_or_else(new);
+        if only.is_none() {
+            pages.checksum = self.encode(ROOT, owner, &mut writes)?;
+        }
+        fetching_together(writes, |(number, value): (u64, Option<Bytes>)| {
+            let name = keys::page_name(pages.id, number);
+            let key_bytes = db.internal_key_bytes(&name);
+            let size = |len: Option<usize>| len.map_or(0, |len| (key_bytes + len) as u64);
+            let added = size(value.as_ref().map(Bytes::len));
+            let removed = match value {
+                Some(value) if number >= self.first_new => {
+                    db.create_internal(&name, value).map(|()| 0)?
+                }
+                value => size(db.replace_internal(&name, value)?),
+            };
+            pages.bytes = pages.bytes.saturating_add(added).saturating_sub(removed);
+            Ok(())
+        })?;
+        Ok(only.map_or((Some(pages), Vec::new()), |page| (None, page.bytes)))
+    }
+
+    /// Encodes a page and the changed pages below it, and returns the page's checksum.
+    fn encode(
+        &mut self,
+        number: u64,
+        owner: &[u8],
+        writes: &mut Vec<(u64, Option<Bytes>)>,
+    ) -> Result<u32> {
+        let Slot { mut page, stored, .. } = self.slots.remove(&number).ok_or(Error::DAMAGED)?;
+        let (mut offset, level) = (0, page.level);
+        while level > 0
+            && !self.slots.is_empty()
+            && let Some(entry) = page.entry(offset)
+        {
+            let child = entry.child();
+            offset = entry.span.end;
+            if self.slots.get(&child.number).is_some_and(|it| it.is_dirty && it.page.level < level)
+            {
+                let checksum = self.encode(child.number, b"", writes)?;
+                page.set_child(offset, Child { checksum, ..child });
+            }
+        }
+        let mut value = Vec::with_capacity(16 + owner.len() + page.bytes.len());
+        value.put_slice(MARKER);
+        value.put_u8(PAGE);
+        if number == ROOT {
+            value.put_uint_le(self.last_number, 6);
+            encode_varint(owner.len() as u64, &mut value);
+            value.put_slice(owner);
+        }
+        value.put_u8(level);
+        value.put_slice(&page.bytes);
+        let checksum = checksum(&value);
+        if value != stored {
+            writes.push((number, Some(value.into())));
+        }
+        Ok(checksum)
+    }
+}
+
+/// Visits items, and continues after those that wait for the disk. The disk then reads many pages at once, and not one in each attempt.
+pub(crate) fn fetching_together<T>(
+    items: impl IntoIterator<Item = T>,
+    mut visit: impl FnMut(T) -> Result<()>,
+) -> Result<()> {
+    let mut fetches = 0;
+    for item in items {
+        match visit(item) {
+            Err(Error::Obstacle(Obstacle::Fetch)) if fetches < FETCHES_MAX => fetches += 1,
+            result => result?,
+        }
+    }
+    if fetches == 0 { Ok(()) } else { Err(Obstacle::Fetch.into()) }
+}
+
+pub(super) fn checksum(value: &[u8]) -> u32 {
+    (xxh3_64(value) >> 32) as u32
+}
+
+fn read(db: &mut Db<'_>, id: u64, number: u64, expected: u32) -> Result<Bytes> {
+    let value = db.get_internal(&keys::page_name(id, number))?;
+    value.filter(|value| checksum(value) == expected).ok_or(Error::DAMAGED)
+}

@@ -1,0 +1,147 @@
+//! The reads, writes and listings of a [`Db`]: each selects a Ringfort key, and then looks in the buffer and in the store.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use ringfort_request::redis::{Listing, Obstacle, keys};
+use ringfort_types::Version;
+
+use super::{Db, Entry, GUESSES_MAX, LIST_WORK, READ_WORK, WRITE_WORK};
+use crate::error::{Error, Result, shown};
+
+impl Db<'_> {
+    pub(super) fn select(&mut self, separator: u8, name: &[u8]) {
+        self.key.truncate(self.tag_len);
+        self.key.push(separator);
+        self.key.extend_from_slice(name);
+    }
+
+    pub(super) fn select_name(&mut self, name: &[u8], is_write: bool) -> Result<()> {
+        if name.len() > keys::NAME_BYTES_MAX {
+            let limit = keys::NAME_BYTES_MAX;
+            return Err(format!("ERR a key or channel may have at most {limit} bytes").into());
+        }
+        self.select(keys::NAMES, name);
+        if self.is_granted(is_write) {
+            return Ok(());
+        }
+        let (verb, key) = (if is_write { "write" } else { "read" }, shown(&self.key));
+        Err(Error::Denied(format!("NOPERM this user lacks the permission {verb} on '{key}'")))
+    }
+
+    pub(super) fn is_granted(&self, is_write: bool) -> bool {
+        self.request.grants.as_ref().is_none_or(|grants| {
+            let prefixes = if is_write { &grants.write } else { &grants.read };
+            prefixes.iter().any(|prefix| self.key.starts_with(prefix))
+        })
+    }
+
+    pub(super) fn read(&mut self) -> Result<Option<Entry>> {
+        self.spend(READ_WORK)?;
+        if let Some(slot) = self.buffer.get(&self.key) {
+            return Ok(slot.value.clone().map(|stored| Entry { stored, due: slot.due }));
+        }
+        let stored = self.store.get(&self.key);
+        let Some(stored) = self.guess_if_fetching(stored)? else { return Ok(None) };
+        self.spend(stored.value.len() as u64 / 4)?;
+        self.running.read_bytes += stored.value.len();
+        if self.running.read_bytes > 2 * self.program_bytes_max() {
+            return Err(self.too_large());
+        }
+        Ok(Some(Entry { stored: stored.value, due: stored.due }))
+    }
+
+    /// Lets a program go on as if a key that is not in memory were absent. The program is undone in the end, but the disk then reads
+    /// many of its keys at once, also keys that a script computes.
+    fn guess_if_fetching<T>(
+        &mut self,
+        read: std::result::Result<Option<T>, Obstacle>,
+    ) -> Result<Option<T>> {
+        let may_guess = self.key[self.tag_len] == keys::NAMES && self.running.guesses < GUESSES_MAX;
+        if may_guess && matches!(read, Err(Obstacle::Fetch)) {
+            self.running.guesses += 1;
+            return Ok(None);
+        }
+        Ok(read?)
+    }
+
+    /// The result of a program, unless the program has guessed.
+    pub(crate) fn unless_guessed<T>(&self, result: Result<T>) -> Result<T> {
+        let has_failed = matches!(result, Err(Error::Obstacle(Obstacle::Failure)));
+        if self.running.guesses == 0 || has_failed { result } else { Err(Obstacle::Fetch.into()) }
+    }
+
+    pub(super) fn stored_version(&mut self) -> Result<Version> {
+        let stored = self.store.get(&self.key)?;
+        self.spend(READ_WORK + stored.as_ref().map_or(0, |stored| stored.value.len() as u64 / 4))?;
+        Ok(stored.map_or(Version::ABSENT, |stored| stored.version))
+    }
+
+    /// Returns the length of the earlier value.
+    pub(super) fn write(&mut self, entry: Option<Entry>) -> Result<Option<usize>> {
+        let len = entry.as_ref().map_or(0, |entry| entry.stored.len());
+        self.check_write(len)?;
+        let (earlier, stored_len, work) = match self.buffer.get(&self.key) {
+            Some(slot) => {
+                (slot.value.as_ref().map(Bytes::len), slot.stored_len, READ_WORK + len as u64 / 4)
+            }
+            None => {
+                let stored_len = self.store.replaces(&self.key);
+                let stored_len = self.guess_if_fetching(stored_len)?;
+                (stored_len, stored_len, WRITE_WORK + 2 * len as u64)
+            }
+        };
+        self.spend(work)?;
+        if earlier.is_some() || entry.is_some() {
+            let (value, due) = entry.map_or((None, None), |entry| (Some(entry.stored), entry.due));
+            self.buffer.write(Bytes::copy_from_slice(&self.key), value, due, stored_len);
+        }
+        self.check_size(0).map(|()| earlier)
+    }
+
+    pub(super) fn check_write(&self, len: usize) -> Result<()> {
+        if !self.request.is_write() {
+            return Err(Error::of("ERR a request that only reads cannot write"));
+        }
+        let limit = self.value_bytes_max();
+        match len <= limit {
+            true => Ok(()),
+            false => Err(format!(
+                "ERR a string, element or message may have at most {limit} bytes (limits.max_value_bytes)"
+            )
+            .into()),
+        }
+    }
+
+    pub(super) fn list(
+        &mut self,
+        separator: u8,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Listing> {
+        if prefix.len() > keys::NAME_BYTES_MAX {
+            return Ok(Listing::default());
+        }
+        let after = after.map(|after| [&self.key[..self.tag_len], &[separator], after].concat());
+        self.select(separator, prefix);
+        let listing = self.store.list(&self.key, after.as_deref(), limit)?;
+        let (end, mut examined) = (listing.resume_after, listing.keys.len());
+        let mut found = BTreeSet::from_iter(listing.keys);
+        let written = self.buffer.keys(&self.key, after.as_deref());
+        for (key, exists) in
+            written.take_while(|(key, _)| end.as_ref().is_none_or(|end| *key <= end))
+        {
+            examined += 1;
+            if exists {
+                found.insert(key.clone());
+            } else {
+                found.remove(key);
+            }
+        }
+        let examined = if end.is_some() { examined.max(limit.min(1024)) } else { examined };
+        self.spend(4 * READ_WORK + LIST_WORK * examined as u64)?;
+        let name = |key: Bytes| key.slice(self.tag_len + 1..);
+        Ok(Listing { keys: found.into_iter().map(name).collect(), resume_after: end.map(name) })
+    }
+}

@@ -1,0 +1,79 @@
+//! Deletes the pages of collections whose keys are gone. `DEL`, expiry and eviction remove only the key, so they never stall a worker.
+//!
+//! A tree is garbage if its root page is missing, or if the owner that the root page names does not hold the tree's id. Each step
+//! checks that again within its round, so a step cannot race with `RENAME`. The root page is deleted last.
+
+use bytes::Bytes;
+use ringfort_request::redis::keys::{self, CollectionHead, INTERNAL, TreeId};
+use ringfort_request::redis::{Obstacle, Store};
+
+use crate::collection::{Root, fetching_together};
+use crate::db::Db;
+use crate::error::Result;
+
+/// A step ends after this many pages, or after this much work in nanoseconds.
+const STEP_PAGES: usize = 128;
+const STEP_WORK: u64 = 1_000_000;
+/// The keys that one step of a walk examines.
+const WALK_KEYS: usize = 256;
+
+/// Deletes some pages of a tree, if the tree is garbage. Returns `after` for the next step. `None`: the tree is in use, or is gone.
+pub fn sweep(db: &mut Db<'_>, id: u64, after: Option<&[u8]>) -> Result<Option<Bytes>> {
+    let root = keys::page_name(id, 0);
+    if is_in_use(db, id, &root)? {
+        return Ok(None);
+    }
+    // If the last page of the previous step still exists, the round of that step was lost.
+    let after = match after {
+        Some(after) if !is_page(db, after)? => after,
+        _ => &root,
+    };
+    let listing = db.internal_names(&root, Some(after), STEP_PAGES)?;
+    let (mut last, mut is_cut) = (None, false);
+    fetching_together(listing.keys, |name| {
+        is_cut |= last.is_some() && db.work() >= STEP_WORK;
+        if !is_cut && is_page(db, &name)? {
+            db.set_internal(last.insert(name), None)?;
+        }
+        Ok(())
+    })?;
+    if is_cut || listing.resume_after.is_some() {
+        return Ok(last.or(listing.resume_after));
+    }
+    if is_page(db, &root)? {
+        db.set_internal(&root, None)?;
+    }
+    Ok(None)
+}
+
+/// One step of a walk over all trees of a shard, which begins after the empty key. The step passes each tree that it finds to `found`,
+/// and returns `after` for the next step. `None`: the walk is complete.
+pub fn walk(
+    store: &mut dyn Store,
+    after: &[u8],
+    found: impl FnMut(TreeId),
+) -> std::result::Result<Option<Bytes>, Obstacle> {
+    let listing = store.list(keys::PREFIX, Some(after.max(keys::PREFIX)), WALK_KEYS)?;
+    let pages = listing.keys.iter().filter_map(|key| keys::page_of(key));
+    pages.map(|(database, id, _)| TreeId { database, id }).for_each(found);
+    // The names of a database, and the further pages of a tree, are skipped.
+    let skipped = listing.keys.last().and_then(|last| {
+        let tree = keys::page_of(last).map(|(_, id, _)| [keys::page_name(id, 0), vec![0xff]]);
+        Some([keys::tag(keys::split(last)?.0), vec![INTERNAL], tree.unwrap_or_default().concat()])
+    });
+    Ok(listing.resume_after.map(|after| after.max(skipped.unwrap_or_default().concat().into())))
+}
+
+fn is_in_use(db: &mut Db<'_>, id: u64, root: &[u8]) -> Result<bool> {
+    let root = db.get_internal(root)?;
+    let Some(root) = root.as_deref().and_then(Root::decode) else { return Ok(false) };
+    let owner = db.get(root.owner);
+    let owner = db.unless_guessed(owner)?;
+    let pages = owner.and_then(|entry| CollectionHead::decode(&entry.stored)?.0.pages);
+    Ok(pages.is_some_and(|pages| pages.id == id))
+}
+
+/// A value that is no page belongs to an application from before the Redis protocol, and stays.
+fn is_page(db: &mut Db<'_>, name: &[u8]) -> Result<bool> {
+    Ok(db.get_internal(name)?.is_some_and(|value| keys::page_content(&value).is_some()))
+}

@@ -5,6 +5,7 @@ use bytes::Bytes;
 pub use crate::commands::{UNSUPPORTED, all, find, resolve};
 use crate::db::Db;
 use crate::error::Result;
+use crate::number::parse_integer;
 use crate::reply::Reply;
 
 /// Runs a command at the leader. It gets the arguments without the command's name, and their number fits [`Command::arity`].
@@ -21,6 +22,31 @@ pub enum Runner {
     Host,
 }
 
+/// Keys whose positions depend on the arguments.
+#[derive(Clone, Copy, Debug)]
+pub enum MovableKeys {
+    /// The word at this position is the number of keys that follow it.
+    Counted(u8),
+    /// The keys are the first half of the words after `STREAMS`.
+    Streams,
+}
+
+impl MovableKeys {
+    /// `None`: the call is malformed.
+    fn find(self, words: &[Bytes]) -> Option<&[Bytes]> {
+        match self {
+            Self::Counted(position) => {
+                let (count, rest) = words.get(position.into()..)?.split_first()?;
+                rest.get(..usize::try_from(parse_integer(count)?).ok()?)
+            }
+            Self::Streams => {
+                let rest = words.splitn(2, |word| word.eq_ignore_ascii_case(b"streams")).nth(1)?;
+                rest.get(..rest.len() / 2)
+            }
+        }
+    }
+}
+
 /// A command. A new command needs a function and one line in the table of its module.
 #[derive(Clone, Copy, Debug)]
 pub struct Command {
@@ -32,6 +58,7 @@ pub struct Command {
     /// The positions of the first and the last key, and the distance between keys, as `COMMAND` reports them. The name has position 0,
     /// and -1 is the last word. Without fixed positions, all three are 0.
     pub keys: (i8, i8, u8),
+    pub movable_keys: Option<MovableKeys>,
     flags: u8,
 }
 
@@ -54,7 +81,14 @@ impl Command {
     /// A command that only reads, and whose first argument is its key.
     #[must_use]
     pub const fn read(name: &'static str, arity: i32, function: Function) -> Self {
-        Self { name, arity, runner: Runner::Leader(function), keys: (1, 1, 1), flags: 0 }
+        Self {
+            name,
+            arity,
+            runner: Runner::Leader(function),
+            keys: (1, 1, 1),
+            movable_keys: None,
+            flags: 0,
+        }
     }
 
     /// A command that may add data.
@@ -72,7 +106,14 @@ impl Command {
     /// A command that does not reach the leader.
     #[must_use]
     pub const fn local(name: &'static str, arity: i32, runner: Runner) -> Self {
-        Self { name, arity, runner, keys: (0, 0, 0), flags: Self::NOT_IN_SCRIPTS }
+        Self {
+            name,
+            arity,
+            runner,
+            keys: (0, 0, 0),
+            movable_keys: None,
+            flags: Self::NOT_IN_SCRIPTS,
+        }
     }
 
     #[must_use]
@@ -88,6 +129,22 @@ impl Command {
     #[must_use]
     pub const fn without_keys(self) -> Self {
         self.with_keys(0, 0, 0)
+    }
+
+    /// Adds the keys that follow the argument `numkeys` at this position.
+    #[must_use]
+    pub const fn with_counted_keys(self, position: u8) -> Self {
+        Self { movable_keys: Some(MovableKeys::Counted(position)), ..self }
+    }
+
+    #[must_use]
+    pub const fn with_stream_keys(self) -> Self {
+        Self { movable_keys: Some(MovableKeys::Streams), ..self.without_keys() }
+    }
+
+    #[must_use]
+    pub fn has_keys(&self) -> bool {
+        self.keys.0 != 0 || self.movable_keys.is_some()
     }
 
     #[must_use]
@@ -107,7 +164,7 @@ impl Command {
         words == count || self.arity < 0 && words > count
     }
 
-    /// The keys at fixed positions among the words of a call.
+    /// The keys among the words of a call.
     pub fn keys_in<'a>(&self, words: &'a [Bytes]) -> impl Iterator<Item = &'a Bytes> + use<'a> {
         let (first, last, step) = self.keys;
         let end = match usize::try_from(last) {
@@ -115,6 +172,8 @@ impl Command {
             Ok(last) => last + 1,
             Err(_) => (words.len() + 1).saturating_sub(last.unsigned_abs().into()),
         };
-        words.iter().take(end).skip(first.unsigned_abs().into()).step_by(step.max(1).into())
+        let fixed = words.iter().take(end).skip(first.unsigned_abs().into());
+        let movable = self.movable_keys.and_then(|keys| keys.find(words));
+        fixed.step_by(step.max(1).into()).chain(movable.unwrap_or_default())
     }
 }

@@ -30,7 +30,7 @@ pub(super) fn run(arguments: &[Bytes]) -> Result<Reply> {
 
 fn keys(name: &[u8], words: &[Bytes]) -> Result<Reply> {
     let command = command::find(name).ok_or(Error::of("ERR Invalid command specified"))?;
-    if command.keys.0 == 0 {
+    if !command.has_keys() {
         return Err(Error::of("ERR The command has no key arguments"));
     }
     if !command.accepts(words.len()) {
@@ -43,12 +43,13 @@ fn describe(command: &Command) -> Reply {
     let (writes, (first, last, step)) = (command.has(Command::WRITES), command.keys);
     let flags = [
         ("write", writes),
-        ("readonly", !writes && first != 0 && matches!(command.runner, Runner::Leader(_))),
-        ("denyoom", writes && !command.has(Command::REMOVES) && first != 0),
+        ("readonly", !writes && command.has_keys() && matches!(command.runner, Runner::Leader(_))),
+        ("denyoom", writes && !command.has(Command::REMOVES) && command.has_keys()),
         ("noscript", command.has(Command::NOT_IN_SCRIPTS)),
         ("blocking", command.has(Command::BLOCKS)),
         ("no_auth", command.has(Command::IS_PUBLIC)),
         ("no_multi", command.has(Command::NOT_IN_BLOCKS)),
+        ("movablekeys", command.movable_keys.is_some()),
     ];
     let flags = flags.into_iter().filter(|(_, is_set)| *is_set);
     let mut fields = vec![

@@ -2,6 +2,11 @@
 
 use crate::error::{Error, Result};
 
+/// The estimated time of [`add_floats`], in nanoseconds.
+pub(crate) const ADD_FLOATS_WORK: u64 = 1_000;
+/// `INCRBYFLOAT` keeps this many decimals.
+const DECIMALS: u32 = 17;
+
 /// Parses an integer in its only accepted form: without a plus sign, leading zeros or spaces.
 #[must_use]
 pub fn parse_integer(text: &[u8]) -> Option<i64> {
@@ -48,20 +53,38 @@ pub fn format_float(number: f64) -> String {
     }
 }
 
+pub(crate) fn add_integers(left: i64, right: i64) -> Result<i64> {
+    left.checked_add(right).ok_or(Error::of("ERR increment or decrement would overflow"))
+}
+
 /// The sum of two numbers as `INCRBYFLOAT` stores it: without an exponent, and with at most 17 decimals.
 ///
-/// Redis adds with extended precision, so 0.1 and 0.2 make 0.3. Rounding to the decimals of the operands has the same effect.
+/// Redis adds with C's `long double`, whose precision depends on the processor. This sum is exact below 10^21, and has the precision of a
+/// double for larger numbers.
 pub(crate) fn add_floats(left: &[u8], right: &[u8]) -> Result<String> {
-    if let (Some(left), Some(right)) = (parse_integer(left), parse_integer(right)) {
-        return Ok((i128::from(left) + i128::from(right)).to_string());
-    }
-    let (left, right) = (float(left)?, float(right)?);
-    let sum = left + right;
-    if !sum.is_finite() {
+    let rounded = float(left)? + float(right)?;
+    if !rounded.is_finite() {
         return Err(Error::of("ERR increment would produce NaN or Infinity"));
     }
-    let decimals = |number: f64| number.to_string().split_once('.').map_or(0, |(_, it)| it.len());
-    let decimals = decimals(left).max(decimals(right)).min(17);
-    // Adding zero turns a negative zero into zero.
-    Ok((float(format!("{sum:.decimals$}").as_bytes())? + 0.0).to_string())
+    let exact = fixed_point(left).and_then(|left| left.checked_add(fixed_point(right)?));
+    let Some(sum) = exact else { return Ok(rounded.to_string()) };
+    let (sign, units, one) =
+        (if sum < 0 { "-" } else { "" }, sum.unsigned_abs(), 10_u128.pow(DECIMALS));
+    let text = format!("{sign}{}.{:02$}", units / one, units % one, DECIMALS as usize);
+    Ok(text.trim_end_matches('0').trim_end_matches('.').into())
+}
+
+/// A valid floating-point number, rounded to units of its 17th decimal. `None`: the number has too many digits.
+fn fixed_point(text: &[u8]) -> Option<i128> {
+    let text = str::from_utf8(text).ok()?;
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let digits: i128 = [whole, fraction].concat().parse().ok()?;
+    let shift = exponent.parse::<i32>().ok()?.checked_add_unsigned(DECIMALS)?;
+    let shift = shift.checked_sub(fraction.len().try_into().ok()?)?;
+    match 10_i128.checked_pow(shift.unsigned_abs()) {
+        factor if shift >= 0 => digits.checked_mul(factor?),
+        Some(divisor) => Some(digits.checked_add(digits.signum() * divisor / 2)? / divisor),
+        None => Some(0),
+    }
 }

@@ -22,21 +22,21 @@ const LISTING_KEYS_MAX: usize = 1024;
 /// A call of `SCAN` ends after this much work, in nanoseconds.
 const SCAN_WORK: u64 = 2_000_000;
 
-/// The options of `SCAN`.
-struct Scan<'a> {
+/// The options of `SCAN`, `HSCAN`, `SSCAN` and `ZSCAN`.
+pub(super) struct Scan<'a> {
     pattern: &'a [u8],
-    count: usize,
+    pub(super) count: usize,
     kind: Option<&'a [u8]>,
 }
 
 impl<'a> Scan<'a> {
-    fn parse(words: &'a [Bytes]) -> Result<Self> {
+    pub(super) fn parse(words: &'a [Bytes], allows_type: bool) -> Result<Self> {
         let mut scan = Self { pattern: b"*", count: 10, kind: None };
         for option in words.chunks(2) {
             let [name, value] = option else { return Err(Error::SYNTAX) };
             match &lowered(name)[..] {
                 b"match" => scan.pattern = value,
-                b"type" => scan.kind = Some(value),
+                b"type" if allows_type => scan.kind = Some(value),
                 b"count" => {
                     let count = usize::try_from(integer(value)?).ok().filter(|count| *count > 0);
                     scan.count = count.ok_or(Error::SYNTAX)?.min(LISTING_KEYS_MAX);
@@ -47,18 +47,25 @@ impl<'a> Scan<'a> {
         Ok(scan)
     }
 
+    pub(super) fn matches(&self, db: &mut Db<'_>, name: &[u8]) -> Result<bool> {
+        glob::matches(self.pattern, name, |work| db.spend(work))
+    }
+
     fn selects(&self, db: &mut Db<'_>, name: &[u8]) -> Result<bool> {
-        let is_match = glob::matches(self.pattern, name, |work| db.spend(work))?;
+        let is_match = self.matches(db, name)?;
         let Some(wanted) = self.kind.filter(|_| is_match) else { return Ok(is_match) };
         let kind = db.get(name)?.and_then(|entry| entry.kind().ok());
         Ok(kind.is_some_and(|kind| wanted.eq_ignore_ascii_case(kind.name().as_bytes())))
     }
 }
 
+pub(super) fn parse_cursor(text: &[u8]) -> Result<u64> {
+    let cursor = str::from_utf8(text).ok().and_then(|text| text.parse().ok());
+    cursor.ok_or(Error::of("ERR invalid cursor"))
+}
+
 fn scan(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
-    let cursor = str::from_utf8(&arguments[0]).ok().and_then(|text| text.parse().ok());
-    let cursor = cursor.ok_or(Error::of("ERR invalid cursor"))?;
-    let scan = Scan::parse(&arguments[1..])?;
+    let (cursor, scan) = (parse_cursor(&arguments[0])?, Scan::parse(&arguments[1..], true)?);
     let prefix = prefix_of(db, scan.pattern)?;
     // The pattern may differ from that of the previous call.
     let after = db.cursor_position(None, cursor).filter(|after| after[..] >= prefix[..]);

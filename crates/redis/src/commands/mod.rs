@@ -8,19 +8,34 @@ use bytes::Bytes;
 use crate::command::Command;
 use crate::error::{Error, Result, shown};
 
+mod algebra;
+mod arguments;
 mod database;
 mod expiry;
 mod general;
+mod hashes;
 mod keys;
+mod lists;
+mod members;
+mod pops;
+mod positions;
 mod pubsub;
+mod sets;
+mod sorted_sets;
+mod streams;
 mod strings;
 
 pub(crate) use general::ping;
 
 /// The groups, under the names that the manual uses.
-const GROUPS: [(&str, &[Command]); 7] = [
+const GROUPS: [(&str, &[Command]); 12] = [
     ("Connection and server", general::CONNECTION),
     ("Strings", strings::COMMANDS),
+    ("Hashes", hashes::COMMANDS),
+    ("Lists", lists::COMMANDS),
+    ("Sets", sets::COMMANDS),
+    ("Sorted sets", sorted_sets::COMMANDS),
+    ("Streams", streams::COMMANDS),
     ("Keys", keys::COMMANDS),
     ("Expiry", expiry::COMMANDS),
     ("Databases", database::COMMANDS),

@@ -8,7 +8,7 @@ use super::lowered;
 use crate::command::Command;
 use crate::db::{Db, Entry};
 use crate::error::{Error, Result};
-use crate::number::{add_floats, integer};
+use crate::number::{ADD_FLOATS_WORK, add_floats, add_integers, integer};
 use crate::reply::Reply;
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -150,16 +150,14 @@ fn decrby(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
 
 fn increment(db: &mut Db<'_>, name: &[u8], step: i64) -> Result<Reply> {
     let (old, due) = read(db, name)?;
-    let sum = old.as_deref().map_or(Ok(0), integer)?.checked_add(step);
-    let sum = sum.ok_or(Error::of("ERR increment or decrement would overflow"))?;
+    let sum = add_integers(old.as_deref().map_or(Ok(0), integer)?, step)?;
     write(db, name, sum.to_string(), due).map(|()| Reply::Integer(sum))
 }
 
 fn incrbyfloat(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
-    const FORMAT_WORK: u64 = 1_000;
     let (old, due) = read(db, &arguments[0])?;
     let old = old.as_deref().unwrap_or(b"0");
-    db.spend(FORMAT_WORK + old.len() as u64)?;
+    db.spend(ADD_FLOATS_WORK + old.len() as u64)?;
     let sum = Bytes::from(add_floats(old, &arguments[1])?);
     write(db, &arguments[0], sum.clone(), due).map(|()| Reply::Bulk(sum))
 }

@@ -1,0 +1,99 @@
+//! Hashes. Each field is one element, with the field as its key.
+
+use bytes::Bytes;
+use ringfort_request::redis::keys::Kind::Hash;
+
+use super::members;
+use crate::collection::{Collection, Element};
+use crate::command::Command;
+use crate::db::Db;
+use crate::error::{Error, Result};
+use crate::number::{
+    ADD_FLOATS_WORK, add_floats, add_integers, float, integer, parse_float, parse_integer,
+};
+use crate::reply::Reply;
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::remove("hdel", -3, |db, it| members::remove(db, it, Hash)),
+    Command::read("hexists", 3, |db, it| Ok(Reply::count(members::get(db, it, Hash)?.is_some()))),
+    Command::read("hget", 3, |db, it| members::get(db, it, Hash).map(Reply::optional)),
+    Command::read("hgetall", 2, hgetall),
+    Command::write("hincrby", 4, hincrby),
+    Command::write("hincrbyfloat", 4, hincrbyfloat),
+    Command::read("hkeys", 2, |db, it| column(db, &it[0], |(field, _)| field)),
+    Command::read("hlen", 2, |db, it| members::len(db, &it[0], Hash)),
+    Command::read("hmget", -3, |db, it| members::get_many(db, it, Hash, Reply::optional)),
+    Command::write("hmset", -4, |db, it| hset(db, it, "hmset").map(|_| Reply::OK)),
+    Command::read("hrandfield", -2, |db, it| members::random(db, it, Hash)),
+    Command::read("hscan", -3, |db, it| members::scan(db, it, Hash)),
+    Command::write("hset", -4, |db, it| hset(db, it, "hset")),
+    Command::write("hsetnx", 4, hsetnx),
+    Command::read("hstrlen", 3, hstrlen),
+    Command::read("hvals", 2, |db, it| column(db, &it[0], |(_, value)| value)),
+];
+
+fn hset(db: &mut Db<'_>, arguments: &[Bytes], command: &str) -> Result<Reply> {
+    let (pairs, []) = arguments[1..].as_chunks::<2>() else { return Err(Error::arity(command)) };
+    let (mut hash, mut added) = (Collection::open(db, &arguments[0], Hash)?, 0);
+    hash.prefetch(db, pairs.iter().map(|[field, _]| field))?;
+    for [field, value] in pairs {
+        added += i64::from(hash.put(db, field, value)?.is_none());
+    }
+    hash.touch();
+    hash.save(db).map(|()| Reply::Integer(added))
+}
+
+fn hsetnx(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    match members::get(db, arguments, Hash)? {
+        Some(_) => Ok(Reply::Integer(0)),
+        None => hset(db, arguments, "hsetnx"),
+    }
+}
+
+fn hstrlen(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    Ok(Reply::count(members::get(db, arguments, Hash)?.map_or(0, |value| value.len())))
+}
+
+fn hgetall(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let all = members::all(db, &arguments[0], Hash)?;
+    Ok(Reply::Map(all.map(|(field, value)| (Reply::Bulk(field), Reply::Bulk(value))).collect()))
+}
+
+fn column(db: &mut Db<'_>, name: &Bytes, select: fn(Element) -> Bytes) -> Result<Reply> {
+    Ok(Reply::Array(members::all(db, name, Hash)?.map(select).map(Reply::Bulk).collect()))
+}
+
+fn hincrby(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let step = integer(&arguments[2])?;
+    let add = |old: &[u8]| {
+        add_integers(parse_integer(old).ok_or(Error::of("ERR hash value is not an integer"))?, step)
+    };
+    increment(db, arguments, add).map(Reply::Integer)
+}
+
+fn hincrbyfloat(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    if float(&arguments[2])?.is_infinite() {
+        return Err(Error::of("ERR value is NaN or Infinity"));
+    }
+    db.spend(ADD_FLOATS_WORK)?;
+    let add = |old: &[u8]| {
+        parse_float(old).ok_or(Error::of("ERR hash value is not a float"))?;
+        add_floats(old, &arguments[2])
+    };
+    increment(db, arguments, add).map(Reply::bulk)
+}
+
+/// Replaces the number in a field. An absent field counts as 0.
+fn increment<T: ToString>(
+    db: &mut Db<'_>,
+    arguments: &[Bytes],
+    add: impl FnOnce(&[u8]) -> Result<T>,
+) -> Result<T> {
+    let (mut hash, field) = (Collection::open(db, &arguments[0], Hash)?, &arguments[1]);
+    let old = hash.get(db, field)?.unwrap_or(Bytes::from_static(b"0"));
+    db.spend(old.len() as u64)?;
+    let sum = add(&old)?;
+    hash.put(db, field, sum.to_string().as_bytes())?;
+    hash.touch();
+    hash.save(db).map(|()| sum)
+}

@@ -1,0 +1,272 @@
+//! Lists. Their elements have empty keys, and are addressed only by position.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use ringfort_request::redis::keys::Kind::List;
+
+use super::arguments::{
+    Indexes, at_least, negatable, optional_count, position, timeout_of_seconds,
+};
+use super::pops::{blocking, bpop, mpop};
+use super::positions::End::{self, Back, Front};
+use super::{lowered, members};
+use crate::collection::Collection;
+use crate::command::Command;
+use crate::db::Db;
+use crate::error::{Error, Result};
+use crate::number::integer;
+use crate::reply::Reply;
+
+pub(super) const COMMANDS: &[Command] = &[
+    blocking("blmove", 6, lmove).with_keys(1, 2, 1),
+    blocking("blmpop", -5, |db, it| mpop(db, &it[1..], List, it.first()))
+        .without_keys()
+        .with_counted_keys(2),
+    blocking("blpop", -3, |db, it| bpop(db, it, List, Front)),
+    blocking("brpop", -3, |db, it| bpop(db, it, List, Back)),
+    blocking("brpoplpush", 4, rpoplpush).with_keys(1, 2, 1),
+    Command::read("lindex", 3, lindex),
+    Command::write("linsert", 5, linsert),
+    Command::read("llen", 2, |db, it| members::len(db, &it[0], List)),
+    Command::remove("lmove", 5, lmove).with_keys(1, 2, 1),
+    Command::remove("lmpop", -4, |db, it| mpop(db, it, List, None))
+        .without_keys()
+        .with_counted_keys(1),
+    Command::remove("lpop", -2, |db, it| lpop(db, it, Front, "lpop")),
+    Command::read("lpos", -3, lpos),
+    Command::write("lpush", -3, |db, it| lpush(db, it, Front)),
+    Command::write("lpushx", -3, |db, it| lpushx(db, it, Front)),
+    Command::read("lrange", 4, lrange),
+    Command::remove("lrem", 4, lrem),
+    Command::write("lset", 4, lset),
+    Command::remove("ltrim", 4, ltrim),
+    Command::remove("rpop", -2, |db, it| lpop(db, it, Back, "rpop")),
+    Command::remove("rpoplpush", 3, rpoplpush).with_keys(1, 2, 1),
+    Command::write("rpush", -3, |db, it| lpush(db, it, Back)),
+    Command::write("rpushx", -3, |db, it| lpushx(db, it, Back)),
+];
+
+/// Removes and returns up to `count` elements. `None`: the key does not exist.
+pub(super) fn pop(
+    db: &mut Db<'_>,
+    name: &Bytes,
+    end: End,
+    count: u64,
+) -> Result<Option<Vec<Reply>>> {
+    let mut list = Collection::open(db, name, List)?;
+    if !list.exists() {
+        return Ok(None);
+    }
+    let positions = end.take(0..list.len(), 0, count);
+    let popped = end.arrange(read(db, &mut list, positions.clone())?);
+    list.remove_range(db, positions)?;
+    list.save(db).map(|()| Some(popped))
+}
+
+fn lpop(db: &mut Db<'_>, arguments: &[Bytes], end: End, command: &str) -> Result<Reply> {
+    if arguments.len() > 2 {
+        return Err(Error::arity(command));
+    }
+    let count = optional_count(&arguments[1..])?;
+    let popped = pop(db, &arguments[0], end, count.unwrap_or(1))?;
+    Ok(match count {
+        Some(_) => popped.map_or(Reply::NullArray, Reply::Array),
+        None => popped.unwrap_or_default().pop().unwrap_or(Reply::Null),
+    })
+}
+
+fn lpush(db: &mut Db<'_>, arguments: &[Bytes], end: End) -> Result<Reply> {
+    let list = Collection::open(db, &arguments[0], List)?;
+    push(db, list, end, &arguments[1..])
+}
+
+fn lpushx(db: &mut Db<'_>, arguments: &[Bytes], end: End) -> Result<Reply> {
+    let list = Collection::open(db, &arguments[0], List)?;
+    if list.exists() { push(db, list, end, &arguments[1..]) } else { Ok(Reply::Integer(0)) }
+}
+
+/// Saves the list with further elements, and replies with its length.
+fn push(db: &mut Db<'_>, mut list: Collection, end: End, values: &[Bytes]) -> Result<Reply> {
+    for value in values {
+        list.insert_at(db, if end == Front { 0 } else { list.len() }, value)?;
+    }
+    let len = list.len();
+    list.save(db).map(|()| Reply::count(len))
+}
+
+fn lmove(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let ends = (End::parse(&arguments[2], List)?, End::parse(&arguments[3], List)?);
+    move_element(db, arguments, ends, arguments.get(4))
+}
+
+fn rpoplpush(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    move_element(db, arguments, (Back, Front), arguments.get(2))
+}
+
+fn move_element(
+    db: &mut Db<'_>,
+    names: &[Bytes],
+    (from, to): (End, End),
+    timeout: Option<&Bytes>,
+) -> Result<Reply> {
+    let timeout_ms = timeout.map(|text| timeout_of_seconds(db, text)).transpose()?;
+    let mut list = Collection::open(db, &names[0], List)?;
+    let positions = from.take(0..list.len(), 0, 1);
+    let Some((_, value)) = list.range(db, positions.clone())?.pop() else {
+        if let Some(timeout_ms) = timeout_ms {
+            db.block((&names[..1], List), timeout_ms, None);
+        }
+        return Ok(Reply::Null);
+    };
+    list.remove_range(db, positions)?;
+    // A list that is rotated is not saved in between, because an empty list would lose its deadline.
+    if names[0] != names[1] {
+        list.save(db)?;
+        list = Collection::open(db, &names[1], List)?;
+    }
+    push(db, list, to, std::slice::from_ref(&value)).map(|_| Reply::Bulk(value))
+}
+
+fn lindex(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let mut list = Collection::open(db, &arguments[0], List)?;
+    if list.exists()
+        && let Some(position) = parse_index(&list, &arguments[1])?
+    {
+        return Ok(Reply::Bulk(members::at(db, &mut list, position)?.1));
+    }
+    Ok(Reply::Null)
+}
+
+fn lset(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let mut list = Collection::open(db, &arguments[0], List)?;
+    if !list.exists() {
+        return Err(Error::NO_SUCH_KEY);
+    }
+    let position = parse_index(&list, &arguments[1])?.ok_or(Error::of("ERR index out of range"))?;
+    list.replace_at(db, position, &arguments[2])?;
+    list.touch();
+    list.save(db).map(|()| Reply::OK)
+}
+
+fn lrange(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let indexes = Indexes::parse(&arguments[1], &arguments[2])?;
+    let mut list = Collection::open(db, &arguments[0], List)?;
+    let positions = indexes.positions(list.len());
+    read(db, &mut list, positions).map(Reply::Array)
+}
+
+fn ltrim(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let indexes = Indexes::parse(&arguments[1], &arguments[2])?;
+    let mut list = Collection::open(db, &arguments[0], List)?;
+    let kept = indexes.positions(list.len());
+    if kept.is_empty() {
+        return db.remove(&arguments[0]).map(|_| Reply::OK);
+    }
+    list.remove_range(db, kept.end..list.len())?;
+    list.remove_range(db, 0..kept.start)?;
+    list.touch();
+    list.save(db).map(|()| Reply::OK)
+}
+
+fn linsert(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let offset = match &lowered(&arguments[1])[..] {
+        b"before" => 0,
+        b"after" => 1,
+        _ => return Err(Error::SYNTAX),
+    };
+    let mut list = Collection::open(db, &arguments[0], List)?;
+    let Some(pivot) = Search::new(1).run(db, &mut list, &arguments[2])?.pop() else {
+        return Ok(Reply::Integer(if list.exists() { -1 } else { 0 }));
+    };
+    list.insert_at(db, pivot + offset, &arguments[3])?;
+    let len = list.len();
+    list.save(db).map(|()| Reply::count(len))
+}
+
+fn lrem(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let search = Search::new(negatable(&arguments[1])?);
+    let mut list = Collection::open(db, &arguments[0], List)?;
+    let mut found = search.run(db, &mut list, &arguments[2])?;
+    found.sort_unstable();
+    // Removing from the back keeps the other positions valid.
+    for run in found.chunk_by(|left, right| left + 1 == *right).rev() {
+        list.remove_range(db, run[0]..run[0] + run.len() as u64)?;
+    }
+    list.save(db).map(|()| Reply::count(found.len()))
+}
+
+fn lpos(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let (mut rank, mut count, mut examined_max) = (1, None, 0);
+    for option in arguments[2..].chunks(2) {
+        let [name, value] = option else { return Err(Error::SYNTAX) };
+        match &lowered(name)[..] {
+            b"rank" => rank = negatable(value)?,
+            b"count" => count = Some(at_least(0, value, "ERR COUNT can't be negative")?),
+            b"maxlen" => examined_max = at_least(0, value, "ERR MAXLEN can't be negative")?,
+            _ => return Err(Error::SYNTAX),
+        }
+        if rank == 0 {
+            return Err(Error::of(
+                "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list",
+            ));
+        }
+    }
+    let (skipped, wanted) = (rank.unsigned_abs() - 1, count.unwrap_or(1));
+    let search = Search { skipped, wanted, examined_max, ..Search::new(rank) };
+    let mut list = Collection::open(db, &arguments[0], List)?;
+    let mut found = search.run(db, &mut list, &arguments[1])?.into_iter().map(Reply::count);
+    Ok(match count {
+        Some(_) => Reply::Array(found.collect()),
+        None => found.next().unwrap_or(Reply::Null),
+    })
+}
+
+/// A linear search for a value.
+struct Search {
+    from: End,
+    /// The number of first matches that do not count.
+    skipped: u64,
+    /// The search ends after this many matches, or after this many elements. 0 means no limit.
+    wanted: u64,
+    examined_max: u64,
+}
+
+impl Search {
+    /// A search for `count` matches, which begins at the back if `count` is negative.
+    fn new(count: i64) -> Self {
+        let from = if count < 0 { Back } else { Front };
+        Self { from, skipped: 0, wanted: count.unsigned_abs(), examined_max: 0 }
+    }
+
+    /// Returns the positions of the matches, in the order of the search.
+    fn run(mut self, db: &mut Db<'_>, list: &mut Collection, value: &[u8]) -> Result<Vec<u64>> {
+        let examined = if self.examined_max == 0 { list.len() } else { self.examined_max };
+        let mut found = Vec::new();
+        for chunk in self.from.chunks(self.from.take(0..list.len(), 0, examined)) {
+            let elements = chunk.clone().zip(list.range(db, chunk)?);
+            let matches =
+                elements.filter_map(|(position, (_, it))| (it == value).then_some(position));
+            for position in self.from.arrange(matches.collect()) {
+                if self.skipped > 0 {
+                    self.skipped -= 1;
+                    continue;
+                }
+                found.push(position);
+                if found.len() as u64 == self.wanted {
+                    return Ok(found);
+                }
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// `None`: the list has no element with this index.
+fn parse_index(list: &Collection, text: &[u8]) -> Result<Option<u64>> {
+    Ok(position(integer(text)?, list.len()).filter(|position| *position < list.len()))
+}
+
+fn read(db: &mut Db<'_>, list: &mut Collection, positions: Range<u64>) -> Result<Vec<Reply>> {
+    Ok(list.range(db, positions)?.into_iter().map(|(_, value)| Reply::Bulk(value)).collect())
+}

@@ -1,0 +1,169 @@
+//! What hashes, sets and sorted sets have in common: their first `len` elements are their fields or members, in the order of their bytes.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use ringfort_request::redis::keys::Kind;
+
+use super::arguments::negatable;
+use super::database::{Scan, parse_cursor};
+use super::sorted_sets::decode_member;
+use crate::collection::{Collection, Element};
+use crate::db::Db;
+use crate::error::{Error, Result};
+use crate::number::format_float;
+use crate::reply::Reply;
+
+/// A scan returns a collection of this length at once, as Redis does.
+const WHOLE_SCAN_LEN: u64 = 128;
+/// The estimated time for choosing one random position, in nanoseconds.
+const DRAW_WORK: u64 = 200;
+
+/// The length of a collection of any type.
+pub(super) fn len(db: &mut Db<'_>, name: &Bytes, kind: Kind) -> Result<Reply> {
+    Ok(Reply::count(Collection::open(db, name, kind)?.len()))
+}
+
+/// All elements of a hash or a set.
+pub(super) fn all(
+    db: &mut Db<'_>,
+    name: &Bytes,
+    kind: Kind,
+) -> Result<impl Iterator<Item = Element> + use<>> {
+    let mut collection = Collection::open(db, name, kind)?;
+    Ok(collection.range(db, 0..collection.len())?.into_iter())
+}
+
+/// The element at a position below the length.
+pub(super) fn at(db: &mut Db<'_>, collection: &mut Collection, position: u64) -> Result<Element> {
+    collection.range(db, position..position + 1)?.pop().ok_or(Error::DAMAGED)
+}
+
+/// Looks up one field of a hash, or one member of a set.
+pub(super) fn get(db: &mut Db<'_>, arguments: &[Bytes], kind: Kind) -> Result<Option<Bytes>> {
+    Collection::open(db, &arguments[0], kind)?.get(db, &arguments[1])
+}
+
+/// `HMGET` and `SMISMEMBER`.
+pub(super) fn get_many(
+    db: &mut Db<'_>,
+    arguments: &[Bytes],
+    kind: Kind,
+    reply: fn(Option<Bytes>) -> Reply,
+) -> Result<Reply> {
+    let (mut collection, keys) = (Collection::open(db, &arguments[0], kind)?, &arguments[1..]);
+    collection.prefetch(db, keys)?;
+    let mut bytes = 0;
+    let get = |key: &Bytes| {
+        let found = reply(collection.get(db, key)?);
+        bytes += found.bytes();
+        db.check_size(bytes).map(|()| found)
+    };
+    keys.iter().map(get).collect::<Result<_>>().map(Reply::Array)
+}
+
+/// `HDEL` and `SREM`.
+pub(super) fn remove(db: &mut Db<'_>, arguments: &[Bytes], kind: Kind) -> Result<Reply> {
+    let (mut collection, keys) = (Collection::open(db, &arguments[0], kind)?, &arguments[1..]);
+    collection.prefetch(db, keys)?;
+    let mut removed = 0;
+    for key in keys {
+        removed += i64::from(collection.remove(db, key)?.is_some());
+    }
+    collection.save(db).map(|()| Reply::Integer(removed))
+}
+
+/// `HSCAN`, `SSCAN` and `ZSCAN`. A cursor stands for a key, so changes between two calls cannot make the scan skip an element.
+pub(super) fn scan(db: &mut Db<'_>, arguments: &[Bytes], kind: Kind) -> Result<Reply> {
+    let (name, cursor) = (&arguments[0], parse_cursor(&arguments[1])?);
+    let mut collection = Collection::open(db, name, kind)?;
+    let scan = Scan::parse(if collection.exists() { &arguments[2..] } else { &[] }, false)?;
+    let (len, from) = (collection.len(), db.cursor_position(Some(name), cursor));
+    let start = from.map_or(Ok(0), |key| collection.rank(db, &key))?;
+    let end = if len <= WHOLE_SCAN_LEN { len } else { len.min(start + scan.count as u64) };
+    let (mut found, mut bytes, mut cursor) = (Vec::new(), 0, 0);
+    for position in start..end {
+        let (key, value) = at(db, &mut collection, position)?;
+        let (member, value) = decode((key.clone(), value), kind)?;
+        bytes += member.len() + value.bytes();
+        if scan.matches(db, &member)? {
+            found.push(Reply::Bulk(member));
+            match value {
+                Reply::Double(score) => found.push(Reply::bulk(format_float(score))),
+                value if kind == Kind::Hash => found.push(value),
+                _ => {}
+            }
+        }
+        // Large elements end the call early, so that every collection can be read within the limit of a reply.
+        if position + 1 < len && (position + 1 == end || bytes > db.program_bytes_max() / 16) {
+            let (next, _) = at(db, &mut collection, position + 1)?;
+            let shared = key.iter().zip(&next).take_while(|(left, right)| left == right).count();
+            cursor = db.cursor(Some(name), next.get(..=shared).ok_or(Error::DAMAGED)?);
+            break;
+        }
+    }
+    Ok(Reply::Array(vec![Reply::bulk(cursor.to_string()), Reply::Array(found)]))
+}
+
+/// `HRANDFIELD`, `SRANDMEMBER` and `ZRANDMEMBER`.
+pub(super) fn random(db: &mut Db<'_>, arguments: &[Bytes], kind: Kind) -> Result<Reply> {
+    if kind == Kind::Set && arguments.len() > 2 {
+        return Err(Error::SYNTAX);
+    }
+    let count = arguments.get(1).map_or(Ok(1), |count| negatable(count))?;
+    let option = if kind == Kind::Hash { b"withvalues" } else { b"withscores" };
+    match arguments {
+        [_] | [_, _] => {}
+        [_, _, word] if word.eq_ignore_ascii_case(option) => {
+            count.abs().checked_mul(2).ok_or(Error::of("ERR value is out of range"))?;
+        }
+        _ => return Err(Error::SYNTAX),
+    }
+    let mut collection = Collection::open(db, &arguments[0], kind)?;
+    let mut pairs = Vec::new();
+    for element in sample(db, &mut collection, count.unsigned_abs(), count < 0)? {
+        let (member, value) = decode(element, kind)?;
+        pairs.push((Reply::Bulk(member), value));
+    }
+    Ok(match arguments {
+        [_] => pairs.pop().map_or(Reply::Null, |(member, _)| member),
+        [_, _] => Reply::Array(pairs.into_iter().map(|(member, _)| member).collect()),
+        _ => Reply::Pairs(pairs),
+    })
+}
+
+/// Chooses elements with equal probabilities. Distinct elements come from Floyd's algorithm, which needs one draw for each.
+pub(super) fn sample(
+    db: &mut Db<'_>,
+    collection: &mut Collection,
+    count: u64,
+    may_repeat: bool,
+) -> Result<Vec<Element>> {
+    let len = collection.len();
+    if len == 0 || count >= len && !may_repeat {
+        return collection.range(db, 0..len);
+    }
+    db.spend(count.saturating_mul(DRAW_WORK))?;
+    let (mut taken, mut elements, mut bytes) = (BTreeSet::new(), Vec::new(), 0);
+    for left in (0..count).rev() {
+        let end = if may_repeat { len } else { len - left };
+        let mut position = db.random().below(end);
+        if !may_repeat && !taken.insert(position) {
+            position = end - 1;
+            taken.insert(position);
+        }
+        let (key, value) = at(db, collection, position)?;
+        bytes += size_of::<Element>() + key.len() + value.len();
+        db.check_size(bytes)?;
+        elements.push((key, value));
+    }
+    Ok(elements)
+}
+
+/// The field with its value, or the member with its score.
+fn decode(element: Element, kind: Kind) -> Result<(Bytes, Reply)> {
+    match kind {
+        Kind::SortedSet => decode_member(element).map(|(member, it)| (member, Reply::Double(it))),
+        _ => Ok((element.0, Reply::Bulk(element.1))),
+    }
+}

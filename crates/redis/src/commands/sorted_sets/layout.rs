@@ -1,0 +1,155 @@
+//! How a sorted set is kept in a collection. Each member has two elements:
+//!
+//! ```text
+//!   positions        key                   value
+//!   0 .. len         `m`, member           score      finds the score of a member
+//!   len .. 2 * len   `s`, score, member    empty      finds ranks and ranges
+//! ```
+//!
+//! A score has 8 bytes that sort like the numbers: the big-endian bits of the double, with the sign bit inverted for a positive number,
+//! and with all bits inverted for a negative number. A negative zero is stored as zero.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use ringfort_request::redis::keys::Kind;
+
+use crate::collection::{Collection, Element};
+use crate::db::Db;
+use crate::error::{Error, Result};
+
+const SIGN: u64 = 1 << 63;
+
+/// A member with its score.
+pub(crate) type Scored = (Bytes, f64);
+
+pub(super) struct SortedSet(Collection);
+
+impl SortedSet {
+    pub(super) fn open(db: &mut Db<'_>, name: &Bytes) -> Result<Self> {
+        Collection::open(db, name, Kind::SortedSet).map(Self)
+    }
+
+    /// Replaces a key of any type with a sorted set of these members.
+    pub(super) fn store(db: &mut Db<'_>, name: &Bytes, members: &[Scored]) -> Result<()> {
+        let mut set = Self(Collection::new(name, Kind::SortedSet));
+        members.iter().try_for_each(|(member, score)| set.put(db, member, *score))?;
+        set.save(db)
+    }
+
+    pub(super) fn save(self, db: &mut Db<'_>) -> Result<()> {
+        self.0.save(db)
+    }
+
+    pub(super) fn len(&self) -> u64 {
+        self.0.len()
+    }
+
+    pub(super) fn score(&mut self, db: &mut Db<'_>, member: &[u8]) -> Result<Option<f64>> {
+        self.0.get(db, &member_key(member))?.as_deref().map(decode_score).transpose()
+    }
+
+    /// Lets the disk read the scores of these members at once.
+    pub(super) fn prefetch<'a>(
+        &mut self,
+        db: &mut Db<'_>,
+        members: impl IntoIterator<Item = &'a Bytes>,
+    ) -> Result<()> {
+        self.0.prefetch(db, members.into_iter().map(|member| member_key(member)))
+    }
+
+    pub(super) fn put(&mut self, db: &mut Db<'_>, member: &[u8], score: f64) -> Result<()> {
+        let score = ordered(score).to_be_bytes();
+        if let Some(old) = self.0.put(db, &member_key(member), &score)? {
+            self.0.remove(db, &score_key(&old, member))?;
+        }
+        self.0.put(db, &score_key(&score, member), b"").map(drop)
+    }
+
+    /// Returns whether the member existed.
+    pub(super) fn remove(&mut self, db: &mut Db<'_>, member: &[u8]) -> Result<bool> {
+        let Some(score) = self.0.remove(db, &member_key(member))? else { return Ok(false) };
+        self.0.remove(db, &score_key(&score, member)).map(|_| true)
+    }
+
+    pub(super) fn rank(&mut self, db: &mut Db<'_>, member: &[u8], score: f64) -> Result<u64> {
+        self.rank_of_key(db, &score_key(&ordered(score).to_be_bytes(), member))
+    }
+
+    /// The number of members with a lower score, or with at most this score.
+    pub(super) fn below_score(
+        &mut self,
+        db: &mut Db<'_>,
+        score: f64,
+        or_equal: bool,
+    ) -> Result<u64> {
+        self.rank_of_key(db, &score_key(&(ordered(score) + u64::from(or_equal)).to_be_bytes(), b""))
+    }
+
+    /// The number of members whose bytes are smaller, or at most equal. The number is a rank if all scores are equal.
+    pub(super) fn below_member(
+        &mut self,
+        db: &mut Db<'_>,
+        member: &[u8],
+        or_equal: bool,
+    ) -> Result<u64> {
+        let mut key = member_key(member);
+        key.extend(or_equal.then_some(0));
+        self.0.rank(db, &key)
+    }
+
+    pub(super) fn range(&mut self, db: &mut Db<'_>, ranks: Range<u64>) -> Result<Vec<Scored>> {
+        let decode = |(key, _): Element| {
+            let score = decode_score(key.get(1..9).ok_or(Error::DAMAGED)?)?;
+            Ok((key.slice(9..), score))
+        };
+        self.0.range(db, self.positions(ranks))?.into_iter().map(decode).collect()
+    }
+
+    /// Removes and returns the members with these ranks.
+    pub(super) fn take(&mut self, db: &mut Db<'_>, ranks: Range<u64>) -> Result<Vec<Scored>> {
+        let taken = self.range(db, ranks.clone())?;
+        self.prefetch(db, taken.iter().map(|(member, _)| member))?;
+        self.0.remove_range(db, self.positions(ranks))?;
+        for (member, _) in &taken {
+            self.0.remove(db, &member_key(member))?;
+        }
+        Ok(taken)
+    }
+
+    fn positions(&self, ranks: Range<u64>) -> Range<u64> {
+        self.len().saturating_add(ranks.start)..self.len().saturating_add(ranks.end)
+    }
+
+    fn rank_of_key(&mut self, db: &mut Db<'_>, key: &[u8]) -> Result<u64> {
+        self.0.rank(db, key)?.checked_sub(self.len()).ok_or(Error::DAMAGED)
+    }
+}
+
+pub(crate) fn member_key(member: &[u8]) -> Vec<u8> {
+    [b"m", member].concat()
+}
+
+/// Decodes one of the first `len` elements.
+pub(crate) fn decode_member((key, value): Element) -> Result<Scored> {
+    match key.first() {
+        Some(b'm') => Ok((key.slice(1..), decode_score(&value)?)),
+        _ => Err(Error::DAMAGED),
+    }
+}
+
+pub(crate) fn decode_score(bytes: &[u8]) -> Result<f64> {
+    let bits = u64::from_be_bytes(bytes.try_into().map_err(|_| Error::DAMAGED)?);
+    Ok(f64::from_bits(if bits & SIGN == 0 { !bits } else { bits ^ SIGN }))
+}
+
+/// An integer that sorts like the score.
+pub(super) fn ordered(score: f64) -> u64 {
+    // Adding zero turns a negative zero into zero.
+    let bits = (score + 0.0).to_bits();
+    if bits & SIGN == 0 { bits ^ SIGN } else { !bits }
+}
+
+fn score_key(score: &[u8], member: &[u8]) -> Vec<u8> {
+    [b"s", score, member].concat()
+}

@@ -1,0 +1,139 @@
+//! How a stream is kept in a collection. Numbers of a fixed size are big-endian.
+//!
+//! ```text
+//!   positions    key             value
+//!   0            empty           last id (16 bytes), greatest deleted id (16), number of entries ever added (8)
+//!   1 ..= len    id (16 bytes)   fields and values in turn, each after its length as a varint
+//! ```
+//!
+//! The first element keeps a stream without entries in existence.
+
+use std::ops::Range;
+
+use bytes::{Buf, Bytes};
+use prost::encoding::encode_varint;
+use ringfort_request::redis::keys::Kind;
+
+use super::id::Id;
+use crate::collection::{Collection, Element};
+use crate::commands::members;
+use crate::db::Db;
+use crate::error::{Error, Result};
+use crate::reply::Reply;
+
+const METADATA_BYTES: usize = 40;
+/// The estimated times for the reply of an entry, and of a field or a value, in nanoseconds.
+const ENTRY_WORK: u64 = 400;
+const WORD_WORK: u64 = 100;
+
+/// A stream. The *index* of its oldest entry is 0.
+pub(super) struct Stream {
+    collection: Collection,
+    pub(super) last_id: Id,
+    /// The greatest id that `XDEL` has removed.
+    pub(super) deleted_id_max: Id,
+    pub(super) entries_added: u64,
+}
+
+impl Stream {
+    pub(super) fn open(db: &mut Db<'_>, name: &Bytes) -> Result<Self> {
+        let mut collection = Collection::open(db, name, Kind::Stream)?;
+        let mut metadata = match collection.get(db, b"")? {
+            Some(metadata) if metadata.len() == METADATA_BYTES => metadata,
+            None if !collection.exists() => Bytes::from_static(&[0; METADATA_BYTES]),
+            _ => return Err(Error::DAMAGED),
+        };
+        let (last_id, deleted_id_max) = (Id(metadata.get_u128()), Id(metadata.get_u128()));
+        Ok(Self { collection, last_id, deleted_id_max, entries_added: metadata.get_u64() })
+    }
+
+    /// Opens a stream that has to exist.
+    pub(super) fn open_existing(db: &mut Db<'_>, name: &Bytes) -> Result<Self> {
+        Some(Self::open(db, name)?).filter(Self::exists).ok_or(Error::NO_SUCH_KEY)
+    }
+
+    pub(super) fn save(mut self, db: &mut Db<'_>) -> Result<()> {
+        if self.exists() {
+            self.put_metadata(db)?;
+        }
+        self.collection.save(db)
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.collection.exists()
+    }
+
+    pub(super) fn len(&self) -> u64 {
+        self.collection.len()
+    }
+
+    /// Appends an entry, whose id must be greater than the last id.
+    pub(super) fn add(&mut self, db: &mut Db<'_>, id: Id, words: &[Bytes]) -> Result<()> {
+        if !self.exists() {
+            self.put_metadata(db)?;
+        }
+        (self.last_id, self.entries_added) = (id, self.entries_added.saturating_add(1));
+        let mut value = Vec::new();
+        for word in words {
+            encode_varint(word.len() as u64, &mut value);
+            value.extend_from_slice(word);
+        }
+        self.collection.put(db, &id.key(), &value).map(drop)
+    }
+
+    /// Returns how many of the entries existed.
+    pub(super) fn remove(&mut self, db: &mut Db<'_>, ids: &[Id]) -> Result<u64> {
+        let before = self.len();
+        self.collection.prefetch(db, ids.iter().map(|id| id.key()))?;
+        for id in ids {
+            if self.collection.remove(db, &id.key())?.is_some() {
+                self.deleted_id_max = self.deleted_id_max.max(*id);
+            }
+        }
+        Ok(before - self.len())
+    }
+
+    pub(super) fn remove_oldest(&mut self, db: &mut Db<'_>, count: u64) -> Result<()> {
+        self.collection.remove_range(db, 1..1 + count)
+    }
+
+    /// The number of entries with a smaller id.
+    pub(super) fn before(&mut self, db: &mut Db<'_>, id: Id) -> Result<u64> {
+        Ok(self.collection.rank(db, &id.key())?.saturating_sub(1))
+    }
+
+    /// The number of entries with at most this id.
+    pub(super) fn up_to(&mut self, db: &mut Db<'_>, id: Id) -> Result<u64> {
+        id.next().map_or(Ok(self.len()), |next| self.before(db, next))
+    }
+
+    /// The id of the oldest entry, or `0-0`.
+    pub(super) fn first_id(&mut self, db: &mut Db<'_>) -> Result<Id> {
+        match self.len() {
+            0 => Ok(Id::MIN),
+            _ => Id::of_key(&members::at(db, &mut self.collection, 1)?.0),
+        }
+    }
+
+    pub(super) fn entries(&mut self, db: &mut Db<'_>, indexes: Range<u64>) -> Result<Vec<Reply>> {
+        let elements = self.collection.range(db, indexes.start + 1..indexes.end + 1)?;
+        elements.into_iter().map(|element| decode(db, element)).collect()
+    }
+
+    fn put_metadata(&mut self, db: &mut Db<'_>) -> Result<()> {
+        let (last, deleted) = (self.last_id.key(), self.deleted_id_max.key());
+        let metadata = [&last[..], &deleted, &self.entries_added.to_be_bytes()].concat();
+        self.collection.put(db, b"", &metadata).map(drop)
+    }
+}
+
+fn decode(db: &mut Db<'_>, (key, mut value): Element) -> Result<Reply> {
+    db.spend(ENTRY_WORK)?;
+    let mut words = Vec::new();
+    while !value.is_empty() {
+        db.spend(WORD_WORK)?;
+        let len = prost::decode_length_delimiter(&mut value).ok().filter(|len| *len <= value.len());
+        words.push(Reply::Bulk(value.split_to(len.ok_or(Error::DAMAGED)?)));
+    }
+    Ok(Reply::Array(vec![Reply::bulk(Id::of_key(&key)?), Reply::Array(words)]))
+}

@@ -64,6 +64,8 @@ pub struct EvictionSurvey {
     pub data: u64,
     /// The part of that in shards that have keys with a deadline. No more than this can be evicted.
     pub evictable: u64,
+    /// Bytes of the pages of removed Redis collections. They are not in `data`, and show as free space when the sweeper has deleted them.
+    pub unswept: u64,
     /// The growth that a put needs which has lately waited for room, here or on another node. 0: none has.
     pub wanted: u64,
     /// Stores are being flushed or compacted.
@@ -77,6 +79,7 @@ impl EvictionSurvey {
     pub fn add(&mut self, other: Self) {
         self.data += other.data;
         self.evictable += other.evictable;
+        self.unswept += other.unswept;
         self.wanted = self.wanted.max(other.wanted);
         self.is_writing |= other.is_writing;
         self.awaits_upgrade |= other.awaits_upgrade;
@@ -239,7 +242,9 @@ impl Evictor {
         if !chosen.is_empty() {
             self.evicted_at = Some(now);
         }
-        let may_show = self.evicted_at.is_some_and(|at| now.since(at) < shows_after(survey));
+        let shows_after =
+            if survey.unswept >= need { SHOWS_AFTER_MAX } else { shows_after(survey) };
+        let may_show = self.evicted_at.is_some_and(|at| now.since(at) < shows_after);
         let helps = need == 0 || horizon.is_some() || may_show;
         (chosen, if helps { EvictionState::On } else { EvictionState::NoKeys })
     }
@@ -257,6 +262,9 @@ impl Credit {
         room: Room,
         shows_after: Duration,
     ) -> u64 {
+        // Pages that cover the margin take time to delete, and their space shows only after that.
+        let shows_after =
+            if survey.unswept >= room.margin.max(1) { SHOWS_AFTER_MAX } else { shows_after };
         let is_blocked = survey.wanted > 0 && room.free < room.margin / 2;
         if !room.is_short() || (is_blocked && now.since(self.since) >= shows_after) {
             (self.peak, self.since) = (survey.data, now);

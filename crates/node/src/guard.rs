@@ -73,6 +73,10 @@ pub enum NodeGuard {
     RedisExpiryIsLogged,
     /// `WATCH` notices a key that was created and removed again.
     WatchSeesRemovals,
+    /// The pages of a removed Redis collection are deleted.
+    PagesAreSwept,
+    /// A blocked Redis command that begins to wait finds an element that has arrived since the command ran.
+    WaitsLookAtTheirKeys,
 }
 
 /// Which guards are in place.

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use ringfort_request::redis::keys::{self, CollectionHead, INTERNAL, TreeId};
 use ringfort_request::redis::{Obstacle, Store};
 
-use crate::collection::{Root, fetching_together};
+use crate::collection::Root;
 use crate::db::Db;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// A step ends after this many pages, or after this much work in nanoseconds.
 const STEP_PAGES: usize = 128;
@@ -29,21 +29,27 @@ pub fn sweep(db: &mut Db<'_>, id: u64, after: Option<&[u8]>) -> Result<Option<By
         _ => &root,
     };
     let listing = db.internal_names(&root, Some(after), STEP_PAGES)?;
-    let (mut last, mut is_cut) = (None, false);
-    fetching_together(listing.keys, |name| {
-        is_cut |= last.is_some() && db.work() >= STEP_WORK;
-        if !is_cut && is_page(db, &name)? {
-            db.set_internal(last.insert(name), None)?;
+    let mut last = None;
+    for (position, name) in listing.keys.iter().enumerate() {
+        match delete_page(db, name) {
+            Ok(true) => last = Some(name.clone()),
+            Ok(false) => {}
+            Err(error @ Error::Obstacle(Obstacle::Fetch | Obstacle::Disk)) => {
+                // Large pages would push each other out of the engine's cache, so few are read ahead.
+                let ahead = listing.keys[position..].iter().take(2 * position + 4);
+                ahead.for_each(|name| _ = db.prefetch_internal(name));
+                return last.map(Some).ok_or(error);
+            }
+            Err(error) => return Err(error),
         }
-        Ok(())
-    })?;
-    if is_cut || listing.resume_after.is_some() {
+        if db.work() >= STEP_WORK {
+            return Ok(last.or(Some(name.clone())));
+        }
+    }
+    if listing.resume_after.is_some() {
         return Ok(last.or(listing.resume_after));
     }
-    if is_page(db, &root)? {
-        db.set_internal(&root, None)?;
-    }
-    Ok(None)
+    delete_page(db, &root).map(|_| None)
 }
 
 /// One step of a walk over all trees of a shard, which begins after the empty key. The step passes each tree that it finds to `found`,
@@ -74,6 +80,10 @@ fn is_in_use(db: &mut Db<'_>, id: u64, root: &[u8]) -> Result<bool> {
 }
 
 /// A value that is no page belongs to an application from before the Redis protocol, and stays.
+fn delete_page(db: &mut Db<'_>, name: &[u8]) -> Result<bool> {
+    Ok(is_page(db, name)? && db.set_internal(name, None)?)
+}
+
 fn is_page(db: &mut Db<'_>, name: &[u8]) -> Result<bool> {
     Ok(db.get_internal(name)?.is_some_and(|value| keys::page_content(&value).is_some()))
 }

@@ -15,7 +15,7 @@ use ringfort_request::redis::{
 use ringfort_types::limits::{REQUEST_BYTES_MAX_DEFAULT, VALUE_BYTES_MAX_DEFAULT};
 use ringfort_types::{Monotonic, ShardTime, Version};
 
-pub use crate::collection::audit::{Audit, audit};
+pub use crate::collection::audit::{Audit, audit, forge};
 use crate::connection::{Action, Client, Connection, Limits, Sessions};
 use crate::sweeper;
 use crate::{Admission, Db, Leader, Moment, Reply, Round};

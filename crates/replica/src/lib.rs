@@ -61,6 +61,7 @@ mod locks;
 mod machine;
 mod messages;
 mod meta;
+mod orphans;
 mod queue;
 mod read;
 mod recording;
@@ -80,6 +81,7 @@ pub use machine::{
     Answer, ApplyOutput, ExpiredKeys, Machine, MachineError, NewHistory, Recalled, Removed, Reply,
     RoleChange, Unsuitable, stored_configuration,
 };
+pub use orphans::Orphans;
 pub use read::{ListPage, ListQuery, ReadResult, first_keys};
 pub use replica::{
     Attempt, Attempted, ClockMark, CommandMemory, Evictable, EvictionPlace, HeldLock, LargestPuts,

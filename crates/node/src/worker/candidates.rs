@@ -14,7 +14,7 @@ use crate::eviction::{Candidate, Candidates, KEY_OVERHEAD_BYTES};
 const KEYS_MAX: usize = 4096;
 /// Deadlines that are read from a shard in memory at a time.
 const PAGE_KEYS: usize = 8;
-/// With an engine on disk, only this many values are read. The other keys are assumed to have their average size.
+/// With an engine on disk, only this many values are read. The other keys are assumed to have their average size, except Redis keys.
 const SAMPLES: usize = 16;
 /// After this many searches in a row without a result, the next search waits for the disk. The cache may be too small for what a search
 /// reads.
@@ -81,14 +81,18 @@ impl Merge<'_> {
         }
         let is_exact = !self.replicas.engine.blocks();
         let mut keys = Vec::<Candidate>::new();
-        let (mut bytes, mut is_sampled) = (0, true);
+        let (mut bytes, mut is_sampled, mut unsampled_max) = (0, true, SAMPLES);
         // Values that are being fetched count as empty, so that all samples are fetched together.
-        while bytes < need && keys.len() < if is_sampled { KEYS_MAX } else { SAMPLES } {
+        while bytes < need && keys.len() < if is_sampled { KEYS_MAX } else { unsampled_max } {
             let Some((ms_left, group, place)) = self.next()? else { break };
             let size = match is_exact || keys.len() < SAMPLES {
-                true => self.size_of(group, &place)?,
+                true => self.size_of(group, &place, self.may_block)?,
+                false if place.may_be_collection() => self.size_of(group, &place, false)?,
                 false => Some(bytes / keys.len() as u64),
             };
+            if size.is_none() && place.may_be_collection() {
+                unsampled_max = KEYS_MAX;
+            }
             is_sampled &= size.is_some();
             bytes += size.unwrap_or(0);
             keys.push(Candidate { ms_left, bytes: size.unwrap_or(0), group, place });
@@ -141,10 +145,14 @@ impl Merge<'_> {
     }
 
     /// What the eviction of a key frees. `None` while it is being fetched.
-    fn size_of(&mut self, group: GroupId, place: &EvictionPlace) -> Result<Option<u64>, Failure> {
+    fn size_of(
+        &mut self,
+        group: GroupId,
+        place: &EvictionPlace,
+        may_block: bool,
+    ) -> Result<Option<u64>, Failure> {
         let Ok((open, engine)) = self.replicas.with_engine(group) else { return Ok(None) };
-        if engine.blocks() && !self.may_block && !open.replica.fetch_evictable_bytes(engine, place)
-        {
+        if engine.blocks() && !may_block && !open.replica.fetch_evictable_bytes(engine, place) {
             return Ok(None);
         }
         let bytes = open.replica.evictable_bytes(engine, place).map_err(|error| (group, error))?;

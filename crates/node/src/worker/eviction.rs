@@ -184,13 +184,14 @@ impl<W> Worker<W> {
         let open = self.replicas.groups().iter().filter_map(|group| self.replicas.get(*group).ok());
         let data = |open: &OpenReplica| {
             let size = open.replica.size();
-            size.bytes + size.keys * KEY_OVERHEAD_BYTES
+            size.bytes - open.replica.unswept_bytes() + size.keys * KEY_OVERHEAD_BYTES
         };
         let eviction = &self.disk.eviction;
         EvictionSurvey {
             data: open.clone().map(data).sum(),
-            evictable: open.filter(|open| open.replica.has_deadlines()).map(data).sum(),
+            evictable: open.clone().filter(|open| open.replica.has_deadlines()).map(data).sum(),
             wanted: eviction.wanted_here.get(now).max(eviction.wanted_elsewhere.get(now)),
+            unswept: open.map(|open| open.replica.unswept_bytes()).sum(),
             is_writing: !self.flushes.checkpoints.is_idle() || self.replicas.engine.is_compacting(),
             awaits_upgrade: self.replicas.settings.levels.active < FeatureLevel::EVICTION,
         }

@@ -206,6 +206,9 @@ impl<W> Worker<W> {
                 let removed = open.replica.take_removed();
                 open.garbage.count(removed.bytes, open.replica.size().bytes);
                 self.disk.eviction.keys_evicted += removed.evicted_keys;
+                if open.replica.has_to_sweep() {
+                    self.redis.unswept.insert(group);
+                }
                 let is_held = matches!(polled, Ok(true)) && !open.held;
                 open.held |= is_held;
                 (polled, is_held, open.replica.leader(), open.replica.has_more_to_apply())

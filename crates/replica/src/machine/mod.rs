@@ -23,6 +23,7 @@ use crate::command::{Command, DecodeError, PayloadReader};
 use crate::layout;
 use crate::locks::Locks;
 use crate::meta::Meta;
+use crate::orphans::Orphans;
 use crate::recording::Recording;
 use crate::removals::Removals;
 use crate::staged::StagedWrites;
@@ -213,6 +214,7 @@ pub struct Machine {
     last_removal: Version,
     /// When Redis keys were removed. It is not a part of the state.
     pub(crate) removals: Removals,
+    pub(crate) orphans: Orphans,
     pub(crate) recording: Recording,
     pub(crate) intake: Intake,
     /// The feature level of the entry that is being applied.
@@ -294,6 +296,7 @@ impl Machine {
             prepared_since: None,
             last_removal: Version(meta.revision),
             removals: Removals::new(Version(meta.revision), hash_seed),
+            orphans: Orphans::new(meta.keys > 0 && group.shard().is_some()),
             recording: Recording::default(),
             intake: Intake::default(),
             level: FeatureLevel::FIRST,
@@ -441,6 +444,7 @@ impl Machine {
         }
         while let Some(command) = reader.command().map_err(malformed)? {
             out.answers.push(self.command(engine, at, command)?);
+            self.orphans.end_command();
         }
         Ok(())
     }

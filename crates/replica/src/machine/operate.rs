@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use ringfort_engine::StorageEngine;
+use ringfort_request::redis::keys::may_have_pages;
 use ringfort_request::{ChangeKind, Done, Found, Step};
 use ringfort_types::limits::VERSION_MAX;
 use ringfort_types::{FeatureLevel, Key, ShardTime, Version};
@@ -198,7 +199,7 @@ impl Machine {
         Ok(Reply::RangeDeleted { keys, next_after })
     }
 
-    /// The current value of a key. Its bytes are read only if `wants_value`.
+    /// The current value of a key. Its bytes are read only if `wants_value`, or if they may name the pages of a Redis collection.
     pub(super) fn before(
         &self,
         engine: &dyn StorageEngine,
@@ -210,7 +211,10 @@ impl Machine {
             let stored = self.staged.head(engine, self.group, data_key)?;
             let Some((stored, stored_len)) = stored else { return Ok(None) };
             let (head, len) = decode(stored.bytes())?;
-            return Ok(Some(OldValue { head, value_len: stored_len - len, value: Bytes::new() }));
+            let value_len = stored_len - len;
+            if !may_have_pages(&data_key[DATA_PREFIX_BYTES..], value_len) {
+                return Ok(Some(OldValue { head, value_len, value: Bytes::new() }));
+            }
         }
         let Some(stored) = self.staged.get(engine, self.group, data_key)? else { return Ok(None) };
         let (head, len) = decode(stored.head())?;
@@ -240,6 +244,11 @@ impl Machine {
     ) {
         let Head { version, due } = head;
         self.remove_old_value(&data_key, before);
+        self.orphans.note(
+            &data_key[DATA_PREFIX_BYTES..],
+            before.map(OldValue::parts),
+            Some(&value),
+        );
         self.meta.keys += 1;
         self.meta.bytes += key_and_value_bytes(&data_key, value.len());
         if let Some(due) = due {
@@ -274,6 +283,7 @@ impl Machine {
         version: Version,
     ) {
         self.remove_old_value(data_key, Some(before));
+        self.orphans.note(&data_key[DATA_PREFIX_BYTES..], Some(before.parts()), None);
         self.staged.delete(data_key.clone());
         // A transaction took its version when it locked the key, and the lock has kept `WATCH` waiting since.
         self.removals.note(&data_key[DATA_PREFIX_BYTES..], version);
@@ -387,6 +397,10 @@ pub(super) struct OldValue {
 }
 
 impl OldValue {
+    fn parts(&self) -> (usize, &[u8]) {
+        (self.value_len, &self.value)
+    }
+
     fn found(self, now: ShardTime) -> Found {
         let ttl_ms = self.head.due.map(|due| due.millis_since(now));
         Found { version: self.head.version, value: self.value, ttl_ms }

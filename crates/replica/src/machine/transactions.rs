@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use ringfort_engine::{Range, ScanControl, StorageEngine};
+use ringfort_request::redis::keys::may_have_pages;
 use ringfort_request::{
     ChangeKind, Decision, Done, Operation, Prepared, ShardAnswer, TxnId, TxnStep,
 };
@@ -214,8 +215,14 @@ impl Machine {
         }
         self.applied_txn = Some(id);
         for LockedKey { data_key, old, change } in lock.keys {
-            let old =
+            let mut old =
                 old.map(|(head, value_len)| OldValue { head, value_len, value: Bytes::new() });
+            if let Some(old) = &mut old
+                && may_have_pages(&data_key[DATA_PREFIX_BYTES..], old.value_len)
+                && let Some(stored) = self.before(engine, &data_key, true)?
+            {
+                old.value = stored.value;
+            }
             match (change, old) {
                 (Some(Change::Put(head, value)), old) => match layout::namespace_of(&data_key) {
                     Operation::CHANNELS => self.publish(&data_key, head.version, &value),

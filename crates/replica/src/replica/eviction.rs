@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 use ringfort_engine::{ScanControl, StorageEngine};
+use ringfort_request::redis::keys::{self, CollectionHead};
 use ringfort_types::{Monotonic, ShardTime};
 
 use super::Replica;
@@ -31,6 +32,12 @@ impl EvictionPlace {
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         self.record.clone()
+    }
+
+    /// Whether the key may be a Redis collection, whose size no sample of other keys can tell.
+    #[must_use]
+    pub fn may_be_collection(&self) -> bool {
+        self.data_key().get(DATA_PREFIX_BYTES..).is_some_and(keys::is_name)
     }
 
     fn data_key(&self) -> Bytes {
@@ -107,7 +114,7 @@ impl Replica {
         engine.fetch_head(self.group, &of.data_key())
     }
 
-    /// Bytes of a key and its value.
+    /// Bytes of a key and its value, with the pages of a Redis collection.
     ///
     /// # Errors
     /// The engine failed. The replica must stop.
@@ -119,7 +126,17 @@ impl Replica {
         let data_key = of.data_key();
         let value =
             engine.head(self.group, &data_key)?.and_then(Head::of_stored).map(|(_, len)| len);
-        Ok((data_key.len().saturating_sub(DATA_PREFIX_BYTES) + value.unwrap_or(0)) as u64)
+        let (key, len) =
+            (data_key.get(DATA_PREFIX_BYTES..).unwrap_or_default(), value.unwrap_or(0));
+        let mut bytes = (key.len() + len) as u64;
+        if keys::may_have_pages(key, len)
+            && let Some(stored) = engine.get(self.group, &data_key)?
+            && let Some((head, _)) = CollectionHead::decode(&stored[stored.len() - len..])
+        {
+            // Any API can write the size.
+            bytes += head.pages.map_or(0, |pages| pages.bytes.min(self.size().bytes));
+        }
+        Ok(bytes)
     }
 
     /// Evicts all keys up to and including a place, beginning with the next tick. Does nothing if this replica is not the leader.

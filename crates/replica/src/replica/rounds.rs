@@ -22,6 +22,7 @@ use crate::command::Round;
 use crate::interface::Ticket;
 use crate::layout;
 use crate::machine::{MachineError, Recalled};
+use crate::orphans::Orphans;
 use crate::session::Session;
 
 /// What the Redis programs of a shard wait for.
@@ -100,6 +101,36 @@ impl Replica {
             let tag = keys::tag(database);
             closed.starts_with(&tag) || tag.starts_with(closed)
         })
+    }
+
+    /// Whether this replica leads a primary shard that may have pages without a key.
+    #[inline]
+    #[must_use]
+    pub fn has_to_sweep(&self) -> bool {
+        let orphans = &self.machine.orphans;
+        (orphans.count() > 0 || orphans.walk.is_some()) && self.leads() && self.machine.is_primary()
+    }
+
+    /// Whether the sweeper has work and may do it. During a restore, a page may arrive before its key.
+    #[must_use]
+    pub fn may_sweep(&self) -> bool {
+        let closes_redis = |closed: &bytes::Bytes| {
+            closed.starts_with(keys::PREFIX) || keys::PREFIX.starts_with(closed)
+        };
+        self.has_to_sweep()
+            && self.levels.active >= FeatureLevel::REDIS
+            && !self.restoring().is_some_and(closes_redis)
+    }
+
+    /// The trees that may be garbage.
+    pub fn orphans(&mut self) -> &mut Orphans {
+        &mut self.machine.orphans
+    }
+
+    /// The size of the pages that the sweeper is about to delete.
+    #[must_use]
+    pub fn unswept_bytes(&self) -> u64 {
+        self.machine.orphans.bytes().min(self.size().bytes)
     }
 
     /// Whether the history records any key, so that a write may be stored twice.

@@ -13,9 +13,10 @@
 mod queue;
 mod room;
 mod run;
+mod sweep;
 mod waits;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,6 +51,8 @@ pub struct RoundStats {
     pub replayed: u64,
     /// Requests that were paused for a lock, the disk, or room.
     pub paused: u64,
+    /// Pages of removed collections whose deletion was proposed.
+    pub swept: u64,
 }
 
 /// A round that is in the log.
@@ -66,6 +69,8 @@ pub(super) struct Rounds<W> {
     first: GroupId,
     proposed: BTreeMap<u64, Proposed<W>>,
     waits: Waits<W>,
+    /// The groups that may have pages to sweep. Each tick gives them a round, even without requests.
+    pub(super) unswept: BTreeSet<GroupId>,
     leader: Leader,
     exemptions: Exemptions,
     /// The work since the last turn began.
@@ -86,6 +91,7 @@ impl<W> Rounds<W> {
             first: GroupId::CATALOG,
             proposed: BTreeMap::new(),
             waits: Waits::default(),
+            unswept: BTreeSet::new(),
             leader,
             exemptions: Exemptions::default(),
             work: Duration::ZERO,
@@ -104,6 +110,9 @@ impl<W> Rounds<W> {
     pub(super) fn handle_fetched(&mut self, group: GroupId) {
         if let Some(queue) = self.queues.get_mut(&group) {
             queue.resume(|pause| pause == Pause::Fetch);
+        }
+        if self.unswept.contains(&group) {
+            self.queues.entry(group).or_default().sweeps = true;
         }
     }
 }
@@ -162,7 +171,11 @@ pub(super) fn wait<W>(
     if waits.is_full() {
         return Some(Err(Refusal::new(Code::Overloaded, "too many commands wait on this worker")));
     }
-    waits.insert(now, (group, wait, until), waiter());
+    let keys = waits.insert(now, (group, wait, until), waiter());
+    // An element may have arrived since the command found none.
+    if worker.config.guards.has(NodeGuard::WaitsLookAtTheirKeys) {
+        waits.handle_changed(keys);
+    }
     worker.redis.due = true;
     None
 }
@@ -195,6 +208,13 @@ pub(super) fn wake<W>(worker: &mut Worker<W>, now: Monotonic) {
 pub(super) fn tick<W>(worker: &mut Worker<W>, now: Monotonic) {
     let rounds = &mut worker.redis;
     let late = Vec::from_iter(rounds.queues.values_mut().flat_map(|queue| queue.handle_tick(now)));
+    rounds.unswept.retain(|group| {
+        let Ok(open) = worker.replicas.get(*group) else { return false };
+        if open.replica.may_sweep() {
+            rounds.queues.entry(*group).or_default().sweeps = true;
+        }
+        open.replica.has_to_sweep()
+    });
     rounds.due |= !rounds.queues.is_empty();
     for waiting in late {
         let detail = "the request's time passed while it waited for a lock, the disk, or its turn";
@@ -252,6 +272,7 @@ fn poll_group<W>(worker: &mut Worker<W>, now: Monotonic, group: GroupId) -> bool
         }
         other => {
             let refusal = other.err().unwrap_or_else(|| Refusal::of(Cause::NoLeader));
+            queue.sweeps = false;
             for waiting in queue.take_all() {
                 let refusal = refusal.clone().with_outcome(Outcome::NotApplied);
                 finish(worker, waiting, Err(refusal), None);
@@ -330,9 +351,10 @@ fn run_round<W>(
     let is_settled = open.replica.is_settled()
         || !worker.config.guards.has(NodeGuard::RoundsWaitForWrites)
             && worker.redis.proposed.is_empty();
-    if queue.writes.is_empty() || !is_settled {
+    if !queue.needs_round() || !is_settled {
         return false;
     }
+    queue.sweeps = false;
     if worker.disk.is_exhausted() {
         for waiting in std::mem::take(&mut queue.writes) {
             let refusal = worker.exhausted(Kind::Write);
@@ -372,8 +394,11 @@ fn run_round<W>(
         }
         return false;
     };
-    queue.has_just_run = !requests.is_empty() || !round.answers.is_empty();
+    queue.has_just_run =
+        !requests.is_empty() || !round.answers.is_empty() || !round.effects.is_empty();
     worker.redis.due |= !queue.has_just_run && !queue.writes.is_empty();
+    // A round that only sweeps is followed by the next one at once.
+    queue.sweeps = requests.is_empty() && !round.effects.is_empty();
     if queue.has_just_run {
         propose(worker, now, group, &round, requests);
     }
@@ -389,6 +414,9 @@ fn with_runner<W, T>(
     work: impl FnOnce(&mut Runner<'_>, &mut Room<'_>) -> T,
 ) -> Option<(T, Round)> {
     let (open, engine) = worker.replicas.with_engine(group).ok()?;
+    let sweeps =
+        is_round && open.replica.may_sweep() && worker.config.guards.has(NodeGuard::PagesAreSwept);
+    let mut orphans = sweeps.then(|| std::mem::take(open.replica.orphans()));
     let (replica, rounds) = (&open.replica, &mut worker.redis);
     let time = replica.shard_time(now);
     let moment = Moment { time, unix_ms: worker.stale.unix_ms(now).unwrap_or(time.0) };
@@ -403,10 +431,18 @@ fn with_runner<W, T>(
     };
     let mut runner =
         Runner::new((replica, engine), &mut rounds.leader, &worker.config, (now, moment), is_round);
+    if let Some(orphans) = &mut orphans {
+        worker.stats.rounds.swept += runner.sweep(orphans) as u64;
+        room.exclude(runner.size());
+    }
     let result = work(&mut runner, &mut room);
     let (work, growth) = (runner.work(), room.growth_of(runner.size()));
     rounds.work += work;
-    match runner.finish() {
+    let finished = runner.finish();
+    if let Some(orphans) = orphans {
+        *open.replica.orphans() = orphans;
+    }
+    match finished {
         Ok(round) => {
             worker.disk.admit(growth);
             Some((result, round))

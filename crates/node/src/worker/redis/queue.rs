@@ -69,6 +69,8 @@ pub(super) struct Queue<W> {
     /// The requests for the next round.
     pub(super) writes: VecDeque<Waiting<W>>,
     paused: Vec<(Pause, Waiting<W>)>,
+    /// Whether the sweeper waits for a round.
+    pub(super) sweeps: bool,
     /// No program runs before this time.
     pub(super) rests_until: Monotonic,
     /// Whether the last attempt to run a round has queued one.
@@ -85,6 +87,7 @@ impl<W> Default for Queue<W> {
             reads: VecDeque::new(),
             writes: VecDeque::new(),
             paused: Vec::new(),
+            sweeps: false,
             rests_until: Monotonic::default(),
             has_just_run: false,
             owes_round: false,
@@ -142,9 +145,13 @@ impl<W> Queue<W> {
     pub(super) fn wait(&self, now: Monotonic, is_settled: bool) -> RoundWait {
         let mut waiting = self.paused.iter().map(|(_, waiting)| waiting).chain(&self.writes);
         RoundWait {
-            for_writes: !self.writes.is_empty() && !is_settled && self.rests_until <= now,
+            for_writes: self.needs_round() && !is_settled && self.rests_until <= now,
             for_locks: waiting.any(|waiting| waiting.has_met_lock),
         }
+    }
+
+    pub(super) fn needs_round(&self) -> bool {
+        self.sweeps || !self.writes.is_empty()
     }
 
     pub(super) fn has_paused(&self) -> bool {
@@ -153,7 +160,7 @@ impl<W> Queue<W> {
 
     pub(super) fn is_idle(&self, now: Monotonic) -> bool {
         self.reads.is_empty()
-            && self.writes.is_empty()
+            && !self.needs_round()
             && self.paused.is_empty()
             && self.rests_until <= now
     }

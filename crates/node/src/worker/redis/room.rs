@@ -28,6 +28,8 @@ pub(super) struct Room<'a> {
     shard: Option<Shard<'a>>,
     /// The growth that the last program had to wait for.
     pub(super) wanted: u64,
+    /// What admission would charge for the sweeper's deletions.
+    excluded: u64,
 }
 
 struct Shard<'a> {
@@ -45,7 +47,7 @@ struct Shard<'a> {
 impl<'a> Room<'a> {
     /// The room of requests that only read.
     pub(super) fn none() -> Self {
-        Self { shard: None, wanted: 0 }
+        Self { shard: None, wanted: 0, excluded: 0 }
     }
 
     pub(super) fn new(
@@ -64,13 +66,19 @@ impl<'a> Room<'a> {
             exemptions,
             exempt_bytes_max: EXEMPT_BYTES_MAX / u64::from(config.workers),
         };
-        Self { shard: Some(shard), wanted: 0 }
+        Self { shard: Some(shard), wanted: 0, excluded: 0 }
     }
 
     /// What admission charges for effects of this size and number.
     pub(super) fn growth_of(&self, (bytes, effects): (usize, usize)) -> u64 {
         let copies = self.shard.as_ref().map_or(0, |shard| shard.copies);
-        copies * (growth(bytes as u64) - growth(0) + effects as u64 * growth(0))
+        let all = copies * (growth(bytes as u64) - growth(0) + effects as u64 * growth(0));
+        all.saturating_sub(self.excluded)
+    }
+
+    /// The first effects of the round, of this size and number, are deletions and need no room.
+    pub(super) fn exclude(&mut self, size: (usize, usize)) {
+        self.excluded += self.growth_of(size);
     }
 
     /// `lacks_room` explains why an earlier run of the program found no room, if that will not change by itself.

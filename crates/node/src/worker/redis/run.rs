@@ -8,7 +8,7 @@ use prost::Message;
 use ringfort_engine::StorageEngine;
 use ringfort_redis::{Leader, Moment};
 use ringfort_replica::command::{RememberedAnswer, Round};
-use ringfort_replica::{MachineError, Reading, Recalled, RedisReader, Replica};
+use ringfort_replica::{MachineError, Orphans, Reading, Recalled, RedisReader, Replica};
 use ringfort_request::redis::{Obstacle, RedisAnswer, RedisRequest};
 use ringfort_request::{Cause, Code, Refusal};
 use ringfort_types::{Monotonic, Outcome, SessionId};
@@ -22,6 +22,8 @@ use crate::worker::WorkerConfig;
 const FETCHES_MAX: u32 = 8;
 /// The most reads of one request that wait for the disk. They take about as long as a program may.
 const BLOCKING_READS_MAX: u32 = 1000;
+/// The most reads of the sweeper that wait for the disk in one round.
+const SWEEP_READS_MAX: u32 = 64;
 const BLOCKING_READ_TIME: Duration = Duration::from_micros(200);
 
 /// The result of running a request.
@@ -86,6 +88,27 @@ impl<'a> Runner<'a> {
         let (bytes, effects) = self.programs.size();
         let answers = self.round.answers.iter().map(|remembered| remembered.answer.len());
         (bytes + answers.sum::<usize>(), effects)
+    }
+
+    /// Lets the sweeper work, before any request runs. Returns the number of pages that it deletes.
+    pub(super) fn sweep(&mut self, orphans: &mut Orphans) -> usize {
+        // A key counts as expired only if the log says so. Otherwise a mirror could have the key without its pages.
+        let blocking_reads = (orphans.fruitless_fetches >= FETCHES_MAX).then_some(SWEEP_READS_MAX);
+        let reading =
+            Reading { is_round: false, blocking_reads, sees_locks: true, sees_removals: true };
+        let (begun, before) = (self.engine.reads_begun(), (orphans.count(), orphans.walk.clone()));
+        let mut store = RedisReader::new((self.replica, self.engine), self.now, reading);
+        let pages = super::sweep::sweep(&mut self.programs, (&mut store, self.leader), orphans);
+        self.failure = store.failure;
+        if pages > 0
+            || blocking_reads.is_some()
+            || before != (orphans.count(), orphans.walk.clone())
+        {
+            orphans.fruitless_fetches = 0;
+        } else if self.engine.reads_begun() > begun {
+            orphans.fruitless_fetches += 1;
+        }
+        pages
     }
 
     pub(super) fn run<W>(&mut self, waiting: &mut Waiting<W>, room: &mut Room<'_>) -> Ran {

@@ -70,13 +70,13 @@ impl<W> Waits<W> {
         self.bytes >= BYTES_MAX
     }
 
-    /// Adds a wait. The next poll reads its keys, because an element may have arrived since the command found none.
+    /// Adds a wait, and returns its keys.
     pub(super) fn insert(
         &mut self,
         now: Monotonic,
         (group, wait, until): (GroupId, RedisWait, Monotonic),
         waiter: Waiter<W>,
-    ) {
+    ) -> Vec<Bytes> {
         self.last += 1;
         let waited = wait.waited_ms.saturating_mul(1_000_000);
         let id = (Monotonic(now.0.saturating_sub(waited)), self.last);
@@ -85,16 +85,17 @@ impl<W> Waits<W> {
         for key in &keys {
             let line = || Line { group, waits: BTreeSet::new(), woken: 0, woken_at: now };
             self.lines.entry(key.clone()).or_insert_with(line).waits.insert(id);
-            self.changed.insert(key.clone());
             self.bytes += KEY_BYTES + key.len();
         }
         self.deadlines.insert((until, id));
         *self.groups.entry(group).or_default() += 1;
         let (kind, after_revision) = (wait.kind, wait.after_revision.map(Version));
-        self.waits.insert(id, Wait { group, keys, kind, after_revision, until, waiter });
+        self.waits
+            .insert(id, Wait { group, keys: keys.clone(), kind, after_revision, until, waiter });
+        keys
     }
 
-    /// A round has written these keys.
+    /// Has the next poll read these keys.
     pub(super) fn handle_changed(&mut self, keys: Vec<Bytes>) {
         self.changed.extend(keys.into_iter().filter(|key| self.lines.contains_key(key)));
     }

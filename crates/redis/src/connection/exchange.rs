@@ -57,23 +57,34 @@ impl Exchange {
         self.is_in_doubt |= may_have_run;
         self.lost_leaders += u32::from(may_have_run && refusal.code == Code::Unavailable);
         let is_suspect = self.request.has_script && self.lost_leaders >= LOST_LEADERS_MAX;
-        let is_temporary =
-            matches!(refusal.code, Code::Unavailable | Code::Timeout | Code::Overloaded);
-        if is_temporary && !is_suspect && now.since(self.since) < PATIENCE {
+        if is_temporary(refusal) && !is_suspect && now.since(self.since) < PATIENCE {
             self.next_attempt = now + self.pause;
             self.pause = LONGEST_PAUSE.min(2 * self.pause);
             return Verdict::Retry;
         }
-        let detail = &refusal.detail;
-        match refusal.code {
-            _ if self.is_in_doubt => Verdict::Abandon,
-            // Job queues survive this code, and stop at most others.
-            _ if is_temporary => {
-                Verdict::GiveUp(format!("LOADING the database is not available: {detail}"))
-            }
-            Code::NotPrimary => Verdict::Fail(format!("READONLY {detail}")),
-            Code::StorageFull => Verdict::Fail(format!("OOM command not allowed: {detail}")),
-            _ => Verdict::Fail(format!("ERR {detail}")),
+        match (self.is_in_doubt, is_temporary(refusal)) {
+            (true, _) => Verdict::Abandon,
+            (false, true) => Verdict::GiveUp(error_of(refusal)),
+            (false, false) => Verdict::Fail(error_of(refusal)),
         }
+    }
+}
+
+/// Whether another attempt may succeed soon.
+#[must_use]
+pub fn is_temporary(refusal: &Refusal) -> bool {
+    matches!(refusal.code, Code::Unavailable | Code::Timeout | Code::Overloaded)
+}
+
+/// The error reply to a command that was refused and had no effect.
+#[must_use]
+pub fn error_of(refusal: &Refusal) -> String {
+    let detail = &refusal.detail;
+    match refusal.code {
+        // Job queues survive this code, and stop at most others.
+        _ if is_temporary(refusal) => format!("LOADING the database is not available: {detail}"),
+        Code::NotPrimary => format!("READONLY {detail}"),
+        Code::StorageFull => format!("OOM command not allowed: {detail}"),
+        _ => format!("ERR {detail}"),
     }
 }

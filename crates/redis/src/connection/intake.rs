@@ -26,6 +26,12 @@ pub struct Client {
 }
 
 impl Client {
+    /// Whether the user may read a Ringfort key or channel.
+    #[must_use]
+    pub fn may_read(&self, key: &[u8]) -> bool {
+        self.grants.as_ref().is_none_or(|it| it.read.iter().any(|prefix| key.starts_with(prefix)))
+    }
+
     /// Whether the user may read and write every key of every database.
     pub(super) fn may_flush_all(&self) -> bool {
         let covers_all = |prefixes: &[Bytes]| {
@@ -123,7 +129,10 @@ impl Intake<'_> {
     }
 
     fn call(&self, command: &Command, arguments: Vec<Bytes>) -> Call {
-        let receivers = if command.name == "publish" { (self.receivers)(&arguments[1]) } else { 0 };
+        let receivers = match command.name {
+            "publish" => (self.receivers)(&keys::key(self.client.database, &arguments[1])),
+            _ => 0,
+        };
         Call { arguments, reply: None, receivers: u32::try_from(receivers).unwrap_or(u32::MAX) }
     }
 

@@ -14,6 +14,7 @@ mod intake;
 mod pipeline;
 mod progress;
 mod sessions;
+mod status;
 mod transaction;
 
 use std::sync::Arc;
@@ -27,8 +28,8 @@ use ringfort_request::redis::{
 use ringfort_request::{Code, Refusal};
 use ringfort_types::Monotonic;
 
-pub use exchange::PATIENCE;
 use exchange::{Exchange, Verdict};
+pub use exchange::{PATIENCE, error_of, is_temporary};
 pub use intake::Client;
 use intake::{Intake, Taken};
 pub use pipeline::Finished;
@@ -36,6 +37,7 @@ use pipeline::Pipeline;
 use progress::{Blocking, Steps};
 use sessions::Session;
 pub use sessions::Sessions;
+pub use status::Status;
 use transaction::Transaction;
 
 use crate::command::Command;
@@ -97,6 +99,8 @@ pub struct Connection {
     flushing: u32,
     /// The client has closed its side. The commands that have arrived still run, up to the first blocking one.
     has_input_ended: bool,
+    /// The node stops, so no command may block any more.
+    is_stopping: bool,
     /// No further command is taken, and the connection closes when the pipeline is empty.
     is_closing: bool,
 }
@@ -117,6 +121,7 @@ impl Connection {
             steps: Steps::default(),
             flushing: 0,
             has_input_ended: false,
+            is_stopping: false,
             is_closing: false,
         }
     }
@@ -132,36 +137,8 @@ impl Connection {
     }
 
     /// Takes the commands that have got their replies since the last call. The host has to call this after every poll.
-    pub fn take_finished(&mut self) -> impl Iterator<Item = Finished> {
+    pub fn take_finished(&mut self) -> impl ExactSizeIterator<Item = Finished> {
         self.pipeline.finished.drain(..)
-    }
-
-    /// The memory that the connection needs. It includes the rest of an argument whose length has been announced.
-    #[must_use]
-    pub fn bytes(&self) -> usize {
-        let unparsed = self.input.len().saturating_sub(self.parser.awaited_bytes());
-        let exclusive = self.exclusive.iter().flat_map(|(_, words)| words).map(Bytes::len);
-        let commands = self.parser.announced_bytes() + self.transaction.bytes() + unparsed;
-        let replies = self.pipeline.output.len() + self.steps.elements.len();
-        commands + exclusive.sum::<usize>() + self.pipeline.bytes + replies
-    }
-
-    /// How many bytes the input must have before the next argument is complete.
-    #[must_use]
-    pub fn awaited_bytes(&self) -> usize {
-        self.parser.awaited_bytes()
-    }
-
-    /// Whether the connection is between `MULTI` and `EXEC`.
-    #[must_use]
-    pub fn is_in_block(&self) -> bool {
-        self.transaction.is_open()
-    }
-
-    /// Whether a blocking command waits for an element.
-    #[must_use]
-    pub fn is_blocked(&self) -> bool {
-        self.blocking.is_some()
     }
 
     /// The client has closed the connection, or its sending side.
@@ -171,10 +148,11 @@ impl Connection {
 
     /// The node stops. The commands that have been taken are still answered, up to the first blocking one, and no further one is taken.
     pub fn handle_stop(&mut self) {
-        (self.is_closing, self.has_input_ended, self.exclusive) = (true, true, None);
+        (self.is_closing, self.is_stopping, self.exclusive) = (true, true, None);
     }
 
-    /// Takes the commands that have arrived, and says what to do next. `receivers` counts the node's subscribers of a channel.
+    /// Takes the commands that have arrived, and says what to do next. `receivers` counts the node's subscribers of a channel, and gets the
+    /// channel's name with the prefix of the connection's database.
     pub fn poll(
         &mut self,
         now: Monotonic,
@@ -182,7 +160,7 @@ impl Connection {
         receivers: &dyn Fn(&[u8]) -> usize,
     ) -> Action {
         loop {
-            if self.has_input_ended {
+            if self.has_input_ended || self.is_stopping {
                 self.drop_blocking_commands(now, sessions);
             }
             if let Some(exchange) = &self.exchange {
@@ -248,11 +226,19 @@ impl Connection {
 
     /// Handles the result of an [`Action::Wait`].
     pub fn handle_woken(&mut self, now: Monotonic, result: Result<RedisWoken, Refusal>) {
-        match (&mut self.blocking, result) {
-            (Some(blocking), Ok(woken)) => blocking.woken_for = woken.name,
-            // The command has taken nothing, so it can wait through any failure.
-            (Some(blocking), Err(_)) => blocking.pause(now),
-            (None, _) => {}
+        let Some(blocking) = &mut self.blocking else { return };
+        match result {
+            Ok(woken) => blocking.handle_woken(woken),
+            Err(refusal) if !is_temporary(&refusal) => {
+                self.finish_first_with(&Reply::error(error_of(&refusal)));
+            }
+            // The command has taken nothing, so it can wait through an election. A node that is cut off sends its clients elsewhere.
+            Err(refusal) => {
+                if blocking.pause(now) >= PATIENCE {
+                    self.finish_first_with(&Reply::error(error_of(&refusal)));
+                    self.close_after(0);
+                }
+            }
         }
     }
 
@@ -363,7 +349,7 @@ impl Connection {
 
     fn select(&mut self, number: &[u8]) -> Result<Reply, Error> {
         let database = intake::database(number)?;
-        if database != self.client.database && self.transaction.is_watching() {
+        if database != self.client.database && self.transaction.watched() > 0 {
             return Err(Error::of("ERR SELECT of another database is not allowed after WATCH"));
         }
         self.client.database = database;
@@ -458,12 +444,12 @@ impl Connection {
 
     /// A blocking command must not take an element for a client that has gone. The later commands are dropped too, as in Redis.
     fn drop_blocking_commands(&mut self, now: Monotonic, sessions: &mut Sessions) {
-        let blocks = |queued: &pipeline::Queued| queued.command.has(Command::BLOCKS);
-        let Some(position) = self.pipeline.queue.iter().position(blocks) else { return };
-        // A request in doubt has to be repeated as it is, to learn the replies before the blocking command.
-        if self.exchange.as_ref().is_none_or(|exchange| !exchange.is_in_doubt) {
+        let Some(position) = self.pipeline.first_blocking() else { return };
+        let is_in_doubt = self.exchange.as_ref().is_some_and(|exchange| exchange.is_in_doubt);
+        // A request in doubt can only be repeated as it is. A client that is still there has to get the element that it may have taken.
+        if !is_in_doubt || self.has_input_ended {
             self.end_exchange(now, sessions, 0);
-            self.close_after(position);
+            self.close_after(if is_in_doubt { 0 } else { position });
         }
     }
 

@@ -75,6 +75,11 @@ impl Pipeline {
         self.output.extend_from_slice(&first.following);
     }
 
+    /// The position of the first program that may wait for an element.
+    pub(super) fn first_blocking(&self) -> Option<usize> {
+        self.queue.iter().position(|queued| queued.command.has(Command::BLOCKS))
+    }
+
     /// Forgets the programs from a position on, with the replies behind them.
     pub(super) fn truncate(&mut self, len: usize) {
         self.programs.truncate(len);

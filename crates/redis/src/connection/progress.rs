@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_request::redis::{Blocked, Part, RedisWait, Shape};
+use ringfort_request::redis::{Blocked, Part, RedisWait, RedisWoken, Shape};
 use ringfort_types::Monotonic;
 
 use crate::reply::{Protocol, Reply, put_number};
@@ -19,7 +19,9 @@ pub(super) struct Blocking {
     wait: RedisWait,
     since: Monotonic,
     /// `None`: the command waits without a limit.
-    until: Option<Monotonic>,
+    pub(super) until: Option<Monotonic>,
+    /// Since when every wait has been refused.
+    refused_since: Option<Monotonic>,
     pub(super) next_wait: Monotonic,
     /// The key for which the leader has ended the wait. The command is then sent again.
     pub(super) woken_for: Option<Bytes>,
@@ -32,7 +34,14 @@ impl Blocking {
         let timeout = Some(blocked.timeout_ms).filter(|ms| (1..1 << 40).contains(ms));
         let first = (now, timeout.map(|ms| now + Duration::from_millis(ms)));
         let (since, until) = earlier.map_or(first, |earlier| (earlier.since, earlier.until));
-        Self { wait: blocked.wait, since, until, next_wait: now, woken_for: None }
+        Self {
+            wait: blocked.wait,
+            since,
+            until,
+            refused_since: None,
+            next_wait: now,
+            woken_for: None,
+        }
     }
 
     /// The next wait and its duration. `None`: the command's timeout has passed.
@@ -42,8 +51,14 @@ impl Blocking {
         (!left.is_zero()).then(|| (RedisWait { waited_ms, ..self.wait.clone() }, left))
     }
 
-    pub(super) fn pause(&mut self, now: Monotonic) {
+    pub(super) fn handle_woken(&mut self, woken: RedisWoken) {
+        (self.woken_for, self.refused_since) = (woken.name, None);
+    }
+
+    /// Delays the next wait after a refusal. Returns for how long the waits have been refused.
+    pub(super) fn pause(&mut self, now: Monotonic) -> Duration {
         self.next_wait = self.until.map_or(now + PAUSE, |until| until.min(now + PAUSE));
+        now.since(*self.refused_since.get_or_insert(now))
     }
 }
 

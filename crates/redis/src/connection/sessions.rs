@@ -15,10 +15,11 @@ const LARGE_ANSWER_BYTES: usize = 4096;
 /// A session with a large answer is released when it has been idle this long.
 const IDLE_MAX: Duration = Duration::from_millis(500);
 
+/// A session, with the sequence number of one request.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Session {
-    pub(super) id: u64,
-    pub(super) sequence: u64,
+pub struct Session {
+    pub id: u64,
+    pub sequence: u64,
 }
 
 /// The idle sessions of a worker.
@@ -49,14 +50,16 @@ impl Sessions {
         Some(RedisRequest { database, session: id, sequence, ..RedisRequest::default() })
     }
 
-    pub(super) fn borrow(&mut self, database: u32) -> Session {
+    /// Takes a session for one request.
+    pub fn borrow(&mut self, database: u32) -> Session {
         let large = self.large.get_mut(&database).and_then(VecDeque::pop_front);
         let idle =
             large.map(|(session, _)| session).or_else(|| self.idle.get_mut(&database)?.pop());
         idle.unwrap_or_else(|| Session { id: self.random.next(), sequence: 0 }).next()
     }
 
-    pub(super) fn give_back(
+    /// Returns the session of a request that will not be sent again.
+    pub fn give_back(
         &mut self,
         now: Monotonic,
         (database, session): (u32, Session),

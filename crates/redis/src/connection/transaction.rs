@@ -36,8 +36,14 @@ impl Transaction {
         self.block.is_some()
     }
 
-    pub(super) fn is_watching(&self) -> bool {
-        !self.watched.is_empty()
+    /// The number of commands in the open block.
+    pub(super) fn queued(&self) -> Option<usize> {
+        self.block.as_ref().map(|block| block.calls.len())
+    }
+
+    /// The number of watched keys.
+    pub(super) fn watched(&self) -> usize {
+        self.watched.len()
     }
 
     pub(super) fn bytes(&self) -> usize {

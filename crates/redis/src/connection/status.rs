@@ -1,0 +1,95 @@
+//! What a host can see of a connection.
+
+use bytes::Bytes;
+use ringfort_types::Monotonic;
+
+use super::Connection;
+use crate::command::Command;
+
+/// The state of a connection, for `CLIENT LIST`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Status {
+    /// The oldest command without a reply.
+    pub running: Option<&'static Command>,
+    pub is_blocked: bool,
+    /// The number of commands since `MULTI`. `None`: no block is open.
+    pub queued: Option<usize>,
+    pub watched: usize,
+    pub input_bytes: usize,
+    pub free_input_bytes: usize,
+    /// The size of the commands that wait for their replies.
+    pub command_bytes: usize,
+    pub output_bytes: usize,
+    /// See [`Connection::bytes`].
+    pub bytes: usize,
+}
+
+impl Connection {
+    #[must_use]
+    pub fn status(&self) -> Status {
+        let first = self.pipeline.queue.front().map(|first| first.command);
+        Status {
+            running: first.or(self.exclusive.as_ref().map(|(command, _)| *command)),
+            is_blocked: self.is_blocked(),
+            queued: self.transaction.queued(),
+            watched: self.transaction.watched(),
+            input_bytes: self.input.len(),
+            free_input_bytes: self.input.capacity() - self.input.len(),
+            command_bytes: self.pipeline.bytes,
+            output_bytes: self.pipeline.output.len(),
+            bytes: self.bytes(),
+        }
+    }
+
+    /// The memory that the connection needs. It includes the rest of an argument whose length has been announced.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let unparsed = self.input.len().saturating_sub(self.parser.awaited_bytes());
+        let exclusive = self.exclusive.iter().flat_map(|(_, words)| words).map(Bytes::len);
+        let commands = self.parser.announced_bytes() + self.transaction.bytes() + unparsed;
+        let replies = self.pipeline.output.len() + self.steps.elements.len();
+        commands + exclusive.sum::<usize>() + self.pipeline.bytes + replies
+    }
+
+    /// How many bytes the input must have before the next argument is complete.
+    #[must_use]
+    pub fn awaited_bytes(&self) -> usize {
+        self.parser.awaited_bytes()
+    }
+
+    /// Whether the connection is between `MULTI` and `EXEC`.
+    #[must_use]
+    pub fn is_in_block(&self) -> bool {
+        self.transaction.is_open()
+    }
+
+    /// Whether a blocking command waits for an element.
+    #[must_use]
+    pub fn is_blocked(&self) -> bool {
+        self.blocking.is_some()
+    }
+
+    /// When the timeout of the blocked command passes. The host ends the command's wait then, even if the leader is silent.
+    #[must_use]
+    pub fn blocked_until(&self) -> Option<Monotonic> {
+        self.blocking.as_ref()?.until
+    }
+
+    /// Whether a blocking command has no reply yet. Before the host sends such a command, the host checks that the client is still there.
+    #[must_use]
+    pub fn has_blocking_command(&self) -> bool {
+        self.pipeline.first_blocking().is_some()
+    }
+
+    /// Whether [`Self::handle_stop`] would drop commands that have arrived, or a part of a command.
+    #[must_use]
+    pub fn has_untaken_input(&self) -> bool {
+        !self.input.is_empty() || self.parser.announced_bytes() > 0 || self.exclusive.is_some()
+    }
+
+    /// Whether the host has [reported the end of the input](Self::handle_end_of_input).
+    #[must_use]
+    pub fn has_input_ended(&self) -> bool {
+        self.has_input_ended
+    }
+}

@@ -1,6 +1,7 @@
 //! The connections and commands of Redis clients, and the rounds in which leaders run the commands.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -12,11 +13,27 @@ use ringfort_node::WorkerStats;
 pub(crate) struct CommandCounts {
     pub(crate) calls: u64,
     pub(crate) errors: u64,
+    /// The time of each request to a leader is divided evenly among the commands that the request has answered.
+    pub(crate) time: Duration,
+}
+
+/// The subscribers of the whole node.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct PubSubMetrics {
+    pub(crate) subscribers: u64,
+    pub(crate) channels: u64,
+    pub(crate) patterns: u64,
+    pub(crate) queued_bytes: u64,
+    pub(crate) messages: u64,
+    pub(crate) dropped: u64,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RedisMetrics {
     pub(crate) connections: u64,
+    pub(crate) connections_max: u64,
+    pub(crate) blocked: u64,
+    pub(crate) pubsub: PubSubMetrics,
     pub(crate) accepted: u64,
     pub(crate) refused: u64,
     /// By the command's name. All unknown commands count as `unknown`.
@@ -25,20 +42,24 @@ pub(crate) struct RedisMetrics {
 
 impl RedisMetrics {
     /// Counts a command that has got its reply.
-    pub(crate) fn count(&mut self, command: &'static str, has_failed: bool) {
+    pub(crate) fn count(&mut self, command: &'static str, has_failed: bool, time: Duration) {
         let counts = self.commands.entry(command).or_default();
         counts.calls += 1;
+        counts.time += time;
         counts.errors += u64::from(has_failed);
     }
 
     /// Adds the counts of another worker.
     pub(crate) fn add(&mut self, other: &Self) {
         self.connections += other.connections;
+        self.connections_max += other.connections_max;
+        self.blocked += other.blocked;
         self.accepted += other.accepted;
         self.refused += other.refused;
         for (command, added) in &other.commands {
             let counts = self.commands.entry(command).or_default();
             counts.calls += added.calls;
+            counts.time += added.time;
             counts.errors += added.errors;
         }
     }
@@ -48,9 +69,39 @@ impl RedisMetrics {
         workers: &[WorkerStats],
         encoder: &mut DescriptorEncoder<'_>,
     ) -> Encoded {
-        gauge(encoder, "ringfort_redis_connections", "Open Redis connections", self.connections)?;
+        let PubSubMetrics { subscribers, queued_bytes, messages, dropped, .. } = self.pubsub;
+        for (name, help, value) in [
+            ("connections", "Open Redis connections", self.connections),
+            (
+                "connections_blocked",
+                "Redis connections that wait in a blocking command",
+                self.blocked,
+            ),
+            (
+                "subscribers",
+                "Redis connections that subscribe to channels or patterns",
+                subscribers,
+            ),
+            (
+                "subscriber_queued_bytes",
+                "Memory of the messages and replies that wait for Redis subscribers",
+                queued_bytes,
+            ),
+        ] {
+            gauge(encoder, &format!("ringfort_redis_{name}"), help, value)?;
+        }
         let sum = |of: fn(&WorkerStats) -> u64| workers.iter().map(of).sum();
         for (name, help, value) in [
+            (
+                "subscriber_messages",
+                "Messages that were queued for Redis subscribers, once for each subscription",
+                messages,
+            ),
+            (
+                "subscribers_dropped",
+                "Redis subscribers that were closed because they read too slowly, had costly patterns, or would have missed messages",
+                dropped,
+            ),
             ("connections_accepted", "Redis connections that were served", self.accepted),
             ("connections_refused", "Redis connections beyond limits.connections", self.refused),
             (
@@ -72,6 +123,11 @@ impl RedisMetrics {
                 "requests_paused",
                 "Redis requests that waited for a lock, the disk or free space",
                 sum(|of| of.rounds.paused),
+            ),
+            (
+                "pages_swept",
+                "Pages of removed Redis collections that this node deleted as their leader",
+                sum(|of| of.rounds.swept),
             ),
         ] {
             counter(encoder, &format!("ringfort_redis_{name}"), help, value)?;

@@ -4,13 +4,15 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use ringfort_redis::Protocol;
+use ringfort_redis::connection::Status;
 use ringfort_request::Principal;
 use ringfort_types::Monotonic;
-use tokio::sync::Notify;
 
 use super::login::Login;
+use super::pubsub::Signals;
 use crate::metrics::redis::RedisMetrics;
 
 /// What `CLIENT LIST` says about a connection.
@@ -28,7 +30,9 @@ pub(super) struct Description {
     pub(super) library_version: String,
     pub(super) database: u32,
     pub(super) protocol: Protocol,
+    /// The command that runs, or else the last command.
     pub(super) command: &'static str,
+    pub(super) status: Status,
 }
 
 impl Description {
@@ -46,6 +50,7 @@ impl Description {
             database: 0,
             protocol: Protocol::Resp2,
             command: "NULL",
+            status: Status::default(),
         }
     }
 
@@ -57,10 +62,12 @@ impl Description {
 
 /// One open connection.
 pub(super) struct Client {
+    pub(super) id: u64,
     pub(super) description: RefCell<Description>,
     pub(super) login: Login,
-    /// Ends the connection's wait for input.
-    pub(super) wake: Notify,
+    pub(super) signals: Arc<Signals>,
+    /// Whether the connection's replies pass through a subscriber's mailbox.
+    pub(super) has_mailbox: Cell<bool>,
     /// The connection answers what it has begun, and closes.
     pub(super) must_close: Cell<bool>,
 }
@@ -68,7 +75,14 @@ pub(super) struct Client {
 impl Client {
     pub(super) fn close(&self) {
         self.must_close.set(true);
-        self.wake.notify_one();
+        self.signals.wake.notify_one();
+    }
+
+    /// Waits for [`Self::close`]. Only the connection's own task may call this.
+    pub(super) async fn until_closed(&self) {
+        while !self.must_close.get() {
+            self.signals.wake.notified().await;
+        }
     }
 }
 
@@ -76,12 +90,17 @@ impl Client {
 pub(crate) struct Clients {
     pub(super) open: RefCell<BTreeMap<u64, Rc<Client>>>,
     pub(super) counters: RefCell<RedisMetrics>,
+    /// The node stops. Each connection closes as soon as it has answered all commands that have arrived.
+    pub(super) is_closing: Cell<bool>,
 }
 
 impl Clients {
     pub(crate) fn metrics(&self) -> RedisMetrics {
+        let open = self.open.borrow();
+        let blocked = open.values().filter(|client| client.description.borrow().status.is_blocked);
         RedisMetrics {
-            connections: self.open.borrow().len() as u64,
+            connections: open.len() as u64,
+            blocked: blocked.count() as u64,
             ..self.counters.borrow().clone()
         }
     }
@@ -92,22 +111,23 @@ impl Clients {
         let client = Rc::new(Client {
             description,
             login,
-            wake: Notify::new(),
+            id,
+            signals: Arc::default(),
+            has_mailbox: Cell::default(),
             must_close: Cell::default(),
         });
         self.open.borrow_mut().insert(id, Rc::clone(&client));
-        Listed { clients: self, id, client }
+        Listed { clients: self, client }
     }
 }
 
 pub(super) struct Listed<'a> {
     clients: &'a Clients,
-    id: u64,
     pub(super) client: Rc<Client>,
 }
 
 impl Drop for Listed<'_> {
     fn drop(&mut self) {
-        self.clients.open.borrow_mut().remove(&self.id);
+        self.clients.open.borrow_mut().remove(&self.client.id);
     }
 }

@@ -64,14 +64,13 @@ impl Leaders {
         result
     }
 
-    /// Lets the read of a blocking command wait at the leader.
+    /// Lets the read of a blocking command wait at the leader. A wait is not recorded, so it never counts as a slow request.
     pub(super) async fn wait(
         &self,
         login: &Login,
-        database: u32,
         (read, wait): (RedisWait, Duration),
     ) -> Result<RedisWoken, Refusal> {
-        let shard = self.shards[database as usize];
+        let shard = self.shards[read.database as usize];
         let (follow, expected) = read.to_shard(shard);
         let context = context(login.principal(), wait + REQUEST_TIME);
         expected.answer(self.on_shard(shard, &context, Follow { wait, ..follow }.into()).await)
@@ -79,10 +78,17 @@ impl Leaders {
 
     /// Makes a shard forget an answer.
     pub(super) async fn release(&self, request: RedisRequest) {
-        let context = context(Principal::default(), REQUEST_TIME);
-        if let Err(refusal) = self.execute(&context, Arc::new(request)).await {
+        if let Err(refusal) = self.execute_own(Arc::new(request)).await {
             tracing::debug!(%refusal, "a shard keeps a Redis answer until the answer expires");
         }
+    }
+
+    /// Makes one attempt of a request that no client has sent.
+    pub(super) async fn execute_own(
+        &self,
+        request: Arc<RedisRequest>,
+    ) -> Result<RedisAnswer, Refusal> {
+        self.execute(&context(Principal::default(), REQUEST_TIME), request).await
     }
 
     async fn execute(
@@ -107,7 +113,7 @@ impl Leaders {
     }
 }
 
-fn context(principal: Principal, time: Duration) -> Context {
+pub(super) fn context(principal: Principal, time: Duration) -> Context {
     let arrived = clock::now();
     Context { arrived, deadline: arrived + time, principal, trace: Trace::default() }
 }

@@ -1,6 +1,6 @@
 //! Accepts Redis connections on a worker's thread, and does the periodic work for all of them.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -17,11 +17,14 @@ use ringfort_tls::Acceptor;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::census;
 use super::clients::Description;
 use super::leader::Leaders;
 use super::login::Login;
+use super::pubsub::relay;
 use super::session::Session;
 use super::socket::{Reader, Socket, Writer};
 use crate::phase::{Phase, reached};
@@ -30,20 +33,20 @@ use crate::worker::host::Host;
 
 /// How often answers are released, and idle connections are checked for revocations.
 const TICK: Duration = Duration::from_millis(500);
-/// How long a closed connection waits for the client to close its side. The time is shorter when the node stops.
+/// How long a closed connection waits for the client to close its side.
 const LINGER_TIME: Duration = Duration::from_secs(1);
-const LINGER_TIME_AT_STOP: Duration = Duration::from_millis(100);
+/// A node that stops goes on taking the commands of a pipeline for this long, because a client would repeat a half-answered pipeline whole.
+const PIPELINE_TIME: Duration = Duration::from_secs(2);
 
 static FULL: LogThrottle = LogThrottle::new();
 
 /// What the connections of a worker share.
 struct Service {
     host: Rc<Host>,
-    leaders: Leaders,
+    leaders: Rc<Leaders>,
     sessions: RefCell<Sessions>,
     tls: Option<Acceptor>,
     phases: watch::Receiver<Phase>,
-    is_closing: Cell<bool>,
 }
 
 /// Serves Redis clients until the server stops, and the last connection is closed.
@@ -55,21 +58,25 @@ pub(crate) async fn serve(
 ) {
     let RedisListener { socket, tls, session_seed, request_seed } = listener;
     let service = Rc::new(Service {
-        leaders: Leaders::new(&host, request_seed),
+        leaders: Rc::new(Leaders::new(&host, request_seed)),
         sessions: RefCell::new(Sessions::new(session_seed)),
         host,
         tls,
         phases: phases.clone(),
-        is_closing: Cell::default(),
     });
+    let (host, mut tasks) = (&service.host, JoinSet::new());
+    host.redis.counters.borrow_mut().connections_max = slots.served as u64;
+    if host.number == 0 {
+        tasks.spawn_local(relay::run(Rc::clone(host)));
+        tasks.spawn_local(census::run(Rc::clone(host), Rc::clone(&service.leaders)));
+    }
     let until = async {
         tokio::select! {
             () = reached(phases, Phase::Stopping) => {}
             () = service.release_answers() => {}
             () = service.wake_outdated() => {}
         }
-        service.is_closing.set(true);
-        service.host.redis.open.borrow().values().for_each(|client| client.close());
+        tasks.spawn_local(close_all(Rc::clone(host)));
     };
     let serve_one = |stream, slot| {
         let service = Rc::clone(&service);
@@ -80,6 +87,13 @@ pub(crate) async fn serve(
         }
     };
     accept::accept(socket, accept::no_handoffs(), slots, || 0, until, serve_one).await;
+}
+
+async fn close_all(host: Rc<Host>) {
+    host.redis.is_closing.set(true);
+    host.redis.open.borrow().values().for_each(|client| client.signals.wake.notify_one());
+    sleep(PIPELINE_TIME).await;
+    host.redis.open.borrow().values().for_each(|client| client.close());
 }
 
 impl Service {
@@ -97,7 +111,7 @@ impl Service {
             let (authenticator, now) = (&self.host.shared.accounts.authenticator, clock::now());
             for client in self.host.redis.open.borrow().values() {
                 if client.login.is_outdated(authenticator, now) {
-                    client.wake.notify_one();
+                    client.signals.wake.notify_one();
                 }
             }
         }
@@ -119,14 +133,15 @@ impl Service {
             let refusal = writer.write_all(b"-ERR max number of clients reached\r\n");
             timeout(REFUSED_TIMEOUT, refusal).await??;
         }
-        let mut socket = Socket::new(reader, writer, host.inflight.clone());
-        if slot == Slot::Served && !self.is_closing.get() {
+        let mut socket =
+            Socket::new(reader, writer, host.inflight.clone(), host.shared.inflight_bytes);
+        if slot == Slot::Served && !host.redis.is_closing.get() {
             let description = Description::new(self.next_id(), addresses, clock::now());
             let listed = host.redis.add(description, Login::new(peer));
-            let (leaders, sessions) = (&self.leaders, &self.sessions);
+            let (leaders, sessions) = (&*self.leaders, &self.sessions);
             Session { host, leaders, sessions, client: &listed.client }.run(&mut socket).await?;
         }
-        socket.close(if self.is_closing.get() { LINGER_TIME_AT_STOP } else { LINGER_TIME }).await
+        socket.close(LINGER_TIME).await
     }
 
     /// `None`: the TLS handshake has failed, or the server stops.

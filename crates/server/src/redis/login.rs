@@ -60,14 +60,7 @@ impl Login {
 
     /// The prefixes that the caller may read and write. `None`: every Redis key.
     pub(super) fn grants(&self) -> Option<Grants> {
-        let Some(caller) = self.caller.borrow().clone() else { return Some(Grants::default()) };
-        let prefixes = |verb: Verb| {
-            let grants = caller.rights.grants().iter();
-            let granted = grants.filter(|grant| grant.verbs().any(|known| known == verb));
-            granted.filter_map(|grant| grant.prefix.clone()).collect()
-        };
-        let has_all = [Verb::Read, Verb::Write].iter().all(|it| caller.rights.allows(*it, PREFIX));
-        (!has_all).then(|| Grants { read: prefixes(Verb::Read), write: prefixes(Verb::Write) })
+        self.caller.borrow().as_deref().map_or_else(|| Some(Grants::default()), grants_of)
     }
 
     /// Finds the caller with the present accounts.
@@ -140,6 +133,17 @@ impl Login {
             }
         }
     }
+}
+
+/// The prefixes that a caller may read and write. `None`: every Redis key.
+pub(super) fn grants_of(caller: &Caller) -> Option<Grants> {
+    let prefixes = |verb: Verb| {
+        let grants = caller.rights.grants().iter();
+        let granted = grants.filter(|grant| grant.verbs().any(|known| known == verb));
+        granted.filter_map(|grant| grant.prefix.clone()).collect()
+    };
+    let has_all = [Verb::Read, Verb::Write].iter().all(|it| caller.rights.allows(*it, PREFIX));
+    (!has_all).then(|| Grants { read: prefixes(Verb::Read), write: prefixes(Verb::Write) })
 }
 
 /// Clients send a token as the password of the user `default`. Every token is a JWT: three parts, the first of which encodes `{"`.

@@ -7,13 +7,28 @@
 //! | `socket` | its bytes, and their share of the memory budget |
 //! | `login` | its credentials and permissions |
 //! | `leader` | its requests to the leader of a database |
+//! | `outbox` | its messages, if it is a subscriber |
+//! | `pubsub` | the subscribers of the node |
+//! | `census` | the estimated numbers of keys |
 //! | `clients` | the open connections of a worker |
+//! | `http` | the commands of `POST /v1/redis` |
 //! | `commands` | the commands that a node answers by itself |
 
+mod census;
 pub(crate) mod clients;
 mod commands;
+pub(crate) mod http;
 mod leader;
 pub(crate) mod listener;
 mod login;
+mod outbox;
+mod pubsub;
 mod session;
 mod socket;
+
+/// What the Redis listeners of all workers share.
+#[derive(Default)]
+pub(crate) struct Shared {
+    pub(crate) broker: pubsub::Broker,
+    census: census::Census,
+}

@@ -1,12 +1,16 @@
 //! The bytes of one connection, and their share of the worker's memory budget.
 
 use std::io::{self, ErrorKind};
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BufMut;
+use futures_util::FutureExt;
 use ringfort_api::{Budget, Reservation};
 use ringfort_redis::connection::Connection;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::Mutex;
+use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep, timeout};
 
 /// A connection with fewer bytes is not counted. The number of connections bounds these bytes.
@@ -18,34 +22,49 @@ const READ_BYTES_MAX: usize = 32 << 10;
 const READ_AHEAD_BYTES_MAX: usize = 64 << 20;
 /// A connection is closed if it holds memory and makes no progress for this long.
 const STALL_TIME: Duration = Duration::from_secs(30);
+/// The same while the budget is used up, so that other clients wait for the memory.
+const SHORT_STALL_TIME: Duration = Duration::from_secs(3);
 /// How often a connection that waits for memory looks at the budget.
 pub(super) const MEMORY_PAUSE: Duration = Duration::from_millis(20);
 
 pub(super) type Reader = Box<dyn AsyncRead + Unpin>;
 pub(super) type Writer = Box<dyn AsyncWrite + Unpin>;
+/// The connection and its [outbox](super::outbox) write in turns.
+pub(super) type SharedWriter = Rc<Mutex<Writer>>;
 
 pub(super) struct Socket {
     reader: Reader,
-    writer: Writer,
+    pub(super) writer: SharedWriter,
     budget: Budget,
+    /// The limit of the budget.
+    limit: usize,
     reservation: Reservation,
     reserved_bytes: usize,
     read_bytes: usize,
 }
 
 impl Socket {
-    pub(super) fn new(reader: Reader, writer: Writer, budget: Budget) -> Self {
+    pub(super) fn new(reader: Reader, writer: Writer, budget: Budget, limit: usize) -> Self {
+        let writer = Rc::new(Mutex::new(writer));
         let reservation = Reservation::default();
-        Self { reader, writer, budget, reservation, reserved_bytes: 0, read_bytes: READ_BYTES_MIN }
+        Self {
+            reader,
+            writer,
+            budget,
+            limit,
+            reservation,
+            reserved_bytes: 0,
+            read_bytes: READ_BYTES_MIN,
+        }
     }
 
     /// Adds to the connection's input, once the budget allows that. Nothing is lost if the future is dropped.
     pub(super) async fn read(&mut self, connection: &mut Connection) -> io::Result<()> {
         self.admit(connection.bytes()).await?;
         let missing = connection.awaited_bytes().saturating_sub(connection.input().len());
-        // A block that a client has left open is no stalled upload.
-        let may_stall =
-            self.reserved_bytes > 0 && !connection.is_in_block() || missing >= COUNTED_BYTES_MIN;
+        // Neither an open block nor a blocked command is a stalled upload.
+        let may_wait = connection.is_in_block() || connection.is_blocked();
+        let may_stall = self.reserved_bytes > 0 && !may_wait || missing >= COUNTED_BYTES_MIN;
         let (input, wanted) = (connection.input(), missing.max(self.read_bytes));
         input.reserve(wanted);
         if input.is_empty() && input.capacity() > 2 * wanted {
@@ -61,6 +80,17 @@ impl Socket {
         Ok(())
     }
 
+    /// Reads a little of what has arrived, without waiting. The connection thus learns whether its client has gone.
+    pub(super) fn read_arrived(&mut self, connection: &mut Connection) -> io::Result<()> {
+        while !connection.has_input_ended()
+            && connection.input().len() < READ_BYTES_MAX
+            && let Some(read) = unconstrained(self.read(connection)).now_or_never()
+        {
+            read?;
+        }
+        Ok(())
+    }
+
     /// Sends the connection's output. Many clients read only after they have sent a whole pipeline, so input is buffered meanwhile.
     pub(super) async fn write(&mut self, connection: &mut Connection) -> io::Result<()> {
         if connection.output().is_empty() {
@@ -69,6 +99,8 @@ impl Socket {
         self.count(connection.bytes());
         let mut output = std::mem::take(connection.output());
         let (mut rest, mut has_ended) = (&output[..], false);
+        let writer = Rc::clone(&self.writer);
+        let (mut writer, mut stalled) = (writer.lock().await, Duration::ZERO);
         while !rest.is_empty() {
             let may_read = !has_ended
                 && connection.client.is_authenticated
@@ -81,18 +113,24 @@ impl Socket {
             };
             tokio::select! {
                 biased;
-                written = timeout(STALL_TIME, self.writer.write(rest)) => match written?? {
+                written = writer.write(rest) => match written? {
                     0 => return Err(ErrorKind::WriteZero.into()),
-                    written => rest = &rest[written..],
+                    written => (rest, stalled) = (&rest[written..], Duration::ZERO),
                 },
                 read = read_ahead, if may_read => {
                     // The next read reports the end again.
-                    has_ended = read? == 0;
+                    (has_ended, stalled) = (read? == 0, Duration::ZERO);
                     self.count(connection.bytes() + output.len());
+                }
+                () = sleep(SHORT_STALL_TIME) => {
+                    stalled += SHORT_STALL_TIME;
+                    if stalled >= STALL_TIME || self.reserved_bytes > 0 && self.budget.free_bytes() == 0 {
+                        return Err(ErrorKind::TimedOut.into());
+                    }
                 }
             }
         }
-        timeout(STALL_TIME, self.writer.flush()).await??;
+        timeout(STALL_TIME, writer.flush()).await??;
         if output.capacity() <= COUNTED_BYTES_MIN {
             output.clear();
             *connection.output() = output;
@@ -101,9 +139,20 @@ impl Socket {
         Ok(())
     }
 
-    /// Whether other connections have overdrawn the budget so far that no further reply should be fetched.
-    pub(super) fn is_overdrawn(&self, limit: usize) -> bool {
-        self.budget.bytes().saturating_sub(self.reserved_bytes) > limit.saturating_mul(2)
+    /// Whether other connections have overdrawn the budget so far that no further write should be sent. The reply to a write must be kept.
+    pub(super) fn is_overdrawn(&self) -> bool {
+        self.bytes_of_others() > self.limit.saturating_mul(2)
+    }
+
+    /// Whether the connection may keep the reply to a read. Replies may exceed the budget by half, because input can fill the budget and
+    /// is only freed by replies.
+    pub(super) fn may_keep(&self, reply_bytes: usize) -> bool {
+        reply_bytes < COUNTED_BYTES_MIN
+            || self.bytes_of_others() <= self.limit.saturating_add(self.limit / 2)
+    }
+
+    fn bytes_of_others(&self) -> usize {
+        self.budget.bytes().saturating_sub(self.reserved_bytes)
     }
 
     /// Closes the connection. Unread input would make the system reset the connection, and the client could lose its last replies. So the
@@ -111,7 +160,7 @@ impl Socket {
     pub(super) async fn close(mut self, time: Duration) -> io::Result<()> {
         self.count(0);
         let closing = async {
-            self.writer.shutdown().await?;
+            self.writer.lock().await.shutdown().await?;
             tokio::io::copy(&mut self.reader, &mut tokio::io::sink()).await.map(drop)
         };
         timeout(time, closing).await.unwrap_or(Ok(()))

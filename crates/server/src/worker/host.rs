@@ -113,6 +113,7 @@ pub(crate) struct Shared {
     pub(crate) certificates: Certificates,
     pub(crate) refusals: Refusals,
     pub(crate) mirror: crate::mirror::state::Mirror,
+    pub(crate) redis: crate::redis::Shared,
     pub(crate) laggards: Mutex<Laggards>,
     pub(crate) catch_up: Mutex<CatchUp>,
     pub(crate) disk_space: DiskSpace,

@@ -88,6 +88,7 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> String {
         all.coordinators.streams.push(worker.streams);
         all.coordinators.transactions.push(worker.transactions);
     }
+    all.redis.pubsub = host.shared.redis.broker.subscribers().metrics();
     all.coordinators.locks = locks::view(host).await;
     all.queues = queues::metrics(host).await;
     all.tasks = view::tasks(host, &host.shared.map()).await.unwrap_or_default();

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use ringfort_auth::Verb;
 use ringfort_auth::audit::Attempt;
 use ringfort_listener::clock;
+use ringfort_redis::connection::Status;
 use ringfort_redis::number::integer;
 use ringfort_redis::{Error, Protocol, Reply, Result};
 use ringfort_request::Refusal;
@@ -18,9 +19,15 @@ const SUPPORTED: &str = "GETNAME, ID, INFO, KILL, LIST, SETINFO and SETNAME";
 
 pub(super) async fn run(host: &Host, client: &Client, arguments: &[Bytes]) -> Result<Reply> {
     let own = &client.description;
-    match (lower(&arguments[0]).as_str(), &arguments[1..]) {
+    let subcommand = lower(&arguments[0]);
+    own.borrow_mut().command = match subcommand.as_str() {
+        "info" => "client|info",
+        "list" => "client|list",
+        _ => "client",
+    };
+    match (subcommand.as_str(), &arguments[1..]) {
         ("id", []) => Ok(Reply::count(own.borrow().id)),
-        ("info", []) => Ok(Reply::Verbatim(line(&own.borrow()).into())),
+        ("info", []) => Ok(Reply::Verbatim(line(host, &own.borrow()).into())),
         ("getname", []) => {
             let name = own.borrow().name.clone();
             Ok(Reply::optional((!name.is_empty()).then(|| name.into())))
@@ -30,7 +37,7 @@ pub(super) async fn run(host: &Host, client: &Client, arguments: &[Bytes]) -> Re
             Ok(Reply::OK)
         }
         ("setinfo", [field, value]) => set_info(&mut own.borrow_mut(), &lower(field), value),
-        ("list", filter) => list(visible(host, client).await?, filter),
+        ("list", filter) => list(host, visible(host, client).await?, filter),
         ("kill", [address]) => {
             let filters = [b"addr", &address[..], b"skipme", b"no"].map(Bytes::copy_from_slice);
             match kill(host, client, &filters).await? {
@@ -56,10 +63,10 @@ fn set_info(own: &mut Description, field: &str, value: &[u8]) -> Result<Reply> {
     Ok(Reply::OK)
 }
 
-fn list(mut all: Vec<Description>, filter: &[Bytes]) -> Result<Reply> {
+fn list(host: &Host, mut all: Vec<Description>, filter: &[Bytes]) -> Result<Reply> {
     match (filter.first().map(|word| lower(word)).as_deref(), filter) {
         (None, _) => {}
-        (Some("type"), [_, kind]) => keep_type(&mut all, kind)?,
+        (Some("type"), [_, kind]) => keep_type(host, &mut all, kind)?,
         (Some("id"), [_, ids @ ..]) if !ids.is_empty() => {
             let mut ids = ids.iter().map(|word| id(word)).collect::<Result<Vec<_>>>()?;
             ids.sort_unstable();
@@ -67,7 +74,7 @@ fn list(mut all: Vec<Description>, filter: &[Bytes]) -> Result<Reply> {
         }
         _ => return Err(Error::SYNTAX),
     }
-    Ok(Reply::Verbatim(all.iter().map(line).collect::<String>().into()))
+    Ok(Reply::Verbatim(all.iter().map(|one| line(host, one)).collect::<String>().into()))
 }
 
 /// Closes the connections that match all filters, and returns their number.
@@ -85,7 +92,7 @@ async fn kill(host: &Host, client: &Client, filters: &[Bytes]) -> Result<usize> 
             ("addr", address) => all.retain(|one| one.address.to_string() == address),
             ("laddr", address) => all.retain(|one| one.local_address.to_string() == address),
             ("user", _) => all.retain(|one| one.user().as_bytes() == value),
-            ("type", _) => keep_type(&mut all, value)?,
+            ("type", _) => keep_type(host, &mut all, value)?,
             ("maxage", _) => {
                 let age = Duration::from_secs(integer(value)?.try_into().unwrap_or_default());
                 all.retain(|one| clock::now().since(one.opened) >= age);
@@ -132,11 +139,13 @@ async fn visible(host: &Host, client: &Client) -> Result<Vec<Description>> {
     Ok(all)
 }
 
-/// Every connection has the type `normal`.
-fn keep_type(all: &mut Vec<Description>, kind: &[u8]) -> Result<()> {
+fn keep_type(host: &Host, all: &mut Vec<Description>, kind: &[u8]) -> Result<()> {
+    let is_subscriber =
+        |one: &Description| host.shared.redis.broker.subscribers().counts(one.id) != [0, 0];
     match lower(kind).as_str() {
-        "normal" => {}
-        "master" | "replica" | "slave" | "pubsub" => all.clear(),
+        "normal" => all.retain(|one| !is_subscriber(one)),
+        "pubsub" => all.retain(is_subscriber),
+        "master" | "replica" | "slave" => all.clear(),
         kind => return Err(format!("ERR Unknown client type '{kind}'").into()),
     }
     Ok(())
@@ -151,15 +160,28 @@ fn failed(refusal: &Refusal) -> Error {
     format!("ERR {}", refusal.detail).into()
 }
 
-fn line(of: &Description) -> String {
+fn line(host: &Host, of: &Description) -> String {
     let Description { id, address, local_address, name, database, command, .. } = of;
     let Description { library_name, library_version, .. } = of;
     let [age, idle] = [of.opened, of.active].map(|time| clock::now().since(time).as_secs());
     let protocol = if of.protocol == Protocol::Resp3 { 3 } else { 2 };
     // The name of a provider's user can have any characters.
     let user = of.user().replace(|it: char| it.is_whitespace() || it.is_control(), "_");
+    let subscribers = host.shared.redis.broker.subscribers();
+    let ([channels, patterns], (letters, mailbox_bytes)) =
+        (subscribers.counts(*id), subscribers.backlog(*id));
+    drop(subscribers);
+    let Status { is_blocked, queued, watched, input_bytes, free_input_bytes, .. } = of.status;
+    let Status { command_bytes, output_bytes, bytes, .. } = of.status;
+    let flags = [('P', channels + patterns > 0), ('x', queued.is_some()), ('b', is_blocked)];
+    let flags: String = flags.iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect();
+    let flags = if flags.is_empty() { "N" } else { &flags };
+    let (queued, total_bytes) =
+        (queued.map_or(-1, usize::cast_signed), bytes + free_input_bytes + mailbox_bytes);
     format!(
-        "id={id} addr={address} laddr={local_address} name={name} age={age} idle={idle} flags=N db={database} sub=0 psub=0 ssub=0 \
-         cmd={command} user={user} resp={protocol} lib-name={library_name} lib-ver={library_version}\n"
+        "id={id} addr={address} laddr={local_address} name={name} age={age} idle={idle} flags={flags} db={database} sub={channels} \
+         psub={patterns} ssub=0 multi={queued} watch={watched} qbuf={input_bytes} qbuf-free={free_input_bytes} argv-mem={command_bytes} \
+         obl={output_bytes} oll={letters} omem={mailbox_bytes} tot-mem={total_bytes} \
+         cmd={command} user={user} redir=-1 resp={protocol} lib-name={library_name} lib-ver={library_version}\n"
     )
 }

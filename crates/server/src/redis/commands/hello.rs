@@ -16,12 +16,22 @@ const NOT_AUTHENTICATED: Error = Error::of(
     "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time",
 );
 
+const NO_PASSWORD: Error = Error::of(
+    "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
+);
+const WRONG_PASSWORD: Error =
+    Error::of("WRONGPASS invalid username-password pair or user is disabled.");
+
+/// While authentication is off, only the user `default` exists, and has no password. A client that expects protection thus gets an error.
 pub(super) async fn auth(
     authenticator: &Authenticator,
     client: &Client,
     arguments: &[Bytes],
 ) -> Result<Reply> {
+    let is_off = !authenticator.accounts().is_enabled;
     let (user, secret) = match arguments {
+        [_] if is_off => return Err(NO_PASSWORD),
+        [user, _] if is_off && user != "default" => return Err(WRONG_PASSWORD),
         [secret] => (&b"default"[..], secret),
         [user, secret] => (&user[..], secret),
         _ => return Err(Error::SYNTAX),
@@ -29,9 +39,7 @@ pub(super) async fn auth(
     match client.login.log_in(authenticator, user, secret).await {
         Ok(()) => Ok(Reply::OK),
         Err(refusal) => Err(match refusal.code {
-            Code::Unauthenticated => {
-                Error::of("WRONGPASS invalid username-password pair or user is disabled.")
-            }
+            Code::Unauthenticated => WRONG_PASSWORD,
             Code::Unavailable => format!("LOADING {}", refusal.detail).into(),
             _ => format!("ERR {}", refusal.detail).into(),
         }),

@@ -1,75 +1,148 @@
 //! `INFO` and `CONFIG GET`: the figures and settings of this node, under the names that Redis has for them.
 
+use std::time::Duration;
+
 use bytes::Bytes;
+use ringfort_auth::Verb;
 use ringfort_listener::clock;
-use ringfort_redis::{Error, Reply, Result, glob};
-use ringfort_request::redis::keys::DATABASES;
+use ringfort_redis::{Error, Reply, Result, connection, glob};
+use ringfort_request::redis::keys::{self, DATABASES};
 
 use super::arguments::{lower, unsupported};
 use super::hello::REDIS_VERSION;
-use crate::metrics::redis::RedisMetrics;
+use crate::metrics::redis::{CommandCounts, PubSubMetrics, RedisMetrics};
+use crate::redis::clients::Client;
 use crate::worker::host::Host;
 
 /// Longer patterns, or more of them, name no setting that a client could want.
 const PATTERN_BYTES_MAX: usize = 128;
 const PATTERNS_MAX: usize = 128;
+/// How long `INFO` waits for new numbers of keys. Clients send `INFO` without arguments when they connect, and get the shorter time.
+const CENSUS_TIME: Duration = Duration::from_secs(2);
+const SHORT_CENSUS_TIME: Duration = Duration::from_millis(50);
 
-pub(super) async fn info(host: &Host, arguments: &[Bytes]) -> Reply {
-    let mut metrics = RedisMetrics::default();
+pub(super) async fn info(
+    host: &Host,
+    (client, state): (&Client, &connection::Client),
+    arguments: &[Bytes],
+) -> Reply {
+    let (mut metrics, mut evicted) = (RedisMetrics::default(), 0);
+    let read =
+        |host: &Host| (host.redis.metrics(), host.with_worker(|worker| worker.keys_evicted()));
     for worker in 0..host.shared.workers.len() {
         // A server that is stopping answers with the workers that are left.
-        if let Ok(of_worker) = host.on_host(worker, |host| host.redis.metrics()).await {
+        if let Ok((of_worker, keys)) = host.on_host(worker, read).await {
             metrics.add(&of_worker);
+            evicted += keys;
         }
     }
+    metrics.pubsub = host.shared.redis.broker.subscribers().metrics();
     let names = |name: &str| arguments.iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
     let is_wanted = |section: &str| {
         let is_default = section != "Commandstats" && (arguments.is_empty() || names("default"));
         is_default || names(section) || names("all") || names("everything")
     };
-    let sections = sections(host, &metrics).into_iter().filter(|(name, _)| is_wanted(name));
-    let texts: Vec<_> = sections.map(|(name, lines)| format!("# {name}\n{lines}")).collect();
+    let mut sections = vec![
+        ("Server", server(host, client)),
+        ("Clients", clients(&metrics)),
+        ("Memory", memory(host)),
+        ("Persistence", "loading:0\nasync_loading:0\naof_enabled:1\n".to_owned()),
+        ("Stats", stats(&metrics, evicted)),
+        ("Replication", "role:master\nconnected_slaves:0\n".to_owned()),
+        ("Commandstats", by_command(&metrics)),
+        ("Cluster", "cluster_enabled:0\n".to_owned()),
+    ];
+    sections.retain(|(name, _)| is_wanted(name));
+    if is_wanted("Keyspace") {
+        let patience = if arguments.is_empty() { SHORT_CENSUS_TIME } else { CENSUS_TIME };
+        sections.push(("Keyspace", keyspace(host, (client, state), patience).await));
+    }
+    let texts: Vec<_> = sections.iter().map(|(name, lines)| format!("# {name}\n{lines}")).collect();
     Reply::Verbatim(texts.join("\n").replace('\n', "\r\n").into())
 }
 
-/// There is no section `Keyspace`, because a node does not know the number of keys in a database without counting them.
-fn sections(host: &Host, metrics: &RedisMetrics) -> [(&'static str, String); 8] {
-    let RedisMetrics { connections, accepted, refused, commands } = metrics;
+fn server(host: &Host, client: &Client) -> String {
     let uptime = clock::now().since(host.shared.started).as_secs();
-    let (memory, policy) = (host.shared.memory.figures(), policy(host));
-    let (used, limit) = (memory.used, memory.limit);
-    let calls: u64 = commands.values().map(|counts| counts.calls).sum();
-    let errors: u64 = commands.values().map(|counts| counts.errors).sum();
-    let known = commands.iter().filter(|(name, _)| **name != "unknown");
-    let by_command = known.map(|(name, counts)| {
-        format!("cmdstat_{name}:calls={},failed_calls={}\n", counts.calls, counts.errors)
-    });
-    let server = format!(
-        "redis_version:{REDIS_VERSION}\nserver_name:ringfort\nringfort_version:{}\nredis_mode:standalone\narch_bits:{}\nprocess_id:{}\n\
-         uptime_in_seconds:{uptime}\nuptime_in_days:{}\n",
+    format!(
+        "redis_version:{REDIS_VERSION}\nserver_name:ringfort\nringfort_version:{}\nredis_mode:standalone\nos:{}\narch_bits:{}\n\
+         process_id:{}\ntcp_port:{}\nuptime_in_seconds:{uptime}\nuptime_in_days:{}\n",
         crate::VERSION,
+        std::env::consts::OS,
         usize::BITS,
         std::process::id(),
+        client.description.borrow().local_address.port(),
         uptime / 86_400,
-    );
-    let memory = format!(
-        "used_memory:{used}\nused_memory_human:{:.2}M\nmaxmemory:{limit}\nmaxmemory_policy:{policy}\n",
-        used as f64 / f64::from(1 << 20),
-    );
-    let stats = format!(
+    )
+}
+
+fn clients(metrics: &RedisMetrics) -> String {
+    let RedisMetrics { connections, connections_max, blocked, pubsub, .. } = metrics;
+    format!(
+        "connected_clients:{connections}\nmaxclients:{connections_max}\nblocked_clients:{blocked}\npubsub_clients:{}\n",
+        pubsub.subscribers
+    )
+}
+
+/// A size that the system does not show is left out.
+fn memory(host: &Host) -> String {
+    let figures = host.shared.memory.figures();
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let of_process = |field: &str| {
+        let kibibytes = status.split_once(field)?.1.split_whitespace().next()?;
+        Some(kibibytes.parse::<u64>().ok()? << 10)
+    };
+    let sizes = [
+        ("used_memory", Some(figures.used)),
+        ("used_memory_rss", of_process("VmRSS:")),
+        ("used_memory_peak", of_process("VmHWM:").map(|peak| peak.max(figures.used))),
+        ("maxmemory", Some(figures.limit)),
+    ];
+    let lines = sizes.into_iter().filter_map(|(name, bytes)| {
+        Some(format!(
+            "{name}:{}\n{name}_human:{:.2}M\n",
+            bytes?,
+            bytes? as f64 / f64::from(1 << 20)
+        ))
+    });
+    lines.chain([format!("maxmemory_policy:{}\n", policy(host))]).collect()
+}
+
+fn stats(metrics: &RedisMetrics, evicted: u64) -> String {
+    let RedisMetrics { accepted, refused, commands, .. } = metrics;
+    let PubSubMetrics { channels, patterns, .. } = metrics.pubsub;
+    let calls: u64 = commands.values().map(|counts| counts.calls).sum();
+    let errors: u64 = commands.values().map(|counts| counts.errors).sum();
+    format!(
         "total_connections_received:{accepted}\ntotal_commands_processed:{calls}\nrejected_connections:{refused}\n\
-         total_error_replies:{errors}\n"
-    );
-    [
-        ("Server", server),
-        ("Clients", format!("connected_clients:{connections}\nblocked_clients:0\n")),
-        ("Memory", memory),
-        ("Persistence", "loading:0\nasync_loading:0\naof_enabled:1\n".to_owned()),
-        ("Stats", stats),
-        ("Replication", "role:master\nconnected_slaves:0\n".to_owned()),
-        ("Commandstats", by_command.collect()),
-        ("Cluster", "cluster_enabled:0\n".to_owned()),
-    ]
+         evicted_keys:{evicted}\npubsub_channels:{channels}\npubsub_patterns:{patterns}\ntotal_error_replies:{errors}\n"
+    )
+}
+
+/// Monitoring tools find the fields by their positions. Every error counts as a failed call, and none as a rejected call.
+fn by_command(metrics: &RedisMetrics) -> String {
+    let known = metrics.commands.iter().filter(|(name, _)| **name != "unknown");
+    let lines = known.map(|(name, CommandCounts { calls, errors, time })| {
+        let (micros, each) = (time.as_micros(), time.as_secs_f64() * 1e6 / *calls as f64);
+        format!("cmdstat_{name}:calls={calls},usec={micros},usec_per_call={each:.2},rejected_calls=0,failed_calls={errors}\n")
+    });
+    lines.collect()
+}
+
+/// Without the permission `cluster`, a user sees only the databases that the user may read completely.
+async fn keyspace(
+    host: &Host,
+    (client, state): (&Client, &connection::Client),
+    patience: Duration,
+) -> String {
+    let mut counts = host.shared.redis.census.counts(patience).await;
+    counts.retain(|database, _| {
+        client.login.may(Verb::Cluster) || state.may_read(&keys::key(*database, b""))
+    });
+    let lines = counts.iter().map(|(database, count)| {
+        let (keys, expires, ttl_ms) = (count.keys, count.expires(), count.average_ttl_ms());
+        format!("db{database}:keys={keys},expires={expires},avg_ttl={ttl_ms}\n")
+    });
+    lines.collect()
 }
 
 pub(super) fn config(host: &Host, arguments: &[Bytes]) -> Result<Reply> {
@@ -78,11 +151,13 @@ pub(super) fn config(host: &Host, arguments: &[Bytes]) -> Result<Reply> {
         ("get", _) => return Err(Error::arity("config|get")),
         (name, _) => return Err(unsupported("CONFIG", name, "GET")),
     };
+    let connections_max = host.redis.metrics().connections_max * host.shared.workers.len() as u64;
     let settings = [
         ("appendfsync", "always".to_owned()),
         ("appendonly", "yes".to_owned()),
         ("cluster-enabled", "no".to_owned()),
         ("databases", DATABASES.to_string()),
+        ("maxclients", connections_max.to_string()),
         ("maxmemory", host.shared.memory.figures().limit.to_string()),
         ("maxmemory-policy", policy(host).to_owned()),
         ("notify-keyspace-events", String::new()),

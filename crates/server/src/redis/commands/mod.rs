@@ -4,6 +4,7 @@ mod arguments;
 mod client;
 mod hello;
 mod info;
+mod pubsub;
 mod table;
 
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use ringfort_request::redis::keys;
 
 use self::arguments::{lower, unsupported};
 use super::clients::Client;
+use super::pubsub::Kind;
 use crate::worker::host::Host;
 
 /// Runs a command. The number of `words` fits the command's arity.
@@ -32,8 +34,25 @@ pub(super) async fn run(
         "command" => table::run(arguments),
         "config" => info::config(host, arguments),
         "hello" => hello::hello(authenticator, client, state, arguments).await,
-        "info" => Ok(info::info(host, arguments).await),
-        "reset" => Ok(hello::reset(client)),
+        "info" => Ok(info::info(host, (client, state), arguments).await),
+        name @ "psubscribe" => {
+            pubsub::subscribe(host, (client, state), (name, Kind::Pattern), arguments).await
+        }
+        "pubsub" => pubsub::pubsub(host, state, arguments),
+        name @ "punsubscribe" => {
+            Ok(pubsub::unsubscribe(host, (client, state), (name, Kind::Pattern), arguments))
+        }
+        "reset" => {
+            host.shared.redis.broker.subscribers().unsubscribe_all(client.id);
+            state.subscriptions = 0;
+            Ok(hello::reset(client))
+        }
+        name @ "subscribe" => {
+            pubsub::subscribe(host, (client, state), (name, Kind::Channel), arguments).await
+        }
+        name @ "unsubscribe" => {
+            Ok(pubsub::unsubscribe(host, (client, state), (name, Kind::Channel), arguments))
+        }
         "wait" => wait(host, state.database, arguments),
         name => Err(format!("ERR unknown command '{name}'").into()),
     }

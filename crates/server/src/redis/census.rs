@@ -1,0 +1,173 @@
+//! Estimates the numbers of keys in the databases, for `INFO`. No shard keeps those numbers.
+//!
+//! A census lists the first keys of each database, and asks for the times to live of some. The size of a larger database is derived from
+//! that of its shard. A census runs only on demand, and at most for a small share of the time, because many clients send `INFO` on every
+//! new connection.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use ringfort_redis::parser::Parser;
+use ringfort_request::Refusal;
+use ringfort_request::redis::keys::{DATABASES, shard_of};
+use ringfort_request::redis::{Call, Ending, Program, RedisRequest};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, timeout};
+
+use super::leader::Leaders;
+use crate::cluster::view;
+use crate::worker::host::Host;
+
+/// A step lists about 1,000 keys, and samples some of them.
+const STEPS_MAX: usize = 16;
+const SAMPLES_MAX: usize = 32;
+const CONCURRENT_DATABASES: usize = 8;
+/// A census is valid for this many times its duration, within these bounds.
+const REST_FACTOR: u32 = 100;
+const REST_MIN: Duration = Duration::from_secs(1);
+const REST_MAX: Duration = Duration::from_secs(60);
+
+/// The estimate for one database.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Count {
+    pub(super) keys: u64,
+    is_complete: bool,
+    samples: u64,
+    /// The samples that have a time to live, and the sum of those times.
+    expiring: u64,
+    ttl_ms: u64,
+}
+
+impl Count {
+    pub(super) fn expires(&self) -> u64 {
+        self.keys * self.expiring / self.samples.max(1)
+    }
+
+    pub(super) fn average_ttl_ms(&self) -> u64 {
+        self.ttl_ms / self.expiring.max(1)
+    }
+}
+
+type Counts = BTreeMap<u32, Count>;
+
+#[derive(Default)]
+pub(crate) struct Census {
+    wanted: Notify,
+    /// The databases that have keys, and until when those counts are valid.
+    latest: watch::Sender<(Counts, Option<Instant>)>,
+}
+
+impl Census {
+    /// The latest counts. If they are outdated, this waits for new counts, but no longer than `patience`.
+    pub(super) async fn counts(&self, patience: Duration) -> Counts {
+        let mut latest = self.latest.subscribe();
+        if self.is_outdated() {
+            self.wanted.notify_one();
+            // The earlier counts serve if the census takes longer.
+            drop(timeout(patience, latest.changed()).await);
+        }
+        latest.borrow().0.clone()
+    }
+
+    fn is_outdated(&self) -> bool {
+        self.latest.borrow().1.is_none_or(|until| until <= Instant::now())
+    }
+}
+
+/// Runs on the first worker, until the future is dropped.
+pub(super) async fn run(host: Rc<Host>, leaders: Rc<Leaders>) {
+    let census = &host.shared.redis.census;
+    loop {
+        census.wanted.notified().await;
+        if census.is_outdated() {
+            let began = Instant::now();
+            let (counts, rest) = match count_all(&host, &leaders).await {
+                Ok(counts) => (counts, (began.elapsed() * REST_FACTOR).clamp(REST_MIN, REST_MAX)),
+                Err(refusal) => {
+                    tracing::debug!(%refusal, "INFO lists no databases, because one cannot be read");
+                    (Counts::new(), REST_MIN)
+                }
+            };
+            census.latest.send_replace((counts, Some(Instant::now() + rest)));
+        }
+    }
+}
+
+async fn count_all(host: &Host, leaders: &Leaders) -> Result<Counts, Refusal> {
+    let counting = stream::iter(0..DATABASES).map(|database| count(leaders, database));
+    let mut counts: Counts = counting.buffer_unordered(CONCURRENT_DATABASES).try_collect().await?;
+    counts.retain(|_, count| count.keys > 0);
+    if counts.values().any(|count| !count.is_complete) {
+        let shards = view::cluster(host).await?.shards;
+        extrapolate(&mut counts, shards.iter().map(|it| it.keys.unwrap_or_default()).collect());
+    }
+    Ok(counts)
+}
+
+/// Divides the uncounted keys of each shard among its large databases. Keys of other APIs spread evenly, so the other shards show their share.
+fn extrapolate(counts: &mut Counts, mut uncounted: Vec<u64>) {
+    let shards = u32::try_from(uncounted.len()).unwrap_or(u32::MAX);
+    let mut large = vec![0; uncounted.len()];
+    for (database, count) in &*counts {
+        let shard = shard_of(*database, shards).0 as usize;
+        uncounted[shard] = uncounted[shard].saturating_sub(count.keys);
+        large[shard] += u64::from(!count.is_complete);
+    }
+    let others = uncounted.iter().zip(&large).filter(|(_, large)| **large == 0);
+    let share = others.map(|(keys, _)| *keys).min().unwrap_or_default();
+    for (database, count) in counts.iter_mut().filter(|(_, count)| !count.is_complete) {
+        let shard = shard_of(*database, shards).0 as usize;
+        count.keys += uncounted[shard].saturating_sub(share) / large[shard];
+    }
+}
+
+async fn count(leaders: &Leaders, database: u32) -> Result<(u32, Count), Refusal> {
+    let read = |programs| {
+        let request = RedisRequest {
+            database,
+            programs,
+            program_bytes_max: u64::MAX,
+            ..RedisRequest::default()
+        };
+        leaders.execute_own(Arc::new(request))
+    };
+    let (mut count, mut resume_after) = (Count::default(), None);
+    for _ in 0..STEPS_MAX {
+        let step = Program { resume_after: resume_after.take(), ..program("keys", "*".into()) };
+        let answer = read(vec![step]).await?;
+        let mut array = BytesMut::from(answer.replies);
+        if let Some(Ending::Part(part)) = answer.ending {
+            array.extend_from_slice(format!("*{}\r\n", part.count).as_bytes());
+            array.extend_from_slice(&part.elements);
+            resume_after = part.resume_after;
+        }
+        // An array of names is encoded like a command.
+        if array.starts_with(b"*")
+            && let Ok(Some(names)) = Parser::default().next(&mut array, usize::MAX)
+        {
+            count.keys += names.len() as u64;
+            let samples = names.iter().step_by(names.len().div_ceil(SAMPLES_MAX));
+            let answer = read(samples.map(|name| program("pttl", name.clone())).collect()).await?;
+            for reply in String::from_utf8_lossy(&answer.replies).lines() {
+                let ttl_ms = reply.trim_start_matches(':').parse::<u64>().ok();
+                count.samples += 1;
+                count.expiring += u64::from(ttl_ms.is_some());
+                count.ttl_ms += ttl_ms.unwrap_or_default();
+            }
+        }
+        count.is_complete = resume_after.is_none();
+        if count.is_complete {
+            break;
+        }
+    }
+    Ok((database, count))
+}
+
+fn program(command: &'static str, argument: Bytes) -> Program {
+    let call = Call { arguments: vec![command.into(), argument], ..Call::default() };
+    Program { calls: vec![call], ..Program::default() }
+}

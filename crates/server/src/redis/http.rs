@@ -1,0 +1,134 @@
+//! Runs the commands of `POST /v1/redis` as one `MULTI` block. The route works without `listen.redis`.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use ringfort_api::Serving;
+use ringfort_auth::Caller;
+use ringfort_listener::{clock, random};
+use ringfort_node::KeyRequest;
+use ringfort_redis::Error;
+use ringfort_redis::command::{self, Command, Runner};
+use ringfort_redis::connection::Sessions;
+use ringfort_redis::parser::{Parser, ProtocolError};
+use ringfort_request::redis::{Call, Program, RedisRequest, keys};
+use ringfort_request::{Code, Context, Refusal, ShardRequest};
+
+use super::login::grants_of;
+use crate::worker::backend::NodeBackend;
+use crate::worker::host::Host;
+use crate::worker::unavailable::explained;
+
+/// What the requests of one worker share.
+#[derive(Default)]
+pub(crate) struct HttpBlocks {
+    /// They are created by the first request that writes.
+    sessions: RefCell<Option<Sessions>>,
+}
+
+impl HttpBlocks {
+    /// Returns the reply to the block, in RESP2.
+    pub(crate) async fn run(
+        &self,
+        (backend, host): (&NodeBackend, &Host),
+        (context, caller): (&Context, &Caller),
+        database: u32,
+        commands: &[u8],
+    ) -> Result<Bytes, Refusal> {
+        let limits = host.shared.limits;
+        let (calls, writes) = parse(commands, limits.request_bytes_max)?;
+        let session = writes.then(|| self.with_sessions(|it| it.borrow(database))).transpose()?;
+        let request = Arc::new(RedisRequest {
+            database,
+            session: session.map_or(0, |session| session.id),
+            sequence: session.map_or(0, |session| session.sequence),
+            programs: vec![Program { calls, is_block: true, ..Program::default() }],
+            grants: grants_of(caller),
+            value_bytes_max: limits.value_bytes_max as u64,
+            program_bytes_max: limits.request_bytes_max as u64,
+            ..RedisRequest::default()
+        });
+        // Short words need much more memory than they have taken in the body.
+        let _parsed = backend.admit(request.bytes().saturating_sub(commands.len()))?;
+        let ((shard, request), expected) =
+            request.to_shard(keys::shard_of(database, host.shared.shards));
+        let worker = host.shared.layout().worker_of(shard);
+        let result =
+            backend.execute(host, worker, context, KeyRequest::Redis(shard, request)).await;
+        let result = expected.answer(result).map(|answer| answer.replies);
+        if let Some(session) = session {
+            let bytes = result.as_ref().map_or(0, Bytes::len);
+            self.with_sessions(|it| it.give_back(clock::now(), (database, session), bytes))?;
+        }
+        checked(result.map_err(|refusal| explained(host, shard, refusal))?)
+    }
+
+    fn with_sessions<T>(&self, work: impl FnOnce(&mut Sessions) -> T) -> Result<T, Refusal> {
+        let failed =
+            |error| Refusal::not_applied(Code::Internal, format!("no random number: {error}"));
+        Ok(work(match &mut *self.sessions.borrow_mut() {
+            Some(sessions) => sessions,
+            none => none.insert(Sessions::new(random::u64().map_err(failed)?)),
+        }))
+    }
+}
+
+/// Returns the commands of a body, and whether any of them writes.
+fn parse(body: &[u8], bytes_max: usize) -> Result<(Vec<Call>, bool), Refusal> {
+    let (mut parser, mut input) = (Parser::default(), BytesMut::with_capacity(body.len() + 1));
+    input.extend_from_slice(body);
+    // The last inline command needs no line break.
+    input.extend_from_slice(b"\n");
+    let (mut calls, mut writes, mut room) = (Vec::new(), false, bytes_max);
+    let malformed = |error| match error {
+        ProtocolError::TooLarge(_) => too_large(bytes_max),
+        error => invalid(format!("the body breaks the Redis protocol: {error}")),
+    };
+    while let Some(arguments) = parser.next(&mut input, room).map_err(malformed)? {
+        writes |= resolve(&arguments)?.has(Command::WRITES);
+        let call = Call { arguments, ..Call::default() };
+        room = room.checked_sub(call.bytes()).ok_or_else(|| too_large(bytes_max))?;
+        calls.push(call);
+    }
+    if calls.is_empty() || !input.is_empty() || parser.announced_bytes() > 0 {
+        return Err(invalid("the body has no command, or ends within a command".into()));
+    }
+    Ok((calls, writes))
+}
+
+fn resolve(words: &[Bytes]) -> Result<&'static Command, Refusal> {
+    let command = command::resolve(words).map_err(|error| match error {
+        Error::Failed(text) => invalid(text.into_owned()),
+        _ => invalid("a command is malformed".into()),
+    })?;
+    let excluded = Command::IS_SCRIPT | Command::NOT_IN_SCRIPTS | Command::NOT_IN_BLOCKS;
+    if !matches!(command.runner, Runner::Leader(_)) || command.has(excluded) {
+        let name = command.name.to_uppercase();
+        return Err(invalid(format!("{name} needs a connection to listen.redis")));
+    }
+    Ok(command)
+}
+
+/// An error in place of the array of replies means that the whole block has changed nothing.
+fn checked(reply: Bytes) -> Result<Bytes, Refusal> {
+    let Some(error) = reply.strip_prefix(b"-") else { return Ok(reply) };
+    let error = String::from_utf8_lossy(error);
+    let (code, detail) = error.trim_end().split_once(' ').unwrap_or_default();
+    let code = match code {
+        "NOPERM" => Code::PermissionDenied,
+        "OOM" => Code::StorageFull,
+        _ => Code::TooLarge,
+    };
+    Err(Refusal::not_applied(code, detail.to_owned()))
+}
+
+fn invalid(detail: String) -> Refusal {
+    Refusal::not_applied(Code::InvalidArgument, detail)
+}
+
+fn too_large(bytes_max: usize) -> Refusal {
+    let detail =
+        format!("the commands are larger than {bytes_max} bytes (limits.max_request_bytes)");
+    Refusal::not_applied(Code::TooLarge, detail)
+}

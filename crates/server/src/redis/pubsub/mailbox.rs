@@ -1,0 +1,128 @@
+//! The messages and replies that wait for one subscriber, in their order. All mailboxes share one copy of a message.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes};
+use ringfort_api::{Budget, Reservation};
+use ringfort_redis::{Protocol, Reply, connection};
+use ringfort_request::redis::keys;
+
+/// A connection copies at most so many bytes out of its mailbox at a time.
+const PIECE_BYTES: usize = 16 << 10;
+
+/// A message, or encoded replies.
+pub(super) struct Content {
+    /// The Ringfort channel of a message.
+    key: Option<Bytes>,
+    payload: Bytes,
+    _reservation: Reservation,
+}
+
+impl Content {
+    pub(super) fn new(key: Option<Bytes>, payload: Bytes, budget: &Budget) -> Arc<Self> {
+        let mut content = Self { key, payload, _reservation: Reservation::default() };
+        content._reservation = budget.reserve_anyway(content.bytes());
+        Arc::new(content)
+    }
+
+    fn bytes(&self) -> usize {
+        2 * size_of::<Self>() + self.key.as_ref().map_or(0, Bytes::len) + self.payload.len()
+    }
+}
+
+pub(super) struct Letter {
+    pub(super) content: Arc<Content>,
+    /// The pattern that has matched the channel.
+    pub(super) pattern: Option<Bytes>,
+    pub(super) protocol: Protocol,
+}
+
+impl Letter {
+    /// The bytes before and after the payload.
+    fn envelope(&self) -> (Vec<u8>, &'static [u8]) {
+        let Some(key) = &self.content.key else { return (Vec::new(), b"") };
+        let channel = key.slice_ref(channel_of(key).unwrap_or_default());
+        let words = match self.pattern.clone() {
+            Some(pattern) => vec!["pmessage".into(), pattern, channel],
+            None => vec!["message".into(), channel],
+        };
+        let kind = if self.protocol == Protocol::Resp3 { '>' } else { '*' };
+        let mut head = format!("{kind}{}\r\n", words.len() + 1).into_bytes();
+        words.into_iter().for_each(|word| Reply::Bulk(word).encode(self.protocol, &mut head));
+        head.extend(format!("${}\r\n", self.content.payload.len()).bytes());
+        (head, b"\r\n")
+    }
+}
+
+/// The memory of all mailboxes of a node, in bytes.
+#[derive(Default)]
+pub(super) struct Total(pub(super) usize);
+
+impl Total {
+    /// Counts a content until its last reference is [released](Self::release).
+    pub(super) fn hold(&mut self, content: &Content) {
+        self.0 += content.bytes();
+    }
+
+    pub(super) fn release(&mut self, content: Arc<Content>) {
+        self.0 -= Arc::into_inner(content).map_or(0, |last| last.bytes());
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Mailbox {
+    letters: VecDeque<Letter>,
+    /// How many bytes of the first letter have been taken.
+    taken: usize,
+    pub(super) bytes: usize,
+}
+
+impl Mailbox {
+    pub(super) fn len(&self) -> usize {
+        self.letters.len()
+    }
+
+    pub(super) fn push(&mut self, letter: Letter, total: &mut Total) {
+        self.bytes += letter.content.bytes();
+        total.0 += size_of::<Letter>();
+        self.letters.push_back(letter);
+    }
+
+    /// Takes the next bytes, and omits the messages that the client may not read now. Empty: the mailbox is empty.
+    pub(super) fn take(&mut self, client: &connection::Client, total: &mut Total) -> Vec<u8> {
+        let mut piece = Vec::new();
+        while let Some(first) = self.letters.front() {
+            if self.taken > 0 || first.content.key.as_ref().is_none_or(|key| client.may_read(key)) {
+                let (head, tail) = first.envelope();
+                let mut rest = head.as_slice().chain(&first.content.payload[..]).chain(tail);
+                rest.advance(self.taken);
+                let len = rest.remaining().min(PIECE_BYTES - piece.len());
+                bytes::BufMut::put(&mut piece, (&mut rest).take(len));
+                self.taken += len;
+                if rest.has_remaining() {
+                    return piece;
+                }
+            }
+            self.pop(total);
+        }
+        self.letters.shrink_to(4);
+        piece
+    }
+
+    pub(super) fn discard(mut self, total: &mut Total) {
+        (0..self.len()).for_each(|_| self.pop(total));
+    }
+
+    fn pop(&mut self, total: &mut Total) {
+        let Some(first) = self.letters.pop_front() else { return };
+        (self.taken, self.bytes) = (0, self.bytes - first.content.bytes());
+        total.0 -= size_of::<Letter>();
+        total.release(first.content);
+    }
+}
+
+/// The name that Redis clients have for a Ringfort channel. `None`: the channel belongs to no database.
+pub(super) fn channel_of(key: &[u8]) -> Option<&[u8]> {
+    keys::split(key)?.1.strip_prefix(&[keys::NAMES])
+}

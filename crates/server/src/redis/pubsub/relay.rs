@@ -1,0 +1,167 @@
+//! Watches the channels of all databases while the node has subscribers, and posts each message to their mailboxes.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringfort_api::{Keys, Watching};
+use ringfort_redis::connection::{PATIENCE, is_temporary};
+use ringfort_request::redis::keys;
+use ringfort_request::{
+    Change, Code, Note, Principal, Refusal, Selector, Watch, WatchBatch, WatchFrom,
+};
+use tokio::task::yield_now;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Broker;
+use crate::redis::leader::context;
+use crate::worker::backend::NodeBackend;
+use crate::worker::host::Host;
+
+/// The watch outlasts the last subscriber by this time, because some clients subscribe again for each job.
+const IDLE_TIME: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// When the mailboxes are full, the subscribers have this time to take half of the bytes. Further messages wait in the history meanwhile.
+const DRAIN_TIME: Duration = Duration::from_secs(1);
+const DRAIN_PAUSE: Duration = Duration::from_millis(2);
+/// While the budget refuses requests, the mailboxes get only this fraction of their limit.
+const SHORTAGE_DIVISOR: usize = 16;
+/// After this time, the other tasks of the worker get their turn.
+const TURN_TIME: Duration = Duration::from_millis(1);
+
+/// The most bytes that may wait in all mailboxes of a node.
+pub(crate) fn queued_bytes_max(host: &Host) -> usize {
+    (host.shared.inflight_bytes / 2).min(32 << 20)
+}
+
+/// Runs on the first worker, until the future is dropped.
+pub(crate) async fn run(host: Rc<Host>) {
+    let broker = &host.shared.redis.broker;
+    loop {
+        while broker.failure.is_closed() {
+            broker.wanted.notified().await;
+        }
+        let (from, positions, turn) = (WatchFrom::Now, BTreeMap::new(), Instant::now());
+        let refusals = host.inflight.refusals();
+        let relay = Relay { host: &host, broker, from, positions, turn, refusals };
+        if let Err(refusal) = relay.run().await {
+            broker.subscribers().close(&format!("it would miss messages ({})", refusal.detail));
+            broker.failure.send_replace(Some(refusal));
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+struct Relay<'a> {
+    host: &'a Rc<Host>,
+    broker: &'a Broker,
+    from: WatchFrom,
+    /// The position of the last message of each database. A watch that resumes may repeat messages.
+    positions: BTreeMap<u32, u64>,
+    /// When the relay last let other tasks run.
+    turn: Instant,
+    /// How many reservations the budget had refused at the last look.
+    refusals: u64,
+}
+
+impl Relay<'_> {
+    /// Delivers messages until the node has no subscribers.
+    async fn run(mut self) -> Result<(), Refusal> {
+        let (mut watch, mut batch) = self.open().await?;
+        self.broker.subscribers().is_open = true;
+        self.broker.failure.send_replace(None);
+        let mut used = Instant::now();
+        while self.stays_open(&mut used) {
+            for change in batch.changes.drain(..) {
+                self.deliver(&change).await;
+            }
+            // The replies to subscribers fill their mailboxes too.
+            self.pace().await;
+            self.from = batch.token.map_or(self.from, WatchFrom::Token);
+            match batch.note {
+                Some(Note::End(why)) if is_temporary(&why) => {
+                    drop(watch);
+                    (watch, batch) = self.open().await?;
+                }
+                Some(Note::End(why)) => return Err(why),
+                _ => batch = watch.next().await,
+            }
+        }
+        Ok(())
+    }
+
+    fn stays_open(&self, used: &mut Instant) -> bool {
+        let mut subscribers = self.broker.subscribers();
+        if subscribers.metrics().subscribers > 0 {
+            *used = Instant::now();
+        } else if used.elapsed() >= IDLE_TIME {
+            subscribers.is_open = false;
+        }
+        subscribers.is_open
+    }
+
+    /// Opens or resumes the watch, and waits for its first lines.
+    async fn open(&self) -> Result<(Box<dyn Watching>, WatchBatch), Refusal> {
+        let attempts = async {
+            loop {
+                match self.try_open().await {
+                    Err(refusal) if is_temporary(&refusal) => sleep(RETRY_PAUSE).await,
+                    result => return result,
+                }
+            }
+        };
+        let late = |_| Refusal::new(Code::Unavailable, "pub/sub needs a leader of every shard");
+        timeout(PATIENCE, attempts).await.map_err(late)?
+    }
+
+    async fn try_open(&self) -> Result<(Box<dyn Watching>, WatchBatch), Refusal> {
+        let prefix = Bytes::from_static(keys::PREFIX);
+        let selector = Selector { is_channel: true, prefix, ..Selector::default() };
+        let watch = Watch { selector, from: self.from.clone(), keys_only: false };
+        let backend = NodeBackend::new(Rc::clone(self.host));
+        let mut watch = backend.watch(&context(Principal::default(), PATIENCE), &watch).await?;
+        match watch.next().await {
+            WatchBatch { note: Some(Note::End(why)), .. } => Err(why),
+            first => Ok((watch, first)),
+        }
+    }
+
+    async fn deliver(&mut self, change: &Change) {
+        let Some((database, _)) = keys::split(&change.key) else { return };
+        let last = self.positions.entry(database).or_default();
+        if change.position <= *last {
+            return;
+        }
+        *last = change.position;
+        let mut delivery =
+            self.broker.subscribers().begin(&change.key, &change.value, &self.host.inflight);
+        while let Some(rest) = delivery {
+            delivery = self.broker.subscribers().advance(rest);
+            self.share_thread().await;
+        }
+        self.pace().await;
+    }
+
+    /// Makes space in the mailboxes, if they are full.
+    async fn pace(&mut self) {
+        self.share_thread().await;
+        let (refusals, began) = (self.host.inflight.refusals(), Instant::now());
+        let is_short = std::mem::replace(&mut self.refusals, refusals) < refusals;
+        let limit = queued_bytes_max(self.host) / if is_short { SHORTAGE_DIVISOR } else { 1 };
+        let queued = || self.broker.subscribers().queued_bytes();
+        if queued() > limit {
+            while queued() > limit / 2 && began.elapsed() < DRAIN_TIME {
+                sleep(DRAIN_PAUSE).await;
+            }
+            self.broker.subscribers().shed(limit / 2);
+        }
+    }
+
+    async fn share_thread(&mut self) {
+        if self.turn.elapsed() >= TURN_TIME {
+            yield_now().await;
+            self.turn = Instant::now();
+        }
+    }
+}

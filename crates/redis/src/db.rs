@@ -15,6 +15,7 @@ use ringfort_types::random::Random;
 use ringfort_types::{ShardTime, Version};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::ScriptHost;
 use crate::buffer::Buffer;
 use crate::command::{Command, Runner};
 use crate::cursors::Cursors;
@@ -46,13 +47,23 @@ pub struct Leader {
     random: Random,
     /// The size at which a page of a collection is split. Only tests change it.
     pub page_bytes: usize,
+    pub script_host: Option<ScriptHost>,
+    #[cfg(feature = "lua")]
+    pub(crate) interpreter: crate::script::Interpreter,
 }
 
 impl Leader {
     /// `seed` must differ between workers and between starts.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        Self { cursors: Cursors::default(), random: Random::new(seed), page_bytes: 1024 }
+        Self {
+            cursors: Cursors::default(),
+            random: Random::new(seed),
+            page_bytes: 1024,
+            script_host: None,
+            #[cfg(feature = "lua")]
+            interpreter: crate::script::Interpreter::default(),
+        }
     }
 }
 
@@ -105,6 +116,8 @@ pub(crate) struct Running {
     /// Whether the first command that wrote something removes data.
     pub(crate) removes_first: Option<bool>,
     pub(crate) work: u64,
+    /// The version in which the running script gets the replies of its commands.
+    pub(crate) script_protocol: Option<Protocol>,
     /// The number of keys that were taken for absent, because the engine still reads them from the disk.
     guesses: u32,
     /// The bytes that the current command has read from the store, and may still hold.
@@ -117,7 +130,7 @@ pub(crate) struct Running {
 pub struct Db<'a> {
     pub(crate) store: &'a mut dyn Store,
     pub(crate) buffer: &'a mut Buffer,
-    leader: &'a mut Leader,
+    pub(crate) leader: &'a mut Leader,
     request: &'a RedisRequest,
     moment: Moment,
     pub(crate) running: Running,
@@ -244,7 +257,8 @@ impl Db<'_> {
 
     #[must_use]
     pub fn protocol(&self) -> Protocol {
-        if self.request.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 }
+        let of_client = if self.request.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
+        self.running.script_protocol.unwrap_or(of_client)
     }
 
     /// The leader's wall clock, in milliseconds of Unix time. It stands still during a round.

@@ -18,7 +18,7 @@
 //! - A request that may write keeps its session and its sequence number across retries, so it is executed at most once.
 //! - A connection never answers a request whose outcome is unknown. It closes instead.
 //! - A command that fails changes nothing. A program that exceeds a limit changes nothing.
-//! - Work is counted, not timed, so a simulation repeats exactly.
+//! - Work is counted, not timed, so a simulation repeats exactly. Only scripts are also timed, if there is a [`ScriptHost`].
 
 mod buffer;
 mod collection;
@@ -33,6 +33,9 @@ pub mod number;
 pub mod parser;
 mod reply;
 mod round;
+#[cfg(feature = "lua")]
+mod script;
+mod script_host;
 pub mod sweeper;
 #[cfg(feature = "testing")]
 pub mod testing;
@@ -41,3 +44,4 @@ pub use db::{Db, Entry, Leader, Moment};
 pub use error::{Error, Result};
 pub use reply::{Protocol, Reply};
 pub use round::{Admission, Growth, Round};
+pub use script_host::ScriptHost;

@@ -10,6 +10,7 @@ use crate::error::{Error, Result, shown};
 
 mod algebra;
 mod arguments;
+mod bits;
 mod database;
 mod expiry;
 mod general;
@@ -20,6 +21,7 @@ mod members;
 mod pops;
 mod positions;
 mod pubsub;
+mod scripts;
 mod sets;
 mod sorted_sets;
 mod streams;
@@ -28,9 +30,10 @@ mod strings;
 pub(crate) use general::ping;
 
 /// The groups, under the names that the manual uses.
-const GROUPS: [(&str, &[Command]); 12] = [
+const GROUPS: [(&str, &[Command]); 14] = [
     ("Connection and server", general::CONNECTION),
     ("Strings", strings::COMMANDS),
+    ("Bits", bits::COMMANDS),
     ("Hashes", hashes::COMMANDS),
     ("Lists", lists::COMMANDS),
     ("Sets", sets::COMMANDS),
@@ -41,6 +44,7 @@ const GROUPS: [(&str, &[Command]); 12] = [
     ("Databases", database::COMMANDS),
     ("Transactions", general::TRANSACTIONS),
     ("Pub/sub", pubsub::COMMANDS),
+    ("Scripts", scripts::COMMANDS),
 ];
 
 /// Features of Redis that Ringfort lacks, each with the names of its commands.

@@ -7,3 +7,9 @@ fn the_replies_of_a_pipeline_keep_their_order() {
     let replies = Server::new(1).run("DEL a\nPING\nMULTI\nECHO x\nEXEC\nSELECT 1\nECHO y");
     assert_eq!(replies, ":0\r\n+PONG\r\n+OK\r\n+QUEUED\r\n*1\r\n$1\r\nx\r\n+OK\r\n$1\r\ny\r\n");
 }
+
+#[test]
+#[cfg(not(feature = "lua"))]
+fn a_build_without_lua_names_the_missing_feature() {
+    assert!(Server::new(1).run("EVAL return 0").contains("without the cargo feature 'lua'"));
+}

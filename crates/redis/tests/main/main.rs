@@ -8,3 +8,5 @@ mod manual;
 mod parser;
 mod replies;
 mod retries;
+#[cfg(feature = "lua")]
+mod scripts;

@@ -1,0 +1,200 @@
+//! Bits and integers of any width within strings. Bit 0 is the highest bit of the first byte.
+
+use bytes::Bytes;
+
+use super::lowered;
+use crate::command::Command;
+use crate::db::{Db, Entry};
+use crate::error::{Error, Result};
+use crate::number::{integer, parse_integer};
+use crate::reply::Reply;
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::read("bitcount", -2, bitcount),
+    Command::write("bitfield", -2, |db, it| bitfield(db, it, true)),
+    Command::read("bitfield_ro", -2, |db, it| bitfield(db, it, false)),
+    Command::read("getbit", 3, |db, it| access_bit(db, it, None)),
+    Command::write("setbit", 4, |db, it| access_bit(db, it, Some(&it[2]))),
+];
+
+/// The estimated time for each word of `BITFIELD`, in nanoseconds.
+const WORD_WORK: u64 = 100;
+
+#[derive(Clone, Copy)]
+struct Field {
+    offset: usize,
+    bits: usize,
+    is_signed: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Overflow {
+    Wrap,
+    Saturate,
+    Fail,
+}
+
+#[derive(Clone, Copy)]
+enum Operation {
+    Get,
+    Set(i64, Overflow),
+    Increment(i64, Overflow),
+}
+
+impl Field {
+    fn parse(kind: &[u8], offset: &[u8]) -> Result<Self> {
+        let bits = kind.get(1..).and_then(parse_integer).and_then(|it| usize::try_from(it).ok());
+        let (is_signed, bits) = match (kind.first(), bits) {
+            (Some(b'i'), Some(bits @ 1..=64)) => (true, bits),
+            (Some(b'u'), Some(bits @ 1..=63)) => (false, bits),
+            _ => {
+                return Err(Error::of(
+                    "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.",
+                ));
+            }
+        };
+        let (offset, unit) = offset.strip_prefix(b"#").map_or((offset, 1), |index| (index, bits));
+        Ok(Self { offset: parse_offset(offset, unit)?, bits, is_signed })
+    }
+
+    fn get(self, value: &[u8]) -> i128 {
+        let bit = |at: usize| value.get(at / 8).map_or(0, |byte| byte >> (7 - at % 8) & 1);
+        let positions = self.offset..self.offset + self.bits;
+        self.wrap(positions.fold(0, |number, at| number << 1 | i128::from(bit(at))))
+    }
+
+    /// Returns the number that was stored. `None`: the number does not fit, and nothing was stored.
+    fn set(self, value: &mut [u8], number: i128, overflow: Overflow) -> Option<i128> {
+        let number = match overflow {
+            Overflow::Wrap => self.wrap(number),
+            Overflow::Saturate => number.clamp(self.lowest(), self.lowest() + (1 << self.bits) - 1),
+            Overflow::Fail => Some(number).filter(|number| self.wrap(*number) == *number)?,
+        };
+        for (shift, at) in (self.offset..self.offset + self.bits).rev().enumerate() {
+            let (byte, mask) = (&mut value[at / 8], 0x80 >> (at % 8));
+            *byte = if number >> shift & 1 == 1 { *byte | mask } else { *byte & !mask };
+        }
+        Some(number)
+    }
+
+    fn lowest(self) -> i128 {
+        if self.is_signed { -1 << (self.bits - 1) } else { 0 }
+    }
+
+    fn wrap(self, number: i128) -> i128 {
+        ((number - self.lowest()) & ((1 << self.bits) - 1)) + self.lowest()
+    }
+}
+
+fn bitfield(db: &mut Db<'_>, arguments: &[Bytes], may_write: bool) -> Result<Reply> {
+    db.spend(WORD_WORK * arguments.len() as u64)?;
+    let (mut words, mut overflow, mut operations) = (&arguments[1..], Overflow::Wrap, Vec::new());
+    while let [name, rest @ ..] = words {
+        words = match (&lowered(name)[..], rest) {
+            (b"get", [kind, offset, rest @ ..]) => {
+                operations.push((Field::parse(kind, offset)?, Operation::Get));
+                rest
+            }
+            (name @ (b"set" | b"incrby"), [kind, offset, number, rest @ ..]) => {
+                let operation = if name == b"set" { Operation::Set } else { Operation::Increment };
+                operations
+                    .push((Field::parse(kind, offset)?, operation(integer(number)?, overflow)));
+                if !may_write {
+                    return Err(Error::of("ERR BITFIELD_RO only supports the GET subcommand"));
+                }
+                rest
+            }
+            (b"overflow", [mode, rest @ ..]) => {
+                overflow = match &lowered(mode)[..] {
+                    b"wrap" => Overflow::Wrap,
+                    b"sat" => Overflow::Saturate,
+                    b"fail" => Overflow::Fail,
+                    _ => return Err(Error::of("ERR Invalid OVERFLOW type specified")),
+                };
+                rest
+            }
+            _ => return Err(Error::SYNTAX),
+        };
+    }
+    apply(db, &arguments[0], &operations).map(Reply::Array)
+}
+
+fn access_bit(db: &mut Db<'_>, arguments: &[Bytes], new: Option<&[u8]>) -> Result<Reply> {
+    let field = Field { offset: parse_offset(&arguments[1], 1)?, bits: 1, is_signed: false };
+    let operation = match new.map(parse_integer) {
+        None => Operation::Get,
+        Some(Some(bit @ (0 | 1))) => Operation::Set(bit, Overflow::Wrap),
+        Some(_) => return Err(Error::of("ERR bit is not an integer or out of range")),
+    };
+    Ok(apply(db, &arguments[0], &[(field, operation)])?.remove(0))
+}
+
+/// Returns one reply for each operation.
+fn apply(db: &mut Db<'_>, name: &[u8], operations: &[(Field, Operation)]) -> Result<Vec<Reply>> {
+    let entry = db.get(name)?;
+    let old = entry.as_ref().map(Entry::string).transpose()?.unwrap_or_default();
+    let writes = operations.iter().filter(|(_, operation)| !matches!(operation, Operation::Get));
+    let Some(len) = writes.map(|(field, _)| (field.offset + field.bits).div_ceil(8)).max() else {
+        return Ok(operations.iter().map(|(field, _)| Reply::count(field.get(&old))).collect());
+    };
+    let (len, limit) = (len.max(old.len()), db.value_bytes_max());
+    if len > limit {
+        let limit = format!("{limit} bytes (limits.max_value_bytes)");
+        return Err(format!("ERR string exceeds maximum allowed size of {limit}").into());
+    }
+    db.spend(len as u64 / 2)?;
+    let mut value = old.to_vec();
+    value.resize(len, 0);
+    let replies = operations.iter().map(|&(field, operation)| {
+        let before = field.get(&value);
+        let result = match operation {
+            Operation::Get => Some(before),
+            Operation::Set(number, overflow) => {
+                let number =
+                    if field.is_signed { number.into() } else { number.cast_unsigned().into() };
+                field.set(&mut value, number, overflow).map(|_| before)
+            }
+            Operation::Increment(by, overflow) => {
+                field.set(&mut value, before + i128::from(by), overflow)
+            }
+        };
+        result.map_or(Reply::Null, Reply::count)
+    });
+    let replies = replies.collect();
+    if value != old {
+        db.put(name, Entry::of_string(value.into(), entry.and_then(|entry| entry.due)))?;
+    }
+    Ok(replies)
+}
+
+fn bitcount(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    let index = |at: usize, default: i64| arguments.get(at).map_or(Ok(default), |it| integer(it));
+    let (first, last) = (index(1, 0)?, index(2, -1)?);
+    let unit = match (arguments.get(3).map(|word| lowered(word)).as_deref(), arguments.len()) {
+        (None | Some(b"byte"), ..=4) => 8,
+        (Some(b"bit"), 4) => 1,
+        _ => return Err(Error::SYNTAX),
+    };
+    let value = db.get(&arguments[0])?.as_ref().map(Entry::string).transpose()?.unwrap_or_default();
+    let len = 8 * value.len() / unit;
+    let position = |index: i64| {
+        let distance = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);
+        if index < 0 { len.saturating_sub(distance) } else { distance.min(len) }
+    };
+    let (start, end) = (unit * position(first), unit * (position(last) + 1).min(len));
+    if start >= end || first < 0 && first > last {
+        return Ok(Reply::Integer(0));
+    }
+    db.spend((end - start) as u64 / 8)?;
+    let whole: u32 = value[start / 8..end / 8].iter().map(|byte| byte.count_ones()).sum();
+    let leading =
+        |at: usize| value.get(at / 8).map_or(0, |it| (it & !(0xff >> (at % 8))).count_ones());
+    Ok(Reply::count(whole + leading(end) - leading(start)))
+}
+
+/// An offset in bits. As in Redis, it is below 2^32.
+fn parse_offset(word: &[u8], unit: usize) -> Result<usize> {
+    let offset = parse_integer(word).and_then(|it| usize::try_from(it).ok()?.checked_mul(unit));
+    let offset = offset.filter(|offset| u32::try_from(*offset).is_ok());
+    offset.ok_or(Error::of("ERR bit offset is not an integer or out of range"))
+}

@@ -1,0 +1,27 @@
+//! The commands of scripts. A build without Lua knows them too, so that it can forward them to a leader that has Lua.
+
+use crate::command::Command;
+#[cfg(feature = "lua")]
+use crate::script::{eval, eval_ro, evalsha, evalsha_ro, script};
+#[cfg(not(feature = "lua"))]
+use {
+    REFUSE as eval, REFUSE as eval_ro, REFUSE as evalsha, REFUSE as evalsha_ro, REFUSE as script,
+};
+
+const SCRIPT: u8 = Command::IS_SCRIPT | Command::NOT_IN_SCRIPTS;
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command::write("eval", -3, eval).without_keys().with(SCRIPT),
+    Command::read("eval_ro", -3, eval_ro).without_keys().with(SCRIPT),
+    Command::write("evalsha", -3, evalsha).without_keys().with(SCRIPT),
+    Command::read("evalsha_ro", -3, evalsha_ro).without_keys().with(SCRIPT),
+    // A worker has to load its scripts before it can empty a queue on a full node.
+    Command::remove("script", -2, script).without_keys().with(SCRIPT),
+];
+
+#[cfg(not(feature = "lua"))]
+const REFUSE: crate::command::Function = |_, _| {
+    Err(crate::Error::of(
+        "ERR the leader of this database cannot run scripts, because it was built without the cargo feature 'lua'",
+    ))
+};

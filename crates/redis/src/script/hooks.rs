@@ -1,0 +1,158 @@
+//! Connects the [meter] to the parts of Luau for which mlua has no safe interface.
+//!
+//! mlua's interrupt runs only at calls and at the ends of loops. Between two of these, a script can compare or join huge strings thousands
+//! of times. So the meter is asked before every instruction, and before every function of the standard library.
+//!
+//! # Safety
+//!
+//! Luau calls each hook with its running thread, inside a protected call. A hook only reads that thread's current frame, or raises an
+//! error. Errors are C++ exceptions: the hooks have the ABI `C-unwind`, and own nothing with a destructor when they raise an error.
+
+#![allow(unsafe_code)]
+
+use std::ffi::{c_int, c_void};
+use std::sync::Once;
+
+use mlua::{Function, Lua, ffi, lua_State};
+
+use super::{failure, meter};
+
+/// The estimated times of an instruction, and of a call or a step of a pattern, in nanoseconds.
+const INSTRUCTION_WORK: u64 = 20;
+const CALL_WORK: u64 = 15;
+/// Smaller allocations are part of their instruction's work.
+const LARGE_BYTES: usize = 64 << 10;
+/// The most arguments or results of a call.
+const VALUES_MAX: c_int = 100_000;
+/// The nesting that the parser accepts, as in Lua 5.1. The depth of a syntax tree can reach the square of this number.
+const SYNTAX_LEVELS_MAX: c_int = 200;
+
+/// What the time of a library function depends on, besides the lengths of its strings.
+const PLAIN: u8 = 0;
+const PATTERN: u8 = 1;
+const FORMAT: u8 = 2;
+const JOIN: u8 = 3;
+
+unsafe extern "C" {
+    /// `FInt::LuauRecursionLimit`, whose first field is its value. Luau's C interface can set only Boolean flags.
+    #[link_name = "_ZN4FInt18LuauRecursionLimitE"]
+    static mut RECURSION_LIMIT: c_int;
+}
+
+/// Has to be called before a thread creates an interpreter.
+pub(super) fn limit_parser() {
+    static ONCE: Once = Once::new();
+    // SAFETY: Only the parser reads the flag, and no thread parses before it has passed this `Once`.
+    ONCE.call_once(|| unsafe { RECURSION_LIMIT = SYNTAX_LEVELS_MAX });
+}
+
+/// Lets the meter see all further work of an interpreter, also in coroutines.
+pub(super) fn install(lua: &Lua) -> mlua::Result<()> {
+    // SAFETY: No Lua code is running, and mlua uses none of these callbacks unless it is asked for an interrupt.
+    unsafe {
+        lua.exec_raw((), |state| {
+            let callbacks = ffi::lua_callbacks(state);
+            (*callbacks).debugstep = Some(handle_instruction);
+            (*callbacks).interrupt = Some(handle_interrupt);
+            (*callbacks).onallocate = Some(handle_allocation);
+            ffi::lua_singlestep(state, 1);
+        })
+    }
+}
+
+/// Wraps a function of the standard library, so that it begins only if its worst case fits into the remaining time.
+///
+/// # Panics
+/// The function is not native, or has upvalues.
+pub(super) fn guard(lua: &Lua, name: &str, function: Function) -> mlua::Result<Function> {
+    let info = function.info();
+    assert!(info.what == "C" && info.num_upvalues == 0, "{name} cannot be guarded");
+    let wrapper: ffi::lua_CFunction = match name {
+        "find" | "match" | "gmatch" | "gsub" => guarded::<PATTERN>,
+        "format" => guarded::<FORMAT>,
+        "concat" => guarded::<JOIN>,
+        _ => guarded::<PLAIN>,
+    };
+    // SAFETY: The function is on top of the stack. It becomes the wrapper's upvalue, so its name lives as long as the wrapper.
+    unsafe {
+        lua.exec_raw(function, |state| {
+            let mut debug: ffi::lua_Debug = std::mem::zeroed();
+            ffi::lua_getinfo(state, -1, c"n".as_ptr(), &raw mut debug);
+            ffi::lua_pushcclosured(state, wrapper, debug.name, 1);
+        })
+    }
+}
+
+unsafe extern "C-unwind" fn guarded<const KIND: u8>(state: *mut lua_State) -> c_int {
+    // SAFETY: The arguments stay on the stack while their bytes are read. The wrapped function has no upvalues, so it can run in this frame.
+    unsafe {
+        let string = |index: c_int| -> &[u8] {
+            if ffi::lua_type(state, index) != ffi::LUA_TSTRING {
+                return &[];
+            }
+            let mut len = 0;
+            let start = ffi::lua_tolstring(state, index, &raw mut len);
+            std::slice::from_raw_parts(start.cast(), len)
+        };
+        let len = |index: c_int| string(index).len() as u64;
+        let top = ffi::lua_gettop(state);
+        let (count, bytes) = (u64::from(top.unsigned_abs()), (1..=top).map(len).sum::<u64>());
+        let worst_case = match KIND {
+            // A repeated set is compared with each byte, and a plain search compares the pattern at each position.
+            PATTERN if string(2).contains(&b'[') => 8 * bytes + 2 * len(1) * len(2),
+            PATTERN => 8 * bytes + len(1) * len(2) / 16,
+            FORMAT => 8 * bytes + 10_000 * count,
+            JOIN if ffi::lua_type(state, 1) == ffi::LUA_TTABLE => {
+                100 * ffi::lua_objlen(state, 1) as u64
+            }
+            _ => 4 * bytes,
+        };
+        advance(state, 5 * count, worst_case);
+        ffi::lua_tocfunction(state, ffi::lua_upvalueindex(1)).map_or(0, |function| function(state))
+    }
+}
+
+unsafe extern "C-unwind" fn handle_instruction(state: *mut lua_State, _: *mut ffi::lua_Debug) {
+    // SAFETY: See the module.
+    unsafe { advance(state, INSTRUCTION_WORK, 0) }
+}
+
+unsafe extern "C-unwind" fn handle_interrupt(state: *mut lua_State, collector_phase: c_int) {
+    // The garbage collector does not survive an error.
+    if collector_phase >= 0 {
+        return;
+    }
+    // SAFETY: See the module.
+    unsafe {
+        if ffi::lua_gettop(state) > VALUES_MAX {
+            failure::exceeded(&format!("limit of {VALUES_MAX} values in a call"));
+        }
+        advance(state, CALL_WORK, 0);
+    }
+}
+
+extern "C-unwind" fn handle_allocation(
+    _: *mut lua_State,
+    _: *mut c_void,
+    old_bytes: usize,
+    bytes: usize,
+    _: u8,
+    _: c_int,
+    _: c_int,
+) {
+    if bytes > old_bytes.max(LARGE_BYTES) {
+        meter::add_object(bytes);
+    }
+}
+
+/// Raises an error if the script has to stop. The meter has the cause.
+unsafe fn advance(state: *mut lua_State, work: u64, worst_case: u64) {
+    if !meter::advance(work, worst_case) {
+        // SAFETY: See the module. The slot for the error's value is reserved first.
+        unsafe {
+            ffi::lua_rawcheckstack(state, 1);
+            ffi::lua_pushnil(state);
+            ffi::lua_error(state);
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Counts the work of the script that runs on this thread, and remembers why that script has to stop.
+//!
+//! The state belongs to the thread, because Luau's hooks have no argument for it. [`measure`] resets the state.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use crate::ScriptHost;
+use crate::db::{Db, WORK_MAX};
+use crate::error::{Error, Result};
+
+/// The most time that one instruction takes for each byte of the largest string or table, in nanoseconds.
+const BYTE_WORK_MAX: u64 = 4;
+
+#[derive(Clone, Copy)]
+struct Start {
+    host: ScriptHost,
+    cpu_time: Duration,
+    work: u64,
+}
+
+struct Meter {
+    /// The work of the whole program, in nanoseconds.
+    work: Cell<u64>,
+    /// The time that is set aside for the next instruction, which cannot be interrupted.
+    reserve: Cell<u64>,
+    start: Cell<Option<Start>>,
+    is_stopped: Cell<bool>,
+}
+
+thread_local! {
+    static METER: Meter = const {
+        Meter {
+            work: Cell::new(0),
+            reserve: Cell::new(0),
+            start: Cell::new(None),
+            is_stopped: Cell::new(false),
+        }
+    };
+    static CAUSE: Cell<Option<Error>> = const { Cell::new(None) };
+}
+
+/// Adds the work of `run` to the program. If the script was stopped, the cause replaces the result.
+pub(super) fn measure<T>(db: &mut Db<'_>, run: impl FnOnce(&mut Db<'_>) -> Result<T>) -> Result<T> {
+    let (host, work) = (db.leader.script_host, db.work());
+    METER.with(|meter| {
+        meter.work.set(work);
+        meter.reserve.set(0);
+        meter.start.set(host.map(|host| Start { host, cpu_time: (host.cpu_time)(), work }));
+        meter.is_stopped.set(false);
+    });
+    let result = run(db);
+    advance(0, 0);
+    let settled = with_db(db, |_| Ok(()));
+    CAUSE.take().map_or(settled.and(result), Err)
+}
+
+/// Runs a command, which counts its work in the database.
+pub(super) fn with_db<T>(db: &mut Db<'_>, run: impl FnOnce(&mut Db<'_>) -> Result<T>) -> Result<T> {
+    db.spend(METER.with(|meter| meter.work.get()).saturating_sub(db.work()))?;
+    let result = run(db);
+    METER.with(|meter| meter.work.set(db.work()));
+    result
+}
+
+/// Counts `work`, and returns whether the script may take a step that lasts up to `worst_case`. Both are nanoseconds.
+#[inline]
+pub(super) fn advance(work: u64, worst_case: u64) -> bool {
+    METER.with(|meter| {
+        if meter.is_stopped.get() {
+            return false;
+        }
+        let mut work = meter.work.get() + work;
+        if let Some(start) = meter.start.get() {
+            let elapsed = (start.host.cpu_time)().saturating_sub(start.cpu_time);
+            let elapsed = u64::try_from(elapsed.as_nanos()).unwrap_or(WORK_MAX);
+            // The additional eighth leaves time to free the script's memory.
+            work = work.max(start.work + elapsed + elapsed / 8);
+        }
+        let fits = work + worst_case.max(meter.reserve.get()) <= WORK_MAX;
+        meter.work.set(if fits { work } else { WORK_MAX + 1 });
+        meter.is_stopped.set(!fits);
+        fits
+    })
+}
+
+/// Counts work in nanoseconds, and fails if the script has to stop.
+pub(super) fn spend(work: usize) -> mlua::Result<()> {
+    if advance(work as u64, 0) { Ok(()) } else { Err(stopped()) }
+}
+
+/// Counts the creation of a string or a table.
+pub(super) fn add_object(bytes: usize) {
+    METER.with(|meter| {
+        meter.work.set(meter.work.get() + bytes as u64 / 2);
+        meter.reserve.set(meter.reserve.get().max(BYTE_WORK_MAX * bytes as u64));
+    });
+}
+
+/// Stops the script. The first cause counts.
+pub(super) fn stop(cause: Error) -> mlua::Error {
+    if !METER.with(|meter| meter.is_stopped.replace(true)) {
+        CAUSE.set(Some(cause));
+    }
+    stopped()
+}
+
+fn stopped() -> mlua::Error {
+    mlua::Error::runtime("the script was stopped")
+}

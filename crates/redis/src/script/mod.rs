@@ -1,0 +1,23 @@
+//! Scripts, which run in Luau. `docs/rfd/0041-redis-scripts.md` explains the design.
+//!
+//! # Invariants
+//!
+//! - Everything that two runs can both reach is read-only, so a run leaves nothing behind.
+//! - Once the [meter] has stopped a script, every further instruction fails. `pcall` therefore catches no limit and no obstacle.
+//! - Whether a database knows a script depends on its keys, and not on the cache of its leader.
+
+mod calls;
+mod commands;
+mod failure;
+mod hooks;
+mod interpreter;
+mod json;
+mod meter;
+mod msgpack;
+mod sandbox;
+mod source;
+mod store;
+mod values;
+
+pub(crate) use commands::{eval, eval_ro, evalsha, evalsha_ro, script};
+pub(crate) use interpreter::Interpreter;

@@ -1,0 +1,134 @@
+-- Completes the globals of scripts, makes them read-only, and returns the function that launches a script.
+-- This file sees Luau's own globals, which no script can reach.
+
+type Callable = (...any) -> ...any
+
+local globals: any, caught: (any) -> any, uncaught: (any) -> any = ...
+
+globals._VERSION, globals.pairs, globals.ipairs = "Lua 5.1", pairs, ipairs
+globals.math.huge, globals.math.pi, globals.math.mod = math.huge, math.pi, globals.math.fmod
+globals.string.gfind = globals.string.gmatch
+
+-- A sort can be stopped only while it calls a function.
+local sort: Callable = globals.table.sort
+local function is_less(left: any, right: any): boolean
+    return left < right
+end
+function globals.table.sort(list: { any }, order: Callable?): ()
+    sort(list, order or is_less)
+end
+
+-- Every way to catch an error passes it through `caught`, which stops the script if the error is a limit.
+local function finish(handler: Callable, succeeded: boolean, ...: any): ...any
+    if succeeded then
+        return true, ...
+    end
+    return false, (handler(caught((...))))
+end
+
+local function text_of(problem: any): any
+    return type(problem) == "table" and rawget(problem, "err") or problem
+end
+
+local function same(problem: any): any
+    return problem
+end
+
+local function unprotect(succeeded: boolean, ...: any): ...any
+    if not succeeded then
+        error((...), 0)
+    end
+    return ...
+end
+
+function globals.pcall(...: any): ...any
+    return finish(text_of, pcall(...))
+end
+
+function globals.xpcall(body: Callable, handler: Callable): ...any
+    return finish(function(problem: any): any
+        return select(2, finish(same, pcall(handler, problem)))
+    end, pcall(body))
+end
+
+local function resume(...: any): ...any
+    return finish(same, coroutine.resume(...))
+end
+
+globals.coroutine = {
+    create = coroutine.create,
+    resume = resume,
+    running = coroutine.running,
+    status = coroutine.status,
+    yield = coroutine.yield,
+    wrap = function(body: Callable): Callable
+        local routine: thread = coroutine.create(body)
+        return function(...: any): ...any
+            return unprotect(resume(routine, ...))
+        end
+    end,
+}
+
+local redis: any = globals.redis
+globals.server = redis
+redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = "7.2.0", 0x070200
+redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING = 0, 1, 2, 3
+redis.REPL_NONE, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_ALL = 0, 1, 2, 2, 3
+
+local WRONG_ARGUMENTS: string = "ERR wrong number or type of arguments"
+
+function redis.status_reply(text: any): { [string]: string }
+    return if type(text) == "string" then { ok = text } else { err = WRONG_ARGUMENTS }
+end
+
+function redis.error_reply(text: any): { [string]: string }
+    if type(text) ~= "string" then
+        return { err = WRONG_ARGUMENTS }
+    end
+    text = if string.sub(text, 1, 1) == "-" then string.sub(text, 2) else text
+    return { err = if string.find(text, " ", 1, true) then text else "ERR " .. text }
+end
+
+-- Asks for the replication of effects, which is the only kind.
+function redis.replicate_commands(): boolean
+    return true
+end
+
+function redis.set_repl(targets: number): ()
+    if targets ~= redis.REPL_ALL then
+        error({ err = "ERR Ringfort replicates every write, so redis.set_repl accepts only REPL_ALL." })
+    end
+end
+
+function redis.acl_check_cmd(): ()
+    error({ err = "ERR Ringfort does not support redis.acl_check_cmd: use redis.pcall, and look for NOPERM." })
+end
+
+local strings: any = getmetatable("")
+strings.__index = globals.string
+table.freeze(strings)
+
+setmetatable(globals, table.freeze({
+    __index = function(_: any, name: any): ()
+        error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
+    end,
+    __newindex = function(): ()
+        error("Attempt to modify a readonly table", 2)
+    end,
+}))
+
+for _, value in pairs(globals) do
+    if type(value) == "table" and not table.isfrozen(value) then
+        table.freeze(value)
+    end
+end
+
+return function(script: Callable, seed: number): any
+    math.randomseed(seed)
+    local succeeded: boolean, result: any = xpcall(script, uncaught)
+    if not succeeded and type(result) ~= "table" then
+        -- The handler itself had no memory.
+        caught("not enough memory")
+    end
+    return result
+end

@@ -1,0 +1,147 @@
+//! An instance of Luau with the globals of a Redis script.
+
+use std::cell::RefCell;
+
+use bytes::Bytes;
+use mlua::chunk::{ChunkMode, Compiler};
+use mlua::{Function, Lua, LuaOptions, LuaString, StdLib, Table, Value, Variadic};
+
+use super::{calls, failure, hooks, json, meter, msgpack, source, values};
+use crate::ScriptHost;
+use crate::db::Db;
+use crate::reply::Reply;
+
+/// The most memory that a sandbox keeps between runs.
+const IDLE_BYTES_MAX: usize = 8 << 20;
+/// The estimated time to prepare a run, in nanoseconds.
+const RUN_WORK: usize = 4_000;
+
+/// The functions of Luau that scripts get, by library. They are those of Lua 5.1. `prelude.luau` adds more.
+const STANDARD: [(&str, &str); 4] = [
+    (
+        "_G",
+        "assert error getmetatable next rawequal rawget rawset select setmetatable tonumber tostring type unpack",
+    ),
+    ("string", "byte char find format gmatch gsub len lower match rep reverse sub upper"),
+    ("table", "concat foreach foreachi getn insert maxn remove sort"),
+    (
+        "math",
+        "abs acos asin atan atan2 ceil cos cosh deg exp floor fmod frexp ldexp log log10 max min modf pow rad random \
+         randomseed sin sinh sqrt tan tanh",
+    ),
+];
+
+#[derive(Debug)]
+pub(super) struct Sandbox {
+    globals: Table,
+    redis: Table,
+    /// Seeds the random numbers and calls a script. Returns the script's result, or a table with its error.
+    launch: Function,
+    lua: Lua,
+}
+
+impl Sandbox {
+    pub(super) fn new(host: Option<ScriptHost>) -> mlua::Result<Self> {
+        hooks::limit_parser();
+        let libraries =
+            StdLib::STRING | StdLib::TABLE | StdLib::MATH | StdLib::COROUTINE | StdLib::BIT;
+        let lua = Lua::new_with(libraries, LuaOptions::new())?;
+        let globals = lua.create_table()?;
+        for (library, names) in STANDARD {
+            let original: Table = lua.globals().raw_get(library)?;
+            let table = if library == "_G" { globals.clone() } else { lua.create_table()? };
+            for name in names.split(' ') {
+                table.raw_set(name, hooks::guard(&lua, name, original.raw_get(name)?)?)?;
+            }
+            globals.raw_set(library, table)?;
+        }
+        let log = move |lua: &Lua, all: Variadic<Value>| calls::log(lua, host, &all);
+        let redis = lua.create_table_from([
+            ("log", lua.create_function(log)?),
+            ("sha1hex", lua.create_function(sha1hex)?),
+        ])?;
+        globals.raw_set("redis", &redis)?;
+        globals.raw_set("cjson", json::library(&lua)?)?;
+        globals.raw_set("cmsgpack", msgpack::library(&lua)?)?;
+        for (name, code) in
+            [("bit", include_str!("bit.luau")), ("struct", include_str!("struct.luau"))]
+        {
+            globals
+                .raw_set(name, lua.load(code).set_name(format!("={name}")).call::<Table>(())?)?;
+        }
+        let (caught, uncaught) =
+            (lua.create_function(failure::caught)?, lua.create_function(failure::uncaught)?);
+        let prelude = lua.load(include_str!("prelude.luau")).set_name("=prelude");
+        let launch = prelude.call((&globals, caught, uncaught))?;
+        hooks::install(&lua)?;
+        lua.set_memory_limit(failure::MEMORY_BYTES_MAX)?;
+        Ok(Self { globals, redis, launch, lua })
+    }
+
+    /// Compiles text. Only the compiler's own output is ever loaded as bytecode.
+    pub(super) fn compile(&self, code: &[u8]) -> mlua::Result<Function> {
+        // Optimized code would bypass the guards of the library, and folding constants takes time that nothing counts.
+        let bytecode = Compiler::new().set_optimization_level(0).compile(code)?;
+        let chunk = self.lua.load(bytecode).set_mode(ChunkMode::Binary);
+        chunk.set_name(failure::CHUNK_NAME).set_environment(self.globals.clone()).into_function()
+    }
+
+    pub(super) fn run(
+        &self,
+        db: &mut Db<'_>,
+        script: &Function,
+        (keys, arguments): (&[Bytes], &[Bytes]),
+        may_write: bool,
+    ) -> mlua::Result<Reply> {
+        meter::spend(RUN_WORK)?;
+        let lua = &self.lua;
+        for (name, words) in [("KEYS", keys), ("ARGV", arguments)] {
+            let list = values::list(lua, words.iter().map(|word| values::string(lua, word)))?;
+            replace(&self.globals, name, list)?;
+        }
+        json::reset(lua);
+        let (seed, db) = (db.random().next() >> 33, &RefCell::new(db));
+        let result: Value = lua.scope(|scope| {
+            for (name, raises) in [("call", true), ("pcall", false)] {
+                let call = scope.create_function(move |lua, arguments: Variadic<Value>| {
+                    let db = &mut db.borrow_mut();
+                    match calls::call(db, &arguments, may_write)? {
+                        Reply::Error(text) if raises => Err(failure::reply(text)),
+                        reply => values::from_reply(lua, &reply, db.protocol()),
+                    }
+                })?;
+                replace(&self.redis, name, Value::Function(call))?;
+            }
+            let setresp = scope
+                .create_function(|_, version| calls::set_protocol(&mut db.borrow_mut(), version))?;
+            replace(&self.redis, "setresp", Value::Function(setresp))?;
+            self.launch.call((script, seed))
+        })?;
+        values::to_reply(&db.borrow(), &result)
+    }
+
+    /// Frees the garbage of a large run. Returns whether the sandbox is small enough to be kept.
+    pub(super) fn shrink(&self) -> bool {
+        let collect = || {
+            replace(&self.globals, "KEYS", Value::Nil)?;
+            replace(&self.globals, "ARGV", Value::Nil)?;
+            self.lua.gc_collect()
+        };
+        let is_small = || self.lua.used_memory() <= IDLE_BYTES_MAX;
+        is_small() || collect().is_ok() && is_small()
+    }
+}
+
+/// Sets a field of a table that is read-only for scripts.
+fn replace(table: &Table, name: &str, value: Value) -> mlua::Result<()> {
+    table.set_readonly(false);
+    let result = table.raw_set(name, value);
+    table.set_readonly(true);
+    result
+}
+
+fn sha1hex(lua: &Lua, text: Option<LuaString>) -> mlua::Result<Value> {
+    let bytes = text.ok_or_else(|| failure::reply("ERR wrong number of arguments"))?.as_bytes();
+    meter::spend(source::DIGEST_WORK * bytes.len())?;
+    values::string(lua, &source::digest(&bytes))
+}

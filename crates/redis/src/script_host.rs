@@ -1,0 +1,18 @@
+//! What scripts need from the process that runs them.
+
+use std::time::Duration;
+
+/// The clock and the log for scripts. A simulation has no host, so its scripts are limited by counted work alone.
+#[derive(Clone, Copy, Debug)]
+pub struct ScriptHost {
+    /// The CPU time of the current thread, to a few milliseconds. It is read before each instruction, so it has to be cheap.
+    pub cpu_time: fn() -> Duration,
+    /// Takes the level and the message of `redis.log`. The levels go from 0 for debugging to 3 for warnings.
+    pub log: fn(u8, &str),
+}
+
+impl ScriptHost {
+    /// The stack of a thread that runs scripts. The compiler recurses over the deepest expression that the parser accepts. Other
+    /// scripts touch only a small part, and the rest takes no memory.
+    pub const STACK_BYTES: usize = 64 << 20;
+}

@@ -1,0 +1,81 @@
+//! Scripts that have to be stopped.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringfort_redis::testing::Server;
+use ringfort_redis::{Error, ScriptHost, command};
+
+use super::{assert_has, call, eval, with_stack};
+
+/// In each line, a part of the error and a script.
+const RUNAWAYS: &str = "\
+time limit: while true do end
+time limit: while true do pcall(function() while true do end end) end
+time limit: local function spin() while true do end end while true do xpcall(spin, spin) end
+time limit: while true do coroutine.resume(coroutine.create(function() while true do end end)) end
+time limit: while true do redis.pcall('incr', 'written') end
+time limit: ('a'):rep(50):find(('a*'):rep(20) .. 'b')
+time limit: ('a'):rep(4e5):find(('a'):rep(2e5) .. 'b', 1, true)
+time limit: ('a'):rep(1e5):match('[' .. ('b'):rep(1e3) .. 'a]*')
+time limit: local digits, all = ('1'):rep(1e5), {} for i = 1, 1e4 do all[i] = digits end math.max(unpack(all))
+time limit: table.sort({('abc'):rep(3e4):byte(1, -1)})
+time limit: local tree = {} for i = 1, 99 do tree = {tree, tree} end cjson.encode(tree)
+time limit: local cycle = {} for i = 1, 9 do cycle[i] = cycle end cmsgpack.pack(cycle)
+time limit: local tree = {} for i = 1, 99 do tree = {tree, tree} end return tree
+memory limit: ('a'):rep(1e8)
+memory limit: pcall(string.rep, 'a', 1e8)
+memory limit: xpcall(error, function() ('a'):rep(1e8) end)
+memory limit: coroutine.resume(coroutine.create(function() ('a'):rep(1e8) end))
+nested calls: local function dive() return 1 + dive() end dive()
+nested calls: local function dive() pcall(dive) end dive()
+nested calls: local function dive() ('a'):gsub('a', dive) end dive()
+nested calls: local function dive() coroutine.wrap(dive)() end dive()
+nested tables: local cycle = {} cycle[1] = cycle return cycle
+values in a call: redis.call('del', unpack({}, 1, 100001))";
+
+#[test]
+fn counted_work_stops_runaway_scripts_and_undoes_their_writes() {
+    let server = &mut Server::new(1);
+    with_stack(|| {
+        for (limit, script) in RUNAWAYS.lines().map(|line| line.split_once(": ").unwrap()) {
+            let script = format!("redis.call('set', 'written', 1); {script}");
+            let words: [Bytes; 3] = ["EVAL".into(), script.clone().into(), "0".into()];
+            // With only a part of the time left, the test is quick.
+            let result = server.with_db(|db| {
+                db.spend(if limit == "time limit" { 195_000_000 } else { 0 })?;
+                db.call(command::resolve(&words)?, &words)
+            });
+            let is_stopped = matches!(&result, Err(Error::Limit(text)) if text.contains(limit));
+            assert!(is_stopped && server.store.keys.is_empty(), "{script}: {result:?}");
+        }
+    });
+    let large = "for i = 1, 20 do pcall(redis.pcall, 'set', i, ARGV[1]) end";
+    assert_has(&call(server, &["EVAL", large, "0", &"a".repeat(1 << 20)]), "max_request_bytes");
+    assert_eq!(eval(server, "return redis.call('dbsize')"), ":0");
+}
+
+#[test]
+fn the_clock_stops_a_script_without_loops_and_calls() {
+    thread_local!(static TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) });
+    let (server, script) =
+        (&mut Server::new(1), format!("local a {}", "a = 'a' < 'b' ".repeat(500)));
+    assert_eq!(eval(server, &script), "_$");
+    let cpu_time = || TIME.replace(TIME.get() + Duration::from_millis(1));
+    server.leader.script_host = Some(ScriptHost { cpu_time, log: |_, _| () });
+    assert_has(&eval(server, &script), "time limit");
+    assert!(TIME.get() < Duration::from_millis(200));
+}
+
+#[test]
+fn the_compiler_refuses_long_and_deep_scripts_and_survives_the_deepest() {
+    let server = &mut Server::new(1);
+    with_stack(|| {
+        assert_has(&eval(server, &" ".repeat(1 << 18)), "at most 131072 bytes");
+        assert_has(&eval(server, &format!("return {}", "{".repeat(300))), "recursion depth");
+        let chains: String = (0..190).map(|len| format!("{})", ".a".repeat(len))).collect();
+        let deepest = format!("local a = {{}} a.a = a return {}a{chains}", "(".repeat(190));
+        assert_eq!(eval(server, &deepest), "*[]");
+    });
+}

@@ -20,8 +20,9 @@ WORKDIR /src
 ENV RUSTFLAGS="-C target-feature=+crt-static" CARGO_PROFILE_DIST_STRIP=true
 # Empty, or `rocksdb`.
 ARG FEATURES=
-RUN if [ -n "$FEATURES" ] && ! dpkg --status g++ libclang-dev >/dev/null 2>&1; then \
-      apt-get update && apt-get install --yes --no-install-recommends g++ libclang-dev; \
+# Luau, which runs Redis scripts, is written in C++. Only RocksDB needs libclang.
+RUN if ! dpkg --status g++ ${FEATURES:+libclang-dev} >/dev/null 2>&1; then \
+      apt-get update && apt-get install --yes --no-install-recommends g++ ${FEATURES:+libclang-dev}; \
     fi
 COPY --from=source /src .
 RUN cargo build --profile dist --locked --target "$(rustc --print host-tuple)" --package ringfort --bin ringfort --features "$FEATURES"

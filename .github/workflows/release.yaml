@@ -27,7 +27,7 @@ jobs:
           version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
           rustup toolchain install "$version" --profile minimal --component llvm-tools --target aarch64-unknown-linux-gnu
           sudo apt-get update
-          sudo apt-get install --yes gcc-aarch64-linux-gnu libc6-dev-arm64-cross libclang-dev
+          sudo apt-get install --yes g++-aarch64-linux-gnu libc6-dev-arm64-cross libclang-dev
           {
             echo "RUSTUP_TOOLCHAIN=$version"
             echo "REGISTRY=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}"

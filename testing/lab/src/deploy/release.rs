@@ -126,11 +126,11 @@ fn executables(
     for (name, architecture) in ARCHITECTURES.into_iter().filter(|other| *other != own) {
         let target = format!("{name}-unknown-linux-gnu");
         let library = shell.run(&format!("rustc --print target-libdir --target {target}"))?;
-        if Path::new(&library).is_dir() && is_installed(&format!("{name}-linux-gnu-gcc")) {
+        if Path::new(&library).is_dir() && is_installed(&format!("{name}-linux-gnu-g++")) {
             built.insert(0, (Build::released(root, name, "").plain()?, architecture));
         } else {
             println!(
-                "not built for {architecture}: it needs `rustup target add {target}` and {name}-linux-gnu-gcc"
+                "not built for {architecture}: it needs `rustup target add {target}` and {name}-linux-gnu-g++"
             );
         }
     }

@@ -14,6 +14,7 @@ mod queue;
 mod room;
 mod run;
 mod sweep;
+mod turn;
 mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,19 +22,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_redis::{Leader, Moment};
-use ringfort_replica::command::Round;
-use ringfort_request::redis::keys::CollectionHead;
-use ringfort_request::redis::{Effect, RedisAnswer, RedisRequest, RedisWait};
+use ringfort_redis::{Leader, ScriptHost};
+use ringfort_request::redis::{RedisAnswer, RedisRequest, RedisWait};
 use ringfort_request::{Cause, Code, Context, Refusal, RequestResult, Stage, Stages};
-use ringfort_types::{GroupId, Monotonic, Outcome, ShardId};
+use ringfort_types::{GroupId, Monotonic, ShardId};
 
 use super::{Waiter, Worker};
 use crate::guard::NodeGuard;
 use crate::pending::Kind;
 use queue::{Pause, Queue, Waiting};
-use room::{Exemptions, Room};
-use run::{Ran, Runner};
+use room::Exemptions;
+use run::Ran;
+use turn::{Event, Turn};
 use waits::Waits;
 
 /// After this much work, further requests wait for the next turn, so that heartbeats and other shards are not delayed.
@@ -117,6 +117,13 @@ impl<W> Rounds<W> {
     }
 }
 
+impl<W> Worker<W> {
+    /// Gives Redis scripts a clock and a log.
+    pub fn set_script_host(&mut self, host: ScriptHost) {
+        self.redis.leader.script_host = Some(host);
+    }
+}
+
 /// Serves a request for a shard that this node leads.
 pub(super) fn serve<W>(
     worker: &mut Worker<W>,
@@ -139,7 +146,7 @@ pub(super) fn serve<W>(
         || worker.replicas.get(group).is_ok_and(|open| open.replica.can_read_now(now));
     let mut pause = None;
     if may_run && is_current && !waiting.request.is_write() {
-        let ran = read(worker, now, group, &mut waiting);
+        let ran = with_turn(worker, now, group, |turn| turn.read(&mut waiting));
         if worker.redis.work >= TURN_WORK {
             let rounds = &mut worker.redis;
             let queue = rounds.queues.entry(group).or_default();
@@ -191,10 +198,12 @@ pub(super) fn poll<W>(worker: &mut Worker<W>, now: Monotonic) -> bool {
             (worker.redis.due, worker.redis.first) = (true, group);
             break;
         }
-        if poll_group(worker, now, group) {
-            worker.replicas.mark_dirty(group);
-            needs_poll = true;
-        }
+        with_turn(worker, now, group, |turn| {
+            if turn.poll() {
+                turn.replicas.mark_dirty(group);
+                needs_poll = true;
+            }
+        });
     }
     needs_poll
 }
@@ -248,238 +257,43 @@ pub(super) fn handle_result<W>(
     worker.redis.due |= worker.redis.queues.contains_key(&group);
 }
 
-/// Returns whether the replica has to be polled.
-fn poll_group<W>(worker: &mut Worker<W>, now: Monotonic, group: GroupId) -> bool {
-    let Some(mut queue) = worker.redis.queues.remove(&group) else { return false };
-    let mut needs_poll = false;
-    match worker.replicas.get(group).map(|open| &open.replica) {
-        Ok(replica) if replica.serves() => {
-            queue.handle_locks_ended(replica.locks_ended());
-            if queue.rests_until <= now {
-                let before = worker.redis.work;
-                // After long reads, the round goes first.
-                if queue.owes_round {
-                    worker.redis.due |= !queue.reads.is_empty();
-                } else {
-                    needs_poll |= run_reads(worker, now, group, &mut queue);
-                }
-                queue.owes_round = worker.redis.work - before >= LONG_WORK;
-                if !queue.owes_round {
-                    needs_poll |= run_round(worker, now, group, &mut queue);
-                }
-                queue.rest(now, worker.redis.work - before);
-            }
-        }
-        other => {
-            let refusal = other.err().unwrap_or_else(|| Refusal::of(Cause::NoLeader));
-            queue.sweeps = false;
-            for waiting in queue.take_all() {
-                let refusal = refusal.clone().with_outcome(Outcome::NotApplied);
+/// Runs the programs of a group on the parts of the worker that they need, and then does what concerns the other parts.
+fn with_turn<W, T>(
+    worker: &mut Worker<W>,
+    now: Monotonic,
+    group: GroupId,
+    work: impl FnOnce(&mut Turn<'_, W>) -> T,
+) -> T {
+    let mut turn = Turn {
+        group,
+        now,
+        unix_ms: worker.stale.unix_ms(now),
+        config: &worker.config,
+        rounds: &mut worker.redis,
+        replicas: &mut worker.replicas,
+        disk: &mut worker.disk,
+        pending: &mut worker.requests.pending,
+        stats: &mut worker.stats.rounds,
+        events: Vec::new(),
+    };
+    let result = work(&mut turn);
+    for event in turn.events {
+        match event {
+            Event::Finished(waiting, result) => finish(worker, waiting, result, None),
+            Event::DiskIsExhausted(waiting) => {
+                let refusal = worker.exhausted(Kind::Write);
                 finish(worker, waiting, Err(refusal), None);
             }
-        }
-    }
-    if let Ok(open) = worker.replicas.get_mut(group) {
-        if open.replica.not_primary().is_some() && queue.has_paused() {
-            needs_poll |= open.replica.confirm_leadership(now);
-        }
-        let mut wait = queue.wait(now, open.replica.is_settled());
-        if !worker.config.guards.has(NodeGuard::RoundsGetTheirTurn) {
-            wait = ringfort_replica::RoundWait::default();
-        }
-        // Other writes take their turn right after a round.
-        wait.for_writes &= !std::mem::take(&mut queue.has_just_run);
-        needs_poll |= open.replica.set_round_wait(wait);
-    }
-    if !queue.is_idle(now) {
-        worker.redis.queues.insert(group, queue);
-    }
-    needs_poll
-}
-
-/// Answers the reads that arrived before the leadership was last confirmed. Returns whether a probe was sent for the others.
-fn run_reads<W>(
-    worker: &mut Worker<W>,
-    now: Monotonic,
-    group: GroupId,
-    queue: &mut Queue<W>,
-) -> bool {
-    let (before, needs_lease) =
-        (worker.redis.work, worker.config.guards.has(NodeGuard::RedisReadsAreConfirmed));
-    while let Some(since) = queue.reads.front().map(|waiting| waiting.since) {
-        let Ok(open) = worker.replicas.get_mut(group) else { break };
-        if needs_lease && !open.replica.is_current(now, since) {
-            return open.replica.confirm_leadership(now);
-        }
-        if worker.redis.work - before >= TURN_WORK {
-            worker.redis.due = true;
-            break;
-        }
-        let Some(mut waiting) = queue.reads.pop_front() else { break };
-        match read(worker, now, group, &mut waiting) {
-            Ran::Answered(answer) | Ran::Replayed(answer) => {
-                finish(worker, waiting, Ok(answer.into()), None);
+            Event::LacksRoom(mut waiting, growth) => {
+                let pause = room::after_pause(worker, now, group, &mut waiting, growth);
+                worker.redis.due |= pause.is_none();
+                worker.redis.queues.entry(group).or_default().push(waiting, pause);
             }
-            Ran::Refused(refusal) => finish(worker, waiting, Err(refusal), None),
-            Ran::Paused(pause) => queue.push(waiting, Some(pause)),
+            Event::RoundIsRefused(ticket, refusal) => worker.respond(ticket, Err(refusal)),
+            Event::Failed(error) => drop(worker.close(group, &error)),
         }
     }
-    false
-}
-
-/// Runs a request that only reads on the applied state, which is current.
-fn read<W>(
-    worker: &mut Worker<W>,
-    now: Monotonic,
-    group: GroupId,
-    waiting: &mut Waiting<W>,
-) -> Ran {
-    let ran =
-        with_runner(worker, now, group, false, |runner, _| runner.run(waiting, &mut Room::none()));
-    let Some((ran, _)) = ran else { return Ran::Refused(Refusal::of(Cause::NoLeader)) };
-    ran
-}
-
-/// Runs the waiting writes as one round, if the replica is settled. Returns whether the round was queued.
-fn run_round<W>(
-    worker: &mut Worker<W>,
-    now: Monotonic,
-    group: GroupId,
-    queue: &mut Queue<W>,
-) -> bool {
-    let Ok(open) = worker.replicas.get(group) else { return false };
-    let is_settled = open.replica.is_settled()
-        || !worker.config.guards.has(NodeGuard::RoundsWaitForWrites)
-            && worker.redis.proposed.is_empty();
-    if !queue.needs_round() || !is_settled {
-        return false;
-    }
-    queue.sweeps = false;
-    if worker.disk.is_exhausted() {
-        for waiting in std::mem::take(&mut queue.writes) {
-            let refusal = worker.exhausted(Kind::Write);
-            finish(worker, waiting, Err(refusal), None);
-        }
-        return false;
-    }
-    let (mut requests, mut others) = (Vec::new(), Vec::new());
-    let ran = with_runner(worker, now, group, true, |runner, room| {
-        while !runner.is_full()
-            && let Some(mut waiting) = queue.writes.pop_front()
-        {
-            match runner.run(&mut waiting, room) {
-                Ran::Answered(answer) => requests.push((waiting, answer)),
-                other => others.push((waiting, other)),
-            }
-        }
-    });
-    for (mut waiting, ran) in others {
-        match ran {
-            Ran::Answered(answer) | Ran::Replayed(answer) => {
-                worker.stats.rounds.replayed += 1;
-                finish(worker, waiting, Ok(answer.into()), None);
-            }
-            Ran::Refused(refusal) => finish(worker, waiting, Err(refusal), None),
-            Ran::Paused(pause) => {
-                worker.stats.rounds.paused += 1;
-                let pause = room::after_pause(worker, now, group, &mut waiting, pause);
-                queue.push(waiting, pause);
-            }
-        }
-    }
-    let Some(((), round)) = ran else {
-        for (waiting, _) in requests {
-            let refusal = Refusal::of(Cause::NoLeader).with_outcome(Outcome::NotApplied);
-            finish(worker, waiting, Err(refusal), None);
-        }
-        return false;
-    };
-    queue.has_just_run =
-        !requests.is_empty() || !round.answers.is_empty() || !round.effects.is_empty();
-    worker.redis.due |= !queue.has_just_run && !queue.writes.is_empty();
-    // A round that only sweeps is followed by the next one at once.
-    queue.sweeps = requests.is_empty() && !round.effects.is_empty();
-    if queue.has_just_run {
-        propose(worker, now, group, &round, requests);
-    }
-    queue.has_just_run
-}
-
-/// Lets programs run on a replica. Returns their effects, or `None` if the replica has had to stop.
-fn with_runner<W, T>(
-    worker: &mut Worker<W>,
-    now: Monotonic,
-    group: GroupId,
-    is_round: bool,
-    work: impl FnOnce(&mut Runner<'_>, &mut Room<'_>) -> T,
-) -> Option<(T, Round)> {
-    let (open, engine) = worker.replicas.with_engine(group).ok()?;
-    let sweeps =
-        is_round && open.replica.may_sweep() && worker.config.guards.has(NodeGuard::PagesAreSwept);
-    let mut orphans = sweeps.then(|| std::mem::take(open.replica.orphans()));
-    let (replica, rounds) = (&open.replica, &mut worker.redis);
-    let time = replica.shard_time(now);
-    let moment = Moment { time, unix_ms: worker.stale.unix_ms(now).unwrap_or(time.0) };
-    let mut room = match is_round {
-        true => Room::new(
-            &worker.config,
-            &worker.disk,
-            (group, replica, engine),
-            &mut rounds.exemptions,
-        ),
-        false => Room::none(),
-    };
-    let mut runner =
-        Runner::new((replica, engine), &mut rounds.leader, &worker.config, (now, moment), is_round);
-    if let Some(orphans) = &mut orphans {
-        worker.stats.rounds.swept += runner.sweep(orphans) as u64;
-        room.exclude(runner.size());
-    }
-    let result = work(&mut runner, &mut room);
-    let (work, growth) = (runner.work(), room.growth_of(runner.size()));
-    rounds.work += work;
-    let finished = runner.finish();
-    if let Some(orphans) = orphans {
-        *open.replica.orphans() = orphans;
-    }
-    match finished {
-        Ok(round) => {
-            worker.disk.admit(growth);
-            Some((result, round))
-        }
-        Err(error) => {
-            worker.close(group, &error);
-            None
-        }
-    }
-}
-
-fn propose<W>(
-    worker: &mut Worker<W>,
-    now: Monotonic,
-    group: GroupId,
-    round: &Round,
-    requests: Vec<(Waiting<W>, RedisAnswer)>,
-) {
-    let stats = &mut worker.stats.rounds;
-    (stats.rounds, stats.requests) = (stats.rounds + 1, stats.requests + requests.len() as u64);
-    let id = stats.rounds;
-    let mut keys = Vec::from_iter(round.effects.iter().filter_map(|effect| match effect {
-        Effect::Put { key, value, .. } => CollectionHead::decode(value).map(|_| key.clone()),
-        _ => None,
-    }));
-    for (waiting, _) in &requests {
-        keys.extend(worker.redis.waits.handle_returned(&waiting.request));
-    }
-    let deadline = requests.iter().map(|(waiting, _)| waiting.deadline).min();
-    let deadline = deadline.unwrap_or(now + queue::WAIT_MAX);
-    let ticket = worker.requests.pending.insert(now, deadline, Kind::Write, Waiter::Round(id));
-    worker.redis.proposed.insert(id, Proposed { group, requests, keys });
-    let queued =
-        worker.replicas.update(group, |open, _| open.replica.enqueue_round(now, ticket, round));
-    if let Err(refusal) = queued {
-        worker.respond(ticket, Err(refusal));
-    }
+    result
 }
 
 /// Answers a request. `stages` are those of its round.

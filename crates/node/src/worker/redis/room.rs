@@ -116,9 +116,9 @@ pub(super) fn after_pause<W>(
     now: Monotonic,
     group: GroupId,
     waiting: &mut Waiting<W>,
-    pause: Pause,
+    growth: u64,
 ) -> Option<Pause> {
-    let Pause::Room(growth) = pause else { return Some(pause) };
+    let pause = Pause::Room(growth);
     if worker.holds_for_room(now, group, growth) {
         return Some(pause);
     }

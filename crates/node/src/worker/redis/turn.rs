@@ -1,0 +1,263 @@
+//! The work of one shard's Redis requests in one turn of the worker: its reads, and at most one round.
+
+use ringfort_redis::Moment;
+use ringfort_replica::command::Round;
+use ringfort_replica::{MachineError, RoundWait, Ticket};
+use ringfort_request::redis::keys::CollectionHead;
+use ringfort_request::redis::{Effect, RedisAnswer};
+use ringfort_request::{Cause, Refusal, RequestResult};
+use ringfort_types::{GroupId, Monotonic, Outcome};
+
+use super::queue::{Pause, Queue, WAIT_MAX, Waiting};
+use super::room::Room;
+use super::run::{Ran, Runner};
+use super::{LONG_WORK, Proposed, RoundStats, Rounds, TURN_WORK};
+use crate::guard::NodeGuard;
+use crate::pending::{Kind, Pending};
+use crate::worker::admission::DiskAdmission;
+use crate::worker::replicas::Replicas;
+use crate::worker::{Waiter, WorkerConfig};
+
+/// What the worker has to handle after the programs have run.
+pub(super) enum Event<W> {
+    Finished(Waiting<W>, RequestResult),
+    DiskIsExhausted(Waiting<W>),
+    /// A node has no room for this growth.
+    LacksRoom(Waiting<W>, u64),
+    RoundIsRefused(Ticket, Refusal),
+    /// The engine has failed, and the replica must stop.
+    Failed(MachineError),
+}
+
+pub(super) struct Turn<'a, W> {
+    pub(super) group: GroupId,
+    pub(super) now: Monotonic,
+    pub(super) unix_ms: Option<u64>,
+    pub(super) config: &'a WorkerConfig,
+    pub(super) rounds: &'a mut Rounds<W>,
+    pub(super) replicas: &'a mut Replicas,
+    pub(super) disk: &'a mut DiskAdmission,
+    pub(super) pending: &'a mut Pending<Waiter<W>>,
+    pub(super) stats: &'a mut RoundStats,
+    pub(super) events: Vec<Event<W>>,
+}
+
+impl<W> Turn<'_, W> {
+    /// Runs the requests that can run. Returns whether the replica has to be polled.
+    pub(super) fn poll(&mut self) -> bool {
+        let (group, now) = (self.group, self.now);
+        let Some(mut queue) = self.rounds.queues.remove(&group) else { return false };
+        let mut needs_poll = false;
+        match self.replicas.get(group).map(|open| &open.replica) {
+            Ok(replica) if replica.serves() => {
+                queue.handle_locks_ended(replica.locks_ended());
+                if queue.rests_until <= now {
+                    let before = self.rounds.work;
+                    // After long reads, the round goes first.
+                    if queue.owes_round {
+                        self.rounds.due |= !queue.reads.is_empty();
+                    } else {
+                        needs_poll |= self.run_reads(&mut queue);
+                    }
+                    queue.owes_round = self.rounds.work - before >= LONG_WORK;
+                    if !queue.owes_round {
+                        needs_poll |= self.run_round(&mut queue);
+                    }
+                    queue.rest(now, self.rounds.work - before);
+                }
+            }
+            other => {
+                let refusal = other.err().unwrap_or_else(|| Refusal::of(Cause::NoLeader));
+                queue.sweeps = false;
+                for waiting in queue.take_all() {
+                    let refusal = refusal.clone().with_outcome(Outcome::NotApplied);
+                    self.events.push(Event::Finished(waiting, Err(refusal)));
+                }
+            }
+        }
+        if let Ok(open) = self.replicas.get_mut(group) {
+            if open.replica.not_primary().is_some() && queue.has_paused() {
+                needs_poll |= open.replica.confirm_leadership(now);
+            }
+            let mut wait = queue.wait(now, open.replica.is_settled());
+            if !self.config.guards.has(NodeGuard::RoundsGetTheirTurn) {
+                wait = RoundWait::default();
+            }
+            // Other writes take their turn right after a round.
+            wait.for_writes &= !std::mem::take(&mut queue.has_just_run);
+            needs_poll |= open.replica.set_round_wait(wait);
+        }
+        if !queue.is_idle(now) {
+            self.rounds.queues.insert(group, queue);
+        }
+        needs_poll
+    }
+
+    /// Answers the reads that arrived before the leadership was last confirmed. Returns whether a probe was sent for the others.
+    fn run_reads(&mut self, queue: &mut Queue<W>) -> bool {
+        let (group, now) = (self.group, self.now);
+        let (before, needs_lease) =
+            (self.rounds.work, self.config.guards.has(NodeGuard::RedisReadsAreConfirmed));
+        while let Some(since) = queue.reads.front().map(|waiting| waiting.since) {
+            let Ok(open) = self.replicas.get_mut(group) else { break };
+            if needs_lease && !open.replica.is_current(now, since) {
+                return open.replica.confirm_leadership(now);
+            }
+            if self.rounds.work - before >= TURN_WORK {
+                self.rounds.due = true;
+                break;
+            }
+            let Some(mut waiting) = queue.reads.pop_front() else { break };
+            match self.read(&mut waiting) {
+                Ran::Answered(answer) | Ran::Replayed(answer) => {
+                    self.events.push(Event::Finished(waiting, Ok(answer.into())));
+                }
+                Ran::Refused(refusal) => self.events.push(Event::Finished(waiting, Err(refusal))),
+                Ran::Paused(pause) => queue.push(waiting, Some(pause)),
+            }
+        }
+        false
+    }
+
+    /// Runs a request that only reads on the applied state, which is current.
+    pub(super) fn read(&mut self, waiting: &mut Waiting<W>) -> Ran {
+        let ran = self.with_runner(false, |runner, _| runner.run(waiting, &mut Room::none()));
+        let Some((ran, _)) = ran else { return Ran::Refused(Refusal::of(Cause::NoLeader)) };
+        ran
+    }
+
+    /// Runs the waiting writes as one round, if the replica is settled. Returns whether the round was queued.
+    fn run_round(&mut self, queue: &mut Queue<W>) -> bool {
+        let Ok(open) = self.replicas.get(self.group) else { return false };
+        let is_settled = open.replica.is_settled()
+            || !self.config.guards.has(NodeGuard::RoundsWaitForWrites)
+                && self.rounds.proposed.is_empty();
+        if !queue.needs_round() || !is_settled {
+            return false;
+        }
+        queue.sweeps = false;
+        if self.disk.is_exhausted() {
+            for waiting in std::mem::take(&mut queue.writes) {
+                self.events.push(Event::DiskIsExhausted(waiting));
+            }
+            return false;
+        }
+        let (mut requests, mut others) = (Vec::new(), Vec::new());
+        let ran = self.with_runner(true, |runner, room| {
+            while !runner.is_full()
+                && let Some(mut waiting) = queue.writes.pop_front()
+            {
+                match runner.run(&mut waiting, room) {
+                    Ran::Answered(answer) => requests.push((waiting, answer)),
+                    other => others.push((waiting, other)),
+                }
+            }
+        });
+        for (waiting, ran) in others {
+            match ran {
+                Ran::Answered(answer) | Ran::Replayed(answer) => {
+                    self.stats.replayed += 1;
+                    self.events.push(Event::Finished(waiting, Ok(answer.into())));
+                }
+                Ran::Refused(refusal) => self.events.push(Event::Finished(waiting, Err(refusal))),
+                Ran::Paused(pause) => {
+                    self.stats.paused += 1;
+                    match pause {
+                        Pause::Room(growth) => self.events.push(Event::LacksRoom(waiting, growth)),
+                        pause => queue.push(waiting, Some(pause)),
+                    }
+                }
+            }
+        }
+        let Some(((), round)) = ran else {
+            for (waiting, _) in requests {
+                let refusal = Refusal::of(Cause::NoLeader).with_outcome(Outcome::NotApplied);
+                self.events.push(Event::Finished(waiting, Err(refusal)));
+            }
+            return false;
+        };
+        queue.has_just_run =
+            !requests.is_empty() || !round.answers.is_empty() || !round.effects.is_empty();
+        self.rounds.due |= !queue.has_just_run && !queue.writes.is_empty();
+        // A round that only sweeps is followed by the next one at once.
+        queue.sweeps = requests.is_empty() && !round.effects.is_empty();
+        if queue.has_just_run {
+            self.propose(&round, requests);
+        }
+        queue.has_just_run
+    }
+
+    /// Lets programs run on a replica. Returns their effects, or `None` if the replica has had to stop.
+    fn with_runner<T>(
+        &mut self,
+        is_round: bool,
+        work: impl FnOnce(&mut Runner<'_>, &mut Room<'_>) -> T,
+    ) -> Option<(T, Round)> {
+        let (group, now) = (self.group, self.now);
+        let (open, engine) = self.replicas.with_engine(group).ok()?;
+        let sweeps = is_round
+            && open.replica.may_sweep()
+            && self.config.guards.has(NodeGuard::PagesAreSwept);
+        let mut orphans = sweeps.then(|| std::mem::take(open.replica.orphans()));
+        let (replica, rounds) = (&open.replica, &mut *self.rounds);
+        let time = replica.shard_time(now);
+        let moment = Moment { time, unix_ms: self.unix_ms.unwrap_or(time.0) };
+        let mut room = match is_round {
+            true => {
+                Room::new(self.config, self.disk, (group, replica, engine), &mut rounds.exemptions)
+            }
+            false => Room::none(),
+        };
+        let mut runner = Runner::new(
+            (replica, engine),
+            &mut rounds.leader,
+            self.config,
+            (now, moment),
+            is_round,
+        );
+        if let Some(orphans) = &mut orphans {
+            self.stats.swept += runner.sweep(orphans) as u64;
+            room.exclude(runner.size());
+        }
+        let result = work(&mut runner, &mut room);
+        let (work, growth) = (runner.work(), room.growth_of(runner.size()));
+        rounds.work += work;
+        let finished = runner.finish();
+        if let Some(orphans) = orphans {
+            *open.replica.orphans() = orphans;
+        }
+        match finished {
+            Ok(round) => {
+                self.disk.admit(growth);
+                Some((result, round))
+            }
+            Err(error) => {
+                self.events.push(Event::Failed(error));
+                None
+            }
+        }
+    }
+
+    fn propose(&mut self, round: &Round, requests: Vec<(Waiting<W>, RedisAnswer)>) {
+        let (group, now) = (self.group, self.now);
+        let stats = &mut *self.stats;
+        (stats.rounds, stats.requests) = (stats.rounds + 1, stats.requests + requests.len() as u64);
+        let id = stats.rounds;
+        let mut keys = Vec::from_iter(round.effects.iter().filter_map(|effect| match effect {
+            Effect::Put { key, value, .. } => CollectionHead::decode(value).map(|_| key.clone()),
+            _ => None,
+        }));
+        for (waiting, _) in &requests {
+            keys.extend(self.rounds.waits.handle_returned(&waiting.request));
+        }
+        let deadline = requests.iter().map(|(waiting, _)| waiting.deadline).min();
+        let deadline = deadline.unwrap_or(now + WAIT_MAX);
+        let ticket = self.pending.insert(now, deadline, Kind::Write, Waiter::Round(id));
+        self.rounds.proposed.insert(id, Proposed { group, requests, keys });
+        let queued =
+            self.replicas.update(group, |open, _| open.replica.enqueue_round(now, ticket, round));
+        if let Err(refusal) = queued {
+            self.events.push(Event::RoundIsRefused(ticket, refusal));
+        }
+    }
+}

@@ -5,6 +5,8 @@
 
 #[path = "../../../crates/redis/tests/main/any_input.rs"]
 mod any_input;
+#[path = "../../../crates/redis/tests/main/any_pages.rs"]
+mod any_pages;
 #[path = "../../../crates/ringfort/src/arguments/formats.rs"]
 mod arguments;
 mod backup;
@@ -38,7 +40,7 @@ use import::output;
 pub type Target = fn(&[u8]) -> bool;
 
 /// Each has a corpus of its name.
-pub const TARGETS: [(&str, Target); 11] = [
+pub const TARGETS: [(&str, Target); 12] = [
     ("backup", backup::verify),
     ("credentials", credentials::authenticate),
     ("gossip", gossip::receive),
@@ -46,6 +48,7 @@ pub const TARGETS: [(&str, Target); 11] = [
     ("http", protocols::http),
     ("import", import::read),
     ("log", log::inspect),
+    ("pages", any_pages::use_forged),
     ("peer", peer::decode),
     ("redis", any_input::serve),
     ("snapshot", snapshot::install),

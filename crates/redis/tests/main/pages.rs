@@ -1,0 +1,81 @@
+//! The stored form of collections.
+
+use std::fmt::Write;
+
+use proptest::prelude::*;
+use ringfort_redis::testing::{Audit, Server};
+use ringfort_request::redis::Effect;
+
+use crate::any_pages::use_forged;
+
+const FIXTURE: &str = include_str!("../../fixtures/collections-level6.txt");
+const READS: &str =
+    "HGETALL h\nLRANGE l 0 -1\nSMEMBERS s\nZRANGE z 0 -1 WITHSCORES\nXINFO STREAM x\nXRANGE x - +";
+
+fn put(server: &mut Server, key: &str, value: Vec<u8>) {
+    server.store.apply(vec![Effect::Put {
+        key: key.to_owned().into(),
+        value: value.into(),
+        due: None,
+    }]);
+}
+
+fn with_long_list(len: usize) -> Server {
+    let mut server = Server::new(1);
+    server.leader.page_bytes = 64;
+    let elements = String::from_iter((0..len).map(|number| format!(" {number:05}")));
+    assert_eq!(server.run(&format!("RPUSH l{elements}")), format!(":{len}\r\n"));
+    server
+}
+
+#[test]
+fn the_collections_of_the_fixture_are_read_and_written() {
+    let mut written = with_long_list(50);
+    written.run("HSET h a 1 b 2\nSADD s a b\nZADD z -1.5 a 0 b 2 c inf d");
+    written.run("XADD x 1-1 f v\nXADD x 2-0 f v\nXADD x 3-7 f v g w\nXDEL x 2-0");
+    let mut found = String::new();
+    for (key, stored) in &written.store.keys {
+        let value = String::from_iter(stored.value.iter().map(|byte| format!("{byte:02x}")));
+        writeln!(found, "{} {value}", key.escape_ascii()).unwrap();
+    }
+    assert!(found == FIXTURE, "\n{found}");
+    let mut read = Server::new(2);
+    for (key, value) in FIXTURE.lines().filter_map(|line| line.split_once(' ')) {
+        let byte = |at| u8::from_str_radix(&value[at..at + 2], 16).unwrap();
+        put(&mut read, key, (0..value.len()).step_by(2).map(byte).collect());
+    }
+    assert_eq!((read.run(READS), read.audit()), (written.run(READS), Audit::default()));
+}
+
+#[test]
+fn a_copy_of_a_key_through_another_api_gives_no_access_to_its_pages() {
+    let mut server = with_long_list(50);
+    let head = server.store.keys[&b"{redis0}/l"[..]].value.to_vec();
+    put(&mut server, "{redis0}/stolen", head);
+    for command in ["LPOP stolen", "RENAME stolen mine", "COPY stolen mine"] {
+        assert!(server.run(command).starts_with("-ERR the collection is damaged"), "{command}");
+    }
+    server.run("DEL stolen\nRENAME l moved");
+    server.sweep();
+    assert_eq!(server.run("LINDEX moved 49"), "$5\r\n00049\r\n");
+    assert_eq!(server.audit(), Audit::default());
+}
+
+#[test]
+fn a_trim_that_keeps_little_leaves_the_rest_to_the_sweeper() {
+    let mut server = with_long_list(8000);
+    assert_eq!(server.run("LTRIM l 0 0\nLRANGE l 0 -1"), "+OK\r\n*1\r\n$5\r\n00000\r\n");
+    let leaked = server.audit().leaked;
+    assert!(leaked.len() > 800);
+    let foreign = format!("{}", leaked[7].escape_ascii());
+    put(&mut server, &foreign, b"no page".to_vec());
+    server.sweep();
+    assert_eq!(Vec::from_iter(server.store.keys.keys()), ["{redis0}/l", &foreign]);
+}
+
+proptest! {
+    #[test]
+    fn no_forged_page_breaks_a_command(input in prop::collection::vec(any::<u8>(), 1..14)) {
+        prop_assert!(use_forged(&input) || input.len() > 4);
+    }
+}

@@ -10,6 +10,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use http::HeaderValue;
 use ringfort_auth::audit::{self, Actor, Attempt};
 use ringfort_auth::{Caller, Connection, Verb};
@@ -395,6 +396,18 @@ impl<'a> Access<'a> {
         let page = self.noted(backend, backend.list(context, walks::keys_of(&delete)).await)?;
         let next_after = continues_after(&page)?.cloned();
         Ok(RangeDeleted { keys: page.items.len() as u64, next_after, replayed: false })
+    }
+
+    /// Runs Redis commands on a node. Only the database's leader knows which keys they touch, so the leader checks the permissions.
+    pub(crate) async fn redis<B: Keys>(
+        &self,
+        backend: &B,
+        context: &Context,
+        database: u32,
+        commands: &[u8],
+    ) -> Result<Bytes, Refusal> {
+        self.note_subject(Subject::Prefix(ringfort_request::redis::keys::key(database, b"")));
+        self.noted(backend, backend.redis(context, &*self.caller()?, database, commands).await)
     }
 
     /// Begins a change in the audit log.

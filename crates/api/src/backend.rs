@@ -208,6 +208,18 @@ pub trait Keys: Serving {
         std::future::ready(Err(no_shards()))
     }
 
+    /// Runs encoded Redis commands as one block, with the caller's permissions, and returns the encoded reply. A router relays such
+    /// requests instead.
+    fn redis(
+        &self,
+        _context: &Context,
+        _caller: &Caller,
+        _database: u32,
+        _commands: &[u8],
+    ) -> impl Future<Output = Result<Bytes, Refusal>> {
+        std::future::ready(Err(no_shards()))
+    }
+
     /// The stages of the call that has just returned. The caller must not wait in between, or another request of the thread replaces them.
     fn take_stages(&self) -> Stages {
         Stages::default()

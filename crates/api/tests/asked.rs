@@ -1,5 +1,6 @@
 //! The requests with which `documents.rs` compares `openapi.json`.
 
+const RESP: &str = "Content-Type: application/vnd.ringfort.resp\r\n";
 const CALL: &str = "Content-Type: application/vnd.ringfort.backup.v1+protobuf\r\n";
 
 const GATEWAY: &str = "Content-Type: application/vnd.ringfort.gateway.v1+protobuf\r\n";
@@ -214,6 +215,8 @@ pub(crate) const ASKED: &[(&str, &str, &str, &str, &str)] = &[
     ("/v1/cluster/upgrade/finish", "POST", "/v1/cluster/upgrade/finish", JSON, ""),
     ("/v1/cluster/upgrade/finish", "POST", "/v1/cluster/upgrade/finish", JSON, "LONG"),
     ("/v1/cluster/upgrade/finish", "POST", "/v1/cluster/upgrade/finish", "", "{}"),
+    ("/v1/redis", "POST", "/v1/redis", "", "GET a"),
+    ("/v1/redis", "POST", "/v1/redis?database=3", RESP, "GET a"),
     ("/v1/backup", "POST", "/v1/backup", "", ""),
     ("/v1/backup", "POST", "/v1/backup", CALL, ""),
     ("/v1/backup", "POST", "/v1/backup", CALL, "LONG"),

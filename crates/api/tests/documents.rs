@@ -259,6 +259,9 @@ fn refusals(path: &str, method: &str) -> Vec<Code> {
         "/v1/backup/schedule" if method == "PUT" => return vec![Code::Unavailable, Code::Conflict],
         "/v1/mirror" if method == "POST" => return vec![Code::Unavailable, Code::Conflict],
         "/v1/backup/schedule" | "/v1/mirror" => return vec![Code::Unavailable],
+        "/v1/redis" => {
+            return vec![Code::Unavailable, Code::NotPrimary, Code::TooLarge, Code::StorageFull];
+        }
         "/v1/sessions" => return vec![Code::Internal, Code::Unavailable, Code::Conflict],
         _ => vec![Code::Internal, Code::Unavailable, Code::Timeout, Code::InvalidArgument],
     };

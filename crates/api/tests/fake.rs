@@ -256,6 +256,16 @@ impl Watching for Brief {
 }
 
 impl Keys for Fake {
+    async fn redis(
+        &self,
+        context: &Context,
+        _: &Caller,
+        _: u32,
+        _: &[u8],
+    ) -> Result<Bytes, Refusal> {
+        self.begin(context).await.map(|()| Bytes::new())
+    }
+
     async fn watch(&self, context: &Context, watch: &Watch) -> Result<Box<dyn Watching>, Refusal> {
         self.begin(context).await?;
         Ok(Box::new(Brief(watch.from.as_str().parse().unwrap_or(1))))

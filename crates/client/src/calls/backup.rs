@@ -1,4 +1,4 @@
-//! The calls of `ringfort backup` and `ringfort mirror`. They may change.
+//! The calls of `ringfort backup`, `ringfort mirror` and `ringfort redis`. They may change.
 
 use std::time::Duration;
 
@@ -47,6 +47,15 @@ impl Client {
         let call = Call { body: command.to_string().into(), bounded: true, ..call };
         let answer = self.execute(&call, is_success).await?;
         self.decode(&call, &answer, |answer| wire::json(&answer.body))
+    }
+
+    /// Sends encoded commands to `POST /v1/redis`, and returns the encoded reply. A call whose outcome is unknown is not repeated.
+    #[doc(hidden)]
+    pub async fn redis_call(&self, database: u32, body: Bytes) -> Result<Bytes, Error> {
+        let target = format!("/v1/redis?database={database}");
+        let call = Call::new(Method::POST, target, RetrySafety::NotIdempotent)
+            .header(CONTENT_TYPE, HeaderValue::from_static("application/vnd.ringfort.resp"));
+        Ok(self.execute(&Call { body, bounded: true, ..call }, is_success).await?.body)
     }
 
     /// Sets the schedule of backups, and returns their record.

@@ -25,6 +25,7 @@ use crate::cluster::{
     account_changes, catalog_waits, cluster_changes, inquiries, recovery, upgrade, view,
 };
 use crate::metrics::{self, StartingMetrics};
+use crate::redis::http::HttpBlocks;
 use crate::worker::host::Host;
 use crate::worker::starting::Starting;
 use crate::worker::streams::NodeStream;
@@ -38,6 +39,7 @@ pub(crate) struct NodeBackend {
     node: Node,
     /// Of the call that has just returned.
     stages: Cell<Stages>,
+    redis: HttpBlocks,
 }
 
 enum Node {
@@ -47,11 +49,15 @@ enum Node {
 
 impl NodeBackend {
     pub(crate) fn new(host: Rc<Host>) -> Self {
-        Self { node: Node::Running(host), stages: Cell::default() }
+        Self { node: Node::Running(host), stages: Cell::default(), redis: HttpBlocks::default() }
     }
 
     pub(crate) fn starting(starting: Starting) -> Self {
-        Self { node: Node::Starting(Box::new(starting)), stages: Cell::default() }
+        Self {
+            node: Node::Starting(Box::new(starting)),
+            stages: Cell::default(),
+            redis: HttpBlocks::default(),
+        }
     }
 
     /// What this node says about itself.
@@ -201,6 +207,16 @@ impl Keys for NodeBackend {
         let (follow, expected) = read.to_shard(shard);
         let read = self.execute_many(host, context, Follow { wait, ..follow }.into()).await;
         expected.answer(read).map_err(|refusal| explained(host, shard, refusal))
+    }
+
+    async fn redis(
+        &self,
+        context: &Context,
+        caller: &Caller,
+        database: u32,
+        commands: &[u8],
+    ) -> Result<Bytes, Refusal> {
+        self.redis.run((self, self.host_for_write()?), (context, caller), database, commands).await
     }
 
     fn take_stages(&self) -> Stages {

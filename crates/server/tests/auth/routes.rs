@@ -22,6 +22,8 @@ fn needed(path: &str, method: &str) -> Result<&'static str> {
         "backup" => "backup",
         // Its sample is refused before a name is known. The tests of gRPC check the calls that it carries.
         "streams" if method == "POST" => "identity",
+        // The same holds here. The tests of the Redis protocol check the permissions of commands.
+        "redis" => "identity",
         "streams/{name}/groups/{group}" if method == "PUT" => "read+write",
         "kv" | "kv/{key}" | "count" | "streams" if matches!(method, "GET" | "HEAD") => "read",
         "watch" | "channels" | "channels/{name}" | "streams/{name}" | "streams/{name}/info"
@@ -114,7 +116,7 @@ pub(crate) fn sample(path: &str, method: &str) -> (String, Value, u16) {
         ("/v1/cluster/settings", "PATCH") => (json!({"moves_max": 2}), 200),
         ("/v1/cluster/nodes/{id}", "PATCH") => (json!({"zone": "a"}), 400),
         ("/v1/cluster/init", _) => (Value::Null, 409),
-        ("/v1/backup", _) | ("/v1/streams", "POST") => (json!({}), 415),
+        ("/v1/backup" | "/v1/redis", _) | ("/v1/streams", "POST") => (json!({}), 415),
         ("/v1/backup/schedule", "PUT") => (json!({"enabled": false}), 200),
         ("/v1/mirror", "POST") => (json!({"action": "stop"}), 200),
         ("/v1/auth/enable", _) => (json!({"password": "again"}), 409),

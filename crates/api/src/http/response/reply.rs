@@ -51,6 +51,8 @@ pub(crate) enum Content {
     Stream,
     /// The answer to a call of a backup.
     Backup,
+    /// The replies to Redis commands.
+    Redis,
     /// The lines of a watch.
     Lines,
     /// The same as server-sent events.
@@ -71,6 +73,7 @@ impl Content {
             Self::Protobuf => Some(protobuf::MEDIA_TYPE),
             Self::Stream => Some(protobuf::STREAM_MEDIA_TYPE),
             Self::Backup => Some(ringfort_request::BACKUP_MEDIA_TYPE),
+            Self::Redis => Some(crate::http::routes::redis::MEDIA_TYPE),
             Self::Lines => Some("application/x-ndjson"),
             Self::Events => Some("text/event-stream"),
             Self::Page => Some("text/html; charset=utf-8"),

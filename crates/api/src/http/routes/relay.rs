@@ -97,7 +97,7 @@ pub(super) async fn of_stream<B: Serving>(
     }
 }
 
-/// The body of a node's answer to a call of a backup.
+/// The body of a node's answer to a call of a backup, or to Redis commands.
 pub(super) async fn body_of(
     upstream: &dyn Upstream,
     call: &Call<'_>,

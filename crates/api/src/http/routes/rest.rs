@@ -49,6 +49,9 @@ impl<B: Backend> HttpApi<B> {
                 return Box::pin(super::delete::serve(backend, call, parameters, body)).await;
             }
             Route::Batch => return batch::serve(backend, call, parameters, body).await,
+            Route::Redis => {
+                return Box::pin(super::redis::serve(backend, call, parameters, body)).await;
+            }
             Route::Txn => {
                 return Box::pin(super::txn::serve(backend, call, parameters, body)).await;
             }

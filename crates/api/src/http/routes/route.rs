@@ -29,6 +29,8 @@ pub(crate) enum Route<'a> {
     Batch,
     /// `/v1/txn`.
     Txn,
+    /// `/v1/redis`.
+    Redis,
     /// `/v1/watch`.
     Watch,
     /// `/v1/channels`.
@@ -164,6 +166,7 @@ impl<'a> Route<'a> {
             "/v1/delete" => Self::DeleteRange,
             "/v1/batch" => Self::Batch,
             "/v1/txn" => Self::Txn,
+            "/v1/redis" => Self::Redis,
             "/v1/sessions" => Self::Sessions,
             "/v1/cluster" => Self::Cluster,
             "/v1/cluster/overview" => Self::Overview,
@@ -230,6 +233,7 @@ impl<'a> Route<'a> {
             (Self::DeleteRange, _) => OperationKind::DeleteRange,
             (Self::Batch, _) => OperationKind::Batch,
             (Self::Txn, _) => OperationKind::Txn,
+            (Self::Redis, _) => OperationKind::Redis,
             (Self::Channel(_), &Method::POST) => OperationKind::Publish,
             (Self::Watch | Self::Channels | Self::Channel(_), _) => OperationKind::Watch,
             (Self::Stream(StreamRoute::Messages(_)), &Method::POST) => OperationKind::Append,
@@ -254,6 +258,7 @@ impl<'a> Route<'a> {
             Self::DeleteRange => &table::DELETE_RANGE,
             Self::Batch => &table::BATCH,
             Self::Txn => &table::TXN,
+            Self::Redis => &table::REDIS,
             Self::Watch => &table::WATCH,
             Self::Channels => &table::CHANNELS,
             Self::Channel(_) => &table::CHANNEL,

@@ -74,6 +74,9 @@ pub(super) const BATCH: RouteInfo = RouteInfo {
 
 pub(super) const TXN: RouteInfo = RouteInfo { path: "/v1/txn", ..BATCH };
 
+pub(super) const REDIS: RouteInfo =
+    RouteInfo { methods: &[("POST", &["database"])], ..post("/v1/redis", Permission::Keys) };
+
 pub(super) const WATCH: RouteInfo = RouteInfo {
     path: "/v1/watch",
     permission: Permission::Keys,
@@ -277,7 +280,7 @@ const fn post(path: &'static str, permission: Permission) -> RouteInfo {
 }
 
 /// Every route of the API.
-pub const ROUTES: [&RouteInfo; 59] = [
+pub const ROUTES: [&RouteInfo; 60] = [
     &KEY,
     &INCREMENT,
     &EXPIRE,
@@ -286,6 +289,7 @@ pub const ROUTES: [&RouteInfo; 59] = [
     &DELETE_RANGE,
     &BATCH,
     &TXN,
+    &REDIS,
     &WATCH,
     &CHANNELS,
     &CHANNEL,

@@ -10,6 +10,7 @@ mod input;
 mod loader;
 mod mapping;
 mod range;
+mod redis;
 mod spool;
 mod survey;
 
@@ -130,6 +131,8 @@ pub async fn prepare(restore: Restore<'_>) -> Result<Prepared<'_>, Error> {
     let plan = match earlier {
         Some(plan) => plan,
         None => {
+            needs.collections.check(&mapping)?;
+            redis::check_cluster(&calls, description.shards, &mapping).await?;
             let present =
                 range::count(&calls, description.shards, &mapping, restore.replaces).await?;
             let fits =
@@ -237,9 +240,11 @@ impl Prepared<'_> {
         self.claims.take_over(&self.range, &mut self.plan).await?;
         if self.plan.stage() == Stage::Closing {
             // A client may have written since the survey.
-            if !self.plan.replaces
-                && let Err(refusal) = range::count(&calls, shards, &mapping, false).await
-            {
+            let mut checked = redis::check_cluster(&calls, shards, &mapping).await;
+            if checked.is_ok() && !self.plan.replaces {
+                checked = range::count(&calls, shards, &mapping, false).await.map(drop);
+            }
+            if let Err(refusal) = checked {
                 self.claims.open(0).await?;
                 return Err(refusal);
             }

@@ -96,14 +96,24 @@ async fn list(
     mapping: &Mapping,
     cursor: Option<Bytes>,
 ) -> Result<BackupPage, Error> {
+    let mut page = list_prefix(calls, shard, &mapping.range, cursor).await?;
+    page.changes.retain(|item| mapping.covers(&item.key));
+    Ok(page)
+}
+
+/// The next names with a prefix in one shard, even if the prefix is closed.
+pub(super) async fn list_prefix(
+    calls: &Calls<'_>,
+    shard: u32,
+    prefix: &Bytes,
+    cursor: Option<Bytes>,
+) -> Result<BackupPage, Error> {
     let read = BackupRead {
         cursor,
         bytes_max: PAGE_BYTES,
-        listed: Some(mapping.range.clone()),
+        listed: Some(prefix.clone()),
         knows_queues: true,
         ..BackupRead::default()
     };
-    let mut page: BackupPage = calls.call(shard, read).await?;
-    page.changes.retain(|item| mapping.covers(&item.key));
-    Ok(page)
+    calls.call(shard, read).await
 }

@@ -7,6 +7,7 @@ use ringfort_types::limits::KEY_BYTES_MAX;
 use super::claims::CALL_BYTES;
 use super::mapping::Mapping;
 use super::range::Present;
+use super::redis::Collections;
 use super::spool::SpoolWriter;
 use crate::replay::Replay;
 use crate::{Error, Verified};
@@ -26,6 +27,7 @@ pub(super) struct Needs {
     copied_bytes: u64,
     /// Whether some entries need the feature level of job queues.
     has_queues: bool,
+    pub(super) collections: Collections,
 }
 
 /// Reads all files, and passes their entries to the local copy.
@@ -38,6 +40,7 @@ pub(super) async fn read(
     while let Some(entries) = replay.next().await? {
         spool.add(&entries, prefix).await;
         for change in entries.iter().map(|entry| &entry.change) {
+            needs.collections.note(change, prefix);
             let Some(rest) = change.key.strip_prefix(prefix).map(<[u8]>::len) else { continue };
             let (least, most) = needs.rests.unwrap_or((rest, rest));
             needs.rests = Some((least.min(rest), most.max(rest)));

@@ -1,0 +1,88 @@
+//! Keeps a restore from separating a large Redis collection from its pages.
+//!
+//! The key of such a collection is below `{redis3}/`, and its pages are below `{redis3}~`. Both must be from the same moment, so a
+//! database with pages is restored whole or not at all.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use ringfort_request::redis::keys::{self, CollectionHead};
+use ringfort_request::{Change, ChangeKind};
+
+use super::mapping::Mapping;
+use super::range;
+use crate::Error;
+use crate::calls::Calls;
+
+/// The large collections in the files of a restore point, including those that a later change has deleted.
+#[derive(Default)]
+pub(super) struct Collections {
+    /// The databases that have pages.
+    databases: BTreeSet<u32>,
+    /// Whether the restored prefix has a key or a page of a large collection. An earlier restore may have given them any name.
+    is_any_restored: bool,
+}
+
+impl Collections {
+    pub(super) fn note(&mut self, change: &Change, prefix: &[u8]) {
+        let is_page = matches!(change.value.strip_prefix(keys::MARKER), Some([keys::PAGE, ..]));
+        let has_pages =
+            CollectionHead::decode(&change.value).is_some_and(|(head, _)| head.pages.is_some());
+        if change.kind() == ChangeKind::Put && (is_page || has_pages) {
+            self.databases.extend(keys::split(&change.key).map(|(database, _)| database));
+            self.is_any_restored |= change.key.starts_with(prefix);
+        }
+    }
+
+    /// Refuses a restore that divides a database with pages in the backup.
+    pub(super) fn check(&self, mapping: &Mapping) -> Result<(), Error> {
+        let of_backup = divided(mapping).into_iter().find(|it| self.databases.contains(it));
+        match of_backup.or(part_of(&mapping.range).filter(|_| self.is_any_restored)) {
+            Some(database) => Err(refusal(mapping, database, "backup")),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Refuses a restore that divides a database with pages in the cluster.
+pub(super) async fn check_cluster(
+    calls: &Calls<'_>,
+    shards: u32,
+    mapping: &Mapping,
+) -> Result<(), Error> {
+    for database in divided(mapping) {
+        let pages =
+            Bytes::from([&keys::tag(database)[..], &[keys::INTERNAL, keys::PAGES]].concat());
+        let (shard, mut cursor) = (keys::shard_of(database, shards).0, Some(Bytes::new()));
+        while cursor.is_some() {
+            let listed = range::list_prefix(calls, shard, &pages, cursor).await?;
+            if listed.changes.iter().any(|item| keys::page_of(&item.key).is_some()) {
+                return Err(refusal(mapping, database, "cluster"));
+            }
+            cursor = listed.cursor;
+        }
+    }
+    Ok(())
+}
+
+/// The databases of which the restore reads, writes or leaves out only a part.
+fn divided(mapping: &Mapping) -> BTreeSet<u32> {
+    let ranges = [&mapping.prefix, &mapping.range].into_iter().chain(&mapping.left_out);
+    ranges.filter_map(|range| part_of(range)).collect()
+}
+
+/// The database of which a prefix selects some keys, but not all.
+fn part_of(prefix: &[u8]) -> Option<u32> {
+    keys::split(prefix).and_then(|(database, rest)| (!rest.is_empty()).then_some(database))
+}
+
+fn refusal(mapping: &Mapping, database: u32, place: &str) -> Error {
+    let remedy = if mapping.left_out.as_deref().and_then(part_of) == Some(database) {
+        "This restore point lacks the other part, which was being restored at the time: choose another point with --at"
+    } else {
+        "Restore a whole database: end --prefix and --into with the closing brace, as in --prefix '{redis3}' --into '{redis9}'"
+    };
+    Error::Usage(format!(
+        "the restore covers only a part of Redis database {database}, and the {place} has large collections, which the restore could separate from their pages. Nothing was changed. {remedy}"
+    ))
+}

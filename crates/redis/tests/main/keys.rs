@@ -15,13 +15,13 @@ fn server_with_keys(count: usize) -> Server {
     server
 }
 
-fn limit(server: &mut Server, value_bytes_max: usize, request_bytes_max: usize) {
+pub(crate) fn limit(server: &mut Server, value_bytes_max: usize, request_bytes_max: usize) {
     let client = Client { is_authenticated: true, ..Client::default() };
     server.connection = Connection::new(client, Limits { value_bytes_max, request_bytes_max });
 }
 
 /// The strings of a reply, in their order.
-fn texts(reply: &str) -> Vec<String> {
+pub(crate) fn texts(reply: &str) -> Vec<String> {
     fn flatten(value: Value) -> Vec<String> {
         match value {
             Value::Text(_, text) => vec![text],

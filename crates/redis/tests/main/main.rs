@@ -12,3 +12,4 @@ mod replies;
 mod retries;
 #[cfg(feature = "lua")]
 mod scripts;
+mod types;

@@ -1,0 +1,89 @@
+//! Decides whether two replies agree. They may differ only in what Redis leaves unspecified.
+
+use ringfort_redis::number::format_float;
+
+use crate::replies::Value;
+
+/// Whether two replies are equal, except for their order, random choices, and the time that has passed.
+pub(super) fn agree(command: &str, ours: &Value, theirs: &Value) -> bool {
+    let has_scores = command.starts_with('Z') || command.starts_with("BZ");
+    let [ours, theirs] =
+        &[ours, theirs].map(|it| if has_scores { shortest(it) } else { it.clone() });
+    match (command, ours, theirs) {
+        (
+            "KEYS" | "SCAN" | "HKEYS" | "HVALS" | "SMEMBERS" | "SINTER" | "SUNION" | "SDIFF"
+            | "SPOP" | "SSCAN",
+            ..,
+        ) => sorted(ours, 1) == sorted(theirs, 1),
+        ("HGETALL" | "HSCAN" | "ZSCAN", ..) => sorted(ours, 2) == sorted(theirs, 2),
+        ("HRANDFIELD" | "SRANDMEMBER" | "ZRANDMEMBER", ..) => shape(ours) == shape(theirs),
+        ("XINFO", _, Value::Aggregate(kind, all)) => {
+            let is_public = |pair: &&[Value]| !matches!(&pair[0], Value::Text(_, name) if name.starts_with("radix-tree"));
+            *ours
+                == Value::Aggregate(
+                    *kind,
+                    all.chunks(2).filter(is_public).flatten().cloned().collect(),
+                )
+        }
+        (
+            "TTL" | "PTTL" | "EXPIRETIME" | "PEXPIRETIME",
+            Value::Text(':', a),
+            Value::Text(':', b),
+        ) => {
+            let [a, b] = [a, b].map(|time| time.parse::<i64>().unwrap());
+            a == b
+                || a.min(b) > 0
+                    && (a - b).abs() < if command.starts_with('P') { 50_000 } else { 50 }
+        }
+        // The limits differ.
+        ("SETRANGE", Value::Text('-', a), Value::Text('-', b)) if a != b => {
+            [a, b].iter().all(|text| text.starts_with("ERR string exceeds maximum allowed size"))
+        }
+        _ => ours == theirs,
+    }
+}
+
+/// If two sums of floats differ only by the rounding of Valkey's `long double`, returns Ringfort's sum.
+pub(super) fn rounded_differently<'a>(
+    words: &[String],
+    ours: &'a Value,
+    theirs: &Value,
+) -> Option<&'a str> {
+    let ("INCRBYFLOAT" | "HINCRBYFLOAT", Value::Text('$', ours), Value::Text('$', theirs)) =
+        (&words[0][..], ours, theirs)
+    else {
+        return None;
+    };
+    let [a, b, step] = [ours, theirs, words.last()?].map(|it| it.parse::<f64>().unwrap());
+    (ours != theirs && (a - b).abs() <= f64::EPSILON * (a.abs() + step.abs())).then_some(ours)
+}
+
+/// Valkey prints a few scores with 16 or 17 digits although other digits are shorter or closer. Both texts are the same number.
+fn shortest(value: &Value) -> Value {
+    let digits = |text: &str| text.trim_matches('0').bytes().filter(u8::is_ascii_digit).count();
+    match value {
+        Value::Aggregate(kind, all) => Value::Aggregate(*kind, all.iter().map(shortest).collect()),
+        Value::Text(kind, text) if digits(text) >= 16 => {
+            Value::Text(*kind, text.parse().map_or_else(|_| text.clone(), format_float))
+        }
+        Value::Text(..) => value.clone(),
+    }
+}
+
+/// Sorts groups of `width` neighbours.
+fn sorted(value: &Value, width: usize) -> Value {
+    let Value::Aggregate(kind, all) = value else { return value.clone() };
+    let all: Vec<_> = all.iter().map(|each| sorted(each, width)).collect();
+    let mut groups: Vec<_> = all.chunks(width).collect();
+    groups.sort();
+    Value::Aggregate(*kind, groups.concat())
+}
+
+/// A reply without its strings and scores.
+fn shape(value: &Value) -> Value {
+    match value {
+        Value::Aggregate(kind, all) => Value::Aggregate(*kind, all.iter().map(shape).collect()),
+        Value::Text(kind @ ('$' | ','), _) => Value::Text(*kind, String::new()),
+        Value::Text(..) => value.clone(),
+    }
+}

@@ -1,0 +1,185 @@
+//! Makes random commands from templates, which are separated by commas.
+//!
+//! | in a template | means |
+//! | --- | --- |
+//! | `@name` | a random value, which [`Generator::word`] chooses |
+//! | `a\|b` | one of the words |
+//! | `word?` | the word, or nothing |
+//! | `[ words ]` at the end | the words, several times |
+//! | `=` at the beginning | the command gets no wrong arguments |
+
+use ringfort_types::random::Random;
+
+const GENERAL: [&str; 5] = [
+    "GET @key, SET @key @value, SET @key @value @mode, SET @key @value @mode @mode, SET @key @value @mode EX @seconds, \
+     SET @key @value PX @ms @mode, SET @key @value EXAT @unix, SET @key @value PXAT @unix_ms @mode, SET @key @value EX @seconds PX @ms, \
+     SETNX @key @value, SETEX @key @seconds @value, PSETEX @key @ms @value, GETSET @key @value, GETDEL @key, GETEX @key, \
+     GETEX @key PERSIST, GETEX @key @mode, =GETEX @key EX @seconds, =GETEX @key PXAT @unix_ms, MGET @key @key @key, \
+     MSET @key @value @key @value, MSETNX @key @value @key @value, APPEND @key @value, STRLEN @key, GETRANGE @key @index @index, \
+     SUBSTR @key @index @index, SETRANGE @key @index @value, SETRANGE @key 9223372036854775807 x",
+    "INCR @key, DECR @key, INCRBY @key @value, DECRBY @key @value, SET @key @float, INCRBYFLOAT @key @float, \
+     =SET @key 9223372036854775807",
+    "DEL @key @key, UNLINK @key, EXISTS @key @key, TOUCH @key @key, TYPE @key, RENAME @key @key, RENAMENX @key @key, KEYS @pattern, \
+     DBSIZE, SCAN 0 MATCH @pattern COUNT 1000, =SCAN 0 COUNT 1000 TYPE string|STRING|hash|zset, FLUSHDB ASYNC|sync, PING, ECHO @value, \
+     NOTHING @value, COPY @key @key REPLACE?",
+    "EXPIRE @key @seconds, EXPIRE @key @seconds @if, PEXPIRE @key @ms @if @if, EXPIREAT @key @unix @if, PEXPIREAT @key @unix_ms, \
+     EXPIRE @key -1 @if, EXPIRE @key 9223372036854775807, PEXPIRE @key 9223372036854775807, TTL @key, PTTL @key, EXPIRETIME @key, \
+     PEXPIRETIME @key, PERSIST @key",
+    "MULTI, =MULTI, EXEC, =EXEC, =EXEC, DISCARD, WATCH @key, WATCH @key @key, UNWATCH",
+];
+
+/// The first command of each type adds elements.
+const TYPES: [&str; 6] = [
+    "HSET @hash [ @member @element ], HSET @hash @member @value, HMSET @hash [ @member @value ], HSETNX @hash @member @value, \
+     HGET @hash @member, HMGET @hash [ @member ], HDEL @hash [ @member ], HEXISTS @hash @member, HLEN @hash, HSTRLEN @hash @member, \
+     HGETALL @hash, HKEYS @hash, HVALS @hash, HINCRBY @hash @member @value, HINCRBYFLOAT @hash @member @float, HRANDFIELD @hash, \
+     HRANDFIELD @hash @index WITHVALUES?, =HSCAN @hash 0 COUNT 1000 MATCH @pattern",
+    // Valkey overflows with the index -2^63, so `LINDEX` and `LSET` get no wrong arguments.
+    "RPUSH @list [ @element ], LPUSH @list [ @element ], LPUSHX @list @element, RPUSHX @list [ @element ], LPOP @list @index?, \
+     RPOP @list @index?, LLEN @list, =LINDEX @list @index|x, =LSET @list @index|x @element, LRANGE @list @index @index, \
+     LTRIM @list @index @index, LINSERT @list before|AFTER @member @element, LREM @list @index @member, LPOS @list @member, \
+     LPOS @list @member RANK @index, LPOS @list @member COUNT @index RANK|MAXLEN @index, \
+     LPOS @list @member RANK -1 COUNT 0 MAXLEN @index, LMOVE @list @list @side @side, RPOPLPUSH @list @list, LMPOP 1 @list @side, \
+     LMPOP 2 @list @list @side COUNT @index, =BLPOP @list @list @timeout, =BRPOP @list @timeout, \
+     =BLMOVE @list @list @side @side @timeout, =BRPOPLPUSH @list @list @timeout, =BLMPOP @timeout 2 @list @list @side COUNT @index",
+    "SADD @set [ @member ], SREM @set [ @member ], SCARD @set, SMEMBERS @set, SISMEMBER @set @member, SMISMEMBER @set [ @member ], \
+     SMOVE @set @set @member, =SPOP @set 0|-1|x|100000, =SPOP absent, SRANDMEMBER @set @index?, SINTER|SUNION|SDIFF @set @set? @set?, \
+     SINTERSTORE|SUNIONSTORE|SDIFFSTORE @set @set @set?, SINTERCARD 2 @set @set, SINTERCARD 2 @set @set LIMIT @index, \
+     =SSCAN @set 0 COUNT 1000 MATCH @pattern",
+    "ZADD @zset [ @score @member ], ZADD @zset @if? @if? CH? [ @score @member ], ZADD @zset @if? INCR @score @member, \
+     ZINCRBY @zset @score @member, ZREM @zset [ @member ], ZCARD @zset, ZSCORE @zset @member, ZMSCORE @zset [ @member ], \
+     ZRANK|ZREVRANK @zset @member WITHSCORE?, ZCOUNT|ZREMRANGEBYSCORE @zset @bound @bound, ZREMRANGEBYRANK @zset @index @index, \
+     ZRANGE|ZREVRANGE @zset @index @index REV? WITHSCORES?, ZRANGE @zset @bound @bound BYSCORE REV? LIMIT @index @index, \
+     ZRANGEBYSCORE|ZREVRANGEBYSCORE @zset @bound @bound WITHSCORES?, \
+     ZRANGEBYSCORE|ZREVRANGEBYSCORE @zset @bound @bound LIMIT @index @index, ZRANGESTORE @zset @zset @index @index BYSCORE? REV?, \
+     ZPOPMIN|ZPOPMAX @zset @index?, ZMPOP 2 @zset @zset min|MAX COUNT @index, =BZPOPMIN|BZPOPMAX @zset @zset @timeout, \
+     =BZMPOP @timeout 1 @zset min|MAX, ZRANDMEMBER @zset, ZRANDMEMBER @zset @index WITHSCORES?, \
+     ZUNION|ZINTER|ZDIFF 2 @zset @zset|@set WITHSCORES?, ZUNIONSTORE|ZINTERSTORE|ZDIFFSTORE @zset 2 @zset|@set @zset, \
+     ZUNION|ZINTER 2 @zset @zset|@set WEIGHTS @score @score AGGREGATE sum|MIN|MAX WITHSCORES, \
+     ZINTERCARD 2 @zset @zset|@set LIMIT @index, =ZSCAN @zset 0 COUNT 1000 MATCH @pattern",
+    // Ranges of members are defined only if all scores are equal.
+    "=ZADD lex [ 0 @member ], ZLEXCOUNT|ZREMRANGEBYLEX lex @lex @lex, ZRANGE lex @lex @lex BYLEX REV? WITHSCORES?, \
+     ZRANGEBYLEX|ZREVRANGEBYLEX lex @lex @lex LIMIT @index @index, =ZRANGESTORE @zset lex @lex @lex BYLEX REV?",
+    "XADD @stream @next [ @member @element ], XADD @stream NOMKSTREAM? @id|@next f @value, XADD @stream MAXLEN =? @index @next f v, \
+     XADD @stream MINID @id @next f v, XLEN @stream, XRANGE|XREVRANGE @stream @edge @edge, \
+     XRANGE|XREVRANGE @stream @edge @edge COUNT @index, XDEL @stream [ @id ], XTRIM @stream MAXLEN =? @index, XTRIM @stream MINID @id, \
+     =XTRIM @stream MAXLEN ~? 0 LIMIT 0|-1|10000, XREAD STREAMS @stream @id, XREAD COUNT @index STREAMS @stream @stream @id @id|$, \
+     =XREAD BLOCK 1|1|-1|x STREAMS @stream @id|$, XSETID @stream @id, XSETID @stream @id ENTRIESADDED @index MAXDELETEDID @id, \
+     =XINFO STREAM @stream",
+];
+
+/// The values of words with `@`, separated by spaces.
+const CHOICES: &[(&str, &str)] = &[
+    ("@key", "a a b b ab c-] @hash|@list|@set|@zset|@stream @hash|@list|@set|@zset|@stream"),
+    ("@hash", "h h h h h2 h2 a"),
+    ("@list", "l l l l l2 l2 a"),
+    ("@set", "s s s s s2 s2 a"),
+    ("@zset", "z z z z z2 z2 a"),
+    ("@stream", "x x x x x2 x2 a"),
+    ("@member", " a b ab a\0 1 10 -2 \u{e4}"),
+    ("@element", "@member @member @member @member @value @long"),
+    ("@float", "0 1 -3 0.5 -2.25 1e2 .125 5. +4 0.1 3.14159265358979323 inf nan x"),
+    ("@score", "0 1 1 2 -3 0.5 -2.25 0.1 1e-7 1e30 1700000000.123 7372800000004097 +inf -inf"),
+    ("@bound", "@score @score (@score -inf +inf"),
+    ("@lex", "- + [@member (@member"),
+    ("@edge", "- + @id (@id"),
+    ("@side", "left RIGHT"),
+    ("@timeout", "0.001 0.001 0.001 .0001 -1 x"),
+    ("@value", " 0 1 -7 12 007 text \u{e4}\r\n 9223372036854775807 -9223372036854775808"),
+    ("@index", "0 1 2 5 -1 -2 -5 100 -100"),
+    ("@mode", "NX xx GET KEEPTTL"),
+    ("@if", "nx XX GT LT"),
+    ("@pattern", "* a* ? *b ?*? [ab] [^a]* [b-a]* \\a* c[\\-]] [a a\\ *[]* c-\\] [a-]*"),
+    ("@wrong", " x 0 -1 1.5 +1 01 NX 9223372036854775808 -9223372036854775808"),
+];
+
+pub(super) struct Generator {
+    pub(super) random: Random,
+    /// The start of the run, in seconds of Unix time.
+    unix: u64,
+    step: u64,
+    /// Most commands of a run concern one type.
+    focus: &'static str,
+    /// A long run has hundreds of members, so that its trees become deep.
+    is_long: bool,
+}
+
+impl Generator {
+    pub(super) fn new(seed: u64, unix: u64) -> Self {
+        let focus = TYPES.get((seed % 7) as usize).unwrap_or(&GENERAL[0]);
+        Self { random: Random::new(seed), unix, step: 0, focus, is_long: seed.is_multiple_of(5) }
+    }
+
+    pub(super) fn steps(&self) -> u64 {
+        if self.is_long { 1500 } else { 300 }
+    }
+
+    pub(super) fn command(&mut self) -> Vec<String> {
+        self.step += 1;
+        let template = self.template();
+        let plain = template.trim_start_matches('=').trim_end_matches(" ]");
+        let (once, repeated) = plain.split_once(" [").unwrap_or((plain, ""));
+        let times = 1 + self.random.index(if self.is_long { 30 } else { 3 });
+        let mut words = Vec::new();
+        for word in format!("{once}{}", repeated.repeat(times)).split(' ') {
+            if !word.ends_with('?') || self.random.percent(50) {
+                words.push(self.word(word.trim_end_matches('?')));
+            }
+        }
+        if !template.starts_with('=') && self.random.percent(15) {
+            let (position, wrong) = (self.random.index(words.len()), self.word("@wrong"));
+            match position {
+                0 => words.push(wrong),
+                2.. if self.random.percent(60) => words[position] = wrong,
+                _ => drop(words.remove(position)),
+            }
+        }
+        words
+    }
+
+    fn template(&mut self) -> &'static str {
+        // A long run alternates between phases in which it only adds, and phases with all commands.
+        if self.is_long && self.step % 300 < 100 || self.random.percent(10) {
+            return self.focus.split(", ").next().unwrap();
+        }
+        let group = match self.random.below(10) {
+            0..4 => self.random.pick(&GENERAL),
+            4 => self.random.pick(&TYPES),
+            _ => self.focus,
+        };
+        self.random.pick(&group.split(", ").collect::<Vec<_>>())
+    }
+
+    fn word(&mut self, word: &str) -> String {
+        let word = self.random.pick(&word.split('|').collect::<Vec<_>>());
+        let Some(at) = word.find('@') else { return word.into() };
+        let ((prefix, name), steps) = (word.split_at(at), self.steps());
+        let random = &mut self.random;
+        let is_wide = self.is_long && random.percent(70);
+        let value = match name {
+            "@member" if is_wide => {
+                let number = random.index(600);
+                format!("{}{number}", "m".repeat(if number < 20 { 100 } else { number % 4 }))
+            }
+            "@index" | "@score" if is_wide => (random.below(400).cast_signed() - 150).to_string(),
+            "@long" => "long".repeat(random.pick(&[5, 10, 20, 300])),
+            "@next" => format!("{}{}", self.step / 2, random.pick(&["", "-1", "-*", "-*"])),
+            "@id" => {
+                let ms = (self.step / 2).saturating_sub(random.below(steps / 15));
+                format!("{ms}{}", random.pick(&["", "-0", "-1", "-18446744073709551615"]))
+            }
+            // Only Valkey's clock advances, so no key may expire during a run, and no two times to live may be close.
+            "@seconds" => ((random.below(100) * steps + self.step) * 100).to_string(),
+            "@unix" if random.percent(20) => "1".into(),
+            "@unix" => (self.unix + 100_000_000 + random.below(3) * 100).to_string(),
+            "@ms" => self.word("@seconds") + "000",
+            "@unix_ms" => self.word("@unix") + "000",
+            _ => {
+                let (_, all) = CHOICES.iter().find(|(known, _)| *known == name).expect(name);
+                let choice = random.pick(&all.split(' ').collect::<Vec<_>>());
+                self.word(choice)
+            }
+        };
+        format!("{prefix}{value}")
+    }
+}

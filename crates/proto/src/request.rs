@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use prost::Message;
+use ringfort_request::redis::RedisRequest;
 use ringfort_request::{
     Batch, Consistency, Follow, Followed, Get, Operation, Principal, Request, Trace, Write,
 };
-use ringfort_types::limits::BATCH_OPERATIONS_MAX;
+use ringfort_types::limits::{BATCH_OPERATIONS_MAX, REQUEST_BYTES_MAX};
 use ringfort_types::{Epoch, ReplicaId, ShardId};
 
 use crate::error::{DecodeError, key};
@@ -16,6 +18,7 @@ use crate::operation::{embedded, identity_of_wire, identity_to_wire};
 use crate::peer::{self, request::What};
 use crate::request_id::RequestId;
 use crate::shard_keys::ShardKeys;
+use crate::weight;
 
 /// A request that is forwarded to another node, with the part of its [`ringfort_request::Context`] that the other node needs.
 #[derive(Clone, Debug)]
@@ -143,13 +146,21 @@ fn request_of_wire(shard: ShardId, wire: What) -> Result<Request, DecodeError> {
             let (shard, wait) = (ShardId(shard), Duration::from_millis(wait_ms));
             Request::Follow(Box::new(Follow { shard, wait, what }))
         }
-        What::Redis(wire) => Request::Redis(shard, Arc::new(embedded("request.redis", wire)?)),
+        What::Redis(wire) => Request::Redis(shard, Arc::new(redis(wire)?)),
         What::Part(wire) => part(wire)?,
         What::List(mut wire) => {
             let shards = shards_of_wire("list.shards", std::mem::take(&mut wire.shards))?;
             Request::List { list: list_of_wire(*wire)?, shards }
         }
     })
+}
+
+/// A connection counts the memory of a request's words towards the request's limit, so no node sends a request near this bound.
+fn redis(wire: Bytes) -> Result<RedisRequest, DecodeError> {
+    let fits = weight::weight_max(wire.len()).is_none()
+        || weight::weight_of_redis(&wire).is_ok_and(|weight| weight <= 2 * REQUEST_BYTES_MAX);
+    let decoded = fits.then(|| RedisRequest::decode(wire).ok()).flatten();
+    decoded.ok_or(DecodeError::invalid("request.redis", "is malformed or too long"))
 }
 
 pub(crate) fn consistency(stale: bool) -> Consistency {

@@ -6,6 +6,7 @@
 
 use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use ringfort_request::redis;
 
 use crate::cluster;
 use crate::peer;
@@ -37,6 +38,11 @@ pub(crate) fn weight(frame: &[u8]) -> Result<usize, DecodeError> {
     weight_in(Holder::Frame, frame)
 }
 
+/// The memory that the items of a Redis request take. A frame contains that request as bytes.
+pub(crate) fn weight_of_redis(request: &[u8]) -> Result<usize, DecodeError> {
+    weight_in(Holder::Redis, request)
+}
+
 /// Messages that contain items, directly or in other messages.
 #[derive(Clone, Copy)]
 enum Holder {
@@ -55,6 +61,12 @@ enum Holder {
     Stream,
     StreamOpen,
     StreamItem,
+    Redis,
+    Program,
+    /// A call or grants of Redis, whose first two fields have byte strings.
+    Words,
+    /// A byte string, which is no message.
+    Word,
     /// A message without items.
     Item,
 }
@@ -92,13 +104,18 @@ fn field(holder: Holder, tag: u32) -> Option<(Holder, usize)> {
         (Holder::Page, 1) => (Holder::Item, size_of::<peer::Item>()),
         (Holder::Delta, 3) => (Holder::Item, size_of::<cluster::Record>()),
         (Holder::Gossip, 6) => (Holder::Item, size_of::<String>()),
+        (Holder::Redis, 5) => (Holder::Program, size_of::<redis::Program>()),
+        (Holder::Redis, 6) => (Holder::Words, 0),
+        (Holder::Program, 1) => (Holder::Words, size_of::<redis::Call>()),
+        (Holder::Program, 3) => (Holder::Item, size_of::<redis::Watched>()),
+        (Holder::Words, 1 | 2) => (Holder::Word, size_of::<bytes::Bytes>()),
         _ => return None,
     })
 }
 
 fn weight_in(holder: Holder, mut bytes: &[u8]) -> Result<usize, DecodeError> {
     let mut weight = 0;
-    while !bytes.is_empty() {
+    while !bytes.is_empty() && !matches!(holder, Holder::Word) {
         let (tag, wire_type) = decode_key(&mut bytes)?;
         let mut rest = bytes;
         skip_field(wire_type, tag, &mut rest, DecodeContext::default())?;

@@ -23,6 +23,7 @@ pub(crate) mod listener;
 mod login;
 mod outbox;
 mod pubsub;
+pub(crate) mod scripts;
 mod session;
 mod socket;
 

@@ -12,6 +12,7 @@ use ringfort_listener::limits::ConnectionSlots;
 use ringfort_listener::listeners::ClientListener;
 use ringfort_node::host::GroupWrite;
 use ringfort_node::{Driver, Input, Member, OpenError, WorkerPart};
+use ringfort_redis::ScriptHost;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -78,7 +79,7 @@ impl WorkerStart {
             // Look-ups of names may still be running; their results are not needed.
             runtime.shutdown_background();
         };
-        std::thread::Builder::new().name(name).spawn(work)
+        std::thread::Builder::new().name(name).stack_size(ScriptHost::STACK_BYTES).spawn(work)
     }
 
     /// Opens the worker, reports that, and serves until the server stops.
@@ -90,7 +91,8 @@ impl WorkerStart {
         };
         // Nothing receives the report if the start was given up.
         let reported = self.opened.send(report);
-        if let (Some(worker), Ok(())) = (worker, reported) {
+        if let (Some(mut worker), Ok(())) = (worker, reported) {
+            worker.set_script_host(redis::scripts::HOST);
             let (member, formation) = self.member();
             let (cluster, started) = (self.shared.info.cluster_id, self.shared.started);
             let driver = Driver::new(worker, member, cluster, started);

@@ -1,0 +1,40 @@
+//! The clock and the log of scripts.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use ringfort_redis::ScriptHost;
+use rustix::time::{ClockId, clock_gettime};
+
+pub(crate) const HOST: ScriptHost = ScriptHost { cpu_time: clock, log };
+
+/// A longer stall of the process counts only this much, so a single stall makes no short script fail.
+const STALL_MAX: Duration = Duration::from_millis(100);
+
+/// Advances by the thread's CPU time, but at least by half of the real time. A node that gets little CPU time thus also stops a script
+/// before an election.
+fn clock() -> Duration {
+    thread_local! {
+        static TICK: Cell<i64> = const { Cell::new(-1) };
+        static TIMES: Cell<[Duration; 3]> = const { Cell::new([Duration::ZERO; 3]) };
+    }
+    // Reading the CPU time takes a system call, so it waits until the much cheaper coarse clock has advanced by about a millisecond.
+    let now = clock_gettime(ClockId::MonotonicCoarse);
+    let tick = now.tv_sec << 10 | now.tv_nsec >> 20;
+    let [mut total, last_real, last_cpu] = TIMES.get();
+    if TICK.replace(tick) != tick {
+        let [real, cpu] = [now, clock_gettime(ClockId::ThreadCPUTime)]
+            .map(|time| Duration::try_from(time).unwrap_or_default());
+        total +=
+            cpu.saturating_sub(last_cpu).max(real.saturating_sub(last_real).min(STALL_MAX) / 2);
+        TIMES.set([total, real, cpu]);
+    }
+    total
+}
+
+fn log(level: u8, text: &str) {
+    match level {
+        0 | 1 => tracing::debug!(text, "a Redis script has logged a message"),
+        _ => tracing::info!(text, "a Redis script has logged a message"),
+    }
+}

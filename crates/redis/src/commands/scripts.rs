@@ -11,10 +11,10 @@ use {
 const SCRIPT: u8 = Command::IS_SCRIPT | Command::NOT_IN_SCRIPTS;
 
 pub(super) const COMMANDS: &[Command] = &[
-    Command::write("eval", -3, eval).without_keys().with(SCRIPT),
-    Command::read("eval_ro", -3, eval_ro).without_keys().with(SCRIPT),
-    Command::write("evalsha", -3, evalsha).without_keys().with(SCRIPT),
-    Command::read("evalsha_ro", -3, evalsha_ro).without_keys().with(SCRIPT),
+    Command::write("eval", -3, eval).without_keys().with_counted_keys(2).with(SCRIPT),
+    Command::read("eval_ro", -3, eval_ro).without_keys().with_counted_keys(2).with(SCRIPT),
+    Command::write("evalsha", -3, evalsha).without_keys().with_counted_keys(2).with(SCRIPT),
+    Command::read("evalsha_ro", -3, evalsha_ro).without_keys().with_counted_keys(2).with(SCRIPT),
     // A worker has to load its scripts before it can empty a queue on a full node.
     Command::remove("script", -2, script).without_keys().with(SCRIPT),
 ];

@@ -23,6 +23,9 @@ pub(super) const CONNECTION: &[Command] = &[
     Command::local("info", -1, Host),
     Command::read("ping", -1, |_, arguments| ping(arguments)).without_keys(),
     Command::local("quit", -1, Connection).with(PUBLIC),
+    // These allow and forbid stale reads from replicas, which Ringfort never serves. `valkey-cli --bigkeys` needs the first.
+    Command::read("readonly", 1, |_, _| Ok(Reply::OK)).without_keys(),
+    Command::read("readwrite", 1, |_, _| Ok(Reply::OK)).without_keys(),
     Command::local("reset", 1, Host).with(PUBLIC),
     Command::local("select", 2, Connection),
     Command::read("time", 1, time).without_keys(),

@@ -59,7 +59,7 @@ pub const UNSUPPORTED: [(&str, &str); 12] = [
     ("HyperLogLog", "pfadd pfcount pfmerge"),
     ("commands that span databases", "move swapdb"),
     ("Redis's dump format", "dump migrate restore"),
-    ("cluster mode", "asking cluster readonly readwrite"),
+    ("cluster mode", "asking cluster"),
     ("sharded pub/sub", "spublish ssubscribe sunsubscribe"),
     ("Redis's replication", "failover psync replconf replicaof sentinel slaveof sync waitaof"),
     ("Redis's persistence", "bgrewriteaof bgsave lastsave save"),

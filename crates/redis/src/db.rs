@@ -47,6 +47,8 @@ pub struct Leader {
     random: Random,
     /// The size at which a page of a collection is split. Only tests change it.
     pub page_bytes: usize,
+    /// The memory that the worker can still use, which limits that of a script.
+    pub free_bytes: u64,
     pub script_host: Option<ScriptHost>,
     #[cfg(feature = "lua")]
     pub(crate) interpreter: crate::script::Interpreter,
@@ -60,6 +62,7 @@ impl Leader {
             cursors: Cursors::default(),
             random: Random::new(seed),
             page_bytes: 1024,
+            free_bytes: u64::MAX,
             script_host: None,
             #[cfg(feature = "lua")]
             interpreter: crate::script::Interpreter::default(),

@@ -5,8 +5,8 @@ use std::time::Duration;
 /// The clock and the log for scripts. A simulation has no host, so its scripts are limited by counted work alone.
 #[derive(Clone, Copy, Debug)]
 pub struct ScriptHost {
-    /// The CPU time of the current thread, to a few milliseconds. It is read before each instruction, so it has to be cheap.
-    pub cpu_time: fn() -> Duration,
+    /// The time that the current thread has used, to a few milliseconds. It is read before each instruction, so it has to be cheap.
+    pub clock: fn() -> Duration,
     /// Takes the level and the message of `redis.log`. The levels go from 0 for debugging to 3 for warnings.
     pub log: fn(u8, &str),
 }

@@ -5,7 +5,6 @@ use mlua::{Lua, LuaString, Value};
 use super::{meter, values};
 use crate::error::Error;
 
-pub(super) const MEMORY_BYTES_MAX: usize = 64 << 20;
 /// The name of every script in errors.
 pub(super) const CHUNK_NAME: &str = "@user_script";
 
@@ -30,12 +29,12 @@ pub(super) fn exceeded(limit: &str) -> mlua::Error {
 }
 
 pub(super) fn out_of_memory() -> mlua::Error {
-    exceeded(&format!("memory limit of {} MiB", MEMORY_BYTES_MAX >> 20))
+    exceeded(&format!("memory limit of {} MiB", meter::memory_bytes() >> 20))
 }
 
-/// Checks the size of a string that is being built outside the interpreter, and will be copied into it.
+/// Checks the size of a string or a reply that is being built outside the interpreter.
 pub(super) fn check_buffer(bytes: usize) -> mlua::Result<()> {
-    if bytes > MEMORY_BYTES_MAX / 2 { Err(out_of_memory()) } else { Ok(()) }
+    if bytes > meter::memory_bytes() / 2 { Err(out_of_memory()) } else { Ok(()) }
 }
 
 /// Converts a caught error into the value that the script sees, or stops the script if the error is a limit.

@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 use crate::reply::{Protocol, Reply};
 
 /// The cache is emptied when its scripts have this much text. Each script counts at least 1 KiB.
-const CACHE_BYTES_MAX: usize = 4 << 20;
+const CACHE_BYTES_MAX: usize = 2 << 20;
 /// The usual and the longest time of the compiler for each byte, in nanoseconds.
 const COMPILE_WORK: usize = 50;
 const COMPILE_WORK_MAX: u64 = 1_000;

@@ -11,11 +11,14 @@ use crate::error::{Error, Result};
 
 /// The most time that one instruction takes for each byte of the largest string or table, in nanoseconds.
 const BYTE_WORK_MAX: u64 = 4;
+/// The least and the most memory that a script gets.
+const MEMORY_BYTES_MIN: usize = 4 << 20;
+const MEMORY_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Clone, Copy)]
 struct Start {
     host: ScriptHost,
-    cpu_time: Duration,
+    time: Duration,
     work: u64,
 }
 
@@ -37,6 +40,7 @@ thread_local! {
             is_stopped: Cell::new(false),
         }
     };
+    static MEMORY_BYTES: Cell<usize> = const { Cell::new(0) };
     static CAUSE: Cell<Option<Error>> = const { Cell::new(None) };
 }
 
@@ -46,9 +50,12 @@ pub(super) fn measure<T>(db: &mut Db<'_>, run: impl FnOnce(&mut Db<'_>) -> Resul
     METER.with(|meter| {
         meter.work.set(work);
         meter.reserve.set(0);
-        meter.start.set(host.map(|host| Start { host, cpu_time: (host.cpu_time)(), work }));
+        meter.start.set(host.map(|host| Start { host, time: (host.clock)(), work }));
         meter.is_stopped.set(false);
     });
+    // The other half is for strings and replies outside the interpreter.
+    let memory_bytes = usize::try_from(db.leader.free_bytes / 2).unwrap_or(usize::MAX);
+    MEMORY_BYTES.set(memory_bytes.clamp(MEMORY_BYTES_MIN, MEMORY_BYTES_MAX));
     let result = run(db);
     advance(0, 0);
     let settled = with_db(db, |_| Ok(()));
@@ -72,7 +79,7 @@ pub(super) fn advance(work: u64, worst_case: u64) -> bool {
         }
         let mut work = meter.work.get() + work;
         if let Some(start) = meter.start.get() {
-            let elapsed = (start.host.cpu_time)().saturating_sub(start.cpu_time);
+            let elapsed = (start.host.clock)().saturating_sub(start.time);
             let elapsed = u64::try_from(elapsed.as_nanos()).unwrap_or(WORK_MAX);
             // The additional eighth leaves time to free the script's memory.
             work = work.max(start.work + elapsed + elapsed / 8);
@@ -95,6 +102,11 @@ pub(super) fn add_object(bytes: usize) {
         meter.work.set(meter.work.get() + bytes as u64 / 2);
         meter.reserve.set(meter.reserve.get().max(BYTE_WORK_MAX * bytes as u64));
     });
+}
+
+/// The memory that the script may use.
+pub(super) fn memory_bytes() -> usize {
+    MEMORY_BYTES.get()
 }
 
 /// Stops the script. The first cause counts.

@@ -74,7 +74,6 @@ impl Sandbox {
         let prelude = lua.load(include_str!("prelude.luau")).set_name("=prelude");
         let launch = prelude.call((&globals, caught, uncaught))?;
         hooks::install(&lua)?;
-        lua.set_memory_limit(failure::MEMORY_BYTES_MAX)?;
         Ok(Self { globals, redis, launch, lua })
     }
 
@@ -82,6 +81,7 @@ impl Sandbox {
     pub(super) fn compile(&self, code: &[u8]) -> mlua::Result<Function> {
         // Optimized code would bypass the guards of the library, and folding constants takes time that nothing counts.
         let bytecode = Compiler::new().set_optimization_level(0).compile(code)?;
+        self.limit_memory()?;
         let chunk = self.lua.load(bytecode).set_mode(ChunkMode::Binary);
         chunk.set_name(failure::CHUNK_NAME).set_environment(self.globals.clone()).into_function()
     }
@@ -94,6 +94,7 @@ impl Sandbox {
         may_write: bool,
     ) -> mlua::Result<Reply> {
         meter::spend(RUN_WORK)?;
+        self.limit_memory()?;
         let lua = &self.lua;
         for (name, words) in [("KEYS", keys), ("ARGV", arguments)] {
             let list = values::list(lua, words.iter().map(|word| values::string(lua, word)))?;
@@ -117,7 +118,7 @@ impl Sandbox {
             replace(&self.redis, "setresp", Value::Function(setresp))?;
             self.launch.call((script, seed))
         })?;
-        values::to_reply(&db.borrow(), &result)
+        values::to_reply(&result, db.borrow().protocol())
     }
 
     /// Frees the garbage of a large run. Returns whether the sandbox is small enough to be kept.
@@ -127,8 +128,14 @@ impl Sandbox {
             replace(&self.globals, "ARGV", Value::Nil)?;
             self.lua.gc_collect()
         };
-        let is_small = || self.lua.used_memory() <= IDLE_BYTES_MAX;
-        is_small() || collect().is_ok() && is_small()
+        // A sandbox that stayed almost full would need a collection after every run.
+        self.lua.used_memory() <= IDLE_BYTES_MAX
+            || collect().is_ok() && self.lua.used_memory() <= IDLE_BYTES_MAX * 3 / 4
+    }
+
+    /// The cache and the garbage of other scripts do not count.
+    fn limit_memory(&self) -> mlua::Result<()> {
+        self.lua.set_memory_limit(self.lua.used_memory() + meter::memory_bytes()).map(drop)
     }
 }
 

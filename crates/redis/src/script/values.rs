@@ -4,7 +4,6 @@ use bytes::Bytes;
 use mlua::{IntoLua, Lua, Table, Value};
 
 use super::{failure, meter};
-use crate::db::Db;
 use crate::number::format_float;
 use crate::reply::{Protocol, Reply};
 
@@ -97,23 +96,21 @@ pub(super) fn from_reply(lua: &Lua, reply: &Reply, protocol: Protocol) -> mlua::
 }
 
 /// The reply for the result of a script. Metatables are ignored, so no Lua code runs.
-pub(super) fn to_reply(db: &Db<'_>, value: &Value) -> mlua::Result<Reply> {
-    Replier { db, bytes: 0 }.convert(value, 0)
+pub(super) fn to_reply(value: &Value, protocol: Protocol) -> mlua::Result<Reply> {
+    Replier { protocol, bytes: 0 }.convert(value, 0)
 }
 
-struct Replier<'a, 'db> {
-    db: &'a Db<'db>,
+struct Replier {
+    protocol: Protocol,
     /// The size of the reply so far. A small table can contain the same string or table many times.
     bytes: usize,
 }
 
-impl Replier<'_, '_> {
+impl Replier {
     fn convert(&mut self, value: &Value, depth: usize) -> mlua::Result<Reply> {
-        self.grow(8)?;
+        self.grow(size_of::<Reply>())?;
         Ok(match value {
-            Value::Boolean(value) if self.db.protocol() == Protocol::Resp3 => {
-                Reply::Boolean(*value)
-            }
+            Value::Boolean(value) if self.protocol == Protocol::Resp3 => Reply::Boolean(*value),
             Value::Boolean(true) => Reply::Integer(1),
             Value::Integer(integer) => Reply::Integer(*integer),
             #[expect(clippy::cast_possible_truncation, reason = "Redis drops the fraction")]
@@ -170,7 +167,7 @@ impl Replier<'_, '_> {
 
     fn grow(&mut self, bytes: usize) -> mlua::Result<()> {
         self.bytes += bytes;
-        self.db.check_size(self.bytes).map_err(meter::stop)?;
+        failure::check_buffer(self.bytes)?;
         meter::spend(VALUE_WORK + bytes)
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringfort_redis::ScriptHost;
 use rustix::time::{ClockId, clock_gettime};
 
-pub(crate) const HOST: ScriptHost = ScriptHost { cpu_time: clock, log };
+pub(crate) const HOST: ScriptHost = ScriptHost { clock, log };
 
 /// A longer stall of the process counts only this much, so a single stall makes no short script fail.
 const STALL_MAX: Duration = Duration::from_millis(100);

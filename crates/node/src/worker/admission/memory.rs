@@ -272,6 +272,7 @@ impl<W> Worker<W> {
     /// Sets the memory that this worker may use until the next call. Returns what was refused since the last one.
     pub fn set_memory(&mut self, share: MemoryShare) -> MemoryReport {
         self.disk.change_memory(|memory| memory.measure(share));
+        self.redis.set_free_bytes(share.intake_max);
         let MemoryReport { refused, is_full } = std::mem::take(&mut self.disk.memory.report);
         // Whether this node has almost no memory for growth, or less than a recently refused put needed.
         let is_out_of_memory = self.disk.memory.own() < self.disk.memory.peers.needed(self.now);

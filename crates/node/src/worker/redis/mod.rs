@@ -106,6 +106,11 @@ impl<W> Rounds<W> {
         self.len
     }
 
+    /// Sets the memory that the worker can still use, which limits that of a script.
+    pub(super) fn set_free_bytes(&mut self, bytes: u64) {
+        self.leader.free_bytes = bytes;
+    }
+
     /// The engine has read something for a group.
     pub(super) fn handle_fetched(&mut self, group: GroupId) {
         if let Some(queue) = self.queues.get_mut(&group) {

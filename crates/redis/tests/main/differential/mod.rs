@@ -46,6 +46,15 @@ fn random_commands_get_the_replies_of_valkey() {
     }
 }
 
+#[test]
+#[ignore = "needs valkey-server"]
+#[cfg(feature = "lua")]
+fn valkey_gives_the_recorded_replies_to_scripts() {
+    let valkey = Valkey::start();
+    let mut client = Client::connect(&valkey, Protocol::Resp2);
+    crate::scripts::check_replies(|command| client.ask_valkey(command));
+}
+
 fn compare(valkey: &Valkey, seed: u64) {
     let mut server = Server::new(seed);
     server.epoch_ms = UNIX_EPOCH.elapsed().unwrap().as_secs() * 1000;

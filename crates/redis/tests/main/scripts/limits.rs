@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_redis::testing::Server;
-use ringfort_redis::{Error, ScriptHost, command};
+use ringfort_redis::{Error, Leader, Moment, Round, ScriptHost, command};
+use ringfort_request::redis::{Listing, Obstacle, Store, Stored};
+use ringfort_types::{ShardTime, Version};
 
 use super::{assert_has, call, eval, with_stack};
 
@@ -62,8 +64,8 @@ fn the_clock_stops_a_script_without_loops_and_calls() {
     let (server, script) =
         (&mut Server::new(1), format!("local a {}", "a = 'a' < 'b' ".repeat(500)));
     assert_eq!(eval(server, &script), "_$");
-    let cpu_time = || TIME.replace(TIME.get() + Duration::from_millis(1));
-    server.leader.script_host = Some(ScriptHost { cpu_time, log: |_, _| () });
+    let clock = || TIME.replace(TIME.get() + Duration::from_millis(1));
+    server.leader.script_host = Some(ScriptHost { clock, log: |_, _| () });
     assert_has(&eval(server, &script), "time limit");
     assert!(TIME.get() < Duration::from_millis(200));
 }
@@ -78,4 +80,47 @@ fn the_compiler_refuses_long_and_deep_scripts_and_survives_the_deepest() {
         let deepest = format!("local a = {{}} a.a = a return {}a{chains}", "(".repeat(190));
         assert_eq!(eval(server, &deepest), "*[]");
     });
+}
+
+#[test]
+fn a_script_gets_only_memory_that_the_worker_has() {
+    let (server, script) = (&mut Server::new(1), "return #('a'):rep(1e7)");
+    assert_eq!(eval(server, script), ":10000000");
+    server.leader.free_bytes = 16 << 20;
+    assert_has(&eval(server, script), "memory limit of 8 MiB");
+}
+
+/// An empty store, which cannot list its keys.
+struct Unlisted;
+
+impl Store for Unlisted {
+    fn get(&mut self, _: &[u8]) -> Result<Option<Stored>, Obstacle> {
+        Ok(None)
+    }
+    fn replaces(&mut self, _: &[u8]) -> Result<Option<usize>, Obstacle> {
+        Ok(None)
+    }
+    fn list(&mut self, _: &[u8], _: Option<&[u8]>, _: usize) -> Result<Listing, Obstacle> {
+        Err(Obstacle::Fetch)
+    }
+    fn prefetch(&mut self, _: &[u8]) -> bool {
+        true
+    }
+    fn revision(&self) -> Version {
+        Version(0)
+    }
+    fn has_existed_since(&mut self, _: &[u8], _: Version) -> Result<bool, Obstacle> {
+        Ok(false)
+    }
+}
+
+#[test]
+fn a_script_cannot_catch_an_obstacle() {
+    let words = ["EVAL", "redis.call('incr', 'a') pcall(redis.pcall, 'dbsize') return 1", "0"]
+        .map(Bytes::from);
+    let mut round = Round::new(Moment { time: ShardTime(0), unix_ms: 0 });
+    let result = round.run_internal((&mut Unlisted, &mut Leader::new(1)), 0, |db| {
+        db.call(command::resolve(&words)?, &words)
+    });
+    assert_eq!((result, round.size()), (Err(Obstacle::Fetch.into()), (0, 0)));
 }

@@ -6,14 +6,14 @@ mod limits;
 mod store;
 
 use ringfort_redis::ScriptHost;
-use ringfort_redis::testing::Server;
+use ringfort_redis::testing::{Server, encode_command};
 
 use crate::replies::{self, Value};
 
 #[test]
 fn scripts_get_the_recorded_replies() {
     let mut server = Server::new(1);
-    with_stack(|| check_replies(|words| call(&mut server, words)));
+    with_stack(|| check_replies(|command| replies::read(&mut &server.feed(command)[..]).unwrap()));
 }
 
 #[test]
@@ -65,11 +65,17 @@ fn a_block_can_have_a_failing_script_and_ten_thousand_computed_keys() {
     assert_has(&call(server, &["EXEC"]), "late script: on @user_script:1., :10000, _$]");
 }
 
-fn check_replies(mut ask: impl FnMut(&[&str]) -> String) {
+pub(crate) fn check_replies(mut ask: impl FnMut(&[u8]) -> Value) {
     let lines = include_str!("replies.txt").lines();
     let lines: Vec<_> = lines.filter(|line| !line.is_empty() && !line.starts_with("# ")).collect();
     let differences = lines.chunks(2).filter_map(|case| {
-        let reply = ask(&["EVAL", &case[0].replace('⏎', "\n"), "1", "key", "argument"]);
+        let reply = show(&ask(&encode_command(&[
+            "EVAL",
+            &case[0].replace('⏎', "\n"),
+            "1",
+            "key",
+            "argument",
+        ])));
         (reply != case[1].trim()).then(|| format!("{}\nbut {reply}\n", case.join("\n")))
     });
     let differences: String = differences.collect();

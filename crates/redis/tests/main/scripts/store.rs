@@ -1,7 +1,9 @@
 //! Which scripts a database knows.
 
-use ringfort_redis::Leader;
 use ringfort_redis::testing::Server;
+use ringfort_redis::{Admission, Leader, Moment, Round};
+use ringfort_request::redis::{Call, Grants, Program, RedisRequest};
+use ringfort_types::ShardTime;
 
 use super::{assert_has, call, eval};
 
@@ -51,5 +53,45 @@ fn the_oldest_scripts_are_dropped_beyond_the_number_and_the_size() {
         assert_eq!(call(server, &["SCRIPT", "EXISTS", &digests[1], &digests[2]]), "*[:0, :1]");
         assert_eq!(call(server, &["EVALSHA", &digests[2], "0"]), ":2");
         assert_eq!(server.store.keys.len(), 2 * kept + 1);
+    }
+}
+
+#[test]
+fn a_reader_can_load_and_run_scripts_but_cannot_write_or_flush() {
+    let server = &mut Server::new(1);
+    server.connection.client.grants =
+        Some(Grants { read: vec!["{redis0}/a".into()], write: vec![] });
+    let digest = load(server, "return redis.call(unpack(ARGV))");
+    assert_eq!(call(server, &["EVALSHA", &digest, "0", "exists", "a"]), ":0");
+    assert_has(&call(server, &["EVALSHA", &digest, "0", "exists", "b"]), "-NOPERM");
+    assert_has(&call(server, &["EVALSHA", &digest, "0", "incr", "a"]), "-NOPERM");
+    assert_has(&call(server, &["SCRIPT", "FLUSH"]), "-NOPERM");
+}
+
+#[test]
+fn on_a_full_node_the_first_write_of_a_new_script_decides() {
+    let server = &mut Server::new(1);
+    server.run("SET a 1");
+    for (script, is_exempt) in [
+        ("return 1", true),
+        ("redis.call('del', 'a') redis.call('incr', 'b')", true),
+        ("redis.call('incr', 'b') error('late')", false),
+        ("#!lua flags=allow-oom\nredis.call('incr', 'b')", true),
+    ] {
+        let call =
+            Call { arguments: vec!["EVAL".into(), script.into(), "0".into()], ..Call::default() };
+        let request = RedisRequest {
+            sequence: 1,
+            programs: vec![Program { calls: vec![call], ..Program::default() }],
+            value_bytes_max: u64::MAX,
+            program_bytes_max: u64::MAX,
+            ..RedisRequest::default()
+        };
+        let (mut round, mut asked) = (Round::new(Moment { time: ShardTime(0), unix_ms: 0 }), None);
+        let answer = round.run((&mut server.store, &mut server.leader), &request, &mut |growth| {
+            asked = Some(growth.removes_first);
+            Admission::Admit
+        });
+        assert_eq!(asked, Some(is_exempt), "{script}: {answer:?}");
     }
 }

@@ -9,13 +9,12 @@ globals._VERSION, globals.pairs, globals.ipairs = "Lua 5.1", pairs, ipairs
 globals.math.huge, globals.math.pi, globals.math.mod = math.huge, math.pi, globals.math.fmod
 globals.string.gfind = globals.string.gmatch
 
--- A sort can be stopped only while it calls a function.
+-- A sort can be stopped only while it calls a function that is written in Lua.
 local sort: Callable = globals.table.sort
-local function is_less(left: any, right: any): boolean
-    return left < right
-end
 function globals.table.sort(list: { any }, order: Callable?): ()
-    sort(list, order or is_less)
+    sort(list, function(left: any, right: any): any
+        return if order then order(left, right) else left < right
+    end)
 end
 
 -- Every way to catch an error passes it through `caught`, which stops the script if the error is a limit.

@@ -29,6 +29,10 @@ pub(super) struct Flags {
 
 /// Splits a script into its flags and its code. The code keeps its line numbers.
 pub(super) fn parse(source: &[u8]) -> Result<(Flags, &[u8])> {
+    // Luau would take a zero byte for the end, and ignore the rest of the script.
+    if source.contains(&0) {
+        return Err(Error::of("ERR a script cannot contain a zero byte: write \\0 in its strings"));
+    }
     let Some(rest) = source.strip_prefix(b"#!") else { return Ok((Flags::default(), source)) };
     let end = memchr::memchr(b'\n', rest).ok_or(Error::of("ERR Invalid script shebang"))?;
     let mut words = rest[..end].split(u8::is_ascii_whitespace);

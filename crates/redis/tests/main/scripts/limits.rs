@@ -23,6 +23,7 @@ time limit: ('a'):rep(4e5):find(('a'):rep(2e5) .. 'b', 1, true)
 time limit: ('a'):rep(1e5):match('[' .. ('b'):rep(1e3) .. 'a]*')
 time limit: local digits, all = ('1'):rep(1e5), {} for i = 1, 1e4 do all[i] = digits end math.max(unpack(all))
 time limit: table.sort({('abc'):rep(3e4):byte(1, -1)})
+time limit: table.sort({('a'):rep(9e4):byte(1, -1)}, coroutine.running)
 time limit: local tree = {} for i = 1, 99 do tree = {tree, tree} end cjson.encode(tree)
 time limit: local cycle = {} for i = 1, 9 do cycle[i] = cycle end cmsgpack.pack(cycle)
 time limit: local tree = {} for i = 1, 99 do tree = {tree, tree} end return tree

@@ -36,6 +36,7 @@ fn a_script_reaches_no_file_and_leaves_nothing_behind() {
         visit(_G) visit(getmetatable('')) return count";
     assert_eq!(eval(server, find_writable), ":12");
     assert_has(&eval(server, "\x06\x03\x01"), "-ERR Error compiling script");
+    assert_has(&eval(server, "-- \0\nreturn 1"), "zero byte");
     let changes =
         "KEYS[1] = 1 redis.setresp(3) cjson.encode_number_precision(1) return cjson.encode(12)";
     assert_eq!(eval(server, changes), "$1e+01");

@@ -22,6 +22,7 @@ pub(crate) mod in_place;
 mod lock;
 pub(crate) mod messages;
 pub(crate) mod mirror;
+pub(crate) mod redis;
 pub(crate) mod txn;
 
 pub(crate) use auth::{
@@ -89,6 +90,9 @@ pub(crate) enum Command {
     /// Append to, read and consume durable streams of messages
     #[command(subcommand, after_help = messages::STREAM_EXAMPLES)]
     Stream(messages::StreamCommand),
+    /// Move data from Redis or Valkey to Ringfort
+    #[command(subcommand)]
+    Redis(redis::RedisCommand),
     /// Run a command while holding a lock
     #[command(after_help = lock::EXAMPLES)]
     Lock(LockArguments),

@@ -10,8 +10,8 @@ use super::{Connection, FileFormat, Hints};
 use crate::paths;
 
 pub(super) const EXPORT_HELP: &str = "\
-An export has keys, values and times to live. It is not a snapshot. FILE is replaced only by a
-complete export.
+An export has keys, values and times to live. It is not a snapshot, so it omits large Redis
+collections. FILE is replaced only by a complete export.
 
 Examples:
   ringfort kv export keys.jsonl

@@ -19,6 +19,7 @@ mod lock;
 mod mirror;
 mod node_process;
 mod progress;
+mod redis;
 mod server;
 mod stream;
 mod txn;
@@ -28,6 +29,7 @@ use std::future::Future;
 use std::process::ExitCode;
 
 use crate::arguments::Command;
+use crate::arguments::redis::RedisCommand;
 use crate::exit::Failure;
 
 /// Runs a command to its end.
@@ -40,6 +42,7 @@ pub(crate) fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Publish(arguments) => block_on(watch::publish(arguments))?,
         Command::Subscribe(arguments) => block_on(watch::subscribe(arguments))?,
         Command::Stream(command) => block_on(stream::run(&command))?,
+        Command::Redis(RedisCommand::Import(arguments)) => block_on(redis::import(&arguments))?,
         Command::Lock(arguments) => return block_on(lock::run(arguments))?,
         Command::LockHelper(helper) => block_on(lock::run_helper(helper))?,
         Command::Cluster(command) => block_on(cluster::run(command))?,

@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 use super::destination::Destination;
 use super::file;
 use super::import::joined;
+use super::omitted::Omitted;
 use super::retry::{Retries, Streak};
 use crate::arguments::{ExportArguments, FileFormat};
 use crate::commands::progress::{Progress, keys};
@@ -44,7 +45,7 @@ pub(crate) async fn run(arguments: ExportArguments) -> Result<Exit, Failure> {
     };
     let written = joined(writing.await);
     bar.finish_and_clear();
-    let count = listed.inspect_err(|_| {
+    let (count, omitted) = listed.inspect_err(|_| {
         if format == Format::Table && bar.position() > 0 && !destination.is_temporary() {
             output::say(&format!(
                 "the export is incomplete: it ends after {}",
@@ -56,7 +57,12 @@ pub(crate) async fn run(arguments: ExportArguments) -> Result<Exit, Failure> {
     let is_file = destination.is_temporary();
     destination.finish(&file)?;
 
-    let document = json!({ "exported": count });
+    let mut document = json!({ "exported": count });
+    match (omitted.report(), format) {
+        (Some((warning, _)), Format::Table) => output::say(&warning),
+        (Some((_, counts)), Format::Json) => document["omitted"] = counts,
+        (None, _) => {}
+    }
     match format {
         Format::Table => output::say(&format!("exported {}", keys(count))),
         Format::Json if is_file => output::print_answer(&document),
@@ -95,13 +101,13 @@ fn format_of(path: Option<&Path>) -> FileFormat {
     }
 }
 
-/// Fills the queue until the listing ends or the writer fails. Returns the number of keys.
+/// Fills the queue until the listing ends or the writer fails. Returns the number of keys, and what was left out.
 async fn list(
     arguments: &ExportArguments,
     client: &Client,
     queue: mpsc::Sender<Vec<Item>>,
     bar: &ProgressBar,
-) -> Result<u64, Failure> {
+) -> Result<(u64, Omitted), Failure> {
     let ExportArguments { connection, prefix, .. } = arguments;
     let retries = Retries::new(arguments.retries.retry_for, connection.output, bar.clone());
     let mut query = ListQuery {
@@ -110,21 +116,22 @@ async fn list(
         limit: Some(LIST_LIMIT_MAX),
         ..ListQuery::default()
     };
-    let (mut count, mut streak) = (0, Streak::default());
+    let (mut count, mut streak, mut omitted) = (0, Streak::default(), Omitted::default());
     loop {
-        let page = match connection.call_raw(client, async || client.list(&query).await).await {
+        let mut page = match connection.call_raw(client, async || client.list(&query).await).await {
             Ok(page) => page,
             Err(error) if retries.wait(&mut streak, &error).await => continue,
             Err(error) => return Err(Failure::of_call(&error, connection.output)),
         };
         retries.handle_progress(&mut streak);
+        omitted.take_from(&mut page.items);
         count += page.items.len() as u64;
         query.cursor = page.next_cursor;
         // A writer that has closed the queue returns its error.
         let is_closed = queue.send(page.items).await.is_err();
         bar.set_position(count);
         if is_closed || query.cursor.is_none() {
-            return Ok(count);
+            return Ok((count, omitted));
         }
     }
 }

@@ -20,8 +20,9 @@ mod export;
 mod file;
 mod import;
 mod input;
+mod omitted;
 mod pace;
-mod retry;
+pub(super) mod retry;
 mod send;
 
 pub(crate) use export::run as export;

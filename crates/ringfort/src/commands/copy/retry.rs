@@ -19,7 +19,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 const NOTICE_AFTER: Duration = Duration::from_secs(5);
 
 /// What the requests of one command share.
-pub(super) struct Retries {
+pub(crate) struct Retries {
     retry_for: Duration,
     format: Format,
     bar: ProgressBar,
@@ -29,13 +29,13 @@ pub(super) struct Retries {
 
 /// The failures of one request since its last progress.
 #[derive(Default)]
-pub(super) struct Streak {
+pub(crate) struct Streak {
     since: Option<Instant>,
     failures: u32,
 }
 
 impl Retries {
-    pub(super) fn new(retry_for: Duration, format: Format, bar: ProgressBar) -> Self {
+    pub(crate) fn new(retry_for: Duration, format: Format, bar: ProgressBar) -> Self {
         Self {
             retry_for,
             format,
@@ -45,13 +45,18 @@ impl Retries {
         }
     }
 
-    pub(super) fn handle_progress(&self, streak: &mut Streak) {
+    /// Names the bar that notices have to make way for.
+    pub(crate) fn set_bar(&mut self, bar: ProgressBar) {
+        self.bar = bar;
+    }
+
+    pub(crate) fn handle_progress(&self, streak: &mut Streak) {
         self.has_succeeded.set(true);
         *streak = Streak::default();
     }
 
     /// Waits for the next attempt. Returns false at once if there is none.
-    pub(super) async fn wait(&self, streak: &mut Streak, error: &Error) -> bool {
+    pub(crate) async fn wait(&self, streak: &mut Streak, error: &Error) -> bool {
         let failing_for = streak.since.get_or_insert_with(Instant::now).elapsed();
         if !self.may_pass(error) || failing_for >= self.retry_for {
             return false;

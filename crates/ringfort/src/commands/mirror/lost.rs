@@ -7,11 +7,13 @@ use bytes::Bytes;
 use prost::Message;
 use ringfort_api::text::counted;
 use ringfort_mirror::{Clusters, Lost, lost_writes};
+use ringfort_request::redis::keys;
 use ringfort_request::{BackupCall, Change, ChangeKind, Code, Refusal};
 use serde_json::{Map, Value, json};
 
 use super::site::Site;
 use crate::commands::copy::destination::Destination;
+use crate::commands::redis::Stored;
 use crate::exit::Failure;
 use crate::output::{self, Format};
 
@@ -56,10 +58,11 @@ impl<'a> File<'a> {
 
     /// Returns what it has saved, for people.
     pub(super) async fn save(mut self, old: &Site<'_>, new: &Site<'_>) -> Result<String, Failure> {
-        let (mut writes, mut shards) = (0_u64, 0_u64);
+        let (mut writes, mut shards, mut has_collections) = (0_u64, 0_u64, false);
         let save = |lost: Lost| {
             let Some(line) = line_of(&lost) else { return Ok(()) };
-            writes += u64::from(matches!(lost, Lost::Change(_)));
+            writes += u64::from(matches!(lost, Lost::Change(_)) && line["op"] != "redis_page");
+            has_collections |= line["op"] == "redis_collection";
             shards += u64::from(matches!(lost, Lost::History(_)));
             let written = writeln!(self.out, "{line}");
             written.map_err(|error| {
@@ -76,6 +79,11 @@ impl<'a> File<'a> {
         self.out.flush().map_err(|error| self.destination.unwritable(&error))?;
         self.destination.finish(self.out.get_ref())?;
         let path = self.path.display();
+        if has_collections {
+            output::say(&format!(
+                "warning: {path} names large Redis collections in its lines \"redis_collection\". Their writes cannot be applied again: check those keys on the new primary"
+            ));
+        }
         if shards == 0 {
             return Ok(format!("saved {} to {path}", counted(writes, "lost write")));
         }
@@ -102,6 +110,7 @@ fn line_of(lost: &Lost) -> Option<Value> {
         Lost::Item(_) => return None,
         Lost::Change(change) => match change.kind() {
             ChangeKind::Put => ("put", change),
+            ChangeKind::Delete if keys::page_of(&change.key).is_some() => return None,
             ChangeKind::Delete => ("delete", change),
             ChangeKind::Appended => ("append", change),
             ChangeKind::StreamDeleted => ("delete_stream", change),
@@ -109,6 +118,12 @@ fn line_of(lost: &Lost) -> Option<Value> {
         },
     };
     let Change { key, value, version, txn, due_ms, .. } = change;
+    // A script that applies each `put` again would damage the collections of the new primary.
+    let op = match (change.kind(), Stored::of(key, value)) {
+        (ChangeKind::Put, Stored::Owner) => "redis_collection",
+        (ChangeKind::Put, Stored::Page) => "redis_page",
+        _ => op,
+    };
     let mut line = Map::from_iter([("op".into(), json!(op))]);
     output::put_bytes(&mut line, "key", key);
     if matches!(change.kind(), ChangeKind::Put | ChangeKind::Appended) {

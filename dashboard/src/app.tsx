@@ -1,5 +1,6 @@
 import type { JSX } from "preact";
 import { useEffect, useErrorBoundary, useRef } from "preact/hooks";
+import { PREFIX } from "./api/redis";
 import { DialogSlot } from "./components/dialog";
 import { Brand, Icon, type IconName } from "./components/icons";
 import { Empty, Failure, Loading } from "./components/states";
@@ -10,11 +11,12 @@ import { KeysPage } from "./pages/keys/page";
 import { NodesPage } from "./pages/nodes/page";
 import { OutagePage } from "./pages/outage";
 import { OverviewPage } from "./pages/overview/page";
+import { RedisPage } from "./pages/redis/page";
 import { RequestsPage } from "./pages/requests";
 import { ShardsPage } from "./pages/shards/page";
 import { SignInPage } from "./pages/sign-in";
 import { StreamsPage } from "./pages/streams/page";
-import { may } from "./rights";
+import { mayWithin } from "./rights";
 import { link, route } from "./route";
 import { hasToken, session, signOut } from "./session";
 
@@ -23,6 +25,8 @@ interface Page {
   title: string;
   /** One of these is needed. */
   verbs?: string[];
+  /** The verb is needed on some key with this prefix. */
+  prefix?: string;
   View: () => JSX.Element;
 }
 
@@ -32,6 +36,7 @@ const PAGES: Page[] = [
   { name: "shards", title: "Shards", verbs: ["cluster"], View: ShardsPage },
   { name: "keys", title: "Keys", verbs: ["read", "write"], View: KeysPage },
   { name: "streams", title: "Streams", verbs: ["read"], View: StreamsPage },
+  { name: "redis", title: "Redis", verbs: ["read"], prefix: PREFIX, View: RedisPage },
   { name: "requests", title: "Slow requests", verbs: ["cluster"], View: RequestsPage },
   { name: "backups", title: "Backups", verbs: ["cluster"], View: BackupsPage },
   { name: "access", title: "Users and roles", verbs: ["auth"], View: AccessPage },
@@ -55,7 +60,9 @@ export function App(): JSX.Element {
 }
 
 function Shell({ user }: { user?: string }): JSX.Element {
-  const pages = PAGES.filter(({ verbs }) => verbs?.some((verb) => may(verb)) ?? true);
+  const pages = PAGES.filter(
+    ({ verbs, prefix = "" }) => verbs?.some((verb) => mayWithin(verb, prefix)) ?? true,
+  );
   const name = route.value.page || "overview";
   const page = pages.find((one) => one.name === name);
   const main = useRef<HTMLElement>(null);

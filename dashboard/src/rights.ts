@@ -22,3 +22,8 @@ export function prefixes(verb: string): Bytes[] {
 export function may(verb: string, key?: Bytes): boolean {
   return prefixes(verb).some((prefix) => key?.startsWith(prefix) ?? true);
 }
+
+/** Whether the user has a verb on any key with this prefix. */
+export function mayWithin(verb: string, prefix: string): boolean {
+  return prefixes(verb).some((granted) => granted.startsWith(prefix) || prefix.startsWith(granted));
+}

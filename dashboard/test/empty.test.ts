@@ -19,6 +19,7 @@ test("each page of an empty cluster says what to do", async () => {
     "No key stands out",
     "There are no keys yet",
     "There are no streams",
+    "There are no Redis keys",
     "Open a request to see",
     "There is no backup yet",
     "Users and roles take effect",

@@ -123,7 +123,7 @@ test("without a majority each page loads, also through a router", async () => {
   await tab.inspect("unavailable Overview");
   for (const title of PAGES) {
     await tab.go(title);
-    if (title === "Keys" || title === "Streams") await tab.page.getByRole("alert").waitFor();
+    if (["Keys", "Streams", "Redis"].includes(title)) await tab.page.getByRole("alert").waitFor();
     if (title === "Keys") await tab.inspect("unavailable Keys");
   }
   await tab.go("Slow requests");

@@ -30,6 +30,7 @@ export class ApiError extends Error {
 
 export interface Options {
   method?: string;
+  /** It is sent as JSON, unless it is a `Blob`. */
   body?: unknown;
   authorization?: string;
   signal?: AbortSignal;
@@ -61,9 +62,11 @@ export async function send(path: string, options: Options = {}): Promise<Respons
   const headers = new Headers({ "X-Requested-With": "dashboard" });
   const credentials = options.authorization ?? authorization;
   if (credentials) headers.set("Authorization", credentials);
-  if (method === "POST" || body !== undefined) headers.set("Content-Type", "application/json");
+  const [type, content] =
+    body instanceof Blob ? [body.type, body] : ["application/json", JSON.stringify(body)];
+  if (method === "POST" || body !== undefined) headers.set("Content-Type", type);
   const doubt = doubtOf(options);
-  const request: RequestInit = { method, headers, signal, body: JSON.stringify(body) };
+  const request: RequestInit = { method, headers, signal, body: content };
   // A base may have a user and a password, which fetch refuses.
   const url = new URL(`../${path}`, location.origin + location.pathname);
   const response = await fetch(url, { ...request, cache: "no-store" })
@@ -73,7 +76,11 @@ export async function send(path: string, options: Options = {}): Promise<Respons
     .finally(() => clearTimeout(timer));
   if (response.ok) return response;
   const ofProxy = response.status >= 500 ? doubt : {};
-  throw new ApiError(response.status, await response.json().catch(() => ofProxy));
+  const problem: Problem = await response.json().catch(() => ofProxy);
+  throw new ApiError(
+    response.status,
+    options.isRead ? { ...problem, outcome: undefined } : problem,
+  );
 }
 
 export async function call<T>(path: string, options: Options = {}): Promise<T> {

@@ -61,17 +61,26 @@ export async function remove({ key, version }: Item): Promise<void> {
   await execute("delete", key, { if_version: version });
 }
 
+/** The prefix of a Redis database's pages and scripts, if the key is one of them. Such keys mean nothing to people. */
+export function internalPrefix(key: string): string | undefined {
+  return /^\{redis(1?[1-9]?\d|10\d|2[0-4]\d|25[0-5])\}~/.exec(key)?.[0];
+}
+
+/** One page of a listing, without internal keys. A cursor is the part of the query that says where the page begins. */
 export async function list(
   prefix: Bytes,
   delimiter: Bytes,
   cursor: string,
+  limit = PAGE_ENTRIES,
 ): Promise<{ entries: Entry[]; cursor: string | null }> {
-  const range = `prefix=${toPercent(prefix)}&delimiter=${toPercent(delimiter)}&cursor=${cursor}`;
-  const page = await call<Listing>(
-    `v1/kv?${range}&limit=${PAGE_ENTRIES}&keys_only=true&encoding=base64`,
-  );
+  const range = `prefix=${toPercent(prefix)}&delimiter=${toPercent(delimiter)}${cursor}`;
+  const page = await call<Listing>(`v1/kv?${range}&limit=${limit}&keys_only=true&encoding=base64`);
   const keys = page.items.map((item) => ({ path: fromBase64(item.key_b64), isFolder: false }));
   const folders = page.prefixes_b64?.map((path) => ({ path: fromBase64(path), isFolder: true }));
   const entries = [...keys, ...(folders ?? [])].sort((a, b) => (a.path < b.path ? -1 : 1));
-  return { entries, cursor: page.next_cursor };
+  const shown = entries.filter(({ path }) => !internalPrefix(path));
+  // A database may have millions of pages, so the listing continues after all of them.
+  const after = internalPrefix(entries.at(-1)?.path ?? "")?.replace("~", "\x7f");
+  const next = after ? `&start=${toPercent(after as Bytes)}` : `&cursor=${page.next_cursor}`;
+  return { entries: shown, cursor: page.next_cursor && next };
 }

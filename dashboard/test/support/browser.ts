@@ -16,6 +16,7 @@ export const PAGES = [
   "Shards",
   "Keys",
   "Streams",
+  "Redis",
   "Slow requests",
   "Backups",
   "Users and roles",

@@ -3,6 +3,7 @@
 import { effect, signal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
+import { internalPrefix } from "../../api/keys";
 import { type KeyChange, watch } from "../../api/watch";
 import type { Bytes } from "../../bytes";
 import { Badge, Card, Key, Table } from "../../components/layout";
@@ -67,7 +68,8 @@ function Feed(props: Props): JSX.Element {
   useEffect(() => {
     const stop = new AbortController();
     let [kept, total] = [[] as Seen[], 0];
-    const onChanges = (changes: KeyChange[]): void => {
+    const onChanges = (all: KeyChange[]): void => {
+      const changes = all.filter(({ key }) => !internalPrefix(key));
       const numbered = changes.map((change) => ({ ...change, time: Date.now(), number: ++total }));
       if (changes.length > 0) kept = [...numbered.reverse(), ...kept].slice(0, ROWS_MAX);
       latest.current.onChanges(changes);

@@ -1,12 +1,14 @@
 import type { JSX } from "preact";
 import { useEffect, useReducer } from "preact/hooks";
-import { expire, type Item, remove } from "../../api/keys";
+import { expire, type Item, internalPrefix, remove } from "../../api/keys";
+import { collectionOf } from "../../api/redis";
 import { Opens } from "../../components/dialog";
 import { Field, type Fields, Form } from "../../components/forms";
 import { Card, Facts, Key } from "../../components/layout";
 import { Value } from "../../components/value";
 import { size, span } from "../../format";
 import { may } from "../../rights";
+import { link } from "../../route";
 import { Editor, explainConflict, ttlOf } from "./editor";
 
 interface Props {
@@ -15,11 +17,14 @@ interface Props {
 }
 
 export function ItemCard({ item, reload }: Props): JSX.Element {
-  const actions = may("write", item.key) && (
+  const collection = collectionOf(item.key, item.value);
+  const actions = may("write", item.key) && !internalPrefix(item.key) && (
     <>
-      <Opens label="Edit" title="Edit the value">
-        {(close) => <Editor item={item} onSaved={reload} onConflict={reload} close={close} />}
-      </Opens>
+      {!collection && (
+        <Opens label="Edit" title="Edit the value">
+          {(close) => <Editor item={item} onSaved={reload} onConflict={reload} close={close} />}
+        </Opens>
+      )}
       <Opens label="Time to live" title="Set the time to live">
         {(close) => <Write item={item} reload={reload} close={close} />}
       </Opens>
@@ -33,11 +38,18 @@ export function ItemCard({ item, reload }: Props): JSX.Element {
       <Facts
         of={{
           Version: item.version,
-          Size: size(item.value.length),
+          Size: collection ? undefined : size(item.value.length),
           Expires: item.expiresAt === undefined ? "never" : <Countdown until={item.expiresAt} />,
         }}
       />
-      <Value value={item.value} />
+      {collection ? (
+        <p>
+          This key holds a Redis collection.{" "}
+          <a href={link("redis", collection)}>Show its elements</a>
+        </p>
+      ) : (
+        <Value value={item.value} />
+      )}
     </Card>
   );
 }

@@ -7,6 +7,7 @@ import { type Bytes, EMPTY, fromBase64, fromText, parseKey, showKey, toPercent }
 import { Action, Opens } from "../../components/dialog";
 import { Field, type Fields, Form } from "../../components/forms";
 import { Card, type Column, Facts, Key, PageHead, Table } from "../../components/layout";
+import { Pager } from "../../components/pager";
 import { Empty, Loaded } from "../../components/states";
 import { Value } from "../../components/value";
 import { count, number, size, span } from "../../format";
@@ -73,19 +74,8 @@ function Streams({ prefix }: { prefix: Bytes }): JSX.Element {
             })}
           </>
         )}
-      </Loaded>{" "}
-      <div class="actions">
-        {cursors.length > 0 && (
-          <button type="button" onClick={() => setCursors(cursors.slice(0, -1))}>
-            Previous
-          </button>
-        )}
-        {next && (
-          <button type="button" onClick={() => setCursors([...cursors, next])}>
-            Next
-          </button>
-        )}
-      </div>
+      </Loaded>
+      <Pager cursors={cursors} next={next} onChange={setCursors} />
     </>
   );
 }

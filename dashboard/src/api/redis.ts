@@ -1,0 +1,189 @@
+// Redis databases: their keys, and the commands that read their contents.
+
+import { type Bytes, fromArray, fromText, slice, toArray } from "../bytes";
+import { ApiError, send } from "./http";
+import { list } from "./keys";
+
+export const PREFIX = fromText("{redis");
+const DATABASES = 256;
+const PAGE_KEYS = 50;
+const PAGE_ELEMENTS = 50;
+/** Each value that is not a plain string begins with these bytes. A zero byte follows in an escaped string. */
+const MARKER = "\xf5RF\0";
+
+type Reply = Bytes | number | null | ApiError | Reply[];
+
+export interface RedisKey {
+  name: Bytes;
+  /** As `TYPE` names it, or `damaged`. */
+  type: string;
+  /** Negative: the key does not expire. */
+  ttlMs: number;
+}
+
+export interface Elements {
+  length: number;
+  titles: string[];
+  rows: Bytes[][];
+  /** Where the next page begins. */
+  next: string | null;
+}
+
+/** The Ringfort key of a Redis key. */
+export function keyOf(database: number, name: string): Bytes {
+  return `${PREFIX}${database}}/${name}` as Bytes;
+}
+
+/** The database and the name of a Ringfort key, if the key holds a collection. */
+export function collectionOf(key: Bytes, value: Bytes): Record<string, Bytes> | undefined {
+  const [prefix, database] = /^\{redis(0|[1-9]\d*)\}\//.exec(key) ?? [];
+  if (!prefix || !value.startsWith(MARKER) || value.startsWith(`${MARKER}\0`)) return undefined;
+  return { database: database as Bytes, key: slice(key, prefix.length) };
+}
+
+/** The databases in which the user may read something. */
+export async function databases(): Promise<number[]> {
+  const { entries } = await list(PREFIX, fromText("}"), "", 4 * DATABASES);
+  const numbers = entries.map(({ path }) => Number(/^\{redis(0|[1-9]\d*)\}$/.exec(path)?.[1]));
+  return numbers.filter((number) => number < DATABASES).sort((a, b) => a - b);
+}
+
+export async function keys(
+  database: number,
+  prefix: Bytes,
+  cursor: string,
+): Promise<{ keys: RedisKey[]; next: string | null }> {
+  const page = await list(keyOf(database, prefix), fromText(""), cursor, PAGE_KEYS);
+  const names = page.entries.map(({ path }) => slice(path, keyOf(database, "").length));
+  return { keys: await describe(database, names), next: page.cursor };
+}
+
+/** Leaves out the keys that do not exist. */
+export async function describe(database: number, names: Bytes[]): Promise<RedisKey[]> {
+  const commands = names.flatMap((name) => ["TYPE", "PTTL"].map((command) => [command, name]));
+  const replies = names.length === 0 ? [] : await run(database, commands);
+  const described = names.map((name, at) => {
+    const [type, ttl] = replies.slice(2 * at);
+    return { name, type: typeof type === "string" ? type : "damaged", ttlMs: Number(ttl) };
+  });
+  return described.filter(({ type }) => type !== "none");
+}
+
+export async function text(database: number, name: Bytes): Promise<Bytes> {
+  const [value] = await read<[Bytes | null]>(database, ["GET", name]);
+  return value ?? fromText("");
+}
+
+/** One page of a collection. The first page is `from` the empty string. Large elements make a page shorter. */
+export async function elements(
+  database: number,
+  key: RedisKey,
+  from: string,
+  count = PAGE_ELEMENTS,
+): Promise<Elements> {
+  try {
+    return await readElements(database, key, from, count);
+  } catch (error) {
+    if (!(error instanceof ApiError && error.status === 413 && count > 1)) throw error;
+    return elements(database, key, from, Math.ceil(count / 8));
+  }
+}
+
+async function readElements(
+  database: number,
+  { name, type }: RedisKey,
+  from: string,
+  count: number,
+): Promise<Elements> {
+  const ask = <T>(length: string, range: string, ...words: (string | number)[]) =>
+    read<[number, T]>(database, [length, name], [range, name, ...words.map(String)]);
+  if (type === "stream") {
+    const [length, found] = await ask<[Bytes, Bytes[]][]>(
+      "XLEN",
+      "XRANGE",
+      from || "-",
+      "+",
+      "COUNT",
+      count + 1,
+    );
+    const rows = found
+      .slice(0, count)
+      .flatMap(([id, all]) => grouped(all, 2).map((pair) => [id, ...pair]));
+    return { length, titles: ["Id", "Field", "Value"], rows, next: found[count]?.[0] ?? null };
+  }
+  if (type === "hash" || type === "set") {
+    const [size, scan, ...titles]: [string, string, ...string[]] =
+      type === "hash" ? ["HLEN", "HSCAN", "Field", "Value"] : ["SCARD", "SSCAN", "Member"];
+    const [length, [next, found]] = await ask<[Bytes, Bytes[]]>(
+      size,
+      scan,
+      from || 0,
+      "COUNT",
+      count,
+    );
+    return {
+      length,
+      titles,
+      rows: grouped(found, titles.length),
+      next: next === "0" ? null : next,
+    };
+  }
+  const [first, end] = [Number(from), Number(from) + count];
+  const [length, found] = await (type === "list"
+    ? ask<Bytes[]>("LLEN", "LRANGE", first, end - 1)
+    : ask<Bytes[]>("ZCARD", "ZRANGE", first, end - 1, "WITHSCORES"));
+  const titles = type === "list" ? ["Index", "Value"] : ["Rank", "Member", "Score"];
+  const rows = grouped(found, titles.length - 1).map((row, at) => [
+    fromText(`${first + at}`),
+    ...row,
+  ]);
+  return { length, titles, rows, next: end < length ? `${end}` : null };
+}
+
+function grouped(all: Bytes[], width: number): Bytes[][] {
+  return Array.from({ length: all.length / width }, (_, at) =>
+    all.slice(at * width, (at + 1) * width),
+  );
+}
+
+/** As `run`, but the error of any command is thrown. */
+async function read<T>(database: number, ...commands: string[][]): Promise<T> {
+  const replies = await run(database, commands);
+  for (const reply of replies) if (reply instanceof ApiError) throw reply;
+  return replies as T;
+}
+
+/** Runs commands that only read, at one moment. */
+async function run(database: number, commands: string[][]): Promise<Reply[]> {
+  const bulk = (word: string): string => `$${word.length}\r\n${word}\r\n`;
+  const encoded = commands.map((words) => `*${words.length}\r\n${words.map(bulk).join("")}`);
+  const body = new Blob([toArray(encoded.join(""))], { type: "application/vnd.ringfort.resp" });
+  const answer = await send(`v1/redis?database=${database}`, {
+    method: "POST",
+    body,
+    isRead: true,
+  });
+  return decode(fromArray(new Uint8Array(await answer.arrayBuffer()))) as Reply[];
+}
+
+/** Reads one reply in RESP2. */
+function decode(input: Bytes): Reply {
+  let at = 0;
+  const take = (end: number): Bytes => {
+    const taken = slice(input, at, end);
+    at = end + 2;
+    return taken;
+  };
+  const next = (): Reply => {
+    const kind = input[at++];
+    const line = take(input.indexOf("\r\n", at));
+    if (kind === "+") return line;
+    if (kind === "-") return new ApiError(400, { detail: line.replace(/^ERR /, "") });
+    if (kind === ":") return Number(line);
+    if (line === "-1") return null;
+    if (kind === "$") return take(at + Number(line));
+    if (kind === "*") return Array.from({ length: Number(line) }, next);
+    throw new Error("The answer comes from a proxy. If that has a login, reload the page.");
+  };
+  return next();
+}

@@ -1,0 +1,96 @@
+// Redis databases, through a router.
+
+import assert from "node:assert/strict";
+import { before, test } from "node:test";
+import { fixture } from "./support/browser";
+import { until } from "./support/cluster";
+
+const MARKUP = "<img/src=x/onerror=alert(1)>";
+const { cluster, open } = fixture();
+let ui = "";
+
+async function redis(database: number, ...commands: string[]): Promise<void> {
+  const headers = { "Content-Type": "application/vnd.ringfort.resp" };
+  const request = { method: "POST", headers, body: commands.join("\n") };
+  const answer = await fetch(`${cluster.url}/v1/redis?database=${database}`, request);
+  const replies = await answer.text();
+  assert(answer.ok && !replies.includes("\n-"), replies);
+}
+
+function numbered(count: number, command: (at: number) => string): string[] {
+  return Array.from({ length: count }, (_, at) => command(1000 + at));
+}
+
+before(async () => {
+  await cluster.start({ zones: ["rack-1"] });
+  ui = `${await cluster.router()}/ui/#`;
+  await until("the feature level", () => redis(0, "SET greeting hello EX 3600").then(() => true));
+  await redis(
+    0,
+    `HSET user:17 name ${MARKUP} "\\xff" ${"long".repeat(50)}end`,
+    ...numbered(300, (at) => `RPUSH jobs job-${at}${".".repeat(900)}`),
+    ...numbered(60, (at) => `ZADD scores ${at}.5 player-${at}`),
+    ...numbered(200, (at) => `SADD tags tag-${at}`),
+    ...numbered(60, (at) => `XADD events ${at}-1 kind event-${at}`),
+  );
+  await redis(12, ...numbered(60, (at) => `SET session:${at} x`));
+});
+
+test("a database shows its keys, their types and their contents", async () => {
+  const tab = await open(`${ui}/redis`);
+  await tab.click("greeting");
+  await tab.sees("hello");
+  const types = tab.page.getByRole("region", { name: "Redis keys" }).locator(".badge");
+  assert.deepEqual(await types.allTextContents(), [
+    "stream",
+    "string",
+    "list",
+    "zset",
+    "set",
+    "hash",
+  ]);
+  const elements = { jobs: "job", scores: "player", tags: "tag", events: "event" };
+  for (const [key, element] of Object.entries(elements)) {
+    await tab.click(key);
+    await tab.sees(`${element}-1049`);
+    await tab.click("Next");
+    await tab.sees(`${element}-1050`);
+    await tab.misses(`${element}-1049`);
+  }
+  await tab.click("user:17");
+  await tab.sees(MARKUP);
+  await tab.sees("\\xff");
+  await tab.inspect("Redis");
+  await tab.click("Show all");
+  await tab.sees(/longend$/);
+  await tab.finish("Close");
+  await tab.click("12");
+  await tab.click("Next");
+  await tab.sees("session:1059");
+});
+
+test("the tree of keys hides pages, and does not edit a collection as bytes", async () => {
+  const tab = await open(`${ui}/keys?key=%7Bredis0%7D%2Fjobs`);
+  await tab.row("{redis12}/").waitFor();
+  await tab.misses("{redis0}~");
+  await tab.sees("This key holds a Redis collection");
+  assert.equal(await tab.page.getByRole("button", { name: "Edit" }).count(), 0);
+  await tab.page.getByRole("link", { name: "Show its elements" }).click();
+  await tab.sees("job-1000");
+});
+
+test("a user sees only the keys that a role grants", async () => {
+  const grants = [{ prefix: "{redis0}/user:", allow: ["read"] }];
+  await cluster.call("PUT", "/v1/auth/roles/support", { grants });
+  await cluster.call("PUT", "/v1/auth/users/ada", { password: "a password", roles: ["support"] });
+  await cluster.call("POST", "/v1/auth/enable", { password: "another password" });
+  const tab = await open(`${cluster.url}/ui/#/redis?key=jobs`);
+  tab.expect(401, 403);
+  await tab.fill({ User: "ada", Password: "a password" });
+  await tab.click("Sign in");
+  await tab.sees("lacks the permission read");
+  await tab.click("user:17");
+  await tab.sees(MARKUP);
+  await tab.misses("scores");
+  await tab.misses("Expire or delete");
+});

@@ -8,7 +8,7 @@ mod recoveries;
 mod refusals;
 mod revocations;
 mod secured;
-mod support;
+pub(crate) mod support;
 
 use ringfort_testkit::Router;
 use serde_json::{Value, json};

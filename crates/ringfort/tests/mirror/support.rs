@@ -14,15 +14,15 @@ pub(super) fn url(port: u16) -> String {
 }
 
 /// A primary in the east, and its mirror in the west. Each link leads to the site of its name.
-pub(super) struct Pair<'a> {
-    pub(super) east: Shell<'a>,
-    pub(super) west: Shell<'a>,
+pub(crate) struct Pair<'a> {
+    pub(crate) east: Shell<'a>,
+    pub(crate) west: Shell<'a>,
     pub(super) to_east: Proxy,
     pub(super) to_west: Proxy,
 }
 
 impl<'a> Pair<'a> {
-    pub(super) fn start(home: &'a Path, east: &Cluster, west: &Cluster) -> Self {
+    pub(crate) fn start(home: &'a Path, east: &Cluster, west: &Cluster) -> Self {
         let [to_east, to_west] =
             [east, west].map(|nodes| Proxy::delaying(nodes.ports()[0], Duration::ZERO).unwrap());
         let [east, west] = [east, west].map(|nodes| Shell::new(home, nodes.ports()));
@@ -36,12 +36,12 @@ impl<'a> Pair<'a> {
         Self { east, west, to_east, to_west }
     }
 
-    pub(super) fn cut(&self) {
+    pub(crate) fn cut(&self) {
         self.to_east.cut();
         self.to_west.cut();
     }
 
-    pub(super) fn mend(&self) {
+    pub(crate) fn mend(&self) {
         self.to_east.mend();
         self.to_west.mend();
     }
@@ -53,7 +53,7 @@ impl Shell<'_> {
     }
 
     #[track_caller]
-    pub(super) fn becomes(&self, state: &str) {
+    pub(crate) fn becomes(&self, state: &str) {
         let mut last = Value::Null;
         let reached = ringfort_testkit::wait_until(state, Duration::from_secs(90), || {
             last = self.mirror();
@@ -68,7 +68,7 @@ impl Shell<'_> {
 
     /// Waits until this mirror has all that its source has now.
     #[track_caller]
-    pub(super) fn catches_up(&self) {
+    pub(crate) fn catches_up(&self) {
         let now = std::time::Instant::now();
 
         let listed = || self.http().get("/v1/kv?consistency=stale&limit=1").ok();

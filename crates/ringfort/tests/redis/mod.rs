@@ -1,7 +1,18 @@
 //! The listener of the Redis protocol, on real nodes.
 
+mod blocking;
+mod copies;
+mod database;
 mod failover;
+mod features;
+mod http;
+mod import;
+mod memory;
+mod pubsub;
+#[cfg(feature = "lua")]
+mod scripts;
 mod security;
+mod stops;
 mod support;
 
 use anyhow::Result;
@@ -15,6 +26,9 @@ fn a_node_answers_the_commands_about_connections_and_settings() -> Result<()> {
     let (mut one, mut other) =
         (RedisClient::connect(port, None)?, RedisClient::connect(port, None)?);
     for (command, beginning) in [
+        ("AUTH secret", "-ERR AUTH <password> called without any password"),
+        ("AUTH ada secret", "-WRONGPASS "),
+        ("AUTH default secret", "+OK"),
         ("HELLO 4", "-NOPROTO "),
         ("HELLO 3 SETNAME first", "%7 $6 server $5 redis $7 version $5 7.2.0 $5 proto :3 "),
         ("CLIENT GETNAME", "$5 first"),

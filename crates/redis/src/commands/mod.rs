@@ -48,9 +48,11 @@ const GROUPS: [(&str, &[Command]); 14] = [
 ];
 
 /// Features of Redis that Ringfort lacks, each with the names of its commands.
-pub const UNSUPPORTED: [(&str, &str); 12] = [
+pub const UNSUPPORTED: [(&str, &str); 14] = [
     ("consumer groups", "xack xautoclaim xclaim xgroup xpending xreadgroup"),
     ("functions", "fcall fcall_ro function"),
+    ("longest common subsequences", "lcs"),
+    ("random keys", "randomkey"),
     ("SORT", "sort sort_ro"),
     (
         "geospatial indexes",

@@ -61,30 +61,46 @@ pub(super) fn xread(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
 
 /// The reply lacks the two fields that describe Redis's radix tree.
 pub(super) fn xinfo(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
-    let mut stream = match (&lowered(&arguments[0])[..], arguments) {
-        (b"stream", [_]) => return Err(Error::arity("xinfo|stream")),
-        (b"stream", [_, name]) => Stream::open_existing(db, name)?,
-        (b"stream", [_, _, word, ..]) | (_, [word, ..]) => {
-            let word = shown(word);
-            return Err(format!(
-                "ERR Ringfort does not support '{word}' in XINFO: use XINFO STREAM key"
-            )
-            .into());
-        }
-        (_, []) => return Err(Error::SYNTAX),
-    };
-    let [first, last] = [End::Front, End::Back].map(|end| end.take(0..stream.len(), 0, 1));
-    let fields = [
+    if !arguments[0].eq_ignore_ascii_case(b"stream") {
+        let name = shown(&arguments[0]);
+        return Err(format!(
+            "ERR unknown subcommand '{name}'. Ringfort supports only XINFO STREAM."
+        )
+        .into());
+    }
+    let [_, name, options @ ..] = arguments else { return Err(Error::arity("xinfo|stream")) };
+    let mut stream = Stream::open_existing(db, name)?;
+    let mut fields = vec![
         ("length", Reply::count(stream.len())),
         ("last-generated-id", Reply::bulk(stream.last_id)),
         ("max-deleted-entry-id", Reply::bulk(stream.deleted_id_max)),
         ("entries-added", Reply::count(stream.entries_added)),
         ("recorded-first-entry-id", Reply::bulk(stream.first_id(db)?)),
-        ("groups", Reply::Integer(0)),
-        ("first-entry", stream.entries(db, first)?.pop().unwrap_or(Reply::Null)),
-        ("last-entry", stream.entries(db, last)?.pop().unwrap_or(Reply::Null)),
     ];
-    Ok(Reply::Map(fields.map(|(name, value)| (Reply::bulk(name), value)).into()))
+    let mut entries =
+        |end: End, count: u64| stream.entries(db, end.take(0..stream.len(), 0, count));
+    if options.is_empty() {
+        fields.push(("groups", Reply::Integer(0)));
+        fields.push(("first-entry", entries(End::Front, 1)?.pop().unwrap_or(Reply::Null)));
+        fields.push(("last-entry", entries(End::Back, 1)?.pop().unwrap_or(Reply::Null)));
+    } else {
+        fields.push(("entries", Reply::Array(entries(End::Front, parse_full(options)?)?)));
+        fields.push(("groups", Reply::Array(Vec::new())));
+    }
+    Ok(Reply::Map(fields.into_iter().map(|(name, value)| (Reply::bulk(name), value)).collect()))
+}
+
+/// Parses `FULL [COUNT count]`, and returns the number of entries to show.
+fn parse_full(options: &[Bytes]) -> Result<u64> {
+    const COUNT_DEFAULT: u64 = 10;
+    match options {
+        [full] if lowered(full) == b"full" => Ok(COUNT_DEFAULT),
+        [full, name, count] if lowered(full) == b"full" && lowered(name) == b"count" => {
+            let count = u64::try_from(integer(count)?).unwrap_or(COUNT_DEFAULT);
+            Ok(if count == 0 { u64::MAX } else { count })
+        }
+        _ => Err(Error::SYNTAX),
+    }
 }
 
 /// The arguments of `XREAD`.

@@ -65,7 +65,8 @@ const TYPES: [&str; 6] = [
      XRANGE|XREVRANGE @stream @edge @edge COUNT @index, XDEL @stream [ @id ], XTRIM @stream MAXLEN =? @index, XTRIM @stream MINID @id, \
      =XTRIM @stream MAXLEN ~? 0 LIMIT 0|-1|10000, XREAD STREAMS @stream @id, XREAD COUNT @index STREAMS @stream @stream @id @id|$, \
      =XREAD BLOCK 1|1|-1|x STREAMS @stream @id|$, XSETID @stream @id, XSETID @stream @id ENTRIESADDED @index MAXDELETEDID @id, \
-     =XINFO STREAM @stream",
+     =XINFO STREAM @stream FULL?, \
+     =XINFO STREAM @stream FULL COUNT @index",
 ];
 
 /// The values of words with `@`, separated by spaces.

@@ -45,6 +45,8 @@ pub struct Moment {
 pub struct Leader {
     cursors: Cursors,
     random: Random,
+    /// The generators that choose members, by the hash of a collection's name.
+    samplers: Vec<Random>,
     /// The size at which a page of a collection is split. Only tests change it.
     pub page_bytes: usize,
     /// The memory that the worker can still use, which limits that of a script.
@@ -61,6 +63,7 @@ impl Leader {
         Self {
             cursors: Cursors::default(),
             random: Random::new(seed),
+            samplers: (0..=u8::MAX).map(|part| Random::new(seed).fork(part.into())).collect(),
             page_bytes: 1024,
             free_bytes: u64::MAX,
             script_host: None,
@@ -285,6 +288,12 @@ impl Db<'_> {
 
     pub fn random(&mut self) -> &mut Random {
         &mut self.leader.random
+    }
+
+    /// The generator that chooses members of a collection. Commands on most other keys do not advance it.
+    pub(crate) fn sampler(&mut self, name: &[u8]) -> &mut Random {
+        let [index, ..] = self.hash_of(Some(name)).to_le_bytes();
+        &mut self.leader.samplers[usize::from(index)]
     }
 
     /// The size at which a page is split.

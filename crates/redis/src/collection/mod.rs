@@ -27,8 +27,9 @@ use ringfort_types::ShardTime;
 use crate::db::{Db, Entry};
 use crate::error::{Error, Result};
 use page::Page;
+use pager::Pager;
 pub(crate) use pager::Root;
-use pager::{Pager, fetching_together};
+pub(crate) use pager::fetching_together;
 use tree::{Path, Target, Tree};
 
 /// A key and a value.

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use ringfort_request::redis::Obstacle;
 use ringfort_request::redis::keys::Kind;
 
 use super::arguments::negatable;
 use super::database::{Scan, parse_cursor};
 use super::sorted_sets::decode_member;
-use crate::collection::{Collection, Element};
+use crate::collection::{Collection, Element, fetching_together};
 use crate::db::Db;
 use crate::error::{Error, Result};
 use crate::number::format_float;
@@ -82,7 +83,10 @@ pub(super) fn scan(db: &mut Db<'_>, arguments: &[Bytes], kind: Kind) -> Result<R
     let start = from.map_or(Ok(0), |key| collection.rank(db, &key))?;
     let end = if len <= WHOLE_SCAN_LEN { len } else { len.min(start + scan.count as u64) };
     let (mut found, mut bytes, mut cursor) = (Vec::new(), 0, 0);
-    for position in start..end {
+    fetching_together(start..end, |position| {
+        if cursor != 0 {
+            return Ok(());
+        }
         let (key, value) = at(db, &mut collection, position)?;
         let (member, value) = decode((key.clone(), value), kind)?;
         bytes += member.len() + value.bytes();
@@ -99,9 +103,9 @@ pub(super) fn scan(db: &mut Db<'_>, arguments: &[Bytes], kind: Kind) -> Result<R
             let (next, _) = at(db, &mut collection, position + 1)?;
             let shared = key.iter().zip(&next).take_while(|(left, right)| left == right).count();
             cursor = db.cursor(Some(name), next.get(..=shared).ok_or(Error::DAMAGED)?);
-            break;
         }
-    }
+        Ok(())
+    })?;
     Ok(Reply::Array(vec![Reply::bulk(cursor.to_string()), Reply::Array(found)]))
 }
 
@@ -121,7 +125,7 @@ pub(super) fn random(db: &mut Db<'_>, arguments: &[Bytes], kind: Kind) -> Result
     }
     let mut collection = Collection::open(db, &arguments[0], kind)?;
     let mut pairs = Vec::new();
-    for element in sample(db, &mut collection, count.unsigned_abs(), count < 0)? {
+    for element in sample(db, &arguments[0], &mut collection, count.unsigned_abs(), count < 0)? {
         let (member, value) = decode(element, kind)?;
         pairs.push((Reply::Bulk(member), value));
     }
@@ -135,6 +139,7 @@ pub(super) fn random(db: &mut Db<'_>, arguments: &[Bytes], kind: Kind) -> Result
 /// Chooses elements with equal probabilities. Distinct elements come from Floyd's algorithm, which needs one draw for each.
 pub(super) fn sample(
     db: &mut Db<'_>,
+    name: &[u8],
     collection: &mut Collection,
     count: u64,
     may_repeat: bool,
@@ -145,9 +150,11 @@ pub(super) fn sample(
     }
     db.spend(count.saturating_mul(DRAW_WORK))?;
     let (mut taken, mut elements, mut bytes) = (BTreeSet::new(), Vec::new(), 0);
-    for left in (0..count).rev() {
+    // An attempt that waits for the disk must not advance the generator. Otherwise the next attempt would need other pages.
+    let mut random = db.sampler(name).clone();
+    let drawn = fetching_together((0..count).rev(), |left| {
         let end = if may_repeat { len } else { len - left };
-        let mut position = db.random().below(end);
+        let mut position = random.below(end);
         if !may_repeat && !taken.insert(position) {
             position = end - 1;
             taken.insert(position);
@@ -156,8 +163,12 @@ pub(super) fn sample(
         bytes += size_of::<Element>() + key.len() + value.len();
         db.check_size(bytes)?;
         elements.push((key, value));
+        Ok(())
+    });
+    if drawn != Err(Obstacle::Fetch.into()) {
+        *db.sampler(name) = random;
     }
-    Ok(elements)
+    drawn.map(|()| elements)
 }
 
 /// The field with its value, or the member with its score.

@@ -64,7 +64,7 @@ fn smove(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
 fn spop(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let count = optional_count(&arguments[1..])?;
     let mut set = Collection::open(db, &arguments[0], Set)?;
-    let mut popped = members::sample(db, &mut set, count.unwrap_or(1), false)?;
+    let mut popped = members::sample(db, &arguments[0], &mut set, count.unwrap_or(1), false)?;
     for (member, _) in &popped {
         set.remove(db, member)?;
     }

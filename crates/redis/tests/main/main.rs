@@ -2,6 +2,7 @@
 
 mod any_input;
 mod any_pages;
+mod cold;
 mod differential;
 mod general;
 mod keys;

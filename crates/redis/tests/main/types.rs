@@ -17,12 +17,12 @@ fn check(server: &mut Server, script: &str) {
     }
 }
 
-fn words(line: &str) -> Vec<Bytes> {
+pub(crate) fn words(line: &str) -> Vec<Bytes> {
     line.split(' ').map(|word| Bytes::from(word.to_owned())).collect()
 }
 
 /// The keys `h`, `l`, `s`, `z` and `x` each have the elements from 1 to `len`.
-fn filled(len: u64) -> Server {
+pub(crate) fn filled(len: u64) -> Server {
     let mut server = Server::new(1);
     let lines = (1..=len).map(|n| {
         format!("HSET h {n} {n}\nRPUSH l {n}\nSADD s {n}\nZADD z {n} {n}\nXADD x {n} f {n}\n")

@@ -14,7 +14,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use ringfort_request::redis::keys::Kind;
 
-use crate::collection::{Collection, Element};
+use crate::collection::{Collection, Element, fetching_together};
 use crate::db::Db;
 use crate::error::{Error, Result};
 
@@ -56,6 +56,21 @@ impl SortedSet {
         members: impl IntoIterator<Item = &'a Bytes>,
     ) -> Result<()> {
         self.0.prefetch(db, members.into_iter().map(|member| member_key(member)))
+    }
+
+    /// Lets the disk read at once the pages that change when members get these scores, or are removed.
+    pub(super) fn prefetch_changes<'a>(
+        &mut self,
+        db: &mut Db<'_>,
+        changes: impl ExactSizeIterator<Item = (&'a Bytes, Option<f64>)>,
+    ) -> Result<()> {
+        if changes.len() <= 2 {
+            return Ok(());
+        }
+        fetching_together(changes, |(member, new)| {
+            let mut scores = self.score(db, member)?.into_iter().chain(new);
+            scores.try_for_each(|score| self.rank(db, member, score).map(drop))
+        })
     }
 
     pub(super) fn put(&mut self, db: &mut Db<'_>, member: &[u8], score: f64) -> Result<()> {

@@ -31,7 +31,7 @@ pub(super) fn zincrby(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
 
 pub(super) fn zrem(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let (mut set, mut removed) = (SortedSet::open(db, &arguments[0])?, 0);
-    set.prefetch(db, &arguments[1..])?;
+    set.prefetch_changes(db, arguments[1..].iter().map(|member| (member, None)))?;
     for member in &arguments[1..] {
         removed += i64::from(set.remove(db, member)?);
     }
@@ -73,7 +73,10 @@ fn add(db: &mut Db<'_>, arguments: &[Bytes], mut options: Options) -> Result<Rep
     let pairs = options.parse(&arguments[1..])?;
     let scores = pairs.iter().map(|[score, _]| float(score)).collect::<Result<Vec<_>>>()?;
     let mut set = SortedSet::open(db, &arguments[0])?;
-    set.prefetch(db, pairs.iter().map(|[_, member]| member))?;
+    set.prefetch_changes(
+        db,
+        pairs.iter().zip(&scores).map(|([_, member], it)| (member, Some(*it))),
+    )?;
     let (mut count, mut new) = (0, None);
     for ([_, member], score) in pairs.iter().zip(scores) {
         let old = set.score(db, member)?;

@@ -1,0 +1,71 @@
+//! Commands on collections whose pages are all on the disk.
+
+use std::collections::BTreeSet;
+
+use ringfort_redis::testing::MemoryStore;
+use ringfort_redis::{Leader, Moment, Round, command};
+use ringfort_request::redis::{Listing, Obstacle, Store, Stored, keys};
+use ringfort_types::Version;
+
+use crate::types::{filled, words};
+
+/// A store in which a page is readable from the attempt after the one that first asked for it.
+struct ColdStore {
+    store: MemoryStore,
+    cached: BTreeSet<Vec<u8>>,
+    requested: BTreeSet<Vec<u8>>,
+}
+
+impl Store for ColdStore {
+    fn get(&mut self, key: &[u8]) -> Result<Option<Stored>, Obstacle> {
+        if self.prefetch(key) { self.store.get(key) } else { Err(Obstacle::Fetch) }
+    }
+
+    fn replaces(&mut self, key: &[u8]) -> Result<Option<usize>, Obstacle> {
+        self.store.replaces(key)
+    }
+
+    fn list(
+        &mut self,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Listing, Obstacle> {
+        self.store.list(prefix, after, limit)
+    }
+
+    fn prefetch(&mut self, key: &[u8]) -> bool {
+        self.requested.insert(key.into());
+        keys::page_of(key).is_none() || self.cached.contains(key)
+    }
+
+    fn revision(&self) -> Version {
+        self.store.revision()
+    }
+
+    fn has_existed_since(&mut self, key: &[u8], revision: Version) -> Result<bool, Obstacle> {
+        self.store.has_existed_since(key, revision)
+    }
+}
+
+#[test]
+fn a_command_on_many_pages_needs_few_attempts() {
+    let store = filled(4000).store;
+    let pairs: String = (1..40).map(|n| format!(" {} {}", n * 97, 4000 - n * 101)).collect();
+    let (zadd, zrem) = (format!("ZADD z{pairs}"), format!("ZREM z{pairs}"));
+    for line in ["ZRANDMEMBER z 10", "SPOP s 3", "ZSCAN z 0 COUNT 1000", &zadd, &zrem] {
+        let (cached, requested) = (BTreeSet::new(), BTreeSet::new());
+        let mut cold = ColdStore { store: store.clone(), cached, requested };
+        let (mut leader, call) = (Leader::new(2), words(line));
+        let attempts = (1..100).find(|_| {
+            cold.cached.append(&mut cold.requested);
+            let mut round = Round::new(Moment { time: store.time, unix_ms: 0 });
+            round
+                .run_internal((&mut cold, &mut leader), 0, |db| {
+                    db.call(command::resolve(&call)?, &call)
+                })
+                .is_ok()
+        });
+        assert!(matches!(attempts, Some(3..=8)), "{line}: {attempts:?}");
+    }
+}

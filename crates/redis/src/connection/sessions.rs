@@ -30,41 +30,59 @@ pub struct Sessions {
     idle: BTreeMap<u32, Vec<Session>>,
     /// Sessions whose shard remembers a large answer, oldest first. They are borrowed before the others.
     large: BTreeMap<u32, VecDeque<(Session, Monotonic)>>,
+    /// The releases of large answers whose sessions have been borrowed again, by the session's id. The borrower's request would replace
+    /// the answer, but a connection whose client has stalled may never send its request.
+    lent: BTreeMap<u64, (RedisRequest, Monotonic)>,
 }
 
 impl Sessions {
     /// `seed` must differ between workers and between starts, because it decides the ids of the sessions.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        Self { random: Random::new(seed), idle: BTreeMap::new(), large: BTreeMap::new() }
+        Self {
+            random: Random::new(seed),
+            idle: BTreeMap::new(),
+            large: BTreeMap::new(),
+            lent: BTreeMap::new(),
+        }
     }
 
     /// The next request that makes a shard forget the large answer of an idle session. The host asks twice a second, sends each request
     /// once, and ignores the result: a shard forgets every answer after a minute.
     pub fn poll_release(&mut self, now: Monotonic) -> Option<RedisRequest> {
+        let mut overdue = self.lent.extract_if(.., |_, (_, since)| now.since(*since) >= IDLE_MAX);
+        if let Some((_, (release, _))) = overdue.next() {
+            return Some(release);
+        }
         let (database, (session, _)) = self.large.iter_mut().find_map(|(database, large)| {
             Some((*database, large.pop_front_if(|(_, since)| now.since(*since) >= IDLE_MAX)?))
         })?;
-        let Session { id, sequence } = session.next();
-        self.idle.entry(database).or_default().push(Session { id, sequence });
-        Some(RedisRequest { database, session: id, sequence, ..RedisRequest::default() })
+        self.idle.entry(database).or_default().push(session.next());
+        Some(session.next().release(database))
     }
 
     /// Takes a session for one request.
     pub fn borrow(&mut self, database: u32) -> Session {
-        let large = self.large.get_mut(&database).and_then(VecDeque::pop_front);
-        let idle =
-            large.map(|(session, _)| session).or_else(|| self.idle.get_mut(&database)?.pop());
+        if let Some((session, since)) = self.large.get_mut(&database).and_then(VecDeque::pop_front)
+        {
+            // The release has the lower number, so the shard refuses a release that arrives after the request.
+            self.lent.insert(session.id, (session.next().release(database), since));
+            return session.next().next();
+        }
+        let idle = self.idle.get_mut(&database).and_then(Vec::pop);
         idle.unwrap_or_else(|| Session { id: self.random.next(), sequence: 0 }).next()
     }
 
-    /// Returns the session of a request that will not be sent again.
+    /// Returns the session of a request that will not be sent again. `answer_bytes` is 0 if the request has no answer.
     pub fn give_back(
         &mut self,
         now: Monotonic,
         (database, session): (u32, Session),
         answer_bytes: usize,
     ) {
+        if answer_bytes > 0 {
+            self.lent.remove(&session.id);
+        }
         match answer_bytes >= LARGE_ANSWER_BYTES {
             true => self.large.entry(database).or_default().push_back((session, now)),
             false => self.idle.entry(database).or_default().push(session),
@@ -73,6 +91,15 @@ impl Sessions {
 }
 
 impl Session {
+    fn release(self, database: u32) -> RedisRequest {
+        RedisRequest {
+            database,
+            session: self.id,
+            sequence: self.sequence,
+            ..RedisRequest::default()
+        }
+    }
+
     /// A shard that closes an idle session also closes its next number, so every second number is skipped.
     fn next(self) -> Self {
         Self { sequence: self.sequence + 2, ..self }

@@ -117,3 +117,28 @@ fn only_a_large_answer_is_released() {
         assert_eq!(host.sessions.poll_release(later), None);
     }
 }
+
+#[test]
+fn a_pop_in_doubt_is_repeated_when_the_node_stops_but_not_when_the_client_has_gone() {
+    for has_gone in [false, true] {
+        let mut host = Host::new();
+        let first = host.request("INCR a\nBLPOP jobs 0\n").unwrap();
+        host.refuse(Refusal::unknown(Code::Timeout, "lost"));
+        host.server.connection.handle_stop();
+        if has_gone {
+            host.server.connection.handle_end_of_input();
+        }
+        assert_eq!(host.request(""), (!has_gone).then_some(first));
+    }
+}
+
+#[test]
+fn a_large_answer_is_released_although_a_stalled_connection_has_borrowed_its_session() {
+    let mut host = Host::new();
+    let first = host.request("SETRANGE a 5000 x\nGETDEL a\n").unwrap();
+    host.answer(&first);
+    let unsent = host.request("INCR a\n").unwrap();
+    let release = host.sessions.poll_release(host.now + Duration::from_secs(1)).unwrap();
+    assert_eq!([release.session, unsent.session], [first.session; 2]);
+    assert!(first.sequence < release.sequence && release.sequence < unsent.sequence);
+}

@@ -24,6 +24,8 @@ const READ_AHEAD_BYTES_MAX: usize = 64 << 20;
 const STALL_TIME: Duration = Duration::from_secs(30);
 /// The same while the budget is used up, so that other clients wait for the memory.
 const SHORT_STALL_TIME: Duration = Duration::from_secs(3);
+/// The same while the budget is overdrawn, so that the writes of other clients wait.
+const SHORTEST_STALL_TIME: Duration = Duration::from_millis(250);
 /// How often a connection that waits for memory looks at the budget.
 pub(super) const MEMORY_PAUSE: Duration = Duration::from_millis(20);
 
@@ -122,9 +124,7 @@ impl Socket {
                     (has_ended, stalled) = (read? == 0, Duration::ZERO);
                     self.count(connection.bytes() + output.len());
                 }
-                () = sleep(SHORT_STALL_TIME) => {
-                    stalled += SHORT_STALL_TIME;
-                    if stalled >= STALL_TIME || self.reserved_bytes > 0 && self.budget.free_bytes() == 0 {
+                () = sleep(SHORTEST_STALL_TIME) => { stalled += SHORTEST_STALL_TIME; if stalled >= self.stall_time() {
                         return Err(ErrorKind::TimedOut.into());
                     }
                 }
@@ -149,6 +149,17 @@ impl Socket {
     pub(super) fn may_keep(&self, reply_bytes: usize) -> bool {
         reply_bytes < COUNTED_BYTES_MIN
             || self.bytes_of_others() <= self.limit.saturating_add(self.limit / 2)
+    }
+
+    /// How long the client may leave its replies unread.
+    fn stall_time(&self) -> Duration {
+        if self.reserved_bytes == 0 || self.budget.free_bytes() > 0 {
+            STALL_TIME
+        } else if self.budget.bytes() > self.limit.saturating_mul(2) {
+            SHORTEST_STALL_TIME
+        } else {
+            SHORT_STALL_TIME
+        }
     }
 
     fn bytes_of_others(&self) -> usize {

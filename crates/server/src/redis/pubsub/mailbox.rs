@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
 use ringfort_api::{Budget, Reservation};
@@ -75,6 +76,8 @@ pub(super) struct Mailbox {
     letters: VecDeque<Letter>,
     /// How many bytes of the first letter have been taken.
     taken: usize,
+    /// Since when letters have waited without any bytes being taken.
+    waits_since: Option<Instant>,
     pub(super) bytes: usize,
 }
 
@@ -83,9 +86,15 @@ impl Mailbox {
         self.letters.len()
     }
 
+    /// For how long the subscriber has taken none of its letters.
+    pub(super) fn stalled(&self) -> Duration {
+        self.waits_since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
     pub(super) fn push(&mut self, letter: Letter, total: &mut Total) {
         self.bytes += letter.content.bytes();
         total.0 += size_of::<Letter>();
+        self.waits_since.get_or_insert_with(Instant::now);
         self.letters.push_back(letter);
     }
 
@@ -101,11 +110,13 @@ impl Mailbox {
                 bytes::BufMut::put(&mut piece, (&mut rest).take(len));
                 self.taken += len;
                 if rest.has_remaining() {
+                    self.waits_since = Some(Instant::now());
                     return piece;
                 }
             }
             self.pop(total);
         }
+        self.waits_since = None;
         self.letters.shrink_to(4);
         piece
     }

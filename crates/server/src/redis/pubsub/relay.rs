@@ -23,8 +23,10 @@ use crate::worker::host::Host;
 const IDLE_TIME: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// When the mailboxes are full, the subscribers have this time to take half of the bytes. Further messages wait in the history meanwhile.
-const DRAIN_TIME: Duration = Duration::from_secs(1);
-const DRAIN_PAUSE: Duration = Duration::from_millis(2);
+const DRAIN_TIME: Duration = Duration::from_millis(250);
+const DRAIN_PAUSE: Duration = Duration::from_millis(10);
+/// The relay does not wait for a subscriber that has taken nothing for this long. A short history could lose the others' messages meanwhile.
+const STALL_TIME: Duration = Duration::from_millis(100);
 /// While the budget refuses requests, the mailboxes get only this fraction of their limit.
 const SHORTAGE_DIVISOR: usize = 16;
 /// After this time, the other tasks of the worker get their turn.
@@ -152,9 +154,10 @@ impl Relay<'_> {
         let queued = || self.broker.subscribers().queued_bytes();
         if queued() > limit {
             while queued() > limit / 2 && began.elapsed() < DRAIN_TIME {
+                self.broker.subscribers().shed(limit / 2, STALL_TIME);
                 sleep(DRAIN_PAUSE).await;
             }
-            self.broker.subscribers().shed(limit / 2);
+            self.broker.subscribers().shed(limit / 2, Duration::ZERO);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ringfort_api::Budget;
@@ -305,12 +305,14 @@ impl Subscribers {
         Some(Delivery { next: id + 1, ..delivery })
     }
 
-    /// Drops the subscribers that are furthest behind, until the mailboxes have at most so many bytes.
-    pub(super) fn shed(&mut self, bytes_max: usize) {
+    /// Drops the subscribers that are furthest behind, until the mailboxes have at most so many bytes. Stops at a subscriber that has taken
+    /// something within `stalled_min`.
+    pub(super) fn shed(&mut self, bytes_max: usize, stalled_min: Duration) {
         let mut behind =
             BTreeSet::from_iter(self.all.iter().map(|(id, one)| (one.mailbox.bytes, *id)));
         while self.queued.0 > bytes_max
             && let Some((1.., id)) = behind.pop_last()
+            && self.all[&id].mailbox.stalled() >= stalled_min
         {
             self.drop_one(id, "it reads its messages too slowly");
         }

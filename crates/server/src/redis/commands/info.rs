@@ -83,19 +83,18 @@ fn clients(metrics: &RedisMetrics) -> String {
     )
 }
 
-/// A size that the system does not show is left out.
+/// The memory of this process, without that of other programs on the machine. A size that the system does not show is left out.
 fn memory(host: &Host) -> String {
-    let figures = host.shared.memory.figures();
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let of_process = |field: &str| {
         let kibibytes = status.split_once(field)?.1.split_whitespace().next()?;
         Some(kibibytes.parse::<u64>().ok()? << 10)
     };
     let sizes = [
-        ("used_memory", Some(figures.used)),
+        ("used_memory", of_process("RssAnon:")),
         ("used_memory_rss", of_process("VmRSS:")),
-        ("used_memory_peak", of_process("VmHWM:").map(|peak| peak.max(figures.used))),
-        ("maxmemory", Some(figures.limit)),
+        ("used_memory_peak", of_process("VmHWM:")),
+        ("maxmemory", Some(host.shared.memory.figures().limit)),
     ];
     let lines = sizes.into_iter().filter_map(|(name, bytes)| {
         Some(format!(

@@ -1,13 +1,11 @@
 //! Users, roles and TLS on the Redis listener.
 
-use std::time::Duration;
-
 use anyhow::{Result, ensure};
 use ringfort_testkit::certificates::Authority;
 use ringfort_testkit::tls::ClientTls;
 use ringfort_testkit::{RedisClient, Server, wait_until};
 
-use super::support::{assert_begins, start};
+use super::support::{TIMEOUT, assert_begins, expect, start};
 
 /// `root:secret-of-root` in Base64.
 const ROOT: &str = "Basic cm9vdDpzZWNyZXQtb2Ytcm9vdA==";
@@ -22,6 +20,51 @@ fn manage(server: &Server, method: &str, rest: &str, body: &str) -> Result<serde
 fn grant(server: &Server, verbs: &str) -> Result<()> {
     let role = format!(r#"{{"grants": [{{"prefix": "{{redis0}}/ada", "allow": [{verbs}]}}]}}"#);
     manage(server, "PUT", "roles/ada", &role).map(drop)
+}
+
+/// Lets a new connection block, and waits until the node shows that.
+fn block(root: &mut RedisClient, port: u16, tls: &ClientTls) -> Result<RedisClient> {
+    let mut blocked = RedisClient::connect(port, Some(tls))?;
+    blocked.send("BLPOP ada:jobs 0\r\n")?;
+    wait_until("the blocked client", TIMEOUT, || {
+        Ok(root.call("INFO clients")?.contains("blocked_clients:1").then_some(()))
+    })?;
+    Ok(blocked)
+}
+
+/// Returns a subscriber of all channels, who has got only the messages that its grants allowed at the time.
+fn subscribe(
+    server: &Server,
+    root: &mut RedisClient,
+    port: u16,
+    tls: &ClientTls,
+) -> Result<RedisClient> {
+    let mut ada = RedisClient::connect(port, Some(tls))?;
+    expect(
+        &mut ada,
+        &[
+            ("HELLO 3", "%7"),
+            ("PUBLISH other 1", "-NOPERM "),
+            ("PSUBSCRIBE *", ">3"),
+            ("SUBSCRIBE other", ">3"),
+            ("PUBSUB CHANNELS", "*0"),
+        ],
+    )?;
+    assert!(!ada.call("INFO keyspace")?.contains("db0"));
+    expect(root, &[("PUBSUB CHANNELS", "*1"), ("PUBLISH other 1", ":0"), ("PUBLISH ada 2", ":1")])?;
+    assert_eq!(ada.reply()?, ">4 $8 pmessage $1 * $3 ada $1 2");
+
+    let mut blocked = block(root, port, tls)?;
+    manage(
+        server,
+        "PUT",
+        "roles/ada",
+        r#"{"grants": [{"prefix": "{redis0}/new", "allow": ["read"]}]}"#,
+    )?;
+    expect(root, &[("PUBLISH ada 3", ":"), ("PUBLISH new 4", ":")])?;
+    assert_eq!(ada.reply()?, ">4 $8 pmessage $1 * $3 new $1 4");
+    assert_begins(&blocked.reply()?, "-NOPERM ");
+    Ok(ada)
 }
 
 #[test]
@@ -65,12 +108,17 @@ fn roles_apply_to_open_connections_and_a_revocation_closes_them() -> Result<()> 
     assert_eq!(RedisClient::connect(port, Some(&certified))?.call("ACL WHOAMI")?, "$3 ada");
     assert!(RedisClient::connect(port, None)?.call("PING").ok().as_deref() != Some("+PONG"));
 
+    let mut subscriber = subscribe(&server, &mut root, port, &certified)?;
     grant(&server, r#""read""#)?;
     assert_begins(&ada.call("SET ada 2")?, "-NOPERM ");
     assert_eq!(ada.call("GET ada")?, "$1 1");
+    grant(&server, r#""read", "write""#)?;
+    let mut blocked = block(&mut root, port, &certified)?;
     manage(&server, "DELETE", "users/ada", "")?;
-    ada.await_close()?;
-    wait_until("the audit log", Duration::from_secs(60), || {
+    expect(&mut root, &[("RPUSH ada:jobs job", ":1"), ("PUBLISH ada 5", ":")])?;
+    [&mut ada, &mut blocked, &mut subscriber].into_iter().try_for_each(RedisClient::await_close)?;
+    assert_eq!(root.call("LLEN ada:jobs")?, ":1");
+    wait_until("the audit log", TIMEOUT, || {
         let (log, actions) = (server.log_text(), ["Redis AUTH", "Redis SET", "Redis connection"]);
         Ok(actions.iter().all(|action| log.contains(action)).then_some(()))
     })

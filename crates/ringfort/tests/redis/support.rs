@@ -1,7 +1,11 @@
 //! Nodes that serve the Redis protocol.
 
-use anyhow::Result;
-use ringfort_testkit::{Server, ServerOptions, free_ports};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use ringfort_testkit::{Cluster, RedisClient, Server, ServerOptions, free_ports, wait_until};
+
+pub(super) const TIMEOUT: Duration = Duration::from_secs(90);
 
 pub(super) fn listening(options: ServerOptions, port: u16) -> ServerOptions {
     options.set("cluster.shards", "2").set("listen.redis", &format!("127.0.0.1:{port}"))
@@ -11,6 +15,55 @@ pub(super) fn listening(options: ServerOptions, port: u16) -> ServerOptions {
 pub(super) fn start(change: impl FnOnce(ServerOptions) -> ServerOptions) -> Result<(Server, u16)> {
     let port = free_ports(1)?[0];
     Ok((change(listening(ServerOptions::new(), port)).start()?, port))
+}
+
+/// Three nodes with one shard, and their ports for Redis.
+pub(super) fn start_three() -> Result<(Cluster, Vec<u16>)> {
+    let ports = free_ports(3)?;
+    let change = |node: usize, options| listening(options, ports[node]).set("cluster.shards", "1");
+    let cluster = Cluster::start(3, 3, change)?;
+    cluster.await_feature_level()?;
+    Ok((cluster, ports))
+}
+
+/// One connection for each port.
+pub(super) fn connect<const N: usize>(ports: [u16; N]) -> Result<[RedisClient; N]> {
+    let clients = ports.into_iter().map(|port| RedisClient::connect(port, None));
+    clients.collect::<Result<Vec<_>>>()?.try_into().ok().context("a client is missing")
+}
+
+/// Sends each command, and checks the beginning of its reply.
+#[track_caller]
+pub(super) fn expect(client: &mut RedisClient, cases: &[(&str, &str)]) -> Result<()> {
+    for (command, beginning) in cases {
+        let reply = client.call(command)?;
+        assert!(reply.starts_with(beginning), "{command:.80}: {reply:.300}, and not {beginning}");
+    }
+    Ok(())
+}
+
+/// Sends inline commands at once, and reads so many replies.
+pub(super) fn pipeline(
+    client: &mut RedisClient,
+    commands: &str,
+    count: usize,
+) -> Result<Vec<String>> {
+    client.send(commands)?;
+    (0..count).map(|_| client.reply()).collect()
+}
+
+/// Waits until `INFO` has a line.
+pub(super) fn await_info(port: u16, line: &str) -> Result<()> {
+    let [mut client] = connect([port])?;
+    wait_until(line, TIMEOUT, || {
+        Ok(client.call("INFO")?.lines().any(|it| it == line).then_some(()))
+    })
+}
+
+pub(super) fn metric(server: &Server, name: &str) -> Result<u64> {
+    let text = server.client().get("/metrics")?.text();
+    let value = text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
+    value.with_context(|| format!("{name} is missing"))
 }
 
 #[track_caller]

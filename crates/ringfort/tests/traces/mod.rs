@@ -8,7 +8,8 @@ use ringfort_testkit::binary::workspace_dir;
 use ringfort_testkit::certificates::Authority;
 use ringfort_testkit::http::Request;
 use ringfort_testkit::{
-    Cluster, Process, Router, Server, ServerOptions, ShimOptions, free_ports, node_id, wait_until,
+    Cluster, Process, RedisClient, Router, Server, ServerOptions, ShimOptions, free_ports, node_id,
+    wait_until,
 };
 use serde_json::Value;
 
@@ -184,6 +185,23 @@ fn a_put_through_a_router_and_three_nodes_is_one_trace_below_the_callers_span() 
     );
     let all = receiver.process.log_text();
     assert!(!all.contains("the-key") && !all.contains("the-value"), "{all}");
+}
+
+#[test]
+#[ignore = "needs Python with the packages for OpenTelemetry"]
+fn a_late_redis_command_is_listed_with_its_trace() {
+    let (receiver, port) = (Receiver::start("grpc", &[]), free_ports(1).unwrap()[0]);
+    let target = Target::with(|options| {
+        let options = receiver.configure(options).set("tracing.slow", "20ms");
+        let options = options.set("listen.redis", &format!("127.0.0.1:{port}"));
+        options.shim(ShimOptions { sync_delay_us: 100_000, ..ShimOptions::default() })
+    });
+    assert_eq!(RedisClient::connect(port, None).unwrap().call("LPUSH list a").unwrap(), ":1");
+    let report = target.server.client().get("/v1/diagnostics").unwrap().json();
+    let mut slowest = report["requests"]["slowest"].as_array().unwrap().iter();
+    let request = slowest.find(|it| it["protocol"] == "redis" && it["status"] == 200).unwrap();
+    let path = receiver.await_path(request["trace_id"].as_str().unwrap(), "log_sync");
+    assert_eq!(path[0]["attributes"]["db.operation.name"], "lpush");
 }
 
 #[test]

@@ -1,0 +1,52 @@
+//! Nodes that are short of memory.
+
+use anyhow::Result;
+use ringfort_testkit::wait_until;
+
+use super::support::{TIMEOUT, assert_begins, connect, expect, metric, start};
+
+#[test]
+fn a_full_node_refuses_new_data_and_lets_workers_empty_a_queue() -> Result<()> {
+    let (_server, port) = start(|options| options.set("limits.memory_bytes", "96MiB"))?;
+    let ([mut client], value) = (connect([port])?, "v".repeat(256 << 10));
+    assert_eq!(client.call(&format!("RPUSH jobs{}", " job".repeat(1000)))?, ":1000");
+    let mut replies = (0..1000).map(|key| client.call(&format!("SET {key} {value}")).unwrap());
+    assert_begins(&replies.find(|reply| reply != "+OK").unwrap(), "-OOM ");
+    expect(
+        &mut client,
+        &[
+            ("STRLEN 0", ":262144"),
+            ("LPOP jobs", "$3 job"),
+            ("BLMOVE jobs active LEFT RIGHT 0", "$3 job"),
+            ("LREM active 1 job", ":1"),
+            ("SUBSCRIBE news", "*3 $9 subscribe"),
+            ("RESET", "+RESET"),
+            ("DEL 0", ":1"),
+            ("FLUSHDB", "+OK"),
+        ],
+    )?;
+    wait_until("free memory", TIMEOUT, || {
+        Ok((client.call(&format!("SET 0 {value}"))? == "+OK").then_some(()))
+    })
+}
+
+#[test]
+fn stalled_readers_neither_exceed_the_budget_nor_stop_other_clients() -> Result<()> {
+    let (server, port) =
+        start(|options| options.set("server.workers", "1").set("limits.inflight_bytes", "17MiB"))?;
+    let [mut client] = connect([port])?;
+    assert_eq!(client.call("SETRANGE large 1048575 x")?, ":1048576");
+    let mut stalled = connect([port; 200])?;
+    stalled.iter_mut().try_for_each(|client| client.send(&"GET large\r\n".repeat(16)))?;
+    let mut served_while_full = 0;
+    wait_until("the first stalled readers to be closed", TIMEOUT, || {
+        let bytes = metric(&server, "ringfort_request_body_bytes")?;
+        assert!(bytes < 34 << 20, "{bytes}");
+        expect(&mut client, &[("SET small 1", "+OK"), ("GET small", "$1 1")])?;
+        let connections = metric(&server, "ringfort_redis_connections")?;
+        served_while_full += u32::from(bytes > 17 << 20 && connections > 100);
+        Ok((served_while_full > 0 && connections <= 200).then_some(()))
+    })?;
+    drop(stalled);
+    expect(&mut client, &[("GET large", "$1048576 ")])
+}

@@ -1,0 +1,73 @@
+//! Nodes that stop in order while their clients work.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+
+use anyhow::{Result, ensure};
+use ringfort_testkit::{RedisClient, wait_until};
+
+use super::support::{TIMEOUT, pipeline, start_three};
+
+/// A client behind a load balancer. Like redis-py, it repeats a whole pipeline at another node if its connection closes.
+struct Balanced<'a> {
+    ports: &'a [u16],
+    node: usize,
+    client: Option<RedisClient>,
+}
+
+impl Balanced<'_> {
+    /// Returns the last reply.
+    fn run(&mut self, commands: &str) -> Result<String> {
+        wait_until("a node that answers", TIMEOUT, || {
+            let count = commands.lines().count();
+            let replies = self.client.as_mut().and_then(|it| pipeline(it, commands, count).ok());
+            if replies.is_none() {
+                self.node += 1;
+                self.client = RedisClient::connect(self.ports[self.node % 3], None).ok();
+            }
+            Ok(replies.and_then(|mut replies| replies.pop()))
+        })
+    }
+
+    /// Counts with a pipeline that needs several reads and requests, and passes a job through a list.
+    fn work(&mut self, name: usize, step: u64) -> Result<()> {
+        let count = self.run(&format!("INCR count{name}\r\n").repeat(600))?;
+        ensure!(count == format!(":{}", 600 * step), "step {step} counts to {count}");
+        let length = self.run(&format!("RPUSH jobs{name} {step}\r\n"))?;
+        let job = self.run(&format!("BLPOP jobs{name} 1\r\n"))?;
+        ensure!(length == ":1" && job.ends_with(&format!(" {step}")), "{step}: {length}, {job}");
+        Ok(())
+    }
+}
+
+#[test]
+fn a_rolling_restart_loses_and_repeats_no_command() -> Result<()> {
+    let (mut cluster, ports) = start_three()?;
+    let (ends, steps) = (&AtomicBool::new(false), <[AtomicU64; 6]>::default());
+    std::thread::scope(|scope| {
+        let threads = Vec::from_iter(steps.iter().enumerate().map(|(name, step)| {
+            let mut client = Balanced { ports: &ports, node: name, client: None };
+            scope.spawn(move || -> Result<()> {
+                while !ends.load(SeqCst) {
+                    client.work(name, step.fetch_add(1, SeqCst) + 1)?;
+                }
+                Ok(())
+            })
+        }));
+        let restarted = (0..3).try_for_each(|node| {
+            let before = steps.each_ref().map(|step| step.load(SeqCst));
+            wait_until("all clients to work", TIMEOUT, || {
+                ensure!(threads.iter().all(|thread| !thread.is_finished()), "a client has failed");
+                Ok(steps
+                    .iter()
+                    .zip(before)
+                    .all(|(now, before)| now.load(SeqCst) > before + 1)
+                    .then_some(()))
+            })?;
+            ensure!(cluster.node_mut(node).terminate()?.success());
+            cluster.stopped(node);
+            cluster.start_node(node)
+        });
+        ends.store(true, SeqCst);
+        threads.into_iter().try_for_each(|thread| thread.join().unwrap()).and(restarted)
+    })
+}

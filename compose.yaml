@@ -37,13 +37,14 @@ x-settings: &settings
 
 services:
   # Creates the certificates with which nodes and router prove their identity. Later runs keep them.
+  # The name `redis` is for compose.redis.yaml.
   certificates:
     image: ringfort
     build:
       context: .
       args:
         RINGFORT_REVISION: ${RINGFORT_REVISION:-unknown}
-    command: certs init node1 node2 node3 --router router --dir /certificates --ca-key /authority/ca.key
+    command: certs init node1 node2 node3 --router router --host redis --dir /certificates --ca-key /authority/ca.key
     healthcheck:
       disable: true
     # Otherwise the image would get a volume that it does not use.

@@ -69,6 +69,15 @@ service:
   trafficDistribution: ""
   annotations: {}
 
+# The Redis protocol, with the same TLS and users. The Service NAME-redis leads to all nodes.
+redis:
+  enabled: false
+  service:
+    type: ClusterIP
+    port: 6379
+    trafficDistribution: ""
+    annotations: {}
+
 tls:
   # authority:   each pod gets its own certificate when it starts, from a CA in a Secret
   # secrets:     nodeSecret and routerSecret have the certificates
@@ -82,7 +91,7 @@ tls:
   routerSecret: ""
   # For cert-manager, such as {name: ringfort-ca, kind: Issuer}.
   issuerRef: {}
-  # Further DNS names at which clients reach the Service.
+  # Further DNS names at which clients reach the Services.
   extraHosts: []
   # A Secret with revocation lists as ca.crl.
   crlSecret: ""

@@ -23,6 +23,7 @@ systemctl start ringfort && exit 1
 
 # When the start returns, a request succeeds.
 sed 's/^engine = .*/engine = "lsm"/; s|^output = .*|output = "/var/log/ringfort/node.log"|' example.toml >/etc/ringfort/ringfort.toml
+sed --in-place 's/^redis = .*/redis = "127.0.0.1:6379"/' /etc/ringfort/ringfort.toml
 systemctl enable --now ringfort ringfort-router
 ringfort health
 [ "$(stat --format '%U %a' /var/lib/ringfort)" = 'ringfort 700' ]
@@ -30,6 +31,8 @@ ringfort health
 grep 'Seccomp:.2' "/proc/$(pid)/status"
 eventually 'ringfort kv put key value --endpoint 127.0.0.1:7500'
 ringfort bench --requests 5000 --warmup 0s --value-bytes 30000 --connections 4
+# Scripts run within the restrictions of the unit.
+(printf 'EVAL "return 6 * 7" 0\r\nQUIT\r\n' >&0 && timeout 60 grep '^:42') <>/dev/tcp/127.0.0.1/6379
 systemctl reload ringfort
 eventually 'grep SIGHUP /var/log/ringfort/node.log'
 grep -E 'ERROR|not permitted|denied' /var/log/ringfort/node.log && exit 1

@@ -10,7 +10,7 @@ use crate::workspace::version;
 const MANIFESTS: &str = "deploy/kubernetes/ringfort.yaml";
 const FUNCTIONS: &str = r#"render() { helm template "${RELEASE:-ringfort}" "${CHART:-deploy/chart}" --namespace ringfort --kube-version 1.30.0 "$@"; }"#;
 const ALL_PARTS: &str = "--set serviceMonitor.enabled=true,networkPolicy.enabled=true,gateway.http.enabled=true,gateway.grpc.enabled=true \
-                         --set alerts.enabled=true,dashboard.enabled=true,serviceAccount.create=true --set 'gateway.parentRefs[0].name=edge'";
+                         --set alerts.enabled=true,dashboard.enabled=true,serviceAccount.create=true,redis.enabled=true --set 'gateway.parentRefs[0].name=edge'";
 
 /// Flags of Helm, and a text in the result.
 const RENDERED: [(&str, &str); 26] = [
@@ -52,7 +52,8 @@ const RENDERED: [(&str, &str); 26] = [
 ];
 
 /// Flags of Helm, and a text in the error.
-const REFUSED: [(&str, &str); 12] = [
+const REFUSED: [(&str, &str); 13] = [
+    ("--set redis.service.port=0", "port"),
     ("--set nodes.replicas=2", "less available than one"),
     ("--set nodes.replica=5", "replica"),
     ("--set nodes.config.cluster.replace=ringfort-0", "replace"),
@@ -87,6 +88,7 @@ pub fn run(root: &Path, only_compares: bool) -> anyhow::Result<()> {
     }
     shell.expect("RELEASE=1db render", "serviceName: ringfort-1db-nodes\n")?;
     check_rules(&shell)?;
+    check_redis(&shell)?;
     check_patches(root, &shell)?;
     let (manifests, path) = (manifests(&shell)?, root.join(MANIFESTS));
     if !only_compares {
@@ -128,6 +130,23 @@ fn check_rules(shell: &Shell) -> anyhow::Result<()> {
         shell.run(&format!("render {flags} | grep -Ev '^  (replicas|bootstrap_expect):'"))
     };
     ensure!(pods(3)? == pods(64)?, "scaling would restart pods");
+    Ok(())
+}
+
+/// One value turns on everything between a Redis client and a node.
+fn check_redis(shell: &Shell) -> anyhow::Result<()> {
+    let issued = "certificates.yaml --set tls.mode=certManager,tls.issuerRef.name=ca";
+    for (template, text) in [
+        ("nodes.yaml", "redis = \"0.0.0.0:6379\"\n"),
+        ("nodes.yaml", "containerPort: 6379\n"),
+        ("nodes.yaml", "- --host=ringfort-redis.ringfort.svc.cluster.local\n"),
+        (issued, "- ringfort-redis\n"),
+        ("redis.yaml", "app.kubernetes.io/component: node\n"),
+        ("network-policy.yaml --set networkPolicy.enabled=true", "port: 6379\n"),
+    ] {
+        let script = format!("render --set redis.enabled=true --show-only templates/{template}");
+        shell.expect(&script, text)?;
+    }
     Ok(())
 }
 

@@ -26,6 +26,17 @@
 {{- concat (list $name $inNamespace (print $inNamespace ".svc") (include "ringfort.host" .)) .Values.tls.extraHosts | toJson -}}
 {{- end -}}
 
+{{/* The names of the Services that lead clients to the nodes, as a list in JSON. */}}
+{{- define "ringfort.nodeHosts" -}}
+{{- $hosts := ternary (list) (include "ringfort.hosts" . | fromJsonArray) .Values.router.enabled -}}
+{{- if (.Values.redis).enabled -}}
+{{- $name := print (include "ringfort.name" .) "-redis" -}}
+{{- $inNamespace := print $name "." .Release.Namespace -}}
+{{- $hosts = concat $hosts (list $name $inNamespace (print $inNamespace ".svc") (print $inNamespace ".svc." .Values.clusterDomain)) .Values.tls.extraHosts | uniq -}}
+{{- end -}}
+{{- toJson $hosts -}}
+{{- end -}}
+
 {{/* The highest number of a pod that has a claim, or -1. Without a cluster to ask, it is -1. */}}
 {{- define "ringfort.highestClaim" -}}
 {{- $prefix := printf "data-%s-" (include "ringfort.name" .) -}}

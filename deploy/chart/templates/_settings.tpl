@@ -4,6 +4,7 @@
 {{- range include "ringfort.founders" . | fromJsonArray }}{{ $seeds = append $seeds (print . ":7401") }}{{ end -}}
 {{- $cluster := dict "seeds" (append $seeds (printf "dns+a://%s:7401" (include "ringfort.domain" .))) -}}
 {{- $listen := dict "client" "0.0.0.0:7400" "peer" "0.0.0.0:7401" "health" "0.0.0.0:7402" -}}
+{{- if (.Values.redis).enabled }}{{ $_ := set $listen "redis" "0.0.0.0:6379" }}{{ end -}}
 {{- $security := include "ringfort.security" . | fromYaml -}}
 {{- if .Values.auth.enabled }}{{ $_ := set $security "root_password_file" "/password/password" }}{{ end -}}
 {{- $sections := dict "listen" $listen "cluster" $cluster "security" $security -}}

@@ -11,7 +11,7 @@ spec:
 {{/* All pods mount one Secret. It names each node that there can be, so scaling needs no new certificate. */}}
 {{- define "ringfort.nodeCertificate" -}}
 {{- $name := include "ringfort.name" . -}}
-{{- $hosts := ternary (list) (include "ringfort.hosts" . | fromJsonArray) .Values.router.enabled -}}
+{{- $hosts := include "ringfort.nodeHosts" . | fromJsonArray -}}
 {{- range until 64 }}{{ $hosts = append $hosts (printf "%s-%d" $name .) }}{{ end -}}
 {{ include "ringfort.certificate" . }}
   secretName: {{ $name }}-node-tls

@@ -10,7 +10,7 @@ spec:
   ingress:
     - ports: [{port: 7401}]
       from: [{podSelector: {matchLabels: {{ $nodes }}}}]
-    - ports: [{port: 7400}, {port: 7500}]
+    - ports: [{port: 7400}, {port: 7500}{{ if (.Values.redis).enabled }}, {port: 6379}{{ end }}]
       from: {{ concat $own .Values.networkPolicy.clients | toJson }}
     {{- /* A rule with an empty `from` would admit all. */}}
     {{- with .Values.networkPolicy.monitors }}

@@ -60,7 +60,7 @@ automountServiceAccountToken: false
 {{- $name := include "ringfort.name" . -}}
 {{- $nodes := .Values.nodes -}}
 {{- $address := print "$(POD_NAME)." (include "ringfort.domain" .) -}}
-{{- $hosts := ternary (list) (include "ringfort.hosts" . | fromJsonArray) .Values.router.enabled -}}
+{{- $hosts := include "ringfort.nodeHosts" . | fromJsonArray -}}
 apiVersion: apps/v1
 kind: StatefulSet
 spec:
@@ -115,6 +115,9 @@ spec:
             - {name: client, containerPort: 7400}
             - {name: peer, containerPort: 7401}
             - {name: health, containerPort: 7402}
+            {{- if (.Values.redis).enabled }}
+            - {name: redis, containerPort: 6379}
+            {{- end }}
           # Five answers give routers and caches of DNS time to find a restarted node. Older Kubernetes ignores minReadySeconds here.
           {{- include "ringfort.probes" (list "/readyz?caught_up=true" 5) | nindent 10 }}
           # A Service still sends connections for a moment after the stop has begun.

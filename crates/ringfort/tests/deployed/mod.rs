@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 fn the_variables_of_compose_are_settings() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let read = |name| std::fs::read_to_string(root.join(name)).unwrap();
-    let compose = ["compose.yaml", "compose.tls.yaml"].map(read).concat();
+    let compose = ["compose.yaml", "compose.tls.yaml", "compose.redis.yaml"].map(read).concat();
     let names =
         compose.lines().filter_map(|line| line.trim_start_matches([' ', '#']).split_once(':'));
     let names: Vec<_> = names.map(|(name, _)| name).filter(|name| name.contains("__")).collect();

@@ -50,7 +50,9 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
     image::check(&shell, if options.rocksdb { "rocksdb" } else { "memory" })?;
     let directory = LabDirectory::new(root)?;
     let shell = shell.with("RINGFORT_SECRETS", directory.fresh("secrets")?).defining(FUNCTIONS);
-    for (scheme, files) in [("http", "compose.yaml"), ("https", "compose.yaml:compose.tls.yaml")] {
+    for (scheme, files) in
+        [("http", "compose.yaml"), ("https", "compose.yaml:compose.tls.yaml:compose.redis.yaml")]
+    {
         step(&format!("start {files} from nothing"));
         let shell = shell.with("SCHEME", scheme).with("COMPOSE_FILE", files);
         let checked = check_start(&shell, scheme).and_then(|()| check_changes(&shell));
@@ -72,6 +74,12 @@ fn check_start(shell: &Shell, scheme: &str) -> anyhow::Result<()> {
     )?;
     if scheme == "https" {
         shell.expect("client --user root:wrong -w '%{http_code}' $URL/v1/kv/k", "401")?;
+        shell.expect(
+            r#"printf 'AUTH root %s\r\nINCR visits\r\nQUIT\r\n' "$(cat "$RINGFORT_SECRETS/root.password")" |
+                 openssl s_client -quiet -connect 127.0.0.1:6379 -ignore_unexpected_eof \
+                   -CAfile "$RINGFORT_SECRETS/ca.pem" -verify_hostname redis -verify_return_error"#,
+            ":1\r\n",
+        )?;
     }
     let map = shell.run("client $URL/v1/cluster/map")?;
     for (node, port) in [(1, 7400), (2, 7410), (3, 7420)] {

@@ -1,0 +1,1 @@
+"""Tests and benchmarks of the Redis protocol with real client programs. `../task` runs them."""

@@ -27,6 +27,9 @@ jobs:
           - part: faults
             apt: iproute2 nftables
           - part: jobs
+          - part: redis
+            apt: haproxy iproute2 python3-venv ruby-sidekiq
+            conda: valkey-server=9.1
           - part: upgrade
           - part: sdks
             apt: python3-venv

@@ -7,7 +7,7 @@ pub mod workspace;
 use std::process::ExitCode;
 
 /// The commands that the lab implements, with a summary of each.
-pub const LAB_COMMANDS: [(&str, &str); 22] = [
+pub const LAB_COMMANDS: [(&str, &str); 23] = [
     ("dist", "Build the optimized executable"),
     ("release", "Build everything that a release publishes"),
     ("slow-tests", "Run the tests that take too long for CI"),
@@ -18,6 +18,7 @@ pub const LAB_COMMANDS: [(&str, &str); 22] = [
     ("package-test", "Test the Debian package"),
     ("upgrade-test", "Test the upgrade from earlier releases"),
     ("jobs-test", "Test a job queue while consumers and nodes are killed"),
+    ("redis", "Test and measure the Redis protocol with real client programs"),
     ("peers", "Install the programs that the benchmarks need"),
     ("compare", "Compare Ringfort with etcd and with Valkey or Redis"),
     ("compare-builds", "Compare two executables or two configurations"),

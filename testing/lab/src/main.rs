@@ -26,6 +26,7 @@ mod page;
 mod peers;
 mod perf;
 mod programs;
+mod redis;
 mod restart;
 mod slow;
 mod still;
@@ -63,6 +64,8 @@ enum Command {
     UpgradeTest(upgrade::Options),
     /// Work off a job queue on three nodes while consumers and nodes are killed, and check that no job is lost
     JobsTest(jobs_test::Options),
+    /// Test and measure the Redis protocol with real client programs, beside Valkey
+    Redis(redis::Options),
     /// Install the programs that the benchmarks need (needs root)
     Peers,
     /// Compare one node and three with etcd and with Valkey or Redis, and write the result to docs/reference/benchmarks.md
@@ -102,6 +105,7 @@ fn main() -> ExitCode {
         Command::PackageTest(options) => package::run(root, &options),
         Command::UpgradeTest(options) => upgrade::run(root, &options),
         Command::JobsTest(options) => jobs_test::run(root, &options),
+        Command::Redis(options) => redis::run(root, &options),
         Command::Peers => peers::install(),
         Command::Compare(options) => compare::run(root, &options),
         Command::CompareBuilds(options) => builds::run(root, &options),

@@ -11,7 +11,7 @@ use xtask::workspace::{self, target_directory};
 use crate::deploy::{compose, kubernetes, package};
 use crate::options::up_to;
 use crate::programs::execute;
-use crate::{faults, jobs_test, upgrade};
+use crate::{faults, jobs_test, redis, upgrade};
 
 const SEEDS_MAX: u64 = 100_000;
 
@@ -39,6 +39,8 @@ enum Part {
     Upgrade,
     /// jobs-test, with a million jobs
     Jobs,
+    /// The own tests of Redis libraries, and their job queues while nodes fail
+    Redis,
     /// sdk/check all
     Sdks,
     /// deploy-test
@@ -82,6 +84,7 @@ fn run_part(root: &Path, part: Part, seeds: u64) -> anyhow::Result<()> {
         Part::Faults => faults::run(root, &faults::Options::upgrading_from(upgrade::LAST_RELEASE)),
         Part::Upgrade => upgrade::run(root, &upgrade::Options::default()),
         Part::Jobs => jobs_test::run(root, &jobs_test::Options::full()),
+        Part::Redis => redis::slow_tests(root),
         Part::Sdks => execute(Command::new(root.join("sdk/check")).arg("all")),
         Part::Containers => compose::run(root, &compose::Options::default()),
         Part::Chart => kubernetes::run(root, &kubernetes::Options::default()),

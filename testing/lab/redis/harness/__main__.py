@@ -1,0 +1,55 @@
+"""The command line."""
+
+import os
+from argparse import ArgumentDefaultsHelpFormatter, ArgumentParser, Namespace
+from collections.abc import Callable
+
+from . import clients, failover, faults, large, queues, speed, suites
+
+HELP = {
+    "elements": "the size of each collection",
+    "faults": "what happens to a server; harness/faults.py describes each",
+    "follower": "connect to a follower of the three nodes, and not to the leader",
+    "jobs": "the number of jobs for each queue",
+    "kills": "how often a server fails",
+    "queues": "the job queues",
+    "requests": "the requests of one measurement",
+    "rounds": "the number of measurements of each system",
+    "seconds": "the duration of one measurement",
+    "suites": "the libraries",
+    "tests": "the tests of valkey-benchmark",
+}
+
+parser = ArgumentParser(prog="cargo xtask redis")
+commands = parser.add_subparsers(required=True, metavar="COMMAND")
+
+
+def add(run: Callable[[Namespace], None], **defaults: int | list[str]) -> None:
+    """Adds a command that is named after its function, with an option for each default."""
+    command = commands.add_parser(
+        run.__name__, help=run.__doc__, formatter_class=ArgumentDefaultsHelpFormatter
+    )
+    command.set_defaults(run=run, executable=os.environ["RINGFORT_TEST_BINARY"])
+    for name, default in defaults.items():
+        flag, text = f"--{name}", HELP[name]
+        if isinstance(default, list):
+            command.add_argument(flag, nargs="+", choices=default, default=default, help=text)
+        elif isinstance(default, bool):
+            command.add_argument(flag, action="store_true", help=text)
+        else:
+            command.add_argument(flag, type=int, default=default, help=text)
+
+
+QUEUES = list(queues.PROGRAMS)
+add(clients.clients)
+add(suites.suites, suites=list(suites.SUITES))
+add(queues.empty, queues=QUEUES, jobs=100_000)
+add(failover.failover, queues=QUEUES, faults=list(faults.FAULTS), jobs=20_000, kills=5)
+add(queues.jobs, queues=QUEUES, rounds=3, seconds=3)
+add(speed.strings, tests=speed.STRINGS, rounds=3, seconds=1, follower=False)
+add(speed.commands, tests=speed.OTHERS, rounds=3, requests=25_000)
+add(large.large, elements=10_000_000)
+add(large.churn, elements=100_000, seconds=600)
+
+options = parser.parse_args()
+options.run(options)

@@ -180,6 +180,22 @@ impl Db<'_> {
         self.select_name(b"", false).and_then(|()| self.select_name(b"", true))
     }
 
+    /// Checks that the caller may read or write at least one key of the database.
+    pub fn check_any_key(&mut self) -> Result<()> {
+        self.select(keys::NAMES, b"");
+        let overlaps =
+            |prefix: &Bytes| prefix.starts_with(&self.key) || self.key.starts_with(prefix);
+        match &self.request.grants {
+            Some(grants) if !grants.read.iter().chain(&grants.write).any(overlaps) => {
+                Err(Error::Denied(format!(
+                    "NOPERM this user has no grant in database {}",
+                    self.number()
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Begins to read a key from the disk, because the command will need that key. Returns whether the key is in memory.
     pub fn prefetch(&mut self, name: &[u8]) -> bool {
         self.select(keys::NAMES, name);

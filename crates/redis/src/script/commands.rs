@@ -48,6 +48,7 @@ pub(crate) fn evalsha_ro(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> 
 }
 
 pub(crate) fn script(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+    db.check_any_key()?;
     let name = shown(&arguments[0]);
     let is_mode = |word: &Bytes| matches!(&*shown(word).to_ascii_lowercase(), "sync" | "async");
     match (&*name.to_ascii_lowercase(), &arguments[1..]) {
@@ -86,6 +87,7 @@ fn inputs(arguments: &[Bytes]) -> Result<(&[Bytes], &[Bytes])> {
 }
 
 fn compile(db: &mut Db<'_>, text: &[u8]) -> Result<(Digest, Script)> {
+    db.check_any_key()?;
     if text.len() > source::BYTES_MAX {
         return Err(format!("ERR a script may have at most {} bytes", source::BYTES_MAX).into());
     }
@@ -96,6 +98,7 @@ fn compile(db: &mut Db<'_>, text: &[u8]) -> Result<(Digest, Script)> {
 }
 
 fn find(db: &mut Db<'_>, word: &[u8]) -> Result<Script> {
+    db.check_any_key()?;
     let digest = parse_digest(word).ok_or(NO_SCRIPT)?;
     if let Some(script) = db.leader.interpreter.cached(&digest) {
         return store::get(db, &digest)?.map(|_| script).ok_or(NO_SCRIPT);

@@ -66,6 +66,8 @@ fn a_reader_can_load_and_run_scripts_but_cannot_write_or_flush() {
     assert_has(&call(server, &["EVALSHA", &digest, "0", "exists", "b"]), "-NOPERM");
     assert_has(&call(server, &["EVALSHA", &digest, "0", "incr", "a"]), "-NOPERM");
     assert_has(&call(server, &["SCRIPT", "FLUSH"]), "-NOPERM");
+    server.run("SELECT 1");
+    assert_has(&eval(server, "return 1"), "-NOPERM this user has no grant in database 1");
 }
 
 #[test]

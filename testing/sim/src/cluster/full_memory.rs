@@ -153,7 +153,7 @@ impl Run {
         Ok(())
     }
 
-    fn idle(&mut self, time: u64) -> Result<(), Violation> {
+    pub(super) fn idle(&mut self, time: u64) -> Result<(), Violation> {
         let until = self.now + time;
         while self.now < until {
             self.step()?;

@@ -192,7 +192,6 @@ impl Run {
         self.check_watchers()?;
         self.check_consumers()?;
         self.check_jobs()?;
-        self.check_redis()?;
         self.check_cuts()?;
         self.versions_are_used_once()
     }

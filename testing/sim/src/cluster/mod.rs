@@ -170,7 +170,7 @@ pub struct RunOptions {
     pub counters: bool,
     /// The nodes are in three sites, with delays between them. Sites and links fail, and leader zones and timeouts change.
     pub sites: bool,
-    /// Redis connections run on the nodes, and native clients write the same keys. No node is small then, so no key is evicted.
+    /// Redis connections run on the nodes, and native clients write the same keys.
     pub redis: bool,
     /// Prints the events to standard output.
     pub trace: bool,
@@ -234,7 +234,12 @@ impl Run {
         let operator = Operator::choose(options.seed, mix.nodes);
         let disk_engines = DiskEngines::choose(&options);
         let clones = Clones::choose(&options);
-        let sizes = if options.redis { Sizes::default() } else { Sizes::choose(&options) };
+        let mut sizes = Sizes::choose(&options);
+        if options.redis {
+            redis::prepare(options.seed, &mut mix);
+            // The last phase assumes that only its own keys can be evicted.
+            sizes.fills = false;
+        }
         Self {
             outages,
             clones,
@@ -339,6 +344,7 @@ impl Run {
         }
         self.count_fault_time();
         self.heal()?;
+        self.check_redis()?;
         self.return_all_removed();
         self.lose_a_node()?;
         self.check_history()?;

@@ -7,7 +7,7 @@ use ringfort_node::NodeGuard;
 use ringfort_raft::Guard;
 
 use super::broken_engine::{BrokenEngine, EngineFault};
-use super::{QueueDefect, RunOptions, Violation, run};
+use super::{QueueDefect, RunOptions, Violation, redis, run};
 
 /// Something that is broken on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,23 +70,6 @@ impl Mutant {
                 | G::TrimmedHistoryIsGone
                 | G::CutsNeedTheirHold
                 | G::CutsHaveLateParts
-        )
-    }
-
-    /// Whether the mutant changes only Redis commands.
-    fn needs_redis(self) -> bool {
-        use NodeGuard as G;
-        matches!(
-            self,
-            Self::WithoutNode(
-                G::RoundsWaitForWrites
-                    | G::RoundsGetTheirTurn
-                    | G::RoundsWaitForLocks
-                    | G::RoundsRememberAnswers
-                    | G::RedisReadsAreConfirmed
-                    | G::RedisExpiryIsLogged
-                    | G::WatchSeesRemovals
-            )
         )
     }
 
@@ -169,6 +152,13 @@ pub fn mutants() -> Vec<(&'static str, Mutant)> {
         ("a job is missed and not counted", Mutant::Queue(QueueDefect::MissedNotCounted)),
         ("a job is removed while it is dead", Mutant::Queue(QueueDefect::DeadRemoved)),
         ("a Redis round overtakes writes", Mutant::WithoutNode(NodeGuard::RoundsWaitForWrites)),
+        ("a Redis round starves", Mutant::WithoutNode(NodeGuard::RoundsGetTheirTurn)),
+        ("a Redis round ignores locks", Mutant::WithoutNode(NodeGuard::RoundsWaitForLocks)),
+        ("a Redis retry runs again", Mutant::WithoutNode(NodeGuard::RoundsRememberAnswers)),
+        ("a Redis read is not confirmed", Mutant::WithoutNode(NodeGuard::RedisReadsAreConfirmed)),
+        ("a Redis expiry is not logged", Mutant::WithoutNode(NodeGuard::RedisExpiryIsLogged)),
+        ("a Redis page is never swept", Mutant::WithoutNode(NodeGuard::PagesAreSwept)),
+        ("a Redis wait misses a push", Mutant::WithoutNode(NodeGuard::WaitsLookAtTheirKeys)),
         ("a Redis watch misses removals", Mutant::WithoutNode(NodeGuard::WatchSeesRemovals)),
     ]
 }
@@ -206,13 +196,13 @@ pub struct Trial {
     pub caught: Option<(u64, Violation)>,
 }
 
-/// Runs seeds until one detects the mutant, `seeds_max` at most.
+/// Runs seeds until one detects the mutant, `seeds_max` at most. A mutant of Redis commands gets its script instead of random faults.
 #[must_use]
 pub fn try_mutant(mutant: Mutant, first: u64, seeds_max: u64, seconds: u64) -> Trial {
     let mut trial = Trial { seeds: 0, caught: None };
     for seed in first..first.saturating_add(seeds_max) {
         trial.seeds += 1;
-        let outcome = run(RunOptions {
+        let options = RunOptions {
             seed,
             seconds,
             mutant: Some(mutant),
@@ -220,10 +210,11 @@ pub fn try_mutant(mutant: Mutant, first: u64, seeds_max: u64, seconds: u64) -> T
             outages: false,
             counters: mutant.needs_counters(),
             sites: false,
-            redis: mutant.needs_redis(),
+            redis: false,
             trace: false,
-        });
-        if let Some(violation) = outcome.violation {
+        };
+        let played = redis::play(mutant, seed);
+        if let Some(violation) = played.map_or_else(|| run(options).violation, Result::err) {
             trial.caught = Some((seed, violation));
             break;
         }

@@ -132,6 +132,14 @@ counts! {
     RedisTasks = "redis_tasks",
     /// Attempts of Redis requests that found no leader, or lost it.
     RedisRetries = "redis_retries",
+    /// Acknowledged changes of Redis collections that were replayed.
+    RedisEdits = "redis_edits",
+    /// Pages of Redis collections at the end.
+    RedisPages = "redis_pages",
+    /// Waits of blocked Redis commands that have ended.
+    RedisWaits = "redis_waits",
+    /// Redis connections that were closed while a pop was blocked.
+    RedisHangUps = "redis_hang_ups",
     /// Cuts that were taken and compared.
     CutsTaken = "cuts_taken",
     /// Their holds.

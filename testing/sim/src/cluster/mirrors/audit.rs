@@ -14,7 +14,7 @@ use super::host::Site;
 use super::journal::{Items, State, difference, violation};
 use super::watcher::Watcher;
 use super::world::World;
-use super::{jobs, operator};
+use super::{collections, jobs, operator};
 use crate::cluster::calls::shard_of;
 use crate::cluster::mix::{MILLI, SECOND};
 use crate::cluster::report::Violation;
@@ -75,7 +75,9 @@ pub(super) async fn check_primary(
     }
     loop {
         let Some(probes) = probe(world, site).await else { return Ok(None) };
-        let Items { state, queue } = settled_items_of(world, site).await;
+        let owed = collections::owed(&world.journal.borrow())?;
+        let Items { state, queue, redis } = settled_items_of(world, site).await;
+        redis.check_edits(&owed)?;
         world.journal.borrow().check(&state)?;
         world.journal.borrow_mut().add_branch(&state, world.now());
         world.stage.replace(format!("the watcher of site {site} lacks {probes:?}"));
@@ -88,13 +90,13 @@ pub(super) async fn check_primary(
         }
         world.count("watchers compared");
         repeat_lost_writes(world, site, &state).await?;
-        return Ok(Some((Items { state, queue }, probes)));
+        return Ok(Some((Items { state, queue, redis }, probes)));
     }
 }
 
 /// Leaves out the keys that may change while the clients are paused.
 fn lasting(mut state: State) -> State {
-    state.retain(|key, _| !key.starts_with("lease/") && !key.starts_with("session/"));
+    state.retain(|key, _| !["lease/", "session/", "{redis"].iter().any(|it| key.starts_with(it)));
     state
 }
 

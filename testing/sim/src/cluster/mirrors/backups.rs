@@ -24,6 +24,7 @@ use super::host::{Site, description};
 use super::journal::{Items, TOLERANCE, content_of, violation};
 use super::world::World;
 use crate::cluster::mix::{MILLI, SECOND};
+use crate::cluster::redis::Seen;
 use crate::cluster::report::Violation;
 
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -209,6 +210,8 @@ pub(super) async fn check_points(world: &World, site: usize) -> Result<(), Viola
                 ),
             };
         let checked = journal.check_moment(&content_of(&items.state), &time);
+        let checked =
+            checked.and(items.redis.check_edits(&Seen::default()).map_err(|why| why.to_string()));
         items.queue.contradiction().map_or(checked, Err).map_err(|why| {
             violation(
                 "a_restore_point_is_one_moment",

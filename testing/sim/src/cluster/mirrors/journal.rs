@@ -7,11 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use ringfort_request::redis::keys;
 use ringfort_request::{Change, ChangeKind, Operation};
 
 use super::clients::{STREAM, TTL, operations};
+use super::collections::Edit;
 use super::jobs::records::Records;
 use crate::cluster::mix::MILLI;
+use crate::cluster::redis::Database;
 use crate::cluster::report::Violation;
 
 /// For the drift of a node's clock since it has read the wall clock, and for rounding.
@@ -64,6 +67,7 @@ struct Branch {
 #[derive(Debug, Default)]
 pub(super) struct Journal {
     pub(super) writes: Vec<Written>,
+    pub(super) edits: Vec<Edit>,
     pub(super) absences: Vec<Absence>,
     pub(super) disasters: Vec<Disaster>,
     /// The site and the number of each acknowledged write of a session.
@@ -89,12 +93,21 @@ pub(super) type State = BTreeMap<String, (u64, String)>;
 pub(super) struct Items {
     pub(super) state: State,
     pub(super) queue: Records,
+    pub(super) redis: Database,
 }
 
 impl Items {
     /// Applies an item or a change.
     pub(super) fn apply(&mut self, change: &Change) {
-        if !self.queue.apply(change) {
+        if change.key.starts_with(keys::PREFIX) {
+            match change.kind() {
+                ChangeKind::Put => {
+                    self.redis.0.insert(change.key.clone(), change.value.clone());
+                }
+                ChangeKind::Delete | ChangeKind::Expire => _ = self.redis.0.remove(&change.key),
+                _ => {}
+            }
+        } else if !self.queue.apply(change) {
             apply(&mut self.state, change);
         }
     }

@@ -6,11 +6,12 @@
 //! A run consists of [`rounds`]. In each round, the [`operator`] changes the roles of the clusters, or a cluster is rolled back to earlier disks,
 //! recovered from a lost majority, or restored from a backup. After each round, the [`audit`] compares both clusters, a [`watcher`] and the
 //! answers of sessions with the [`journal`] of what the clients were told. At the end, every restore point is compared with the journal too.
-//! The primary also has a queue of [`jobs`], whose records are compared in the same audits.
+//! The primary also has a queue of [`jobs`] and Redis [`collections`], which are checked in the same audits.
 
 mod audit;
 mod backups;
 mod clients;
+mod collections;
 #[cfg(test)]
 mod distant;
 mod host;
@@ -30,7 +31,7 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{Either, join_all, join5, select};
+use futures_util::future::{Either, join, join_all, join5, select};
 use ringfort_types::FeatureLevel;
 
 use self::world::World;
@@ -125,6 +126,7 @@ fn site(seed: u64, shards: u32) -> Run {
     formed.record.settings.feature_level = FeatureLevel::NEWEST;
     mix.formed = Arc::new(formed);
     (mix.shards, mix.retry_bytes_max) = (shards, 16 << 20);
+    mix.limits.redis_page_bytes = 64 << (seed % 3);
     // Ticks are the largest part of the work of an idle node.
     mix.tick *= if random.one_in(8) { 1 } else { 2 };
     // Two clusters with all their faults would hardly ever complete a cut.
@@ -171,7 +173,7 @@ impl Sites {
     fn run(&self, faults_for: u64) -> Result<Counts, Violation> {
         let (world, until) = (&self.world, CALM + faults_for);
         let others = join5(
-            jobs::run(world),
+            join(jobs::run(world), collections::run(world)),
             join_all((0..clients::COUNT).map(|client| clients::run(world, client))),
             join_all([0, 1].map(|site| host::supervise(world, site, until))),
             join_all([0, 1].map(|site| backups::take(world, site))),

@@ -8,7 +8,7 @@ use super::host::Site;
 use super::journal::{content_of, difference, violation};
 use super::watcher::Watcher;
 use super::world::World;
-use super::{audit, backups, jobs, operator};
+use super::{audit, backups, collections, jobs, operator};
 use crate::cluster::mix::{MILLI, SECOND};
 use crate::cluster::report::Violation;
 
@@ -49,6 +49,7 @@ pub(super) async fn run(world: &Rc<World>, until: u64) -> Result<(), Violation> 
         }
     }
     jobs::drain(world, primary, &audit::settled_items_of(world, primary).await.queue).await?;
+    collections::await_sweep(world, primary).await;
     if world.below(4) == 0 {
         audit::await_expiry(world).await;
     }
@@ -225,6 +226,12 @@ impl Round<'_> {
         let restored = audit::settled_items_of(world, primary).await;
         let base = content_of(&restored.state);
         if let Some(what) = difference(&base, &content_of(&point.state)) {
+            return Err(violation("a_restore_yields_its_point", what));
+        }
+        // An edit that has waited for the restore may follow the edits of the point.
+        let [found, expected] = [&restored, &point].map(|items| items.redis.ids("order"));
+        if !found.starts_with(&expected) || found.len() > expected.len() + 1 {
+            let what = format!("it has the Redis edits {found:?} instead of {expected:?}");
             return Err(violation("a_restore_yields_its_point", what));
         }
         if jobs::compare(world, "a_restore_yields_its_point", &restored.queue, &point.queue)? {

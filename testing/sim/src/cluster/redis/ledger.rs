@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringfort_request::{Code, Done};
 use ringfort_types::Outcome;
 
-use super::Pipeline;
+use super::deliveries::Deliveries;
 use super::replies::Value;
-use super::task::{ID_BYTES, Task};
+use super::task::{GROUP, ID_BYTES, Task};
+use super::{Database, Pipeline, Seen, require};
 use crate::cluster::mix::SECOND;
 use crate::cluster::node::Reply;
 use crate::cluster::report::Violation;
@@ -32,16 +33,24 @@ pub(super) struct Ledger {
     appended: BTreeMap<u64, u64>,
     /// By id, when a lease was first seen, and when it was first known to have expired.
     leases: BTreeMap<u64, (u64, Option<u64>)>,
+    pub(super) seen: Seen,
+    pub(super) deliveries: Deliveries,
+    /// The id of the last [`Task::Sleep`], until its [`Task::Wake`] is acknowledged.
+    pub(super) sleeping: Option<u64>,
 }
 
 impl Ledger {
     /// Notes a task before it is sent, and returns its id.
     pub(super) fn begin(&mut self, task: Task) -> u64 {
-        let counter = if matches!(task, Task::Append) { Some("log") } else { task.counter() };
-        if let Some(counter) = counter {
+        if let Some(counter) = task.counter() {
             *self.ceilings.entry(counter).or_default() += 1;
         }
         self.last_id += 1;
+        match task {
+            Task::Pop => self.deliveries.pops_in_doubt += 1,
+            Task::Sleep => self.sleeping = Some(self.last_id),
+            _ => {}
+        }
         self.last_id
     }
 
@@ -55,7 +64,7 @@ impl Ledger {
         floors: &mut Floors,
         reply: Reply,
     ) -> Result<(), Violation> {
-        let counter = task.counter().expect("native tasks count");
+        let Some(counter) = task.counter() else { return Ok(()) };
         match reply.results.and_then(|mut results| results.remove(0)).map(|result| result.done) {
             Ok(Done::Incremented { value, .. }) => {
                 self.handle_increment(counter, value.cast_unsigned(), floors)
@@ -80,14 +89,16 @@ impl Ledger {
     ) -> Result<usize, Violation> {
         let (mut lines, mut checked) = (output.lines(), 0);
         for &(id, task) in &pipeline.tasks {
-            let count = task.commands(id).lines().count();
+            let count = task.commands(id).split(';').count();
             let replies = Vec::from_iter((0..count).map_while(|_| Value::decode(&mut lines)));
             let explain = |Violation { name, what }| {
                 broken(name, format!("{what}: task {id}, {task:?}, got {replies:?}"))
             };
             match (replies.iter().find_map(Value::error_code), replies.split_last()) {
-                // Disks run full.
+                // Disks and memories run full.
                 (Some("OOM"), _) => {}
+                // A native client has overwritten the list.
+                (Some("WRONGTYPE"), _) if matches!(task, Task::Cache(..)) => {}
                 (Some("LOADING"), _) if now - pipeline.sent >= PATIENCE_MIN => {}
                 (None, _) if is_closed && replies.len() < count => {}
                 (None, Some((echo, replies))) if echo.number() == Some(id) => {
@@ -102,8 +113,15 @@ impl Ledger {
         Ok(checked)
     }
 
+    /// Compares the final state with all replies.
+    pub(super) fn check(self, database: &Database) -> Result<(), Violation> {
+        self.check_log()?;
+        database.check_edits(&self.seen)?;
+        self.deliveries.check(&database.ids("jobs"))
+    }
+
     /// Checks that the log has no id twice, and each acknowledged id in its place.
-    pub(super) fn check_log(&self) -> Result<(), Violation> {
+    fn check_log(&self) -> Result<(), Violation> {
         let ids = self.log.as_bytes().chunks(ID_BYTES).map(String::from_utf8_lossy);
         let ids = Vec::from_iter(ids.map(|id| id.parse::<u64>().ok()));
         let is_unique = BTreeSet::from_iter(&ids).len() == ids.len();
@@ -172,8 +190,41 @@ impl Ledger {
                 require(number(size)? == expected, "redis_blocks_are_atomic", "a move is torn")?;
                 self.handle_read("moves", number(moves)?, floors)
             }
-            _ => Err(unfit()),
+            (Task::Edit, [length, ..]) => {
+                self.seen.edits.insert(id, last.words());
+                self.handle_increment("order", number(length)?, floors)
+            }
+            (Task::Look, [length, ..]) => {
+                self.seen.looks.entry(number(length)?).or_default().push((id, last.words()));
+                self.handle_read("order", number(length)?, floors)
+            }
+            (Task::Sleep, _) if replies[0].words().starts_with(&format!("w{id} ")) => Ok(()),
+            _ => self.handle_elements((id, task), results),
         }
+    }
+
+    /// Handles the results of a task that pushes or pops.
+    fn handle_elements(
+        &mut self,
+        (id, task): (u64, Task),
+        results: &[Value<'_>],
+    ) -> Result<(), Violation> {
+        match (task, results) {
+            (Task::Cache(..), [.., Value::Array(list)]) => {
+                let is_whole = list.chunk_by(PartialEq::eq).all(|group| group.len() == GROUP)
+                    && list.last().and_then(Value::number) == Some(id);
+                require(is_whole, "redis_collections_are_whole", "a group is incomplete")?;
+            }
+            (Task::Push, [_]) => _ = self.deliveries.pushed.insert(id),
+            (Task::Pop, [Value::Null]) => self.deliveries.pops_in_doubt -= 1,
+            (Task::Pop, [Value::Text("jobs"), job]) => {
+                self.deliveries.pops_in_doubt -= 1;
+                self.deliveries.handle_popped(job.number().ok_or_else(unfit)?)?;
+            }
+            (Task::Wake(woken), [_]) => self.sleeping = self.sleeping.filter(|id| *id != woken),
+            _ => return Err(unfit()),
+        }
+        Ok(())
     }
 
     fn handle_increment(
@@ -228,10 +279,6 @@ fn is_transient(code: Code) -> bool {
         code,
         Code::Unavailable | Code::Timeout | Code::Overloaded | Code::StorageFull | Code::Conflict
     )
-}
-
-fn require(holds: bool, name: &'static str, what: &str) -> Result<(), Violation> {
-    if holds { Ok(()) } else { Err(broken(name, what.into())) }
 }
 
 fn unfit() -> Violation {

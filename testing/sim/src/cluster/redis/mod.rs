@@ -1,10 +1,17 @@
 //! Redis clients whose real [`Connection`]s run on the nodes, and native clients that write the same keys.
 //!
 //! A connection dies with its process. A client sends a pipeline of [`Task`]s, and the [`Ledger`] checks the replies. After the faults, every
-//! Redis client has to complete one more pipeline. The workload's own random stream leaves the other choices of a seed unchanged.
+//! Redis client has to complete one more pipeline, and the [`audit`] reads the stored keys. The [`scripts`] produce rare situations on purpose.
 
+mod audit;
+mod database;
+mod deliveries;
+mod edits;
 mod ledger;
+mod link;
 mod replies;
+mod scene;
+mod scripts;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -13,18 +20,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringfort_node::KeyRequest;
 use ringfort_redis::Protocol;
-use ringfort_redis::connection::{Action, Connection, Sessions};
-use ringfort_redis::testing::Server;
-use ringfort_request::redis::{RedisRequest, keys};
-use ringfort_request::{Code, Expected};
+use ringfort_redis::connection::Sessions;
+use ringfort_request::Code;
+use ringfort_request::redis::keys;
 use ringfort_types::FeatureLevel;
 
+pub(super) use self::database::{Database, Seen};
+pub(super) use self::edits::edit;
 use self::ledger::{Floors, Ledger};
+pub(super) use self::link::{Link, Next};
+pub(super) use self::replies::Value;
+pub(super) use self::scripts::play;
 use self::task::{Role, Task};
 use super::clients::Wake;
-use super::mix::{MILLI, SECOND, about};
+use super::mix::{MILLI, Mix, SECOND, about};
 use super::node::{ClientRequest, Reply};
 use super::queue::Event;
 use super::report::{Count, Violation};
@@ -35,15 +45,15 @@ use crate::Random;
 pub(super) const FIRST: usize = jobs::FIRST + 16;
 /// Separates the random stream from that of the run.
 const STREAM: u64 = 0x72_6564_6973;
-/// The mean pause between two pipelines of a client.
+/// The shortest mean pause between two pipelines of a client.
 const PAUSE: u64 = 40 * MILLI;
 /// How often a waiting client looks whether its process has ended.
 const LOOK: u64 = 300 * MILLI;
 
 /// A connection, and the start of the node on which it runs.
 #[derive(Debug)]
-struct Link {
-    connection: Connection,
+struct Socket {
+    link: Link,
     node: usize,
     boot: u64,
 }
@@ -61,7 +71,9 @@ struct Pipeline {
 #[derive(Debug)]
 struct Member {
     role: Role,
-    link: Option<Link>,
+    socket: Option<Socket>,
+    /// The mean pause between two pipelines.
+    pause: u64,
     pipeline: Option<Pipeline>,
     /// The number of the request whose answer is awaited.
     request: u64,
@@ -79,10 +91,28 @@ pub(super) struct Redis {
     ledger: Ledger,
 }
 
+/// Gives a cluster tiny pages, and what Redis commands need from the start.
+pub(super) fn prepare(seed: u64, mix: &mut Mix) {
+    let formed = Arc::get_mut(&mut mix.formed).expect("no node has started");
+    formed.record.settings.feature_level = FeatureLevel::NEWEST;
+    mix.limits.redis_page_bytes = 64 << (seed % 3);
+    // No node forwards a request that exceeds this limit.
+    mix.unapplied_bytes_max = mix.unapplied_bytes_max.max(16 << 10);
+}
+
+fn require(holds: bool, name: &'static str, what: &str) -> Result<(), Violation> {
+    if holds { Ok(()) } else { Err(Violation { name, what: what.into() }) }
+}
+
 impl Redis {
-    fn begin(&mut self, client: usize, now: u64, is_last: bool) -> &Pipeline {
+    fn begin(&mut self, client: usize, now: u64, mut is_last: bool) -> &Pipeline {
+        let has_sleeper = self.members.iter().any(|it| it.role == Role::Sleeper && !it.is_done);
         let member = &mut self.members[client - FIRST];
-        let tasks = member.role.choose(&mut self.random, is_last);
+        let mut tasks = member.role.choose(&mut self.random, is_last);
+        if member.role == Role::Producer && has_sleeper {
+            tasks.extend(self.ledger.sleeping.map(Task::Wake));
+            is_last = false;
+        }
         let tasks = tasks.into_iter().map(|task| (self.ledger.begin(task), task)).collect();
         member.pipeline.insert(Pipeline { tasks, sent: now, floors: self.ledger.floors(), is_last })
     }
@@ -92,13 +122,17 @@ impl Run {
     pub(super) fn start_redis(&mut self) {
         let shard_of = |database| keys::shard_of(database, self.mix.shards);
         let moves_database = (1..keys::DATABASES).find(|it| shard_of(*it) != shard_of(0));
-        let member = |role| Member { role, link: None, pipeline: None, request: 0, is_done: false };
+        let mut random = Random::new(self.options.seed ^ STREAM);
+        let members = Role::CLIENTS.map(|role| {
+            let pause = PAUSE << random.below(4);
+            Member { role, socket: None, pause, pipeline: None, request: 0, is_done: false }
+        });
         for client in FIRST..FIRST + Role::CLIENTS.len() {
             self.queue.push(self.now, Event::Client { client, wake: Wake::Think });
         }
         self.clients.redis = Some(Redis {
-            random: Random::new(self.options.seed ^ STREAM),
-            members: Role::CLIENTS.map(member).into(),
+            random,
+            members: members.into(),
             sessions: BTreeMap::new(),
             moves_database: moves_database.unwrap_or(1),
             ledger: Ledger::default(),
@@ -114,8 +148,14 @@ impl Run {
         }
     }
 
-    pub(super) fn check_redis(&self) -> Result<(), Violation> {
-        self.clients.redis.as_ref().map_or(Ok(()), |redis| redis.ledger.check_log())
+    /// Ends the clients, and compares the stored keys with their replies.
+    pub(super) fn check_redis(&mut self) -> Result<(), Violation> {
+        let Some(Redis { ledger, .. }) = self.clients.redis.take() else { return Ok(()) };
+        let database = self.swept_database()?;
+        let pages = database.0.keys().filter(|key| keys::page_of(key).is_some());
+        self.totals.add(Count::RedisPages, pages.count() as u64);
+        self.totals.add(Count::RedisEdits, ledger.seen.edits.len() as u64);
+        ledger.check(&database)
     }
 
     /// Handles a timer of a client, or the reply to one of its requests.
@@ -172,7 +212,7 @@ impl Run {
     ) -> Result<(), Violation> {
         let member = &mut redis.members[client - FIRST];
         member.request += 1;
-        self.wake_after(client, about(&mut redis.random, PAUSE));
+        self.wake_after(client, about(&mut redis.random, member.pause));
         match (member.pipeline.take(), reply) {
             (Some(mut pipeline), Some(reply)) => {
                 redis.ledger.handle_native(pipeline.tasks[0].1, &mut pipeline.floors, reply)
@@ -181,84 +221,98 @@ impl Run {
         }
     }
 
-    /// Connects to a running node whose feature level allows Redis commands.
-    fn connect_redis(&self, redis: &mut Redis, role: Role) -> Option<Link> {
+    /// Connects to a random node, if that node runs.
+    fn connect_redis(&self, redis: &mut Redis, role: Role) -> Option<Socket> {
         let nodes = self.nodes_to_try();
         let node = nodes[redis.random.index(nodes.len())];
-        let level = self.machines[node].process.as_ref()?.map().settings().feature_level;
-        let mut connection = Server::connect();
-        connection.client.database = if role.sees_moves() { redis.moves_database } else { 0 };
-        connection.client.protocol = [Protocol::Resp2, Protocol::Resp3][redis.random.index(2)];
-        let boot = self.machines[node].boot;
-        (level == FeatureLevel::NEWEST).then_some(Link { connection, node, boot })
+        let mut link = Link::new(if role.sees_moves() { redis.moves_database } else { 0 });
+        link.connection.client.protocol = [Protocol::Resp2, Protocol::Resp3][redis.random.index(2)];
+        let machine = &self.machines[node];
+        machine.process.is_some().then_some(Socket { link, node, boot: machine.boot })
+    }
+
+    /// After the faults, clients leave the nodes that were removed.
+    fn is_open(&self, socket: &Socket) -> bool {
+        self.machines[socket.node].boot == socket.boot
+            && (!self.healed || self.is_member(socket.node))
     }
 
     /// Passes the answer to a request to its connection. Without a reply, the client only looks whether the process still runs.
     fn answer_connection(&mut self, redis: &mut Redis, client: usize, reply: Option<Reply>) {
         let member = &mut redis.members[client - FIRST];
-        let Some(Link { connection, node, boot }) = &mut member.link else { return };
-        let machine = &self.machines[*node];
-        let worker = (*node, *boot, client % usize::from(self.mix.workers));
-        if let Some(sessions) = redis.sessions.get_mut(&worker).filter(|_| machine.boot == *boot) {
-            let Some(reply) = reply else {
+        let Some(socket) = &mut member.socket else { return };
+        let worker = (socket.node, socket.boot, client % usize::from(self.mix.workers));
+        let may_hang_up = member.role == Role::Consumer && socket.link.is_waiting;
+        let hangs_up = may_hang_up && (!self.is_open(socket) || redis.random.one_in(8));
+        if hangs_up {
+            socket.link.connection.handle_end_of_input();
+            redis.ledger.deliveries.pops_in_doubt -= 1;
+            self.totals.add(Count::RedisHangUps, 1);
+        }
+        match (redis.sessions.get_mut(&worker).filter(|_| self.is_open(socket)), reply) {
+            (Some(sessions), Some(reply)) => {
+                let result = reply.into_other();
+                self.trace(|| format!("the connection of client {client} gets {result:?}"));
+                let is_retried =
+                    matches!(&result, Err(refusal) if refusal.code == Code::Unavailable);
+                self.totals.add(Count::RedisRetries, is_retried.into());
+                self.totals.add(Count::RedisWaits, socket.link.is_waiting.into());
+                socket.link.handle_result(
+                    self.machines[socket.node].clock.at(self.now),
+                    sessions,
+                    result,
+                );
+            }
+            (Some(_), None) if !hangs_up => {
                 let wake = Wake::GiveUp(member.request);
-                self.queue.push(self.now + LOOK, Event::Client { client, wake });
-                return;
-            };
-            let answer = Expected::<Arc<RedisRequest>>::default().answer(reply.into_other());
-            self.trace(|| format!("the connection of client {client} gets {answer:?}"));
-            let is_retried = matches!(&answer, Err(refusal) if refusal.code == Code::Unavailable);
-            self.totals.add(Count::RedisRetries, is_retried.into());
-            connection.handle_answer(machine.clock.at(self.now), sessions, answer);
+                return self.queue.push(self.now + LOOK, Event::Client { client, wake });
+            }
+            _ => {}
         }
         member.request += 1;
         self.wake_after(client, 0);
     }
 
-    /// Does what a listener does for a connection. An idle client first sends a pipeline.
+    /// Lets a connection continue. An idle client first sends a pipeline.
     fn poll_connection(&mut self, redis: &mut Redis, client: usize) -> Result<(), Violation> {
-        let Member { role, link, .. } = &mut redis.members[client - FIRST];
-        let (role, link) = (*role, link.take());
-        let link = link.or_else(|| self.connect_redis(redis, role));
-        let Some(mut link) = link.filter(|link| self.machines[link.node].boot == link.boot) else {
+        let Member { role, socket, .. } = &mut redis.members[client - FIRST];
+        let (role, socket) = (*role, socket.take());
+        let socket = socket.or_else(|| self.connect_redis(redis, role));
+        let Some(mut socket) = socket.filter(|socket| self.is_open(socket)) else {
             redis.members[client - FIRST].pipeline = None;
             self.wake_after(client, PAUSE);
             return Ok(());
         };
         if redis.members[client - FIRST].pipeline.is_none() {
             for (id, task) in &redis.begin(client, self.now, self.healed).tasks {
-                link.connection.input().extend_from_slice(task.commands(*id).as_bytes());
+                socket.link.send(&task.commands(*id));
             }
         }
-        let (node, machine) = (link.node, &self.machines[link.node]);
-        let worker = (node, link.boot, client % usize::from(self.mix.workers));
+        let (node, machine) = (socket.node, &self.machines[socket.node]);
+        let worker = (node, socket.boot, client % usize::from(self.mix.workers));
         let (clock, seed) = (machine.clock, redis.random.next_u64());
         let sessions = redis.sessions.entry(worker).or_insert_with(|| Sessions::new(seed));
         let now = clock.at(self.now);
-        let action = match machine.paused {
-            true => Action::Sleep(now + Duration::from_nanos(PAUSE)),
-            false => link.connection.poll(now, sessions, &|_| 0),
+        let next = match machine.paused {
+            true => Next::Sleep(now + Duration::from_nanos(PAUSE)),
+            false => socket.link.poll(now, sessions, self.mix.shards),
         };
-        link.connection.take_finished().for_each(drop);
         let member = &mut redis.members[client - FIRST];
-        match action {
-            Action::Sleep(until) => {
+        match next {
+            Next::Sleep(until) => {
                 self.wake_after(client, clock.when(until).saturating_sub(self.now));
             }
-            Action::Send { request, deadline } => {
-                let body =
-                    KeyRequest::Redis(keys::shard_of(request.database, self.mix.shards), request);
-                let (request, timeout) = (member.request, deadline.since(now));
+            Next::Ask(body, timeout) => {
+                let (request, body) = (member.request, *body);
                 let inbound = ClientRequest { client, request, timeout, body, stream: None };
                 self.arrive_request(node, inbound);
                 let wake = Wake::GiveUp(request);
                 self.queue.push(self.now + LOOK, Event::Client { client, wake });
             }
-            Action::Read => return self.end_pipeline(redis, client, link, false),
-            Action::Close => return self.end_pipeline(redis, client, link, true),
-            other => unreachable!("no task leads to {other:?}"),
+            Next::Idle => return self.end_pipeline(redis, client, socket, false),
+            Next::Closed => return self.end_pipeline(redis, client, socket, true),
         }
-        member.link = Some(link);
+        member.socket = Some(socket);
         Ok(())
     }
 
@@ -266,20 +320,19 @@ impl Run {
         &mut self,
         redis: &mut Redis,
         client: usize,
-        mut link: Link,
+        mut socket: Socket,
         is_closed: bool,
     ) -> Result<(), Violation> {
         let member = &mut redis.members[client - FIRST];
         let Some(mut pipeline) = member.pipeline.take() else { return Ok(()) };
-        let output = std::mem::take(link.connection.output());
-        let output = String::from_utf8_lossy(&output);
+        let output = socket.link.take_output();
         self.trace(|| format!("client {client} gets {output:?} for {:?}", pipeline.tasks));
         let checked = redis.ledger.handle_output(&mut pipeline, self.now, &output, is_closed)?;
         self.totals.add(Count::RedisTasks, checked as u64);
         member.is_done = pipeline.is_last && checked == pipeline.tasks.len();
         if !member.is_done {
-            member.link = Some(link).filter(|_| !is_closed && !redis.random.one_in(50));
-            self.wake_after(client, about(&mut redis.random, PAUSE));
+            member.socket = Some(socket).filter(|_| !is_closed && !redis.random.one_in(50));
+            self.wake_after(client, about(&mut redis.random, member.pause));
         }
         Ok(())
     }

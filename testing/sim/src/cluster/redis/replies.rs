@@ -2,7 +2,7 @@
 
 /// A reply. Statuses, integers and bulk strings are all text, and none of them contains a line break here.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Value<'a> {
+pub(in crate::cluster) enum Value<'a> {
     Text(&'a str),
     Error(&'a str),
     Null,
@@ -14,15 +14,32 @@ impl<'a> Value<'a> {
     pub(super) fn decode(lines: &mut std::str::Lines<'a>) -> Option<Self> {
         Some(match lines.next()?.split_at_checked(1)? {
             ("_", "") | ("$" | "*", "-1") => Self::Null,
-            ("+" | ":", text) => Self::Text(text),
+            ("+" | ":" | ",", text) => Self::Text(text),
             ("-", text) => Self::Error(text),
             ("$", _) => Self::Text(lines.next()?),
-            ("*", count) => {
-                let elements = (0..count.parse::<usize>().ok()?).map(|_| Self::decode(lines));
+            (kind @ ("*" | "~" | "%"), count) => {
+                let count = count.parse::<usize>().ok()? * if kind == "%" { 2 } else { 1 };
+                let elements = (0..count).map(|_| Self::decode(lines));
                 Self::Array(elements.collect::<Option<_>>()?)
             }
             _ => return None,
         })
+    }
+
+    /// The [words](Self::words) of the last reply in an output.
+    pub(in crate::cluster) fn last_of(output: &'a str) -> Option<String> {
+        let mut lines = output.lines();
+        std::iter::from_fn(|| Self::decode(&mut lines)).last().as_ref().map(Self::words)
+    }
+
+    /// The texts of the reply, separated by spaces. They are equal in both protocol versions.
+    pub(super) fn words(&self) -> String {
+        match self {
+            Self::Text(text) => (*text).into(),
+            Self::Error(text) => format!("-{text}"),
+            Self::Null => "nil".into(),
+            Self::Array(elements) => Vec::from_iter(elements.iter().map(Self::words)).join(" "),
+        }
     }
 
     /// The code of the first error in the reply.

@@ -1,14 +1,20 @@
 //! What the clients do. Counters and the log only grow, so each reply shows its place in the order of all commands.
 
+use std::time::Duration;
+
+use bytes::Bytes;
 use ringfort_node::KeyRequest;
 use ringfort_request::redis::keys;
-use ringfort_request::{Batch, Condition, Identity, Operation, Step, Write};
+use ringfort_request::{Batch, Condition, DeleteRange, Identity, Operation, Step, Write};
 use ringfort_types::Key;
 
+use super::edits;
 use crate::Random;
 
 /// The length of an id in the log.
 pub(super) const ID_BYTES: usize = 6;
+/// How many equal elements a [`Task::Cache`] pushes.
+pub(super) const GROUP: usize = 4;
 /// The two names of the key that moves.
 const PLACES: [&str; 2] = ["here", "there"];
 
@@ -19,12 +25,17 @@ pub(super) enum Role {
     Reader,
     Mover,
     MovesReader,
+    Editor,
+    Producer,
+    Consumer,
+    /// Blocks without a timeout for a push that comes only once, so a lost wake-up stops this client for ever.
+    Sleeper,
     /// Sends native requests instead of Redis commands.
     Native,
 }
 
 impl Role {
-    pub(super) const CLIENTS: [Self; 11] = [
+    pub(super) const CLIENTS: [Self; 17] = [
         Self::Writer,
         Self::Writer,
         Self::Writer,
@@ -33,6 +44,12 @@ impl Role {
         Self::Reader,
         Self::Mover,
         Self::MovesReader,
+        Self::Editor,
+        Self::Editor,
+        Self::Producer,
+        Self::Consumer,
+        Self::Consumer,
+        Self::Sleeper,
         Self::Native,
         Self::Native,
         Self::Native,
@@ -46,14 +63,22 @@ impl Role {
     pub(super) fn choose(self, random: &mut Random, is_last: bool) -> Vec<Task> {
         use Task as T;
         let (moving, lease) = (T::Move(random.index(2)), T::Lease(random.between(5, 200)));
+        let list = random.index(3);
+        // Only an eviction or a native write ends the longest time to live.
+        let cache = T::Cache(list, [20, 200, 800, 600_000][random.index(4)]);
         let choices: &[Task] = match self {
             Self::Writer if is_last => return vec![T::Append, T::ReadLog],
             Self::Writer => {
                 &[T::Count, T::CountWatched, T::CountPair, T::Append, T::ReadLog, T::Ghost, lease]
             }
-            Self::Reader => &[T::ReadCount, T::ReadPair, T::ReadLease, T::ReadLease],
+            Self::Reader => &[T::ReadCount, T::ReadPair, T::ReadLease, T::ReadLease, T::Look],
             Self::Mover => &[moving, T::ReadSize],
             Self::MovesReader => &[T::ReadSize],
+            Self::Editor => &[T::Edit, T::Edit, T::Look, cache],
+            Self::Producer => return vec![T::Push],
+            Self::Consumer => return vec![T::Pop],
+            Self::Sleeper => return vec![T::Sleep],
+            Self::Native if random.one_in(16) => &[T::Overwrite(list), T::DeleteRange],
             Self::Native => &[T::Count, T::CountPair, moving],
         };
         let count = if self == Self::Native { 1 } else { random.between(1, 3) };
@@ -81,10 +106,25 @@ pub(super) enum Task {
     /// Moves a key to the place with this number, and counts the move.
     Move(usize),
     ReadSize,
+    /// See [`edits`].
+    Edit,
+    Look,
+    /// Pushes a group to the list with this number, and reads the list. A new list expires after so many milliseconds.
+    Cache(usize, u64),
+    /// Replaces such a list by a string. Only native clients do that.
+    Overwrite(usize),
+    /// Deletes all collections that have a time to live. Only native clients do that.
+    DeleteRange,
+    Push,
+    Pop,
+    /// Waits for an element of a new key.
+    Sleep,
+    /// Adds the element for the [`Self::Sleep`] with this id.
+    Wake(u64),
 }
 
 impl Task {
-    /// The inline commands. The last one returns the id, so that a reply to another task is noticed.
+    /// The inline commands, separated by semicolons. The last one returns the id, so that a reply to another task is noticed.
     pub(super) fn commands(self, id: u64) -> String {
         let commands = match self {
             Self::Count => "INCR count".into(),
@@ -104,8 +144,28 @@ impl Task {
                 format!("MULTI;DEL {};SET {} 1;INCR moves;EXEC", PLACES[1 - to], PLACES[to])
             }
             Self::ReadSize => "MULTI;DBSIZE;GET moves;EXEC".into(),
+            Self::Edit => edits::edit(id),
+            Self::Look => edits::look(id),
+            Self::Cache(list, ms) => {
+                let (key, group) = (format!("v{list}"), format!(" {id:020}").repeat(GROUP));
+                let push = format!("RPUSH {key}{group};LTRIM {key} -{} -1", 6 * GROUP);
+                format!("MULTI;{push};PEXPIRE {key} {ms} NX;LRANGE {key} 0 -1;EXEC")
+            }
+            Self::Push => format!("RPUSH jobs {id}"),
+            Self::Pop => format!("BLPOP nothing jobs 0.{}", 1 + id % 9),
+            Self::Sleep => match id % 3 {
+                0 => format!("BRPOP w{id} 0"),
+                1 => format!("BZPOPMIN w{id} 0"),
+                _ => format!("XREAD BLOCK 0 STREAMS w{id} 0;DEL w{id}"),
+            },
+            Self::Wake(id) => match id % 3 {
+                0 => format!("RPUSH w{id} 1"),
+                1 => format!("ZADD w{id} 1 1"),
+                _ => format!("XADD w{id} * 1 1"),
+            },
+            Self::Overwrite(_) | Self::DeleteRange => unreachable!("{self:?} is a native task"),
         };
-        format!("{commands};ECHO {id};").replace(';', "\r\n")
+        format!("{commands};ECHO {id}")
     }
 
     /// The counter that the task increments.
@@ -114,28 +174,14 @@ impl Task {
             Self::Count | Self::CountWatched => Some("count"),
             Self::CountPair => Some("pair"),
             Self::Move(_) => Some("moves"),
+            Self::Append => Some("log"),
+            Self::Edit => Some("order"),
             _ => None,
         }
     }
 
     /// The same task for a native client. The first operation is the increment, and transactions also write a key of the other database.
     pub(super) fn native_request(self, moves_database: u32) -> KeyRequest {
-        let key = |database, name: &str| {
-            Key::new(keys::key(database, name.as_bytes()).to_vec()).expect("the name is short")
-        };
-        let count = |key| Operation::Increment {
-            key,
-            step: Step::by(1),
-            ttl: None,
-            condition: Condition::Always,
-        };
-        let put = |key| Operation::Put {
-            key,
-            value: "1".into(),
-            ttl: None,
-            condition: Condition::Always,
-        };
-        let identity = Identity::None;
         let operations = match self {
             Self::CountPair => {
                 // The key has the shard of the database, but is no Redis key, so the size of the database stays.
@@ -152,8 +198,48 @@ impl Task {
                 },
                 put(key(0, "other")),
             ],
-            _ => return KeyRequest::Write(Write { operation: count(key(0, "count")), identity }),
+            Self::Overwrite(list) => {
+                return write(Operation::Put {
+                    key: key(0, &format!("v{list}")),
+                    value: "1".into(),
+                    ttl: Some(Duration::from_millis(100)),
+                    condition: Condition::Always,
+                });
+            }
+            Self::DeleteRange => return delete_range(0, "v"),
+            _ => return write(count(key(0, "count"))),
         };
-        KeyRequest::Txn(Batch { operations, atomic: true, identity })
+        txn(operations)
     }
+}
+
+pub(super) fn key(database: u32, name: &str) -> Key {
+    Key::new(keys::key(database, name.as_bytes()).to_vec()).expect("the name is short")
+}
+
+pub(super) fn count(key: Key) -> Operation {
+    Operation::Increment { key, step: Step::by(1), ttl: None, condition: Condition::Always }
+}
+
+pub(super) fn put(key: Key) -> Operation {
+    Operation::Put { key, value: "1".into(), ttl: None, condition: Condition::Always }
+}
+
+pub(super) fn write(operation: Operation) -> KeyRequest {
+    KeyRequest::Write(Write { operation, identity: Identity::None })
+}
+
+pub(super) fn txn(operations: Vec<Operation>) -> KeyRequest {
+    KeyRequest::Txn(Batch { operations, atomic: true, identity: Identity::None })
+}
+
+pub(super) fn delete_range(database: u32, prefix: &str) -> KeyRequest {
+    KeyRequest::DeleteRange(DeleteRange {
+        prefix: keys::key(database, prefix.as_bytes()),
+        start: Bytes::new(),
+        end: None,
+        keys_max: 100,
+        dry_run: false,
+        identity: Identity::None,
+    })
 }

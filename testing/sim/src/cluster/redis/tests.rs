@@ -1,39 +1,166 @@
 use ringfort_node::NodeGuard;
 
-use crate::cluster::mutants::{Mutant, try_mutant};
+use super::scene::Scene;
+use super::scripts::SCRIPTS;
+use crate::cluster::mix::{MILLI, SECOND};
 use crate::cluster::report::Count;
-use crate::cluster::{RunOptions, run};
+use crate::cluster::script::TIMEOUT;
+use crate::cluster::sizes::Size;
+use crate::cluster::{Mutant, Outcome, RunOptions, Totals, mutants, run};
 
-const FIRST_SEED: u64 = 8_000_000;
-const SECONDS: u64 = 10;
-
-#[test]
-fn redis_commands_keep_their_promises_under_faults() {
-    let (mut tasks, mut retries) = (0, 0);
-    for seed in FIRST_SEED..FIRST_SEED + 2 {
-        let outcome = run(RunOptions {
-            seed,
-            seconds: SECONDS,
-            mutant: None,
-            on_disk: seed % 2 == 1,
-            outages: false,
-            counters: false,
-            sites: false,
-            redis: true,
-            trace: false,
-        });
-        assert_eq!(outcome.violation, None, "seed {seed}");
-        tasks += outcome.totals.of(Count::RedisTasks);
-        retries += outcome.totals.of(Count::RedisRetries);
-    }
-    assert!(tasks > 100 && retries > 0, "{tasks} tasks, {retries} retries");
+fn run_seed(seed: u64, without: Option<NodeGuard>) -> Outcome {
+    run(RunOptions {
+        seed,
+        seconds: 6,
+        mutant: without.map(Mutant::WithoutNode),
+        on_disk: seed == 1,
+        outages: false,
+        counters: false,
+        sites: false,
+        redis: true,
+        trace: false,
+    })
 }
 
 #[test]
-fn rounds_need_their_guards() {
-    for guard in [NodeGuard::RoundsWaitForWrites, NodeGuard::WatchSeesRemovals] {
-        let caught = try_mutant(Mutant::WithoutNode(guard), FIRST_SEED, 20, SECONDS).caught;
-        let is_named = caught.as_ref().is_some_and(|(_, broken)| broken.name.starts_with("redis_"));
-        assert!(is_named, "{guard:?}: {caught:?}");
+fn redis_commands_keep_their_promises_under_faults() {
+    let counts = [
+        Count::RedisRetries,
+        Count::RedisEdits,
+        Count::RedisPages,
+        Count::RedisWaits,
+        Count::RedisHangUps,
+    ];
+    let mut totals = Totals::default();
+    let has_seen_all = (0..20).any(|seed| {
+        let outcome = run_seed(seed, None);
+        assert_eq!(outcome.violation, None, "seed {seed}");
+        totals.merge(&outcome.totals);
+        seed > 0 && counts.iter().all(|count| totals.of(*count) > 0)
+    });
+    assert!(has_seen_all, "{}", totals.text());
+}
+
+#[test]
+fn random_runs_notice_overtaken_writes_and_leaked_pages() {
+    for guard in [NodeGuard::RoundsWaitForWrites, NodeGuard::PagesAreSwept] {
+        let caught = (0..20).find_map(|seed| run_seed(seed, Some(guard)).violation);
+        assert!(
+            caught.as_ref().is_some_and(|it| it.name.starts_with("redis_")),
+            "{guard:?}: {caught:?}"
+        );
+    }
+}
+
+fn play_scripts(seed: u64) {
+    let mut wrong = Vec::new();
+    for (number, (guard, nodes, script)) in SCRIPTS.into_iter().enumerate() {
+        let mutant = Mutant::WithoutNode(guard);
+        assert!(mutants().iter().any(|(_, listed)| *listed == mutant), "{guard:?} is not listed");
+        let results =
+            [None, Some(mutant)].map(|mutant| script(&mut Scene::new(seed, nodes, mutant)));
+        if !matches!(results, [Ok(()), Err(_)]) {
+            wrong.push((number, guard, results));
+        }
+    }
+    assert!(wrong.is_empty(), "seed {seed}: {wrong:?}");
+}
+
+#[test]
+fn each_script_passes_with_its_guard_and_fails_without() {
+    play_scripts(0);
+}
+
+#[test]
+#[ignore = "slow: all scripts with other timings"]
+fn slow_scripts_do_not_depend_on_their_seed() {
+    (1..6).for_each(play_scripts);
+}
+
+fn block(scene: &mut Scene, command: &str) -> usize {
+    let client = scene.begin(scene.follower, command);
+    scene.until(|scene| scene.clients[client].link.is_waiting);
+    scene.pass(100 * MILLI);
+    client
+}
+
+#[test]
+fn the_oldest_client_that_is_still_connected_gets_the_element() {
+    let mut scene = Scene::new(0, 3, None);
+    let [first, gone, last] = [(); 3].map(|()| block(&mut scene, "BLPOP jobs 0"));
+    scene.clients[gone].link.connection.handle_end_of_input();
+    for (client, element) in [(first, "jobs 1"), (last, "jobs 2")] {
+        scene.call(scene.leader, &format!("RPUSH {element}"));
+        assert_eq!(scene.reply(client, SECOND).unwrap(), element);
+    }
+    assert_eq!(scene.reply(gone, SECOND).unwrap(), "");
+}
+
+#[test]
+fn blocked_clients_wait_through_an_election() {
+    let mut scene = Scene::new(0, 3, None);
+    let commands = ["BLMOVE l taken LEFT LEFT 0", "BZPOPMIN z 0", "XREAD BLOCK 0 STREAMS x $"];
+    let clients = commands.map(|command| block(&mut scene, command));
+    scene.run.power_off(scene.leader);
+    scene.call(scene.follower, "RPUSH l a;ZADD z 1 b;XADD x 1-1 c d");
+    assert_eq!(clients.map(|it| scene.reply(it, SECOND).unwrap()), ["a", "z b 1", "x 1-1 c d"]);
+}
+
+#[test]
+fn eviction_removes_whole_collections_and_no_more_than_it_needs() {
+    let mut scene = Scene::new(0, 3, None);
+    let elements = format!(" {:0400}", 0).repeat(40);
+    for key in 0..20 {
+        scene.call(scene.leader, &format!("RPUSH {key}{elements};EXPIRE {key} {}", 1000 + key));
+    }
+    // Eviction keeps a quarter of the limit, which is about half of the lists.
+    scene.run.sizes.set(scene.follower, Size::Small { limit: 1 << 20, base: 0 });
+    scene.run.machines[scene.follower].process.as_mut().unwrap().start_eviction();
+    scene.pass(10 * SECOND);
+    scene.run.swept_database().unwrap();
+    let exist = Vec::from_iter((0..20).map(|key| scene.call(0, &format!("EXISTS {key}")) == "1"));
+    assert!(exist.is_sorted() && !exist[2] && exist[15], "{exist:?}");
+}
+
+#[test]
+fn long_reads_do_not_starve_a_write() {
+    let mut scene = Scene::new(0, 1, None);
+    scene.call(0, &format!("MSET{}", String::from_iter((0..1000).map(|key| format!(" {key} 1")))));
+    let long = format!("MULTI;{}EXEC", "DBSIZE;".repeat(100));
+    let readers = [(); 12].map(|()| scene.begin(0, &long));
+    assert_eq!(scene.call(0, "INCR count"), "1");
+    let served = readers.iter().filter(|reader| scene.clients[**reader].reply.is_some()).count();
+    assert!(served <= 4, "{served} reads came first");
+}
+
+#[test]
+fn a_session_continues_while_the_memory_for_answers_is_full() {
+    let mut scene = Scene::new(0, 1, None);
+    scene.call(0, "SETRANGE large 999999 x");
+    let fill = |_| {
+        let client = scene.begin(0, "MULTI;DEL nothing;GET large;EXEC");
+        scene.reply(client, SECOND).map(|_| client)
+    };
+    let answered = Vec::from_iter((0..50).map_while(fill));
+    assert!((30..40).contains(&answered.len()), "32 MiB hold {} answers", answered.len());
+    // The client that has got no answer takes the place of the first answer that is released.
+    answered[..2].iter().for_each(|client| scene.send(*client, "INCR count"));
+    assert!(answered[..2].iter().all(|client| scene.reply(*client, SECOND).is_some()));
+    assert_eq!(scene.call(0, "GET count"), "2");
+}
+
+#[test]
+fn an_overwrite_needs_disk_space_but_no_memory_and_a_queue_can_always_be_emptied() {
+    for (size, overwrite) in [(Size::Memory(0), "OK"), (Size::Disk(0), "-OOM")] {
+        let mut scene = Scene::new(0, 1, None);
+        scene.call(0, "SET key 1;RPUSH jobs a b");
+        scene.run.sizes.set(0, size);
+        scene.pass(3 * SECOND);
+        let cases =
+            [("SET new 1", "-OOM"), ("SET key 2", overwrite), ("RPOPLPUSH jobs taken", "b")];
+        for (client, expected) in cases.map(|(command, reply)| (scene.begin(0, command), reply)) {
+            let reply = scene.reply(client, TIMEOUT).unwrap();
+            assert!(reply.starts_with(expected), "{size:?}: {reply} instead of {expected}");
+        }
     }
 }

@@ -1,0 +1,83 @@
+//! Checks the stored keys of a Redis database by replaying its [`edits`] on a server in memory, whose collections have no pages.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use ringfort_redis::testing::{Server, audit};
+use ringfort_request::redis::Effect;
+
+use super::replies::Value;
+use super::{edits, require};
+use crate::cluster::report::Violation;
+
+/// The Ringfort keys that belong to Redis, with their values.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(in crate::cluster) struct Database(pub(in crate::cluster) BTreeMap<Bytes, Bytes>);
+
+/// The replies to `EXEC` that clients have got.
+#[derive(Debug, Default)]
+pub(in crate::cluster) struct Seen {
+    /// By id.
+    pub(in crate::cluster) edits: BTreeMap<u64, String>,
+    /// By the length of the order, each with its id.
+    pub(super) looks: BTreeMap<u64, Vec<(u64, String)>>,
+}
+
+impl Database {
+    /// Checks that no collection lacks a page, and that every page belongs to a collection.
+    pub(in crate::cluster) fn check_pages(&self) -> Result<(), Violation> {
+        let leaked = self.unswept()?;
+        require(leaked.is_empty(), "redis_pages_are_swept", &format!("{leaked:?} are left"))
+    }
+
+    /// Checks that the order of the edits explains the collections and the replies.
+    pub(in crate::cluster) fn check_edits(&self, seen: &Seen) -> Result<(), Violation> {
+        self.unswept()?;
+        let (order, mut stored, mut model) = (self.ids("order"), self.server(), Server::new(0));
+        model.leader.page_bytes = 1 << 19;
+        let ids = BTreeSet::from_iter(&order);
+        require(ids.len() == order.len(), "redis_applies_once", "the order has an edit twice")?;
+        let lost = Vec::from_iter(seen.edits.keys().filter(|id| !ids.contains(id)));
+        require(lost.is_empty(), "redis_applies_once", &format!("the edits {lost:?} are lost"))?;
+        let mut replay = |commands: &str, found: Option<&String>| {
+            let expected = run(&mut model, commands);
+            found.filter(|found| **found != expected).map_or(Ok(()), |found| {
+                let what = format!("{commands} got {found} instead of {expected}");
+                Err(Violation { name: "redis_edits_can_be_replayed", what })
+            })
+        };
+        for (length, id) in (1_u64..).zip(&order) {
+            replay(&edits::edit(*id), seen.edits.get(id))?;
+            for (id, reply) in seen.looks.get(&length).into_iter().flatten() {
+                replay(&edits::look(*id), Some(reply))?;
+            }
+        }
+        let mut looks = (0..edits::COLLECTIONS).map(edits::look);
+        looks.try_for_each(|look| replay(&look, Some(&run(&mut stored, &look))))
+    }
+
+    /// The elements of a list of ids.
+    pub(in crate::cluster) fn ids(&self, list: &str) -> Vec<u64> {
+        let ids = run(&mut self.server(), &format!("LRANGE {list} 0 -1"));
+        ids.split(' ').filter_map(|id| id.parse().ok()).collect()
+    }
+
+    /// The pages without a collection. Fails if a collection is damaged.
+    fn unswept(&self) -> Result<Vec<Bytes>, Violation> {
+        let found = audit(self.0.clone());
+        let what = format!("{:?} are damaged", found.damaged);
+        require(found.damaged.is_empty(), "redis_collections_are_whole", &what)?;
+        Ok(found.leaked)
+    }
+
+    fn server(&self) -> Server {
+        let mut server = Server::new(0);
+        let put = |(key, value)| Effect::Put { key, value, due: None };
+        server.store.apply(self.0.clone().into_iter().map(put).collect());
+        server
+    }
+}
+
+fn run(server: &mut Server, commands: &str) -> String {
+    Value::last_of(&server.run(&commands.replace(';', "\r\n"))).unwrap_or_default()
+}

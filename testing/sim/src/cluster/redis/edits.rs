@@ -1,0 +1,69 @@
+//! Random blocks that change or read ten collections, two of each type.
+//!
+//! An *edit* follows from its id, and appends that id to the list `order`. The list therefore says what the collections must contain.
+//! A *look* reads the length of the list and one collection. No command of either can fail.
+
+use crate::Random;
+
+/// The first letters of the collections: hash, list, set, sorted set and stream.
+const KINDS: [char; 5] = ['h', 'l', 's', 'z', 'x'];
+pub(super) const COLLECTIONS: u64 = 10;
+/// The number of different fields and members.
+const MEMBERS: u64 = 40;
+
+pub(in crate::cluster) fn edit(id: u64) -> String {
+    let random = &mut Random::new(id);
+    let (kind, number) = (KINDS[random.index(KINDS.len())], random.below(2));
+    let (key, other) = (format!("{kind}{number}"), format!("{kind}{}", 1 - number));
+    let additions = Vec::from_iter((0..random.between(1, 8)).map(|_| add(random, kind, &key, id)));
+    let then = match random.below(20) {
+        0 => format!("DEL {key}"),
+        1 => format!("RENAME {key} {other}"),
+        2 => format!("COPY {key} {other} REPLACE"),
+        3 => format!("SET {key} {id};RENAME {key} plain"),
+        // No look reads the new name, so the time of the expiry does not matter.
+        4 => format!("RENAME {key} v{key};PEXPIRE v{key} {}", random.between(1, 900)),
+        _ => remove(random, kind, &key, &other),
+    };
+    format!("MULTI;RPUSH order {id};{};{then};EXEC", additions.join(";"))
+}
+
+pub(super) fn look(id: u64) -> String {
+    let kind = KINDS[(id % 5) as usize];
+    let key = format!("{kind}{}", id % 2);
+    let read = match kind {
+        'h' => format!("HLEN {key};HGETALL {key}"),
+        'l' => format!("LLEN {key};LRANGE {key} 0 -1"),
+        's' => format!("SCARD {key};SMEMBERS {key}"),
+        'z' => format!("ZRANK {key} member-{};ZRANGE {key} 0 -1 WITHSCORES", id % MEMBERS),
+        _ => format!("XLEN {key};XRANGE {key} - +"),
+    };
+    format!("MULTI;LLEN order;{read};EXEC")
+}
+
+fn add(random: &mut Random, kind: char, key: &str, id: u64) -> String {
+    // A long value needs a page of its own.
+    let (member, width) = (random.below(MEMBERS), if random.one_in(16) { 150 } else { 8 });
+    match kind {
+        'h' => format!("HSET {key} member-{member} {id:0width$}"),
+        'l' => format!("{}PUSH {key} {id:0width$}", ["L", "R"][random.index(2)]),
+        's' => format!("SADD {key} member-{member}"),
+        'z' => format!("ZINCRBY {key} {} member-{member}", id % 7),
+        _ => format!("XADD {key} 1-* field {id:0width$}"),
+    }
+}
+
+fn remove(random: &mut Random, kind: char, key: &str, other: &str) -> String {
+    let (member, count) = (random.below(MEMBERS), random.between(1, 6));
+    match (kind, random.one_in(2)) {
+        ('h', _) => format!("HDEL {key} member-{member} member-{count}"),
+        ('l', true) => format!("LMOVE {key} {other} LEFT RIGHT"),
+        ('l', false) => format!("LTRIM {key} {count} {member}"),
+        ('s', true) => format!("SMOVE {key} {other} member-{member}"),
+        ('s', false) => format!("SDIFFSTORE {other} {other} {key}"),
+        ('z', true) => format!("ZPOPMIN {key} {count}"),
+        ('z', false) => format!("ZREMRANGEBYRANK {key} {count} {}", 2 * count),
+        (_, true) => format!("XDEL {key} 1-{count}"),
+        (_, false) => format!("XTRIM {key} MAXLEN {member}"),
+    }
+}

@@ -24,6 +24,8 @@ pub(crate) struct Slot {
 pub(crate) struct Totals {
     /// The bytes of all effects.
     pub(crate) bytes: usize,
+    /// The part of `bytes` that belongs to keys.
+    pub(crate) key_bytes: usize,
     /// The bytes of the keys and values that the effects replace in the store.
     pub(crate) replaced: usize,
     pub(crate) effects: usize,
@@ -82,6 +84,7 @@ impl Buffer {
             Some(earlier) => self.totals.bytes -= len(&earlier.value),
             None => {
                 self.totals.bytes += key.len();
+                self.totals.key_bytes += key.len();
                 self.totals.replaced += stored_len.map_or(0, |len| key.len() + len);
                 self.totals.effects += 1;
             }

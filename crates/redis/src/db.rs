@@ -44,7 +44,10 @@ pub struct Moment {
 #[derive(Debug)]
 pub struct Leader {
     cursors: Cursors,
-    random: Random,
+    /// Gives the ids of trees and cursors, which must never repeat.
+    pub(crate) random: Random,
+    /// Gives the choices of commands and scripts.
+    draws: Random,
     /// The generators that choose members, by the hash of a collection's name.
     samplers: Vec<Random>,
     /// The size at which a page of a collection is split. Only tests change it.
@@ -64,12 +67,18 @@ impl Leader {
             cursors: Cursors::default(),
             random: Random::new(seed),
             samplers: (0..=u8::MAX).map(|part| Random::new(seed).fork(part.into())).collect(),
+            draws: Random::new(!seed),
             page_bytes: 1024,
             free_bytes: u64::MAX,
             script_host: None,
             #[cfg(feature = "lua")]
             interpreter: crate::script::Interpreter::default(),
         }
+    }
+
+    /// Begins an attempt of a request. Attempts with the same `seed` choose the same elements, so they find what the disk has read.
+    pub fn begin_attempt(&mut self, seed: &mut Option<u64>) {
+        self.draws = Random::new(*seed.get_or_insert_with(|| self.random.next()));
     }
 }
 
@@ -303,7 +312,7 @@ impl Db<'_> {
     }
 
     pub fn random(&mut self) -> &mut Random {
-        &mut self.leader.random
+        &mut self.leader.draws
     }
 
     /// The generator that chooses members of a collection. Commands on most other keys do not advance it.
@@ -324,7 +333,7 @@ impl Db<'_> {
         clamped(self.request.value_bytes_max)
     }
 
-    /// The most bytes that the writes and the reply of a program may have together.
+    /// The most bytes that the writes of a program may have, and also its reply.
     #[must_use]
     pub fn program_bytes_max(&self) -> usize {
         clamped(self.request.program_bytes_max)
@@ -354,7 +363,8 @@ impl Db<'_> {
     /// Checks that the writes of the program leave space for a reply of this size.
     pub fn check_size(&self, reply_bytes: usize) -> Result<()> {
         let written = self.buffer.totals.bytes.saturating_sub(self.buffer.before_program().bytes);
-        match written.saturating_add(reply_bytes) <= self.program_bytes_max() {
+        let fits_entry = written.saturating_add(reply_bytes) <= clamped(u64::MAX);
+        match fits_entry && written.max(reply_bytes) <= self.program_bytes_max() {
             true => Ok(()),
             false => Err(self.too_large()),
         }
@@ -362,8 +372,9 @@ impl Db<'_> {
 
     /// The position behind a cursor of a scan of the key `scope`, or of the database. `None`: the scan begins.
     #[must_use]
-    pub fn cursor_position(&self, scope: Option<&[u8]>, cursor: u64) -> Option<Bytes> {
-        self.leader.cursors.get(cursor, self.hash_of(scope))
+    pub fn cursor_position(&mut self, scope: Option<&[u8]>, cursor: u64) -> Option<Bytes> {
+        let scope = self.hash_of(scope);
+        self.leader.cursors.get(cursor, scope)
     }
 
     /// Returns a new cursor for a position.
@@ -483,7 +494,7 @@ impl<'a> Db<'a> {
 
     fn too_large(&self) -> Error {
         Error::Limit(format!(
-            "ERR the writes and the reply of the command, MULTI block or script exceed {} bytes (limits.max_request_bytes), so it changed nothing",
+            "ERR the command, MULTI block or script reads, writes or returns too much, and changed nothing: its writes and its reply must not exceed {} bytes (limits.max_request_bytes) each, or 26 MiB together",
             self.program_bytes_max()
         ))
     }

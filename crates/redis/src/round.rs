@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use prost::Message;
 use ringfort_request::redis::{
     Effect, Ending, Obstacle, Part, Program, RedisAnswer, RedisRequest, Shape, Store,
 };
@@ -15,6 +16,8 @@ use crate::reply::{Reply, put_length};
 /// A round takes no further program after this many bytes of effects and replies, or after this much work.
 const BYTES_TARGET: usize = 256 << 10;
 const WORK_TARGET: Duration = Duration::from_millis(5);
+/// Nodes accept no larger wait from each other.
+const WAIT_BYTES_MAX: usize = 30 << 10;
 
 /// What a program would add to a round.
 #[derive(Clone, Copy, Debug)]
@@ -24,6 +27,10 @@ pub struct Growth {
     pub effects: usize,
     /// By how many bytes the program lets the data grow. 0: the data shrinks or stays as large.
     pub net_bytes: usize,
+    /// By how many bytes the program lets the data shrink.
+    pub freed_bytes: usize,
+    /// The size of the values that the program adds to the round.
+    pub value_bytes: usize,
     /// Whether the program's first write removes or moves something.
     pub removes_first: bool,
 }
@@ -45,12 +52,20 @@ pub struct Round {
     buffer: Buffer,
     reply_bytes: usize,
     work: Duration,
+    /// A program whose reply would make the answer to its request larger than this meets [`Obstacle::Answers`].
+    pub answer_bytes_max: usize,
 }
 
 impl Round {
     #[must_use]
     pub fn new(moment: Moment) -> Self {
-        Self { moment, buffer: Buffer::default(), reply_bytes: 0, work: Duration::ZERO }
+        Self {
+            moment,
+            buffer: Buffer::default(),
+            reply_bytes: 0,
+            work: Duration::ZERO,
+            answer_bytes_max: usize::MAX,
+        }
     }
 
     /// Whether the round should take no further request.
@@ -91,9 +106,14 @@ impl Round {
         for (position, program) in request.programs.iter().enumerate() {
             let start = replies.len();
             let result = run_program(&mut db, program, &mut replies);
-            let result = db
-                .unless_guessed(result)
-                .and_then(|ending| check_room(&db, admit).map(|()| ending));
+            let result = db.unless_guessed(result).and_then(|ending| {
+                if replies.len() + ending.as_ref().map_or(0, Ending::encoded_len)
+                    > self.answer_bytes_max
+                {
+                    return Err(Obstacle::Answers.into());
+                }
+                check_room(&db, admit).map(|()| ending)
+            });
             self.work += Duration::from_nanos(db.work().min(WORK_MAX));
             match result {
                 Ok(ending) => answer.ending = ending,
@@ -124,7 +144,7 @@ impl Round {
             }
         }
         answer.replies = replies.into();
-        self.reply_bytes += prost::Message::encoded_len(&answer);
+        self.reply_bytes += answer.encoded_len();
         Ok(answer)
     }
 
@@ -191,6 +211,12 @@ fn run_program(db: &mut Db<'_>, program: &Program, out: &mut Vec<u8>) -> Result<
         db.running.receivers = call.receivers;
         let result = command::resolve(&call.arguments).and_then(|it| db.call(it, &call.arguments));
         let (reply, ending) = match (result, db.running.ending.take()) {
+            (Ok(_), Some(Ending::Blocked(it))) if it.wait.encoded_len() > WAIT_BYTES_MAX => (
+                Reply::error("ERR the keys on which a command blocks may have at most 30 KiB"),
+                None,
+            ),
+            // The block is undone in the end, but the disk then reads the pages of many commands at once.
+            (Err(Error::Obstacle(Obstacle::Fetch)), _) if db.guess() => continue,
             (Ok(reply), ending) => (reply, ending),
             (Err(Error::Failed(text)), _) => (Reply::Error(text), None),
             // A script keeps its earlier writes.
@@ -226,8 +252,17 @@ fn with_reply(db: &Db<'_>, part: Part, reply: Reply) -> Part {
 fn check_room(db: &Db<'_>, admit: &mut dyn FnMut(Growth) -> Admission) -> Result<()> {
     let Some(removes_first) = db.running.removes_first else { return Ok(()) };
     let (before, after) = (db.buffer.before_program(), db.buffer.totals);
-    let net_bytes = (after.bytes + before.replaced).saturating_sub(before.bytes + after.replaced);
-    match admit(Growth { bytes: after.bytes, effects: after.effects, net_bytes, removes_first }) {
+    let (added, removed) = (after.bytes + before.replaced, before.bytes + after.replaced);
+    let growth = Growth {
+        bytes: after.bytes,
+        effects: after.effects,
+        net_bytes: added.saturating_sub(removed),
+        freed_bytes: removed.saturating_sub(added),
+        value_bytes: (after.bytes - after.key_bytes)
+            .saturating_sub(before.bytes - before.key_bytes),
+        removes_first,
+    };
+    match admit(growth) {
         Admission::Admit => Ok(()),
         Admission::Wait => Err(Obstacle::Room.into()),
         Admission::Refuse(detail) => Err(format!("OOM command not allowed: {detail}").into()),

@@ -84,7 +84,8 @@ pub use machine::{
 pub use orphans::Orphans;
 pub use read::{ListPage, ListQuery, ReadResult, first_keys};
 pub use replica::{
-    Attempt, Attempted, ClockMark, CommandMemory, Evictable, EvictionPlace, HeldLock, LargestPuts,
-    Milestones, ProbeOutcome, Reading, RedisReader, Replica, RoundWait, Submitted, SurveyStep,
+    Attempt, Attempted, BlockingReads, ClockMark, CommandMemory, Evictable, EvictionPlace,
+    HeldLock, LargestPuts, Milestones, ProbeOutcome, Reading, RedisReader, Replica, RoundWait,
+    Submitted, SurveyStep,
 };
 pub use retry::encode_reply;

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use ringfort_request::redis::keys::{self, CollectionHead, TreeId};
 
 const TREES_MAX: usize = 1 << 15;
+const OWED_PAGES_MAX: usize = 1 << 16;
 
 /// The trees of a shard that may be garbage, and the progress of the sweeper.
 #[derive(Debug, Default)]
@@ -16,6 +17,7 @@ pub struct Orphans {
     /// The bytes that are left of each tree. 0: the size is unknown.
     trees: BTreeMap<TreeId, u64>,
     bytes: u64,
+    owed_pages: usize,
     /// Trees that the current command has given to a key, or has deleted. `RENAME` may write the new key before it removes the old key.
     settled: BTreeSet<TreeId>,
     /// The key after which the walk continues. `None`: no walk is needed.
@@ -35,6 +37,12 @@ impl Orphans {
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// The deletions that the sweeper is behind. While there is garbage, it owes two for each new page, so the garbage shrinks.
+    #[must_use]
+    pub fn owed_pages(&self) -> usize {
+        self.owed_pages
     }
 
     /// The number of trees.
@@ -65,6 +73,8 @@ impl Orphans {
         let Some((database, _)) = keys::split(key) else { return };
         if let Some((_, id, is_root)) = keys::page_of(key) {
             let tree = TreeId { database, id };
+            let owed = self.owed_pages + 2 * usize::from(old.is_none());
+            self.owed_pages = owed.saturating_sub(new.is_none().into()).min(OWED_PAGES_MAX);
             match (old, new, self.trees.get_mut(&tree)) {
                 (None, ..) if is_root => self.release(tree, 0),
                 (_, None, _) if is_root => self.settle(tree),
@@ -86,6 +96,9 @@ impl Orphans {
     }
 
     pub(crate) fn end_command(&mut self) {
+        if self.trees.is_empty() {
+            self.owed_pages = 0;
+        }
         if !self.settled.is_empty() {
             self.settled.clear();
         }

@@ -149,7 +149,7 @@ impl Pager {
     ) -> Result<(Option<Pages>, Vec<u8>)> {
         let only = if self.get(ROOT)?.level == 0 { self.free(ROOT) } else { None };
         let mut writes = Vec::from_iter(self.freed.drain(..).map(|number| (number, None)));
-        let new = || Pages { id: db.random().next(), bytes: 0, checksum: 0 };
+        let new = || Pages { id: db.leader.random.next(), bytes: 0, checksum: 0 };
         let mut pages = self.stored.unwrap_or_else(new);
         if only.is_none() {
             pages.checksum = self.encode(ROOT, owner, &mut writes)?;

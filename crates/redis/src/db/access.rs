@@ -57,12 +57,17 @@ impl Db<'_> {
         &mut self,
         read: std::result::Result<Option<T>, Obstacle>,
     ) -> Result<Option<T>> {
-        let may_guess = self.key[self.tag_len] == keys::NAMES && self.running.guesses < GUESSES_MAX;
-        if may_guess && matches!(read, Err(Obstacle::Fetch)) {
-            self.running.guesses += 1;
-            return Ok(None);
+        let is_name = self.key[self.tag_len] == keys::NAMES;
+        match read {
+            Err(Obstacle::Fetch) if is_name && self.guess() => Ok(None),
+            read => Ok(read?),
         }
-        Ok(read?)
+    }
+
+    /// Counts a guess, and returns whether the program may go on.
+    pub(crate) fn guess(&mut self) -> bool {
+        self.running.guesses += 1;
+        self.running.guesses < GUESSES_MAX
     }
 
     /// The result of a program, unless the program has guessed.

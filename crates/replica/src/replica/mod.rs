@@ -45,7 +45,7 @@ use log_size::LogSize;
 pub use milestones::Milestones;
 pub use reads::ProbeOutcome;
 use reads::Reads;
-pub use redis_reader::{Reading, RedisReader};
+pub use redis_reader::{BlockingReads, Reading, RedisReader};
 use rounds::RoundOrder;
 pub use rounds::RoundWait;
 use snapshots::Snapshots;
@@ -106,6 +106,7 @@ struct Queued {
     memory: CommandMemory,
     large_puts: Vec<(Key, usize)>,
     keyed: Vec<Bytes>,
+    trims_history: bool,
 }
 
 /// A replica of a shard.
@@ -148,6 +149,8 @@ pub struct Replica {
     /// Set if a payload of this turn was refused. All later ones are refused too, until the queue
     /// is empty.
     refusing: Option<ProposeError>,
+    /// Whether Raft has refused the last trim of the history.
+    is_trim_refused: bool,
     expiry: ExpiryState,
     removed: Removed,
     stamped: Monotonic,
@@ -221,6 +224,7 @@ impl Replica {
             survey: Survey::default(),
             refused: Vec::new(),
             refusing: None,
+            is_trim_refused: false,
             expiry: ExpiryState::default(),
             removed: Removed::default(),
             stamped: now,

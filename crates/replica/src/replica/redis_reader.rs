@@ -1,5 +1,7 @@
 //! The applied state of a replica as Redis programs read it.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use ringfort_engine::StorageEngine;
 use ringfort_request::redis::{Listing, Obstacle, Store, Stored};
@@ -19,12 +21,22 @@ const LISTING_BYTES_MAX: usize = 1 << 20;
 pub struct Reading {
     /// Whether the replies wait for an entry. Only then may a key count as expired before a time stamp says so.
     pub is_round: bool,
-    /// How many reads may wait for the disk. With `None`, every read that misses the cache is an [`Obstacle::Fetch`].
-    pub blocking_reads: Option<u32>,
+    /// Which reads may wait for the disk. With `None`, every read that misses the cache is an [`Obstacle::Fetch`].
+    pub blocking_reads: Option<BlockingReads>,
     /// Only tests set this to false.
     pub sees_locks: bool,
     /// Only tests set this to false.
     pub sees_removals: bool,
+}
+
+/// A budget for reads that wait for the disk.
+#[derive(Clone, Copy, Debug)]
+pub struct BlockingReads {
+    pub count: u32,
+    /// A clock of the host, and the time after the first such read at which the budget ends early.
+    pub time: Option<(fn() -> Duration, Duration)>,
+    /// What a further read meets.
+    pub then: Obstacle,
 }
 
 /// Implements [`Store`] for one moment of a replica.
@@ -35,6 +47,12 @@ pub struct RedisReader<'a> {
     pub reading: Reading,
     /// The data key of the current read.
     data_key: Vec<u8>,
+    /// The number of reads before the first one that missed the cache.
+    pub hits: u64,
+    has_missed: bool,
+    /// The number of reads that have waited for the disk.
+    pub blocked: u32,
+    blocks_until: Option<Duration>,
     /// The cause of an [`Obstacle::Failure`].
     pub failure: Option<MachineError>,
 }
@@ -47,7 +65,18 @@ impl<'a> RedisReader<'a> {
         reading: Reading,
     ) -> Self {
         let now = replica.shard_time(now);
-        Self { replica, engine, now, reading, data_key: Vec::new(), failure: None }
+        Self {
+            replica,
+            engine,
+            now,
+            reading,
+            data_key: Vec::new(),
+            hits: 0,
+            has_missed: false,
+            blocked: 0,
+            blocks_until: None,
+            failure: None,
+        }
     }
 
     /// Makes a key the current one, unless a transaction has locked it against this use.
@@ -67,9 +96,17 @@ impl<'a> RedisReader<'a> {
     }
 
     fn may_read(&mut self, is_in_memory: bool) -> Result<(), Obstacle> {
+        self.has_missed |= !is_in_memory;
+        self.hits += u64::from(!self.has_missed);
         if !is_in_memory {
-            let left = self.reading.blocking_reads.ok_or(Obstacle::Fetch)?;
-            self.reading.blocking_reads = Some(left.checked_sub(1).ok_or(Obstacle::Disk)?);
+            let budget = self.reading.blocking_reads.ok_or(Obstacle::Fetch)?;
+            let until = &mut self.blocks_until;
+            let is_late =
+                budget.time.is_some_and(|(now, time)| now() >= *until.get_or_insert(now() + time));
+            if is_late || self.blocked >= budget.count {
+                return Err(budget.then);
+            }
+            self.blocked += 1;
         }
         Ok(())
     }

@@ -25,7 +25,7 @@ pub struct RedisRequest {
     /// The longest value that a program may store.
     #[prost(uint64, tag = 7)]
     pub value_bytes_max: u64,
-    /// The most bytes that the writes and the reply of one program may have together.
+    /// The most bytes that the writes of one program may have, and also its reply.
     #[prost(uint64, tag = 8)]
     pub program_bytes_max: u64,
     /// The name for which a [`RedisWait`] has woken the first program.

@@ -59,6 +59,8 @@ pub enum Obstacle {
     Expiry,
     /// A node has no room for the writes at the moment.
     Room,
+    /// The shard has no memory to remember a large reply at the moment.
+    Answers,
     /// The program has waited for the disk too often, because the engine's cache cannot hold what the program reads.
     Disk,
     /// The engine has failed, and the replica must stop.

@@ -10,6 +10,7 @@
 //! A shard has one round in flight, and the requests that arrive meanwhile form the next round. A request that waits here has had no
 //! effect. A round is never forwarded or proposed again: the connections repeat their requests, and the shard remembers their answers.
 
+mod progress;
 mod queue;
 mod room;
 mod run;
@@ -75,6 +76,8 @@ pub(super) struct Rounds<W> {
     exemptions: Exemptions,
     /// The work since the last turn began.
     work: Duration,
+    /// The work of long programs since the last tick.
+    long_work: Duration,
     /// Whether a turn has work to do.
     pub(super) due: bool,
     /// The number and the size of the requests that are not answered.
@@ -95,6 +98,7 @@ impl<W> Rounds<W> {
             leader,
             exemptions: Exemptions::default(),
             work: Duration::ZERO,
+            long_work: Duration::ZERO,
             due: false,
             len: 0,
             bytes: 0,
@@ -126,6 +130,11 @@ impl<W> Worker<W> {
     /// Gives Redis scripts a clock and a log.
     pub fn set_script_host(&mut self, host: ScriptHost) {
         self.redis.leader.script_host = Some(host);
+    }
+
+    /// How long the long Redis programs since the last call may have taken. On a busy machine, that is a multiple of their work.
+    pub(crate) fn take_redis_pause(&mut self) -> Duration {
+        3 * std::mem::take(&mut self.redis.long_work)
     }
 }
 
@@ -180,7 +189,7 @@ pub(super) fn wait<W>(
     waiter: impl FnOnce() -> Waiter<W>,
 ) -> Option<RequestResult> {
     let waits = &mut worker.redis.waits;
-    if waits.is_full() {
+    if waits.is_full(wait.names.len()) {
         return Some(Err(Refusal::new(Code::Overloaded, "too many commands wait on this worker")));
     }
     let keys = waits.insert(now, (group, wait, until), waiter());

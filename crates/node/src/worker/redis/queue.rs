@@ -9,6 +9,7 @@ use ringfort_request::redis::RedisRequest;
 use ringfort_types::Monotonic;
 
 use super::LONG_WORK;
+use super::progress::Progress;
 use crate::worker::Waiter;
 
 /// The deadline of a round without requests.
@@ -16,10 +17,13 @@ pub(super) const WAIT_MAX: Duration = Duration::from_secs(5);
 /// A request is refused this long before its deadline, so that the node which sent it learns that it had no effect.
 const ANSWER_TIME: Duration = Duration::from_millis(50);
 
-/// Why a request cannot run now. Every tick ends all pauses.
+/// Why a request cannot run now. Every tick ends all pauses but [`Pause::Fetches`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pause {
+    /// The request waits until the engine has read anything for its shard.
     Fetch,
+    /// Another run would be costly, so the request waits until the engine has finished this many reads since its start.
+    Fetches(u64),
     Lock,
     /// The request would let the round grow by this much, and a node has no room for that.
     Room(u64),
@@ -41,8 +45,11 @@ pub(super) struct Waiting<W> {
     /// The request only reads, but has to join a round.
     joins_round: bool,
     has_met_lock: bool,
-    /// The most work that a run has done before it met the disk, and the number of runs since then that did not get further.
-    pub(super) progress: (Duration, u32),
+    pub(super) progress: Progress,
+    /// Decides the random choices of all runs.
+    pub(super) seed: Option<u64>,
+    /// An earlier run has had an answer that was too large for the memory of its shard.
+    pub(super) has_large_answer: bool,
     /// Why a node has no room, if that will not change by itself.
     pub(super) lacks_room: Option<String>,
 }
@@ -58,7 +65,9 @@ impl<W> Waiting<W> {
             ran: None,
             joins_round: false,
             has_met_lock: false,
-            progress: (Duration::ZERO, 0),
+            progress: Progress::default(),
+            seed: None,
+            has_large_answer: false,
             lacks_room: None,
         }
     }
@@ -121,11 +130,16 @@ impl<W> Queue<W> {
         }
     }
 
-    /// Ends all pauses, and removes the requests whose time has passed.
+    /// Ends pauses, and removes the requests whose time has passed.
     pub(super) fn handle_tick(&mut self, now: Monotonic) -> Vec<Waiting<W>> {
         let is_late = |waiting: &Waiting<W>| waiting.deadline <= now + ANSWER_TIME;
+        let goes_on = |(pause, waiting): &mut (Pause, Waiting<W>)| {
+            matches!(pause, Pause::Fetches(_)) && !is_late(waiting)
+        };
+        let fetching = Vec::from_iter(self.paused.extract_if(.., goes_on));
         let (late, others): (Vec<_>, Vec<_>) = self.take_all().into_iter().partition(is_late);
         others.into_iter().for_each(|waiting| self.push(waiting, None));
+        self.paused = fetching;
         late
     }
 

@@ -4,6 +4,8 @@
 //! write removes or moves something may grow a little, so that workers can still empty a queue. While room is about to be made, or a
 //! node is only silent, the program waits instead.
 
+use std::collections::BTreeMap;
+
 use ringfort_engine::StorageEngine;
 use ringfort_raft::Configuration;
 use ringfort_redis::{Admission, Growth};
@@ -18,10 +20,12 @@ use crate::worker::{Worker, WorkerConfig};
 
 /// By how much exempt programs may let the data of a full node grow, over all its workers. It is a quarter of the smallest reserve.
 const EXEMPT_BYTES_MAX: u64 = 8 << 20;
+/// A pop rewrites a few pages. Beyond this size, what an exempt program writes to a full disk counts, even if the data does not grow.
+const REWRITTEN_BYTES_MAX: usize = 64 << 10;
 
-/// The growth that exempt programs have caused since there was last room for a program that adds data.
+/// The growth that exempt programs have caused in each shard since there was last room for a program that adds data.
 #[derive(Debug, Default)]
-pub(super) struct Exemptions(u64);
+pub(super) struct Exemptions(BTreeMap<GroupId, u64>);
 
 /// The room of one shard during one round.
 pub(super) struct Room<'a> {
@@ -89,20 +93,20 @@ impl<'a> Room<'a> {
         let full = disk.full_for(node, group, || Some(configuration), growth);
         let is_disk_ready = !shard.has_backlog && !disk.awaits_segment(group, growth);
         if full.is_none() && is_disk_ready {
-            shard.exemptions.0 = 0;
+            shard.exemptions.0.remove(&group);
             return Admission::Admit;
         }
         // An overwrite frees its memory at once, but not its space on a disk.
-        if matches!(full, Some(Full::Memory(_)))
-            && program.net_bytes == 0
+        let lacks_only_memory = matches!(full, Some(Full::Memory(_)))
             && is_disk_ready
-            && disk.can_overwrite(node, group, configuration, growth, FeatureLevel::REDIS)
-        {
-            return Admission::Admit;
-        }
-        let exempt_bytes = shard.exemptions.0 + program.net_bytes as u64;
-        if program.removes_first && exempt_bytes <= shard.exempt_bytes_max {
-            shard.exemptions.0 = exempt_bytes;
+            && disk.can_overwrite(node, group, configuration, growth, FeatureLevel::REDIS);
+        let rewritten = program.value_bytes.saturating_sub(REWRITTEN_BYTES_MAX);
+        let is_counted = !lacks_only_memory && rewritten > program.freed_bytes;
+        let charge = program.net_bytes.max(if is_counted { rewritten } else { 0 }) as u64;
+        let fits = charge + shard.exemptions.0.values().sum::<u64>() <= shard.exempt_bytes_max;
+        if lacks_only_memory && charge == 0 || program.removes_first && fits {
+            let exempt = shard.exemptions.0.entry(group).or_default();
+            *exempt = (*exempt + charge).saturating_sub(program.freed_bytes as u64);
             return Admission::Admit;
         }
         self.wanted = growth;

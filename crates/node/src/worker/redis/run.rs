@@ -8,23 +8,26 @@ use prost::Message;
 use ringfort_engine::StorageEngine;
 use ringfort_redis::{Leader, Moment};
 use ringfort_replica::command::{RememberedAnswer, Round};
-use ringfort_replica::{MachineError, Orphans, Reading, Recalled, RedisReader, Replica};
+use ringfort_replica::{
+    BlockingReads, MachineError, Orphans, Reading, Recalled, RedisReader, Replica,
+};
 use ringfort_request::redis::{Obstacle, RedisAnswer, RedisRequest};
 use ringfort_request::{Cause, Code, Refusal};
 use ringfort_types::{Monotonic, Outcome, SessionId};
 
+use super::progress::FETCHES_MAX;
 use super::queue::{Pause, Waiting};
 use super::room::Room;
 use crate::guard::NodeGuard;
 use crate::worker::WorkerConfig;
 
-/// After this many fetches that took a request no further, its reads wait for the disk, because the cache may be too small.
-const FETCHES_MAX: u32 = 8;
-/// The most reads of one request that wait for the disk. They take about as long as a program may.
-const BLOCKING_READS_MAX: u32 = 1000;
-/// The most reads of the sweeper that wait for the disk in one round.
-const SWEEP_READS_MAX: u32 = 64;
-const BLOCKING_READ_TIME: Duration = Duration::from_micros(200);
+/// The reads of the sweeper that wait for the disk in one round, if the engine's cache is too small for a step.
+const SWEEP_READS: BlockingReads = BlockingReads { count: 32, time: None, then: Obstacle::Fetch };
+const BLOCKING_READ_TIME: Duration = Duration::from_micros(100);
+/// A run with this much work is repeated only when all its reads have ended.
+const COSTLY_WORK: Duration = Duration::from_micros(100);
+/// An answer of this size is remembered even if the memory for answers is full. The number of connections bounds such answers.
+const SMALL_ANSWER_BYTES: usize = 2048;
 
 /// The result of running a request.
 pub(super) enum Ran {
@@ -93,7 +96,7 @@ impl<'a> Runner<'a> {
     /// Lets the sweeper work, before any request runs. Returns the number of pages that it deletes.
     pub(super) fn sweep(&mut self, orphans: &mut Orphans) -> usize {
         // A key counts as expired only if the log says so. Otherwise a mirror could have the key without its pages.
-        let blocking_reads = (orphans.fruitless_fetches >= FETCHES_MAX).then_some(SWEEP_READS_MAX);
+        let blocking_reads = (orphans.fruitless_fetches >= FETCHES_MAX).then_some(SWEEP_READS);
         let reading =
             Reading { is_round: false, blocking_reads, sees_locks: true, sees_removals: true };
         let (begun, before) = (self.engine.reads_begun(), (orphans.count(), orphans.walk.clone()));
@@ -113,17 +116,21 @@ impl<'a> Runner<'a> {
 
     pub(super) fn run<W>(&mut self, waiting: &mut Waiting<W>, room: &mut Room<'_>) -> Ran {
         waiting.ran = Some(self.now);
-        let (request, may_block) = (&*waiting.request, waiting.progress.1 >= FETCHES_MAX);
-        let (work, begun) = (self.work(), self.engine.reads_begun());
-        let ran = self.recall(request, may_block).or_else(|| self.check(request, waiting.since));
-        let ran = ran.unwrap_or_else(|| {
-            self.execute(request, may_block, room, waiting.lacks_room.as_deref())
-        });
-        if matches!(ran, Ran::Paused(Pause::Fetch)) && self.engine.reads_begun() > begun {
-            let (work, (most, fruitless)) = (self.work() - work, waiting.progress);
-            waiting.progress = if work > most { (work, 0) } else { (most, fruitless + 1) };
+        let blocking =
+            waiting.progress.blocking_reads(self.leader.script_host.map(|host| host.clock));
+        let (request, work, begun) = (&*waiting.request, self.work(), self.engine.reads_begun());
+        let ran =
+            self.recall(request, blocking.is_some()).or_else(|| self.check(request, waiting.since));
+        let (ran, hits) = ran.map_or_else(|| self.execute(waiting, blocking, room), |ran| (ran, 0));
+        if !matches!(ran, Ran::Paused(Pause::Fetch)) {
+            return ran;
         }
-        ran
+        let last = self.engine.reads_begun();
+        if last > begun {
+            waiting.progress.handle_miss(hits);
+        }
+        let is_costly = self.work() - work >= COSTLY_WORK && self.engine.reads_under_way() > 0;
+        Ran::Paused(if is_costly { Pause::Fetches(last) } else { Pause::Fetch })
     }
 
     /// The effects and the answers to remember.
@@ -175,14 +182,6 @@ impl<'a> Runner<'a> {
             None if self.replica.is_database_restoring(request.database) => {
                 Refusal::of(Cause::Restoring)
             }
-            // A request without programs frees memory for answers.
-            None if request.is_write()
-                && !request.programs.is_empty()
-                && !self.replica.can_remember_round(self.config.retry_bytes_max) =>
-            {
-                self.release(request);
-                return Some(Ran::Paused(Pause::Tick));
-            }
             None => return None,
         };
         Some(Ran::Refused(refusal.with_outcome(Outcome::NotApplied)))
@@ -199,34 +198,48 @@ impl<'a> Runner<'a> {
         }
     }
 
-    fn execute(
+    /// Also returns the number of reads before the first one that missed the cache.
+    fn execute<W>(
         &mut self,
-        request: &RedisRequest,
-        may_block: bool,
+        waiting: &mut Waiting<W>,
+        blocking_reads: Option<BlockingReads>,
         room: &mut Room<'_>,
-        lacks_room: Option<&str>,
-    ) -> Ran {
+    ) -> (Ran, u64) {
+        let (request, lacks_room) = (&*waiting.request, waiting.lacks_room.as_deref());
+        let fits =
+            !request.is_write() || self.replica.can_remember_round(self.config.retry_bytes_max);
+        if !fits && waiting.has_large_answer {
+            self.release(request);
+            return (Ran::Paused(Pause::Tick), 0);
+        }
+        self.programs.answer_bytes_max = if fits { usize::MAX } else { SMALL_ANSWER_BYTES };
+        self.leader.begin_attempt(&mut waiting.seed);
         let guards = self.config.guards;
         let reading = Reading {
             is_round: self.is_round || !guards.has(NodeGuard::RedisExpiryIsLogged),
-            blocking_reads: may_block.then_some(BLOCKING_READS_MAX),
+            blocking_reads,
             sees_locks: guards.has(NodeGuard::RoundsWaitForLocks),
             sees_removals: guards.has(NodeGuard::WatchSeesRemovals),
         };
         let mut store = RedisReader::new((self.replica, self.engine), self.now, reading);
         let admit = &mut |growth| room.admit(growth, lacks_room);
         let result = self.programs.run((&mut store, self.leader), request, admit);
-        let blocked = store.reading.blocking_reads.map_or(0, |left| BLOCKING_READS_MAX - left);
-        self.programs.add_work(BLOCKING_READ_TIME * blocked);
+        self.programs.add_work(BLOCKING_READ_TIME * store.blocked);
         self.failure = store.failure;
-        let answer = match result {
-            Ok(answer) => answer,
-            Err(Obstacle::Fetch) => return Ran::Paused(Pause::Fetch),
-            Err(Obstacle::Lock) => return Ran::Paused(Pause::Lock),
-            Err(Obstacle::Expiry) => return Ran::Paused(Pause::Round),
-            Err(Obstacle::Room) => return Ran::Paused(Pause::Room(room.wanted)),
-            Err(Obstacle::Disk | Obstacle::Failure) => return Ran::Paused(Pause::Tick),
+        waiting.has_large_answer |= matches!(result, Err(Obstacle::Answers));
+        let hits = store.hits;
+        let pause = match result {
+            Ok(answer) => return (self.remember(request, answer), hits),
+            Err(Obstacle::Fetch) => Pause::Fetch,
+            Err(Obstacle::Lock) => Pause::Lock,
+            Err(Obstacle::Expiry) => Pause::Round,
+            Err(Obstacle::Room) => Pause::Room(room.wanted),
+            Err(Obstacle::Answers | Obstacle::Disk | Obstacle::Failure) => Pause::Tick,
         };
+        (Ran::Paused(pause), hits)
+    }
+
+    fn remember(&mut self, request: &RedisRequest, answer: RedisAnswer) -> Ran {
         // Errors and empty results are remembered too. Otherwise a late attempt of `SET … NX` could write after the client was told that the key exists.
         if request.is_write() {
             self.sessions.insert(request.session);

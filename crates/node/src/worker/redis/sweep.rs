@@ -8,8 +8,10 @@ use ringfort_request::redis::Obstacle;
 
 /// The sweeper begins no further step after this much work in one round.
 const ROUND_WORK: Duration = Duration::from_millis(1);
+/// A sweeper that is this many pages behind takes whole rounds, and programs wait.
+const OWED_PAGES_MAX: usize = 1024;
 /// The most trees that one round looks at. The walk pauses while this many trees are noted.
-const TREES_MAX: usize = 256;
+const TREES_MAX: usize = 512;
 
 /// Adds deletions to a round that has no effects yet. Returns the number of deleted pages.
 pub(super) fn sweep(
@@ -26,12 +28,14 @@ pub(super) fn sweep(
         let step = sweeper::walk(store, &after, |tree| orphans.suspect(tree));
         (orphans.walk, store.reading) = (step.unwrap_or(Some(after)), reading);
     }
+    let is_behind = orphans.owed_pages() > OWED_PAGES_MAX;
     for tree in Vec::from_iter(orphans.trees().take(TREES_MAX)) {
         let (current, after) = std::mem::replace(&mut orphans.position, (tree, None));
         let (mut after, effects) = (after.filter(|_| current == tree), round.size().1);
         loop {
             orphans.position.1.clone_from(&after);
-            if round.work() >= ROUND_WORK || store.failure.is_some() {
+            let is_spent = if is_behind { round.is_full() } else { round.work() >= ROUND_WORK };
+            if is_spent || store.failure.is_some() {
                 return round.size().1;
             }
             let step =

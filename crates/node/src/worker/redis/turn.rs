@@ -51,7 +51,11 @@ impl<W> Turn<'_, W> {
         match self.replicas.get(group).map(|open| &open.replica) {
             Ok(replica) if replica.serves() => {
                 queue.handle_locks_ended(replica.locks_ended());
-                if queue.rests_until <= now {
+                let engine = &self.replicas.engine;
+                let ended = engine.reads_begun().saturating_sub(engine.reads_under_way());
+                queue.resume(|pause| matches!(pause, Pause::Fetches(last) if last <= ended));
+                let awaits_round = queue.owes_round && queue.needs_round() && !replica.is_settled();
+                if queue.rests_until <= now && !awaits_round {
                     let before = self.rounds.work;
                     // After long reads, the round goes first.
                     if queue.owes_round {
@@ -123,6 +127,7 @@ impl<W> Turn<'_, W> {
     pub(super) fn read(&mut self, waiting: &mut Waiting<W>) -> Ran {
         let ran = self.with_runner(false, |runner, _| runner.run(waiting, &mut Room::none()));
         let Some((ran, _)) = ran else { return Ran::Refused(Refusal::of(Cause::NoLeader)) };
+        self.stats.paused += u64::from(matches!(ran, Ran::Paused(_)));
         ran
     }
 
@@ -222,6 +227,9 @@ impl<W> Turn<'_, W> {
         let result = work(&mut runner, &mut room);
         let (work, growth) = (runner.work(), room.growth_of(runner.size()));
         rounds.work += work;
+        if work >= super::LONG_WORK {
+            rounds.long_work += work;
+        }
         let finished = runner.finish();
         if let Some(orphans) = orphans {
             *open.replica.orphans() = orphans;

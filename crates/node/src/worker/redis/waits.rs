@@ -66,8 +66,9 @@ impl<W> Default for Waits<W> {
 }
 
 impl<W> Waits<W> {
-    pub(super) fn is_full(&self) -> bool {
-        self.bytes >= BYTES_MAX
+    /// Whether a wait for so many keys is refused. Half of the memory is kept for waits with few keys.
+    pub(super) fn is_full(&self, keys: usize) -> bool {
+        self.bytes >= if keys > 64 { BYTES_MAX / 2 } else { BYTES_MAX }
     }
 
     /// Adds a wait, and returns its keys.

@@ -1,0 +1,38 @@
+//! Decides when the reads of a request may wait for the disk.
+//!
+//! A run that misses the engine's cache is undone, and repeated after the fetch. That takes too many runs if each read depends on the
+//! previous one, and never ends if the cache is too small for what the request reads.
+
+use std::time::Duration;
+
+use ringfort_replica::BlockingReads;
+use ringfort_request::redis::Obstacle;
+
+/// The number of runs, or of runs without progress, after which reads wait.
+pub(super) const FETCHES_MAX: u32 = 8;
+
+/// What the runs of a request that met the disk have achieved.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Progress {
+    runs: u32,
+    /// The most reads that a run has done before its first miss, and the number of runs since then that did not get further.
+    hits: u64,
+    fruitless_runs: u32,
+}
+
+impl Progress {
+    pub(super) fn handle_miss(&mut self, hits: u64) {
+        self.fruitless_runs = if hits > self.hits { 0 } else { self.fruitless_runs + 1 };
+        (self.runs, self.hits) = (self.runs + 1, self.hits.max(hits));
+    }
+
+    /// The reads of the next run that may wait. The host's clock ends them early on a slow disk.
+    pub(super) fn blocking_reads(self, clock: Option<fn() -> Duration>) -> Option<BlockingReads> {
+        let (count, ms, then) = match self {
+            Self { fruitless_runs: FETCHES_MAX.., .. } => (1000, 80, Obstacle::Disk),
+            Self { runs: FETCHES_MAX.., .. } => (256, 10, Obstacle::Fetch),
+            _ => return None,
+        };
+        Some(BlockingReads { count, time: clock.zip(Some(Duration::from_millis(ms))), then })
+    }
+}

@@ -162,6 +162,17 @@ impl Db<'_> {
         self.read()
     }
 
+    /// Whether a key exists. Its value is not read.
+    pub fn exists(&mut self, name: &[u8]) -> Result<bool> {
+        self.select_name(name, false)?;
+        self.spend(READ_WORK)?;
+        if let Some(slot) = self.buffer.get(&self.key) {
+            return Ok(slot.value.is_some());
+        }
+        let len = self.store.replaces(&self.key);
+        Ok(self.guess_if_fetching(len)?.is_some())
+    }
+
     /// Sets a key. The caller needs the permission to write it.
     pub fn put(&mut self, name: &[u8], entry: Entry) -> Result<()> {
         self.select_name(name, true)?;

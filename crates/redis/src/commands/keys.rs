@@ -29,7 +29,7 @@ fn del(db: &mut Db<'_>, names: &[Bytes]) -> Result<Reply> {
 }
 
 fn exists(db: &mut Db<'_>, names: &[Bytes]) -> Result<Reply> {
-    let count = |name: &Bytes| Ok(i64::from(db.get(name)?.is_some()));
+    let count = |name: &Bytes| db.exists(name).map(i64::from);
     names.iter().map(count).sum::<Result<_>>().map(Reply::Integer)
 }
 

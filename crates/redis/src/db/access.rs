@@ -53,7 +53,7 @@ impl Db<'_> {
 
     /// Lets a program go on as if a key that is not in memory were absent. The program is undone in the end, but the disk then reads
     /// many of its keys at once, also keys that a script computes.
-    fn guess_if_fetching<T>(
+    pub(super) fn guess_if_fetching<T>(
         &mut self,
         read: std::result::Result<Option<T>, Obstacle>,
     ) -> Result<Option<T>> {

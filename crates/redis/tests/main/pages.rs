@@ -79,3 +79,12 @@ proptest! {
         prop_assert!(use_forged(&input) || input.len() > 4);
     }
 }
+
+#[test]
+fn large_values_can_be_counted_and_moved() {
+    let mut server = Server::new(1);
+    let large = vec![b'x'; 6_000_000];
+    server.call(&[&b"RPUSH"[..], b"from", &large, &large]);
+    assert!(server.run("LMOVE from to LEFT LEFT").starts_with("$6000000"));
+    assert_eq!(server.run(&format!("EXISTS{}", " from to".repeat(20))), ":40\r\n");
+}

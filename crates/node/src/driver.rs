@@ -388,6 +388,7 @@ impl<W: Waiter> Driver<W> {
                 if worker.has_full_log() {
                     self.meter.handle_full_log();
                 }
+                self.meter.excuse(worker.take_redis_pause());
                 self.meter.handle_tick(self.now);
                 self.coordinator.handle_tick(now);
                 self.tick_member(now);

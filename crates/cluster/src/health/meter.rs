@@ -69,6 +69,11 @@ impl Meter {
         while self.under_way.pop_front_if(|(oldest, _)| *oldest <= id).is_some() {}
     }
 
+    /// Lets the next tick be this late, because of work that would delay any other leader just as much.
+    pub fn excuse(&mut self, pause: Duration) {
+        self.ticked = self.ticked.map(|ticked| ticked + pause);
+    }
+
     /// Handles a tick of the worker.
     pub fn handle_tick(&mut self, now: Monotonic) {
         self.advance(now);

@@ -12,6 +12,8 @@ use crate::error::{Error, Result};
 use crate::number::integer;
 use crate::reply::{Protocol, Reply};
 
+const SHORT_WORD_BYTES: usize = 16 << 10;
+
 /// The state of a connection that commands of the host read and change.
 #[derive(Clone, Debug, Default)]
 pub struct Client {
@@ -145,6 +147,10 @@ impl Intake<'_> {
             return Err(Error::of("ERR a MULTI block cannot SELECT another database"));
         }
         let mut call = self.call(command, words);
+        // A short word would keep a whole input buffer alive until `EXEC`.
+        for word in call.arguments.iter_mut().filter(|word| word.len() < SHORT_WORD_BYTES) {
+            *word = Bytes::copy_from_slice(word);
+        }
         if matches!(command.runner, Runner::Connection) {
             call.reply = Some(Bytes::from_static(b"+OK\r\n"));
         }

@@ -50,3 +50,14 @@ fn stalled_readers_neither_exceed_the_budget_nor_stop_other_clients() -> Result<
     drop(stalled);
     expect(&mut client, &[("GET large", "$1048576 ")])
 }
+
+#[test]
+fn blocks_that_fill_the_budget_together_do_not_wait_for_one_another() -> Result<()> {
+    let (_server, port) =
+        start(|options| options.set("server.workers", "1").set("limits.inflight_bytes", "17MiB"))?;
+    let (mut clients, command) = (connect([port; 2])?, format!("ECHO {}", "v".repeat(7 << 20)));
+    for client in &mut clients {
+        expect(client, &[("MULTI", "+OK"), (&command, "+QUEUED")])?;
+    }
+    clients.iter_mut().try_for_each(|it| expect(it, &[(&command, "+QUEUED"), ("DISCARD", "+OK")]))
+}

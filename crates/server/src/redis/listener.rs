@@ -26,7 +26,7 @@ use super::leader::Leaders;
 use super::login::Login;
 use super::pubsub::relay;
 use super::session::Session;
-use super::socket::{Reader, Socket, Writer};
+use super::socket::{Overdraft, Reader, Socket, Writer};
 use crate::phase::{Phase, reached};
 use crate::start::listeners::RedisListener;
 use crate::worker::host::Host;
@@ -45,6 +45,7 @@ struct Service {
     host: Rc<Host>,
     leaders: Rc<Leaders>,
     sessions: RefCell<Sessions>,
+    overdraft: Overdraft,
     tls: Option<Acceptor>,
     phases: watch::Receiver<Phase>,
 }
@@ -62,6 +63,7 @@ pub(crate) async fn serve(
         sessions: RefCell::new(Sessions::new(session_seed)),
         host,
         tls,
+        overdraft: Overdraft::default(),
         phases: phases.clone(),
     });
     let (host, mut tasks) = (&service.host, JoinSet::new());
@@ -133,8 +135,13 @@ impl Service {
             let refusal = writer.write_all(b"-ERR max number of clients reached\r\n");
             timeout(REFUSED_TIMEOUT, refusal).await??;
         }
-        let mut socket =
-            Socket::new(reader, writer, host.inflight.clone(), host.shared.inflight_bytes);
+        let mut socket = Socket::new(
+            reader,
+            writer,
+            host.inflight.clone(),
+            host.shared.inflight_bytes,
+            self.overdraft.clone(),
+        );
         if slot == Slot::Served && !host.redis.is_closing.get() {
             let description = Description::new(self.next_id(), addresses, clock::now());
             let listed = host.redis.add(description, Login::new(peer));

@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BufMut;
@@ -9,12 +10,15 @@ use futures_util::FutureExt;
 use ringfort_api::{Budget, Reservation};
 use ringfort_redis::connection::Connection;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep, timeout};
 
 /// A connection with fewer bytes is not counted. The number of connections bounds these bytes.
 const COUNTED_BYTES_MIN: usize = 16 << 10;
+/// A connection with so many bytes must not be silent for longer than [`SILENCE_MAX`] while the budget refuses other clients.
+const LARGE_BYTES: usize = 256 << 10;
+const SILENCE_MAX: Duration = Duration::from_secs(9);
 /// A read asks for twice as much as the previous read has returned, within these bounds.
 const READ_BYTES_MIN: usize = 4 << 10;
 const READ_BYTES_MAX: usize = 32 << 10;
@@ -33,6 +37,9 @@ pub(super) type Reader = Box<dyn AsyncRead + Unpin>;
 pub(super) type Writer = Box<dyn AsyncWrite + Unpin>;
 /// The connection and its [outbox](super::outbox) write in turns.
 pub(super) type SharedWriter = Rc<Mutex<Writer>>;
+/// One connection of a worker may exceed the budget to complete a command or a block. Otherwise, several connections that each hold a part
+/// would wait for one another.
+pub(super) type Overdraft = Arc<Mutex<()>>;
 
 pub(super) struct Socket {
     reader: Reader,
@@ -40,13 +47,21 @@ pub(super) struct Socket {
     budget: Budget,
     /// The limit of the budget.
     limit: usize,
+    overdraft: Overdraft,
+    overdrawing: Option<OwnedMutexGuard<()>>,
     reservation: Reservation,
     reserved_bytes: usize,
     read_bytes: usize,
 }
 
 impl Socket {
-    pub(super) fn new(reader: Reader, writer: Writer, budget: Budget, limit: usize) -> Self {
+    pub(super) fn new(
+        reader: Reader,
+        writer: Writer,
+        budget: Budget,
+        limit: usize,
+        overdraft: Overdraft,
+    ) -> Self {
         let writer = Rc::new(Mutex::new(writer));
         let reservation = Reservation::default();
         Self {
@@ -54,6 +69,8 @@ impl Socket {
             writer,
             budget,
             limit,
+            overdraft,
+            overdrawing: None,
             reservation,
             reserved_bytes: 0,
             read_bytes: READ_BYTES_MIN,
@@ -62,19 +79,35 @@ impl Socket {
 
     /// Adds to the connection's input, once the budget allows that. Nothing is lost if the future is dropped.
     pub(super) async fn read(&mut self, connection: &mut Connection) -> io::Result<()> {
-        self.admit(connection.bytes()).await?;
+        self.admit(connection.bytes(), !connection.is_blocked()).await?;
         let missing = connection.awaited_bytes().saturating_sub(connection.input().len());
         // Neither an open block nor a blocked command is a stalled upload.
         let may_wait = connection.is_in_block() || connection.is_blocked();
         let may_stall = self.reserved_bytes > 0 && !may_wait || missing >= COUNTED_BYTES_MIN;
         let (input, wanted) = (connection.input(), missing.max(self.read_bytes));
-        input.reserve(wanted);
+        // Words that have been parsed keep their buffer alive, so the buffer is filled before the next one is allocated.
+        if !input.try_reclaim(wanted) && input.capacity() - input.len() < missing.max(wanted / 4) {
+            input.reserve(wanted);
+        }
         if input.is_empty() && input.capacity() > 2 * wanted {
             *input = bytes::BytesMut::with_capacity(wanted);
         }
         let mut space = input.limit(wanted);
-        let reading = self.reader.read_buf(&mut space);
-        let read = if may_stall { timeout(STALL_TIME, reading).await?? } else { reading.await? };
+        let (mut silent, is_large) =
+            (Duration::ZERO, self.reserved_bytes >= LARGE_BYTES || self.overdrawing.is_some());
+        let read = loop {
+            let (reading, refusals) = (self.reader.read_buf(&mut space), self.budget.refusals());
+            if !may_stall && !is_large {
+                break reading.await?;
+            } else if let Ok(read) = timeout(SHORT_STALL_TIME, reading).await {
+                break read?;
+            }
+            silent += SHORT_STALL_TIME;
+            let is_in_the_way = is_large && self.budget.refusals() > refusals;
+            if may_stall && silent >= STALL_TIME || is_in_the_way && silent >= SILENCE_MAX {
+                return Err(ErrorKind::TimedOut.into());
+            }
+        };
         self.read_bytes = (2 * read).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
         if read == 0 {
             connection.handle_end_of_input();
@@ -180,14 +213,20 @@ impl Socket {
     /// Counts bytes that are in memory already.
     pub(super) fn count(&mut self, bytes: usize) {
         let bytes = if bytes < COUNTED_BYTES_MIN { 0 } else { bytes };
+        if bytes < self.reserved_bytes {
+            self.overdrawing = None;
+        }
         if bytes != self.reserved_bytes {
             (self.reservation, self.reserved_bytes) = (self.budget.reserve_anyway(bytes), bytes);
         }
     }
 
     /// Waits until the budget has space for so many bytes in all.
-    async fn admit(&mut self, bytes: usize) -> io::Result<()> {
-        if bytes < COUNTED_BYTES_MIN || bytes <= self.reserved_bytes {
+    async fn admit(&mut self, bytes: usize, may_overdraw: bool) -> io::Result<()> {
+        if bytes < COUNTED_BYTES_MIN
+            || bytes <= self.reserved_bytes
+            || may_overdraw && self.overdrawing.is_some()
+        {
             self.count(bytes);
             return Ok(());
         }
@@ -196,9 +235,13 @@ impl Socket {
             // A connection must not wait for its own reservation.
             self.count(0);
             let reserved = self.budget.reserve(bytes);
-            self.count(if reserved.is_ok() { bytes } else { held });
+            if reserved.is_err() && may_overdraw && held > 0 {
+                self.overdrawing = Arc::clone(&self.overdraft).try_lock_owned().ok();
+            }
+            self.count(if reserved.is_ok() || self.overdrawing.is_some() { bytes } else { held });
             match reserved {
                 Ok(_) => return Ok(()),
+                Err(_) if self.overdrawing.is_some() => return Ok(()),
                 Err(_) if began.elapsed() < STALL_TIME => sleep(MEMORY_PAUSE).await,
                 Err(refusal) => return Err(io::Error::other(refusal.detail.into_owned())),
             }

@@ -27,6 +27,7 @@ pub(super) struct Queued {
     /// Whether any of its calls may write, or runs a script.
     pub(super) writes: bool,
     pub(super) has_script: bool,
+    may_block: bool,
     bytes: usize,
     /// The replies that follow that of the program.
     following: Vec<u8>,
@@ -47,7 +48,10 @@ impl Pipeline {
     pub(super) fn push(&mut self, command: &'static Command, program: Program, flags: u8) {
         let (bytes, following) = (program.bytes(), Vec::new());
         let (writes, has_script) = (flags & Command::WRITES != 0, flags & Command::IS_SCRIPT != 0);
-        self.queue.push_back(Queued { command, writes, has_script, bytes, following });
+        let mut words = program.calls.iter().flat_map(|call| &call.arguments);
+        let may_block = command.has(Command::BLOCKS)
+            && (command.name != "xread" || words.any(|word| word.eq_ignore_ascii_case(b"block")));
+        self.queue.push_back(Queued { command, may_block, writes, has_script, bytes, following });
         self.programs.push(program);
         self.bytes += bytes;
     }
@@ -77,7 +81,7 @@ impl Pipeline {
 
     /// The position of the first program that may wait for an element.
     pub(super) fn first_blocking(&self) -> Option<usize> {
-        self.queue.iter().position(|queued| queued.command.has(Command::BLOCKS))
+        self.queue.iter().position(|queued| queued.may_block)
     }
 
     /// Forgets the programs from a position on, with the replies behind them.

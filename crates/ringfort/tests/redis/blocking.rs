@@ -27,6 +27,8 @@ fn a_blocked_command_ends_with_an_element_its_timeout_or_its_client() -> Result<
         requests["slowest"].as_array().unwrap().iter().filter(|it| it["operation"] != "del");
     assert!(waits.all(|it| it["duration_us"].as_u64() < Some(2_000_000)), "{requests}");
 
+    let names = format!("{} ", "k".repeat(4000)).repeat(9);
+    expect(&mut client, &[(&format!("BLPOP {names}0"), "-ERR the keys on which")])?;
     later_commands_wait(port)?;
     closed_connections_take_nothing(port)
 }

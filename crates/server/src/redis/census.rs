@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, stream};
 use ringfort_redis::parser::Parser;
 use ringfort_request::Refusal;
 use ringfort_request::redis::keys::{DATABASES, shard_of};
@@ -30,6 +30,7 @@ const CONCURRENT_DATABASES: usize = 8;
 const REST_FACTOR: u32 = 100;
 const REST_MIN: Duration = Duration::from_secs(1);
 const REST_MAX: Duration = Duration::from_secs(60);
+const REST_MAX_AFTER_FAILURE: Duration = Duration::from_secs(5);
 
 /// The estimate for one database.
 #[derive(Clone, Copy, Debug, Default)]
@@ -85,27 +86,30 @@ pub(super) async fn run(host: Rc<Host>, leaders: Rc<Leaders>) {
         census.wanted.notified().await;
         if census.is_outdated() {
             let began = Instant::now();
-            let (counts, rest) = match count_all(&host, &leaders).await {
-                Ok(counts) => (counts, (began.elapsed() * REST_FACTOR).clamp(REST_MIN, REST_MAX)),
-                Err(refusal) => {
-                    tracing::debug!(%refusal, "INFO lists no databases, because one cannot be read");
-                    (Counts::new(), REST_MIN)
-                }
-            };
+            let (counts, is_whole) = count_all(&host, &leaders).await;
+            let rest_max = if is_whole { REST_MAX } else { REST_MAX_AFTER_FAILURE };
+            let rest = (began.elapsed() * REST_FACTOR).clamp(REST_MIN, rest_max);
             census.latest.send_replace((counts, Some(Instant::now() + rest)));
         }
     }
 }
 
-async fn count_all(host: &Host, leaders: &Leaders) -> Result<Counts, Refusal> {
+/// Also returns whether every database could be read. The other databases are left out.
+async fn count_all(host: &Host, leaders: &Leaders) -> (Counts, bool) {
     let counting = stream::iter(0..DATABASES).map(|database| count(leaders, database));
-    let mut counts: Counts = counting.buffer_unordered(CONCURRENT_DATABASES).try_collect().await?;
-    counts.retain(|_, count| count.keys > 0);
-    if counts.values().any(|count| !count.is_complete) {
-        let shards = view::cluster(host).await?.shards;
-        extrapolate(&mut counts, shards.iter().map(|it| it.keys.unwrap_or_default()).collect());
+    let results: Vec<_> = counting.buffer_unordered(CONCURRENT_DATABASES).collect().await;
+    let is_whole = results.iter().all(Result::is_ok);
+    let mut counts: Counts = results.into_iter().flatten().filter(|(_, it)| it.keys > 0).collect();
+    // Only a server that stops has no view of the cluster.
+    if counts.values().any(|count| !count.is_complete)
+        && let Ok(cluster) = view::cluster(host).await
+    {
+        extrapolate(
+            &mut counts,
+            cluster.shards.iter().map(|it| it.keys.unwrap_or_default()).collect(),
+        );
     }
-    Ok(counts)
+    (counts, is_whole)
 }
 
 /// Divides the uncounted keys of each shard among its large databases. Keys of other APIs spread evenly, so the other shards show their share.

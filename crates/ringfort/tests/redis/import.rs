@@ -88,16 +88,18 @@ fn every_type_is_copied_and_compared_and_nothing_is_overwritten_unasked() {
 fn each_key_that_cannot_be_taken_is_named_and_leaves_nothing() {
     let home = tempfile::tempdir().unwrap();
     let nodes = cluster(1, |_, options| {
-        options.set("limits.max_value_bytes", "32KiB").set("limits.max_request_bytes", "1MiB")
+        options.set("limits.max_value_bytes", "32KiB").set("limits.max_request_bytes", "128KiB")
     });
     let shell = Shell::new(home.path(), nodes.ports());
     let (valkey, wide) = (Valkey::start(&shell, ""), "w".repeat(40_000));
     valkey.run(&format!(
-        "SET fine 1\nSETRANGE value 40000 x\nSETRANGE request 9000000 x\nSET {wide:.5000} 1\nPFADD counter a
+        "SETRANGE value 40000 x\nSETRANGE request 9000000 x\nSET {wide:.5000} 1\nPFADD counter a
         XGROUP CREATE grouped workers 0 MKSTREAM\nHSET fields a 1 b 2\nHEXPIRE fields 5000 FIELDS 1 b
         RPUSH short a {wide}\nRPUSH long {}{wide}",
         "a ".repeat(3000)
     ));
+    // This list fits only into several requests.
+    (0..7).for_each(|number| valkey.run(&format!("RPUSH fine {number}{wide:.30000}")));
     let report = shell.run(&valkey.import(" -o json")).exits(1).json();
     let expected =
         ["counter", "fields", "grouped", "long", "request", "short", "value", "wwwwwwwww"];

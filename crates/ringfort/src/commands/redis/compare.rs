@@ -2,7 +2,7 @@
 
 use redis::{Cmd, Value};
 
-use super::key::{Element, Key, Stop, Word, bytes_of, command, parse, runs};
+use super::key::{Element, Key, Stop, Word, command, parse, send_runs};
 use super::read::{Pieces, Whole};
 use super::report::Done;
 use super::source::Source;
@@ -33,10 +33,12 @@ pub(super) async fn alone(
     let key = &pieces.key.clone();
     check_outline(key, &mut target.run(|| outline(key).into()).await?)?;
     while let Some(elements) = pieces.next(source)? {
-        for run in runs(&elements, bytes_of) {
+        let send = async |run: &[Element]| {
             check_elements(key, run, &mut target.run(|| vec![key.find(position, run)]).await?)?;
             position += run.len();
-        }
+            Ok(())
+        };
+        send_runs(&elements, send).await?;
     }
     Ok(Done::Equal)
 }

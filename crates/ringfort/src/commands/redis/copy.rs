@@ -3,7 +3,7 @@
 use redis::{Cmd, Value};
 use ringfort_request::redis::keys::{Kind, NAME_BYTES_MAX};
 
-use super::key::{Key, Stop, Word, bytes_of, command, parse, runs};
+use super::key::{Element, Key, Stop, Word, command, parse, runs, send_runs};
 use super::read::{Pieces, Whole};
 use super::report::Done;
 use super::source::Source;
@@ -81,10 +81,12 @@ async fn fill(
     };
     let (mut length, mut last_id) = (0, None);
     while let Some(elements) = pieces.next(source)? {
-        for run in runs(&elements, bytes_of) {
+        let send = async |run: &[Element]| {
             length = append(key.add(temporary, run)).await?;
             last_id = run.last().filter(|_| key.kind == Kind::Stream).map(|it| it[0].clone());
-        }
+            Ok(())
+        };
+        send_runs(&elements, send).await?;
     }
     // A stream never uses an id twice, even if its last entries were deleted. This also creates an empty stream.
     if let Some(id) = pieces.last_id.as_deref().filter(|id| Some(*id) != last_id.as_deref()) {

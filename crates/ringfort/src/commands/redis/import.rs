@@ -152,7 +152,7 @@ impl Walk<'_> {
                 Ok(()) | Err(Stop::Gone) => return Ok(()),
                 Err(Stop::Retry(_)) if attempts < ATTEMPTS => {}
                 Err(Stop::Retry(reason)) => break reason.into(),
-                Err(Stop::Problem(reason)) => break reason,
+                Err(Stop::Problem(reason) | Stop::TooLarge(reason)) => break reason,
                 Err(Stop::Fatal(failure)) => return Err(failure),
             }
         };

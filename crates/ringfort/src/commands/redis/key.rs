@@ -24,6 +24,8 @@ pub(super) enum Stop {
     Retry(&'static str),
     /// The key cannot be imported, or differs, for this reason.
     Problem(String),
+    /// A request has exceeded a limit of Ringfort, and has changed nothing.
+    TooLarge(String),
     /// The whole import ends.
     Fatal(Failure),
 }
@@ -38,7 +40,7 @@ impl From<Stop> for Failure {
     fn from(stop: Stop) -> Self {
         match stop {
             Stop::Fatal(failure) => failure,
-            Stop::Problem(reason) => Self::not_done(reason),
+            Stop::Problem(reason) | Stop::TooLarge(reason) => Self::not_done(reason),
             Stop::Retry(reason) => Self::not_done(reason),
             Stop::Gone => Self::not_done("a key has disappeared"),
         }
@@ -160,7 +162,26 @@ pub(super) fn ids(elements: &[Element]) -> Vec<&Word> {
     elements.iter().map(|element| &element[0]).collect()
 }
 
-pub(super) fn bytes_of(element: &Element) -> usize {
+/// Sends elements in order, in runs that Ringfort accepts. A run is halved if it is too large, or touches too many pages.
+pub(super) async fn send_runs(
+    elements: &[Element],
+    mut send: impl AsyncFnMut(&[Element]) -> Result<(), Stop>,
+) -> Result<(), Stop> {
+    for run in runs(elements, bytes_of) {
+        let mut waiting = vec![run];
+        while let Some(run) = waiting.pop() {
+            match send(run).await {
+                Err(Stop::TooLarge(_)) if run.len() > 1 => {
+                    waiting.extend(run.rchunks(run.len().div_ceil(2)))
+                }
+                result => result?,
+            }
+        }
+    }
+    Ok(())
+}
+
+fn bytes_of(element: &Element) -> usize {
     ELEMENT_BYTES + element.iter().map(Vec::len).sum::<usize>()
 }
 

@@ -44,7 +44,7 @@ impl Target<'_> {
                 Err(error) => error,
             };
             if let Some(refusal) = error.refusal().filter(|it| it.code == Code::TooLarge) {
-                return Err(Stop::Problem(refusal.detail.to_string()));
+                return Err(Stop::TooLarge(refusal.detail.to_string()));
             }
             is_repeated |= error.outcome() != Some(Outcome::NotApplied);
             if !retries.wait(&mut streak, &error).await {

@@ -1,7 +1,9 @@
 //! Runs the commands of `POST /v1/redis` as one `MULTI` block. The route works without `listen.redis`.
 
 use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use ringfort_api::Serving;
@@ -20,6 +22,9 @@ use crate::worker::backend::NodeBackend;
 use crate::worker::host::Host;
 use crate::worker::unavailable::explained;
 
+/// The time for the request that makes a shard forget a large answer.
+const RELEASE_TIME: Duration = Duration::from_secs(5);
+
 /// What the requests of one worker share.
 #[derive(Default)]
 pub(crate) struct HttpBlocks {
@@ -31,7 +36,7 @@ impl HttpBlocks {
     /// Returns the reply to the block, in RESP2.
     pub(crate) async fn run(
         &self,
-        (backend, host): (&NodeBackend, &Host),
+        (backend, host): (&NodeBackend, &Rc<Host>),
         (context, caller): (&Context, &Caller),
         database: u32,
         commands: &[u8],
@@ -60,6 +65,18 @@ impl HttpBlocks {
         if let Some(session) = session {
             let bytes = result.as_ref().map_or(0, Bytes::len);
             self.with_sessions(|it| it.give_back(clock::now(), (database, session), bytes))?;
+            // No timer looks after these sessions, so a large answer is released at once.
+            let context = Context { deadline: clock::now() + RELEASE_TIME, ..context.clone() };
+            if let Some(release) = self.with_sessions(|it| it.poll_release(context.deadline))? {
+                let (host, release) =
+                    (Rc::clone(host), KeyRequest::Redis(shard, Arc::new(release)));
+                tokio::task::spawn_local(async move {
+                    let backend = NodeBackend::new(Rc::clone(&host));
+                    if let Err(refusal) = backend.execute(&host, worker, &context, release).await {
+                        tracing::debug!(%refusal, "a shard keeps a Redis answer until the answer expires");
+                    }
+                });
+            }
         }
         checked(result.map_err(|refusal| explained(host, shard, refusal))?)
     }

@@ -56,7 +56,7 @@ const PUBLIC_BYTES_MAX: usize = 32 << 10;
 pub struct Limits {
     /// The longest string, element or message.
     pub value_bytes_max: usize,
-    /// The largest command or `MULTI` block. The same limit holds for its writes and its reply together.
+    /// The largest command or `MULTI` block. The same limit holds for its writes, and for its reply.
     pub request_bytes_max: usize,
 }
 

@@ -80,7 +80,8 @@ fn survey<W>(retention: &mut Retention, worker: &mut Worker<W>, now: Monotonic) 
         let fetches = retention.fetches.entry(group).or_default();
         let trimmed = worker.replicas.update(group, |open, engine| {
             let floor = open.replica.history_floor();
-            let is_under_way = asked.get(&group).is_some_and(|(before, _)| *before == floor);
+            let is_under_way = asked.get(&group).is_some_and(|(before, _)| *before == floor)
+                && !open.replica.is_trim_refused();
             (!is_under_way).then(|| {
                 (floor, open.replica.trim_history(engine, now, bytes_max, age_max, fetches))
             })

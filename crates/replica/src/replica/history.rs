@@ -294,6 +294,12 @@ impl Replica {
         self.machine.history().trimmed.through
     }
 
+    /// Whether the last [trim](Self::trim_history) has not entered the log, for example because too much was uncommitted.
+    #[must_use]
+    pub fn is_trim_refused(&self) -> bool {
+        self.is_trim_refused
+    }
+
     /// Queues the removal of the oldest records if the history is too large, or an eighth too old. Returns whether it did. `fetches` counts
     /// the attempts that needed the disk.
     ///
@@ -341,6 +347,7 @@ impl Replica {
         }
         self.raise_level(FeatureLevel::STREAMS);
         self.queue.trim(trimmed);
+        (self.queued.trims_history, self.is_trim_refused) = (true, false);
         self.tickets.push_back(None);
         Ok(true)
     }

@@ -163,6 +163,7 @@ impl Replica {
         let CommandMemory { read, remembered } = std::mem::take(&mut self.queued.memory);
         let large_puts = std::mem::take(&mut self.queued.large_puts);
         let keyed = std::mem::take(&mut self.queued.keyed);
+        let trims_history = std::mem::take(&mut self.queued.trims_history);
         let prepared = self.locking.take_queued();
         // The clock follows the log, so this is not lower than any time stamp in it.
         let stamp = self.clock.now(now);
@@ -196,6 +197,7 @@ impl Replica {
             // Leadership was lost since the request arrived, or too much is uncommitted.
             Err(error) => {
                 self.refusing = Some(error);
+                self.is_trim_refused |= trims_history;
                 self.rounds.handle_proposed(None);
                 self.keyed.end(keyed);
                 self.locking.end_pending(prepared);

@@ -157,6 +157,13 @@ fn nodes_with_small_memories() {
     }
 }
 
+/// In this seed, Raft refuses many trims of the history because too much is uncommitted.
+#[test]
+fn a_refused_trim_is_repeated_before_the_history_displaces_a_cache() {
+    let outcome = run(RunOptions { seconds: 8, counters: true, ..options(7_100_287) });
+    assert_eq!((outcome.violation, outcome.totals.of(Count::MemoriesFilled)), (None, 1));
+}
+
 /// In this seed the level rises only after the faults, and the node is lost before any failure detector has learned of it.
 #[test]
 fn a_node_is_noticed_when_it_is_lost_just_after_the_level_has_risen() {

@@ -42,3 +42,16 @@ impl Removals {
         usize::try_from(xxh3_64_with_seed(key, self.seed) % SLOTS as u64).unwrap_or_default()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_removal_that_was_rolled_back_does_not_abort_every_later_watch() {
+        let (mut removals, key) = (Removals::new(Version::ABSENT, 1), keys::key(0, b"a"));
+        removals.note(&key, Version(8));
+        assert!(removals.has_since(&key, Version(7), Version(8)));
+        assert!(!removals.has_since(&key, Version(7), Version(7)));
+    }
+}

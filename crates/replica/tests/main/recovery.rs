@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_raft::Configuration;
-use ringfort_replica::command::{CommandIdentity, PayloadBuilder};
+use ringfort_replica::command::{CommandIdentity, PayloadBuilder, Round};
 use ringfort_replica::{NewHistory, Reply, stored_configuration};
+use ringfort_request::redis::{Effect, keys};
 use ringfort_request::{Condition, Operation};
 use ringfort_types::{Applied, Entry, FeatureLevel, Index, NamespaceId, ReplicaId, Term, Version};
 
@@ -60,4 +61,23 @@ fn unconfirmed_writes_take_effect_and_no_old_version_is_used_again() {
     let data_key = Bytes::from_static(b"\x01\0\0\0\0expiring");
     bench.entry(|payload| payload.expire(&[(data_key, Version(1001))]));
     assert_eq!(bench.value("expiring"), None);
+}
+
+#[test]
+fn the_keys_of_an_unconfirmed_redis_round_get_new_versions() {
+    let (mut bench, mut payload, term) = (Bench::new(), PayloadBuilder::new(), Term(1));
+    let effects = vec![Effect::Put { key: keys::key(0, b"a"), value: "1".into(), due: None }];
+    payload.round(&Round { term, effects, ..Round::default() });
+    let payload = payload.finish(bench.now, FeatureLevel::NEWEST);
+    let history = NewHistory {
+        position: Applied { index: Index(2), term },
+        configuration: Configuration::initial([ReplicaId(9)]),
+        revision: Version(1000),
+        role: Default::default(),
+    };
+    let unconfirmed = [Entry { term, index: Index(1), payload }];
+    bench.machine.begin_history(&mut bench.engine, &unconfirmed, history).unwrap();
+    let mut versions = Vec::new();
+    bench.machine.read_all(&bench.engine, |_, version, _| versions.push(version)).unwrap();
+    assert_eq!(versions, [Version(1001)]);
 }

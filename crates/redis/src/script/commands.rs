@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::interpreter::{Interpreter, Script};
 use super::source::{self, Digest};
-use super::store;
+use super::store::{self, Origin};
 use crate::db::Db;
 use crate::error::{Error, Result, shown};
 use crate::number::integer;
@@ -22,7 +22,7 @@ const HELP: [&str; 5] = [
 pub(crate) fn eval(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let inputs = inputs(arguments)?;
     let (digest, script) = compile(db, &arguments[0])?;
-    let is_new = store::put(db, &digest, &arguments[0])?;
+    let is_new = store::put(db, Origin::Eval, &digest, &arguments[0])?;
     let reply = script.run(db, inputs, true);
     if is_new {
         // The script's own first write decides whether a full node admits the program. Otherwise it counts like `SCRIPT LOAD`.
@@ -54,7 +54,7 @@ pub(crate) fn script(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     match (&*name.to_ascii_lowercase(), &arguments[1..]) {
         ("load", [text]) => {
             let (digest, _) = compile(db, text)?;
-            store::put(db, &digest, text).map(|_| Reply::bulk(digest.to_vec()))
+            store::put(db, Origin::Load, &digest, text).map(|_| Reply::bulk(digest.to_vec()))
         }
         ("exists", words @ [_, ..]) => {
             let exists = |word: &Bytes| {

@@ -20,6 +20,16 @@ fn put(server: &mut Server, key: &str, value: Vec<u8>) {
     }]);
 }
 
+/// All keys with their values, as in a fixture.
+pub(crate) fn dump(server: &Server) -> String {
+    let mut found = String::new();
+    for (key, stored) in &server.store.keys {
+        let value = String::from_iter(stored.value.iter().map(|byte| format!("{byte:02x}")));
+        writeln!(found, "{} {value}", key.escape_ascii()).expect("a string takes any text");
+    }
+    found
+}
+
 fn with_long_list(len: usize) -> Server {
     let mut server = Server::new(1);
     server.leader.page_bytes = 64;
@@ -33,11 +43,7 @@ fn the_collections_of_the_fixture_are_read_and_written() {
     let mut written = with_long_list(50);
     written.run("HSET h a 1 b 2\nSADD s a b\nZADD z -1.5 a 0 b 2 c inf d");
     written.run("XADD x 1-1 f v\nXADD x 2-0 f v\nXADD x 3-7 f v g w\nXDEL x 2-0");
-    let mut found = String::new();
-    for (key, stored) in &written.store.keys {
-        let value = String::from_iter(stored.value.iter().map(|byte| format!("{byte:02x}")));
-        writeln!(found, "{} {value}", key.escape_ascii()).unwrap();
-    }
+    let found = dump(&written);
     assert!(found == FIXTURE, "\n{found}");
     let mut read = Server::new(2);
     for (key, value) in FIXTURE.lines().filter_map(|line| line.split_once(' ')) {

@@ -60,7 +60,7 @@ impl Encoder<'_> {
             match (&key, values::number(&key)) {
                 (Value::String(text), _) => self.string(&text.as_bytes())?,
                 (_, Some(key)) => {
-                    self.string(format_number(key, self.settings.digits).as_bytes())?
+                    self.string(format_number(key, self.settings.digits).as_bytes())?;
                 }
                 _ => return Err(self.refuse(&key, "table key must be a number or string")),
             }

@@ -53,6 +53,8 @@ fn the_oldest_scripts_are_dropped_beyond_the_number_and_the_size() {
         assert_eq!(call(server, &["SCRIPT", "EXISTS", &digests[1], &digests[2]]), "*[:0, :1]");
         assert_eq!(call(server, &["EVALSHA", &digests[2], "0"]), ":2");
         assert_eq!(server.store.keys.len(), 2 * kept + 1);
+        eval(server, &script(9999));
+        assert_eq!(call(server, &["EVALSHA", &digests[2], "0"]), ":2", "EVAL has its own limit");
     }
 }
 
@@ -96,4 +98,12 @@ fn on_a_full_node_the_first_write_of_a_new_script_decides() {
         });
         assert_eq!(asked, Some(is_exempt), "{script}: {answer:?}");
     }
+}
+
+#[test]
+fn the_stored_form_of_scripts_never_changes() {
+    let server = &mut Server::new(1);
+    load(server, "return 1");
+    eval(server, "return 2");
+    assert_eq!(crate::pages::dump(server), include_str!("../../../fixtures/scripts-level6.txt"));
 }

@@ -13,7 +13,7 @@ use ringfort_request::{
 use ringfort_types::{Monotonic, NamespaceId};
 
 use super::Replica;
-use super::follow::{Attempt, Attempted};
+use super::follow::{Attempt, Attempted, FETCH_KEYS};
 use super::history::SLACK;
 use crate::fetch::Fetcher;
 use crate::layout::{self, DATA, DATA_PREFIX_BYTES, Head, IDEMPOTENCY, MESSAGE, PARKED, STREAM};
@@ -111,7 +111,7 @@ impl Replica {
         Ok(Some(read.after.is_none_or(|after| after <= extent.end)))
     }
 
-    /// `None`: the shard does not record yet, or the first change has to be fetched.
+    /// `None`: the shard does not record yet, or changes have to be fetched.
     fn changes_for_backup(
         &mut self,
         engine: &mut dyn StorageEngine,
@@ -144,7 +144,8 @@ impl Replica {
         };
         (page.through, page.fingerprint) = (after, start);
         let is_read = self.add_changes(engine, now, &history, attempt, &mut page)?;
-        Ok((is_read || page.through > after).then_some(page))
+        // Each page costs a round trip. With only the few changes that a small cache holds, a distant reader would never catch up.
+        Ok((is_read || page.through - after >= FETCH_KEYS as u64).then_some(page))
     }
 
     /// Adds the next items of one kind. Returns false if they have to be fetched.

@@ -18,6 +18,8 @@ use crate::{ProbeOutcome, layout};
 const FETCH_TIME_MAX: Duration = Duration::from_millis(500);
 /// The values that one read has fetched at once.
 const FETCH_BYTES: usize = 1 << 20;
+/// The keys that are fetched together with a key that is not in memory.
+pub(super) const FETCH_KEYS: usize = 128;
 
 /// The state of a read between its attempts.
 #[derive(Clone, Copy, Debug)]
@@ -142,7 +144,7 @@ impl Replica {
             return true;
         }
         let mut fetcher = Fetcher::new(engine);
-        keys.take(128).for_each(|key| fetcher.key(self.group, key, true));
+        keys.take(FETCH_KEYS).for_each(|key| fetcher.key(self.group, key, true));
         // The first key is missing in any case.
         let _ = fetcher.finish(FETCH_BYTES);
         false

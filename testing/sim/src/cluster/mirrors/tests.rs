@@ -16,6 +16,7 @@ fn mirrors_and_backups_keep_their_promises_under_faults() {
     let situations = [
         "switchovers completed",
         "rejoins",
+        "Redis edits acknowledged",
         "rollbacks of a primary",
         "rollbacks of a mirror",
         "recoveries of a primary",
@@ -37,6 +38,13 @@ fn mirrors_and_backups_keep_their_promises_under_faults() {
         situations.iter().all(|situation| counts.0.contains_key(situation))
     });
     assert!(has_seen_all, "{counts}");
+}
+
+/// In this seed, the primary keeps its history in tables, and has a cache of 16 KiB.
+#[test]
+#[ignore = "slow: a tiny cache takes long to simulate"]
+fn slow_a_mirror_catches_up_although_few_changes_fit_into_the_cache() {
+    assert_eq!(run(102, 6, None).err(), None);
 }
 
 #[test]

@@ -5,13 +5,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_backup::{Choice, Error, Place, Reply, Restore, SystemHost, Target};
 use ringfort_client::{Client, Options};
-use ringfort_testkit::node_id;
+use ringfort_testkit::{Cluster, node_id};
 use serde_json::Value;
 
 use super::database::{Database, STEPS};
-use crate::backup::support::{Shell, cluster, single, until};
+use crate::backup::support::{Shell, cluster, until};
 use crate::mirror::support::Pair;
 use crate::support::executable;
+
+/// A node with few shards, because each backup and restore calls every shard.
+fn single() -> Cluster {
+    cluster(1, |_, options| options.set("cluster.shards", "2"))
+}
 
 #[test]
 fn a_backup_under_writes_restores_whole_collections_also_into_another_database() {

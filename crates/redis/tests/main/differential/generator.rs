@@ -60,18 +60,19 @@ const TYPES: [&str; 6] = [
     // Ranges of members are defined only if all scores are equal.
     "=ZADD lex [ 0 @member ], ZLEXCOUNT|ZREMRANGEBYLEX lex @lex @lex, ZRANGE lex @lex @lex BYLEX REV? WITHSCORES?, \
      ZRANGEBYLEX|ZREVRANGEBYLEX lex @lex @lex LIMIT @index @index, =ZRANGESTORE @zset lex @lex @lex BYLEX REV?",
+    // Valkey does not count `XSETID` as a change for `WATCH`, so the command uses a key that is never watched.
     "XADD @stream @next [ @member @element ], XADD @stream NOMKSTREAM? @id|@next f @value, XADD @stream MAXLEN =? @index @next f v, \
      XADD @stream MINID @id @next f v, XLEN @stream, XRANGE|XREVRANGE @stream @edge @edge, \
      XRANGE|XREVRANGE @stream @edge @edge COUNT @index, XDEL @stream [ @id ], XTRIM @stream MAXLEN =? @index, XTRIM @stream MINID @id, \
      =XTRIM @stream MAXLEN ~? 0 LIMIT 0|-1|10000, XREAD STREAMS @stream @id, XREAD COUNT @index STREAMS @stream @stream @id @id|$, \
-     =XREAD BLOCK 1|1|-1|x STREAMS @stream @id|$, XSETID @stream @id, XSETID @stream @id ENTRIESADDED @index MAXDELETEDID @id, \
+     =XREAD BLOCK 1|1|-1|x STREAMS @stream @id|$, XSETID x2 @id, XSETID x2 @id ENTRIESADDED @index MAXDELETEDID @id, \
      =XINFO STREAM @stream FULL?, \
      =XINFO STREAM @stream FULL COUNT @index",
 ];
 
 /// The values of words with `@`, separated by spaces.
 const CHOICES: &[(&str, &str)] = &[
-    ("@key", "a a b b ab c-] @hash|@list|@set|@zset|@stream @hash|@list|@set|@zset|@stream"),
+    ("@key", "a a b b ab c-] @hash|@list|@set|@zset|x @hash|@list|@set|@zset|x"),
     ("@hash", "h h h h h2 h2 a"),
     ("@list", "l l l l l2 l2 a"),
     ("@set", "s s s s s2 s2 a"),

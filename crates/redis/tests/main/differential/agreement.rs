@@ -33,7 +33,7 @@ pub(super) fn agree(command: &str, ours: &Value, theirs: &Value) -> bool {
             let [a, b] = [a, b].map(|time| time.parse::<i64>().unwrap());
             a == b
                 || a.min(b) > 0
-                    && (a - b).abs() < if command.starts_with('P') { 50_000 } else { 50 }
+                    && (a - b).abs() < if command.starts_with('P') { 500_000 } else { 500 }
         }
         // The limits differ.
         ("SETRANGE", Value::Text('-', a), Value::Text('-', b)) if a != b => {

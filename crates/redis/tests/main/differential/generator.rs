@@ -171,9 +171,9 @@ impl Generator {
                 format!("{ms}{}", random.pick(&["", "-0", "-1", "-18446744073709551615"]))
             }
             // Only Valkey's clock advances, so no key may expire during a run, and no two times to live may be close.
-            "@seconds" => ((random.below(100) * steps + self.step) * 100).to_string(),
+            "@seconds" => ((random.below(100) * steps + self.step) * 1000).to_string(),
             "@unix" if random.percent(20) => "1".into(),
-            "@unix" => (self.unix + 100_000_000 + random.below(3) * 100).to_string(),
+            "@unix" => (self.unix + 200_000_000 + random.below(3) * 1000).to_string(),
             "@ms" => self.word("@seconds") + "000",
             "@unix_ms" => self.word("@unix") + "000",
             _ => {

@@ -76,7 +76,7 @@ impl Server {
         let formation = to_formation.1.clone();
         let (startup_responder, handoffs) =
             startup_responder::start(&listeners, options, &accounts, phases.clone(), to_formation)
-                .map_err(system("a thread"))?;
+                .map_err(no_thread)?;
         let mut disk =
             FileDisk::new(&options.node.data_dir).map_err(system("the data directory"))?;
         let mut membership =
@@ -86,9 +86,8 @@ impl Server {
         let Reopened { log, parts, opener, control, info, limits, refusals } =
             reopen_node(options, &mut disk, &mut membership, &phase, &memory)?;
         let (to_log, log_inbox) = channel();
-        let (to_background, background) =
-            background::start(disk.clone()).map_err(system("a thread"))?;
-        let (engine_jobs, engine_threads) = EngineJobs::start().map_err(system("a thread"))?;
+        let (to_background, background) = background::start(disk.clone()).map_err(no_thread)?;
+        let (engine_jobs, engine_threads) = EngineJobs::start().map_err(no_thread)?;
         let shared = Arc::new(Shared {
             workers: parts.iter().map(|_| Inbox::new()).collect(),
             for_flushes: parts.iter().map(|_| AtomicU64::default()).collect(),
@@ -144,7 +143,7 @@ impl Server {
             headroom: Headroom::default(),
             figures: LogFigures::default(),
         };
-        let log_thread = log_thread.start().map_err(system("a thread"))?;
+        let log_thread = log_thread.start().map_err(no_thread)?;
         write_creations(created, &to_log, &creation_durable)?;
         note_created_groups(&mut disk, &mut membership.identity)?;
         await_serving(&phase, &workers_done, workers.len())?;
@@ -207,7 +206,7 @@ fn monitor_certificates(
     certificates: &Certificates,
 ) -> Result<Option<CertificateMonitor>, StartError> {
     let has_tls = options.client_tls.is_some() || options.peer_tls.is_some();
-    has_tls.then(|| certificates.monitor()).transpose().map_err(system("a thread"))
+    has_tls.then(|| certificates.monitor()).transpose().map_err(no_thread)
 }
 
 /// Writes the creation of new groups to the log, and waits until it is durable.
@@ -280,4 +279,8 @@ fn log_addresses(listeners: &Listeners) {
     if let Some(redis) = &listeners.redis {
         tracing::info!(address = %redis.address, "serving Redis clients");
     }
+}
+
+fn no_thread(error: std::io::Error) -> StartError {
+    system("a thread")(error)
 }

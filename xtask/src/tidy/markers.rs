@@ -105,6 +105,11 @@ const SLEEPS: &[(&str, &str)] = &[
     ("crates/server/src/peers/link.rs", "the wait before another node is dialled again"),
     ("crates/server/src/redis/listener.rs", "the interval of periodic work"),
     ("crates/server/src/redis/login.rs", "the pause before credentials are checked again"),
+    ("crates/server/src/redis/outbox.rs", "the pause before credentials are checked again"),
+    (
+        "crates/server/src/redis/pubsub/relay.rs",
+        "the pause before a retry, and for slow subscribers",
+    ),
     ("crates/server/src/redis/session.rs", "the pause before a retry"),
     ("crates/server/src/redis/socket.rs", "the pause before memory is asked for again"),
     ("crates/server/tests/crash/cycles.rs", "a crash comes at a random moment"),

@@ -4,7 +4,6 @@
 //! that of its shard. A census runs only on demand, and at most for a small share of the time, because many clients send `INFO` on every
 //! new connection.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,9 +14,9 @@ use ringfort_redis::parser::Parser;
 use ringfort_request::Refusal;
 use ringfort_request::redis::keys::{DATABASES, shard_of};
 use ringfort_request::redis::{Call, Ending, Program, RedisRequest};
-use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
+use super::keyspace::{Count, Counts};
 use super::leader::Leaders;
 use crate::cluster::view;
 use crate::worker::host::Host;
@@ -31,53 +30,6 @@ const REST_FACTOR: u32 = 100;
 const REST_MIN: Duration = Duration::from_secs(1);
 const REST_MAX: Duration = Duration::from_secs(60);
 const REST_MAX_AFTER_FAILURE: Duration = Duration::from_secs(5);
-
-/// The estimate for one database.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Count {
-    pub(super) keys: u64,
-    is_complete: bool,
-    samples: u64,
-    /// The samples that have a time to live, and the sum of those times.
-    expiring: u64,
-    ttl_ms: u64,
-}
-
-impl Count {
-    pub(super) fn expires(&self) -> u64 {
-        self.keys * self.expiring / self.samples.max(1)
-    }
-
-    pub(super) fn average_ttl_ms(&self) -> u64 {
-        self.ttl_ms / self.expiring.max(1)
-    }
-}
-
-type Counts = BTreeMap<u32, Count>;
-
-#[derive(Default)]
-pub(crate) struct Census {
-    wanted: Notify,
-    /// The databases that have keys, and until when those counts are valid.
-    latest: watch::Sender<(Counts, Option<Instant>)>,
-}
-
-impl Census {
-    /// The latest counts. If they are outdated, this waits for new counts, but no longer than `patience`.
-    pub(super) async fn counts(&self, patience: Duration) -> Counts {
-        let mut latest = self.latest.subscribe();
-        if self.is_outdated() {
-            self.wanted.notify_one();
-            // The earlier counts serve if the census takes longer.
-            drop(timeout(patience, latest.changed()).await);
-        }
-        latest.borrow().0.clone()
-    }
-
-    fn is_outdated(&self) -> bool {
-        self.latest.borrow().1.is_none_or(|until| until <= Instant::now())
-    }
-}
 
 /// Runs on the first worker, until the future is dropped.
 pub(super) async fn run(host: Rc<Host>, leaders: Rc<Leaders>) {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use ringfort_api::Serving;
 use ringfort_auth::Caller;
 use ringfort_listener::{clock, random};
 use ringfort_node::KeyRequest;
@@ -15,10 +14,9 @@ use ringfort_redis::command::{self, Command, Runner};
 use ringfort_redis::connection::Sessions;
 use ringfort_redis::parser::{Parser, ProtocolError};
 use ringfort_request::redis::{Call, Program, RedisRequest, keys};
-use ringfort_request::{Code, Context, Refusal, ShardRequest};
+use ringfort_request::{Code, Context, Refusal, RequestResult, ShardRequest};
 
 use super::login::grants_of;
-use crate::worker::backend::NodeBackend;
 use crate::worker::host::Host;
 use crate::worker::unavailable::explained;
 
@@ -33,10 +31,12 @@ pub(crate) struct HttpBlocks {
 }
 
 impl HttpBlocks {
-    /// Returns the reply to the block, in RESP2.
+    /// Returns the reply to the block, in RESP2. `execute` passes a request to a worker, and `execute_later` does so in the background.
     pub(crate) async fn run(
         &self,
-        (backend, host): (&NodeBackend, &Rc<Host>),
+        host: &Rc<Host>,
+        execute: impl AsyncFn(usize, &Context, KeyRequest) -> RequestResult,
+        execute_later: impl FnOnce(usize, Context, KeyRequest),
         (context, caller): (&Context, &Caller),
         database: u32,
         commands: &[u8],
@@ -55,12 +55,11 @@ impl HttpBlocks {
             ..RedisRequest::default()
         });
         // Short words need much more memory than they have taken in the body.
-        let _parsed = backend.admit(request.bytes().saturating_sub(commands.len()))?;
+        let _parsed = host.inflight.admit(request.bytes().saturating_sub(commands.len()))?;
         let ((shard, request), expected) =
             request.to_shard(keys::shard_of(database, host.shared.shards));
         let worker = host.shared.layout().worker_of(shard);
-        let result =
-            backend.execute(host, worker, context, KeyRequest::Redis(shard, request)).await;
+        let result = execute(worker, context, KeyRequest::Redis(shard, request)).await;
         let result = expected.answer(result).map(|answer| answer.replies);
         if let Some(session) = session {
             let bytes = result.as_ref().map_or(0, Bytes::len);
@@ -68,14 +67,7 @@ impl HttpBlocks {
             // No timer looks after these sessions, so a large answer is released at once.
             let context = Context { deadline: clock::now() + RELEASE_TIME, ..context.clone() };
             if let Some(release) = self.with_sessions(|it| it.poll_release(context.deadline))? {
-                let (host, release) =
-                    (Rc::clone(host), KeyRequest::Redis(shard, Arc::new(release)));
-                tokio::task::spawn_local(async move {
-                    let backend = NodeBackend::new(Rc::clone(&host));
-                    if let Err(refusal) = backend.execute(&host, worker, &context, release).await {
-                        tracing::debug!(%refusal, "a shard keeps a Redis answer until the answer expires");
-                    }
-                });
+                execute_later(worker, context, KeyRequest::Redis(shard, Arc::new(release)));
             }
         }
         checked(result.map_err(|refusal| explained(host, shard, refusal))?)

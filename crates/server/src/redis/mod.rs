@@ -9,7 +9,7 @@
 //! | `leader` | its requests to the leader of a database |
 //! | `outbox` | its messages, if it is a subscriber |
 //! | `pubsub` | the subscribers of the node |
-//! | `census` | the estimated numbers of keys |
+//! | `census`, `keyspace` | the estimated numbers of keys |
 //! | `clients` | the open connections of a worker |
 //! | `http` | the commands of `POST /v1/redis` |
 //! | `commands` | the commands that a node answers by itself |
@@ -18,6 +18,7 @@ mod census;
 pub(crate) mod clients;
 mod commands;
 pub(crate) mod http;
+mod keyspace;
 mod leader;
 pub(crate) mod listener;
 mod login;
@@ -31,5 +32,5 @@ mod socket;
 #[derive(Default)]
 pub(crate) struct Shared {
     pub(crate) broker: pubsub::Broker,
-    census: census::Census,
+    census: keyspace::Census,
 }

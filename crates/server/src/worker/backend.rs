@@ -216,7 +216,19 @@ impl Keys for NodeBackend {
         database: u32,
         commands: &[u8],
     ) -> Result<Bytes, Refusal> {
-        self.redis.run((self, self.host_for_write()?), (context, caller), database, commands).await
+        let host = self.host_for_write()?;
+        let execute = async |worker, context: &Context, request| {
+            self.execute(host, worker, context, request).await
+        };
+        let release = |worker, context, request| {
+            let (backend, host) = (Self::new(Rc::clone(host)), Rc::clone(host));
+            tokio::task::spawn_local(async move {
+                if let Err(refusal) = backend.execute(&host, worker, &context, request).await {
+                    tracing::debug!(%refusal, "a shard keeps a Redis answer until the answer expires");
+                }
+            });
+        };
+        self.redis.run(host, execute, release, (context, caller), database, commands).await
     }
 
     fn take_stages(&self) -> Stages {

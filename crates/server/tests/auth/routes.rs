@@ -15,15 +15,14 @@ use super::support::{Setup, basic, basic_with, client, manage, password, send, t
 fn needed(path: &str, method: &str) -> Result<&'static str> {
     Ok(match path.strip_prefix("/v1/").unwrap_or(path) {
         "/" | "/ui/" | "/livez" | "/readyz" | "/version" => "nothing",
+        // The tests of the Redis protocol check the permissions of its commands.
         "/openapi.json" | "auth/whoami" | "cluster/map" | "cluster/nodes" | "cluster/route"
-        | "cluster/shards" | "sessions" => "identity",
+        | "cluster/shards" | "sessions" | "redis" => "identity",
         "auth/token" => "password",
         "/metrics" | "cluster/samples" => "metrics",
         "backup" => "backup",
         // Its sample is refused before a name is known. The tests of gRPC check the calls that it carries.
         "streams" if method == "POST" => "identity",
-        // The same holds here. The tests of the Redis protocol check the permissions of commands.
-        "redis" => "identity",
         "streams/{name}/groups/{group}" if method == "PUT" => "read+write",
         "kv" | "kv/{key}" | "count" | "streams" if matches!(method, "GET" | "HEAD") => "read",
         "watch" | "channels" | "channels/{name}" | "streams/{name}" | "streams/{name}/info"

@@ -172,7 +172,7 @@ pub(super) async fn send_runs(
         while let Some(run) = waiting.pop() {
             match send(run).await {
                 Err(Stop::TooLarge(_)) if run.len() > 1 => {
-                    waiting.extend(run.rchunks(run.len().div_ceil(2)))
+                    waiting.extend(run.rchunks(run.len().div_ceil(2)));
                 }
                 result => result?,
             }

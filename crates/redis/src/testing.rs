@@ -95,7 +95,8 @@ impl Store for MemoryStore {
     }
 }
 
-/// A leader with one connection. Each request is a round of its own, and a blocking command needs a timeout, which passes at once.
+/// A leader with one connection. Each request is a round of its own. The timeout of a blocked command passes at once, and without a
+/// timeout the client hangs up.
 #[derive(Debug)]
 pub struct Server {
     pub store: MemoryStore,
@@ -152,7 +153,10 @@ impl Server {
                 Action::Read | Action::Close => return output,
                 Action::Continue => {}
                 Action::Sleep(until) => self.now = until,
-                Action::Wait(_, time) => self.now = self.now + time,
+                Action::Wait(..) => match self.connection.blocked_until() {
+                    Some(until) => self.now = until,
+                    None => self.connection.handle_end_of_input(),
+                },
                 Action::Run(..) => self.connection.handle_reply(&Reply::OK),
                 Action::Send { request, .. } => {
                     let answer = self.execute(&request);

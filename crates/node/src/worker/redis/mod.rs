@@ -264,6 +264,7 @@ pub(super) fn handle_result<W>(
         _ => refusal,
     });
     for (waiting, answer) in requests {
+        worker.redis.waits.handle_returned(&waiting.request);
         let result = refusal.clone().map_or_else(|| Ok(answer.into()), Err);
         finish(worker, waiting, result, Some(stages));
     }

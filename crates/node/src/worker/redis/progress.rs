@@ -29,7 +29,9 @@ impl Progress {
     /// The reads of the next run that may wait. The host's clock ends them early on a slow disk.
     pub(super) fn blocking_reads(self, clock: Option<fn() -> Duration>) -> Option<BlockingReads> {
         let (count, ms, then) = match self {
-            Self { fruitless_runs: FETCHES_MAX.., .. } => (1000, 80, Obstacle::Disk),
+            Self { fruitless_runs: FETCHES_MAX.., .. } => {
+                (clock.map_or(1000, |_| 20_000), 120, Obstacle::Disk)
+            }
             Self { runs: FETCHES_MAX.., .. } => (256, 10, Obstacle::Fetch),
             _ => return None,
         };

@@ -23,7 +23,9 @@ use crate::worker::WorkerConfig;
 
 /// The reads of the sweeper that wait for the disk in one round, if the engine's cache is too small for a step.
 const SWEEP_READS: BlockingReads = BlockingReads { count: 32, time: None, then: Obstacle::Fetch };
+/// The estimated time of a read that waits for the disk, and of all such reads of one run.
 const BLOCKING_READ_TIME: Duration = Duration::from_micros(100);
+const BLOCKING_TIME_MAX: Duration = Duration::from_millis(200);
 /// A run with this much work is repeated only when all its reads have ended.
 const COSTLY_WORK: Duration = Duration::from_micros(100);
 /// An answer of this size is remembered even if the memory for answers is full. The number of connections bounds such answers.
@@ -224,7 +226,7 @@ impl<'a> Runner<'a> {
         let mut store = RedisReader::new((self.replica, self.engine), self.now, reading);
         let admit = &mut |growth| room.admit(growth, lacks_room);
         let result = self.programs.run((&mut store, self.leader), request, admit);
-        self.programs.add_work(BLOCKING_READ_TIME * store.blocked);
+        self.programs.add_work(BLOCKING_TIME_MAX.min(BLOCKING_READ_TIME * store.blocked));
         self.failure = store.failure;
         waiting.has_large_answer |= matches!(result, Err(Obstacle::Answers));
         let hits = store.hits;

@@ -251,13 +251,10 @@ impl<W> Turn<'_, W> {
         let stats = &mut *self.stats;
         (stats.rounds, stats.requests) = (stats.rounds + 1, stats.requests + requests.len() as u64);
         let id = stats.rounds;
-        let mut keys = Vec::from_iter(round.effects.iter().filter_map(|effect| match effect {
+        let keys = Vec::from_iter(round.effects.iter().filter_map(|effect| match effect {
             Effect::Put { key, value, .. } => CollectionHead::decode(value).map(|_| key.clone()),
             _ => None,
         }));
-        for (waiting, _) in &requests {
-            keys.extend(self.rounds.waits.handle_returned(&waiting.request));
-        }
         let deadline = requests.iter().map(|(waiting, _)| waiting.deadline).min();
         let deadline = deadline.unwrap_or(now + WAIT_MAX);
         let ticket = self.pending.insert(now, deadline, Kind::Write, Waiter::Round(id));

@@ -1,7 +1,8 @@
 //! The blocked Redis commands that wait at the shards of this worker. Owns their waits.
 //!
 //! A wait takes nothing. It ends when its key has an element, and the connection then sends its command again. One wait ends for each
-//! element, the oldest first. If the elements are still there after [`RETURN_TIME`], because a woken client has gone, all waits end.
+//! element, the oldest first. If the elements are still there after [`RETURN_TIME`], because a woken client has gone, as many further
+//! waits end as have ended so far.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -101,12 +102,14 @@ impl<W> Waits<W> {
         self.changed.extend(keys.into_iter().filter(|key| self.lines.contains_key(key)));
     }
 
-    /// A request has run in a round. If its connection was woken, returns the key, which has to be read again after that round.
-    pub(super) fn handle_returned(&mut self, request: &RedisRequest) -> Option<Bytes> {
-        let key = keys::key(request.database, request.woken_for.as_ref()?);
-        let line = self.lines.get_mut(&key)?;
-        line.woken = line.woken.saturating_sub(1);
-        Some(key)
+    /// The round of a request has ended. Until now, the applied state still had the element for which its connection was woken.
+    pub(super) fn handle_returned(&mut self, request: &RedisRequest) {
+        if let Some(key) = request.woken_for.as_ref().map(|name| keys::key(request.database, name))
+            && let Some(line) = self.lines.get_mut(&key)
+        {
+            line.woken = line.woken.saturating_sub(1);
+            self.changed.insert(key);
+        }
     }
 
     /// Ends the waits whose time has passed, and those of shards that this node no longer leads.
@@ -186,12 +189,13 @@ impl Line {
         version: Version,
     ) -> Vec<WaitId> {
         let is_overdue = self.woken > 0 && now.since(self.woken_at) >= RETURN_TIME;
+        let woken_max = head.elements.max(if is_overdue { 2 * self.woken } else { 0 });
         let mut chosen = Vec::new();
         for (id, wait) in self.waits.iter().filter_map(|id| Some((*id, waits.get(id)?))) {
             match wait.after_revision {
                 _ if wait.kind != head.kind as u32 => {}
                 Some(revision) => chosen.extend((version > revision).then_some(id)),
-                None if self.woken >= head.elements && !is_overdue => break,
+                None if self.woken >= woken_max => break,
                 None => {
                     (self.woken, self.woken_at) = (self.woken + 1, now);
                     chosen.push(id);

@@ -97,6 +97,44 @@ fn the_oldest_client_that_is_still_connected_gets_the_element() {
 }
 
 #[test]
+fn pushes_that_follow_each_delivery_at_once_serve_the_clients_in_order() {
+    let mut scene = Scene::new(0, 3, None);
+    let clients = [(); 20].map(|()| block(&mut scene, "BLPOP jobs 0"));
+    for (number, client) in clients.into_iter().enumerate() {
+        scene.call(scene.leader, &format!("RPUSH jobs {number}"));
+        assert_eq!(scene.reply(client, SECOND), Some(format!("jobs {number}")));
+    }
+}
+
+#[test]
+fn a_client_cannot_create_garbage_faster_than_it_is_swept() {
+    let mut scene = Scene::new(0, 1, None);
+    (0..20).for_each(|_| {
+        drop(scene.call(0, &format!("RPUSH a{}", format!(" {:0600}", 0).repeat(100))));
+    });
+    let count = |scene: &Scene| -> u64 {
+        scene.run.machines[0].process.as_ref().unwrap().shards().iter().map(|it| it.size.keys).sum()
+    };
+    let live = count(&scene);
+    scene.call(0, &["COPY a b REPLACE"; 12].join(";"));
+    let keys = count(&scene);
+    assert!(live > 2000 && keys < 5 * live, "{keys} keys for twice {live}");
+}
+
+#[test]
+fn a_delete_does_not_exempt_large_writes_from_a_full_disk() {
+    let mut scene = Scene::new(0, 1, None);
+    scene.call(0, "SETRANGE key 999999 x");
+    scene.run.sizes.set(0, Size::Disk(0));
+    scene.pass(3 * SECOND);
+    let is_refused = |_| {
+        let client = scene.begin(0, "MULTI;DEL key;SETRANGE key 999999 y;EXEC");
+        scene.reply(client, TIMEOUT).unwrap().contains("-OOM")
+    };
+    assert!((0..12).any(is_refused));
+}
+
+#[test]
 fn blocked_clients_wait_through_an_election() {
     let mut scene = Scene::new(0, 3, None);
     let commands = ["BLMOVE l taken LEFT LEFT 0", "BZPOPMIN z 0", "XREAD BLOCK 0 STREAMS x $"];
@@ -143,6 +181,8 @@ fn a_session_continues_while_the_memory_for_answers_is_full() {
     };
     let answered = Vec::from_iter((0..50).map_while(fill));
     assert!((30..40).contains(&answered.len()), "32 MiB hold {} answers", answered.len());
+    let newcomer = scene.begin(0, "INCR small");
+    assert_eq!(scene.reply(newcomer, SECOND).as_deref(), Some("1"));
     // The client that has got no answer takes the place of the first answer that is released.
     answered[..2].iter().for_each(|client| scene.send(*client, "INCR count"));
     assert!(answered[..2].iter().all(|client| scene.reply(*client, SECOND).is_some()));

@@ -15,8 +15,9 @@ use crate::error::{Error, Result};
 use crate::number::format_float;
 use crate::reply::Reply;
 
-/// A scan returns a collection of this length at once, as Redis does.
+/// A scan returns a collection of this length at once, unless a member is longer than this. Redis does the same.
 const WHOLE_SCAN_LEN: u64 = 128;
+const WHOLE_SCAN_MEMBER_BYTES: usize = 64;
 /// The estimated time for choosing one random position, in nanoseconds.
 const DRAW_WORK: u64 = 200;
 
@@ -81,7 +82,8 @@ pub(super) fn scan(db: &mut Db<'_>, arguments: &[Bytes], kind: Kind) -> Result<R
     let scan = Scan::parse(if collection.exists() { &arguments[2..] } else { &[] }, false)?;
     let (len, from) = (collection.len(), db.cursor_position(Some(name), cursor));
     let start = from.map_or(Ok(0), |key| collection.rank(db, &key))?;
-    let end = if len <= WHOLE_SCAN_LEN { len } else { len.min(start + scan.count as u64) };
+    let counted_end = len.min(start + scan.count as u64);
+    let mut end = if len <= WHOLE_SCAN_LEN { len } else { counted_end };
     let (mut found, mut bytes, mut cursor) = (Vec::new(), 0, 0);
     fetching_together(start..end, |position| {
         if cursor != 0 {
@@ -90,6 +92,9 @@ pub(super) fn scan(db: &mut Db<'_>, arguments: &[Bytes], kind: Kind) -> Result<R
         let (key, value) = at(db, &mut collection, position)?;
         let (member, value) = decode((key.clone(), value), kind)?;
         bytes += member.len() + value.bytes();
+        if member.len() > WHOLE_SCAN_MEMBER_BYTES {
+            end = counted_end;
+        }
         if scan.matches(db, &member)? {
             found.push(Reply::Bulk(member));
             match value {
@@ -99,7 +104,7 @@ pub(super) fn scan(db: &mut Db<'_>, arguments: &[Bytes], kind: Kind) -> Result<R
             }
         }
         // Large elements end the call early, so that every collection can be read within the limit of a reply.
-        if position + 1 < len && (position + 1 == end || bytes > db.program_bytes_max() / 16) {
+        if position + 1 < len && (position + 1 >= end || bytes > db.program_bytes_max() / 16) {
             let (next, _) = at(db, &mut collection, position + 1)?;
             let shared = key.iter().zip(&next).take_while(|(left, right)| left == right).count();
             cursor = db.cursor(Some(name), next.get(..=shared).ok_or(Error::DAMAGED)?);

@@ -136,6 +136,8 @@ fn a_scan_returns_each_member_once_while_members_are_removed() {
 fn a_small_collection_is_scanned_at_once_if_the_reply_is_small() {
     let mut server = filled(128);
     assert_eq!(texts(&server.run("HSCAN h 0 COUNT 1")).len(), 257);
+    server.run(&format!("SADD long {0}1 {0}2 {0}3", "m".repeat(64)));
+    assert_eq!(texts(&server.run("SSCAN long 0 COUNT 2")).len(), 3);
     limit(&mut server, 8 << 10, 16 << 10);
     (1..9).for_each(|n| check(&mut server, &format!("HSET h {n} {} -> 0", "v".repeat(4000))));
     assert!(server.run("HGETALL h").contains("limits.max_request_bytes"));

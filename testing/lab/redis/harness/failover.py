@@ -59,8 +59,8 @@ def failover(options: Namespace) -> None:
                 running.exits,
             )
         table.row(fault, queue, len(accepted), *counts)
-        # The other faults leave commands in doubt, so the outcome depends on the library.
-        if (fault == "kill-leader" and any(counts)) or (fault == "stop-connected" and lost):
+        # The other faults close connections, and a library may then repeat jobs.
+        if (fault == "kill-leader" and any(counts)) or (fault == "stop-connected" and missing):
             broken.append(f"{queue} with {fault}")
     if broken:
         raise SystemExit(f"A guarantee is broken for {', '.join(broken)}.")

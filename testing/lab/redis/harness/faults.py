@@ -6,6 +6,8 @@ from dataclasses import dataclass
 from functools import partial
 from signal import SIGKILL, SIGTERM, Signals
 
+import redis
+
 from .processes import Process, output, scratch, wait_until
 from .servers import HOST, Node, Server, free_port, leader, ringfort, valkey
 
@@ -79,7 +81,11 @@ def kill_primary() -> Iterator[Setup]:
 
         def healthy_primary() -> Server | None:
             port, *others = primaries()
-            links = [server.call("INFO").get("master_link_status") for server in servers.values()]
+            try:
+                links = [it.call("INFO").get("master_link_status") for it in servers.values()]
+            except redis.ConnectionError:
+                # A Sentinel closes all connections of a server whose role it changes.
+                return None
             views = [sentinel.call("INFO")["master0"] for sentinel in sentinels]
             is_known = all((view["slaves"], view["sentinels"]) == (2, 3) for view in views)
             return servers[port] if is_known and not others and links.count("up") == 2 else None

@@ -4,15 +4,17 @@ The tests have port 6379 built in, so `task` runs this command in a new network 
 """
 
 import re
-import subprocess
 import tomllib
 from argparse import Namespace
 from collections import Counter
+from contextlib import suppress
 from importlib.metadata import version
 from pathlib import Path
 from xml.etree import ElementTree
 
-from .processes import TETHER, WORK
+import psutil
+
+from .processes import WORK, Process, wait_until
 from .servers import ringfort, valkey
 
 PORT = 6379
@@ -40,11 +42,21 @@ def run(name: str, system: str) -> dict[str, str]:
     report.unlink(missing_ok=True)
     command = ["python", "-m", "pytest", "--timeout=120", "--tb=short", f"--junit-xml={report}"]
     sources = WORK / "sources" / f"{name}-{version(name)}"
-    with report.with_suffix(".log").open("w") as log:
-        command += SUITES[name]["arguments"]
-        ended = subprocess.run([*TETHER, *command], cwd=sources, stdout=log, stderr=log)
-    # Exit code 1 means that all tests have run, and some have failed.
-    assert ended.returncode in (0, 1), f"pytest has failed: see {log.name}"
+    log = report.with_suffix(".log")
+    log.unlink(missing_ok=True)
+    pytest = Process(["env", f"--chdir={sources}", *command, *SUITES[name]["arguments"]], log)
+
+    # A failed test can leave workers behind, which keep pytest from exiting.
+    def has_ended() -> bool:
+        is_written = report.exists() and report.read_bytes().endswith(b"</testsuites>")
+        return is_written or not pytest.is_running()
+
+    wait_until(f"the tests of {name}", has_ended, 3600)
+    if pytest.is_running():
+        for worker in psutil.Process(pytest.child.pid).children(recursive=True):
+            with suppress(psutil.NoSuchProcess):
+                worker.kill()
+    pytest.kill()
     return outcomes(report)
 
 

@@ -36,7 +36,7 @@ async function empty(queue, count) {
     await queue.addBulk(Array(Math.min(left, 1000)).fill({ name: "job", data: {} }));
   }
   assert.equal(await queue.count(), count);
-  while ((await queue.clean(0, 1000, "wait")).length > 0) {}
+  await queue.obliterate();
   assert.equal(await queue.count(), 0);
 }
 

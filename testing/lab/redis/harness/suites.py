@@ -40,7 +40,7 @@ def run(name: str, system: str) -> dict[str, str]:
     """Returns the outcome of each test: `PASSED`, or the message of its failure or skip."""
     report = WORK / f"{name}-on-{system}.xml"
     report.unlink(missing_ok=True)
-    command = ["python", "-m", "pytest", "--timeout=120", "--tb=short", f"--junit-xml={report}"]
+    command = ["python", "-m", "pytest", "--timeout=120", "--tb=native", f"--junit-xml={report}"]
     sources = WORK / "sources" / f"{name}-{version(name)}"
     log = report.with_suffix(".log")
     log.unlink(missing_ok=True)

@@ -107,7 +107,10 @@ async fn repeat_lost_writes(world: &World, site: usize, state: &State) -> Result
     };
     let lost = Vec::from_iter(world.journal.borrow_mut().sessions.extract_if(.., is_lost));
     for (_, number) in lost {
-        if clients::put_in_session(world, site, number).await.is_ok_and(|result| result.replayed) {
+        // The audit does not wait for these writes, so a write may have arrived after `state` was read.
+        if clients::put_in_session(world, site, number).await.is_ok_and(|result| result.replayed)
+            && !settled_items_of(world, site).await.state.contains_key(&format!("session/{number}"))
+        {
             let what = format!("site {site} confirms session/{number}, which it does not have");
             return Err(violation("lost_writes_are_not_confirmed", what));
         }

@@ -145,7 +145,9 @@ impl Replica {
         (page.through, page.fingerprint) = (after, start);
         let is_read = self.add_changes(engine, now, &history, attempt, &mut page)?;
         // Each page costs a round trip. With only the few changes that a small cache holds, a distant reader would never catch up.
-        Ok((is_read || page.through - after >= FETCH_KEYS as u64).then_some(page))
+        let bytes: usize = page.changes.iter().map(Change::bytes).sum();
+        let is_enough = page.through - after >= FETCH_KEYS as u64 || bytes >= 256 << 10;
+        Ok((is_read || is_enough).then_some(page))
     }
 
     /// Adds the next items of one kind. Returns false if they have to be fetched.

@@ -9,7 +9,7 @@ use ringfort_types::{FeatureLevel, Key, Monotonic, NamespaceId, ShardTime};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Replica;
-use super::follow::{Attempt, Attempted, query_of};
+use super::follow::{Attempt, Attempted, FETCH_KEYS, query_of};
 use crate::machine::{MachineError, TRIM_MAX};
 use crate::meta::Trimmed;
 use crate::read::ListQuery;
@@ -152,11 +152,15 @@ impl Replica {
     ) -> Result<bool, MachineError> {
         let is_backup = read.selectors == [Selector::BACKUP];
         let (mut examined, mut taken, time) = (0, 0, (!is_backup).then(|| self.clock.now(now)));
+        let mut misses = 0;
         for position in (page.through + 1..=page.end).take(RECORDS_MAX) {
-            if !attempt.may_read(
-                now,
-                self.fetch_first(engine, (position..=page.end).map(layout::history_key)),
-            ) {
+            let is_in_memory =
+                self.fetch_first(engine, (position..=page.end).map(layout::history_key));
+            misses += usize::from(!is_in_memory);
+            // Reads that wait for the disk stall the worker.
+            if misses > FETCH_KEYS {
+                break;
+            } else if !attempt.may_read(now, is_in_memory) {
                 return Ok(false);
             }
             let (record, mut change) = self.record_at(engine, position, time)?;

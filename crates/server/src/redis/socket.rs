@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// A connection with fewer bytes is not counted. The number of connections bounds these bytes.
 const COUNTED_BYTES_MIN: usize = 16 << 10;
-/// A connection with so many bytes must not be silent for longer than [`SILENCE_MAX`] while the budget refuses other clients.
+/// A connection with so many bytes has to send as many again within [`SILENCE_MAX`] while the budget refuses other clients.
 const LARGE_BYTES: usize = 256 << 10;
 const SILENCE_MAX: Duration = Duration::from_secs(9);
 /// A read asks for twice as much as the previous read has returned, within these bounds.
@@ -52,6 +52,8 @@ pub(super) struct Socket {
     reservation: Reservation,
     reserved_bytes: usize,
     read_bytes: usize,
+    /// How long a large connection has kept others waiting, and the bytes that it has sent meanwhile.
+    delay: (Duration, usize),
 }
 
 impl Socket {
@@ -74,6 +76,7 @@ impl Socket {
             reservation,
             reserved_bytes: 0,
             read_bytes: READ_BYTES_MIN,
+            delay: (Duration::ZERO, 0),
         }
     }
 
@@ -99,15 +102,23 @@ impl Socket {
             let (reading, refusals) = (self.reader.read_buf(&mut space), self.budget.refusals());
             if !may_stall && !is_large {
                 break reading.await?;
-            } else if let Ok(read) = timeout(SHORT_STALL_TIME, reading).await {
+            }
+            let began = Instant::now();
+            let result = timeout(SHORT_STALL_TIME, reading).await;
+            silent += began.elapsed();
+            if is_large && self.budget.refusals() > refusals {
+                self.delay.0 += began.elapsed();
+            }
+            if may_stall && silent >= STALL_TIME || is_large && self.delay.0 >= SILENCE_MAX {
+                return Err(ErrorKind::TimedOut.into());
+            } else if let Ok(read) = result {
                 break read?;
             }
-            silent += SHORT_STALL_TIME;
-            let is_in_the_way = is_large && self.budget.refusals() > refusals;
-            if may_stall && silent >= STALL_TIME || is_in_the_way && silent >= SILENCE_MAX {
-                return Err(ErrorKind::TimedOut.into());
-            }
         };
+        self.delay.1 += read;
+        if !is_large || self.delay.1 >= LARGE_BYTES {
+            self.delay = (Duration::ZERO, 0);
+        }
         self.read_bytes = (2 * read).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
         if read == 0 {
             connection.handle_end_of_input();

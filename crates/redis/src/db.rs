@@ -130,6 +130,7 @@ pub(crate) struct Running {
     pub(crate) ending: Option<Ending>,
     /// Whether the first command that wrote something removes data.
     pub(crate) removes_first: Option<bool>,
+    pub(crate) adds_pages: bool,
     pub(crate) work: u64,
     /// The version in which the running script gets the replies of its commands.
     pub(crate) script_protocol: Option<Protocol>,
@@ -250,12 +251,13 @@ impl Db<'_> {
         self.write(value.map(|stored| Entry { stored, due: None }))
     }
 
-    /// Sets an internal key that cannot exist yet. Unlike other writes, this never waits for the disk.
+    /// Sets a page that cannot exist yet. Unlike other writes, this never waits for the disk.
     pub(crate) fn create_internal(&mut self, name: &[u8], value: Bytes) -> Result<()> {
         self.select(keys::INTERNAL, name);
         self.check_write(value.len())?;
         self.spend(WRITE_WORK + 2 * value.len() as u64)?;
         self.buffer.write(Bytes::copy_from_slice(&self.key), Some(value), None, None);
+        self.running.adds_pages = true;
         self.check_size(0)
     }
 

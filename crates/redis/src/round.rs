@@ -31,6 +31,8 @@ pub struct Growth {
     pub freed_bytes: usize,
     /// The size of the values that the program adds to the round.
     pub value_bytes: usize,
+    /// Whether the program creates pages of a collection.
+    pub adds_pages: bool,
     /// Whether the program's first write removes or moves something.
     pub removes_first: bool,
 }
@@ -260,6 +262,7 @@ fn check_room(db: &Db<'_>, admit: &mut dyn FnMut(Growth) -> Admission) -> Result
         freed_bytes: removed.saturating_sub(added),
         value_bytes: (after.bytes - after.key_bytes)
             .saturating_sub(before.bytes - before.key_bytes),
+        adds_pages: db.running.adds_pages,
         removes_first,
     };
     match admit(growth) {

@@ -36,7 +36,7 @@ pub fn sweep(db: &mut Db<'_>, id: u64, after: Option<&[u8]>) -> Result<Option<By
             Ok(false) => {}
             Err(error @ Error::Obstacle(Obstacle::Fetch | Obstacle::Disk)) => {
                 // Large pages would push each other out of the engine's cache, so few are read ahead.
-                let ahead = listing.keys[position..].iter().take(2 * position + 4);
+                let ahead = listing.keys[position..].iter().take(4 * position + 16);
                 ahead.for_each(|name| _ = db.prefetch_internal(name));
                 return last.map(Some).ok_or(error);
             }

@@ -49,7 +49,7 @@ pub struct RedisReader<'a> {
     data_key: Vec<u8>,
     /// The number of reads before the first one that missed the cache.
     pub hits: u64,
-    has_missed: bool,
+    pub has_missed: bool,
     /// The number of reads that have waited for the disk.
     pub blocked: u32,
     blocks_until: Option<Duration>,

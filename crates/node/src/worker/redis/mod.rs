@@ -231,6 +231,7 @@ pub(super) fn wake<W>(worker: &mut Worker<W>, now: Monotonic) {
 pub(super) fn tick<W>(worker: &mut Worker<W>, now: Monotonic) {
     let rounds = &mut worker.redis;
     let late = Vec::from_iter(rounds.queues.values_mut().flat_map(|queue| queue.handle_tick(now)));
+    rounds.exemptions.handle_tick(worker.config.node, &worker.replicas, &worker.disk);
     rounds.unswept.retain(|group| {
         let Ok(open) = worker.replicas.get(*group) else { return false };
         if open.replica.may_sweep() {

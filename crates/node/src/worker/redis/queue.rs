@@ -50,6 +50,8 @@ pub(super) struct Waiting<W> {
     pub(super) seed: Option<u64>,
     /// An earlier run has had an answer that was too large for the memory of its shard.
     pub(super) has_large_answer: bool,
+    /// An earlier run has added pages while the sweeper was behind.
+    pub(super) awaits_sweeper: bool,
     /// Why a node has no room, if that will not change by itself.
     pub(super) lacks_room: Option<String>,
 }
@@ -68,6 +70,7 @@ impl<W> Waiting<W> {
             progress: Progress::default(),
             seed: None,
             has_large_answer: false,
+            awaits_sweeper: false,
             lacks_room: None,
         }
     }

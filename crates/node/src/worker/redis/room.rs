@@ -16,6 +16,7 @@ use ringfort_types::{FeatureLevel, GroupId, Monotonic, NodeNumber};
 use super::queue::{Pause, Waiting};
 use crate::worker::admission::{DiskAdmission, Full, growth};
 use crate::worker::compactions::backlog_refusal;
+use crate::worker::replicas::Replicas;
 use crate::worker::{Worker, WorkerConfig};
 
 /// By how much exempt programs may let the data of a full node grow, over all its workers. It is a quarter of the smallest reserve.
@@ -26,6 +27,22 @@ const REWRITTEN_BYTES_MAX: usize = 64 << 10;
 /// The growth that exempt programs have caused in each shard since there was last room for a program that adds data.
 #[derive(Debug, Default)]
 pub(super) struct Exemptions(BTreeMap<GroupId, u64>);
+
+impl Exemptions {
+    /// Forgets the shards that have left this node, or have room again.
+    pub(super) fn handle_tick(
+        &mut self,
+        node: NodeNumber,
+        replicas: &Replicas,
+        disk: &DiskAdmission,
+    ) {
+        self.0.retain(|group, exempt| {
+            let Ok(open) = replicas.get(*group) else { return false };
+            disk.full_for(node, *group, || Some(open.replica.configuration()), *exempt).is_some()
+                || backlog_refusal(replicas.engine.as_ref(), *group, 1).is_some()
+        });
+    }
+}
 
 /// The room of one shard during one round.
 pub(super) struct Room<'a> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use ringfort_engine::StorageEngine;
-use ringfort_redis::{Leader, Moment};
+use ringfort_redis::{Admission, Growth, Leader, Moment};
 use ringfort_replica::command::{RememberedAnswer, Round};
 use ringfort_replica::{
     BlockingReads, MachineError, Orphans, Reading, Recalled, RedisReader, Replica,
@@ -18,6 +18,7 @@ use ringfort_types::{Monotonic, Outcome, SessionId};
 use super::progress::FETCHES_MAX;
 use super::queue::{Pause, Waiting};
 use super::room::Room;
+use super::sweep::{OWED_PAGES_MAX, sweep};
 use crate::guard::NodeGuard;
 use crate::worker::WorkerConfig;
 
@@ -53,6 +54,8 @@ pub(super) struct Runner<'a> {
     round: Round,
     /// The sessions of the round. A second attempt of a request must not run in the same round as the first.
     sessions: BTreeSet<u64>,
+    /// The sweeper is behind, and waits for the disk. Programs that add pages have to wait too.
+    is_sweeper_behind: bool,
     failure: Option<MachineError>,
 }
 
@@ -76,6 +79,7 @@ impl<'a> Runner<'a> {
             programs,
             round,
             sessions,
+            is_sweeper_behind: false,
             failure: None,
         }
     }
@@ -103,7 +107,8 @@ impl<'a> Runner<'a> {
             Reading { is_round: false, blocking_reads, sees_locks: true, sees_removals: true };
         let (begun, before) = (self.engine.reads_begun(), (orphans.count(), orphans.walk.clone()));
         let mut store = RedisReader::new((self.replica, self.engine), self.now, reading);
-        let pages = super::sweep::sweep(&mut self.programs, (&mut store, self.leader), orphans);
+        let pages = sweep(&mut self.programs, (&mut store, self.leader), orphans);
+        self.is_sweeper_behind = store.has_missed && orphans.owed_pages() > OWED_PAGES_MAX;
         self.failure = store.failure;
         if pages > 0
             || blocking_reads.is_some()
@@ -214,6 +219,9 @@ impl<'a> Runner<'a> {
             self.release(request);
             return (Ran::Paused(Pause::Tick), 0);
         }
+        if self.is_sweeper_behind && waiting.awaits_sweeper {
+            return (Ran::Paused(Pause::Tick), 0);
+        }
         self.programs.answer_bytes_max = if fits { usize::MAX } else { SMALL_ANSWER_BYTES };
         self.leader.begin_attempt(&mut waiting.seed);
         let guards = self.config.guards;
@@ -224,7 +232,10 @@ impl<'a> Runner<'a> {
             sees_removals: guards.has(NodeGuard::WatchSeesRemovals),
         };
         let mut store = RedisReader::new((self.replica, self.engine), self.now, reading);
-        let admit = &mut |growth| room.admit(growth, lacks_room);
+        let admit = &mut |growth: Growth| {
+            waiting.awaits_sweeper = self.is_sweeper_behind && growth.adds_pages;
+            if waiting.awaits_sweeper { Admission::Wait } else { room.admit(growth, lacks_room) }
+        };
         let result = self.programs.run((&mut store, self.leader), request, admit);
         self.programs.add_work(BLOCKING_TIME_MAX.min(BLOCKING_READ_TIME * store.blocked));
         self.failure = store.failure;
@@ -235,6 +246,7 @@ impl<'a> Runner<'a> {
             Err(Obstacle::Fetch) => Pause::Fetch,
             Err(Obstacle::Lock) => Pause::Lock,
             Err(Obstacle::Expiry) => Pause::Round,
+            Err(Obstacle::Room) if waiting.awaits_sweeper => Pause::Tick,
             Err(Obstacle::Room) => Pause::Room(room.wanted),
             Err(Obstacle::Answers | Obstacle::Disk | Obstacle::Failure) => Pause::Tick,
         };

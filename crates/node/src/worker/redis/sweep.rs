@@ -9,7 +9,7 @@ use ringfort_request::redis::Obstacle;
 /// The sweeper begins no further step after this much work in one round.
 const ROUND_WORK: Duration = Duration::from_millis(1);
 /// A sweeper that is this many pages behind takes whole rounds, and programs wait.
-const OWED_PAGES_MAX: usize = 1024;
+pub(super) const OWED_PAGES_MAX: usize = 1024;
 /// The most trees that one round looks at. The walk pauses while this many trees are noted.
 const TREES_MAX: usize = 512;
 

@@ -24,7 +24,7 @@ use crate::worker::host::Host;
 
 /// The time for a subscriber that is closed in order to take the rest of its mailbox.
 const MAILBOX_TIME: Duration = Duration::from_secs(5);
-/// A blocked command ends at most this long after its timeout. Usually the leader has ended the wait by then, and wakes nobody in vain.
+/// A blocked command ends at most this long after its timeout. Usually the leader has ended the wait by then, and wakes no client in vain.
 const LATENESS_MAX: Duration = Duration::from_millis(30);
 
 pub(super) struct Session<'a> {

@@ -426,7 +426,7 @@ impl<W: Waiter> Driver<W> {
             Connection::Up => worker.handle_node_up(node),
             Connection::RequestsDown => worker.handle_node_down(now, node),
             Connection::RequestsUnreached => worker.handle_node_unreached(now, node),
-            Connection::ConsensusDown => worker.handle_consensus_down(node),
+            Connection::ConsensusDown => worker.handle_consensus_down(now, node),
             Connection::SnapshotsDown => worker.handle_bulk_down(node),
         }
     }

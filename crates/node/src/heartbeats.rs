@@ -24,7 +24,7 @@ use ringfort_types::{BootId, GroupId, Monotonic, NodeNumber, ReplicaId, Term};
 const ROUNDS_MAX: usize = 64;
 
 /// A quiesced group that this worker leads, as part of the set that is announced to another node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Led {
     pub(crate) group: GroupId,
     /// The group's leader, which is on this node.
@@ -37,7 +37,10 @@ pub(crate) struct Led {
 /// What this worker sends to one other node.
 #[derive(Debug, Default)]
 pub(crate) struct ToNode {
+    /// The set, in order.
     set: Vec<Led>,
+    /// For each group of the set, the version since which the group has been in the set.
+    since: Vec<u64>,
     version: u64,
     /// The latest acknowledgement of each worker of that node.
     known: BTreeMap<u32, Known>,
@@ -87,19 +90,25 @@ pub(crate) struct FromWorker {
 pub(crate) struct Heartbeats {
     pub(crate) sent: BTreeMap<NodeNumber, ToNode>,
     pub(crate) heard: BTreeMap<(NodeNumber, u32), FromWorker>,
-    pub(crate) due: Monotonic,
+    /// When the latest heartbeats were sent.
+    pub(crate) sent_at: Monotonic,
+    /// A group that is led here has quiesced since then.
+    pub(crate) has_new_group: bool,
     /// Groups to wake, a few in each tick.
     pub(crate) to_wake: VecDeque<GroupId>,
 }
 
 impl ToNode {
     /// Updates the set and starts a round; `None` if no group is quiesced.
-    pub(crate) fn begin(&mut self, now: Monotonic, set: Vec<Led>) -> Option<Beat<'_>> {
+    pub(crate) fn begin(&mut self, now: Monotonic, mut set: Vec<Led>) -> Option<Beat<'_>> {
+        set.sort_unstable();
         if self.set != set {
             if self.set.is_empty() {
                 self.heard = now;
             }
             self.version += 1;
+            let since = |led| self.set.binary_search(led).map_or(self.version, |at| self.since[at]);
+            self.since = set.iter().map(since).collect();
             self.set = set;
         }
         if self.set.is_empty() {
@@ -123,6 +132,8 @@ impl ToNode {
 
     /// Handles an acknowledgement from one worker of the node, `by` of `of`. Returns when its round was sent and the groups that it covers;
     /// `None` if it is outdated.
+    ///
+    /// On a long link, the set may have changed since the round was sent. The groups that have stayed in the set are still covered.
     pub(crate) fn acknowledged(
         &mut self,
         now: Monotonic,
@@ -130,7 +141,7 @@ impl ToNode {
         version: u64,
         (by, of): (u32, u32),
     ) -> Option<(Monotonic, Vec<Led>)> {
-        if version != self.version || round > self.round || of == 0 {
+        if version > self.version || round > self.round || of == 0 {
             return None;
         }
         self.known.retain(|worker, _| *worker < of);
@@ -141,8 +152,10 @@ impl ToNode {
         self.heard = now;
         let back = usize::try_from(self.round - round).ok()?;
         let sent = *self.sent.get(self.sent.len().checked_sub(back + 1)?)?;
-        let covers = |led: &&Led| led.group.shard().unwrap_or_default().0 % of == by;
-        Some((sent, self.set.iter().filter(covers).copied().collect()))
+        let covered = self.set.iter().zip(&self.since).filter(|(led, since)| {
+            **since <= version && led.group.shard().unwrap_or_default().0 % of == by
+        });
+        Some((sent, covered.map(|(led, _)| *led).collect()))
     }
 
     /// Notes that a worker of the node does not know the set.
@@ -161,6 +174,17 @@ impl ToNode {
 }
 
 impl Heartbeats {
+    /// Whether heartbeats are due, which then count as sent. A group that has just quiesced has already left out one heartbeat of its own,
+    /// so its lease could end on a long link if the group waited for another whole interval.
+    pub(crate) fn take_due(&mut self, now: Monotonic, interval: Duration) -> bool {
+        let is_due =
+            now.since(self.sent_at) >= if self.has_new_group { interval / 4 } else { interval };
+        if is_due {
+            (self.sent_at, self.has_new_group) = (now, false);
+        }
+        is_due
+    }
+
     /// Whether the heartbeats of some node cover a quiesced group: if they stop, the group is woken.
     pub(crate) fn covers(&self, group: GroupId) -> bool {
         let covers =
@@ -236,5 +260,28 @@ impl Heartbeats {
             }
         }
         groups
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfort_types::ShardId;
+
+    use super::*;
+
+    fn led(shard: u32) -> Led {
+        let group = GroupId::of_shard(ShardId(shard));
+        Led { group, leader: ReplicaId(1), term: Term(1), member: ReplicaId(2) }
+    }
+
+    #[test]
+    fn a_late_acknowledgement_covers_only_the_groups_that_have_stayed_in_the_set() {
+        let (mut node, now) = (ToNode::default(), Monotonic(1));
+        let first = node.begin(now, vec![led(0), led(1), led(2)]).unwrap();
+        let (round, version) = (first.round, first.version);
+        node.begin(Monotonic(2), vec![led(0), led(2)]);
+        node.begin(Monotonic(3), vec![led(0), led(1), Led { term: Term(2), ..led(2) }, led(3)]);
+        let covered = node.acknowledged(Monotonic(4), round, version, (0, 1));
+        assert_eq!(covered, Some((now, vec![led(0)])));
     }
 }

@@ -75,10 +75,10 @@ pub struct Settings {
     /// this. Default 1 s, at least five heartbeats. A shorter timeout ends outages sooner, but
     /// causes needless elections when a node is slow.
     pub election_timeout: Duration,
-    /// A follower that acknowledges a heartbeat does not vote for this long. Default 900 ms. At
-    /// most `election_timeout`, so that a lease never delays an election.
+    /// A follower that acknowledges a heartbeat does not vote for this long. Default 350 ms. At
+    /// most `election_timeout`. A leader whose process dies is replaced after this time.
     pub lease: Duration,
-    /// A lease ends this much earlier for the leader than for its voters. Default 100 ms. It must
+    /// A lease ends this much earlier for the leader than for its voters. Default 35 ms. It must
     /// cover the drift of their clocks during one lease.
     pub lease_margin: Duration,
     /// The longest `lease` with which any node of the cluster may be configured. Default 1 s. After
@@ -125,8 +125,8 @@ impl Default for Settings {
         Self {
             heartbeat: Duration::from_millis(100),
             election_timeout: Duration::from_secs(1),
-            lease: Duration::from_millis(900),
-            lease_margin: Duration::from_millis(100),
+            lease: Duration::from_millis(350),
+            lease_margin: Duration::from_millis(35),
             lease_max: Duration::from_secs(1),
             stall_timeout: Duration::from_secs(2),
             quiesce_after: Duration::ZERO,
@@ -146,14 +146,17 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// These settings with other timeouts, for [`Group::set_timing`](crate::Group::set_timing). The
-    /// lease shrinks with the election timeout, but never grows beyond the one here: a replica that
-    /// restarts waits only for `lease_max`, and may not know of the change.
+    /// These settings with other timeouts, and with the lease that suits those timeouts. The margin keeps its share of the lease.
+    ///
+    /// The lease is about a third of the election timeout, and lasts for three heartbeats if it can. It never reaches `lease_max`: a
+    /// replica that restarts waits only for that time, and may not know of the change.
     #[must_use]
     pub fn with_timing(self, heartbeat: Duration, election_timeout: Duration) -> Self {
-        let share = election_timeout.div_duration_f64(self.election_timeout);
-        let scaled = |time: Duration| if share < 1.0 { time.mul_f64(share) } else { time };
-        let (lease, lease_margin) = (scaled(self.lease), scaled(self.lease_margin));
+        let longest = election_timeout.min(self.lease_max) * 9 / 10;
+        let lease = (election_timeout * 7 / 20).max(heartbeat * 7 / 2).min(longest);
+        let margin_ns = (self.lease_margin.as_nanos() * lease.as_nanos())
+            .div_ceil(self.lease.as_nanos().max(1));
+        let lease_margin = u64::try_from(margin_ns).map_or(Duration::MAX, Duration::from_nanos);
         Self { heartbeat, election_timeout, lease, lease_margin, ..self }
     }
 }

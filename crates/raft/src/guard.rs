@@ -114,6 +114,8 @@ guards! {
     QuiesceNeedsAll,
     /// A group that wakes starts its timers again.
     WakeRunsTimers,
+    /// A follower whose connection to the leader broke still waits for the end of the lease that it has granted.
+    EarlyElectionKeepsLease,
 }
 
 /// The set of enabled guards.

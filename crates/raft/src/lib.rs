@@ -51,7 +51,8 @@
 //! | [`Group::compact`] | the engine's durable state has reached an index, and the log's record of it is durable |
 //! | [`Group::handle_snapshot_chunk`], [`Group::handle_snapshot_failed`] | results of [`SnapshotEffect::Read`] |
 //! | [`Group::handle_staged`], [`Group::handle_staging_failed`], [`Group::handle_installed`] | results of [`SnapshotEffect::Stage`] and [`SnapshotEffect::Install`] |
-//! | [`Group::handle_unreachable`] | messages to a peer may be lost: the group resends or starts an election sooner |
+//! | [`Group::handle_unreachable`] | messages to a peer may be lost: the group resends them |
+//! | [`Group::handle_disconnected`] | the connection to a peer broke or was refused: if the peer is the leader, the election is early |
 //! | [`Group::handle_coalesced_heartbeat`], [`Group::handle_coalesced_ack`] | one heartbeat between two nodes covers all groups that they share |
 //! | [`Group::handle_wake`] | a node of a quiesced group failed or restarted |
 //!

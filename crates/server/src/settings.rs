@@ -92,15 +92,10 @@ pub(crate) fn cluster_settings(options: &ServerOptions) -> Result<ClusterSetting
     Ok(settings)
 }
 
-/// A cluster's settings as its Raft groups have them. A lease ends a tenth of the election timeout before a follower that
-/// promised it may vote, for clocks that drift.
+/// A cluster's settings as its Raft groups have them.
 pub(crate) fn raft_settings(settings: &ClusterSettings, options: &ServerOptions) -> Settings {
-    let tenth = settings.election_timeout / 10;
-    Settings {
-        heartbeat: settings.heartbeat,
-        election_timeout: settings.election_timeout,
-        lease: settings.election_timeout - tenth,
-        lease_margin: tenth,
+    let untimed = Settings {
+        // Nodes of version 0.2.0 and earlier ask for leases of almost this length.
         lease_max: settings.election_timeout,
         reads: match settings.reads {
             ReadsBy::Lease => RaftReads::Lease,
@@ -113,7 +108,8 @@ pub(crate) fn raft_settings(settings: &ClusterSettings, options: &ServerOptions)
         apply_bytes_max: WorkerLimits::default().apply_bytes_per_turn,
         trailing_bytes: trailing_bytes(options, settings.shards),
         ..Settings::default()
-    }
+    };
+    untimed.with_timing(settings.heartbeat, settings.election_timeout)
 }
 
 /// Bytes of applied entries that each group keeps for slow followers. On a node that evicts from its memory, they take the place of keys.

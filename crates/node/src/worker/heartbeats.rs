@@ -18,8 +18,7 @@ impl<W> Worker<W> {
         let timeout = self.replicas.settings.raft.election_timeout;
         let silent = self.heartbeats.silent_leaders(now, timeout);
         self.heartbeats.to_wake.extend(silent);
-        if now >= self.heartbeats.due {
-            self.heartbeats.due = now + self.replicas.settings.raft.heartbeat;
+        if self.heartbeats.take_due(now, self.replicas.settings.raft.heartbeat) {
             self.send_pair_heartbeats(now);
         }
         let sent = self.heartbeats.sent.values_mut();

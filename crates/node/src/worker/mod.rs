@@ -90,7 +90,7 @@ mod transactions;
 mod turn;
 mod zones;
 
-/// A shard without a leader for this many election timeouts has no quorum: an election takes about one and a half.
+/// A shard without a leader for this many election timeouts has no quorum: the election after a silent leader takes about one and a half.
 const LEADERLESS_TIMEOUTS: u32 = 3;
 /// Answers that wait for one other node may take this fraction of the bytes that commands may take.
 const ANSWERS_SHARE: usize = 4;

@@ -106,8 +106,17 @@ impl<W> Worker<W> {
             self.forwarder.handle_unsent(now, request.id, why);
         }
         self.forwarder.due = true;
+        // The last frames of a dead leader can arrive after its connection broke. The answers to those frames show the failure again.
+        let is_disconnected = (channel, why) == (Channel::Consensus, UnsentReason::Unreachable);
+        if is_disconnected && !frame.heartbeat_acks.is_empty() {
+            self.handle_consensus_down(now, to);
+        }
         for consensus in frame.consensus {
-            self.handle_unreachable(GroupId(consensus.group), ReplicaId(consensus.to));
+            let (group, member) = (GroupId(consensus.group), ReplicaId(consensus.to));
+            match is_disconnected {
+                true => self.handle_disconnected(now, group, member),
+                false => self.handle_unreachable(group, member),
+            }
         }
         // Answers are kept and sent again, because the waiting node does not learn that one was lost: its own connection may be fine. For a
         // node that is gone they are dropped.
@@ -119,6 +128,13 @@ impl<W> Worker<W> {
     fn handle_unreachable(&mut self, group: GroupId, replica: ReplicaId) {
         if let Ok(open) = self.replicas.get_mut(group) {
             open.replica.handle_unreachable(replica);
+            self.replicas.mark_dirty(group);
+        }
+    }
+
+    fn handle_disconnected(&mut self, now: Monotonic, group: GroupId, member: ReplicaId) {
+        if let Ok(open) = self.replicas.get_mut(group) {
+            open.replica.handle_disconnected(now, member);
             self.replicas.mark_dirty(group);
         }
     }
@@ -142,13 +158,13 @@ impl<W> Worker<W> {
     }
 
     /// Handles the loss of the connection for consensus to a node.
-    pub fn handle_consensus_down(&mut self, node: NodeNumber) {
+    pub fn handle_consensus_down(&mut self, now: Monotonic, node: NodeNumber) {
         self.leaders.zones.calm_since.remove(&node);
         for group in self.replicas.groups().to_vec() {
             let Ok(open) = self.replicas.get_mut(group) else { continue };
             let members = open.replica.configuration().members();
             for member in members.into_iter().filter(|member| member.node() == node) {
-                self.handle_unreachable(group, member);
+                self.handle_disconnected(now, group, member);
             }
         }
     }

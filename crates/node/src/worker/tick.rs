@@ -84,7 +84,9 @@ impl<W> Worker<W> {
         let last_durable = self.submissions.last_durable;
         let ticked = self.replicas.update(group, |open, engine| {
             open.replica.handle_log_progress(last_durable);
+            let was_quiesced = open.replica.is_quiesced();
             let result = open.replica.handle_tick(engine, now);
+            self.heartbeats.has_new_group |= open.replica.is_quiesced() && !was_quiesced;
             let mark = open.replica.clock_mark().map(|mark| (open.replica.id(), mark));
             let healed = open.healing && !open.replica.has_lost_entries();
             open.healing &= !healed;

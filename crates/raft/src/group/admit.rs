@@ -2,7 +2,7 @@
 //!
 //! A message may come from any source and in any order. None may cause a panic.
 
-use ringfort_types::{Entry, Index, ReplicaId, Term};
+use ringfort_types::{Entry, Index, Monotonic, ReplicaId, Term};
 
 use super::{Group, State};
 use crate::configuration::Configuration;
@@ -96,9 +96,14 @@ impl Group {
             self.become_follower(self.term, Some(from));
         }
         self.leader = Some(from);
-        self.leader_heard = Some(self.now);
+        self.note_leader_heard();
         self.reset_election_due();
         true
+    }
+
+    pub(super) fn note_leader_heard(&mut self) {
+        self.leader_heard = Some(self.now);
+        self.early_until = Monotonic(0);
     }
 }
 

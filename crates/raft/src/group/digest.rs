@@ -31,6 +31,7 @@ impl Group {
             leader,
             leader_heard,
             election_due: _,
+            early_until: _,
             no_vote_until: _,
             led: _,
             lease_changed: _,

@@ -10,7 +10,8 @@
 //!
 //! In addition, a replica does not vote during a lease that it granted with a heartbeat's
 //! acknowledgement, and for a while after a start, because it may have granted one before. A
-//! leadership transfer overrides both, because the old leader has given up its lease.
+//! leadership transfer overrides both, because the old leader has given up its lease. A broken
+//! connection to the leader shortens stickiness, but never a lease (see `early_election`).
 
 use std::time::Duration;
 
@@ -40,10 +41,6 @@ impl Votes {
     }
 }
 
-/// If the connection to the leader breaks, elections start within this fraction of the election
-/// timeout. Two followers then rarely start within the time that it takes to store a vote.
-const SHORT_ELECTION_SPREAD: u32 = 4;
-
 impl Group {
     /// This replica may have granted a lease before its start, so it does not vote until the
     /// longest one has ended. The only voter of a group cannot have granted one, and becomes leader
@@ -69,22 +66,6 @@ impl Group {
         let due = self.now + shortest + extra + spread;
         // If votes are barred for longer, the elections of several replicas must still be spread.
         self.election_due = due.max(self.no_vote_until + spread / 2);
-    }
-
-    /// The connection to the leader broke, probably because its process failed. The next election
-    /// still respects the election timeout, but is spread over a shorter time. If the leader is
-    /// alive, its next message arrives earlier.
-    pub(super) fn shorten_election_timeout(&mut self) {
-        let shortest = self.config.settings.election_timeout;
-        let spread_max = shortest / SHORT_ELECTION_SPREAD;
-        let Some(heard) = self.leader_heard else { return };
-        let latest = (heard + shortest).max(self.no_vote_until) + spread_max;
-        // Draw only once per message of the leader: the earliest of many draws would always be
-        // early.
-        let eager = self.config.priority == Priority::Normal && !self.quiesced;
-        if eager && self.election_due > latest {
-            self.election_due = latest - time_below(&mut self.random, spread_max);
-        }
     }
 
     pub(super) fn tick_election(&mut self) {
@@ -130,7 +111,7 @@ impl Group {
     /// Whether this replica hears from a leader, or is leader.
     pub(super) fn is_sticky(&self) -> bool {
         let heard = self.leader_heard.is_some_and(|heard| {
-            self.leader.is_some() && self.now.since(heard) < self.config.settings.election_timeout
+            self.leader.is_some() && self.now.since(heard) < self.leader_silence_max()
         });
         self.has(Guard::VoteStickiness) && (heard || matches!(self.state, State::Leader(_)))
     }
@@ -189,6 +170,7 @@ impl Group {
         self.leave_state(State::PreCandidate(votes));
         self.leader = None;
         self.reset_election_due();
+        self.plan_early_retry();
         let (term, last) = (Term(self.term.0 + 1), self.log.last());
         for voter in self.other_voters() {
             self.send_in_term(voter, term, Body::PreVote { last });
@@ -247,6 +229,9 @@ impl Group {
             // The replica that this one waits for cannot get its vote.
             self.election_due = self.election_due.min(self.now);
         }
+        if granted {
+            self.yield_to_rival(from, last);
+        }
         // A refusal has the term in which the sender is, so that it is counted.
         let term = if granted { term } else { Term(term.0 - 1) };
         self.send_in_term(from, term, Body::PreVoteAnswer { granted });
@@ -280,7 +265,12 @@ impl Group {
 
     pub(super) fn handle_vote_answer(&mut self, from: ReplicaId, granted: bool) {
         match &mut self.state {
-            State::Candidate(_) => self.count_vote(from, granted),
+            State::Candidate(_) => {
+                if !granted {
+                    self.plan_early_retry();
+                }
+                self.count_vote(from, granted);
+            }
             _ => self.counters.dropped_stale += 1,
         }
     }
@@ -321,7 +311,7 @@ impl Group {
 }
 
 /// Returns a random time below `bound`, or zero if `bound` is zero.
-fn time_below(random: &mut Random, bound: Duration) -> Duration {
+pub(super) fn time_below(random: &mut Random, bound: Duration) -> Duration {
     let nanos = u64::try_from(bound.as_nanos()).unwrap_or(u64::MAX);
     Duration::from_nanos(if nanos == 0 { 0 } else { random.below(nanos) })
 }

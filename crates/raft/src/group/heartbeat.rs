@@ -223,7 +223,9 @@ impl Group {
             // The exception wakes the leader, whose heartbeat lets this replica ask for padding.
             && !(self.quiesced && self.has_lost_entries())
             && lease <= self.config.settings.lease_max;
-        if follows && !self.quiesced {
+        if follows && self.quiesced {
+            self.note_leader_heard();
+        } else if follows {
             self.shrink_buffers();
             self.accept_leader(from);
             self.grant_lease(self.now + lease);

@@ -116,6 +116,7 @@ impl Group {
         };
         self.leave_state(State::Leader(Box::new(leader)));
         self.leader = Some(self.config.replica);
+        self.early_until = Monotonic(0);
         self.update_peers();
         if self.has(Guard::TermStartEntry) {
             // Committing this entry commits those of earlier terms, and reads wait for it.

@@ -43,7 +43,8 @@ impl Group {
         self.log.trim(self.applied, 0);
         self.shrink_buffers();
         if let State::Leader(leader) = &mut self.state {
-            leader.rounds = std::collections::VecDeque::new();
+            // On a long link, the acknowledgement of the last round is still on its way, and renews the lease.
+            leader.rounds = leader.rounds.back().copied().into_iter().collect();
         }
     }
 }

@@ -15,6 +15,7 @@ mod admit;
 mod commit;
 #[cfg(feature = "mutants")]
 mod digest;
+mod early_election;
 mod election;
 mod heartbeat;
 mod leader;
@@ -83,6 +84,8 @@ pub struct Group {
     /// When the last message of the leader arrived.
     leader_heard: Option<Monotonic>,
     election_due: Monotonic,
+    /// Elections are early until this time, because the connection to the leader broke.
+    early_until: Monotonic,
     /// No vote before this time, because of a granted lease or a recent start.
     no_vote_until: Monotonic,
     /// Commit index of this replica's last leadership, and until when no other leader was possible.
@@ -165,6 +168,7 @@ impl Group {
             leader: None,
             leader_heard: None,
             election_due: now,
+            early_until: Monotonic(0),
             no_vote_until: Monotonic(0),
             led: None,
             lease_changed: None,

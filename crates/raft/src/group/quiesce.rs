@@ -49,9 +49,13 @@ impl Group {
     }
 
     pub(super) fn handle_quiesce(&mut self, from: ReplicaId, last: Position) {
+        let early_until = self.early_until;
         if !self.accept_leader(from) {
             return;
         }
+        // This message has no answer, so a connection that broke before the message arrived would not be noticed again.
+        self.early_until = early_until;
+        self.plan_early_election();
         let done =
             self.log.last() == last && self.commit == last.index && self.applied == last.index;
         let idle = self.writes.is_idle(last.index);
@@ -102,9 +106,12 @@ impl Group {
             return;
         }
         self.grant_lease(promised);
+        let heard = self.leader_heard;
         self.wake_up();
         if !matches!(self.state, State::Leader(_)) {
-            self.leader_heard = None;
+            // The leader is not assumed to be alive: its silence counts from its last heartbeat.
+            self.leader_heard = heard;
+            self.plan_early_election();
         }
     }
 

@@ -185,15 +185,8 @@ impl Group {
     }
 
     /// Messages to this peer may have been lost.
-    ///
-    /// If the peer is the leader of this follower, the next election starts sooner.
     pub fn handle_unreachable(&mut self, peer: ReplicaId) {
-        let State::Leader(leader) = &mut self.state else {
-            if self.leader == Some(peer) {
-                self.shorten_election_timeout();
-            }
-            return;
-        };
+        let State::Leader(leader) = &mut self.state else { return };
         if let Some(peer) = leader.peers.iter_mut().find(|known| known.id == peer)
             && peer.state == ReplicationState::Replicate
         {

@@ -92,6 +92,13 @@ impl Group {
         }
     }
 
+    /// Accepts proposals again, because the target may have died. A lease that was given up stays so.
+    pub(super) fn cancel_transfer_to(&mut self, peer: ReplicaId) {
+        if let State::Leader(leader) = &mut self.state {
+            leader.transfer.take_if(|transfer| transfer.to == peer);
+        }
+    }
+
     pub(super) fn expire_transfer(&mut self) {
         let now = self.now;
         if let State::Leader(leader) = &mut self.state {

@@ -104,44 +104,42 @@ fn follower_of(leader: u64, heard: Monotonic, seed: u64) -> Group {
 }
 
 #[test]
-fn a_broken_connection_to_the_leader_hastens_the_election_but_not_before_the_timeout() {
+fn a_broken_connection_to_the_leader_moves_the_election_to_the_end_of_the_lease() {
     let heard = START + Duration::from_secs(60);
-    let timeout = Config::new(ReplicaId(1), 0).settings.election_timeout;
-    let mut quarters = [0; 4];
+    let settings = Config::new(ReplicaId(1), 0).settings;
+    let mut fifths = [0; 5];
     for seed in 0..SEEDS {
         let mut group = follower_of(2, heard, seed);
         let before = time_to_election(&group, heard);
-        group.handle_unreachable(ReplicaId(3));
-        assert_eq!(
-            time_to_election(&group, heard),
-            before,
-            "the connection to another replica does not matter"
-        );
+        group.handle_disconnected(heard, ReplicaId(3));
         group.handle_unreachable(ReplicaId(2));
+        assert_eq!(time_to_election(&group, heard), before, "neither is a reason for an election");
+        group.handle_disconnected(heard, ReplicaId(2));
         let wait = time_to_election(&group, heard);
-        assert!(wait >= timeout && wait <= timeout * 5 / 4 && wait <= before, "{wait:?}");
-        if before > timeout * 5 / 4 {
-            quarters[((wait - timeout).as_nanos() * 16 / timeout.as_nanos()).min(3) as usize] += 1;
-        }
-        group.handle_unreachable(ReplicaId(2));
+        fifths[usize::try_from((wait - settings.lease).as_millis() / 10).unwrap()] += 1;
+        group.handle_disconnected(heard, ReplicaId(2));
         assert_eq!(time_to_election(&group, heard), wait, "seed {seed}: a different result");
-        let mut again = group.clone();
         let body = Body::Heartbeat { commit: Index(0), round: Round(2), lease: Duration::ZERO };
         let (from, to) = (ReplicaId(2), ReplicaId(1));
-        again.handle_message(heard, Message { from, to, term: Term(1), body });
-        assert!(time_to_election(&again, heard) >= timeout, "a follower returns to its leader");
+        group.handle_message(heard, Message { from, to, term: Term(1), body });
+        let wait = time_to_election(&group, heard);
+        assert!(wait >= settings.election_timeout, "a follower returns to its leader");
     }
-    assert!(quarters.iter().all(|count| *count > 0), "of each sixteenth: {quarters:?}");
+    assert!(fifths.iter().all(|count| *count > 0), "of each 10 ms: {fifths:?}");
 }
 
 #[test]
-fn a_lease_shrinks_with_the_timeout_and_never_outgrows_the_wait_after_a_start() {
+fn a_lease_follows_the_timeouts_and_never_outgrows_the_wait_after_a_start() {
     let (formed, millis) = (Config::new(ReplicaId(1), 0).settings, Duration::from_millis);
-    let with = |timeout| {
-        let settings = formed.with_timing(millis(50), millis(timeout));
+    assert_eq!(formed.with_timing(formed.heartbeat, formed.election_timeout), formed);
+    let with = |heartbeat, timeout| {
+        let settings = formed.with_timing(millis(heartbeat), millis(timeout));
         [settings.lease, settings.lease_margin, settings.lease_max].map(|time| time.as_millis())
     };
-    assert_eq!([with(500), with(10_000)], [[450, 50, 1_000], [900, 100, 1_000]]);
+    assert_eq!(with(50, 600), [210, 21, 1_000]);
+    assert_eq!(with(200, 1_000), [700, 70, 1_000], "a lease lasts for three heartbeats");
+    assert_eq!(with(100, 300), [270, 27, 1_000], "a lease ends before the election timeout");
+    assert_eq!(with(50, 10_000), [900, 90, 1_000]);
 }
 
 #[test]
@@ -155,7 +153,7 @@ fn a_heartbeat_from_before_a_change_renews_no_lease() {
     group.set_timing(cluster.now, &formed.with_timing(millis(50), millis(250)));
     group.set_timing(sent + millis(1), &formed);
     group.handle_coalesced_ack(sent + millis(40), follower, term, sent);
-    assert!(!group.holds_lease(sent + millis(300)), "the follower has promised 225 ms");
+    assert!(!group.holds_lease(sent + millis(200)), "the follower has promised 175 ms");
     group.handle_coalesced_ack(sent + millis(140), follower, term, sent + millis(100));
-    assert!(group.holds_lease(sent + millis(800)));
+    assert!(group.holds_lease(sent + millis(400)));
 }

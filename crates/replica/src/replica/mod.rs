@@ -14,7 +14,6 @@
 //! - A replica that fails to apply an entry applies no further ones and sends no more messages.
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_engine::{StorageEngine, StoreSize};
@@ -161,8 +160,6 @@ pub struct Replica {
     promised: Monotonic,
     /// When the last message of the group, or heartbeat of its leader's node, arrived.
     heard: Monotonic,
-    /// A quiesced follower wakes after this time without a message.
-    silence_max: Duration,
     /// Number of finished fetches since entries were last applied.
     fetches: u32,
     /// Something was fetched since the last poll.
@@ -232,7 +229,6 @@ impl Replica {
             seed: config.seed,
             promised: Monotonic(0),
             heard: now,
-            silence_max: config.settings.election_timeout,
             fetches: 0,
             has_fetched: false,
         };
@@ -430,7 +426,6 @@ impl Replica {
     /// Takes the timeouts and the lease of these settings.
     pub fn set_timing(&mut self, now: Monotonic, settings: &ringfort_raft::Settings) {
         let now = self.advance(now);
-        self.silence_max = settings.election_timeout;
         self.raft.set_timing(now, settings);
     }
 

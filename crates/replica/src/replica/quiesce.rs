@@ -24,7 +24,7 @@ impl Replica {
 
     /// Whether this replica needs no ticks: its group is quiesced, and it is not a leader with keys,
     /// leases, delays or remembered answers that expire, or with transactions. A follower needs ticks nevertheless while no heartbeat
-    /// between nodes covers it.
+    /// between nodes covers it, and after its connection to the leader has broken.
     #[must_use]
     pub fn needs_no_ticks(&self) -> bool {
         let due = self.machine.awaits_time()
@@ -32,7 +32,10 @@ impl Replica {
             || self.has_transactions()
             || !self.locking.is_idle();
         let rests = self.queue.is_empty() && self.deferred.is_empty() && self.refused.is_empty();
-        self.raft.is_quiesced() && rests && !(self.leads() && due)
+        self.raft.is_quiesced()
+            && rests
+            && !(self.leads() && due)
+            && !self.raft.expects_early_election()
     }
 
     /// Handles a heartbeat of the leader's node for all its groups. Returns whether it covers this
@@ -72,9 +75,19 @@ impl Replica {
         self.raft.handle_coalesced_ack(now, member, term, sent);
     }
 
+    /// Handles a broken or refused connection to a member's node. A quiesced follower stays quiesced until its leader has been silent
+    /// for the time of a lease, because a leader that is alive would never tell the follower to quiesce again.
+    pub fn handle_disconnected(&mut self, now: Monotonic, member: ReplicaId) {
+        let now = self.advance(now);
+        self.raft.handle_disconnected(now, member);
+    }
+
     /// Wakes a follower that has heard neither from its group nor from its leader's node.
     pub(super) fn wake_if_isolated(&mut self, now: Monotonic) {
-        if self.raft.is_quiesced() && !self.leads() && now.since(self.heard) >= self.silence_max {
+        if self.raft.is_quiesced()
+            && !self.leads()
+            && now.since(self.heard) >= self.raft.leader_silence_max()
+        {
             self.handle_wake(now);
         }
     }

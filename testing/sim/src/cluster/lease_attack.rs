@@ -4,6 +4,7 @@
 //!   election timeouts   0                     1                     2
 //!   clocks      drift ──┴─▶ all are cut off from the leader ─▶ lease and promises end ─▶ another node leads
 //!   restart     some are cut off ─▶ the others too, and restart just before the first ones ask for votes
+//!   refusal     the others' connections to the leader break ─▶ the lease ends ─▶ another node leads
 //!   pause       all are cut off, the leader is paused ─▶ another node leads ─▶ the old leader resumes
 //! ```
 //!
@@ -29,6 +30,8 @@ enum Method {
     Restart,
     /// The leader is paused and does not notice it.
     Pause,
+    /// The connections to the leader break and are refused. The leader's own connections stay open, and carry nothing.
+    Refusal,
 }
 
 /// A lease attack in progress.
@@ -56,7 +59,8 @@ impl Run {
         let number = self.totals.of(Count::LeaseAttacks);
         let is_there = |key: &String| shard_of(key, self.mix.shards) == shard;
         let key = (0..).map(|salt| format!("c{number}.{salt}")).find(is_there);
-        let method = match self.random.index(4) {
+        let method = match self.random.index(5) {
+            4 => Method::Refusal,
             0 | 1 if self.mix.drift > 0 => Method::Clocks,
             0 | 2 => Method::Restart,
             _ => Method::Pause,
@@ -66,6 +70,7 @@ impl Run {
         self.trace(|| format!("{attack:?}"));
         let election = self.mix.election();
         let wait = match method {
+            Method::Refusal => 1,
             Method::Clocks => {
                 self.set_clocks_apart(leader);
                 2 * election
@@ -101,11 +106,10 @@ impl Run {
                 }
             }
             Method::Pause => {}
+            Method::Refusal => self.refuse_connections(leader, &[&first[..], &rest].concat()),
         }
         let election = self.mix.election();
-        // With drifting clocks no node asks for votes before that.
-        let from = self.now + if method == Method::Clocks { 3 * election / 4 } else { 0 };
-        let until = self.now + 3 * election / 2;
+        let (from, until) = (self.now, self.now + 3 * election / 2);
         let others = first.into_iter().chain(rest).collect();
         self.begin_probes(Probe { key, leader, others, ttl_max_ms: None, from, until });
     }
@@ -123,6 +127,15 @@ impl Run {
         let pairs: Vec<_> =
             nodes.iter().flat_map(|node| [(leader, *node), (*node, leader)]).collect();
         self.partition_for(pairs, 4 * self.mix.election() + SECOND);
+    }
+
+    /// Cuts nodes off from a leader. Only these nodes notice it.
+    pub(super) fn refuse_connections(&mut self, leader: usize, nodes: &[usize]) {
+        let time = 4 * self.mix.election() + SECOND;
+        let silent: Vec<_> = nodes.iter().map(|node| (leader, *node)).collect();
+        self.network.begin_partition(&silent);
+        self.queue.push(self.now + time, Event::Undo(Undo::EndPartition(silent)));
+        self.partition_for(nodes.iter().map(|node| (*node, leader)).collect(), time);
     }
 
     pub(super) fn partition_for(&mut self, pairs: Vec<(usize, usize)>, time: u64) {

@@ -28,6 +28,9 @@ pub(super) struct Mix {
     pub(super) formed: Arc<Formed>,
     pub(super) workers: u16,
     pub(super) settings: Settings,
+    /// One bit for each node that asks for the short lease of [`Settings::with_timing`]. The others ask for the lease in `settings`,
+    /// as nodes of earlier versions do.
+    pub(super) short_leases: u64,
     pub(super) log: LogOptions,
     pub(super) payload_bytes_target: usize,
     /// For each worker; 0 for no limit.
@@ -93,13 +96,16 @@ impl Mix {
         let mut rare = |most: u64| if random.one_in(2) { random.between(1, most) } else { 0 };
         let (loss, doubled, overtaken) = (rare(40), rare(40), rare(40));
         let (late_turns, crashed_starts) = (rare(10), rare(300));
+        let workers = [1, 1, 2][random.index(3)];
+        let log = log_options(random);
         Self {
             formed: Arc::new(Formed::new(nodes, replicas, shards, &settings)),
             nodes,
             shards,
-            workers: [1, 1, 2][random.index(3)],
+            workers,
             settings,
-            log: log_options(random),
+            short_leases: if log.salt.is_multiple_of(2) { u64::MAX } else { log.salt >> 8 },
+            log,
             payload_bytes_target: 1 << random.between(8, 16),
             snapshot_bytes_per_second: [0, 256 << 10, 4 << 20][random.index(3)],
             retry_bytes_max: 1 << random.between(16, 24),
@@ -132,6 +138,15 @@ impl Mix {
     /// The mean time between two faults of a kind; 0 for never.
     pub(super) fn every(&self, fault: Fault) -> u64 {
         self.every[fault as usize]
+    }
+
+    /// The settings of Raft on one node.
+    pub(super) fn settings_of(&self, node: usize) -> Settings {
+        let settings = self.settings;
+        match self.short_leases >> (node % 32) & 1 {
+            1 => settings.with_timing(settings.heartbeat, settings.election_timeout),
+            _ => settings,
+        }
     }
 
     pub(super) fn election(&self) -> u64 {

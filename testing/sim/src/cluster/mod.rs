@@ -63,6 +63,8 @@ mod disks;
 mod engine_files;
 #[cfg(test)]
 mod eviction_scenarios;
+#[cfg(test)]
+mod failover_scenarios;
 mod faults;
 mod figures;
 mod formed;

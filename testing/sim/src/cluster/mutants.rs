@@ -121,6 +121,7 @@ pub fn mutants() -> Vec<(&'static str, Mutant)> {
         ("several votes a term", Mutant::Without(G::OneVotePerTerm)),
         ("a lease without a margin for drift", Mutant::Without(G::LeaseMargin)),
         ("a vote within a promise after a start", Mutant::Without(G::QuietAfterStart)),
+        ("an early election ignores the lease", Mutant::Without(G::EarlyElectionKeepsLease)),
         ("reads before the term's first commit", Mutant::Without(G::ReadNeedsTermCommit)),
         ("reads are not confirmed", Mutant::Without(G::ReadConfirmed)),
         ("reads confirmed by older rounds", Mutant::Without(G::ReadRoundCounts)),

@@ -135,7 +135,11 @@ fn a_move_stops_when_its_receiver_loses_its_room() {
     run.mix.settings.trailing_bytes = 0;
     (0..3).for_each(|node| run.end_process(node, false));
     run.until(Run::all_up);
+    // While clients write, followers apply each entry a heartbeat later than their leader.
+    run.clients.script_only = true;
     run.until_settled();
+    run.clients.script_only = false;
+    run.start_clients();
     // From the log, a move would end before the node has measured its room.
     let groups: Vec<_> = run.newest.map().unwrap().groups().map(|(group, _)| group).collect();
     let processes = run.machines.iter_mut().flat_map(|machine| &mut machine.process);

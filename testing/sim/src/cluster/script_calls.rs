@@ -39,6 +39,14 @@ impl Run {
         }
     }
 
+    /// How long a put of the key `timed` through a node takes, with its repetitions.
+    pub(super) fn time_put(&mut self, node: usize) -> u64 {
+        let began = self.now;
+        self.send_until_answered(node, "timed".into(), put(10, None));
+        self.await_calls();
+        self.now - began
+    }
+
     /// Waits until all calls have ended.
     pub(super) fn await_calls(&mut self) {
         let ended = self.await_clients(self.now + 5 * TIMEOUT);

@@ -50,12 +50,13 @@ impl Run {
         });
     }
 
-    /// Drops all messages between the first site and the others, and leaves their connections open.
-    fn silence_first_site(&mut self, time: u64) {
+    /// Drops all messages between a site and the others, and leaves their connections open.
+    fn silence_site(&mut self, site: usize, time: u64) {
         let nodes = || 0..self.machines.len();
         let pairs = nodes().flat_map(|from| nodes().map(move |to| (from, to)));
-        let pairs =
-            Vec::from_iter(pairs.filter(|(from, to)| (site_of(*from) == 0) != (site_of(*to) == 0)));
+        let pairs = Vec::from_iter(
+            pairs.filter(|(from, to)| (site_of(*from) == site) != (site_of(*to) == site)),
+        );
         self.network.begin_partition(&pairs);
         self.queue.push(self.now + time, Event::Undo(Undo::EndPartition(pairs)));
     }
@@ -66,14 +67,6 @@ impl Run {
         });
         self.clients.script_only = true;
         self.await_calls();
-    }
-
-    /// How long a put through a node takes, with its repetitions.
-    fn time_put(&mut self, node: usize) -> u64 {
-        let began = self.now;
-        self.send_until_answered(node, "timed".into(), put(10, None));
-        self.await_calls();
-        self.now - began
     }
 
     /// How long the client waited for the last answer.
@@ -91,11 +84,11 @@ impl Run {
         self.clients.history.get(known)?.staleness_us.map(|_| self.last_call_time())
     }
 
-    /// How long writes pause when the site of the only shard's leader is cut off.
+    /// How long writes pause when the site of the only shard's leader becomes silent.
     fn time_failover(&mut self) -> u64 {
         self.time_put(0);
         let site = site_of(self.leader_of(ShardId(0)).unwrap());
-        self.cut_sites(site, &[site_of(site + 1), site_of(site + 2)], 10 * SECOND);
+        self.silence_site(site, 10 * SECOND);
         self.time_put(site_of(site + 1))
     }
 
@@ -126,7 +119,7 @@ fn the_second_site_leads_until_the_first_is_back_and_calm() {
     {
         match breaks_connections {
             true => run.cut_sites(0, &[1, 2], cut_ms * MILLI),
-            false => run.silence_first_site(cut_ms * MILLI),
+            false => run.silence_site(0, cut_ms * MILLI),
         }
         run.pass((cut_ms + 4_500) * MILLI);
         assert_eq!(run.leading_sites(), [Some(1)].into(), "after a cut of {cut_ms} ms");

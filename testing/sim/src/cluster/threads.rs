@@ -82,7 +82,7 @@ impl Run {
             initial_groups: self.initial_groups[node].clone(),
             recovery: self.recovery.clone(),
             log: mix.log,
-            raft: mix.settings,
+            raft: mix.settings_of(node),
             guards,
             node_guards,
             retry_bytes_max: mix.retry_bytes_max,

@@ -132,7 +132,7 @@ impl Victim {
             6 => _ = group.handle_coalesced_heartbeat(now, any, term, lease),
             7 => group.handle_coalesced_ack(now, any, term, now),
             8 => group.handle_wake(now, now + lease),
-            _ => group.handle_unreachable(any),
+            _ => group.handle_disconnected(now, any),
         }
     }
 

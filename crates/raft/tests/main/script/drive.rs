@@ -249,6 +249,16 @@ impl World {
         self.after(id)
     }
 
+    /// `disconnected 2 1`: replica 2 learns that its connection to 1 broke.
+    pub(super) fn disconnected(&mut self, args: &mut Args) -> Result<(), Failure> {
+        let (id, peer) = (args.id()?, args.id()?);
+        let now = self.clock(id);
+        self.cluster.with(id, |node, _| {
+            node.group.as_mut().map(|group| group.handle_disconnected(now, peer))
+        });
+        self.after(id)
+    }
+
     /// `quiesce`: lets time pass until all running replicas are quiesced.
     pub(super) fn quiesce(&mut self, args: &mut Args) -> Result<(), Failure> {
         let ids = self.ids_or_all(args)?;

@@ -105,6 +105,7 @@ fn verb(name: &str) -> Result<Verb, Failure> {
         "read" => World::read,
         "transfer" => World::transfer,
         "unreachable" => World::unreachable,
+        "disconnected" => World::disconnected,
         "quiesce" => World::quiesce,
         "wake" => World::wake,
         "coalesced-heartbeat" => World::coalesced_heartbeat,

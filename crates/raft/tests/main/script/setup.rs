@@ -1,5 +1,7 @@
 //! `cluster`: the start of a script.
 
+use std::time::Duration;
+
 use ringfort_raft::{Guard, Guards, Reads, Settings};
 use ringfort_sim::group::ClusterOptions;
 use ringfort_types::ReplicaId;
@@ -35,7 +37,9 @@ pub(super) fn guard(name: &str) -> Result<Guard, Failure> {
 }
 
 fn settings(args: &mut Args) -> Result<Settings, Failure> {
-    let mut settings = Settings::default();
+    // With a lease that is almost as long as the election timeout, a script can show both limits.
+    let (lease, lease_margin) = (Duration::from_millis(900), Duration::from_millis(100));
+    let mut settings = Settings { lease, lease_margin, ..Settings::default() };
     let times = [
         ("heartbeat", &mut settings.heartbeat),
         ("election-timeout", &mut settings.election_timeout),

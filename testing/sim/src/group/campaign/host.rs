@@ -131,7 +131,12 @@ impl Run {
                 return Ok(());
             }
             Local::Unreachable(peer) => {
-                self.with_group(id, |group, _| group.handle_unreachable(peer));
+                // Half of the losses are broken connections, whether or not the peer is alive.
+                let is_broken = self.chance(512);
+                self.with_group(id, |group, now| match is_broken {
+                    true => group.handle_disconnected(now, peer),
+                    false => group.handle_unreachable(peer),
+                });
             }
         }
         self.happened(id)

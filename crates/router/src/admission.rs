@@ -7,22 +7,30 @@
 //!
 //! More requests at the nodes would add connections and latency, but no throughput. A request leaves the queue with at least half of
 //! its time, so that nodes do not work on requests that are about to time out.
+//!
+//! Refusals have a lower priority than admitted requests. A worker runs its ready tasks in order, and a refused client usually sends its
+//! next request at once. If all refusals were ready together, an admitted request would wait behind thousands of them at each of its steps.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use ringfort_api::Budget;
 use ringfort_request::{Code, Refusal};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Each of these takes a connection.
 const AT_NODES_MAX: usize = 1024;
 const WAIT_MAX: Duration = Duration::from_millis(500);
+/// The most refusals among the ready tasks of a worker.
+const REFUSING_MAX: usize = 16;
 
 /// The requests of one worker.
 pub(crate) struct Admission {
     held: Semaphore,
     held_max: usize,
     at_nodes: Semaphore,
+    /// The refusals that wait here are bounded by the connections and their streams.
+    refusing: Semaphore,
     /// The most requests that were held since the last sample.
     peak: AtomicUsize,
     shed: AtomicU64,
@@ -37,25 +45,50 @@ impl Admission {
             held: Semaphore::new(held_max),
             held_max,
             at_nodes: Semaphore::new(AT_NODES_MAX),
+            refusing: Semaphore::new(REFUSING_MAX),
             peak: AtomicUsize::new(0),
             shed: AtomicU64::new(0),
         }
     }
 
     /// Finds a place for a request with so much time left.
-    pub(crate) async fn enter(&self, left: Duration) -> Result<Place<'_>, Refusal> {
+    ///
+    /// A refusal that waits keeps the memory of its request, so it does not wait once half of the `budget` is in use.
+    pub(crate) async fn enter(
+        &self,
+        left: Duration,
+        budget: &Budget,
+    ) -> Result<Place<'_>, Refusal> {
+        let detail = match self.take_place(left).await {
+            Ok(place) => return Ok(place),
+            Err(detail) => detail,
+        };
+        self.shed.fetch_add(1, Ordering::Relaxed);
+        if budget.bytes() < budget.free_bytes() {
+            // The box keeps the future of every admitted request small.
+            Box::pin(self.await_turn_to_refuse(left)).await;
+        }
+        Err(Refusal::not_applied(Code::Overloaded, detail))
+    }
+
+    async fn take_place(&self, left: Duration) -> Result<Place<'_>, &'static str> {
         let full = "the router has reached limits.inflight_requests: try again later";
-        let held = self.held.try_acquire().map_err(|_| self.refuse(full))?;
+        let held = self.held.try_acquire().map_err(|_| full)?;
         self.peak.fetch_max(self.pending(), Ordering::Relaxed);
         if let Ok(place) = self.at_nodes.try_acquire() {
             return Ok([held, place]);
         }
         match tokio::time::timeout(WAIT_MAX.min(left / 2), self.at_nodes.acquire()).await {
             Ok(Ok(place)) => Ok([held, place]),
-            _ => {
-                Err(self
-                    .refuse("the router gets more requests than the nodes answer: try again later"))
-            }
+            _ => Err("the router gets more requests than the nodes answer: try again later"),
+        }
+    }
+
+    /// Lets the other ready tasks run first. The refusal still leaves well before the deadline, so that the client learns the outcome.
+    async fn await_turn_to_refuse(&self, left: Duration) {
+        let turn = tokio::time::timeout(WAIT_MAX.min(left / 4), self.refusing.acquire()).await;
+        if turn.is_ok() {
+            tokio::task::yield_now().await;
         }
     }
 
@@ -74,33 +107,58 @@ impl Admission {
         self.peak.swap(self.pending(), Ordering::Relaxed) as f64
             / AT_NODES_MAX.min(self.held_max) as f64
     }
-
-    fn refuse(&self, detail: &'static str) -> Refusal {
-        self.shed.fetch_add(1, Ordering::Relaxed);
-        Refusal::not_applied(Code::Overloaded, detail)
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn a_request_waits_for_half_of_its_time_and_the_queue_is_bounded() {
         let (admission, left) = (Admission::new(AT_NODES_MAX + 1), Duration::from_millis(100));
-        let mut places = Vec::new();
+        let (mut places, budget) = (Vec::new(), &Budget::new(1));
         for _ in 0..AT_NODES_MAX {
-            places.push(admission.enter(left).await.unwrap());
+            places.push(admission.enter(left, budget).await.unwrap());
         }
         let begun = tokio::time::Instant::now();
-        let (waited, beyond) = tokio::join!(admission.enter(left), admission.enter(left));
+        let (waited, beyond) =
+            tokio::join!(admission.enter(left, budget), admission.enter(left, budget));
         assert!(waited.unwrap_err().detail.contains("than the nodes answer"));
         assert!(beyond.unwrap_err().detail.contains("limits.inflight_requests"));
         assert_eq!((begun.elapsed(), admission.shed()), (left / 2, 2));
 
-        let (next, ()) = tokio::join!(admission.enter(left), async { places.clear() });
+        let (next, ()) = tokio::join!(admission.enter(left, budget), async { places.clear() });
         drop(next.unwrap());
         assert!(admission.take_peak_share() > 1.0);
         assert_eq!((admission.pending(), admission.take_peak_share()), (0, 0.0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_admitted_request_does_not_wait_behind_all_refusals() {
+        let (admission, refused) = (Arc::new(Admission::new(0)), Arc::new(AtomicUsize::new(0)));
+        let mut clients = tokio::task::JoinSet::new();
+        for _ in 0..2_000 {
+            let (admission, refused) = (Arc::clone(&admission), Arc::clone(&refused));
+            clients.spawn(async move {
+                for _ in 0..3 {
+                    assert!(
+                        admission.enter(Duration::from_secs(5), &Budget::new(1)).await.is_err()
+                    );
+                    refused.fetch_add(1, Ordering::Relaxed);
+                    tokio::task::yield_now().await;
+                }
+            });
+        }
+        // Each step of an admitted request is a task that joins the end of the worker's queue.
+        let mut most = 0;
+        while refused.load(Ordering::Relaxed) < 6_000 {
+            let before = refused.load(Ordering::Relaxed);
+            tokio::spawn(async {}).await.unwrap();
+            most = most.max(refused.load(Ordering::Relaxed) - before);
+        }
+        assert!(most <= 100, "a step has waited for {most} refusals");
+        clients.join_all().await;
     }
 }

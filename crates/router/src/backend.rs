@@ -59,7 +59,8 @@ impl RouterBackend {
         context: &Context,
         call: impl AsyncFnOnce(&Gateway, Envelope<'_>) -> Result<T, E>,
     ) -> Result<T, Refusal> {
-        let place = self.worker().admission.enter(time_left(context.deadline)).await;
+        let WorkerState { admission, inflight, .. } = self.worker();
+        let place = admission.enter(time_left(context.deadline), inflight).await;
         let _place = place.inspect_err(|_| self.stages.set(Stages::default()))?;
         self.call(context, call).await
     }

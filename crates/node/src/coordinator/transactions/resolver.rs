@@ -17,6 +17,10 @@ use crate::guard::{NodeGuard, NodeGuards};
 const INQUIRY_AGE: Duration = Duration::from_millis(500);
 /// The pause before an errand is repeated.
 const PAUSE: Duration = Duration::from_millis(250);
+/// The time between two surveys. Each survey costs an entry in every shard that has a commit to forget.
+const SURVEY_EVERY: Duration = Duration::from_millis(150);
+// A resolved commit is forgotten before a survey would send it again.
+const _: () = assert!(SURVEY_EVERY.as_millis() < PAUSE.as_millis());
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The most commits and inquiries under way that a survey adds to.
 const ERRANDS_MAX: usize = 1024;
@@ -40,6 +44,7 @@ pub(super) struct Resolver {
     resting: BTreeMap<(TxnId, ShardId), Monotonic>,
     /// The resolved commits, grouped by home shard. The next survey tells each home shard to forget its commits.
     resolved: BTreeMap<ShardId, Vec<TxnId>>,
+    next_survey: Monotonic,
     pub(super) orphans: u64,
 }
 
@@ -52,6 +57,7 @@ impl Resolver {
             open,
             resting,
             resolved,
+            next_survey: Monotonic::default(),
             orphans: 0,
         }
     }
@@ -156,13 +162,17 @@ impl Resolver {
         }
     }
 
-    /// Looks at the records of the shards that this worker leads.
+    /// Looks at the records of the shards that this worker leads, unless the last survey was recent.
     pub(super) fn survey<'a>(
         &mut self,
         now: Monotonic,
         replicas: impl Iterator<Item = (ShardId, &'a Replica)>,
         requests: &mut Requests,
     ) {
+        if now < self.next_survey {
+            return;
+        }
+        self.next_survey = now + SURVEY_EVERY;
         for (home, ids) in std::mem::take(&mut self.resolved) {
             self.send(now, Errand::Other, home, TxnStep::Forget(ids), requests);
         }

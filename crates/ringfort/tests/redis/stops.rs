@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 use anyhow::{Result, ensure};
-use ringfort_testkit::{RedisClient, wait_until};
+use ringfort_testkit::{RedisClient, Signal, wait_until};
 
-use super::support::{TIMEOUT, pipeline, start_three};
+use super::support::{TIMEOUT, pipeline, start, start_three};
 
 /// A client behind a load balancer. Like redis-py, it repeats a whole pipeline at another node if its connection closes.
 struct Balanced<'a> {
@@ -69,5 +69,26 @@ fn a_rolling_restart_loses_and_repeats_no_command() -> Result<()> {
         });
         ends.store(true, SeqCst);
         threads.into_iter().try_for_each(|thread| thread.join().unwrap()).and(restarted)
+    })
+}
+
+/// Celery does not repeat a command whose connection closes, so a stopping node does not close an idle connection at once.
+#[test]
+fn a_stopping_node_answers_one_more_command_and_then_closes_the_connection() -> Result<()> {
+    // On a busy machine, the node's wait may end before the command arrives.
+    wait_until("a stopping node to answer", TIMEOUT, || {
+        let (mut server, port) = start(|options| options.set("server.workers", "1"))?;
+        let mut client = RedisClient::connect(port, None)?;
+        ensure!(client.call("INCR count")? == ":1");
+        server.signal(Signal::TERM)?;
+        wait_until("the node to refuse new clients", TIMEOUT, || {
+            let served = RedisClient::connect(port, None).and_then(|mut other| other.call("PING"));
+            Ok(served.is_err().then_some(()))
+        })?;
+        let Ok(reply) = client.call("INCR count") else { return Ok(None) };
+        ensure!(reply == ":2" && client.call("INCR count").is_err());
+        drop(client);
+        ensure!(server.wait()?.success());
+        Ok(Some(()))
     })
 }

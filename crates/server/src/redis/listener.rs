@@ -35,7 +35,8 @@ use crate::worker::host::Host;
 const TICK: Duration = Duration::from_millis(500);
 /// How long a closed connection waits for the client to close its side.
 const LINGER_TIME: Duration = Duration::from_secs(1);
-/// A node that stops goes on taking the commands of a pipeline for this long, because a client would repeat a half-answered pipeline whole.
+/// A node that stops waits this long for the next reply on each connection. It also goes on taking the commands of a pipeline for this long,
+/// because a client would repeat a half-answered pipeline whole.
 const PIPELINE_TIME: Duration = Duration::from_secs(2);
 
 static FULL: LogThrottle = LogThrottle::new();
@@ -56,6 +57,7 @@ pub(crate) async fn serve(
     listener: RedisListener,
     slots: ConnectionSlots,
     phases: watch::Receiver<Phase>,
+    stop_timeout: Duration,
 ) {
     let RedisListener { socket, tls, session_seed, request_seed } = listener;
     let service = Rc::new(Service {
@@ -78,7 +80,7 @@ pub(crate) async fn serve(
             () = service.release_answers() => {}
             () = service.wake_outdated() => {}
         }
-        tasks.spawn_local(close_all(Rc::clone(host)));
+        tasks.spawn_local(close_all(Rc::clone(host), PIPELINE_TIME.min(stop_timeout / 2)));
     };
     let serve_one = |stream, slot| {
         let service = Rc::clone(&service);
@@ -91,10 +93,9 @@ pub(crate) async fn serve(
     accept::accept(socket, accept::no_handoffs(), slots, || 0, until, serve_one).await;
 }
 
-async fn close_all(host: Rc<Host>) {
+async fn close_all(host: Rc<Host>, grace: Duration) {
     host.redis.is_closing.set(true);
-    host.redis.open.borrow().values().for_each(|client| client.signals.wake.notify_one());
-    sleep(PIPELINE_TIME).await;
+    sleep(grace).await;
     host.redis.open.borrow().values().for_each(|client| client.close());
 }
 
@@ -146,7 +147,15 @@ impl Service {
             let description = Description::new(self.next_id(), addresses, clock::now());
             let listed = host.redis.add(description, Login::new(peer));
             let (leaders, sessions) = (&*self.leaders, &self.sessions);
-            Session { host, leaders, sessions, client: &listed.client }.run(&mut socket).await?;
+            Session {
+                host,
+                leaders,
+                sessions,
+                client: &listed.client,
+                has_last_reply: false.into(),
+            }
+            .run(&mut socket)
+            .await?;
         }
         socket.close(LINGER_TIME).await
     }

@@ -1,6 +1,6 @@
 //! The loop of one connection: it polls the connection, sends the output, and does what the connection asks for.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::pin::pin;
 use std::rc::Rc;
@@ -32,6 +32,8 @@ pub(super) struct Session<'a> {
     pub(super) leaders: &'a Leaders,
     pub(super) sessions: &'a RefCell<Sessions>,
     pub(super) client: &'a Client,
+    /// Whether the client has got a reply since the node began to stop.
+    pub(super) has_last_reply: Cell<bool>,
 }
 
 impl Session<'_> {
@@ -66,6 +68,7 @@ impl Session<'_> {
             self.count_finished(connection, now, &mut request_time);
             let has_output = !connection.output().is_empty();
             self.write(socket, connection).await?;
+            self.has_last_reply.update(|has| has || has_output && self.host.redis.is_closing.get());
             match action {
                 Action::Close => {
                     return timeout(MAILBOX_TIME, self.empty_mailbox(connection)).await?;
@@ -119,9 +122,10 @@ impl Session<'_> {
         Ok(now)
     }
 
+    /// A node that stops closes a connection directly after a reply, so that the client's pool notices the end before the next command.
+    /// At any other moment, a command could be on its way. Some clients, such as Celery, do not send such a command again.
     fn should_stop(&self, connection: &Connection) -> bool {
-        self.client.must_close.get()
-            || self.host.redis.is_closing.get() && !connection.has_untaken_input()
+        self.client.must_close.get() || self.has_last_reply.get() && !connection.has_untaken_input()
     }
 
     /// Makes one attempt of a request, and returns its duration.

@@ -163,7 +163,13 @@ impl WorkerStart {
         let mut serving = serve_clients(&host, self.listeners, self.slots, &phases);
         if let Some(listener) = self.redis {
             let (host, phases) = (Rc::clone(&host), phases.clone());
-            serving.spawn_local(redis::listener::serve(host, listener, self.slots, phases));
+            serving.spawn_local(redis::listener::serve(
+                host,
+                listener,
+                self.slots,
+                phases,
+                self.stop_timeout,
+            ));
         }
         if host.number == 0 {
             serving.spawn_local(scheduler::run(Rc::clone(&host), self.backup, phases.clone()));

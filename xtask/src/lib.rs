@@ -7,7 +7,7 @@ pub mod workspace;
 use std::process::ExitCode;
 
 /// The commands that the lab implements, with a summary of each.
-pub const LAB_COMMANDS: [(&str, &str); 23] = [
+pub const LAB_COMMANDS: [(&str, &str); 26] = [
     ("dist", "Build the optimized executable"),
     ("release", "Build everything that a release publishes"),
     ("slow-tests", "Run the tests that take too long for CI"),
@@ -29,6 +29,9 @@ pub const LAB_COMMANDS: [(&str, &str); 23] = [
     ("catch-up", "Measure how a node catches up"),
     ("idle", "Measure idle nodes"),
     ("overload", "Measure a router under overload"),
+    ("background", "Measure puts during background work"),
+    ("large-node", "Measure a node with more data than memory"),
+    ("large-cluster", "Measure a cluster of many nodes"),
     ("perf", "Measure the CPU time of a put"),
     ("instructions", "Count the instructions of each operation"),
 ];

@@ -3,12 +3,13 @@
 use std::ffi::OsString;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use anyhow::ensure;
 use ringfort_testkit::{Cluster, Router, Server, ServerOptions, Signal, node_id};
 
 use crate::directory::LabDirectory;
-use crate::programs::TETHER;
+use crate::programs::{TETHER, tethered};
 
 /// The size of a measured cluster.
 pub(crate) const NODES: usize = 3;
@@ -53,6 +54,16 @@ impl Launcher {
         Cluster::start(nodes, nodes.min(NODES), |_, options| {
             change(self.configure(options).unset("cluster.shards"))
         })
+    }
+
+    /// Runs the command line against a node, and returns how many seconds the command took.
+    pub(crate) fn time_command(&self, node: &Server, arguments: &[&str]) -> anyhow::Result<f64> {
+        let (mut command, began) = (tethered(&self.executable), Instant::now());
+        command.args(arguments).arg(format!("--endpoint=http://127.0.0.1:{}", node.port()));
+        let output = command.current_dir(self.directory.path()).output()?;
+        let errors = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "{} has failed: {errors}", arguments.join(" "));
+        Ok(began.elapsed().as_secs_f64())
     }
 
     /// Starts a router in front of a cluster.

@@ -142,7 +142,7 @@ impl Load<'_> {
     /// The command line for a target.
     pub(crate) fn command(&self, executable: &Path, target: &Target) -> Command {
         let mut command = tethered(executable);
-        command.args(["bench", "-o", "json", "--value-bytes", "256"]);
+        command.args(["bench", "-o", "json"]);
         command.args(["--target", target.system.name()]);
         command.args(["--workload", self.workload]);
         for endpoint in &target.endpoints {

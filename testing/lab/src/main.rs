@@ -2,6 +2,7 @@
 //!
 //! The commands start real servers with `ringfort-testkit`, load them over loopback, and always stop them again.
 
+mod background;
 mod builds;
 mod catch_up;
 mod chart;
@@ -18,8 +19,11 @@ mod idle;
 mod instructions;
 mod jobs;
 mod jobs_test;
+mod large_cluster;
+mod large_node;
 mod launcher;
 mod load;
+mod moves;
 mod options;
 mod overload;
 mod page;
@@ -86,6 +90,12 @@ enum Command {
     Idle(idle::Options),
     /// Offer a router twice its sustainable rate, and measure how it recovers
     Overload(overload::Options),
+    /// Measure how much a backup, a range delete and a move delay other puts
+    Background(background::Options),
+    /// Measure a node with more data than memory: gets, a restart, a backup and a copy to a second node
+    LargeNode(large_node::Options),
+    /// Run many nodes through a join, the loss of a zone and a rolling restart
+    LargeCluster(large_cluster::Options),
     /// Measure the CPU time of a put by kind of work
     Perf(perf::Options),
     /// Count the instructions, allocations, copies and system calls of a node for each operation, under Valgrind
@@ -116,6 +126,9 @@ fn main() -> ExitCode {
         Command::CatchUp(options) => catch_up::run(root, &options),
         Command::Idle(options) => idle::run(root, &options),
         Command::Overload(options) => overload::run(root, &options),
+        Command::Background(options) => background::run(root, &options),
+        Command::LargeNode(options) => large_node::run(root, &options),
+        Command::LargeCluster(options) => large_cluster::run(root, &options),
         Command::Perf(options) => perf::run(root, &options),
         Command::Instructions(options) => instructions::run(root, &options),
     })

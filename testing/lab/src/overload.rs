@@ -105,7 +105,7 @@ fn measure(
             "successful puts, of the peak",
             100.0 * succeeded / peak,
             "%",
-            Limit::AtLeast(60.0),
+            Limit::AtLeast(70.0),
         ),
         Verdict::new("leaders lost", elections as f64, "terms", Limit::AtMost(0.0)),
         Verdict::new("time until normal", settling, "s", Limit::AtMost(30.0)),

@@ -102,7 +102,7 @@ pub(crate) fn start_again(server: &mut Server, records: u64) -> anyhow::Result<R
 }
 
 fn is_value_of(key: &str, value: &[u8]) -> bool {
-    value.len() as u64 == VALUE_BYTES && value.starts_with(key.as_bytes())
+    value.len() as u64 >= VALUE_BYTES && value.starts_with(key.as_bytes())
 }
 
 /// One loaded key for each shard.

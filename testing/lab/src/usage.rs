@@ -14,6 +14,11 @@ pub(crate) fn resident_mib(server: &Server) -> anyhow::Result<f64> {
     Ok(resident_bytes(server)? as f64 / f64::from(1 << 20))
 }
 
+/// The most resident memory since the server's start.
+pub(crate) fn peak_mib(server: &Server) -> anyhow::Result<f64> {
+    Ok(read(server, "status", |text| number_after("VmHWM:", text))? as f64 / 1024.0)
+}
+
 /// The bytes that the server has written to disks so far.
 pub(crate) fn written_bytes(server: &Server) -> anyhow::Result<u64> {
     read(server, "io", |text| number_after("write_bytes:", text))

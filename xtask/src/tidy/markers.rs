@@ -119,6 +119,8 @@ const SLEEPS: &[(&str, &str)] = &[
         "testing/testkit/src/wait.rs",
         "the one place where tests look at a condition again and again",
     ),
+    ("testing/lab/src/background.rs", "a warm-up and a quiet period are times"),
+    ("testing/lab/src/large_cluster.rs", "what idle nodes use is measured over a time"),
     ("testing/lab/src/catch_up.rs", "a warm-up is a time"),
     ("testing/lab/src/idle.rs", "what idle nodes use is measured over a time"),
     ("testing/lab/src/failover/lanes.rs", "an open loop begins its writes at fixed times"),

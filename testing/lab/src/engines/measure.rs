@@ -7,9 +7,9 @@ use std::time::Duration;
 use ringfort_testkit::{Server, ServerOptions, wait_until_every};
 
 use super::Engine;
-use super::copy::copy_to_new_node;
 use crate::launcher::Launcher;
 use crate::load::{Load, LoadResult, Target, Until};
+use crate::moves::copy_to_new_node;
 use crate::restart::start_again;
 use crate::usage::{resident_bytes, written_bytes};
 
@@ -111,7 +111,7 @@ pub(super) fn measure(lab: &Lab<'_>) -> anyhow::Result<Measured> {
 
     server.kill()?;
     measured.start_seconds = start_again(&mut server, lab.records)?.seconds;
-    measured.copy_seconds = copy_to_new_node(lab, &server)?;
+    measured.copy_seconds = copy_to_new_node(lab.node(), &server)?;
     // The copy has changed the cluster.
     drop(server);
 

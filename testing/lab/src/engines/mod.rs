@@ -3,7 +3,6 @@
 //! The engines run one after the other in each round, always with an empty directory. The medians over all rounds are printed. A
 //! complete run also replaces the tables and the chart in `docs/reference/benchmarks.md`.
 
-mod copy;
 mod measure;
 
 mod report;

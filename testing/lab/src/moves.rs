@@ -1,22 +1,20 @@
-//! Measures how long a new node takes to receive a copy of all data, which is how replicas move between nodes.
+//! Moves replicas to a new node, and waits until the moves have ended.
 
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use ringfort_testkit::{Server, wait_until_every};
+use ringfort_testkit::{Cluster, Server, ServerOptions, node_id, wait_until_every};
 use serde_json::Value;
-
-use super::measure::Lab;
 
 /// The interval at which the progress is read.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// The maximum time until the copy is complete.
-const COPY_TIMEOUT: Duration = Duration::from_secs(600);
+const COPY_TIMEOUT: Duration = Duration::from_secs(1_800);
 
-/// Lets a new node with the same engine join, asks for a second copy of all shards, and returns the time until it is complete.
-pub(super) fn copy_to_new_node(lab: &Lab<'_>, source: &Server) -> anyhow::Result<f64> {
+/// Lets a new node join a single node, asks for a second copy of all shards, and returns the time until it is complete.
+pub(crate) fn copy_to_new_node(options: ServerOptions, source: &Server) -> anyhow::Result<f64> {
     let seed = format!("127.0.0.1:{}", source.peer_port());
-    let mut target = lab.node().set("node.id", "copy").set("cluster.seeds", &seed).start()?;
+    let mut target = options.set("node.id", "copy").set("cluster.seeds", &seed).start()?;
     let mut client = source.client();
     wait_until_every(LOOK_EVERY, "the new node to join", COPY_TIMEOUT, || {
         Ok((list(&client.get("/v1/cluster/nodes")?.json(), "nodes").len() == 2).then_some(()))
@@ -33,6 +31,17 @@ pub(super) fn copy_to_new_node(lab: &Lab<'_>, source: &Server) -> anyhow::Result
         Ok(list(&answer.json(), "shards").iter().all(has_two_copies).then_some(()))
     })?;
     Ok(began.elapsed().as_secs_f64())
+}
+
+/// Waits until a node that has joined a cluster has its share of the replicas.
+pub(crate) fn await_join(cluster: &Cluster, node: usize) -> anyhow::Result<()> {
+    // The document of a large cluster is costly.
+    wait_until_every(LOOK_EVERY * 10, "the end of the join", COPY_TIMEOUT, || {
+        let document = cluster.document(0, "/v1/cluster")?;
+        let is_active = |known: &Value| known["id"] == node_id(node) && known["state"] == "active";
+        let is_done = list(&document, "tasks").iter().all(|task| task["state"] == "done");
+        Ok((is_done && list(&document, "nodes").iter().any(is_active)).then_some(()))
+    })
 }
 
 /// A replica that is not complete yet has another role.

@@ -18,13 +18,14 @@ use ringfort_types::Monotonic;
 use crate::calls::{Calls, malformed};
 use crate::format::{Entry, Manifest, Writer};
 use crate::partial::Leaderless;
+use crate::throttle::Throttle;
 use crate::{Error, Event, Observer, Phase, point};
 
 /// The most reads at a time: with items, and of changes alone.
 const COPIES_MAX: usize = 2;
 const FOLLOWS_MAX: usize = 4;
-/// A leader reads this much in about a millisecond.
-const PAGE_BYTES: u64 = 256 << 10;
+/// The size of a page that has only changes.
+const CHANGES_PAGE_BYTES: u64 = 256 << 10;
 /// The time between two reads of a shard that has changes, and of one that has none.
 const BUSY_PAUSE: Duration = Duration::from_secs(1);
 const IDLE_PAUSE: Duration = Duration::from_secs(5);
@@ -38,6 +39,7 @@ type Read<'a> = Pin<Box<dyn Future<Output = Result<Answered, Error>> + 'a>>;
 /// A read that has succeeded.
 struct Answered {
     shard: usize,
+    asked: Monotonic,
     /// What the read has asked the leader to check.
     checked: Vec<Seen>,
     page: BackupPage,
@@ -75,9 +77,7 @@ pub(crate) struct Copier<'a> {
     copying: Vec<usize>,
     /// How long shards record for it without a read.
     keep_ms: u64,
-    /// Bytes a second. No items are read before `paced`.
-    rate: Option<u64>,
-    paced: Monotonic,
+    throttle: Throttle,
     /// Empty unless the backup is partial.
     leaderless: Leaderless,
     /// The last restore point. From then on no shard can be copied again.
@@ -101,8 +101,7 @@ impl<'a> Copier<'a> {
             reads,
             copying: Vec::new(),
             keep_ms,
-            rate,
-            paced: now,
+            throttle: Throttle::new(now, rate),
             leaderless: Leaderless::default(),
             last: None,
         }
@@ -208,7 +207,7 @@ impl<'a> Copier<'a> {
         loop {
             let now = self.calls.host.now();
             // The shards that have begun come first.
-            while self.copying.len() < COPIES_MAX && self.paced <= now {
+            while self.copying.len() < COPIES_MAX && self.throttle.resumes <= now {
                 let idle = self
                     .lanes
                     .iter()
@@ -220,8 +219,9 @@ impl<'a> Copier<'a> {
                 self.copying.push(shard);
                 self.begin_read(shard, self.lanes[shard].cursor.clone());
             }
-            let mut wake =
-                Some(self.paced).filter(|paced| *paced > now).unwrap_or(now + IDLE_PAUSE);
+            let mut wake = Some(self.throttle.resumes)
+                .filter(|resumes| *resumes > now)
+                .unwrap_or(now + IDLE_PAUSE);
             while self.reads.len() - self.copying.len() < FOLLOWS_MAX {
                 let idle = self
                     .lanes
@@ -247,12 +247,13 @@ impl<'a> Copier<'a> {
         let lane = &mut self.lanes[shard];
         lane.is_reading = true;
         // A cut may want it sooner, before the answer is here.
-        lane.due = self.calls.host.now() + IDLE_PAUSE;
+        let asked = self.calls.host.now();
+        lane.due = asked + IDLE_PAUSE;
         let checked = Vec::from_iter(lane.seen.into_iter().chain(lane.cut));
         let read = BackupRead {
             after: lane.seen.map(|seen| seen.position),
+            bytes_max: if cursor.is_some() { self.throttle.page_bytes } else { CHANGES_PAGE_BYTES },
             cursor,
-            bytes_max: PAGE_BYTES,
             keep_ms: self.keep_ms,
             seen: checked.clone(),
             knows_queues: true,
@@ -260,7 +261,7 @@ impl<'a> Copier<'a> {
         };
         let (calls, number) = (self.calls.clone(), u32::try_from(shard).unwrap_or(u32::MAX));
         self.reads.push(Box::pin(async move {
-            Ok(Answered { shard, checked, page: calls.call(number, read).await? })
+            Ok(Answered { shard, asked, checked, page: calls.call(number, read).await? })
         }));
     }
 
@@ -271,7 +272,7 @@ impl<'a> Copier<'a> {
     }
 
     async fn store(&mut self, writer: &mut Writer, answered: Answered) -> Result<(), Error> {
-        let Answered { shard, checked, page } = answered;
+        let Answered { shard, asked, checked, page } = answered;
         // Below feature level 6 there are no fingerprints, and only positions that go backwards show a rollback.
         if page.contradicts(&checked) {
             return self.start_over(shard);
@@ -301,13 +302,13 @@ impl<'a> Copier<'a> {
             lane.cursor = page.cursor.as_deref().map(Bytes::copy_from_slice);
             (self.observer)(Event::Advanced(lane.cursor.is_none().into()));
         }
-        if let Some(rate) = self.rate.filter(|_| has_items) {
+        if has_items {
             let bytes = |change: &Change| (change.key.len() + change.value.len()) as u64;
             let bytes: u64 =
                 page.changes.iter().filter(|change| change.position == 0).map(bytes).sum();
-            // Time without reads is not made up for.
-            self.paced = self.paced.max(now)
-                + Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / rate.max(1));
+            // Items follow the changes in a page, so a shard with many changes needs whole pages to get to its items.
+            let restraint = if page.through < page.end { 0 } else { page.restraint };
+            self.throttle.handle_page(now, asked, bytes, restraint);
         }
         let (shard, copy) = (u32::try_from(shard).unwrap_or(u32::MAX), lane.copy);
         for change in page.changes {

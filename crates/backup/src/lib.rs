@@ -44,6 +44,7 @@ mod restore;
 mod target;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod time;
 
 pub use continuous::{Continuous, continuously};

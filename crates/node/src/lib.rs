@@ -148,6 +148,7 @@ mod member;
 mod member_input;
 mod open;
 mod outbox;
+mod pace;
 mod page_shape;
 mod pending;
 mod readiness;

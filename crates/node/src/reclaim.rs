@@ -5,12 +5,14 @@
 //!
 //! Writing a store costs its size. So it happens only once a fixed share of that was removed, which bounds the write amplification.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use ringfort_engine::StoreSize;
-use ringfort_types::Monotonic;
+use ringfort_types::{GroupId, Monotonic};
 
 use crate::eviction::KEY_OVERHEAD_BYTES;
+use crate::pace::Restraint;
 
 /// Time between two looks at all stores.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
@@ -103,6 +105,47 @@ impl RewriteBudget {
     }
 }
 
+/// The stores that wait to be written again. A range delete makes all stores due at the same look, so while clients write, the stores take
+/// turns and pause in between.
+#[derive(Debug, Default)]
+pub(crate) struct Rewrites {
+    waiting: VecDeque<GroupId>,
+    /// When the rewrite began that is under way.
+    began: Option<Monotonic>,
+    not_before: Monotonic,
+}
+
+impl Rewrites {
+    pub(crate) fn want(&mut self, group: GroupId) {
+        if !self.waiting.contains(&group) {
+            self.waiting.push_back(group);
+        }
+    }
+
+    /// The next store to write now. `is_writing` tells whether any flush or compaction is under way. Ordinary flushes may never all end,
+    /// so neither a rewrite nor a pause delays the next store for longer than [`LOOK_INTERVAL`].
+    pub(crate) fn next(
+        &mut self,
+        now: Monotonic,
+        restraint: Restraint,
+        is_writing: impl FnOnce() -> bool,
+    ) -> Option<GroupId> {
+        if restraint == Restraint::NONE || self.waiting.is_empty() {
+            self.began = None;
+            return self.waiting.pop_front();
+        }
+        if let Some(began) = self.began {
+            let took = now.since(began);
+            if took < LOOK_INTERVAL && is_writing() {
+                return None;
+            }
+            self.not_before = now + restraint.pause_after(took).min(LOOK_INTERVAL);
+        }
+        self.began = (now >= self.not_before).then_some(now);
+        self.began.and_then(|_| self.waiting.pop_front())
+    }
+}
+
 /// The times of a worker's looks, and of its retries.
 #[derive(Debug, Default)]
 pub(crate) struct ReclaimSchedule {
@@ -168,6 +211,23 @@ mod tests {
         let live = StoreSize { keys: 100_000, bytes: MIB };
         assert!(!Garbage::estimate(8 * MIB, live).look(MIB, true), "small keys have overhead");
         assert!(Garbage::estimate(80 * MIB, live).look(MIB, false));
+    }
+
+    #[test]
+    fn rewrites_take_turns_and_pause_while_clients_write() {
+        let mut rewrites = Rewrites::default();
+        [1, 2, 1, 3, 4, 5].into_iter().for_each(|group| rewrites.want(GroupId(group)));
+        let mut next = |millis, restraint, is_writing| {
+            let now = Monotonic(0) + Duration::from_millis(millis);
+            rewrites.next(now, Restraint(restraint), || is_writing).map(|group| group.0)
+        };
+        assert_eq!([next(0, 2, false), next(90, 2, true)], [Some(1), None]);
+        assert_eq!(
+            [next(100, 2, false), next(299, 2, false), next(300, 2, false)],
+            [None, None, Some(2)]
+        );
+        assert_eq!([next(5_300, 3, true), next(10_300, 3, true)], [None, Some(3)]);
+        assert_eq!([(); 3].map(|()| next(10_301, 0, true)), [Some(4), Some(5), None]);
     }
 
     #[test]

@@ -74,6 +74,10 @@ pub struct BackupPage {
     /// Whether the shard has lost changes that the reader has seen, because the shard was rolled back. `is_gone` is then true too.
     #[prost(bool, tag = 10)]
     pub is_forked: bool,
+    /// How strongly the leader asks the reader to hold back: 0 if no client writes, 1 if clients write, and up to 3 while their writes are
+    /// slower than usual.
+    #[prost(uint32, tag = 11)]
+    pub restraint: u32,
 }
 
 impl BackupPage {

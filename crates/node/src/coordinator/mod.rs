@@ -65,6 +65,7 @@ pub use watches::{WatchId, WatchStats};
 use crate::eviction::{Candidates, EvictionSurvey};
 use crate::guard::NodeGuard;
 use crate::member::Member;
+use crate::pace::Restraint;
 use crate::worker::admission::{Holdings, Measurement};
 use crate::worker::{TxnAccess, Worker, WorkerConfig};
 
@@ -132,6 +133,8 @@ pub(crate) struct Coordinator<W> {
     split: SplitRequests<W>,
     scans: Scans,
     range_deletes: RangeDeletes<W>,
+    /// How strongly background work held back in the last turn.
+    restraint: Restraint,
     transactions: Transactions,
     cuts: Cuts<W>,
     pub(crate) hub: Hub,
@@ -160,6 +163,7 @@ impl<W: Waiter> Coordinator<W> {
             split: SplitRequests::new(number),
             scans: Scans::new(config),
             range_deletes: RangeDeletes::new(layout),
+            restraint: Restraint::NONE,
             transactions: Transactions::new(layout, config),
             cuts: Cuts::new(config),
             hub: Hub::new(layout, config, cluster),
@@ -218,7 +222,7 @@ impl<W: Waiter> Coordinator<W> {
                 self.effects.extend(answer.map(|(waiter, cut)| Effect::Response(waiter, cut)));
             }
             Some(Purpose::RangeDelete(step)) => {
-                let answer = self.range_deletes.handle_result(now, step, result);
+                let answer = self.range_deletes.handle_result(now, self.restraint, step, result);
                 self.effects.extend(answer.map(|(waiter, whole)| Effect::Response(waiter, whole)));
             }
             None => self.effects.push_back(Effect::Response(waiter, result)),
@@ -282,7 +286,10 @@ impl<W: Waiter> Coordinator<W> {
     /// When a turn is needed although no input arrives.
     pub(crate) fn turn_due(&self) -> Option<Monotonic> {
         let pass = self.passes.as_ref().and_then(Passes::due);
-        [pass, self.cuts.due(), self.levels.due(), self.waits.due()].into_iter().flatten().min()
+        [pass, self.range_deletes.due(), self.cuts.due(), self.levels.due(), self.waits.due()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Does what is due. Runs after the worker's turn. If the host measures at once, the worker then applies nothing between its survey and
@@ -298,6 +305,8 @@ impl<W: Waiter> Coordinator<W> {
             self.act_for_scan(now, worker, action);
             self.handle_own(now, worker, member);
         }
+        self.restraint = worker.pace.restraint(now);
+        self.range_deletes.resume(now);
         while let Some((step, context, request)) = self.range_deletes.poll_request() {
             self.ask(now, worker, &context, (step.shard(), request), Purpose::RangeDelete(step));
         }

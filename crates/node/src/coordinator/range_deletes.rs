@@ -8,6 +8,7 @@
 //! - A retry gets the remembered result of each shard that has one. So it spares keys that were written since.
 //! - One shard at a time works while they have more, so that other requests are not delayed. One that has no more lets two others
 //!   begin. When a quarter of the time has passed, as many as allowed begin.
+//! - While other clients write, a shard that has more is followed by a [pause](crate::pace), as far as that quarter of the time allows.
 //! - After a refusal no shard begins. The answer waits for those that have begun, so that its outcome is true.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -21,6 +22,7 @@ use ringfort_types::{Monotonic, Outcome, ShardId};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::layout::Layout;
+use crate::pace::Restraint;
 use crate::worker::shards_of_worker;
 
 /// The most deletes that one worker coordinates.
@@ -66,6 +68,10 @@ struct Open<W> {
     /// The shards that have not begun.
     waiting: Vec<ShardId>,
     running: usize,
+    /// When the latest shard began.
+    began: Monotonic,
+    /// The end of the pause before the next shard.
+    resumes: Option<Monotonic>,
     sum: RangeDeleted,
     refusal: Option<Refusal>,
     is_in_doubt: bool,
@@ -110,6 +116,8 @@ impl<W> RangeDeletes<W> {
             identity,
             waiting,
             running: 0,
+            began: context.arrived,
+            resumes: None,
             sum: RangeDeleted { replayed: true, ..RangeDeleted::default() },
             refusal: None,
             is_in_doubt: false,
@@ -124,6 +132,21 @@ impl<W> RangeDeletes<W> {
         !self.requests.is_empty()
     }
 
+    /// When the first pause ends.
+    pub(super) fn due(&self) -> Option<Monotonic> {
+        self.open.values().filter_map(|open| open.resumes).min()
+    }
+
+    /// Continues the deletes whose pauses have ended.
+    pub(super) fn resume(&mut self, now: Monotonic) {
+        for (delete, open) in &mut self.open {
+            if open.resumes.take_if(|resumes| *resumes <= now).is_some() {
+                open.began = now;
+                self.requests.extend(open.begin_shard(*delete));
+            }
+        }
+    }
+
     /// The next request to a shard. Its result goes to [`Self::handle_result`].
     pub(super) fn poll_request(&mut self) -> Option<(Step, Context, Request)> {
         self.requests.pop_front()
@@ -133,6 +156,7 @@ impl<W> RangeDeletes<W> {
     pub(super) fn handle_result(
         &mut self,
         now: Monotonic,
+        restraint: Restraint,
         step: Step,
         result: RequestResult,
     ) -> Option<(W, RequestResult)> {
@@ -148,7 +172,12 @@ impl<W> RangeDeletes<W> {
                 listed => listed.map(|_| RangeDeleted::default()),
             },
         };
-        for _ in 0..open.end_shard(now, step, result) {
+        let others = open.end_shard(now, step, result);
+        if others == 1 && open.pauses(now, restraint) {
+            return None;
+        }
+        open.began = now;
+        for _ in 0..others {
             self.requests.extend(open.begin_shard(step.delete));
         }
         if open.running > 0 {
@@ -172,6 +201,18 @@ impl<W> Open<W> {
         let (write, expected) = listed.to_shard(step.shard);
         let request = Request::ShardWrite(ShardWrite { identity: self.identity.clone(), ..write });
         (Step { write: Some(expected), ..step }, self.context.clone(), request)
+    }
+
+    /// Begins a pause if no shard works and others wait. Each waiting shard keeps its share of the time until the delete counts as late.
+    fn pauses(&mut self, now: Monotonic, restraint: Restraint) -> bool {
+        let Context { arrived, deadline, .. } = self.context;
+        let (step, left) =
+            (now.since(self.began), (arrived + deadline.since(arrived) / 5).since(now));
+        let share = left / u32::try_from(self.waiting.len() + 1).unwrap_or(u32::MAX);
+        let pause = restraint.pause_after(step).min(share.saturating_sub(step));
+        let pauses = self.running == 0 && !self.waiting.is_empty() && !pause.is_zero();
+        self.resumes = pauses.then(|| now + pause);
+        pauses
     }
 
     /// Adds the result of a shard. Returns how many others begin.

@@ -8,6 +8,8 @@ use ringfort_request::Code;
 use ringfort_types::{GroupId, Monotonic};
 
 use super::Worker;
+use super::flush::Flushes;
+use crate::pace::Restraint;
 use crate::reclaim::{Garbage, RewriteBudget, is_worth_writing};
 
 /// Why a growth is refused, if the shard's tables have too many unmerged files. The remaining flushes are then left to deletes, which may be
@@ -41,9 +43,20 @@ impl<W> Worker<W> {
     }
 
     pub(super) fn tick_compactions(&mut self, now: Monotonic) {
-        if !self.flushes.looks.begin(now) {
-            return;
+        if self.flushes.looks.begin(now) {
+            self.look_for_garbage();
         }
+        // On a full disk, puts wait for the space.
+        let restraint = if self.is_full() { Restraint::NONE } else { self.pace.restraint(now) };
+        loop {
+            let Flushes { rewrites, checkpoints, .. } = &mut self.flushes;
+            let is_writing = || !checkpoints.is_idle() || self.replicas.engine.is_compacting();
+            let Some(group) = rewrites.next(now, restraint, is_writing) else { return };
+            self.write_again(group);
+        }
+    }
+
+    fn look_for_garbage(&mut self) {
         let has_failed = self.failed_compaction().is_some();
         let (retries, is_full) = (self.flushes.looks.retries(has_failed), self.is_full());
         let is_compacting = self.replicas.engine.is_compacting();
@@ -60,7 +73,7 @@ impl<W> Worker<W> {
                 false => is_worth_writing(open.flushed_bytes.saturating_sub(live), live),
             };
             if is_due && allowance.take(live) {
-                self.write_again(group);
+                self.flushes.rewrites.want(group);
             }
         }
     }

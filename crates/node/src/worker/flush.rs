@@ -8,7 +8,7 @@ use ringfort_types::{GroupId, Monotonic};
 
 use super::Worker;
 use crate::checkpoint::{Checkpoints, next_generation};
-use crate::reclaim::ReclaimSchedule;
+use crate::reclaim::{ReclaimSchedule, Rewrites};
 
 /// On a full disk, a store is flushed once it has shrunk by its size divided by this number.
 const SHRUNK_SHARE: u64 = 32;
@@ -32,6 +32,7 @@ pub(super) struct Flushes {
     /// Groups with a snapshot in the store that is not yet recorded.
     pub(super) installs: Vec<GroupId>,
     pub(super) looks: ReclaimSchedule,
+    pub(super) rewrites: Rewrites,
 }
 
 impl<W> Worker<W> {

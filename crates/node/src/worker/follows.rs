@@ -9,8 +9,8 @@ use bytes::Bytes;
 use ringfort_proto::RequestId;
 use ringfort_replica::{Attempt, Attempted};
 use ringfort_request::{
-    Cause, Code, Context, Follow, Followed, Refusal, RequestResult, Response, StreamPart,
-    StreamRead,
+    Cause, Code, Context, Follow, Followed, Refusal, RequestResult, Response, ShardAnswer,
+    StreamPart, StreamRead,
 };
 
 use ringfort_types::{GroupId, Monotonic};
@@ -225,7 +225,15 @@ fn try_read<W>(
     }
     match attempted {
         Err(error) => return Some(Err(worker.close(group, &error))),
-        Ok(Attempted::Answer(answer)) => return Some(Ok(answer)),
+        Ok(Attempted::Answer(mut answer)) => {
+            if let Response::Shard(shard) = &mut answer
+                && let ShardAnswer::Backup(page) = &mut **shard
+                && page.cursor.is_some()
+            {
+                page.restraint = worker.pace.restraint(now).0;
+            }
+            return Some(Ok(answer));
+        }
         Ok(Attempted::Restoring) => return Some(Err(Refusal::of(Cause::Restoring))),
         Ok(Attempted::UnknownToReader) => {
             let detail = "the cluster has job queues with delays, dead messages or retention, which Ringfort 0.2.0 cannot copy: upgrade this mirror or this command";

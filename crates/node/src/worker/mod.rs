@@ -48,6 +48,7 @@ use crate::guard::NodeGuards;
 use crate::heartbeats::Heartbeats;
 use crate::limits::WorkerLimits;
 use crate::outbox::Outbox;
+use crate::pace::Pace;
 use crate::snapshot_rate::SnapshotRateLimiter;
 
 pub(crate) mod admission;
@@ -222,6 +223,7 @@ pub struct Worker<W> {
     heartbeats: Heartbeats,
     disk: DiskAdmission,
     batching: ProposalBatching,
+    pub(crate) pace: Pace,
     submissions: Submissions,
     flushes: Flushes,
     snapshot_rate: SnapshotRateLimiter,
@@ -261,6 +263,7 @@ impl<W> Worker<W> {
             heartbeats: Heartbeats::default(),
             disk: DiskAdmission::default(),
             batching: ProposalBatching::default(),
+            pace: Pace::default(),
             submissions: Submissions::new(now, config.source, config.limits.bulk_write_bytes),
             flushes: Flushes::default(),
             snapshot_rate: SnapshotRateLimiter::new(config.snapshot_bytes_per_second),

@@ -160,6 +160,11 @@ impl<W> Worker<W> {
             self.stats.commands += u64::from(!matches!(waiting.waiter, Waiter::Catalog(_)));
             let stages = waiting.with_disk_read(milestones.stages(waiting.since, now));
             let is_read = waiting.kind == Kind::Read;
+            let is_foreground =
+                !matches!(answer.reply, Reply::RangeDeleted { .. } | Reply::Shard(_));
+            if is_foreground && !matches!(waiting.waiter, Waiter::Catalog(_)) {
+                self.pace.handle_write(now, now.since(waiting.since));
+            }
             let is_blocked = matches!(answer.reply, Reply::Locked { .. } | Reply::TooManyLocks);
             let result = result_of(answer)
                 .map_err(|it| Refusal { outcome: it.outcome.filter(|_| !is_read), ..it });

@@ -32,7 +32,9 @@ fn run(
                 }
                 _ => Ok(Response::Page(Page::default())),
             };
-            if let Some(((), answer)) = deletes.handle_result(Monotonic(now), step, result) {
+            if let Some(((), answer)) =
+                deletes.handle_result(Monotonic(now), Restraint::NONE, step, result)
+            {
                 assert!(deletes.open.is_empty() && !deletes.has_requests());
                 return (rounds, answer.and_then(Response::into_range_deleted));
             }
@@ -51,6 +53,31 @@ fn full_shards_work_one_at_a_time_unless_it_is_late() {
     assert_eq!(run(24, full), (vec![1; 8], Ok(deleted(80, Some(0)))));
     assert_eq!(run(25, full).0, [1, 7]);
     assert_eq!(run(0, |_| Ok(deleted(1, None))), (vec![1, 2, 4, 1], Ok(deleted(8, None))));
+}
+
+#[test]
+fn a_delete_pauses_between_shards_as_far_as_its_time_allows() {
+    for (deadline, expected) in [(100_000, 8 * 10 + 7 * 30), (1_000, 200), (100, 80)] {
+        let mut deletes = RangeDeletes::new(LAYOUT);
+        begin(&mut deletes, Identity::IdempotencyKey("k".into())).unwrap();
+        deletes.open.get_mut(&1).unwrap().context.deadline = Monotonic(deadline);
+        let (mut now, mut answer) = (Monotonic(0), None);
+        while answer.is_none() {
+            now = deletes.due().unwrap_or(now);
+            deletes.resume(now);
+            let (step, ..) = deletes.poll_request().unwrap();
+            let result = match step.write {
+                Some(_) => Response::RangeDeleted(deleted(10, Some(0))),
+                None => Response::Page(Page::default()),
+            };
+            now = Monotonic(now.0 + 5);
+            answer = deletes.handle_result(now, Restraint(3), step, Ok(result));
+        }
+        assert!(
+            (expected * 8 / 10..=expected).contains(&now.0),
+            "{now:?} with the deadline {deadline}"
+        );
+    }
 }
 
 #[test]

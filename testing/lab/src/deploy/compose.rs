@@ -3,7 +3,7 @@
 //! Needs a Docker daemon, Compose 2 or later, and the ports 7400, 7410, 7420 and 7500 of the loopback address. Where the build stage's image
 //! cannot be pulled, the command creates one from this machine's Rust toolchain and a Debian system of `debootstrap`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use clap::Args;
@@ -12,6 +12,7 @@ use xtask::shell::Shell;
 use super::writer::{Failures, Writer};
 use super::{WaitFor, image, step};
 use crate::directory::LabDirectory;
+use crate::options::existing_file;
 
 const FUNCTIONS: &str = r#"
 export COMPOSE_PROJECT_NAME=ringfort-deploy-test
@@ -29,6 +30,9 @@ pub(crate) struct Options {
     /// The image in which the executable is built
     #[arg(long, value_name = "NAME")]
     build_image: Option<String>,
+    /// Make the images from this static executable instead of compiling one
+    #[arg(long, value_name = "PATH", value_parser = existing_file, conflicts_with_all = ["build_image", "no_build"])]
+    executable: Option<PathBuf>,
     /// Test the images that Docker already has
     #[arg(long)]
     no_build: bool,
@@ -40,7 +44,9 @@ pub(crate) struct Options {
 pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
     let shell = Shell::new(root);
     shell.run("docker version").context("a Docker daemon is needed")?;
-    if !options.no_build {
+    if let Some(executable) = &options.executable {
+        image::build_around(root, executable)?;
+    } else if !options.no_build {
         image::build(
             root,
             options.build_image.as_deref(),

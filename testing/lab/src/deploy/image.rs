@@ -18,6 +18,12 @@ const LOCAL_BUILD_IMAGE: &str = "ringfort-build-base";
 const IMAGE_BYTES_MAX: u64 = 55_000_000;
 const START_MAX: Duration = Duration::from_secs(1);
 const HEALTH: &str = "docker inspect --format '({{.State.Health.Status}})' $CONTAINER";
+/// Creates the directory `$context` below `$SCRATCH`, with the last stages of the Dockerfile and the files for `$EXECUTABLE`.
+pub(super) const CONTEXT: &str = r#"
+context=$(mktemp -d -p "$SCRATCH")
+sh deploy/image/assemble.sh "$EXECUTABLE" "$context/image"
+{ printf 'FROM scratch AS build\nCOPY image /image\n'; sed -n '/^FROM scratch AS base/,$p' Dockerfile; } > "$context/Dockerfile"
+"#;
 
 /// Builds `ringfort` and `ringfort-router`, with these features of cargo.
 pub(super) fn build(root: &Path, build_image: Option<&str>, features: &str) -> anyhow::Result<()> {
@@ -32,6 +38,18 @@ pub(super) fn build(root: &Path, build_image: Option<&str>, features: &str) -> a
         "docker build --build-arg BUILD_IMAGE --build-arg FEATURES --tag ringfort .
          docker build --build-arg BUILD_IMAGE --build-arg FEATURES --tag ringfort-router --target router .",
     )?;
+    Ok(())
+}
+
+/// Builds `ringfort` and `ringfort-router` around a static executable.
+pub(super) fn build_around(root: &Path, executable: &Path) -> anyhow::Result<()> {
+    step("build the images around the executable");
+    let scratch = LabDirectory::new(root)?;
+    Shell::new(root).with("EXECUTABLE", executable).with("SCRATCH", scratch.path()).run(&format!(
+        r#"{CONTEXT}
+           docker build --tag ringfort "$context"
+           docker build --tag ringfort-router --target router "$context""#
+    ))?;
     Ok(())
 }
 

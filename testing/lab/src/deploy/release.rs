@@ -10,7 +10,7 @@ use xtask::chart;
 use xtask::shell::Shell;
 use xtask::workspace::{target_directory, version};
 
-use super::{package, step};
+use super::{image, package, step};
 use crate::directory::LabDirectory;
 use crate::dist::Build;
 use crate::programs::is_installed;
@@ -25,11 +25,8 @@ cp "$EXECUTABLE" LICENSE CHANGELOG.md crates/ringfort/*.example.toml deploy/syst
 ln -s ringfort "$SCRATCH/$name/ringfort-router"
 tar -C "$SCRATCH" --owner 0 --group 0 -czf "$OUTPUT/$name.tar.gz" $name
 "#;
-/// Builds the last stages of the Dockerfile around `$EXECUTABLE`. No step runs in them, so they need no emulator.
+/// Builds the stages in `$context`. No step runs in them, so they need no emulator.
 const IMAGES: &str = r#"
-context=$(mktemp -d -p "$SCRATCH")
-sh deploy/image/assemble.sh "$EXECUTABLE" "$context/image"
-{ printf 'FROM scratch AS build\nCOPY image /image\n'; sed -n '/^FROM scratch AS base/,$p' Dockerfile; } > "$context/Dockerfile"
 images=()
 for target in $TARGETS; do
   image=$REPOSITORY-$target
@@ -92,17 +89,18 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
     let (native, own_architecture) =
         executables.last().context("this architecture is not released")?;
     package::write_completions(&shell, native)?;
+    let images = [image::CONTEXT, IMAGES].concat();
     for (executable, architecture) in &executables {
         step(&format!("archive, package and images for {architecture}"));
         let shell = shell.with("EXECUTABLE", executable).with("ARCHITECTURE", architecture);
         shell.run(ARCHIVE)?;
         package::build(&shell, &output.join(format!("ringfort_{version}_{architecture}.deb")))?;
-        shell.with("TARGETS", "server router").with("VARIANT", "").run(IMAGES)?;
+        shell.with("TARGETS", "server router").with("VARIANT", "").run(&images)?;
     }
     if options.rocksdb {
         let executable = Build::released(root, std::env::consts::ARCH, "rocksdb").plain()?;
         let shell = shell.with("EXECUTABLE", executable).with("ARCHITECTURE", own_architecture);
-        shell.with("TARGETS", "server").with("VARIANT", "-rocksdb").run(IMAGES)?;
+        shell.with("TARGETS", "server").with("VARIANT", "-rocksdb").run(&images)?;
     }
     step("chart, manifests and checksums");
     let shell = shell.with("CHART", scratch.file("chart"));

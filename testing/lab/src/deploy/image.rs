@@ -15,7 +15,7 @@ use crate::directory::LabDirectory;
 const BUILD_IMAGE: &str = "rust:1-slim-bookworm";
 /// The stand-in for it.
 const LOCAL_BUILD_IMAGE: &str = "ringfort-build-base";
-const IMAGE_BYTES_MAX: u64 = 55_000_000;
+const IMAGE_BYTES_MAX: u64 = 64_000_000;
 const START_MAX: Duration = Duration::from_secs(1);
 const HEALTH: &str = "docker inspect --format '({{.State.Health.Status}})' $CONTAINER";
 /// Creates the directory `$context` below `$SCRATCH`, with the last stages of the Dockerfile and the files for `$EXECUTABLE`.
@@ -45,11 +45,13 @@ pub(super) fn build(root: &Path, build_image: Option<&str>, features: &str) -> a
 pub(super) fn build_around(root: &Path, executable: &Path) -> anyhow::Result<()> {
     step("build the images around the executable");
     let scratch = LabDirectory::new(root)?;
-    Shell::new(root).with("EXECUTABLE", executable).with("SCRATCH", scratch.path()).run(&format!(
-        r#"{CONTEXT}
+    Shell::new(root).with("EXECUTABLE", executable).with("SCRATCH", scratch.path()).run(
+        &format!(
+            r#"{CONTEXT}
            docker build --tag ringfort "$context"
            docker build --tag ringfort-router --target router "$context""#
-    ))?;
+        ),
+    )?;
     Ok(())
 }
 

@@ -7,6 +7,7 @@ cd "$(dirname "$0")"
 pid() { systemctl show --value --property MainPID ringfort; }
 data() { find /var/lib/ringfort -type f -exec sha256sum {} + | sort; }
 eventually() { timeout 60 bash -c "until $1; do sleep 0.1; done"; }
+script() { (printf 'EVAL "%s" 0\r\nQUIT\r\n' "$1" >&0 && timeout 60 cat) <>/dev/tcp/127.0.0.1/6379; }
 
 # An installation starts nothing.
 dpkg --install first.deb
@@ -31,8 +32,14 @@ ringfort health
 grep 'Seccomp:.2' "/proc/$(pid)/status"
 eventually 'ringfort kv put key value --endpoint 127.0.0.1:7500'
 ringfort bench --requests 5000 --warmup 0s --value-bytes 30000 --connections 4
-# Scripts run within the restrictions of the unit.
-(printf 'EVAL "return 6 * 7" 0\r\nQUIT\r\n' >&0 && timeout 60 grep '^:42') <>/dev/tcp/127.0.0.1/6379
+# Scripts run within the restrictions of the unit. Luau raises errors as C++ exceptions, which the node has to survive.
+before=$(pid)
+script "return redis.call('incrby', 'answer', 6 * 7)" | grep '^:42'
+script "error('on purpose')" | grep '^-ERR user_script:1: on purpose'
+script "return pcall(redis.call, 'nothing') and 1 or 2" | grep '^:2'
+script "redis.call('del', 'answer') while true do end" | grep '^-ERR .* exceeded the time limit'
+script "return redis.call('incr', 'answer')" | grep '^:43'
+[ "$(pid)" = "$before" ]
 systemctl reload ringfort
 eventually 'grep SIGHUP /var/log/ringfort/node.log'
 grep -E 'ERROR|not permitted|denied' /var/log/ringfort/node.log && exit 1
@@ -48,6 +55,7 @@ dpkg --install second.deb | grep 'ringfort still runs the earlier version'
 grep '^engine = "lsm"' /etc/ringfort/ringfort.toml
 systemctl restart ringfort
 [ "$(ringfort kv get key)" = value ]
+script "return redis.call('incr', 'answer')" | grep '^:44'
 
 # A removal stops the node, and even a purge keeps the data.
 dpkg --remove ringfort

@@ -1,7 +1,7 @@
-//! `cargo xtask deploy-test`: builds the images, runs both files of Compose, and kills and replaces containers while a client writes.
+//! `cargo xtask deploy-test`: builds the images, runs the files of Compose, and kills and replaces containers while a client writes.
 //!
-//! Needs a Docker daemon, Compose 2 or later, and the ports 7400, 7410, 7420 and 7500 of the loopback address. Where the build stage's image
-//! cannot be pulled, the command creates one from this machine's Rust toolchain and a Debian system of `debootstrap`.
+//! Needs a Docker daemon, Compose 2 or later, and the ports 6379 to 6381, 7400, 7410, 7420 and 7500 of the loopback address. Where the
+//! build stage's image cannot be pulled, the command creates one from this machine's Rust toolchain and a Debian system of `debootstrap`.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,7 @@ use clap::Args;
 use xtask::shell::Shell;
 
 use super::writer::{Failures, Writer};
-use super::{WaitFor, image, step};
+use super::{WaitFor, image, redis, step};
 use crate::directory::LabDirectory;
 use crate::options::existing_file;
 
@@ -61,7 +61,7 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
     {
         step(&format!("start {files} from nothing"));
         let shell = shell.with("SCHEME", scheme).with("COMPOSE_FILE", files);
-        let checked = check_start(&shell, scheme).and_then(|()| check_changes(&shell));
+        let checked = check_start(&shell, scheme).and_then(|()| check_changes(&shell, files));
         if checked.is_err() {
             eprintln!("{}", shell.run("compose logs --tail 20")?);
         }
@@ -80,12 +80,6 @@ fn check_start(shell: &Shell, scheme: &str) -> anyhow::Result<()> {
     )?;
     if scheme == "https" {
         shell.expect("client --user root:wrong -w '%{http_code}' $URL/v1/kv/k", "401")?;
-        shell.expect(
-            r#"printf 'AUTH root %s\r\nINCR visits\r\nQUIT\r\n' "$(cat "$RINGFORT_SECRETS/root.password")" |
-                 openssl s_client -quiet -connect 127.0.0.1:6379 -ignore_unexpected_eof \
-                   -CAfile "$RINGFORT_SECRETS/ca.pem" -verify_hostname redis -verify_return_error"#,
-            ":1\r\n",
-        )?;
     }
     let map = shell.run("client $URL/v1/cluster/map")?;
     for (node, port) in [(1, 7400), (2, 7410), (3, 7420)] {
@@ -99,7 +93,11 @@ fn check_start(shell: &Shell, scheme: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn check_changes(shell: &Shell) -> anyhow::Result<()> {
+fn check_changes(shell: &Shell, files: &str) -> anyhow::Result<()> {
+    let redis = files.contains("redis").then(|| redis_client(shell)).transpose()?;
+    if let Some(redis) = &redis {
+        redis.check_scripts()?;
+    }
     let mut writer = Writer::new(shell.clone());
     writer.during("kill a container, and start it again", Failures::Allowed, || {
         shell
@@ -119,7 +117,21 @@ fn check_changes(shell: &Shell) -> anyhow::Result<()> {
     shell.run(
         r"printf 'FROM ringfort\nLABEL deploy-test=%s\n' $RANDOM | docker build --tag ringfort -",
     )?;
-    writer.during("upgrade the nodes", Failures::None, || replace("node1 node2 node3"))?;
+    let upgrade = || replace("node1 node2 node3");
+    writer.during("upgrade the nodes", Failures::None, || match &redis {
+        Some(redis) => redis.count_during(upgrade),
+        None => upgrade(),
+    })?;
     // Only one container can have the published port.
     writer.during("upgrade the router", Failures::Allowed, || replace("router"))
+}
+
+fn redis_client(shell: &Shell) -> anyhow::Result<redis::Client> {
+    Ok(redis::Client {
+        addresses: (6379..=6381).map(|port| format!("127.0.0.1:{port}")).collect(),
+        host: "redis".to_owned(),
+        ca: shell.run(r#"echo "$RINGFORT_SECRETS/ca.pem""#)?.into(),
+        user: "root",
+        password: shell.run(r#"cat "$RINGFORT_SECRETS/root.password""#)?,
+    })
 }

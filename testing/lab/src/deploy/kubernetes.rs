@@ -41,9 +41,10 @@ const PODS: &str = "nodes -o 'jsonpath={.items[*].metadata.uid}'";
 
 type Part = (&'static str, fn(&Shell) -> anyhow::Result<()>);
 
-const PARTS: [Part; 4] = [
+const PARTS: [Part; 5] = [
     ("defaults", defaults),
     ("manifests", variants::manifests),
+    ("redis", variants::redis),
     ("secrets", variants::given_certificates),
     ("single", variants::single_node),
 ];

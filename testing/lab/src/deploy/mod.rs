@@ -6,6 +6,7 @@ pub(crate) mod compose;
 mod image;
 pub(crate) mod kubernetes;
 pub(crate) mod package;
+mod redis;
 pub(crate) mod release;
 mod variants;
 mod writer;

@@ -3,7 +3,7 @@
 use xtask::shell::Shell;
 
 use super::kubernetes::await_healthy;
-use super::{WaitFor, step};
+use super::{WaitFor, redis, step};
 
 /// The plain manifests, with a CA and a password of the operator.
 pub(super) fn manifests(shell: &Shell) -> anyhow::Result<()> {
@@ -19,6 +19,40 @@ pub(super) fn manifests(shell: &Shell) -> anyhow::Result<()> {
     )?;
     await_healthy(shell, 3)?;
     shell.wait_for("ringfort kv put k v --endpoint https://ringfort:7500", "")
+}
+
+/// The Redis protocol through its Service, as the user that the manual adds.
+pub(super) fn redis(shell: &Shell) -> anyhow::Result<()> {
+    const ADD_USER: &str = r#"
+head -c 24 /dev/urandom | base64 > "$FILES/password"
+ringfort auth role add jobs --read-write '{redis0}/' >&2
+kubectl exec -i ringfort-0 -- /ringfort auth user add jobs --role jobs --new-password-file /dev/stdin < "$FILES/password" >&2
+cat "$FILES/password"
+"#;
+    const ADDRESS: &str = r#"
+address=$(kubectl get nodes -o 'jsonpath={.items[0].status.addresses[?(@.type=="InternalIP")].address}')
+echo "${address%% *}:$(kubectl get service ringfort-redis -o 'jsonpath={.spec.ports[0].nodePort}')"
+"#;
+    const CA: &str = r#"kubectl get configmap ringfort-ca -o 'jsonpath={.data.ca\.crt}' > "$FILES/ca.pem"; echo "$FILES/ca.pem""#;
+    step("install, and turn on the Redis protocol");
+    shell.run(
+        "helm install ringfort $CHART --wait --timeout 10m --set router.enabled=false
+         upgrade --set redis.enabled=true,redis.service.type=NodePort",
+    )?;
+    await_healthy(shell, 3)?;
+    let client = redis::Client {
+        addresses: vec![shell.run(ADDRESS)?],
+        host: "ringfort-redis".to_owned(),
+        ca: shell.run(CA)?.into(),
+        user: "jobs",
+        password: shell.run(ADD_USER)?,
+    };
+    client.check_scripts()?;
+    step("upgrade to another engine while a Redis client counts");
+    client.count_during(|| {
+        shell.run("upgrade --set nodes.config.storage.engine=lsm")?;
+        await_healthy(shell, 3)
+    })
 }
 
 /// Certificates as cert-manager would issue them, and their renewal without a restart. A patch spares the volume.

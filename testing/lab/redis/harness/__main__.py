@@ -7,11 +7,13 @@ from collections.abc import Callable
 from . import clients, failover, faults, large, queues, speed, suites
 
 HELP = {
+    "basic": "run Celery without the manual's settings for rolling upgrades",
     "elements": "the size of each collection",
     "faults": "what happens to a server; harness/faults.py describes each",
     "follower": "connect to a follower of the three nodes, and not to the leader",
     "jobs": "the number of jobs for each queue",
     "kills": "how often a server fails",
+    "prefork": "run Celery with its default pool, and with tasks of 100 ms",
     "queues": "the job queues",
     "requests": "the requests of one measurement",
     "rounds": "the number of measurements of each system",
@@ -44,7 +46,15 @@ QUEUES = list(queues.PROGRAMS)
 add(clients.clients)
 add(suites.suites, suites=list(suites.SUITES))
 add(queues.empty, queues=QUEUES, jobs=100_000)
-add(failover.failover, queues=QUEUES, faults=list(faults.FAULTS), jobs=20_000, kills=5)
+add(
+    failover.failover,
+    queues=QUEUES,
+    faults=list(faults.FAULTS),
+    jobs=20_000,
+    kills=5,
+    basic=False,
+    prefork=False,
+)
 add(queues.jobs, queues=QUEUES, rounds=3, seconds=3)
 add(speed.strings, tests=speed.STRINGS, rounds=3, seconds=1, follower=False)
 add(speed.commands, tests=speed.OTHERS, rounds=3, requests=25_000)

@@ -40,9 +40,12 @@ def failover(options: Namespace) -> None:
     )
     broken = []
     for fault, queue in itertools.product(options.faults, options.queues):
+        variants = ["prefork"] if options.prefork else []
+        if fault == "stop-connected" and not options.basic:
+            variants.append("rolling")
         with (
             FAULTS[fault](options.executable) as setup,
-            application(queue, setup.port, setup.sentinels) as running,
+            application(queue, setup.port, setup.sentinels, variants) as running,
         ):
             for left in range(options.kills, 0, -1):
                 fail_once(setup, running, (options.jobs - running.submitted) // left)
@@ -59,8 +62,9 @@ def failover(options: Namespace) -> None:
                 running.exits,
             )
         table.row(fault, queue, len(accepted), *counts)
-        # The other faults close connections, and a library may then repeat jobs.
-        if (fault == "kill-leader" and any(counts)) or (fault == "stop-connected" and missing):
+        # The other faults leave commands in doubt. The manual says why Celery needs its settings.
+        is_exact = fault == "stop-connected" and (queue != "celery" or variants == ["rolling"])
+        if (fault == "kill-leader" and any(counts)) or (is_exact and (missing or repeated)):
             broken.append(f"{queue} with {fault}")
     if broken:
         raise SystemExit(f"A guarantee is broken for {', '.join(broken)}.")

@@ -68,10 +68,13 @@ class Application:
 
 
 @contextmanager
-def application(queue: str, port: int, sentinels: Sequence[int] = ()) -> Iterator[Application]:
+def application(
+    queue: str, port: int, sentinels: Sequence[int] = (), variants: Sequence[str] = ()
+) -> Iterator[Application]:
     """Starts an application, and waits until its first jobs have run."""
     with scratch() as ledger, ExitStack() as stack:
         environment = {**variables(port, sentinels), "LEDGER": str(ledger)}
+        environment["VARIANTS"] = " ".join(variants)
         processes = []
         for index, role in enumerate(["produce", "work", "work"]):
             processes.append(Process([*PROGRAMS[queue], role], ledger / str(index), environment))

@@ -17,7 +17,9 @@ RUN find . -regextype posix-extended -type f \
 FROM ${BUILD_IMAGE} AS build
 WORKDIR /src
 # With a target of its own, the flags do not reach programs that run during the build.
-ENV RUSTFLAGS="-C target-feature=+crt-static" CARGO_PROFILE_DIST_STRIP=true
+ENV CARGO_BUILD_RUSTFLAGS="-C target-feature=+crt-static" CARGO_PROFILE_DIST_STRIP=true
+# These flags replace the ones above on arm64. testing/lab/src/dist.rs explains the relocation model.
+ENV CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUSTFLAGS="-C target-feature=+crt-static -C relocation-model=static"
 # Empty, or `rocksdb`.
 ARG FEATURES=
 # Luau, which runs Redis scripts, is written in C++. Only RocksDB needs libclang.

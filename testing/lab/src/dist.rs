@@ -82,6 +82,11 @@ impl<'a> Build<'a> {
             let target = format!("{architecture}-unknown-linux-gnu");
             cargo.args(["--target", &target]).env("CARGO_PROFILE_DIST_STRIP", "true");
             flags.push("-Ctarget-feature=+crt-static".to_owned());
+            if architecture == "aarch64" {
+                // Debian's static C library only links with a global offset table of at most 4,096 entries, which Rust's position-independent
+                // code can fill. A static executable for arm64 has a fixed address anyway.
+                flags.push("-Crelocation-model=static".to_owned());
+            }
             if architecture != std::env::consts::ARCH {
                 flags.push(format!("-Clinker={architecture}-linux-gnu-gcc"));
             }

@@ -25,6 +25,10 @@ impl Forwarded {
     pub(super) fn is_follow(&self) -> bool {
         matches!(self.request, Request::Follow(_))
     }
+
+    pub(super) fn has_script(&self) -> bool {
+        matches!(&self.request, Request::Redis(_, request) if request.has_script)
+    }
 }
 
 /// The properties of a request that decide how it is forwarded.

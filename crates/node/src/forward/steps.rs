@@ -2,7 +2,7 @@
 
 use ringfort_request::Request;
 use ringfort_retry::{Eligible, Failure, RetryDecision, Target};
-use ringfort_types::{Monotonic, ReplicaId, ShardId};
+use ringfort_types::{Monotonic, Outcome, ReplicaId, ShardId};
 
 use super::{Entry, Forwardable, Forwarded, Forwarder, Returned, State, is_due};
 
@@ -104,6 +104,11 @@ impl<W> Forwarder<W> {
         if request.walk.is_some() {
             let id = self.insert(request);
             return self.queue(id);
+        }
+        // Even a script that only reads may be what has ended the leader. Its connection counts these outcomes, and decides about a retry.
+        if request.forwarded.has_script() && matches!(failure, Failure::Lost) {
+            let refusal = request.attempts.give_up(failure).with_outcome(Outcome::Unknown);
+            return self.respond(request, Err(refusal));
         }
         let next = match request.forwarded.is_follow() {
             true => RetryDecision::GiveUp,

@@ -55,7 +55,9 @@ impl Exchange {
     pub(super) fn handle_refusal(&mut self, now: Monotonic, refusal: &Refusal) -> Verdict {
         let may_have_run = self.request.is_write() && refusal.outcome != Some(Outcome::NotApplied);
         self.is_in_doubt |= may_have_run;
-        self.lost_leaders += u32::from(may_have_run && refusal.code == Code::Unavailable);
+        // The refusal of a read has this outcome only if the read has a script, and its leader was lost before the answer.
+        let is_lost = may_have_run || refusal.outcome == Some(Outcome::Unknown);
+        self.lost_leaders += u32::from(is_lost && refusal.code == Code::Unavailable);
         let is_suspect = self.request.has_script && self.lost_leaders >= LOST_LEADERS_MAX;
         if is_temporary(refusal) && !is_suspect && now.since(self.since) < PATIENCE {
             self.next_attempt = now + self.pause;

@@ -7,7 +7,7 @@ use ringfort_redis::connection::{Action, PATIENCE, Sessions};
 use ringfort_redis::testing::Server;
 use ringfort_request::redis::RedisRequest;
 use ringfort_request::{Code, Refusal};
-use ringfort_types::Monotonic;
+use ringfort_types::{Monotonic, Outcome};
 
 /// Drives the connection of a server step by step.
 struct Host {
@@ -141,4 +141,22 @@ fn a_large_answer_is_released_although_a_stalled_connection_has_borrowed_its_ses
     let release = host.sessions.poll_release(host.now + Duration::from_secs(1)).unwrap();
     assert_eq!([release.session, unsent.session], [first.session; 2]);
     assert!(first.sequence < release.sequence && release.sequence < unsent.sequence);
+}
+
+#[test]
+fn a_script_is_not_sent_to_a_third_leader() {
+    let loading = "-LOADING the database is not available: lost\r\n";
+    for (command, output) in [("EVAL", ""), ("EVAL_RO", loading), ("EVALSHA_RO", loading)] {
+        let mut host = Host::new();
+        let first = host.request(&format!("{command} return 0\n")).unwrap();
+        let outcome = first.is_write().then_some(Outcome::NotApplied);
+        host.refuse(Refusal::unknown(Code::Unavailable, "lost"));
+        for _ in 0..3 {
+            assert_eq!(host.request("").as_ref(), Some(&first), "{command}");
+            host.refuse(Refusal { outcome, ..Refusal::new(Code::Unavailable, "no leader") });
+        }
+        assert_eq!(host.request(""), Some(first), "{command}");
+        host.refuse(Refusal::unknown(Code::Unavailable, "lost"));
+        assert_eq!((host.request(""), &*host.output()), (None, output), "{command}");
+    }
 }

@@ -3,4 +3,5 @@
 mod model;
 mod nearest;
 mod rules;
+mod scripts;
 mod support;

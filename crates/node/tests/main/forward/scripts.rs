@@ -1,0 +1,31 @@
+//! Redis scripts, which only their connection may send to a second leader.
+
+use ringfort_request::redis::RedisRequest;
+use ringfort_request::{Code, Request};
+use ringfort_types::{NodeNumber, Outcome, ShardId, Term};
+
+use super::support::{at, forwarder, on, request};
+
+#[test]
+fn a_script_that_may_have_run_on_a_lost_leader_returns_to_its_connection() {
+    let lost = Some((Code::Unavailable, Some(Outcome::Unknown)));
+    for sequence in [0, 2] {
+        for (has_script, was_sent, expected) in
+            [(true, true, lost), (true, false, None), (false, true, None)]
+        {
+            let mut forwarder = forwarder(&[&[1, 2, 3]]);
+            forwarder.handle_leader(at(0), ShardId(0), on(1), Term(1));
+            let redis = RedisRequest { sequence, has_script, ..RedisRequest::default() };
+            let redis = request(Request::Redis(ShardId(0), redis.into()), at(5_000));
+            forwarder.begin(at(0), redis, || 1).unwrap();
+            assert!(forwarder.poll_request(at(0)).is_some());
+            match was_sent {
+                true => forwarder.handle_node_down(at(1), NodeNumber(1)),
+                false => forwarder.handle_node_unreached(at(1), NodeNumber(1)),
+            }
+            let refusal = forwarder.poll_response().and_then(|(_, response)| response.err());
+            let found = refusal.map(|refusal| (refusal.code, refusal.outcome));
+            assert_eq!(found, expected, "{sequence} {has_script} {was_sent}");
+        }
+    }
+}

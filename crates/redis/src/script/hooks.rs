@@ -107,6 +107,11 @@ unsafe extern "C-unwind" fn guarded<const KIND: u8>(state: *mut lua_State) -> c_
             }
             _ => 4 * bytes,
         };
+        // Luau interrupts a search only between its steps, and one step can compare a set with the whole string. Such a step can begin
+        // at any time of a search, or later in the iterator of `gmatch`.
+        if KIND == PATTERN && string(2).contains(&b'[') {
+            meter::reserve(2 * len(1) * len(2));
+        }
         advance(state, 5 * count, worst_case);
         ffi::lua_tocfunction(state, ffi::lua_upvalueindex(1)).map_or(0, |function| function(state))
     }

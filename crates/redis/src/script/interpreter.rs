@@ -8,16 +8,18 @@ use mlua::Function;
 
 use super::sandbox::Sandbox;
 use super::source::{self, Digest, Flags};
-use super::{failure, meter};
-use crate::db::Db;
+use super::{failure, meter, survey};
+use crate::db::{Db, WORK_MAX};
 use crate::error::{Error, Result};
 use crate::reply::{Protocol, Reply};
 
 /// The cache is emptied when its scripts have this much text. Each script counts at least 1 KiB.
 const CACHE_BYTES_MAX: usize = 2 << 20;
-/// The usual and the longest time of the compiler for each byte, in nanoseconds.
+/// The usual time of the compiler for each byte, in nanoseconds.
 const COMPILE_WORK: usize = 50;
-const COMPILE_WORK_MAX: u64 = 1_000;
+const TOO_COMPLEX: Error = Error::of(
+    "ERR the script has too many names, constants or functions for the time limit: pass data in ARGV, or split the script",
+);
 
 #[derive(Debug, Default)]
 pub(crate) struct Interpreter {
@@ -43,6 +45,14 @@ impl Interpreter {
     pub(super) fn compile(db: &mut Db<'_>, digest: Digest, text: &[u8]) -> Result<Script> {
         let (flags, code) = source::parse(text)?;
         meter::measure(db, |db| {
+            meter::spend(COMPILE_WORK * code.len())?;
+            let cost = survey::cost(code)?;
+            // The rest of the time is for the survey, and for a new sandbox.
+            if cost.work > WORK_MAX * 3 / 4 {
+                return Err(TOO_COMPLEX);
+            } else if cost.bytes > meter::memory_bytes() as u64 {
+                return Err(failure::out_of_memory().into());
+            }
             let (host, this) = (db.leader.script_host, &mut db.leader.interpreter);
             if this.bytes >= CACHE_BYTES_MAX || this.sandbox.as_ref().is_some_and(|it| !it.shrink())
             {
@@ -52,8 +62,8 @@ impl Interpreter {
                 Some(sandbox) => Arc::clone(sandbox),
                 None => Arc::clone(this.sandbox.insert(Arc::new(Sandbox::new(host)?))),
             };
-            meter::advance(0, COMPILE_WORK_MAX * code.len() as u64);
-            meter::spend(COMPILE_WORK * code.len())?;
+            meter::advance(0, cost.work);
+            meter::spend(0)?;
             let script = Script { function: sandbox.compile(code)?, flags, sandbox };
             this.bytes += code.len().max(1024);
             this.scripts.insert(digest, script.clone());

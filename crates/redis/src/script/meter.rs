@@ -98,10 +98,13 @@ pub(super) fn spend(work: usize) -> mlua::Result<()> {
 
 /// Counts the creation of a string or a table.
 pub(super) fn add_object(bytes: usize) {
-    METER.with(|meter| {
-        meter.work.set(meter.work.get() + bytes as u64 / 2);
-        meter.reserve.set(meter.reserve.get().max(BYTE_WORK_MAX * bytes as u64));
-    });
+    METER.with(|meter| meter.work.set(meter.work.get() + bytes as u64 / 2));
+    reserve(BYTE_WORK_MAX * bytes as u64);
+}
+
+/// Sets time aside, for the rest of the script, for a step that cannot be interrupted and lasts up to `worst_case` nanoseconds.
+pub(super) fn reserve(worst_case: u64) {
+    METER.with(|meter| meter.reserve.set(meter.reserve.get().max(worst_case)));
 }
 
 /// The memory that the script may use.

@@ -17,6 +17,7 @@ mod msgpack;
 mod sandbox;
 mod source;
 mod store;
+mod survey;
 mod values;
 
 pub(crate) use commands::{eval, eval_ro, evalsha, evalsha_ro, script};

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use mlua::chunk::{ChunkMode, Compiler};
 use mlua::{Function, Lua, LuaOptions, LuaString, StdLib, Table, Value, Variadic};
 
-use super::{calls, failure, hooks, json, meter, msgpack, source, values};
+use super::{calls, failure, hooks, json, meter, msgpack, source, survey, values};
 use crate::ScriptHost;
 use crate::db::Db;
 use crate::reply::Reply;
@@ -79,7 +79,8 @@ impl Sandbox {
 
     /// Compiles text. Only the compiler's own output is ever loaded as bytecode.
     pub(super) fn compile(&self, code: &[u8]) -> mlua::Result<Function> {
-        // Optimized code would bypass the guards of the library, and folding constants takes time that nothing counts.
+        // Optimized code could bypass the guards of the library, and the survey does not bound the time for inlining and folding.
+        let code = survey::without_directives(code);
         let bytecode = Compiler::new().set_optimization_level(0).compile(code)?;
         self.limit_memory()?;
         let chunk = self.lua.load(bytecode).set_mode(ChunkMode::Binary);

@@ -21,6 +21,7 @@ time limit: while true do redis.pcall('incr', 'written') end
 time limit: ('a'):rep(50):find(('a*'):rep(20) .. 'b')
 time limit: ('a'):rep(4e5):find(('a'):rep(2e5) .. 'b', 1, true)
 time limit: ('a'):rep(1e5):match('[' .. ('b'):rep(1e3) .. 'a]*')
+time limit: local step = ('a'):rep(2e3):gmatch('[' .. ('b'):rep(1e3) .. 'a]*') for i = 1, 6e4 do end step()
 time limit: local digits, all = ('1'):rep(1e5), {} for i = 1, 1e4 do all[i] = digits end math.max(unpack(all))
 time limit: table.sort({('abc'):rep(3e4):byte(1, -1)})
 time limit: table.sort({('a'):rep(9e4):byte(1, -1)}, coroutine.running)
@@ -81,6 +82,72 @@ fn the_compiler_refuses_long_and_deep_scripts_and_survives_the_deepest() {
         let deepest = format!("local a = {{}} a.a = a return {}a{chains}", "(".repeat(190));
         assert_eq!(eval(server, &deepest), "*[]");
     });
+}
+
+#[test]
+fn a_script_cannot_turn_on_the_optimizer() {
+    let server = &mut Server::new(1);
+    // Only optimized code shares one closure among all evaluations of a function without upvalues.
+    let is_optimized =
+        "local all = {} for i = 1, 2 do all[i] = function() end end return all[1] == all[2]";
+    let in_function = "local function new(...) return function() end end return new() == new()";
+    for header in ["", "--!optimize 1\n", "--!optimize 2\n", "#!lua\n--[[]] --!native\n"] {
+        for script in [is_optimized, in_function] {
+            assert_eq!(eval(server, &format!("{header}{script}")), "_$", "{header}");
+        }
+    }
+    for attribute in ["@native", "@[native]"] {
+        let script = format!("\n{attribute} local function any() end {in_function}");
+        assert_has(&eval(server, &script), "user_script:2: unexpected symbol near '@'");
+    }
+}
+
+#[test]
+fn comments_and_strings_end_where_they_end_for_the_compiler() {
+    let server = &mut Server::new(1);
+    for hiding in [
+        "-- @`\n",
+        "--[= @\r",
+        "--[[ ]=] \n @ ]]",
+        "local a = [==[ ]] ]=] \n @ ]=]==]",
+        "local a = '\" \\' -- @ \\\\'",
+        "local a = \"\\\r\n @ \\\n @ \\z \x0b\n\n @\"",
+        "local a = 1e1--@\n",
+        "local a, e = 1 a = a..e--@\n",
+    ] {
+        let script = |rest: &str| format!("if false then {hiding} end {rest} return 1");
+        assert_eq!(eval(server, &script("")), ":1", "{hiding}");
+        assert_has(&eval(server, &script("@native local function a() end")), "unexpected symbol");
+    }
+    // The parser goes on after these errors.
+    for broken in ["a = 1e-- ", "a = ' \n", "a = [= ", "a = `"] {
+        assert_has(&eval(server, &format!("{broken}@")), "unexpected symbol");
+    }
+}
+
+#[test]
+fn the_compiler_begins_only_if_its_worst_case_fits_into_the_limits() {
+    let server = &mut Server::new(1);
+    let names = |count| Vec::from_iter((0..count).map(|name| format!("a{name}"))).join(",");
+    let unused = |list: String| format!("local function unused() return {{{list}}} end return 1");
+    // Names like these could all have the same hash.
+    assert_eq!(eval(server, &unused(names(2_000))), ":1");
+    assert_has(&eval(server, &unused(names(10_000))), "too many names");
+    assert_has(&eval(server, &unused(names(1_000) + &",a0".repeat(30_000))), "too many names");
+    let nest =
+        format!("{}{{{}}}{},", "function()return ".repeat(90), names(199), " end".repeat(90));
+    let upvalues = format!("local {} return {{{}}}", names(199), nest.repeat(45));
+    assert_has(&eval(server, &upvalues), "too many names");
+
+    server.leader.free_bytes = 0;
+    assert_has(&eval(server, &unused("a,".repeat(20_000))), "memory limit of 4 MiB");
+    assert_eq!(eval(server, &unused(format!("'{}'", "a,".repeat(60_000)))), ":1");
+    let words: [Bytes; 3] = ["EVAL".into(), unused(names(1_999)).into(), "0".into()];
+    let late = server.with_db(|db| {
+        db.spend(195_000_000)?;
+        db.call(command::resolve(&words)?, &words)
+    });
+    assert!(matches!(&late, Err(Error::Limit(text)) if text.contains("time limit")), "{late:?}");
 }
 
 #[test]

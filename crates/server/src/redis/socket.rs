@@ -38,7 +38,8 @@ pub(super) type Writer = Box<dyn AsyncWrite + Unpin>;
 /// The connection and its [outbox](super::outbox) write in turns.
 pub(super) type SharedWriter = Rc<Mutex<Writer>>;
 /// One connection of a worker may exceed the budget to complete a command or a block. Otherwise, several connections that each hold a part
-/// would wait for one another.
+/// would wait for one another. While replies exceed the budget, that connection may also begin a command. Otherwise, the command would wait
+/// until every stalled reader has had its turn and is closed.
 pub(super) type Overdraft = Arc<Mutex<()>>;
 
 pub(super) struct Socket {
@@ -52,8 +53,33 @@ pub(super) struct Socket {
     reservation: Reservation,
     reserved_bytes: usize,
     read_bytes: usize,
-    /// How long a large connection has kept others waiting, and the bytes that it has sent meanwhile.
-    delay: (Duration, usize),
+    upload: Upload,
+}
+
+/// The progress of a connection that holds much memory, since it has last sent [`LARGE_BYTES`].
+#[derive(Default)]
+struct Upload {
+    bytes: usize,
+    /// The time that was spent waiting for the client, in periods in which the budget has refused something.
+    delay: Duration,
+    /// The waiting time of the current period, and the budget's refusals before that period.
+    period: Duration,
+    refusals: u64,
+}
+
+impl Upload {
+    /// Returns whether the connection has kept others waiting for too long. A period spans many reads, because a client that sends a few
+    /// bytes at a time would have few reads during which something is refused.
+    fn handle_wait(&mut self, time: Duration, refusals: u64) -> bool {
+        self.period += time;
+        if self.period >= SHORT_STALL_TIME {
+            let period = std::mem::take(&mut self.period);
+            if std::mem::replace(&mut self.refusals, refusals) < refusals {
+                self.delay += period;
+            }
+        }
+        self.delay >= SILENCE_MAX
+    }
 }
 
 impl Socket {
@@ -76,7 +102,7 @@ impl Socket {
             reservation,
             reserved_bytes: 0,
             read_bytes: READ_BYTES_MIN,
-            delay: (Duration::ZERO, 0),
+            upload: Upload::default(),
         }
     }
 
@@ -99,25 +125,24 @@ impl Socket {
         let (mut silent, is_large) =
             (Duration::ZERO, self.reserved_bytes >= LARGE_BYTES || self.overdrawing.is_some());
         let read = loop {
-            let (reading, refusals) = (self.reader.read_buf(&mut space), self.budget.refusals());
+            let reading = self.reader.read_buf(&mut space);
             if !may_stall && !is_large {
                 break reading.await?;
             }
             let began = Instant::now();
             let result = timeout(SHORT_STALL_TIME, reading).await;
             silent += began.elapsed();
-            if is_large && self.budget.refusals() > refusals {
-                self.delay.0 += began.elapsed();
-            }
-            if may_stall && silent >= STALL_TIME || is_large && self.delay.0 >= SILENCE_MAX {
+            let is_in_the_way =
+                is_large && self.upload.handle_wait(began.elapsed(), self.budget.refusals());
+            if may_stall && silent >= STALL_TIME || is_in_the_way {
                 return Err(ErrorKind::TimedOut.into());
             } else if let Ok(read) = result {
                 break read?;
             }
         };
-        self.delay.1 += read;
-        if !is_large || self.delay.1 >= LARGE_BYTES {
-            self.delay = (Duration::ZERO, 0);
+        self.upload.bytes += read;
+        if !is_large || self.upload.bytes >= LARGE_BYTES {
+            self.upload = Upload { refusals: self.budget.refusals(), ..Upload::default() };
         }
         self.read_bytes = (2 * read).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
         if read == 0 {
@@ -246,7 +271,7 @@ impl Socket {
             // A connection must not wait for its own reservation.
             self.count(0);
             let reserved = self.budget.reserve(bytes);
-            if reserved.is_err() && may_overdraw && held > 0 {
+            if reserved.is_err() && may_overdraw && (held > 0 || self.budget.bytes() > self.limit) {
                 self.overdrawing = Arc::clone(&self.overdraft).try_lock_owned().ok();
             }
             self.count(if reserved.is_ok() || self.overdrawing.is_some() { bytes } else { held });
@@ -257,5 +282,96 @@ impl Socket {
                 Err(refusal) => return Err(io::Error::other(refusal.detail.into_owned())),
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfort_redis::connection::{Action, Client, Limits, Sessions};
+    use ringfort_types::Monotonic;
+    use tokio::io::DuplexStream;
+    use tokio::time::interval;
+
+    use super::*;
+
+    const LIMIT: usize = 64 << 20;
+
+    fn echo(len: usize) -> String {
+        format!("*2\r\n$4\r\nECHO\r\n${len}\r\n{}\r\n", "v".repeat(len))
+    }
+
+    /// The client's end of a connection, and the node's end, which discards its output.
+    fn connect(budget: &Budget, overdraft: &Overdraft) -> (DuplexStream, Socket, Connection) {
+        let (client, reader) = tokio::io::duplex(LIMIT);
+        let (reader, writer) = (Box::new(reader), Box::new(tokio::io::sink()));
+        let connection = Connection::new(
+            Client { is_authenticated: true, ..Client::default() },
+            Limits { value_bytes_max: LIMIT, request_bytes_max: LIMIT },
+        );
+        (client, Socket::new(reader, writer, budget.clone(), LIMIT, overdraft.clone()), connection)
+    }
+
+    /// A client holds a large block, and queues a value of `bytes` after each `pause`. Returns when the client is closed, if that happens
+    /// within a minute. With `is_short`, the budget refuses another client once a second.
+    async fn closed_after(bytes: usize, pause: Duration, is_short: bool) -> Option<Duration> {
+        let budget = Budget::new(LIMIT);
+        let (mut client, mut socket, mut connection) = connect(&budget, &Overdraft::default());
+        connection.input().extend(format!("MULTI\r\n{}", echo(2 * LARGE_BYTES)).bytes());
+        let (began, mut sessions) = (Instant::now(), Sessions::new(1));
+        let serve = async {
+            loop {
+                let action = connection.poll(Monotonic(0), &mut sessions, &|_| 0);
+                assert!(matches!(action, Action::Read), "{action:?}");
+                socket.write(&mut connection).await.unwrap();
+                if socket.read(&mut connection).await.is_err() {
+                    return began.elapsed();
+                }
+            }
+        };
+        let (mut sends, mut refusals) = (interval(pause), interval(Duration::from_secs(1)));
+        let others = async {
+            while began.elapsed() < Duration::from_secs(60) {
+                tokio::select! {
+                    biased;
+                    _ = refusals.tick() => drop(budget.reserve(if is_short { LIMIT } else { 0 })),
+                    _ = sends.tick() => client.write_all(echo(bytes).as_bytes()).await.unwrap(),
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            closed = serve => Some(closed),
+            () = others => None,
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_block_that_trickles_is_closed_while_others_lack_memory() {
+        for pause_ms in [10, 2_000, 100_000] {
+            let closed = closed_after(1, Duration::from_millis(pause_ms), true).await;
+            let seconds = closed.map(|time| time.as_secs());
+            assert!(matches!(seconds, Some(9..=12)), "{pause_ms} ms: {closed:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_block_stays_if_it_advances_or_nobody_waits() {
+        let pause = Duration::from_secs(1);
+        assert_eq!(closed_after(LARGE_BYTES / 4, pause, true).await, None);
+        assert_eq!(closed_after(1, pause, false).await, None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_large_command_at_a_time_passes_the_replies_of_stalled_readers() {
+        let (budget, overdraft) = (Budget::new(LIMIT), Overdraft::default());
+        let _replies = budget.reserve_anyway(LIMIT + LIMIT / 2);
+        let mut uploads = [(); 2].map(|()| connect(&budget, &overdraft));
+        let mut are_read = Vec::new();
+        for (client, socket, connection) in &mut uploads {
+            connection.input().extend(echo(LARGE_BYTES).bytes().take(2 * COUNTED_BYTES_MIN));
+            client.write_all(b"v").await.unwrap();
+            are_read.push(timeout(Duration::from_secs(1), socket.read(connection)).await.is_ok());
+        }
+        assert_eq!(are_read, [true, false]);
     }
 }

@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 
 use ringfort_redis::testing::MemoryStore;
-use ringfort_redis::{Leader, Moment, Round, command};
-use ringfort_request::redis::{Listing, Obstacle, Store, Stored, keys};
+use ringfort_redis::{Admission, Leader, Moment, Round, command};
+use ringfort_request::redis::{
+    Call, Listing, Obstacle, Program, RedisRequest, Store, Stored, keys,
+};
 use ringfort_types::Version;
 
 use crate::types::{filled, words};
@@ -14,11 +16,13 @@ struct ColdStore {
     store: MemoryStore,
     cached: BTreeSet<Vec<u8>>,
     requested: BTreeSet<Vec<u8>>,
+    /// What the read of any other page meets.
+    obstacle: Obstacle,
 }
 
 impl Store for ColdStore {
     fn get(&mut self, key: &[u8]) -> Result<Option<Stored>, Obstacle> {
-        if self.prefetch(key) { self.store.get(key) } else { Err(Obstacle::Fetch) }
+        if self.prefetch(key) { self.store.get(key) } else { Err(self.obstacle) }
     }
 
     fn replaces(&mut self, key: &[u8]) -> Result<Option<usize>, Obstacle> {
@@ -55,7 +59,8 @@ fn a_command_on_many_pages_needs_few_attempts() {
     let (zadd, zrem) = (format!("ZADD z{pairs}"), format!("ZREM z{pairs}"));
     for line in ["ZRANDMEMBER z 10", "SPOP s 3", "ZSCAN z 0 COUNT 1000", &zadd, &zrem] {
         let (cached, requested) = (BTreeSet::new(), BTreeSet::new());
-        let mut cold = ColdStore { store: store.clone(), cached, requested };
+        let mut cold =
+            ColdStore { store: store.clone(), cached, requested, obstacle: Obstacle::Fetch };
         let (mut leader, call) = (Leader::new(2), words(line));
         let attempts = (1..100).find(|_| {
             cold.cached.append(&mut cold.requested);
@@ -68,4 +73,27 @@ fn a_command_on_many_pages_needs_few_attempts() {
         });
         assert!(matches!(attempts, Some(3..=8)), "{line}: {attempts:?}");
     }
+}
+
+#[test]
+fn a_command_does_not_fail_because_earlier_commands_have_used_the_time_for_the_disk() {
+    let (store, (cached, requested)) = (filled(4000).store, Default::default());
+    let moment = Moment { time: store.time, unix_ms: 0 };
+    let mut cold = ColdStore { store, cached, requested, obstacle: Obstacle::Disk };
+    let mut replies = |lines: &[&str]| {
+        let program = |line: &&str| Program {
+            calls: vec![Call { arguments: words(line), ..Call::default() }],
+            ..Program::default()
+        };
+        let request = RedisRequest {
+            programs: lines.iter().map(program).collect(),
+            program_bytes_max: u64::MAX,
+            ..RedisRequest::default()
+        };
+        let admit = &mut |_| Admission::Admit;
+        Round::new(moment).run((&mut cold, &mut Leader::new(2)), &request, admit).unwrap().replies
+    };
+    // The connection sends the second command again, and the command then has the whole time.
+    assert_eq!(replies(&["EXISTS z", "ZSCORE z 1"]), ":1\r\n");
+    assert!(replies(&["ZSCORE z 1"]).starts_with(b"-ERR"));
 }

@@ -8,6 +8,18 @@ fn the_replies_of_a_pipeline_keep_their_order() {
     assert_eq!(replies, ":0\r\n+PONG\r\n+OK\r\n+QUEUED\r\n*1\r\n$1\r\nx\r\n+OK\r\n$1\r\ny\r\n");
 }
 
+/// A connection that searches its block for each reply of the host needs several minutes.
+#[test]
+fn the_host_answers_the_commands_of_a_large_block_in_their_places() {
+    let count = 30_000;
+    let replies = Server::new(1).run(&format!("MULTI\n{}EXEC", "INFO\nECHO x\n".repeat(count)));
+    assert!(replies.ends_with(&format!(
+        "*{}\r\n{}",
+        2 * count,
+        "+OK\r\n$1\r\nx\r\n".repeat(count)
+    )));
+}
+
 #[test]
 #[cfg(not(feature = "lua"))]
 fn a_build_without_lua_names_the_missing_feature() {

@@ -18,6 +18,8 @@ pub(crate) struct Counting {
     pub(crate) batches: Vec<(u64, usize)>,
     /// Ranges are never in memory, because other reads replace them at once.
     pub(crate) forgets_ranges: bool,
+    /// So many further keys are in memory when they are fetched, and later keys never are. `None`: all keys are in memory.
+    pub(crate) cached_keys: Option<usize>,
 }
 
 fn put_bytes(operation: &WriteOperation) -> usize {
@@ -36,7 +38,13 @@ impl StorageEngine for Counting {
     }
 
     fn blocks(&self) -> bool {
-        self.inner.blocks()
+        self.cached_keys.is_some()
+    }
+
+    fn fetch(&mut self, _: GroupId, _: &[u8]) -> bool {
+        let is_in_memory = self.cached_keys != Some(0);
+        self.cached_keys = self.cached_keys.map(|left| left.saturating_sub(1));
+        is_in_memory
     }
 
     fn fetch_range(&mut self, _: GroupId, _: Range<'_>, _: usize) -> bool {

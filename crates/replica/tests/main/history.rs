@@ -5,8 +5,8 @@ use std::time::Duration;
 use ringfort_replica::command::{CommandIdentity, PayloadBuilder};
 use ringfort_replica::{ApplyOutput, Attempt, Attempted};
 use ringfort_request::{
-    Claim, Consume, ConsumeStep, Followed, HistoryPage, HistoryRead, Operation, Response, Selector,
-    ShardRequest,
+    BackupPage, BackupRead, Claim, Consume, ConsumeStep, Followed, HistoryPage, HistoryRead,
+    Operation, Response, Selector, ShardRequest,
 };
 use ringfort_types::{Entry, FeatureLevel, Index, NamespaceId, ShardId, Term};
 
@@ -112,4 +112,42 @@ fn a_lock_from_before_a_restart_has_no_known_age() {
         panic!()
     };
     assert_eq!(page_of(page).age_ms, u64::MAX);
+}
+
+/// One attempt to read the changes after a position, by a read that has waited so long for the disk.
+fn backup_page(host: &mut Host, after: Option<u64>, waited: Duration) -> Option<BackupPage> {
+    let read = BackupRead { after, bytes_max: 1 << 20, keep_ms: 60_000, ..BackupRead::default() };
+    let (mut follow, expected) = read.to_shard(ShardId(0));
+    let mut attempt = Attempt {
+        asked: host.now,
+        may_wait: false,
+        keep: Some(Duration::from_secs(60)),
+        fetching: Some(host.now - waited),
+        needs_poll: false,
+    };
+    let attempted = host.replica.follow(&mut host.engine, host.now, &mut follow.what, &mut attempt);
+    host.settle();
+    let Attempted::Answer(answer) = attempted.unwrap() else { return None };
+    Some(expected.answer(Ok(answer)).unwrap())
+}
+
+#[test]
+fn a_page_for_a_backup_is_worth_its_round_trip_and_waits_for_few_reads() {
+    let (never, long) = (Duration::ZERO, Duration::from_millis(600));
+    for (count, value_bytes, cached_keys, waited, expected) in [
+        (300, 1, 10, never, None),
+        (300, 1, 200, never, Some(199..=200)),
+        (300, 1, 0, long, Some(128..=128)),
+        (10, 100_000, 5, never, Some(4..=5)),
+    ] {
+        let mut host = fresh();
+        let start = (0..3).find_map(|_| backup_page(&mut host, None, never)).unwrap().through;
+        for number in 0..count {
+            host.ask(number, None, &[put(&number.to_string(), &"v".repeat(value_bytes))]);
+        }
+        host.engine.cached_keys = Some(cached_keys);
+        let changes = backup_page(&mut host, Some(start), waited).map(|page| page.changes.len());
+        let fits = expected.map_or(changes.is_none(), |it| it.contains(&changes.unwrap_or(0)));
+        assert!(fits, "{changes:?} changes with {cached_keys} in memory");
+    }
 }

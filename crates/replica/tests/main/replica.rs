@@ -49,7 +49,12 @@ impl Host {
         now: Monotonic,
         clock: Option<ClockMark>,
     ) -> Self {
-        let engine = Counting { inner: engine(), batches: Vec::new(), forgets_ranges: false };
+        let engine = Counting {
+            inner: engine(),
+            batches: Vec::new(),
+            forgets_ranges: false,
+            cached_keys: None,
+        };
         let config = ReplicaConfig {
             group: GROUP,
             replica: ReplicaId(1),

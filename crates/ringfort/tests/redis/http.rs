@@ -1,9 +1,12 @@
 //! `POST /v1/redis`, on nodes without `listen.redis`.
 
-use ringfort_testkit::Router;
+use std::time::Duration;
+
+use ringfort_testkit::{Router, ServerOptions, wait_until};
 use serde_json::json;
 
 use super::database::{Database, post};
+use super::support::metric;
 use crate::backup::support::{Shell, cluster, single};
 use crate::support::executable;
 
@@ -58,4 +61,15 @@ fn each_key_needs_its_grant() {
     for (database, command) in [(0, "GET secret"), (0, "SET open:a 2"), (1, "GET open:a")] {
         assert_eq!(post(ada, database, command).status, 403, "{command}");
     }
+}
+
+#[test]
+fn the_shard_forgets_a_large_answer_at_once() -> anyhow::Result<()> {
+    let server = ServerOptions::new().start()?;
+    let database = Database { port: server.port(), number: 0 };
+    assert_eq!(database.send("SETRANGE a 99999 x\nGETDEL a").status, 200);
+    // Without a release, the shard keeps the answer for a minute.
+    wait_until("the release of the answer", Duration::from_secs(30), || {
+        Ok((metric(&server, "ringfort_retry_bytes")? < 100_000).then_some(()))
+    })
 }

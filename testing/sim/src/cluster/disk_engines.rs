@@ -71,6 +71,12 @@ impl DiskEngines {
         Self { random, nodes: 0, buffer_bytes: 0, cache_bytes: 0, late: 0, changes: false }
     }
 
+    /// All engines are on disk, with buffers and caches of this size.
+    #[cfg(test)]
+    pub(super) fn everywhere(bytes: usize) -> Self {
+        Self { nodes: u64::MAX, buffer_bytes: bytes, cache_bytes: bytes, ..Self::none() }
+    }
+
     /// Whether a node has an engine on disk.
     pub(super) fn has(&self, node: usize) -> bool {
         self.nodes >> (node % 64) & 1 == 1

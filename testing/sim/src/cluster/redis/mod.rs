@@ -9,6 +9,8 @@ mod deliveries;
 mod edits;
 mod ledger;
 mod link;
+#[cfg(test)]
+mod on_disk_tests;
 mod replies;
 mod scene;
 mod scripts;

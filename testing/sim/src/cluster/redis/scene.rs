@@ -49,12 +49,18 @@ pub(super) fn database_in(shard: u32) -> u32 {
 
 impl Scene {
     pub(super) fn new(seed: u64, nodes: usize, mutant: Option<Mutant>) -> Self {
+        Self::with(seed, nodes, |run| run.options.mutant = mutant)
+    }
+
+    /// `prepare` changes the cluster before its nodes start.
+    pub(super) fn with(seed: u64, nodes: usize, prepare: impl FnOnce(&mut Run)) -> Self {
         let mut run = usual_cluster(seed, nodes, SHARDS, |mut formed| {
             formed.record.settings.feature_level = FeatureLevel::NEWEST;
             formed
         });
-        (run.options.mutant, run.options.redis, run.clients.script_only) = (mutant, true, true);
+        (run.options.redis, run.clients.script_only) = (true, true);
         run.mix.limits.redis_page_bytes = 128;
+        prepare(&mut run);
         // The leaders have been balanced by then.
         run.pass(20 * SECOND);
         let leader = run.leader_of(ShardId(0)).expect("the shard has a leader");

@@ -1,6 +1,13 @@
-use ringfort_node::NodeGuard;
+use std::sync::Arc;
 
-use super::scene::Scene;
+use ringfort_node::NodeGuard;
+use ringfort_request::redis::RedisRequest;
+use ringfort_request::{
+    Code, Identity, MirrorAction, MirrorStep, NewRole, ShardRole, ShardStep, ShardWrite,
+};
+use ringfort_types::ShardId;
+
+use super::scene::{SHARDS, Scene, database_in};
 use super::scripts::SCRIPTS;
 use crate::cluster::mix::{MILLI, SECOND};
 use crate::cluster::report::Count;
@@ -203,4 +210,66 @@ fn an_overwrite_needs_disk_space_but_no_memory_and_a_queue_can_always_be_emptied
             assert!(reply.starts_with(expected), "{size:?}: {reply} instead of {expected}");
         }
     }
+}
+
+#[test]
+fn a_shard_that_has_had_room_again_returns_its_share_of_the_reserve() {
+    let mut scene = Scene::new(0, 1, None);
+    let rewrite = |scene: &mut Scene| {
+        let client = scene.begin(0, "MULTI;DEL key;SETRANGE key 999999 y;EXEC");
+        !scene.reply(client, TIMEOUT).unwrap().contains("-OOM")
+    };
+    for shard in 0..2 {
+        scene.database = database_in(shard);
+        scene.call(0, "SETRANGE key 999999 x");
+    }
+    let rewrites = [0, 1].map(|shard| {
+        for size in [Size::Ample, Size::Disk(0)] {
+            scene.run.sizes.set(0, size);
+            scene.pass(3 * SECOND);
+        }
+        scene.database = database_in(shard);
+        (0..12).take_while(|_| rewrite(&mut scene)).count()
+    });
+    assert!((1..12).contains(&rewrites[0]) && rewrites[1] == rewrites[0], "{rewrites:?}");
+}
+
+#[test]
+fn busy_shards_do_not_starve_a_later_shard() {
+    let mut scene = Scene::new(0, 1, None);
+    let fill = format!("MSET{}", String::from_iter((0..1000).map(|key| format!(" {key} 1"))));
+    for shard in 0..SHARDS {
+        scene.database = database_in(shard);
+        scene.call(0, &fill);
+    }
+    // Simulated programs take no time, so each turn is made as late as if a long program had run.
+    scene.run.mix.late_turns = 1024;
+    let long = format!("MULTI;{}EXEC", "DBSIZE;".repeat(100));
+    let readers = Vec::from_iter((0..20 * SHARDS).map(|number| {
+        scene.database = database_in(number % SHARDS);
+        (number % SHARDS, scene.begin(0, &long))
+    }));
+    let served = |scene: &Scene, shard: u32| {
+        let of_shard = readers.iter().filter(|(of, _)| *of == shard);
+        of_shard.filter(|(_, reader)| scene.clients[*reader].reply.is_some()).count()
+    };
+    scene.until(|scene| served(scene, 0) >= 12);
+    let last = served(&scene, SHARDS - 1);
+    assert!(last >= 10, "the last shard has served {last} reads, and the first shard 12");
+}
+
+#[test]
+fn an_idle_shard_that_is_no_primary_says_so_at_the_first_attempt_of_a_write() {
+    let mut scene = Scene::new(0, 3, None);
+    let role = NewRole { role: ShardRole::Fenced.into(), ..NewRole::default() };
+    let step = MirrorStep { serial: 0, epoch: 1, action: Some(MirrorAction::Role(role)) };
+    let step = ShardStep::Mirror(step.into());
+    scene.native(ShardWrite { shard: ShardId(0), step, identity: Identity::None }.into());
+    scene.pass(10 * SECOND);
+    // A connection would hide a refusal for lack of a leader by its retries, so the request is sent directly.
+    let request = RedisRequest { database: scene.database, sequence: 2, ..RedisRequest::default() };
+    let request = scene.native((ShardId(0), Arc::new(request)).into());
+    scene.until(|scene| scene.replies.contains_key(&request));
+    let refusal = scene.replies.remove(&request).unwrap().into_other().unwrap_err();
+    assert_eq!(refusal.code, Code::NotPrimary, "{refusal}");
 }

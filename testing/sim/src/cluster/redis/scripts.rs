@@ -28,7 +28,7 @@ pub(super) const SCRIPTS: [(NodeGuard, usize, Script); 11] = [
     (NodeGuard::WaitsLookAtTheirKeys, 3, push_between_a_pop_and_its_wait),
 ];
 
-/// A delay of frames that is far longer than a turn or a sync, and far shorter than a lease.
+/// A delay of frames that is far longer than a turn or a sync, and well within a lease.
 const SLOW: u64 = 100 * MILLI;
 
 /// Plays the first script that needs the guard which a mutant lacks. `None`: there is no such script.

@@ -138,8 +138,12 @@ pub(crate) fn scripted_by_request(
         for stream in listener.incoming() {
             let stream = stream.unwrap();
             let (mut reader, mut request) = (BufReader::new(&stream), String::new());
-            while !request.ends_with("\r\n\r\n") {
-                assert!(reader.read_line(&mut request).unwrap() > 0, "the head ends");
+            while !request.ends_with("\r\n\r\n")
+                && reader.read_line(&mut request).is_ok_and(|read| read > 0)
+            {}
+            // A test may end its client at any moment. The endpoint has to outlive that.
+            if !request.ends_with("\r\n\r\n") {
+                continue;
             }
             let length = request
                 .lines()
@@ -149,10 +153,11 @@ pub(crate) fn scripted_by_request(
             let length = body.len();
             let head =
                 format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {length}");
-            write!(&stream, "{head}\r\n\r\n{body}").unwrap();
             // To close before all of the request was read would take the answer back.
-            stream.shutdown(Shutdown::Write).unwrap();
-            std::io::copy(&mut &stream, &mut std::io::sink()).unwrap_or_default();
+            write!(&stream, "{head}\r\n\r\n{body}")
+                .and_then(|()| stream.shutdown(Shutdown::Write))
+                .and_then(|()| std::io::copy(&mut &stream, &mut std::io::sink()))
+                .unwrap_or_default();
         }
     });
     endpoint

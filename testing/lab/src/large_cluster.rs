@@ -40,8 +40,12 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
     let launcher = Launcher::new(root, options.executable.resolve(root)?)?;
     let founders = usize::from(options.nodes) - 1;
     let configure = |node: usize, server: ServerOptions| {
-        let server = launcher.configure(server).set("storage.segment_bytes", "16MiB");
-        server
+        // Small segments keep the logs of all nodes within a few GiB.
+        launcher
+            .configure(server)
+            .set("storage.segment_bytes", "16MiB")
+            .set("limits.max_request_bytes", "4MiB")
+            .set("limits.max_value_bytes", "1MiB")
             .set("node.zone", &format!("zone-{}", node % ZONES))
             .set("cluster.shards", &options.shards.to_string())
     };

@@ -26,6 +26,8 @@ jobs:
           - part: campaign
           - part: faults
             apt: iproute2 nftables
+          - part: memory
+            apt: iproute2 nftables
           - part: jobs
           - part: redis
             apt: haproxy iproute2 python3-venv ruby-sidekiq

@@ -49,8 +49,25 @@ impl Caller {
         }
     }
 
+    /// Has the server give up each request after 50 ms.
+    pub(crate) fn impatient(mut self) -> Self {
+        let hosts = self.hosts.drain(..).map(|http| http.with_header("Ringfort-Timeout-Ms", "50"));
+        self.hosts = hosts.collect();
+        self
+    }
+
     pub(crate) fn now_us(&self) -> u64 {
-        u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX)
+        self.us_of(Instant::now())
+    }
+
+    /// A moment on the clock of the history.
+    pub(crate) fn us_of(&self, moment: Instant) -> u64 {
+        u64::try_from(moment.duration_since(self.start).as_micros()).unwrap_or(u64::MAX)
+    }
+
+    /// Counts a request that was served, also by another protocol.
+    pub(crate) fn count_served(&self) {
+        self.served.fetch_add(1, Ordering::Relaxed);
     }
 
     /// A number that is unique in the history.
@@ -82,6 +99,11 @@ impl Caller {
         self.send(&Request { method: "POST", target, headers: &headers, body: body.as_bytes() })
     }
 
+    pub(crate) fn put(&mut self, target: &str, body: &str) -> Result<Attempt> {
+        let headers = &[("Content-Type", "application/json")];
+        self.send(&Request { method: "PUT", target, headers, body: body.as_bytes() })
+    }
+
     /// Fails for an answer that no fault explains.
     fn send(&mut self, request: &Request<'_>) -> Result<Attempt> {
         let attempt = match self.hosts[0].send(request) {
@@ -89,7 +111,9 @@ impl Caller {
             Err(HttpError::NotSent(_)) => Err(Outcome::NotApplied),
             Err(HttpError::Broken(_)) => Err(Outcome::Unknown),
         };
-        self.served.fetch_add(attempt.is_ok().into(), Ordering::Relaxed);
+        if attempt.is_ok() {
+            self.count_served();
+        }
         if attempt.is_err() || self.random.percent(1) {
             self.move_on();
         }
@@ -167,7 +191,9 @@ fn judge(answer: Response) -> Result<Attempt> {
         (404, "key_not_found", false) => Ok(Ok(answer)),
         (503, "unavailable", true) | (504, "timeout", true) => Ok(Err(Outcome::Unknown)),
         (409, "conflict", false) if body["key"].is_string() => Ok(Err(Outcome::NotApplied)),
-        (412 | 429 | 503 | 504 | 507, _, false) => Ok(Err(Outcome::NotApplied)),
+        (409, "not_primary", false) | (412 | 429 | 503 | 504 | 507, _, false) => {
+            Ok(Err(Outcome::NotApplied))
+        }
         (status, ..) => Err(anyhow!("the answer is {status} {}", answer.text()).context(Violation)),
     }
 }

@@ -12,7 +12,7 @@ pub(crate) const DIRECTORY: &str = "/run/certs";
 pub(crate) const CA: &str = "/run/certs/ca.pem";
 /// Has the password of all users.
 pub(crate) const PASSWORD_FILE: &str = "/run/password";
-pub(crate) const PASSWORD: &str = "only for this campaign";
+pub(crate) const PASSWORD: &str = "only-for-this-campaign";
 /// The user of the workloads.
 pub(crate) const USER: &str = "app";
 

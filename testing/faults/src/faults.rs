@@ -5,16 +5,15 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
-use ringfort_testkit::{Process, Random, ShimFaults, Signal, wait_until};
+use ringfort_testkit::{Random, ShimFaults, Signal};
 
-use crate::operator::{self, await_health, eventually, insist};
-use crate::site::{BAD_DISK, ENTRIES, HOSTS, MIRROR, NAMES, NODES, ROUTERS, Site};
-use crate::{Violation, network};
+use crate::network::Loss;
+use crate::operator::{self, await_listener, eventually, insist};
+use crate::site::{BAD_DISK, ENTRIES, HOSTS, MIRROR, NAMES, NODES, Site};
+use crate::{Violation, network, pressure};
 
-/// What a full disk has left. The log of the process is there too.
-const LEFT_BYTES: u64 = 6 << 20;
 /// The exit code of a node whose disk has failed.
 const DISK_FAILED: i32 = 3;
 
@@ -31,6 +30,8 @@ pub(crate) enum Fault {
     /// A host loses some of its links.
     Partial,
     PacketLoss,
+    /// A firewall resets the connections of a host. Its followers then elect a new leader while the host still leads.
+    Reset,
     SlowDisk,
     FailingDisk,
     FullDisk,
@@ -42,80 +43,32 @@ pub(crate) enum Fault {
     WipedDisk,
     /// The node is drained and removed, and joins again.
     Drain,
-    RollingRestart,
     /// A restart with the other engine.
     Conversion,
+    FullMemory,
+    // The following ones are operations. They concern no single host, and run during the other faults.
+    RollingRestart,
+    /// The mirror becomes the primary, and gives the role back at the end.
+    Switchover,
+    /// The backup of the last round is restored under another prefix.
+    Restore,
+    /// After a round, all nodes get the disks that they had before the round.
+    Rollback,
 }
 
 /// Ends a fault.
-type End = Box<dyn FnOnce(&mut Site) -> Result<()>>;
-
-/// One fault, or two at the same time on different hosts.
-#[derive(Debug)]
-pub(crate) struct Episode {
-    pub(crate) faults: Vec<(Fault, usize)>,
-    time: Duration,
-    random: Random,
-}
+pub(crate) type End = Box<dyn FnOnce(&mut Site) -> Result<()>>;
 
 pub(crate) fn pick<T: Copy>(random: &mut Random, from: &[T]) -> Option<T> {
     from.get(usize::try_from(random.below(from.len().max(1) as u64)).ok()?).copied()
 }
 
-impl Episode {
-    /// `spares`: two nodes and a router are not restarted, so that a leak in them can grow.
-    pub(crate) fn choose(random: &mut Random, allowed: &[Fault], spares: bool) -> Self {
-        let mut faults: Vec<(Fault, usize)> = Vec::new();
-        for _ in 0..1 + random.below(2) {
-            let first = faults.first().copied();
-            let hosts = |fault: Fault| {
-                let is_free = |host: &usize| first.is_none_or(|(_, taken)| taken != *host);
-                let is_spared = |host: &usize| {
-                    spares && fault.restarts() && [0, 1, ROUTERS.start].contains(host)
-                };
-                Vec::from_iter(
-                    fault.hosts().into_iter().filter(|host| is_free(host) && !is_spared(host)),
-                )
-            };
-            let fits = |fault: &Fault| {
-                first.is_none_or(|(first, _)| first != Fault::KillAll && *fault < Fault::KillAll)
-                    && !hosts(*fault).is_empty()
-            };
-            let weighted =
-                |fault| std::iter::repeat_n(fault, if fault == Fault::Kill { 7 } else { 1 });
-            let fitting = Vec::from_iter(allowed.iter().copied().filter(fits).flat_map(weighted));
-            faults.extend(
-                pick(random, &fitting)
-                    .and_then(|fault| Some((fault, pick(random, &hosts(fault))?))),
-            );
-        }
-        let most_ms = if random.percent(10) { 15_000 } else { 4_000 };
-        let time = Duration::from_millis(200 + random.below(most_ms));
-        Self { faults, time, random: Random::new(random.next()) }
-    }
-
-    pub(crate) fn run(mut self, site: &mut Site) -> Result<()> {
-        let mut ends = Vec::new();
-        for (fault, host) in self.faults {
-            // A power loss has the most to lose while writes are served. Some meet nodes that are still starting.
-            if fault > Fault::KillAll || fault == Fault::KillAll && self.random.percent(80) {
-                await_health(site)?;
-            }
-            println!("  {fault:?} of {} for {:?}", NAMES[host], self.time);
-            ends.push(fault.begin(site, host, &mut self.random)?);
-        }
-        std::thread::sleep(self.time);
-        ends.into_iter().rev().try_for_each(|end| end(site))?;
-        // Often the next fault meets a node that is still starting.
-        std::thread::sleep(Duration::from_millis(self.random.below(2_000)));
-        Ok(())
-    }
-}
-
 impl Fault {
-    fn hosts(self) -> Vec<usize> {
+    /// The hosts that the fault can strike. An operation has none.
+    pub(crate) fn hosts(self) -> Vec<usize> {
         match self {
-            Self::KillAll | Self::RollingRestart => vec![0],
+            Self::RollingRestart | Self::Switchover | Self::Restore | Self::Rollback => Vec::new(),
+            Self::KillAll | Self::FullMemory => vec![0],
             Self::FlippedBits | Self::WipedDisk => vec![BAD_DISK],
             Self::SlowDisk | Self::FailingDisk | Self::FullDisk => NODES.chain([MIRROR]).collect(),
             Self::PauseAndCut | Self::ClockJump | Self::Drain | Self::Conversion => NODES.collect(),
@@ -124,12 +77,12 @@ impl Fault {
         }
     }
 
-    fn restarts(self) -> bool {
+    pub(crate) fn restarts(self) -> bool {
         matches!(self, Self::Kill | Self::Stop | Self::FailingDisk | Self::FullDisk)
-            || self >= Self::KillAll
+            || (Self::KillAll..=Self::Conversion).contains(&self)
     }
 
-    fn begin(self, site: &mut Site, host: usize, random: &mut Random) -> Result<End> {
+    pub(crate) fn begin(self, site: &mut Site, host: usize, random: &mut Random) -> Result<End> {
         match self {
             Self::Kill => kill(site, host..host + 1),
             Self::Stop => {
@@ -151,12 +104,13 @@ impl Fault {
                     mend(site)
                 }))
             }
-            Self::Partition | Self::OneWay | Self::Partial | Self::PacketLoss => {
+            Self::Partition | Self::OneWay | Self::Partial | Self::PacketLoss | Self::Reset => {
                 self.cut(host, random)
             }
             Self::SlowDisk | Self::FailingDisk | Self::ClockJump => self.inject(site, host, random),
-            Self::FullDisk => fill_disk(site, host),
-            Self::Overload => overload(site, host),
+            Self::FullDisk => pressure::fill_disk(site, host),
+            Self::FullMemory => pressure::fill_memory(site),
+            Self::Overload => pressure::overload(site, host),
             Self::FlippedBits => flip_bits(site, host, random),
             Self::WipedDisk => {
                 site.kill(host)?;
@@ -164,10 +118,9 @@ impl Fault {
                 Ok(Box::new(|_| Ok(())))
             }
             Self::Drain => drain(site, host),
-            Self::RollingRestart => Ok(Box::new(|site| {
-                await_health(site)?;
-                operator::roll(site, |_, options| options)
-            })),
+            Self::RollingRestart | Self::Switchover | Self::Restore | Self::Rollback => {
+                bail!("{self:?} strikes no host")
+            }
             Self::Conversion => {
                 let engine = if site.has_tables(host) { "memory" } else { "lsm" };
                 site.hosts[host].set_options(|options| options.set("storage.engine", engine));
@@ -188,9 +141,13 @@ impl Fault {
             Self::OneWay => Vec::from_iter(both.skip(random.percent(50).into()).step_by(2)),
             _ => both.collect(),
         };
-        let percent = if self == Self::PacketLoss { 2 + random.below(30) } else { 100 };
+        let loss = match self {
+            Self::PacketLoss => Loss::Percent(2 + random.below(30)),
+            Self::Reset => Loss::Reset,
+            _ => Loss::Percent(100),
+        };
         let name = format!("cut{host}");
-        network::drop_packets(&name, &pairs, percent)?;
+        network::drop_packets(&name, &pairs, loss)?;
         Ok(Box::new(move |_| network::mend(&name)))
     }
 
@@ -216,10 +173,6 @@ impl Fault {
     }
 }
 
-fn await_listener(site: &Site, host: usize) -> Result<()> {
-    eventually("the process to listen", || site.document(host, "/livez").map(drop))
-}
-
 fn kill(site: &mut Site, hosts: std::ops::Range<usize>) -> Result<End> {
     hosts.clone().try_for_each(|host| site.kill(host))?;
     Ok(Box::new(|site| hosts.into_iter().try_for_each(|host| site.hosts[host].spawn())))
@@ -232,12 +185,6 @@ fn cut_power(site: &mut Site) -> Result<End> {
     std::thread::sleep(Duration::from_millis(200));
     site.hosts[NODES].iter_mut().try_for_each(|node| node.signal(Signal::STOP))?;
     kill(site, NODES)
-}
-
-/// Whether these metrics of a host soon exceed a value.
-fn exceeds(site: &Site, host: usize, metrics: &[&str], value: u64) -> bool {
-    let has_risen = || Ok((site.metric(host, metrics) > value).then_some(()));
-    wait_until("an effect", Duration::from_secs(8), has_risen).is_ok()
 }
 
 /// Whether a node has ended by itself. It may do so only with the code for a failed disk.
@@ -256,46 +203,6 @@ fn restart_after_failure(site: &mut Site, host: usize) -> Result<()> {
         site.hosts[host].wait()?;
     }
     site.hosts[host].spawn()
-}
-
-fn fill_disk(site: &mut Site, host: usize) -> Result<End> {
-    // A start may need room.
-    exceeds(site, host, &["ringfort_log_syncs_total"], 0);
-    let ballast = site.hosts[host].home().join("ballast");
-    let file = File::create(&ballast)?;
-    // In steps, because the node takes space too.
-    loop {
-        let disk = rustix::fs::fstatvfs(&file)?;
-        let Some(spare @ 4096..) = (disk.f_bavail * disk.f_frsize).checked_sub(LEFT_BYTES) else {
-            break;
-        };
-        let (flags, end) = (rustix::fs::FallocateFlags::empty(), file.metadata()?.len());
-        match rustix::fs::fallocate(&file, flags, end, spare.min(4 << 20)) {
-            Err(rustix::io::Errno::NOSPC) => break,
-            result => result?,
-        }
-    }
-    let is_noticed = exceeds(site, host, &["ringfort_disk_full"], 0);
-    site.effects.count("a full disk", is_noticed)?;
-    Ok(Box::new(move |site| {
-        fs::remove_file(ballast)?;
-        site.hosts[host].require_running().context(NAMES[host]).context(Violation)
-    }))
-}
-
-fn overload(site: &mut Site, host: usize) -> Result<End> {
-    let line = "bench --workload mixed --allow-absent --connections 600 --keys 500 --value-bytes 64 --warmup 0s --duration 1m";
-    let log = Path::new("/run/bench.log");
-    let refusals = [
-        "ringfort_requests_refused_total",
-        "ringfort_forward_requests_refused_total",
-        "ringfort_router_requests_shed_total",
-    ];
-    let before = site.metric(host, &refusals);
-    let mut bench = Process::start(site.command(host..host + 1, line), log)?;
-    let is_noticed = exceeds(site, host, &refusals, before);
-    site.effects.count("overload", is_noticed)?;
-    Ok(Box::new(move |_| bench.kill().map(drop)))
 }
 
 fn drain(site: &Site, node: usize) -> Result<End> {
@@ -334,7 +241,7 @@ fn flip_bits(site: &Site, node: usize, random: &mut Random) -> Result<End> {
             false => site.document(node, "/readyz").map(drop),
         })?;
         let is_noticed = reports(site) > before;
-        site.effects.count("a flipped bit", is_noticed)
+        site.effects.count("a flipped bit", is_noticed, 1)
     }))
 }
 
@@ -352,25 +259,4 @@ fn open_files(path: &Path, files: &mut Vec<(PathBuf, File)>) -> std::io::Result<
     opened.or_else(
         |error| if error.kind() == std::io::ErrorKind::NotFound { Ok(()) } else { Err(error) },
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    #[test]
-    fn episodes_have_every_fault_and_leave_spared_hosts_running() {
-        let (mut random, mut seen) = (Random::new(1), BTreeSet::new());
-        for spares in [false, true].repeat(500) {
-            let faults = Episode::choose(&mut random, Fault::value_variants(), spares).faults;
-            if let [(_, one), (second, other)] = faults[..] {
-                assert!(one != other && second < Fault::KillAll, "{faults:?}");
-            }
-            assert!(!faults.iter().any(|(fault, host)| spares && fault.restarts() && *host < 2));
-            seen.extend(faults.iter().map(|(fault, _)| *fault));
-        }
-        assert_eq!(Vec::from_iter(seen), Fault::value_variants());
-    }
 }

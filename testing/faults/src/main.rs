@@ -5,12 +5,18 @@
 
 mod backup;
 mod caller;
+mod contents;
 mod credentials;
 mod effects;
+mod episode;
 mod faults;
 mod network;
+mod operations;
 mod operator;
+mod pressure;
+mod redis_caller;
 mod resources;
+mod rollback;
 mod round;
 mod site;
 mod upgrade;
@@ -20,8 +26,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
-use clap::Parser;
+use anyhow::{Context, Result, ensure};
+use clap::{Parser, ValueEnum};
 use ringfort_testkit::{Random, seed_from_environment};
 
 use crate::faults::Fault;
@@ -48,9 +54,12 @@ struct Options {
     /// The faults to choose from [default: all]
     #[arg(long, value_delimiter = ',')]
     only: Vec<Fault>,
-    /// Begin with this earlier executable, and upgrade it under load
+    /// Begin with this executable of the last release, and upgrade it under load
     #[arg(long)]
     upgrade_from: Option<PathBuf>,
+    /// Give every node this many MiB of memory, and add the fault `full-memory`
+    #[arg(long, value_parser = clap::value_parser!(u64).range(64..=256))]
+    memory_mib: Option<u64>,
 }
 
 /// Marks an error as a broken promise.
@@ -74,7 +83,7 @@ fn run(options: &Options) -> Result<()> {
     let seed = options.seed.map_or_else(seed_from_environment, Ok)?;
     println!("seed {seed}");
     let evidence = options.evidence.join(seed.to_string());
-    let mut site = Site::prepare(&options.executable, evidence.clone(), seed)?;
+    let mut site = Site::prepare(&options.executable, evidence.clone(), seed, options.memory_mib)?;
     let result = campaign(&mut site, options, seed);
     if result.is_err()
         && let Err(error) = site.save_logs()
@@ -85,14 +94,23 @@ fn run(options: &Options) -> Result<()> {
 }
 
 fn campaign(site: &mut Site, options: &Options, seed: u64) -> Result<()> {
-    let keys = match &options.upgrade_from {
-        Some(old) => upgrade::run(site, old, &options.executable, seed)?,
-        None => operator::found(site).map(|()| caller::State::new())?,
-    };
-    operator::start_mirror(site)?;
+    let mut allowed = options.only.clone();
+    let fills_memory = options.memory_mib.is_some();
+    ensure!(
+        fills_memory || !allowed.contains(&Fault::FullMemory),
+        "full-memory needs --memory-mib"
+    );
+    if allowed.is_empty() {
+        allowed = Fault::value_variants().to_vec();
+        allowed.retain(|fault| fills_memory || *fault != Fault::FullMemory);
+    }
+    let mut campaign = Campaign::new(Random::new(seed), allowed);
+    match &options.upgrade_from {
+        Some(old) => upgrade::run(site, &mut campaign, old)?,
+        None => operator::found(site)?,
+    }
     operator::insist(site, "cluster set repair_after=10s --yes")?;
-    let (began, mut campaign) =
-        (Instant::now(), Campaign::new(Random::new(seed), &options.only, keys));
+    let began = Instant::now();
     loop {
         campaign.run_round(site)?;
         println!("{} s: {} kills, {campaign}", began.elapsed().as_secs(), site.kills);

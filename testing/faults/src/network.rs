@@ -54,11 +54,24 @@ pub(crate) fn add_host(host: usize) -> Result<[OsString; 2]> {
     Ok(["nsenter".into(), format!("--net=/run/netns/{name}").into()])
 }
 
-/// Drops a share of the packets from the first host of each pair to the second, until [`mend`] gets the same name.
-pub(crate) fn drop_packets(name: &str, pairs: &[(usize, usize)], percent: u64) -> Result<()> {
+/// What happens to the packets of a broken link.
+#[derive(Clone, Copy)]
+pub(crate) enum Loss {
+    /// This share is dropped silently.
+    Percent(u64),
+    /// All packets are dropped, and each sender is told that its connection is closed.
+    Reset,
+}
+
+/// Drops packets from the first host of each pair to the second, until [`mend`] gets the same name.
+pub(crate) fn drop_packets(name: &str, pairs: &[(usize, usize)], loss: Loss) -> Result<()> {
+    let verdict = match loss {
+        Loss::Percent(percent) => format!("numgen random mod 100 <= {} drop", percent - 1),
+        Loss::Reset => "meta l4proto tcp reject with tcp reset".to_owned(),
+    };
     let rule = |(from, to): &(usize, usize)| {
         let (from, to) = (address(*from), address(*to));
-        format!("ip saddr {from} ip daddr {to} numgen random mod 100 <= {} drop; ", percent - 1)
+        format!("ip saddr {from} ip daddr {to} {verdict}; ")
     };
     let rules = String::from_iter(pairs.iter().map(rule));
     run(&format!(

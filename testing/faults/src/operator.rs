@@ -1,13 +1,13 @@
 //! What an operator does, with the commands of the manual.
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use ringfort_testkit::ServerOptions;
 
 use crate::Violation;
 use crate::credentials::{PASSWORD_FILE, USER};
-use crate::site::{BAD_DISK, ENTRIES, HOSTS, MIRROR, NAMES, NODES, Site};
+use crate::site::{BAD_DISK, ENTRIES, HOSTS, MIRROR_NODES, NAMES, NODES, Site};
 
 /// How long anything may take once the faults have ended.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
@@ -30,11 +30,15 @@ pub(crate) fn insist(site: &Site, line: &str) -> Result<()> {
     eventually(line, || site.run(NODES, line).map(drop))
 }
 
-/// Starts all processes, and creates the users.
+/// Starts all processes, creates the users, and starts the mirror.
 pub(crate) fn found(site: &mut Site) -> Result<()> {
     site.hosts.iter_mut().try_for_each(ringfort_testkit::Server::spawn)?;
     site.hosts.iter_mut().try_for_each(ringfort_testkit::Server::await_ready)?;
-    add_user(site, USER, "--read-write round/")
+    add_user(site, USER, "--read-write round/ --read-write {redis")?;
+    add_user(site, "mirror", "--allow backup")?;
+    let start = format!("mirror start --from {}", site.urls(ENTRIES).join(","));
+    eventually("the mirror to start", || site.run(MIRROR_NODES, &start))?;
+    await_mirror(site, MIRROR_NODES)
 }
 
 fn add_user(site: &Site, name: &str, rights: &str) -> Result<()> {
@@ -42,30 +46,57 @@ fn add_user(site: &Site, name: &str, rights: &str) -> Result<()> {
     insist(site, &format!("auth user add {name} --role {name} --new-password-file {PASSWORD_FILE}"))
 }
 
-pub(crate) fn start_mirror(site: &Site) -> Result<()> {
-    add_user(site, "mirror", "--allow backup")?;
-    let start = format!("mirror start --from {}", site.urls(ENTRIES).join(","));
-    eventually("the mirror to start", || site.run(MIRROR..HOSTS.end, &start))?;
-    await_mirror(site, false)
+/// The state of the cluster of these nodes as a primary or a mirror.
+pub(crate) fn mirror_status(site: &Site, nodes: &Range<usize>) -> Result<serde_json::Value> {
+    site.document(nodes.start, "/v1/mirror")
 }
 
-/// Waits until the mirror has everything that was written before this call. `may_break`: its source may have shortened the history, and
-/// the mirror then copies anew.
-pub(crate) fn await_mirror(site: &Site, may_break: bool) -> Result<()> {
+/// Waits until the cluster of these nodes has the given state.
+pub(crate) fn await_state(site: &Site, nodes: &Range<usize>, state: &str) -> Result<()> {
+    eventually(&format!("the state {state}"), || {
+        let status = mirror_status(site, nodes)?;
+        ensure!(status["state"] == state, "{status}");
+        Ok(())
+    })
+}
+
+/// Waits until the mirror of these nodes has everything that was written before this call. If its primary was full and has shortened the
+/// history, the mirror copies the primary again.
+pub(crate) fn await_mirror(site: &Site, nodes: Range<usize>) -> Result<()> {
     let began = Instant::now();
     eventually("the mirror", || {
-        let (waited, status) = (began.elapsed(), site.document(MIRROR, "/v1/mirror")?);
+        let (waited, status) = (began.elapsed(), mirror_status(site, &nodes)?);
         if status["state"] == "broken" {
-            if !may_break {
+            if !site.excuses.was_full {
                 return Err(anyhow!("the mirror is broken: {status}").context(Violation));
             }
-            println!("  the mirror copies anew: {}", status["problem"]);
-            site.run(MIRROR..HOSTS.end, "mirror resync --yes")?;
+            println!("  the mirror copies again: {}", status["problem"]);
+            site.run(nodes.clone(), "mirror resync --yes")?;
         }
         let lag = status["lag_ms"].as_u64().map(Duration::from_millis);
         ensure!(status["state"] == "following" && lag.is_some_and(|lag| lag < waited), "{status}");
         Ok(())
     })
+}
+
+/// Makes the five nodes the primary again, unless they are the primary. Returns whether the roles had to be exchanged.
+pub(crate) fn fail_back(site: &Site) -> Result<bool> {
+    let is_mirror = eventually("settled roles", || {
+        let (five, one) = (mirror_status(site, &NODES)?, mirror_status(site, &MIRROR_NODES)?);
+        let follows = |status: &serde_json::Value| {
+            status["role"] == "mirror" && status["state"] != "handed_over"
+        };
+        let is_mirror = follows(&five) && one["state"] == "serving";
+        ensure!(is_mirror || follows(&one) && five["state"] == "serving", "{five} and {one}");
+        Ok(is_mirror)
+    })?;
+    if is_mirror {
+        await_mirror(site, NODES)?;
+        let switch = format!("mirror switchover --yes --to {}", site.urls(NODES)[0]);
+        eventually("the switchover", || site.run(MIRROR_NODES, &switch))?;
+        await_state(site, &NODES, "serving")?;
+    }
+    await_mirror(site, MIRROR_NODES).map(|()| is_mirror)
 }
 
 /// Waits until every process is ready, and every shard has all its copies on five active nodes.
@@ -99,11 +130,7 @@ fn check_view(site: &Site, node: usize) -> Result<()> {
         ensure!(is_whole, "{name} sees {shard}");
     }
     ensure!(all("tasks").all(|task| task["state"] == "done"), "{name} sees {}", cluster["tasks"]);
-    // An earlier version does not know the question.
-    if cluster["upgrade"].is_object() {
-        site.run(node..node + 1, "health --caught-up").context(name)?;
-    }
-    Ok(())
+    site.run(node..node + 1, "health --caught-up").context(name).map(drop)
 }
 
 /// Stops a process in order.
@@ -113,17 +140,9 @@ pub(crate) fn stop(site: &mut Site, host: usize) -> Result<()> {
     Ok(())
 }
 
-/// Restarts the nodes and routers one after the other, with changed options.
-pub(crate) fn roll(
-    site: &mut Site,
-    change: impl Fn(usize, ServerOptions) -> ServerOptions,
-) -> Result<()> {
-    for host in ENTRIES {
-        stop(site, host)?;
-        site.hosts[host].restart_with(|options| change(host, options))?;
-        await_health(site)?;
-    }
-    Ok(())
+/// Waits until a process that is starting answers requests.
+pub(crate) fn await_listener(site: &Site, host: usize) -> Result<()> {
+    eventually("the process to listen", || site.document(host, "/livez").map(drop))
 }
 
 /// Starts a stopped node on an empty disk. `replaces`: it is still a member.

@@ -1,4 +1,4 @@
-//! Checks that memory and descriptors stay flat from round to round.
+//! Checks that memory and descriptors stay flat from round to round, and that nodes keep to their memory limit.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use crate::operator::eventually;
-use crate::site::{HOSTS, MIRROR, NAMES, ROUTERS, Site};
+use crate::site::{HOSTS, MIRROR, NAMES, NODES, ROUTERS, Site};
 
 /// The time that sets the level. Histories, caches and remembered answers fill meanwhile.
 const WARM_UP: Duration = Duration::from_secs(11 * 60);
@@ -57,16 +57,35 @@ impl Levels {
             line.push(format!("{} {}/{}", NAMES[host], used.mebibytes, used.descriptors));
         }
         println!("  MiB/descriptors: {}", line.join(", "));
-        Ok(())
+        check_peaks(site)
     }
 }
 
+/// Checks that no running node has exceeded its memory limit since its start. The pages of the executable do not count.
+pub(crate) fn check_peaks(site: &Site) -> Result<()> {
+    for node in NODES.chain([MIRROR]) {
+        // A node that a fault has just ended has no figures.
+        let Ok(process) = site.hosts[node].id() else { continue };
+        let [Ok(peak), Ok(files)] =
+            ["VmHWM:", "RssFile:"].map(|field| mebibytes_of(process, field))
+        else {
+            continue;
+        };
+        let peak = peak.saturating_sub(files);
+        ensure!(peak as u64 <= site.memory_mib, "{} has used {peak} MiB", NAMES[node]);
+    }
+    Ok(())
+}
+
 fn measure(process: u32) -> Result<Use> {
-    let status = fs::read_to_string(format!("/proc/{process}/status"))?;
-    let resident =
-        status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.split_whitespace().next());
     Ok(Use {
-        mebibytes: resident.context("the process has ended")?.parse::<usize>()? / 1024,
+        mebibytes: mebibytes_of(process, "RssAnon:")?,
         descriptors: fs::read_dir(format!("/proc/{process}/fd"))?.count(),
     })
+}
+
+fn mebibytes_of(process: u32, field: &str) -> Result<usize> {
+    let status = fs::read_to_string(format!("/proc/{process}/status"))?;
+    let size = status.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().next());
+    Ok(size.context("the process has ended")?.parse::<usize>()? / 1024)
 }

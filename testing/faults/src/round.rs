@@ -4,19 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::BufWriter;
 
-use anyhow::{Context, Result, anyhow, ensure};
-use clap::ValueEnum;
+use anyhow::{Context, Result, anyhow};
 use ringfort_check::{Breach, Event, Line, Options, Verdict};
 use ringfort_testkit::{Random, wait_until};
 
 use crate::Violation;
-use crate::backup::Backup;
+use crate::backup::{Archive, Backup};
 use crate::caller::{Caller, State, require_equal};
-use crate::faults::{Episode, Fault};
+use crate::contents::{self, Contents, listing, prefix_of};
+use crate::episode::{Episode, SPARED};
+use crate::faults::Fault;
 use crate::operator::{self, TIMEOUT, eventually};
 use crate::resources::Levels;
-use crate::site::{ENTRIES, HOSTS, MIRROR, NAMES, NODES, Site};
-use crate::workloads::{Told, Workloads, bank, jobs, keys};
+use crate::rollback::Images;
+use crate::site::{ENTRIES, Excuses, MIRROR, MIRROR_NODES, NAMES, NODES, Site};
+use crate::workloads::{Features, Told, Workloads, bank, jobs, keys};
 
 const EPISODES: usize = 8;
 
@@ -26,138 +28,167 @@ pub(crate) struct Campaign {
     allowed: Vec<Fault>,
     random: Random,
     levels: Levels,
-    /// The keys of the last round. They stay through the faults of the next one.
-    last: State,
+    /// What the last round has stored, with the versions of its keys. It stays through the faults of the next round.
+    last: (Contents, State),
+    /// The backup of the last round.
+    archive: Option<Archive>,
     rounds: u64,
+    counts: Counts,
+}
+
+/// How much was checked.
+#[derive(Default)]
+struct Counts {
     operations: usize,
     changes: usize,
-    deliveries: usize,
-}
-
-pub(crate) fn prefix_of(round: u64) -> String {
-    format!("round/{round}/")
-}
-
-fn listing(prefix: &str) -> String {
-    format!("prefix={prefix}&limit=1000")
+    jobs: usize,
+    dead_jobs: usize,
+    redis_edits: usize,
 }
 
 impl Campaign {
-    /// `last`: what the cluster has as round 0.
-    pub(crate) fn new(random: Random, only: &[Fault], last: State) -> Self {
-        let allowed = if only.is_empty() { Fault::value_variants() } else { only }.to_vec();
-        let (faults, levels) = Default::default();
-        Self {
-            faults,
-            allowed,
-            random,
-            levels,
-            last,
-            rounds: 0,
-            operations: 0,
-            changes: 0,
-            deliveries: 0,
-        }
+    pub(crate) fn new(random: Random, allowed: Vec<Fault>) -> Self {
+        let (faults, levels, last, counts) = Default::default();
+        Self { faults, allowed, random, levels, last, archive: None, rounds: 0, counts }
     }
 
+    /// Runs a round under random faults.
     pub(crate) fn run_round(&mut self, site: &mut Site) -> Result<()> {
-        self.rounds += 1;
-        let prefix = &prefix_of(self.rounds);
-        let mut workloads = Workloads::start_all(site, prefix, Random::new(self.random.next()))?;
-        let mut caller = workloads.caller(site, ENTRIES);
-        let mut readers = Vec::from_iter(HOSTS.map(|host| workloads.caller(site, host..host + 1)));
-        workloads.await_writes()?;
-        let backup = Backup::start(site, caller.now_us())?;
-        let full_disks = self.faults.get(&Fault::FullDisk).copied();
-        for _ in 0..EPISODES {
-            let episode = Episode::choose(&mut self.random, &self.allowed, self.rounds % 40 >= 16);
-            episode
-                .faults
-                .iter()
-                .for_each(|(fault, _)| *self.faults.entry(*fault).or_default() += 1);
-            episode.run(site)?;
+        let spared: &[usize] = if self.rounds % 40 >= 16 { &SPARED } else { &[] };
+        let episodes =
+            [(); EPISODES].map(|()| Episode::choose(&mut self.random, &self.allowed, spared));
+        let is_due = self.rounds % 4 == 1 || self.allowed == [Fault::Rollback];
+        let rolls_back = is_due && spared.is_empty() && self.allowed.contains(&Fault::Rollback);
+        for fault in
+            episodes.iter().flat_map(Episode::kinds).chain(rolls_back.then_some(Fault::Rollback))
+        {
+            *self.faults.entry(fault).or_default() += 1;
         }
+        let images = rolls_back.then(|| Images::take(site)).transpose()?;
+        let archive = self.archive.take();
+        self.run(site, Features::All, images, |site, _| {
+            episodes.into_iter().try_for_each(|episode| episode.run(site, archive.as_ref()))
+        })
+    }
+
+    /// Runs the workloads and a continuous backup during `disturb`, and checks them. With `images`, the primary is then rolled back.
+    pub(crate) fn run(
+        &mut self,
+        site: &mut Site,
+        features: Features,
+        images: Option<Images>,
+        disturb: impl FnOnce(&mut Site, &Workloads) -> Result<()>,
+    ) -> Result<()> {
+        self.rounds += 1;
+        site.excuses = Excuses::default();
+        let prefix = &prefix_of(self.rounds);
+        let mut workloads =
+            Workloads::start(site, prefix, features, Random::new(self.random.next()))?;
+        let caller = &mut workloads.caller(site, ENTRIES);
+        workloads.await_writes()?;
+        let backup = Backup::start(site)?;
+        disturb(site, &workloads)?;
         operator::await_health(site)?;
-        // Only a node that is short of room may shorten its history.
-        let was_full = self.faults.get(&Fault::FullDisk).copied() != full_disks;
-        operator::await_mirror(site, was_full)?;
+        operator::await_mirror(site, MIRROR_NODES)?;
         let resumed = workloads.await_writes();
         let mut told =
             workloads.stop().and_then(|told| resumed.map(|()| told)).context(Violation)?;
 
-        wait_until("a snapshot of the accounts", TIMEOUT, || bank::add_up(&mut caller, prefix))
+        self.check_keys(site, caller, prefix, &mut told)?;
+        self.check_watchers(site, caller, prefix, &mut told).context(Violation)?;
+        self.check_jobs(site, caller, prefix, features, &mut told).context(Violation)?;
+        let contents = Contents::read(site, prefix)?;
+        told.redis
+            .check(&contents.redis)
+            .context("the Redis replies are wrong")
             .context(Violation)?;
-        keys::expires_in_time(&mut caller, prefix).context(Violation)?;
-        let (state, operations) = check_history(site, &mut caller, prefix, &mut told.history)?;
-        self.operations += operations;
-        bank::audit(&state, prefix, &told.history, 0..u64::MAX).context(Violation)?;
-        if !was_full
-            && let Some(gone) = told.watchers.iter().find_map(|watcher| watcher.gone.clone())
-        {
-            return Err(anyhow!("a watcher has got {gone}").context(Violation));
+        self.counts.redis_edits += contents.redis.journal.len();
+        let archive = backup.finish(site, prefix, contents)?;
+        archive.check_earlier_point(site, caller, &told.history)?;
+        if let Some(images) = images {
+            println!("  Rollback");
+            operator::await_mirror(site, MIRROR_NODES)?;
+            images.put_back(site, prefix, &archive.contents, &mut self.random)?;
         }
-        self.check_watchers(&mut caller, prefix, &state, &mut told).context(Violation)?;
-        self.check_consumers(&mut caller, prefix, &mut told).context(Violation)?;
-        backup.check(site, &mut caller, prefix, (&state, &told.history))?;
-        self.delete_last(site, &mut caller)?;
-        self.last = state;
-        compare_copies(site, &mut caller, &mut readers)?;
+        self.archive = Some(archive);
+        self.replace_last(site, caller, prefix)?;
+        compare_copies(site, caller)?;
         self.levels.check(site).context(Violation)
+    }
+
+    fn check_keys(
+        &mut self,
+        site: &Site,
+        caller: &mut Caller,
+        prefix: &str,
+        told: &mut Told,
+    ) -> Result<()> {
+        wait_until("a snapshot of the accounts", TIMEOUT, || bank::add_up(caller, prefix))
+            .context(Violation)?;
+        keys::expires_in_time(caller, prefix).context(Violation)?;
+        let (state, operations) = check_history(site, caller, prefix, &mut told.history)?;
+        self.counts.operations += operations;
+        bank::audit(&state, prefix, &told.history, 0..u64::MAX).context(Violation)
     }
 
     fn check_watchers(
         &mut self,
+        site: &Site,
         caller: &mut Caller,
         prefix: &str,
-        state: &State,
         told: &mut Told,
     ) -> Result<()> {
-        let (mut watched, ended_us) = (Vec::new(), caller.now_us());
+        let (mut watched, Excuses { was_full, switchovers }) = (Vec::new(), &site.excuses);
         for mut watcher in told.watchers.drain(..) {
-            let until = std::time::Instant::now() + TIMEOUT;
-            eventually("a watcher to have the state", || {
-                let is_enough =
-                    |through_us| through_us > Some(ended_us) || std::time::Instant::now() > until;
-                watcher.follow(caller, prefix, is_enough).context(Violation)?;
-                require_equal(&watcher.state(), state)
-            })?;
+            watcher.await_state(caller, prefix)?;
+            if let Some(gone) =
+                watcher.gone.as_ref().filter(|_| !was_full && switchovers.is_empty())
+            {
+                return Err(anyhow!("a watcher has got {gone}"));
+            }
             watched.push(watcher.into_watched(prefix, &told.history));
         }
         let lines = watched.iter().flat_map(|watch| &watch.lines);
-        self.changes += lines.filter(|(_, line)| matches!(line, Line::Change(..))).count();
+        self.counts.changes += lines.filter(|(_, line)| matches!(line, Line::Change(..))).count();
         ringfort_check::check_watches(&told.history, &watched, false).map_err(broken)
     }
 
-    fn check_consumers(
+    fn check_jobs(
         &mut self,
+        site: &Site,
         caller: &mut Caller,
         prefix: &str,
+        features: Features,
         told: &mut Told,
     ) -> Result<()> {
         wait_until("all messages to be finished", TIMEOUT, || {
-            jobs::consume(caller, prefix, &mut told.deliveries)?;
+            jobs::consume(caller, prefix, features, &mut told.job_steps)?;
             Ok(jobs::are_done(caller, prefix)?.then_some(()))
         })?;
-        self.deliveries += told.deliveries.len();
-        ringfort_check::check_deliveries(told.last_id, &told.deliveries).map_err(broken)
+        let switchovers = site.excuses.switchovers.iter();
+        let switchovers_us =
+            Vec::from_iter(switchovers.map(|it| caller.us_of(it.start)..caller.us_of(it.end)));
+        let queue = jobs::Queue::read(caller, prefix)?;
+        let history = queue.history(features, (&told.jobs, &told.job_steps), &switchovers_us)?;
+        ringfort_check::check_jobs(&history).map_err(broken)?;
+        self.counts.jobs += told.jobs.len();
+        self.counts.dead_jobs += queue.dead();
+        Ok(())
     }
 
-    /// Checks that the keys of the last round are unchanged, and deletes them.
-    fn delete_last(&self, site: &Site, caller: &mut Caller) -> Result<()> {
-        let prefix = prefix_of(self.rounds - 1);
-        require_equal(&caller.list(&listing(&prefix))?, &self.last).context(Violation)?;
-        operator::insist(site, &format!("kv del --yes --prefix {prefix}"))?;
-        eventually("the stream to be deleted", || {
-            let answer = caller.move_on().call("DELETE", &jobs::stream(&prefix))?;
-            ensure!(answer.status == 200, "{}", answer.text());
-            Ok(())
-        })?;
-        require_equal(&caller.list(&listing(&prefix))?, &State::new()).context(Violation)
+    /// Checks that the contents of the last round are unchanged, and deletes them. The contents of this round take their place.
+    fn replace_last(&mut self, site: &Site, caller: &mut Caller, prefix: &str) -> Result<()> {
+        let last = &prefix_of(self.rounds - 1);
+        self.last.0.require_at(site, last)?;
+        require_equal(&caller.list(&listing(last))?, &self.last.1).context(Violation)?;
+        contents::delete(site, last)?;
+        self.last = (Contents::read(site, prefix)?, caller.list(&listing(prefix))?);
+        Ok(())
     }
 }
 
 /// Reads all keys a last time, and checks the history. Returns them, and the number of checked operations.
-pub(crate) fn check_history(
+fn check_history(
     site: &Site,
     caller: &mut Caller,
     prefix: &str,
@@ -189,13 +220,13 @@ pub(crate) fn check_history(
 }
 
 /// Stale listings show the replicas of each node, and those of the mirror.
-fn compare_copies(site: &Site, caller: &mut Caller, readers: &mut [Caller]) -> Result<()> {
+fn compare_copies(site: &Site, caller: &mut Caller) -> Result<()> {
     let all = caller.list(&listing("round/"))?;
-    operator::await_mirror(site, false)?;
+    operator::await_mirror(site, MIRROR_NODES)?;
     NODES.chain([MIRROR]).try_for_each(|host| {
         let stale = format!("{}&consistency=stale", listing("round/"));
-        eventually(NAMES[host], || require_equal(&readers[host].list(&stale)?, &all))
-            .context(Violation)
+        let mut reader = site.caller(host..host + 1);
+        eventually(NAMES[host], || require_equal(&reader.list(&stale)?, &all)).context(Violation)
     })
 }
 
@@ -205,10 +236,11 @@ fn broken(Breach { guarantee, what }: Breach) -> anyhow::Error {
 
 impl std::fmt::Display for Campaign {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { rounds, operations, changes, deliveries, .. } = self;
+        let (rounds, Counts { operations, changes, jobs, dead_jobs, redis_edits }) =
+            (self.rounds, &self.counts);
         write!(
             f,
-            "{rounds} rounds, {operations} checked operations, {changes} watched changes, {deliveries} deliveries"
+            "{rounds} rounds, {operations} checked operations, {changes} watched changes, {jobs} jobs ({dead_jobs} dead), {redis_edits} Redis edits"
         )
     }
 }

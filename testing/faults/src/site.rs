@@ -4,14 +4,15 @@ use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use ringfort_testkit::client::Store;
 use ringfort_testkit::http::HttpClient;
-use ringfort_testkit::{Server, ServerOptions, ShimOptions, Tmpfs};
+use ringfort_testkit::{Random, Server, ServerOptions, ShimOptions, Tmpfs};
 use serde_json::Value;
 
+use crate::caller::Caller;
 use crate::credentials::{self, CA, PASSWORD, PASSWORD_FILE, USER};
 use crate::effects::Effects;
 use crate::{Violation, network};
@@ -21,45 +22,70 @@ pub(crate) const ROUTERS: Range<usize> = 5..7;
 /// Where the clients of the primary go.
 pub(crate) const ENTRIES: Range<usize> = 0..7;
 pub(crate) const MIRROR: usize = 7;
+pub(crate) const MIRROR_NODES: Range<usize> = 7..8;
 pub(crate) const HOSTS: Range<usize> = 0..8;
 /// Only this node loses data. Damage can stay unnoticed for long, so on several nodes it would reach a majority in the end.
 pub(crate) const BAD_DISK: usize = NODES.end - 1;
 pub(crate) const NAMES: [&str; HOSTS.end] = ["a", "b", "c", "d", "e", "r1", "r2", "mirror"];
 const DISK_BYTES: u64 = 1 << 30;
 
-/// Short enough for the history to reach its size within the warm-up.
-pub(crate) const HISTORY: (&str, &str) = ("history.max_age", "5m");
+pub(crate) const REDIS_PORT: u16 = 6379;
+/// The memory limit of a node, unless the campaign is given a lower one. The workloads stay far below it.
+const AMPLE_MEMORY_MIB: u64 = 768;
+
 /// Small, so that flushes, snapshots and refusals are frequent.
-const SETTINGS: [(&str, &str); 10] = [
-    HISTORY,
+const SETTINGS: [(&str, &str); 12] = [
+    // Short enough for the history to reach its size within the warm-up.
+    ("history.max_age", "5m"),
     ("cluster.shards", "16"),
     ("storage.segment_bytes", "8MiB"),
     ("storage.log_bytes", "32MiB"),
     ("storage.cache_bytes", "16MiB"),
     ("limits.max_request_bytes", "2MiB"),
     ("limits.max_value_bytes", "1MiB"),
-    ("limits.memory_bytes", "768MiB"),
     ("limits.inflight_requests", "256"),
     ("security.root_password_file", PASSWORD_FILE),
+    ("mirror.user", "mirror"),
+    ("mirror.password_file", PASSWORD_FILE),
+    ("mirror.ca", CA),
 ];
+
+/// The events of a round after which the manual promises less.
+#[derive(Default)]
+pub(crate) struct Excuses {
+    /// A node that is short of disk space or memory may shorten its history.
+    pub(crate) was_full: bool,
+    /// The periods in which the clusters may have changed roles. A change ends all watches, and the leases of all messages.
+    pub(crate) switchovers: Vec<Range<Instant>>,
+}
 
 pub(crate) struct Site {
     pub(crate) hosts: Vec<Server>,
     pub(crate) kills: u64,
     pub(crate) effects: Effects,
-    executable: PathBuf,
+    pub(crate) excuses: Excuses,
+    pub(crate) memory_mib: u64,
+    /// The executable for commands.
+    pub(crate) executable: PathBuf,
     evidence: PathBuf,
     _disks: Vec<Tmpfs>,
 }
 
 impl Site {
     /// Starts nothing.
-    pub(crate) fn prepare(executable: &Path, evidence: PathBuf, seed: u64) -> Result<Self> {
+    pub(crate) fn prepare(
+        executable: &Path,
+        evidence: PathBuf,
+        seed: u64,
+        memory_mib: Option<u64>,
+    ) -> Result<Self> {
         let executable = executable.to_owned();
         let mut site = Self {
             hosts: Vec::new(),
             kills: 0,
             effects: Effects::default(),
+            excuses: Excuses::default(),
+            memory_mib: memory_mib.unwrap_or(AMPLE_MEMORY_MIB),
             executable,
             evidence,
             _disks: Vec::new(),
@@ -83,7 +109,8 @@ impl Site {
 
     fn options_of(&self, host: usize, seed: u64) -> Result<ServerOptions> {
         if ROUTERS.contains(&host) {
-            let router = ServerOptions::router(&self.urls(NODES));
+            let router =
+                ServerOptions::router(&self.urls(NODES)).set("limits.inflight_requests", "64");
             return credentials::secure(router, &format!("routers/{}", NAMES[host]));
         }
         let shim = ShimOptions { leak_percent: 20, seed: seed ^ host as u64, ..Default::default() };
@@ -91,21 +118,19 @@ impl Site {
             .iter()
             .fold(ServerOptions::new(), |options, (key, value)| options.set(key, value))
             .set("node.id", NAMES[host])
+            .set("limits.memory_bytes", &format!("{}MiB", self.memory_mib))
             .set("storage.engine", ["lsm", "memory"][usize::from(host == 1 || host == 3)])
             .set("server.workers", ["1", "2"][usize::from(host == 2 || host == 3)])
             .peer_port(7401)
             .shim(shim);
         let seeds = Vec::from_iter(NODES.map(|node| format!("{}:7401", network::address(node))));
         let options = match host {
-            MIRROR => options
-                .set("mirror.user", "mirror")
-                .set("mirror.password_file", PASSWORD_FILE)
-                .set("mirror.ca", CA),
+            MIRROR => options,
             _ => {
                 options.set("cluster.seeds", &seeds.join(",")).set("cluster.bootstrap_expect", "5")
             }
         };
-        credentials::secure(options, NAMES[host])
+        credentials::secure(with_redis(host, options), NAMES[host])
     }
 
     pub(crate) fn urls(&self, hosts: Range<usize>) -> Vec<String> {
@@ -119,9 +144,15 @@ impl Site {
         hosts.map(|host| self.hosts[host].client().with_header("Authorization", &user)).collect()
     }
 
-    /// The client library, with the same user.
+    /// A caller whose requests belong to no history.
+    pub(crate) fn caller(&self, hosts: Range<usize>) -> Caller {
+        Caller::new(self.clients(hosts), 0, Instant::now(), Random::new(self.kills))
+    }
+
+    /// The client library, with the same user. It knows both clusters, so it follows a switchover.
     pub(crate) fn store(&self) -> Result<Store> {
-        Ok(Store::from_url(&credentials::client_url(&self.urls(NODES)))?)
+        let endpoints = [self.urls(NODES), self.urls(MIRROR_NODES)].concat();
+        Ok(Store::from_url(&credentials::client_url(&endpoints))?)
     }
 
     /// A command of `root` for these hosts.
@@ -187,4 +218,9 @@ impl Site {
         }
         Ok(())
     }
+}
+
+/// Turns on the Redis listener of a node.
+pub(crate) fn with_redis(node: usize, options: ServerOptions) -> ServerOptions {
+    options.set("listen.redis", &format!("{}:{REDIS_PORT}", network::address(node)))
 }

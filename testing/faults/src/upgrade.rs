@@ -1,64 +1,92 @@
-//! The upgrade from an earlier release under load: it is held, taken back, and then finished.
+//! The upgrade from the last release under load: it is held, taken back, and then finished.
 
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use ringfort_testkit::{Random, ServerOptions};
+use ringfort_testkit::ServerOptions;
 
 use crate::Violation;
-use crate::caller::State;
+use crate::contents::listing;
 use crate::operator::{self, eventually};
-use crate::round::{check_history, prefix_of};
-use crate::site::{ENTRIES, HISTORY, NODES, Site};
-use crate::workloads::Workloads;
+use crate::round::Campaign;
+use crate::site::{ENTRIES, HOSTS, MIRROR, MIRROR_NODES, NODES, ROUTERS, Site, with_redis};
+use crate::workloads::{Features, Workloads};
 
 const HOLD: &str = "cluster.hold_upgrade";
+const FILLED_PREFIX: &str = "round/filled/";
 
-/// Founds the site with the earlier executable. Returns the keys that it has after the upgrade.
-pub(crate) fn run(site: &mut Site, old: &Path, new: &Path, seed: u64) -> Result<State> {
-    let earlier =
-        |_, options: ServerOptions| options.binary(old.to_owned()).unset(HOLD).unset(HISTORY.0);
-    let held = |host, options: ServerOptions| {
-        let options = options.binary(new.to_owned());
-        if NODES.contains(&host) {
-            options.set(HOLD, "true").set(HISTORY.0, HISTORY.1)
-        } else {
-            options
-        }
-    };
-    ENTRIES.for_each(|host| site.hosts[host].set_options(|options| earlier(host, options)));
+/// Founds the site with the earlier executable, and upgrades it during a round. The continuous backup keeps that executable throughout.
+pub(crate) fn run(site: &mut Site, campaign: &mut Campaign, old: &Path) -> Result<()> {
+    let new = std::mem::replace(&mut site.executable, old.to_owned());
+    HOSTS.for_each(|host| site.hosts[host].set_options(|options| released(options, old)));
     operator::found(site)?;
-    let prefix = prefix_of(0);
-    let mut workloads = Workloads::start_plain(site, &prefix, Random::new(seed))?;
-    let mut caller = workloads.caller(site, ENTRIES);
+    campaign.run(site, Features::Released, None, |site, workloads| {
+        site.executable.clone_from(&new);
+        upgrade(site, workloads, old, &new)
+    })?;
+    let state = site.caller(ENTRIES).list(&listing(FILLED_PREFIX))?;
+    let is_intact = |(key, (value, _)): &(&String, &(String, u64))| {
+        key.strip_prefix(FILLED_PREFIX) == Some(value)
+    };
+    let filled = state.iter().filter(is_intact).count();
+    if filled != 3 * FILLED {
+        return Err(anyhow::anyhow!("{filled} of the large values are left").context(Violation));
+    }
+    println!("upgraded: {campaign}");
+    operator::insist(site, &format!("kv del --yes --prefix {FILLED_PREFIX}"))
+}
+
+fn released(options: ServerOptions, executable: &Path) -> ServerOptions {
+    options.binary(executable.to_owned()).unset(HOLD).unset("listen.redis")
+}
+
+fn upgrade(site: &mut Site, workloads: &Workloads, old: &Path, new: &Path) -> Result<()> {
     for (step, goes_back) in [("held", false), ("back", true), ("again", false)] {
         println!("  upgrade: {step}");
         fill(site, step)?;
         workloads.await_writes()?;
-        if goes_back { operator::roll(site, earlier) } else { operator::roll(site, held) }?;
-        for host in ENTRIES {
-            let running = std::fs::read_link(format!("/proc/{}/exe", site.hosts[host].id()?))?;
-            let wanted = if goes_back { old } else { new }.canonicalize()?;
-            ensure!(running == wanted, "{} runs", running.display());
+        // The mirror never runs an earlier version than its primary.
+        let mut hosts = Vec::from_iter(MIRROR_NODES.chain(ENTRIES));
+        if goes_back {
+            hosts.reverse();
         }
-        ensure!(goes_back || !is_newest(site, 0)?, "the feature level is not held");
+        for host in hosts {
+            operator::stop(site, host).context(Violation)?;
+            site.hosts[host].restart_with(|options| {
+                match (goes_back, ROUTERS.contains(&host)) {
+                    (true, _) => released(options, old),
+                    (false, true) => options.binary(new.to_owned()),
+                    (false, false) => {
+                        with_redis(host, options).binary(new.to_owned()).set(HOLD, "true")
+                    }
+                }
+            })?;
+            let running = std::fs::read_link(format!("/proc/{}/exe", site.hosts[host].id()?))?;
+            ensure!(
+                running == if goes_back { old } else { new }.canonicalize()?,
+                "{} runs",
+                running.display()
+            );
+            operator::await_health(site)?;
+        }
+        operator::await_mirror(site, MIRROR_NODES)?;
+        for node in [NODES.start, MIRROR] {
+            ensure!(goes_back || !is_newest(site, node)?, "the feature level is not held");
+        }
     }
-    operator::insist(site, "cluster upgrade finish --yes")?;
-    eventually("the newest feature level", || {
-        NODES.into_iter().try_for_each(|node| {
-            ensure!(is_newest(site, node)?, "node {node} has an earlier one");
-            Ok(())
-        })
-    })?;
-    workloads.await_writes()?;
-    let mut history = workloads.stop().context(Violation)?.history;
-    let (state, operations) = check_history(site, &mut caller, &prefix, &mut history)?;
-    let is_filled =
-        |(key, (value, _)): &(&String, &(String, u64))| key.strip_prefix(&prefix) == Some(value);
-    let filled = state.iter().filter(is_filled).count();
-    ensure!(filled == 3 * FILLED, "{filled} of the large values are left");
-    println!("  upgrade: finished, {operations} checked operations");
-    Ok(state)
+    for nodes in [MIRROR_NODES, NODES] {
+        eventually("the upgrade to finish", || {
+            site.run(nodes.clone(), "cluster upgrade finish --yes")
+        })?;
+        eventually("the newest feature level", || {
+            nodes.clone().try_for_each(|node| {
+                ensure!(is_newest(site, node)?, "node {node} has an earlier one");
+                Ok(())
+            })
+        })?;
+        workloads.await_writes()?;
+    }
+    Ok(())
 }
 
 fn is_newest(site: &Site, node: usize) -> Result<bool> {
@@ -77,8 +105,10 @@ fn fill(site: &Site, step: &str) -> Result<()> {
     (0..FILLED).try_for_each(|number| {
         let name = format!("{step}.{number}.100000");
         eventually("a put", || {
-            let answer =
-                http.put(&(prefix_of(0) + &name), &ringfort_testkit::load::value_bytes(&name))?;
+            let answer = http.put(
+                &format!("{FILLED_PREFIX}{name}"),
+                &ringfort_testkit::load::value_bytes(&name),
+            )?;
             ensure!(answer.status == 200, "{}", answer.text());
             Ok(())
         })

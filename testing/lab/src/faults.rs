@@ -15,7 +15,7 @@ use crate::programs::execute;
 /// A build with a deliberate fault.
 struct Mutant {
     name: &'static str,
-    edits: &'static [Edit],
+    edit: Edit,
     /// The faults that show it soon.
     faults: &'static str,
 }
@@ -33,24 +33,16 @@ const SIGNS: [&str; 2] = ["the history is wrong", "has lost synced records"];
 const MUTANTS: [Mutant; 2] = [
     Mutant {
         name: "reads without a lease",
-        edits: &[
-            Edit {
-                file: "crates/raft/src/group/reads.rs",
-                right: "by_lease && now < self.lease_until(leader)",
-                wrong: "by_lease || now < self.lease_until(leader)",
-            },
-            // This is a lease too: a leader that hears no quorum steps down before another one has written.
-            Edit {
-                file: "crates/raft/src/group/leader.rs",
-                right: "self.has(Guard::CheckQuorum) && !self.is_quorum_active()",
-                wrong: "!self.has(Guard::CheckQuorum) && !self.is_quorum_active()",
-            },
-        ],
-        faults: "pause-and-cut,partition",
+        edit: Edit {
+            file: "crates/raft/src/group/reads.rs",
+            right: "by_lease && now < self.lease_until(leader)",
+            wrong: "by_lease || now < self.lease_until(leader)",
+        },
+        faults: "reset,partition,pause-and-cut",
     },
     Mutant {
         name: "skips every other sync of its log",
-        edits: &[Edit {
+        edit: Edit {
             file: "crates/server/src/storage/disk.rs",
             right: "self.for_sync(file)?.sync_data()?",
             wrong: "{
@@ -58,7 +50,7 @@ const MUTANTS: [Mutant; 2] = [
                 let count = || COUNT.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
                 if !file.to_string().ends_with(\".seg\") || count() % 2 == 0 { self.for_sync(file)?.sync_data()? }
             }",
-        }],
+        },
         faults: "kill-all",
     },
 ];
@@ -76,7 +68,10 @@ pub(crate) struct Options {
     /// The faults to choose from [default: all]
     #[arg(long, value_name = "FAULT,...")]
     only: Option<String>,
-    /// Begin with this commit, and upgrade it under load
+    /// Give every node this many MiB of memory, and add the fault `full-memory`
+    #[arg(long, value_name = "MIB")]
+    memory_mib: Option<u64>,
+    /// Begin with this commit of version 0.2.0 or later, and upgrade it under load
     #[arg(long, value_name = "COMMIT")]
     upgrade_from: Option<String>,
     /// Check that two deliberately broken builds of HEAD fail the campaign
@@ -88,6 +83,10 @@ impl Options {
     pub(crate) fn upgrading_from(commit: &str) -> Self {
         Self { upgrade_from: Some(commit.to_owned()), ..Self::default() }
     }
+
+    pub(crate) fn with_little_memory() -> Self {
+        Self { memory_mib: Some(192), ..Self::default() }
+    }
 }
 
 pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
@@ -95,6 +94,7 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
     passed.extend(options.seconds.map(|seconds| format!("--seconds={seconds}")));
     passed.extend(options.seed.map(|seed| format!("--seed={seed}")));
     passed.extend(options.only.as_ref().map(|faults| format!("--only={faults}")));
+    passed.extend(options.memory_mib.map(|mib| format!("--memory-mib={mib}")));
     if options.mutants {
         return mutants(root, &passed);
     }
@@ -131,15 +131,12 @@ fn mutants(root: &Path, passed: &[String]) -> anyhow::Result<()> {
 
 /// A debug build, which takes a fraction of the time. The sources are unchanged afterwards.
 fn build(mutant: &Mutant, sources: &Path) -> anyhow::Result<PathBuf> {
-    let (target, mut originals) = (sources.join("target"), Vec::new());
-    for edit in mutant.edits {
-        let file = sources.join(edit.file);
-        let text = fs::read_to_string(&file).context(edit.file)?;
-        fs::write(&file, text.replace(edit.right, edit.wrong))?;
-        originals.push((file, text));
-    }
+    let (edit, target) = (&mutant.edit, sources.join("target"));
+    let file = sources.join(edit.file);
+    let original = fs::read_to_string(&file).context(edit.file)?;
+    fs::write(&file, original.replace(edit.right, edit.wrong))?;
     let built = execute(cargo(sources).args(["build", "--locked", "--target-dir"]).arg(&target));
-    originals.into_iter().try_for_each(|(file, text)| fs::write(file, text))?;
+    fs::write(file, original)?;
     built.map(|()| target.join("debug/ringfort"))
 }
 
@@ -149,7 +146,7 @@ mod tests {
 
     #[test]
     fn each_edit_changes_one_place() {
-        for edit in MUTANTS.iter().flat_map(|mutant| mutant.edits) {
+        for edit in MUTANTS.iter().map(|mutant| &mutant.edit) {
             let text = fs::read_to_string(xtask::workspace::root().join(edit.file)).unwrap();
             assert_eq!(text.matches(edit.right).count(), 1, "{}", edit.file);
         }

@@ -35,6 +35,8 @@ enum Part {
     Texts,
     /// The fault campaign, after an upgrade from the last release
     Faults,
+    /// The fault campaign, on nodes with a low memory limit
+    Memory,
     /// upgrade-test, from each release
     Upgrade,
     /// jobs-test, with a million jobs
@@ -82,6 +84,7 @@ fn run_part(root: &Path, part: Part, seeds: u64) -> anyhow::Result<()> {
         Part::Texts => random_texts(root),
         Part::Campaign => campaign(root, seeds),
         Part::Faults => faults::run(root, &faults::Options::upgrading_from(upgrade::LAST_RELEASE)),
+        Part::Memory => faults::run(root, &faults::Options::with_little_memory()),
         Part::Upgrade => upgrade::run(root, &upgrade::Options::default()),
         Part::Jobs => jobs_test::run(root, &jobs_test::Options::full()),
         Part::Redis => redis::slow_tests(root),

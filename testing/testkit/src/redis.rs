@@ -1,7 +1,7 @@
 //! A blocking client of the Redis protocol for tests. It never retries, and shares no code with the server.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -25,10 +25,22 @@ impl RedisClient {
     /// # Errors
     /// The connection or its handshake fails.
     pub fn connect(port: u16, tls: Option<&ClientTls>) -> Result<Self> {
-        let stream = TcpStream::connect(("127.0.0.1", port))?;
+        Self::connect_to((Ipv4Addr::LOCALHOST, port).into(), tls, TIMEOUT)
+    }
+
+    /// Connects to a server in a network namespace of the test. The timeout applies to each step and each reply.
+    ///
+    /// # Errors
+    /// The connection or its handshake fails.
+    pub fn connect_to(
+        address: SocketAddr,
+        tls: Option<&ClientTls>,
+        timeout: Duration,
+    ) -> Result<Self> {
+        let stream = TcpStream::connect_timeout(&address, timeout)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        stream.set_write_timeout(Some(TIMEOUT))?;
+        stream.set_read_timeout(Some(timeout))?;
+        stream.set_write_timeout(Some(timeout))?;
         Ok(Self(BufReader::new(match tls {
             Some(tls) => Box::new(tls.handshake(stream)?),
             None => Box::new(stream),

@@ -113,6 +113,7 @@ const SLEEPS: &[(&str, &str)] = &[
     ("crates/server/src/redis/session.rs", "the pause before a retry"),
     ("crates/server/src/redis/socket.rs", "the pause before memory is asked for again"),
     ("crates/server/tests/crash/cycles.rs", "a crash comes at a random moment"),
+    ("testing/faults/src/episode.rs", "an episode has a length in time"),
     ("testing/faults/src/faults.rs", "a fault has a length in time"),
     ("testing/faults/src/operator.rs", "the pause before a command is repeated"),
     (

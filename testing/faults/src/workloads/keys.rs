@@ -170,21 +170,25 @@ pub(crate) fn read_stale(caller: &mut Caller, prefix: &str) -> Result<()> {
     Ok(())
 }
 
-/// Now and then reads all keys of the transactions in one batch, which meets most shards.
-pub(crate) fn read(caller: &mut Caller, prefix: &str) -> Result<()> {
-    if !caller.random.percent(10) {
+/// Now and then writes a key through any host, and then reads the key through one node.
+///
+/// A deposed leader that answered without a lease would return the earlier value. It would do so for less than an election timeout, so
+/// the `reader` must not wait long for the shards that other nodes lead.
+pub(crate) fn read_own_write(reader: &mut Caller, writer: &mut Caller, prefix: &str) -> Result<()> {
+    if !reader.random.percent(20) {
         return Ok(());
     }
-    let keys = Vec::from_iter((0..KEYS).map(|number| key(prefix, "txn", number)));
-    let gets = Vec::from_iter(keys.iter().map(|key| json!({"op": "get", "key": key})));
-    let invoked_us = caller.now_us();
-    let Ok(answer) = caller.post("/v1/batch", &json!({ "ops": gets }).to_string(), None)? else {
-        return Ok(());
-    };
-    for (key, result) in keys.iter().zip(answer.json()["results"].as_array().context("no results")?)
-    {
-        let outcome = load::outcome_in_batch(&Operation::Get, result)?;
-        caller.events.push(caller.event(key, Operation::Get, invoked_us, outcome));
+    let (key, put) = (key(prefix, "register", reader.random.next()), new_put(writer, 40, None));
+    execute(writer, &[(key.clone(), put)])?;
+    reader.events.append(&mut writer.events);
+    let invoked_us = reader.now_us();
+    if let Ok(answer) = reader.get(&format!("/v1/kv/{key}"))? {
+        reader.events.push(reader.event(
+            &key,
+            Operation::Get,
+            invoked_us,
+            load::outcome_of_get(&answer)?,
+        ));
     }
     Ok(())
 }

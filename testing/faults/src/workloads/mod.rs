@@ -3,6 +3,7 @@
 pub(crate) mod bank;
 pub(crate) mod jobs;
 pub(crate) mod keys;
+pub(crate) mod redis;
 pub(crate) mod watcher;
 
 use std::ops::Range;
@@ -12,27 +13,37 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use ringfort_check::{Delivery, Event};
+use ringfort_check::{Event, Job, JobStep};
 use ringfort_testkit::load::{Load, LoadOptions, Recorder};
 use ringfort_testkit::{Random, wait_until};
 
 use self::watcher::Watcher;
 use crate::caller::Caller;
+use crate::contents::{RESTORED, database_of};
 use crate::operator::TIMEOUT;
-use crate::site::{ENTRIES, HOSTS, MIRROR, NODES, Site};
+use crate::redis_caller::RedisCaller;
+use crate::site::{ENTRIES, HOSTS, MIRROR_NODES, NODES, Site};
 
 const ROUND_MAX: Duration = Duration::from_secs(3600);
 /// The clients of the load have the numbers below.
 const FIRST_CALLER: u32 = 100;
+
+/// The features that the clients use.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Features {
+    /// Those of the last release, which has neither job queues nor the Redis protocol.
+    Released,
+    All,
+}
 
 /// What clients were told.
 #[derive(Default)]
 pub(crate) struct Told {
     pub(crate) history: Vec<Event>,
     pub(crate) watchers: Vec<Watcher>,
-    pub(crate) deliveries: Vec<Delivery>,
-    /// The id of the stream's last message.
-    pub(crate) last_id: u64,
+    pub(crate) jobs: Vec<Job>,
+    pub(crate) job_steps: Vec<JobStep>,
+    pub(crate) redis: redis::Replies,
 }
 
 pub(crate) struct Workloads {
@@ -48,8 +59,22 @@ pub(crate) struct Workloads {
 }
 
 impl Workloads {
-    /// Starts those that every release serves.
-    pub(crate) fn start_plain(site: &Site, prefix: &str, mut random: Random) -> Result<Self> {
+    pub(crate) fn start(
+        site: &Site,
+        prefix: &str,
+        features: Features,
+        random: Random,
+    ) -> Result<Self> {
+        let mut all = Self::start_plain(site, prefix, random)?;
+        all.start_keys(site);
+        all.start_jobs(site, features)?;
+        if features == Features::All {
+            all.start_redis(site)?;
+        }
+        Ok(all)
+    }
+
+    fn start_plain(site: &Site, prefix: &str, mut random: Random) -> Result<Self> {
         let options = LoadOptions {
             clients: 6,
             prints_refusals: false,
@@ -73,33 +98,75 @@ impl Workloads {
         })
     }
 
-    pub(crate) fn start_all(site: &Site, prefix: &str, random: Random) -> Result<Self> {
-        let mut all = Self::start_plain(site, prefix, random)?;
+    /// Writers also call the mirror. It has to refuse them, except after a switchover.
+    fn start_keys(&mut self, site: &Site) {
         for step in [keys::expire, keys::list, keys::read_stale] {
-            all.spawn(site, ENTRIES, move |caller, prefix, _| step(caller, prefix));
+            self.spawn(site, ENTRIES, move |caller, prefix, _| step(caller, prefix));
         }
-        all.spawn(site, MIRROR..HOSTS.end, |caller, prefix, _| keys::read_stale(caller, prefix));
+        self.spawn(site, MIRROR_NODES, |caller, prefix, _| keys::read_stale(caller, prefix));
+        // No client may see a range of which a restore has written only a part.
+        self.spawn(site, ENTRIES, |caller, _, _| match caller.random.percent(10) {
+            true => bank::add_up(caller, RESTORED).map(drop),
+            false => Ok(()),
+        });
         // These stay with a node that is paused or cut off, where a deposed leader would answer them.
         for node in NODES {
-            all.spawn(site, node..node + 1, |caller, prefix, _| keys::read(caller, prefix));
+            let (reader, mut writer) =
+                (self.caller(site, node..node + 1), self.caller(site, HOSTS));
+            self.spawn_with(reader.impatient(), move |reader, prefix, _| {
+                keys::read_own_write(reader, &mut writer, prefix)
+            });
         }
-        all.spawn(site, ENTRIES, |caller, prefix, told| {
-            jobs::produce(caller, prefix, &mut told.last_id)
-        });
         for _ in 0..2 {
             for step in [keys::transact, keys::count, bank::transfer] {
-                all.spawn(site, ENTRIES, move |caller, prefix, _| step(caller, prefix));
+                self.spawn(site, HOSTS, move |caller, prefix, _| step(caller, prefix));
             }
-            all.spawn(site, ENTRIES, |caller, prefix, told| {
-                jobs::consume(caller, prefix, &mut told.deliveries)
-            });
-            let is_over = Arc::clone(&all.is_over);
-            all.spawn(site, ENTRIES, move |caller, prefix, told| {
+            let is_over = Arc::clone(&self.is_over);
+            self.spawn(site, ENTRIES, move |caller, prefix, told| {
                 told.watchers.resize_with(1, Watcher::default);
                 told.watchers[0].follow(caller, prefix, |_| is_over.load(Ordering::Relaxed))
             });
         }
-        Ok(all)
+    }
+
+    fn start_jobs(&mut self, site: &Site, features: Features) -> Result<()> {
+        if features == Features::All {
+            jobs::configure(&mut site.caller(ENTRIES), &self.prefix)?;
+            self.spawn(site, HOSTS, |caller, prefix, told| {
+                jobs::administer(caller, prefix, &mut told.job_steps)
+            });
+        }
+        self.spawn(site, HOSTS, move |caller, prefix, told| {
+            jobs::produce(caller, prefix, features, &mut told.jobs)
+        });
+        for _ in 0..2 {
+            self.spawn(site, HOSTS, move |caller, prefix, told| {
+                jobs::consume(caller, prefix, features, &mut told.job_steps)
+            });
+        }
+        Ok(())
+    }
+
+    fn start_redis(&mut self, site: &Site) -> Result<()> {
+        let database = database_of(&self.prefix);
+        let script = redis::load_script(&mut RedisCaller::new(database, 0)?)?;
+        for node in [0, 2] {
+            let (mut editor, script) = (RedisCaller::new(database, node)?, script.clone());
+            self.spawn(site, HOSTS, move |caller, _, told| {
+                redis::edit(caller, &mut editor, &script, &mut told.redis)
+            });
+            let mut taker = RedisCaller::new(database, node + 1)?;
+            self.spawn(site, HOSTS, move |caller, _, told| {
+                redis::take(caller, &mut taker, &mut told.redis)
+            });
+        }
+        let (mut subscriber, is_over) = (RedisCaller::new(database, 4)?, Arc::clone(&self.is_over));
+        self.spawn(site, HOSTS, move |caller, _, told| {
+            redis::subscribe(caller, &mut subscriber, &mut told.redis, || {
+                is_over.load(Ordering::Relaxed)
+            })
+        });
+        Ok(())
     }
 
     /// A further client on the clock of this history.
@@ -113,9 +180,18 @@ impl Workloads {
         &mut self,
         site: &Site,
         hosts: Range<usize>,
-        step: impl Fn(&mut Caller, &str, &mut Told) -> Result<()> + Send + 'static,
+        step: impl FnMut(&mut Caller, &str, &mut Told) -> Result<()> + Send + 'static,
     ) {
-        let (mut caller, mut told) = (self.caller(site, hosts), Told::default());
+        let caller = self.caller(site, hosts);
+        self.spawn_with(caller, step);
+    }
+
+    fn spawn_with(
+        &mut self,
+        mut caller: Caller,
+        mut step: impl FnMut(&mut Caller, &str, &mut Told) -> Result<()> + Send + 'static,
+    ) {
+        let mut told = Told::default();
         let (prefix, is_over) = (self.prefix.clone(), Arc::clone(&self.is_over));
         self.served.push(Arc::clone(&caller.served));
         self.threads.push(std::thread::spawn(move || {
@@ -149,8 +225,9 @@ impl Workloads {
             let told = thread.join().map_err(|_| anyhow!("a client has panicked"))??;
             all.history.extend(told.history);
             all.watchers.extend(told.watchers);
-            all.deliveries.extend(told.deliveries);
-            all.last_id += told.last_id;
+            all.jobs.extend(told.jobs);
+            all.job_steps.extend(told.job_steps);
+            all.redis.append(told.redis);
         }
         self.recorder.stop_load(self.load)?;
         all.history.extend(self.recorder.history());

@@ -1,13 +1,16 @@
 //! A watcher of all keys of a round. It resumes at another host when its connection ends, and now and then without a reason.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 use ringfort_check::{Event, Line, Operation, Watched};
 use serde_json::Value;
 
-use crate::caller::{Caller, State, entry_of};
+use crate::Violation;
+use crate::caller::{Caller, State, entry_of, require_equal};
+use crate::contents::listing;
+use crate::operator::{TIMEOUT, eventually};
 
 #[derive(Default)]
 pub(crate) struct Watcher {
@@ -35,7 +38,7 @@ impl Watcher {
         let mut lines = lines.map_while(Result::ok);
         match lines.next().unwrap_or_default().split(' ').nth(1) {
             Some("200") => {}
-            None | Some("429" | "503" | "504") => return Ok(()),
+            None | Some("409" | "429" | "503" | "504") => return Ok(()),
             Some("410") => {
                 (self.token, self.gone) = (None, lines.last());
                 return Ok(());
@@ -54,7 +57,7 @@ impl Watcher {
                 Err(error) => bail!("a watch has got {text}: {error}"),
             };
             self.take(&line, caller.now_us())?;
-            caller.served.fetch_add(1, Ordering::Relaxed);
+            caller.count_served();
             let through_us =
                 line["behind_ms"].as_u64().map(|ms| caller.now_us().saturating_sub(ms * 1000));
             if is_enough(through_us) || caller.random.below(10_000) == 0 {
@@ -62,6 +65,17 @@ impl Watcher {
             }
         }
         Ok(())
+    }
+
+    /// Follows until the watcher has all changes that were made before this call, and the cluster's state.
+    pub(crate) fn await_state(&mut self, caller: &mut Caller, prefix: &str) -> Result<()> {
+        let (asked_us, until) = (caller.now_us(), Instant::now() + TIMEOUT);
+        let state = caller.list(&listing(prefix))?;
+        eventually("a watcher to have the state", || {
+            let is_enough = |through_us| through_us > Some(asked_us) || Instant::now() > until;
+            self.follow(caller, prefix, is_enough).context(Violation)?;
+            require_equal(&self.state(), &state)
+        })
     }
 
     fn take(&mut self, line: &Value, now_us: u64) -> Result<()> {
@@ -80,7 +94,9 @@ impl Watcher {
             }
             "current" => Line::Current,
             "progress" => Line::Progress(line["behind_ms"].as_u64().context("no time")? * 1000),
-            "end" if line["code"] == "unavailable" => return Ok(()),
+            "end" if line["code"] == "unavailable" || line["code"] == "not_primary" => {
+                return Ok(());
+            }
             "end" if line["code"] == "history_gone" => {
                 self.gone = Some(line.to_string());
                 return Ok(());
@@ -92,7 +108,7 @@ impl Watcher {
     }
 
     /// What its changes add up to.
-    pub(crate) fn state(&self) -> State {
+    fn state(&self) -> State {
         let present = |(key, (version, value)): (&String, &(u64, Option<String>))| {
             Some((key.clone(), (value.clone()?, *version)))
         };

@@ -176,6 +176,10 @@ fn refused(refusal: &Refusal, outcome: Option<ringfort_types::Outcome>) -> Resul
             Ok(Outcome::Refused { current_version: version.0 })
         }
         (Code::Unavailable | Code::Timeout | Code::Overloaded, None) => Ok(certainty(outcome)),
+        // The released codes lack `not_primary`, and the refusals of a batch have no other sign of it.
+        (Code::Conflict, None) if refusal.detail.contains("not the primary") => {
+            Ok(certainty(outcome))
+        }
         // A full disk does not affect reads, which have no outcome.
         (Code::StorageFull, None) if outcome.is_some() => Ok(certainty(outcome)),
         _ => bail!("the client says: {refusal:?}, {outcome:?}"),

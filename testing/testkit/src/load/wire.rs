@@ -225,9 +225,10 @@ pub(super) fn list(http: &mut HttpClient, prefix: &str) -> Result<Vec<(String, (
 fn outcome_of_unread(status: u16, body: &Value) -> Result<Outcome> {
     Ok(match (status, body["code"].as_str()) {
         (404, Some("key_not_found")) => Outcome::Absent,
-        (429, Some("overloaded")) | (503, Some("unavailable")) | (504, Some("timeout")) => {
-            Outcome::NotApplied
-        }
+        (409, Some("not_primary"))
+        | (429, Some("overloaded"))
+        | (503, Some("unavailable"))
+        | (504, Some("timeout")) => Outcome::NotApplied,
         _ => bail!("a read was answered with {status} {body}"),
     })
 }
@@ -241,7 +242,8 @@ fn outcome_of_write(status: u16, body: &Value) -> Result<Outcome> {
         (200, None, ..) if body["deleted"] == json!(false) => Outcome::Absent,
         (412, _, Some(current_version), _) => Outcome::Refused { current_version },
         (412, None, None, _) if body["failed_op"].is_u64() => Outcome::NotApplied,
-        (429, .., ("overloaded", "not_applied"))
+        (409, .., ("not_primary", "not_applied"))
+        | (429, .., ("overloaded", "not_applied"))
         | (503, .., ("unavailable", "not_applied"))
         | (504, .., ("timeout", "not_applied"))
         | (507, .., ("storage_full", "not_applied")) => Outcome::NotApplied,

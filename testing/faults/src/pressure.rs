@@ -1,0 +1,103 @@
+//! The faults that use up a resource: disk space, memory, or the places for requests.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow};
+use ringfort_testkit::http::{HttpClient, Request};
+use ringfort_testkit::{Process, wait_until};
+use serde_json::json;
+
+use crate::faults::End;
+use crate::operator::{TIMEOUT, eventually};
+use crate::site::{HOSTS, NAMES, NODES, Site};
+use crate::{Violation, resources};
+
+/// What a full disk has left. The log of the process is there too.
+const LEFT_BYTES: u64 = 6 << 20;
+/// Twice the number of requests that a router holds.
+const OVERLOADING_CLIENTS: u64 = 128;
+
+/// Whether a condition holds within a few seconds.
+fn soon(seconds: u64, condition: impl Fn() -> bool) -> bool {
+    wait_until("an effect", Duration::from_secs(seconds), || Ok(condition().then_some(()))).is_ok()
+}
+
+pub(crate) fn fill_disk(site: &mut Site, host: usize) -> Result<End> {
+    // A start may need room.
+    soon(8, || site.metric(host, &["ringfort_log_syncs_total"]) > 0);
+    site.excuses.was_full = true;
+    let ballast = site.hosts[host].home().join("ballast");
+    let file = File::create(&ballast)?;
+    // In steps, because the node takes space too.
+    loop {
+        let disk = rustix::fs::fstatvfs(&file)?;
+        let Some(spare @ 4096..) = (disk.f_bavail * disk.f_frsize).checked_sub(LEFT_BYTES) else {
+            break;
+        };
+        let (flags, end) = (rustix::fs::FallocateFlags::empty(), file.metadata()?.len());
+        match rustix::fs::fallocate(&file, flags, end, spare.min(4 << 20)) {
+            Err(rustix::io::Errno::NOSPC) => break,
+            result => result?,
+        }
+    }
+    let is_noticed = soon(8, || site.metric(host, &["ringfort_disk_full"]) > 0);
+    site.effects.count("a full disk", is_noticed, 50)?;
+    Ok(Box::new(move |site| {
+        fs::remove_file(ballast)?;
+        site.hosts[host].require_running().context(NAMES[host]).context(Violation)
+    }))
+}
+
+/// Writes twice as much as a node's memory limit, which fills the nodes with the engine `memory`. The data is deleted at the end.
+pub(crate) fn fill_memory(site: &mut Site) -> Result<End> {
+    site.excuses.was_full = true;
+    let keys = 8 * site.memory_mib;
+    let line = format!("bench --workload load --connections 4 --keys {keys} --value-bytes 262144");
+    let mut bench = Process::start(site.command(NODES, &line), Path::new("/run/load.log"))?;
+    let is_noticed =
+        soon(30, || NODES.into_iter().any(|node| site.metric(node, &["ringfort_memory_full"]) > 0));
+    site.effects.count("full memory", is_noticed, 25)?;
+    Ok(Box::new(move |site| {
+        bench.kill()?;
+        resources::check_peaks(site).context(Violation)?;
+        eventually("the load to be deleted", || site.run(HOSTS, "kv del --yes --prefix _bench:"))
+            .map(drop)
+    }))
+}
+
+/// Sends a host more batches at once than a router holds, with many times more writes than a node admits.
+pub(crate) fn overload(site: &mut Site, host: usize) -> Result<End> {
+    let refusals = Arc::new(AtomicU64::new(0));
+    let clients = Vec::from_iter((0..OVERLOADING_CLIENTS).map(|_| {
+        let (http, refusals) = (site.hosts[host].client(), Arc::downgrade(&refusals));
+        std::thread::spawn(move || send_batches(http, &refusals))
+    }));
+    let is_noticed = soon(20, || refusals.load(Ordering::Relaxed) >= OVERLOADING_CLIENTS);
+    site.effects.count("overload", is_noticed, 75)?;
+    Ok(Box::new(move |_| {
+        drop(refusals);
+        clients
+            .into_iter()
+            .try_for_each(|client| client.join().map_err(|_| anyhow!("a client has panicked"))?)
+    }))
+}
+
+/// Counts the batches that are refused as overload, wholly or in part, until the counter is dropped.
+fn send_batches(http: HttpClient, refusals: &Weak<AtomicU64>) -> Result<()> {
+    let put = |number| json!({"op": "put", "key": format!("overload/{number}"), "value": "1"});
+    let body = json!({"ops": Vec::from_iter((0..40).map(put))}).to_string();
+    let headers = &[("Content-Type", "application/json"), ("Ringfort-Timeout-Ms", "1500")];
+    let request = Request { method: "POST", target: "/v1/batch", headers, body: body.as_bytes() };
+    let mut http = http.with_timeout(Duration::from_secs(6));
+    wait_until("the end of the overload", 5 * TIMEOUT, || {
+        // Another fault may break the connection.
+        let answer = http.send(&request).map(|answer| answer.text()).unwrap_or_default();
+        let Some(refusals) = refusals.upgrade() else { return Ok(Some(())) };
+        refusals.fetch_add(answer.contains(r#""code":"overloaded""#).into(), Ordering::Relaxed);
+        Ok(None)
+    })
+}

@@ -53,6 +53,7 @@ use crate::snapshot_rate::SnapshotRateLimiter;
 
 pub(crate) mod admission;
 mod answers;
+mod backlog;
 mod batch;
 mod candidates;
 pub(crate) mod catalog;

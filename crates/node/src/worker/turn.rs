@@ -219,40 +219,7 @@ impl<W> Worker<W> {
         }
     }
 
-    /// Applies a part of the backlog, which a restart can leave in all groups. The other polls of these groups apply nothing, so that
-    /// their votes and acknowledgements do not wait for the entries of all other groups.
-    fn poll_backlog(&mut self, holds: bool, out: &mut Output) {
-        let leads = |group: &GroupId| self.replicas.get(*group).is_ok_and(|it| it.replica.leads());
-        // Clients wait for a leader, so one leader has a turn before the group that is next.
-        let leader = self.replicas.backlog.iter().position(leads).filter(|at| *at > 0);
-        if let Some(group) = leader.and_then(|at| self.replicas.backlog.remove(at)) {
-            self.poll_backlogged(group, holds, out);
-        }
-        let applied_max = out.applied_bytes + self.config.limits.apply_bytes_per_turn as u64;
-        for _ in 0..self.replicas.backlog.len() {
-            let Some(group) = self.replicas.backlog.pop_front() else { break };
-            self.poll_backlogged(group, holds, out);
-            if out.applied_bytes >= applied_max {
-                break;
-            }
-        }
-    }
-
-    fn poll_backlogged(&mut self, group: GroupId, holds: bool, out: &mut Output) {
-        let Ok(open) = self.replicas.get_mut(group) else { return };
-        open.in_backlog = false;
-        open.replica.set_backlogged(false);
-        self.replicas.wake(group);
-        self.poll_group(group, holds, out);
-        // The engine marks the group when it is ready, and that poll returns the group to the queue.
-        if let Ok(open) = self.replicas.get_mut(group)
-            && open.replica.awaits_engine()
-        {
-            open.replica.set_backlogged(true);
-        }
-    }
-
-    fn poll_group(&mut self, group: GroupId, holds: bool, out: &mut Output) {
+    pub(super) fn poll_group(&mut self, group: GroupId, holds: bool, out: &mut Output) {
         let (now, mut joins_backlog) = (self.now, false);
         let polled = self.replicas.update(group, |open, engine| {
             let polled = match holds {
@@ -267,12 +234,7 @@ impl<W> Worker<W> {
             }
             let is_held = matches!(polled, Ok(true)) && !open.held;
             open.held |= is_held;
-            // No other event may follow that would have the rest applied.
-            let is_behind = open.replica.has_more_to_apply() || open.replica.is_backlogged();
-            if is_behind && !open.in_backlog {
-                open.replica.set_backlogged(true);
-                (open.in_backlog, joins_backlog) = (true, true);
-            }
+            joins_backlog = open.join_backlog_if_behind();
             (polled, is_held, open.replica.leader())
         });
         let Ok((polled, is_held, hint)) = polled else { return };

@@ -25,7 +25,7 @@ const ARROWS: [(&str, &[&str]); 34] = [
     ("auth", &["request", "tls"]),
     ("tls", &[]),
     ("api", &["request", "auth", "mirror"]),
-    ("listener", &["request", "auth", "tls", "api"]),
+    ("listener", &["auth", "tls", "api"]),
     ("otlp", &["request", "api"]),
     ("server", &["request", "cluster", "node", "listener", "disk", "tables", "dial", "auth", "tls", "api", "proto", "backup", "mirror", "client", "redis"]),
     ("client", &["request", "tls", "retry", "dial"]),

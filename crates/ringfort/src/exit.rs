@@ -99,6 +99,11 @@ impl Failure {
         Self { message: format!("{subject}: {}", self.message), ..self }
     }
 
+    /// The same failure, whose message ends with a line of advice.
+    pub(crate) fn with_advice(self, advice: &str) -> Self {
+        Self { message: format!("{}\n{advice}", self.message), ..self }
+    }
+
     /// The same failure with one more member in its JSON document, if it has one.
     pub(crate) fn with_member(mut self, name: &str, value: serde_json::Value) -> Self {
         if let Some(members) = self.document.as_mut().and_then(|document| document.as_object_mut())

@@ -256,6 +256,9 @@ impl<W> Open<W> {
         };
         let mut detail = refusal.detail;
         if code == Code::Timeout && refusal.cause.is_none() {
+            if outcome == Outcome::Unknown {
+                detail = "the deadline passed before all shards had answered".into();
+            }
             *detail.to_mut() +=
                 "; a range delete asks every shard, so it may need a longer timeout";
         }

@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStrExt;
 
 use bytes::Bytes;
-use ringfort_client::{Client, RangeDelete};
+use ringfort_client::{Client, Error, Failure as ClientFailure, RangeDelete};
 use ringfort_types::Code;
 use serde_json::json;
 
@@ -29,7 +29,7 @@ pub(super) async fn run(arguments: &DelArguments) -> Result<Exit, Failure> {
             Ok(count) => Some(count),
             // The count needs `read`, but the delete does not.
             Err(error) if !change.dry_run && error.code() == Some(Code::PermissionDenied) => None,
-            Err(error) => return Err(Failure::of_call(&error, connection.output)),
+            Err(error) => return Err(failure_of(&error, connection.output)),
         };
     }
     let what = format!("delete {}{described}", total.map_or("all keys".into(), progress::keys));
@@ -90,7 +90,7 @@ async fn delete(
             if sum > 0 {
                 error.outcome = Some(ringfort_types::Outcome::Unknown);
             }
-            let failure = Failure::of_call(&error, connection.output);
+            let failure = failure_of(&error, connection.output);
             if sum > 0 && connection.output == Format::Table {
                 bar.finish_and_clear();
                 let deleted = progress::keys(sum);
@@ -105,5 +105,15 @@ async fn delete(
         if cursor.is_none() {
             return Ok(sum);
         }
+    }
+}
+
+/// Each request asks every shard, so thousands of shards can take longer than the default timeout.
+fn failure_of(error: &Error, format: Format) -> Failure {
+    let failure = Failure::of_call(error, format);
+    let is_unanswered = matches!(error.failure, ClientFailure::TimedOut { sent: true, .. });
+    match is_unanswered || error.code() == Some(Code::Timeout) {
+        true => failure.with_advice("Repeat the command with a longer --timeout, up to 60s."),
+        false => failure,
     }
 }

@@ -156,6 +156,14 @@ fn nobody_there_is_not_done() {
 }
 
 #[test]
+fn a_range_delete_that_times_out_names_the_flag() {
+    let late = r#"{"status":504,"code":"timeout","outcome":"unknown","detail":"it is late"}"#;
+    let endpoint = scripted(move |_| ("504 Gateway Timeout", late.into()));
+    let ran = run(&["kv", "del", "--all", "--yes", "--endpoint", &endpoint]).exits(4);
+    assert!(ran.stderr.contains("a longer --timeout"), "{ran:?}");
+}
+
+#[test]
 fn a_write_that_was_sent_and_not_answered_is_unknown() {
     let endpoint = silent();
     let ran = run(&["kv", "put", "k", "v", "--endpoint", &endpoint]).exits(4);

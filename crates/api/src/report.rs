@@ -256,7 +256,7 @@ pub struct ConditionView {
     /// Since when, in milliseconds of Unix time. `None`: unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since_unix_ms: Option<u64>,
-    /// What is wrong with its disk, its processor or its clock.
+    /// What is wrong with its disk, its processor, its links or its clock.
     pub problems: Vec<ProblemView>,
     /// Requests of clients that it receives. `None`: unknown.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -21,7 +21,7 @@ pub struct NodeCondition {
     pub remedy: String,
     /// Since when, in milliseconds of Unix time. `None`: unknown.
     pub since_unix_ms: Option<u64>,
-    /// What is wrong with its disk, its processor or its clock.
+    /// What is wrong with its disk, its processor, its links or its clock.
     pub problems: Vec<NodeProblem>,
     /// Requests of clients that it receives. `None`: unknown.
     pub requests_per_second: Option<u64>,
@@ -34,7 +34,7 @@ pub struct NodeCondition {
 #[serde(default)]
 #[non_exhaustive]
 pub struct NodeProblem {
-    /// `full_disk`, `slow_disk`, `slow_processor` or `clock_offset`.
+    /// `full_disk`, `slow_disk`, `slow_processor`, `broken_link` or `clock_offset`.
     pub kind: String,
     /// The problem and its remedy, for people.
     pub detail: String,

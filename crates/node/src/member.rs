@@ -393,6 +393,8 @@ impl Member {
         self.control.handle_tick(now);
         let unconnected = self.unconnected.iter().map(|(node, since)| (*node, *since));
         let members = unconnected.filter(|(node, _)| self.control.map().member(*node).is_some());
+        let judged = |(node, since)| Some((since, self.control.verdict(node)?));
+        self.gossiper.monitor.handle_unconnected(now, members.clone().filter_map(judged));
         for node in self.introductions.poll(now, members) {
             let records = self.control.introduction();
             self.effects.extend(records.map(|records| MemberEffect::Introduce(node, records)));

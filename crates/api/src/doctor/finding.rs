@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 /// The words with which the remedies of servers begin.
-const IMPERATIVES: &str = "add change check choose correct create delete enlarge free give look lower make move open put raise remove \
+const IMPERATIVES: &str = "add ask change check choose correct create delete enlarge free give look lower make move open put raise remove \
     renew repair replace restart run see set start stop use";
 
 /// How much a finding weighs, the heaviest first.
@@ -95,6 +95,7 @@ mod tests {
             split("it is 5: the cluster uses 3; run this"),
             "it is 5: the cluster uses 3|run this"
         );
+        assert_eq!(split("it is cut off: ask it why"), "it is cut off|ask it why");
         assert_eq!(split("cluster.set is low. Raise it"), "cluster.set is low|Raise it");
         assert!(
             split("they are kept: no such file")

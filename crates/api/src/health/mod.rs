@@ -3,7 +3,8 @@
 //! ```text
 //!   unavailable   the catalog has no leader, or no shard is served
 //!   degraded      something is out: nodes, shards, replicas, or the node that answers is not ready; a disk or memory is full;
-//!                 a node still catches up; a restore has closed a range; or one more failure would stop a cluster that is meant to survive one
+//!                 a node still catches up; a link between nodes is broken; a restore has closed a range; the cluster is fenced,
+//!                 unconfirmed or a broken mirror; or one more failure would stop a cluster that is meant to survive one
 //!   healthy       nothing is
 //! ```
 //!
@@ -24,9 +25,6 @@ const NAMED_MAX: usize = 4;
 
 /// Version 0.2.0 and earlier report a quarantined replica of the catalog only in a warning that begins with these words.
 const RELEASED_CATALOG_WARNING: &str = "the catalog's replica on ";
-
-/// Fencing is no fault of the nodes, so it appears in the summary, and changes neither the state nor the reasons.
-const FENCED: &str = "this cluster is fenced and refuses all writes";
 
 pub(crate) const RESTORE_REMEDY: &str = "wait until the restore ends. If the restore was interrupted, run `ringfort backup restore` with --resume or --abandon";
 
@@ -88,19 +86,15 @@ impl Health {
         let lost = lost_majority(cluster);
         let mut remedies = if lost.is_some() { remedies_of_down(cluster) } else { Vec::new() };
         remedies.extend(cluster.restoring_prefix.as_ref().map(|_| RESTORE_REMEDY.to_owned()));
-        let is_fenced = cluster.mirror.as_ref().is_some_and(|of| of.role == "former_primary");
         let summary = if all.is_empty() {
             let active = cluster.nodes.iter().filter(|node| node.state == "active").count();
             let (nodes, served) = (cluster.nodes.len(), in_state("serving"));
-            let service = match is_fenced {
-                true => format!("but {FENCED}"),
-                false => format!("{served} of {shards} shards {} served", are(served)),
-            };
+            let service = format!("{served} of {shards} shards {} served", are(served));
             format!("{active} of {nodes} nodes {} active, {service}", are(active))
         } else {
             let news = all.iter().filter(|reason| lost.is_none() || !reason.is_of_lost_majority);
             let parts = lost.as_deref().into_iter().chain(news.map(|reason| &*reason.text));
-            parts.chain(is_fenced.then_some(FENCED)).collect::<Vec<_>>().join("; ")
+            parts.collect::<Vec<_>>().join("; ")
         };
         let reasons = all.into_iter().map(|reason| reason.text).collect();
         Self { state, reasons, remedies, repeated_warnings: repeated_warnings(cluster), summary }
@@ -157,11 +151,13 @@ fn reasons(
         implied(no_quorum.then(|| format!("no quorum: {node} hears no leader of the catalog"))),
         own(such_shards(leaderless, if leaderless == 1 { "has" } else { "have" }, "no leader")),
         own(such_shards(closed, are(closed), "closed")),
+        own(lost_role(cluster)),
         own(cluster.restoring_prefix.as_deref().map(unfinished_restore)),
         own(full_disks(cluster)),
         own(full_memory(cluster)),
         implied(nodes_in(cluster, "down")),
         own(nodes_in(cluster, "suspect")),
+        own(broken_links(cluster)),
         implied(such_shards(short, are(short), "under-replicated")),
         own(lagging(cluster)),
         own(quarantined(cluster)),
@@ -216,6 +212,28 @@ fn range(prefix: &str) -> String {
         "" => "all keys and streams".to_owned(),
         _ => format!("the keys and streams with the prefix \"{prefix:.100}\""),
     }
+}
+
+/// Why the cluster works neither as a primary nor as a mirror.
+fn lost_role(cluster: &ClusterReport) -> Option<String> {
+    let mirror = cluster.mirror.as_ref()?;
+    let reason = match (mirror.role.as_str(), mirror.state.as_str()) {
+        ("former_primary", _) => "this cluster is fenced and refuses all writes",
+        (_, "unconfirmed") => {
+            "this recovered cluster refuses all writes until its role is confirmed"
+        }
+        ("mirror", "broken") => "this mirror is broken and no longer follows its primary",
+        _ => return None,
+    };
+    Some(reason.to_owned())
+}
+
+/// Nodes that refuse the keys of a running leader, because they cannot connect to its node.
+fn broken_links(cluster: &ClusterReport) -> Option<String> {
+    let nodes = cluster.conditions.iter();
+    let nodes = nodes.filter(|node| node.problems.iter().any(|it| it.kind == "broken_link"));
+    let names: Vec<_> = nodes.map(|node| node.node.as_str()).collect();
+    Some(format!("{} cannot connect to a running node", named(cluster, &names)?))
 }
 
 fn quarantined(cluster: &ClusterReport) -> Option<String> {

@@ -99,6 +99,7 @@ fn the_packets_of_feature_level_4_never_change() {
         has_slow_disk: true,
         has_slow_processor: true,
         has_full_disk: true,
+        has_broken_link: false,
         clock_offset_ms: -3_000,
         requests_per_second: 500,
         disk_free_bytes: Some(0),

@@ -1,4 +1,4 @@
-//! The health of nodes: disk, processor and clock.
+//! The health of nodes: disk, processor, clock and links.
 //!
 //! ```text
 //!   each worker: Meter ── vitals ──▶ Monitor ── health ──▶ gossip ──▶ the monitors of other nodes

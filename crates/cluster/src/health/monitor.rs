@@ -8,6 +8,7 @@ use ringfort_types::{Monotonic, NodeNumber};
 use super::clock::Clocks;
 use super::meter::Vitals;
 use super::report::Health;
+use crate::control::{DEAD_AFTER, Verdict};
 
 /// A node counts as slow for this long after the last sign, so that leaders do not move back and forth.
 const SLOW_FOR: Duration = Duration::from_secs(10);
@@ -60,6 +61,18 @@ impl Monitor {
     /// Sets the free space of this node's disk.
     pub fn set_disk_free(&mut self, bytes: u64) {
         self.own.disk_free_bytes = Some(bytes);
+    }
+
+    /// Handles the nodes that this node cannot connect to. Each has the time since which that is so, and the failure detector's verdict.
+    pub fn handle_unconnected(
+        &mut self,
+        now: Monotonic,
+        mut nodes: impl Iterator<Item = (Monotonic, (Verdict, Monotonic))>,
+    ) {
+        // A node that has just died still counts as alive, and a node that has just returned is not connected yet.
+        self.own.has_broken_link = nodes.any(|(since, (verdict, judged))| {
+            verdict == Verdict::Alive && now.since(since.max(judged)) >= DEAD_AFTER
+        });
     }
 
     /// Handles what a worker of this node has measured.
@@ -132,6 +145,21 @@ mod tests {
 
     fn at(millis: u64) -> Monotonic {
         Monotonic(millis * 1_000_000)
+    }
+
+    #[test]
+    fn the_death_and_the_return_of_a_node_are_no_broken_link() {
+        let mut monitor = Monitor::default();
+        for (since, verdict, judged, is_broken) in [
+            (5_000, Verdict::Alive, 0, true),
+            (6_000, Verdict::Alive, 0, false),
+            (0, Verdict::Down, 4_000, false),
+            (0, Verdict::Alive, 6_000, false),
+        ] {
+            monitor
+                .handle_unconnected(at(10_000), [(at(since), (verdict, at(judged)))].into_iter());
+            assert_eq!(monitor.own().has_broken_link, is_broken, "{since} {judged}");
+        }
     }
 
     #[test]

@@ -16,6 +16,8 @@ pub struct Health {
     pub has_slow_processor: bool,
     /// Whether the node's disk has no space for more data.
     pub has_full_disk: bool,
+    /// Whether the node cannot connect to a node that other nodes reach.
+    pub has_broken_link: bool,
     /// How far the node's wall clock is ahead of the clocks of most nodes, in milliseconds. 0 means that the clocks agree.
     pub clock_offset_ms: i64,
     /// The rate of client requests that the node received.
@@ -52,6 +54,11 @@ impl Health {
                 "slow_processor",
                 "it waits for the processor: look for other programs on its machine, and for limits of its container",
             ),
+            (
+                self.has_broken_link,
+                "broken_link",
+                "it cannot connect to a running node: ask it with `ringfort cluster status` which node that is, and check the network between the two",
+            ),
             (self.clock_offset_ms != 0, "clock_offset", &clock),
         ];
         let present = all.into_iter().filter(|(is_present, ..)| *is_present);
@@ -77,6 +84,7 @@ impl From<Health> for peer::Health {
             slow_disk: health.has_slow_disk,
             slow_processor: health.has_slow_processor,
             full_disk: health.has_full_disk,
+            broken_link: health.has_broken_link,
             clock_offset_ms: health.clock_offset_ms,
             requests_per_second: health.requests_per_second,
             disk_free_bytes: health.disk_free_bytes,
@@ -91,6 +99,7 @@ impl From<peer::Health> for Health {
             has_slow_disk: health.slow_disk,
             has_slow_processor: health.slow_processor,
             has_full_disk: health.full_disk,
+            has_broken_link: health.broken_link,
             clock_offset_ms: health.clock_offset_ms,
             requests_per_second: health.requests_per_second,
             disk_free_bytes: health.disk_free_bytes,

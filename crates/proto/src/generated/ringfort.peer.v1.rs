@@ -1111,6 +1111,9 @@ pub struct Health {
     /// The free space of its disk. Absent: unknown.
     #[prost(uint64, optional, tag = "7")]
     pub disk_free_bytes: ::core::option::Option<u64>,
+    /// Whether it cannot connect to a node that other nodes reach.
+    #[prost(bool, tag = "8")]
+    pub broken_link: bool,
 }
 /// One process of a node in the failure detector. Of two, the one with the greater generation, then boot, is the later one.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

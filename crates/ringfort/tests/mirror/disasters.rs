@@ -64,7 +64,7 @@ fn a_partition_promotes_nothing_and_a_promotion_saves_what_it_loses() {
     until("the status of the fence", || {
         pair.east.ok("cluster status").text().lines().next().unwrap().contains("is fenced")
     });
-    assert_eq!(pair.east.ok("cluster status -o json").json()["health"]["state"], "healthy");
+    assert_eq!(pair.east.ok("cluster status -o json").json()["health"]["state"], "degraded");
     std::fs::write(home.path().join("earlier"), "").unwrap();
     pair.east.run("mirror rejoin --save-lost earlier").exits(2).says("exists");
     pair.east.ok("mirror rejoin --save-lost lost.jsonl");

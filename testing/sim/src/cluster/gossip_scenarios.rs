@@ -311,6 +311,16 @@ fn a_node_that_others_reach_is_not_down() {
 }
 
 #[test]
+fn a_broken_link_is_shown_by_a_third_node_until_it_is_mended() {
+    let mut run = started(7, 3, 4, |formed| formed);
+    run.partition_for(vec![(1, 2), (2, 1)], 30 * SECOND);
+    run.pass(25 * SECOND);
+    let shown = |run: &Run| [0, 1, 2].map(|of| run.problems(0, of));
+    assert_eq!(shown(&run), [vec![], vec!["broken_link"], vec!["broken_link"]]);
+    run.until_true("no problem is shown", |run| shown(run).iter().all(Vec::is_empty));
+}
+
+#[test]
 fn a_node_that_sends_and_cannot_receive_is_replaced_and_harms_no_other() {
     let mut run = started(8, 4, 4, |formed| formed.with_repair_after(1_000));
     let pairs = [(0, 3), (1, 3), (2, 3)];

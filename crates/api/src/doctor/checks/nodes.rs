@@ -77,7 +77,7 @@ fn has_another_directory(survey: &Survey, id: &str) -> bool {
     silent.chain(answered).flatten().any(|check| check.starts_with("joined:"))
 }
 
-/// What nodes have announced about their disks, processors and clocks.
+/// What nodes have announced about their disks, processors, links and clocks.
 pub(super) fn problems(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding> {
     let all = cluster
         .conditions

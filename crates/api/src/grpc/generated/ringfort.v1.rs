@@ -890,7 +890,7 @@ pub struct NodeCondition {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeProblem {
-    /// `full_disk`, `slow_disk`, `slow_processor` or `clock_offset`.
+    /// `full_disk`, `slow_disk`, `slow_processor`, `broken_link` or `clock_offset`.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     /// The problem and its remedy, for people.

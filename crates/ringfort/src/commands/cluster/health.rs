@@ -1,10 +1,12 @@
 //! Judges the health of a cluster by the rules of the nodes ([`ringfort_api::health`]), which also holds for nodes of earlier versions.
 
 use ringfort_api::health::Health;
-use ringfort_api::{ClusterReport, ConditionView, NodeView, RecoveryView, ReplicaView, ShardView};
+use ringfort_api::{
+    ClusterReport, ConditionView, NodeView, ProblemView, RecoveryView, ReplicaView, ShardView,
+};
 use ringfort_client::{
-    Cluster, ClusterOverview, ClusterRecovery, NodeCondition, NodeStatus, Readiness, ReplicaStatus,
-    ShardStatus,
+    Cluster, ClusterOverview, ClusterRecovery, NodeCondition, NodeProblem, NodeStatus, Readiness,
+    ReplicaStatus, ShardStatus,
 };
 
 /// Judges a cluster by what one node says.
@@ -15,7 +17,13 @@ pub(super) fn of(overview: &ClusterOverview, readiness: &Readiness) -> Health {
         emptied_shards: recovery.emptied_shards.clone(),
         ..RecoveryView::default()
     };
+    let problem = |problem: &NodeProblem| ProblemView {
+        kind: problem.kind.clone(),
+        ..ProblemView::default()
+    };
     let condition = |condition: &NodeCondition| ConditionView {
+        node: condition.node.clone(),
+        problems: condition.problems.iter().map(problem).collect(),
         state: condition.state.clone(),
         remedy: condition.remedy.clone(),
         ..ConditionView::default()

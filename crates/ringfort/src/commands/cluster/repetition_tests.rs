@@ -61,3 +61,27 @@ fn an_unfinished_restore_degrades_the_cluster() {
         assert_eq!(text.matches("--resume or --abandon").count(), 1, "{text}");
     }
 }
+
+#[test]
+fn a_cluster_that_works_neither_as_primary_nor_as_mirror_is_degraded() {
+    for (role, state, start) in [
+        ("former_primary", "fenced", "degraded: this cluster is fenced"),
+        ("primary", "unconfirmed", "degraded: this recovered cluster refuses all writes"),
+        ("mirror", "broken", "degraded: this mirror is broken"),
+        ("mirror", "following", "healthy: "),
+        ("primary", "serving", "healthy: "),
+    ] {
+        let text = status_with(json!({"mirror": {"role": role, "state": state}}));
+        assert!(text.starts_with(start), "{text}");
+    }
+}
+
+#[test]
+fn a_broken_link_between_other_nodes_degrades_the_cluster() {
+    let problems = json!([{"kind": "broken_link", "detail": "check the network"}]);
+    let text = status_with(
+        json!({"conditions": [{"node": "b", "state": "active", "problems": problems}]}),
+    );
+    assert!(text.starts_with("degraded: node b cannot connect to a running node\n"), "{text}");
+    assert_eq!(text.matches("check the network").count(), 1, "{text}");
+}

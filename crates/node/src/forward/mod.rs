@@ -359,11 +359,12 @@ impl<W> Forwarder<W> {
 
     /// Handles the loss of the connection to a node, or a node that no longer answers: requests sent to it may have been executed.
     pub fn handle_node_down(&mut self, now: Monotonic, node: NodeNumber) {
-        self.routes.handle_unreachable(now, node);
         for id in self.sent_to(node) {
             self.stats.lost += 1;
             self.fail(now, id, &Failure::Lost);
         }
+        // This comes last, because the refusal of a script depends on whether the node had failed before.
+        self.routes.handle_unreachable(now, node);
     }
 
     /// Handles a failure to reach a node: no request for it has left this node.

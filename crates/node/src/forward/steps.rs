@@ -107,7 +107,13 @@ impl<W> Forwarder<W> {
         }
         // Even a script that only reads may be what has ended the leader. Its connection counts these outcomes, and decides about a retry.
         if request.forwarded.has_script() && matches!(failure, Failure::Lost) {
-            let refusal = request.attempts.give_up(failure).with_outcome(Outcome::Unknown);
+            let refusal = match request.state {
+                // The node had failed before, and the attempt only tested whether the node is back. No further leader is lost.
+                State::Sent(to) if self.routes.is_avoided(to.node()) => {
+                    request.attempts.time_out(true)
+                }
+                _ => request.attempts.give_up(failure).with_outcome(Outcome::Unknown),
+            };
             return self.respond(request, Err(refusal));
         }
         let next = match request.forwarded.is_follow() {

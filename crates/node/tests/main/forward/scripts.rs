@@ -29,3 +29,25 @@ fn a_script_that_may_have_run_on_a_lost_leader_returns_to_its_connection() {
         }
     }
 }
+
+#[test]
+fn a_leader_is_lost_only_once_until_it_is_reached_again() {
+    let mut forwarder = forwarder(&[&[1, 2, 3]]);
+    forwarder.handle_leader(at(0), ShardId(0), on(1), Term(1));
+    for (ms, is_back, code) in [
+        (0, false, Code::Unavailable),
+        (1_000, false, Code::Timeout),
+        (2_000, true, Code::Unavailable),
+    ] {
+        let redis = RedisRequest { sequence: 2, has_script: true, ..RedisRequest::default() };
+        let redis = request(Request::Redis(ShardId(0), redis.into()), at(5_000));
+        forwarder.begin(at(ms), redis, || 1).unwrap();
+        assert_eq!(forwarder.poll_request(at(ms)).unwrap().node, NodeNumber(1));
+        if is_back {
+            forwarder.handle_node_up(NodeNumber(1));
+        }
+        forwarder.handle_node_down(at(ms), NodeNumber(1));
+        let refusal = forwarder.poll_response().unwrap().1.unwrap_err();
+        assert_eq!((refusal.code, refusal.outcome), (code, Some(Outcome::Unknown)), "{ms}");
+    }
+}

@@ -14,6 +14,8 @@ use crate::{Error, Verified};
 
 /// What a key takes in a store besides its own bytes and its value, roughly.
 const OVERHEAD_BYTES: u64 = 96;
+/// The least that a restore has to free on a full node.
+const RELIEF_BYTES_MIN: u64 = 1 << 20;
 
 /// Of the entries with a prefix.
 #[derive(Default)]
@@ -113,14 +115,27 @@ impl Needs {
         let whole =
             verified.manifest.bytes().saturating_add(verified.keys.saturating_mul(OVERHEAD_BYTES));
         let needed = if mapping.prefix.is_empty() { whole } else { self.copied_bytes.min(whole) };
-        let growth = needed.saturating_sub(present.bytes + present.items * OVERHEAD_BYTES);
+        let deleted = present.bytes + present.items * OVERHEAD_BYTES;
         for node in &cluster.nodes {
-            let share = (growth / u64::from(cluster.shards)).saturating_mul(node.replicas.into());
+            let share_of = |bytes: u64| {
+                (bytes / u64::from(cluster.shards)).saturating_mul(node.replicas.into())
+            };
+            let share = share_of(needed.saturating_sub(deleted));
             if share > node.room_bytes {
                 let (id, needs, has) =
                     (node.id.escape_debug(), share.div_ceil(1 << 20), node.room_bytes >> 20);
                 return Err(Error::Cluster(format!(
                     "the cluster is too small: node {id} would get about {needs} MiB, but has free space for only {has} MiB. Add nodes, memory or disk space, or restore a part with --prefix. If TMPDIR is on the disk of that node, set TMPDIR to another disk"
+                )));
+            }
+            // A full node accepts the deletes, and may still be full afterwards. It does not report how much it lacks, so only a restore
+            // that removes far more than it writes is likely to end.
+            let relief = share_of(deleted.saturating_sub(needed.saturating_mul(2)));
+            if node.room_bytes == 0 && node.replicas > 0 && needed > 0 && relief < RELIEF_BYTES_MIN
+            {
+                return Err(Error::Cluster(format!(
+                    "node {} is full or almost full, so it could refuse the restored keys after the present keys are deleted. Delete keys that you do not need, or add nodes, memory or disk space",
+                    node.id.escape_debug()
                 )));
             }
         }

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use indicatif::ProgressBar;
-use ringfort_client::{Client, ListQuery};
+use ringfort_client::{Client, Identity, ListQuery};
 use ringfort_types::limits::LIST_LIMIT_MAX;
 use ringfort_types::request::Item;
 use serde_json::json;
@@ -31,7 +31,6 @@ pub(crate) async fn run(arguments: ExportArguments) -> Result<Exit, Failure> {
     let path = arguments.file.as_deref().filter(|path| *path != "-");
     let file_format = arguments.format.unwrap_or_else(|| format_of(path));
     let client = arguments.connection.client()?;
-    check_rights(&arguments, &client).await?;
     let (destination, file) = Destination::open(path)?;
     let progress = Progress::new(format);
     let bar = if file.is_terminal() { progress.hidden() } else { progress }.keys("exporting", None);
@@ -73,13 +72,7 @@ pub(crate) async fn run(arguments: ExportArguments) -> Result<Exit, Failure> {
 }
 
 /// A listing leaves out what the user may not read, and the export would look complete.
-async fn check_rights(arguments: &ExportArguments, client: &Client) -> Result<(), Failure> {
-    let connection = &arguments.connection;
-    let security = &connection.access()?.security;
-    if security.credentials.is_none() && security.tls.is_none() {
-        return Ok(());
-    }
-    let user = connection.call(client, async || client.whoami().await).await?;
+fn check_rights(arguments: &ExportArguments, user: &Identity) -> Result<(), Failure> {
     let prefix = arguments.prefix.as_deref().unwrap_or_default().as_bytes();
     let reading = user.grants.iter().filter(|grant| grant.allow.iter().any(|verb| verb == "read"));
     let readable = Vec::from_iter(reading.filter_map(|grant| grant.prefix.as_deref()));
@@ -117,12 +110,22 @@ async fn list(
         ..ListQuery::default()
     };
     let (mut count, mut streak, mut omitted) = (0, Streak::default(), Omitted::default());
+    let security = &connection.access()?.security;
+    let is_anonymous = security.credentials.is_none() && security.tls.is_none();
     loop {
-        let mut page = match connection.call_raw(client, async || client.list(&query).await).await {
-            Ok(page) => page,
+        // A role can be narrowed at any time, so the rights are read after each page.
+        let fetch = async || {
+            let page = client.list(&query).await?;
+            Ok((page, if is_anonymous { None } else { Some(client.whoami().await?) }))
+        };
+        let (mut page, user) = match connection.call_raw(client, fetch).await {
+            Ok(fetched) => fetched,
             Err(error) if retries.wait(&mut streak, &error).await => continue,
             Err(error) => return Err(Failure::of_call(&error, connection.output)),
         };
+        if let Some(user) = user {
+            check_rights(arguments, &user)?;
+        }
         retries.handle_progress(&mut streak);
         omitted.take_from(&mut page.items);
         count += page.items.len() as u64;

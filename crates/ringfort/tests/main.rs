@@ -21,6 +21,7 @@ mod messages;
 mod mirror;
 mod monitoring;
 mod offline;
+mod pairs;
 mod redis;
 mod reference;
 mod router;

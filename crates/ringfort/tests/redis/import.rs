@@ -1,5 +1,7 @@
 //! `ringfort redis import`, from a real Valkey.
 
+mod situations;
+
 use std::process::Command;
 
 use ringfort_testkit::certificates::Authority;

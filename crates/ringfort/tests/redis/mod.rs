@@ -12,6 +12,8 @@ mod pubsub;
 #[cfg(feature = "lua")]
 mod scripts;
 mod security;
+#[cfg(feature = "lua")]
+mod situations;
 mod stops;
 mod support;
 

@@ -13,7 +13,7 @@ const ALL_PARTS: &str = "--set serviceMonitor.enabled=true,networkPolicy.enabled
                          --set alerts.enabled=true,dashboard.enabled=true,serviceAccount.create=true,redis.enabled=true --set 'gateway.parentRefs[0].name=edge'";
 
 /// Flags of Helm, and a text in the result.
-const RENDERED: [(&str, &str); 26] = [
+const RENDERED: [(&str, &str); 29] = [
     ("--set nodes.config.cluster.shards=256", "shards = 256\n"),
     (
         "--set-json 'nodes.config.limits={\"inflight_bytes\": 300000000}'",
@@ -45,6 +45,9 @@ const RENDERED: [(&str, &str); 26] = [
     ),
     ("--set nodes.spread=required", "whenUnsatisfiable: DoNotSchedule"),
     ("--values deploy/chart/values-three-sites.yaml", "trafficDistribution: PreferClose\n"),
+    ("--set backup.keySecret=k", "key_file = \"/backup-key/key\""),
+    ("--set backup.credentialsSecret=bucket | grep -A1 secretRef", "name: bucket"),
+    ("--set auth.rootPasswordSecret=own", "secretName: own\n"),
     ("--set mirror.secret=east", "password_file = \"/mirror/password\""),
     ("--set tls.crlSecret=lists", "peer_crl = \"/crl/ca.crl\""),
     ("--set tls.mode=certManager,tls.issuerRef.name=ca", "- router:ringfort\n"),

@@ -120,6 +120,27 @@ fn deleted_data_returns_its_space_without_further_writes() {
 }
 
 #[test]
+fn rewrites_wait_for_each_other_while_clients_write_unless_the_disk_is_full() {
+    for is_full in [false, true] {
+        let (mut node, shards) = (node_on(&ModelTables::default()), [SHARD, ShardId(1)]);
+        let stored = || shards.into_iter().flat_map(|shard| keys(shard).take(50));
+        stored().for_each(|key| put(&mut node, key, 20_000).unwrap());
+        node.want_flush(&shards);
+        node.settle().unwrap();
+        node.worker().set_growth_max(if is_full { 0 } else { u64::MAX });
+        stored().for_each(|key| delete(&mut node, key));
+        let (before, mut has_waited) = (node.look().stats().flushes, false);
+        for key in keys(SHARD).take(240) {
+            delete(&mut node, key);
+            node.pass(Duration::from_millis(50)).unwrap();
+            has_waited |= node.look().pacing().waiting_rewrites > 0;
+        }
+        assert!(node.look().pacing().restraint > 0 && node.look().stats().flushes >= before + 2);
+        assert_eq!(has_waited, !is_full);
+    }
+}
+
+#[test]
 fn the_memory_engine_replaces_the_snapshot_of_a_store_that_has_shrunk() {
     let mut node = Driver::new(1).node;
     fill(&mut node);

@@ -1,4 +1,4 @@
-//! Documents: links that point nowhere, names of decisions, and the one command that both README and CI run.
+//! Documents: links that point nowhere, tests that do not exist, names of decisions, and the one command that both README and CI run.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +6,8 @@ use super::{Finding, TextFile};
 
 /// How README and `.ci/run` run the tests, to the letter.
 const TEST_COMMAND: &str = "cargo test --workspace --no-fail-fast";
+/// The page that names a test for each pair of a feature and a situation.
+const FEATURE_PAIRS: &str = "docs/internals/feature-pairs.md";
 
 /// Relative links of a document must lead to a file or directory of the tree, and their anchors to a heading.
 pub(super) fn check_links(file: &TextFile, files: &[TextFile], paths: &[String]) -> Vec<Finding> {
@@ -15,6 +17,26 @@ pub(super) fn check_links(file: &TextFile, files: &[TextFile], paths: &[String])
             if !leads_somewhere(&file.path, &target, files, paths) {
                 let what = format!("the link to {target} leads nowhere");
                 findings.push(Finding::new(&file.path, number, what));
+            }
+        }
+    }
+    findings
+}
+
+/// On the page of feature pairs, a link to a Rust file whose text is code must name a function of that file.
+pub(super) fn check_named_tests(files: &[TextFile]) -> Vec<Finding> {
+    let find = |path: &str| files.iter().find(|file| file.path == path);
+    let mut findings = Vec::new();
+    for (number, line) in find(FEATURE_PAIRS).into_iter().flat_map(|page| prose(&page.text)) {
+        let links = line.split("[`").skip(1).filter_map(|rest| {
+            let (name, rest) = rest.split_once("`](")?;
+            Some((name, rest.split_once(')')?.0)).filter(|(_, target)| target.ends_with(".rs"))
+        });
+        for (name, target) in links {
+            let source = resolve(FEATURE_PAIRS, target).and_then(|path| find(&path));
+            if !source.is_some_and(|source| source.text.contains(&format!("fn {name}("))) {
+                let what = format!("{target} has no function {name}");
+                findings.push(Finding::new(FEATURE_PAIRS, number, what));
             }
         }
     }
@@ -189,6 +211,19 @@ mod tests {
                 let link = file(document, &format!("[a]({page}#{anchor})"));
                 assert_eq!(check_links(&link, &files, &known).len(), findings, "{link:?}");
             }
+        }
+    }
+
+    #[test]
+    fn named_tests_are_functions_of_their_files() {
+        for (text, findings) in [
+            ("| a | [`it_works`](../../a.rs), [the file](../../a.rs), [`a page`](a.md) |", 0),
+            ("[`it_works`](../../a.rs) and [`it`](../../a.rs)", 1),
+            ("[`works`](../../a.rs) [`called`](../../a.rs)", 2),
+            ("[`it_works`](../../b.rs)", 1),
+        ] {
+            let files = [file(FEATURE_PAIRS, text), file("a.rs", "fn it_works() { called() }")];
+            assert_eq!(check_named_tests(&files).len(), findings, "{text}");
         }
     }
 

@@ -83,6 +83,7 @@ fn check(files: &[TextFile], paths: &[String]) -> Vec<Finding> {
         }
         findings.extend(leaks::check(file));
     }
+    findings.extend(documents::check_named_tests(files));
     findings.extend(documents::check_rfd_names(paths));
     findings.extend(documents::check_test_command(files));
     findings.extend(markers::check_allow_list(paths));

@@ -100,11 +100,11 @@ impl Machine {
     }
 
     /// Gives all streams a new generation, because the ids of lost appends will be used again. Their readers then start from the beginning.
+    ///
+    /// A closed shard needs that too, because it opens without a promotion if its cluster turns out to be the primary.
     fn renew_generations(&mut self) {
-        if self.is_primary() {
-            self.intake.mirror.generation_min = self.meta.revision;
-            self.save(Bytes::from_static(layout::MIRROR), &self.intake.mirror.clone());
-        }
+        self.intake.mirror.generation_min = self.meta.revision;
+        self.save(Bytes::from_static(layout::MIRROR), &self.intake.mirror.clone());
     }
 
     fn change_role(&mut self, RoleChange { record, closed_as }: RoleChange) {

@@ -137,6 +137,23 @@ fn a_recovered_primary_whose_mirror_is_lost_serves_after_a_promotion() {
     assert_eq!(writes(&left), [200].into());
 }
 
+/// The cluster starts as unconfirmed, and opens without a promotion.
+#[test]
+fn a_recovered_primary_whose_mirror_answers_gives_its_streams_a_new_generation() {
+    let (home, west) = (tempfile::tempdir().unwrap(), single());
+    let mut east = cluster(3, |_, options| options);
+    let pair = Pair::start(home.path(), &east, &west);
+    assert_eq!(pair.east.post("/v1/streams/s", &json!({})).status, 200);
+    let old = pair.east.http().get("/v1/streams/s").unwrap().json()["generation"].take();
+    // The survivor has the stream if it has this later key of the same shard.
+    assert_eq!(pair.east.put_with("s", &[]).status, 200);
+    until("the stream on the survivor", || pair.east.stale("s").status == 200);
+    let (_, left) = recover(home.path(), &mut east, &[0]);
+    until("an append", || left.post("/v1/streams/s", &json!({})).status == 200);
+    let read = left.http().get(&format!("/v1/streams/s?generation={old}")).unwrap();
+    assert_eq!(read.status, 410, "{}", read.text());
+}
+
 #[test]
 fn all_shards_of_a_promoted_cluster_accept_writes_although_a_survivor_has_missed_the_promotion() {
     let (home, east) = (tempfile::tempdir().unwrap(), single());

@@ -6,6 +6,7 @@
 //! ```
 
 use std::process::ExitCode;
+use std::time::Instant;
 
 use clap::Parser;
 use ringfort_sim::cluster::mirrors::{Counts, Mutant, run};
@@ -42,7 +43,11 @@ fn main() -> ExitCode {
 fn campaign(seeds: std::ops::Range<u64>, seconds: u64) -> bool {
     let (mut all, mut broken) = (Counts::default(), 0);
     for seed in seeds.clone() {
-        match run(seed, seconds, None) {
+        let began = Instant::now();
+        let ran = run(seed, seconds, None);
+        // A rare seed with tiny tables takes many times as long as the others, which must not look like a hang.
+        eprintln!("seed {seed} of {seeds:?} took {:.1?}", began.elapsed());
+        match ran {
             Ok(counts) => all.merge(counts),
             Err(violation) => {
                 broken += 1;

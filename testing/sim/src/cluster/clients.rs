@@ -20,6 +20,7 @@ use super::calls;
 pub(super) use super::calls::{Call, shard_of};
 use super::consumers::Consumers;
 use super::cuts::Cuts;
+use super::generations::Generations;
 use super::jobs::Jobs;
 use super::listings::Listing;
 use super::mix::{MILLI, Mix, SECOND, about};
@@ -106,6 +107,7 @@ pub(super) struct Clients {
     pub(super) sweeper: Sweeper,
     pub(super) watchers: Watchers,
     pub(super) consumers: Consumers,
+    pub(super) generations: Option<Generations>,
     pub(super) jobs: Option<Jobs>,
     pub(super) redis: Option<Redis>,
     pub(super) cuts: Cuts,
@@ -133,6 +135,7 @@ impl Clients {
             sweeper: Sweeper::default(),
             watchers: Watchers::default(),
             consumers: Consumers::default(),
+            generations: None,
             jobs: None,
             redis: None,
             cuts: Cuts::default(),

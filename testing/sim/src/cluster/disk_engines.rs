@@ -21,8 +21,10 @@ use super::engine_files::{Deletions, Files};
 use super::faults::Undo;
 use super::mix::{MILLI, SECOND, about};
 use super::mutants::{self, Mutant};
+use super::observed_engine::ObservedEngine;
 use super::queue::Event;
 use super::report::Count;
+use super::trims::Ledger;
 use super::{Run, RunOptions};
 use crate::{Random, SimDisk};
 
@@ -85,6 +87,7 @@ impl DiskEngines {
 
 /// Creates the engines of a process.
 pub(super) struct EngineMaker {
+    ledger: Ledger,
     mutant: Option<Mutant>,
     chosen: Files,
     /// The files of the other engine, if the node may have used it before.
@@ -131,7 +134,11 @@ impl EngineMaker {
             }
             None => engine,
         };
-        mutants::engine(self.mutant, engine)
+        Box::new(ObservedEngine::new(
+            engine,
+            self.ledger.clone(),
+            mutants::engine_fault(self.mutant),
+        ))
     }
 }
 
@@ -160,7 +167,8 @@ impl Run {
         });
         let (chosen, other) = if engines.has(node) { (tables, memory) } else { (memory, tables) };
         let other = engines.changes.then_some(other);
-        EngineMaker { mutant, chosen, other, deletions: Deletions::default() }
+        let ledger = self.clients.watchers.ledger.clone();
+        EngineMaker { ledger, mutant, chosen, other, deletions: Deletions::default() }
     }
 
     /// Schedules a job of an engine.

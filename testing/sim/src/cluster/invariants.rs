@@ -105,6 +105,7 @@ impl Run {
         self.count_map_changes();
         self.check_copies()?;
         self.check_room()?;
+        self.check_trims()?;
         self.check_catalogs(hashed.is_some())
     }
 

@@ -45,7 +45,6 @@
 //! Deterministic simulation as in FoundationDB and TigerBeetle (VOPR); swarm testing after Groce et al.
 
 mod addresses;
-mod broken_engine;
 mod buggify;
 mod calls;
 #[cfg(test)]
@@ -69,6 +68,7 @@ mod faults;
 mod figures;
 mod formed;
 mod full_memory;
+mod generations;
 #[cfg(test)]
 mod gossip_scenarios;
 mod heal;
@@ -86,6 +86,7 @@ mod mix;
 mod mutants;
 mod network;
 mod node;
+mod observed_engine;
 mod operator;
 mod opinions;
 mod outages;
@@ -114,6 +115,7 @@ mod stream_scenarios;
 mod sweeper;
 mod threads;
 mod transactions;
+mod trims;
 #[cfg(test)]
 mod txn_scenarios;
 #[cfg(test)]
@@ -327,6 +329,7 @@ impl Run {
             self.choose_watch_limits();
             self.start_watchers();
             self.start_consumers();
+            self.start_generations();
             self.start_jobs();
             self.start_cuts();
         }
@@ -398,40 +401,10 @@ impl Run {
                 self.arrive_request(node, inbound);
                 Ok(())
             }
-            Event::Reply { client: cuts::CLIENT, request, reply } => self.take_cut(request, reply),
-            Event::Client { client: cuts::CLIENT, wake } => {
-                self.ask_for_cut(wake);
-                Ok(())
-            }
             Event::Watcher(watcher) => self.wake_watcher(watcher),
-            Event::Reply { client, request, reply } if client >= redis::FIRST => {
-                self.handle_redis_event(client, clients::Wake::GiveUp(request), Some(reply))
+            Event::Reply { .. } | Event::Broken { .. } | Event::Client { .. } => {
+                self.step_client(event)
             }
-            Event::Broken { client, request, .. } if client >= redis::FIRST => {
-                self.handle_redis_event(client, clients::Wake::GiveUp(request), None)
-            }
-            Event::Client { client, wake } if client >= redis::FIRST => {
-                self.handle_redis_event(client, wake, None)
-            }
-            Event::Reply { client, request, reply } if client >= jobs::FIRST => {
-                self.answer_job_client(client, request, Some(reply))
-            }
-            Event::Broken { client, request, sent: false } if client >= jobs::FIRST => {
-                self.answer_job_client(client, request, None)
-            }
-            Event::Client { client, wake } if client >= jobs::FIRST => {
-                self.wake_job_client(client, wake)
-            }
-            Event::Reply { client, request, reply } if client >= consumers::FIRST => {
-                self.answer_consumer(client, request, reply)
-            }
-            Event::Client { client, wake } if client >= consumers::FIRST => {
-                self.wake_consumer(client, wake);
-                Ok(())
-            }
-            Event::Reply { client, request, reply } => self.handle_reply(client, request, &reply),
-            Event::Broken { client, request, sent } => self.handle_broken(client, request, sent),
-            Event::Client { client, wake } => self.wake_client(client, wake),
             Event::Start { node } => self.start_process(node),
             Event::Fault(fault) => {
                 if !self.healed {
@@ -455,6 +428,53 @@ impl Run {
             Event::Cloning(cloning) => self.handle_cloning(cloning),
             Event::Check => self.check_replicas(),
             Event::Operator(act) => self.operate(act),
+        }
+    }
+
+    /// Passes an event to the kind of client that has its number.
+    fn step_client(&mut self, event: Event) -> Result<(), Violation> {
+        match event {
+            Event::Reply { client: cuts::CLIENT, request, reply } => self.take_cut(request, reply),
+            Event::Client { client: cuts::CLIENT, wake } => {
+                self.ask_for_cut(wake);
+                Ok(())
+            }
+            Event::Reply { client, request, reply } if client >= redis::FIRST => {
+                self.handle_redis_event(client, clients::Wake::GiveUp(request), Some(reply))
+            }
+            Event::Broken { client, request, .. } if client >= redis::FIRST => {
+                self.handle_redis_event(client, clients::Wake::GiveUp(request), None)
+            }
+            Event::Client { client, wake } if client >= redis::FIRST => {
+                self.handle_redis_event(client, wake, None)
+            }
+            Event::Reply { client, request, reply } if client >= jobs::FIRST => {
+                self.answer_job_client(client, request, Some(reply))
+            }
+            Event::Broken { client, request, sent: false } if client >= jobs::FIRST => {
+                self.answer_job_client(client, request, None)
+            }
+            Event::Client { client, wake } if client >= jobs::FIRST => {
+                self.wake_job_client(client, wake)
+            }
+            Event::Reply { client, request, reply } if client >= generations::FIRST => {
+                self.answer_generation_client(client, request, reply)
+            }
+            Event::Client { client, wake } if client >= generations::FIRST => {
+                self.wake_generation_client(client, wake);
+                Ok(())
+            }
+            Event::Reply { client, request, reply } if client >= consumers::FIRST => {
+                self.answer_consumer(client, request, reply)
+            }
+            Event::Client { client, wake } if client >= consumers::FIRST => {
+                self.wake_consumer(client, wake);
+                Ok(())
+            }
+            Event::Reply { client, request, reply } => self.handle_reply(client, request, &reply),
+            Event::Broken { client, request, sent } => self.handle_broken(client, request, sent),
+            Event::Client { client, wake } => self.wake_client(client, wake),
+            _ => unreachable!("the event concerns no client"),
         }
     }
 

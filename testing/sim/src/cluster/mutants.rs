@@ -1,12 +1,12 @@
 //! Mutants: each removes one thing that a node or its host has to do. A campaign has to detect every mutant.
 
+use ringfort_engine::TableGuard;
 use ringfort_engine::suite::TablesDefect;
-use ringfort_engine::{StorageEngine, TableGuard};
 use ringfort_log::ReopenedLog;
 use ringfort_node::NodeGuard;
 use ringfort_raft::Guard;
 
-use super::broken_engine::{BrokenEngine, EngineFault};
+use super::observed_engine::EngineFault;
 use super::{QueueDefect, RunOptions, Violation, redis, run};
 
 /// Something that is broken on purpose.
@@ -46,6 +46,16 @@ pub enum Mutant {
     Drift,
     /// A job queue has a defect.
     Queue(QueueDefect),
+    /// Nodes keep the history for three quarters of its time.
+    HistoryTooYoung,
+    /// Nodes keep half of the history's bytes.
+    HistoryTooSmall,
+    /// Resumed watches end with `history_gone` for no reason.
+    HistoryDenied,
+    /// A stream that is created again has the same generation.
+    GenerationReused,
+    /// The receipt of a deleted stream is valid for the same id of the next stream.
+    ReceiptInherited,
 }
 
 impl Mutant {
@@ -54,10 +64,20 @@ impl Mutant {
         matches!(self, Self::Tables(_) | Self::WithoutTables(_))
     }
 
-    /// Whether the mutant changes only transactions, watches, cuts or job queues.
+    /// Whether the mutant changes only transactions, watches, cuts, streams or job queues.
     fn needs_counters(self) -> bool {
         use NodeGuard as G;
-        let Self::WithoutNode(guard) = self else { return matches!(self, Self::Queue(_)) };
+        let Self::WithoutNode(guard) = self else {
+            return matches!(
+                self,
+                Self::Queue(_)
+                    | Self::HistoryTooYoung
+                    | Self::HistoryTooSmall
+                    | Self::HistoryDenied
+                    | Self::GenerationReused
+                    | Self::ReceiptInherited
+            );
+        };
         matches!(
             guard,
             G::ListingsWaitForLocks
@@ -145,6 +165,11 @@ pub fn mutants() -> Vec<(&'static str, Mutant)> {
         ("a change is sent twice", Mutant::WithoutNode(NodeGuard::WatchersSkipRepeats)),
         ("a token overtakes changes", Mutant::WithoutNode(NodeGuard::TokensWaitForChanges)),
         ("trimmed history is skipped", Mutant::WithoutNode(NodeGuard::TrimmedHistoryIsGone)),
+        ("history ends before its age", Mutant::HistoryTooYoung),
+        ("history ends below its size", Mutant::HistoryTooSmall),
+        ("history ends without a trim", Mutant::HistoryDenied),
+        ("a new stream has the old generation", Mutant::GenerationReused),
+        ("a new stream accepts old receipts", Mutant::ReceiptInherited),
         ("a hold ends unnoticed", Mutant::WithoutNode(NodeGuard::CutsNeedTheirHold)),
         ("a cut lacks its late parts", Mutant::WithoutNode(NodeGuard::CutsHaveLateParts)),
         ("a job ignores its delay", Mutant::Queue(QueueDefect::DelayIgnored)),
@@ -164,20 +189,13 @@ pub fn mutants() -> Vec<(&'static str, Mutant)> {
     ]
 }
 
-/// The engine of a process.
-pub(super) fn engine(
-    mutant: Option<Mutant>,
-    engine: Box<dyn StorageEngine>,
-) -> Box<dyn StorageEngine> {
-    match mutant {
-        Some(Mutant::RetriesDropped) => {
-            Box::new(BrokenEngine::new(engine, EngineFault::RetriesDropped))
-        }
-        Some(Mutant::BatchesTorn) => Box::new(BrokenEngine::new(engine, EngineFault::BatchesTorn)),
-        Some(Mutant::FlushedAhead) => {
-            Box::new(BrokenEngine::new(engine, EngineFault::FlushedAhead))
-        }
-        _ => engine,
+/// The fault that a mutant gives to each engine.
+pub(super) fn engine_fault(mutant: Option<Mutant>) -> Option<EngineFault> {
+    match mutant? {
+        Mutant::RetriesDropped => Some(EngineFault::RetriesDropped),
+        Mutant::BatchesTorn => Some(EngineFault::BatchesTorn),
+        Mutant::FlushedAhead => Some(EngineFault::FlushedAhead),
+        _ => None,
     }
 }
 

@@ -88,6 +88,18 @@ counts! {
     WatchesResumed = "watches_resumed",
     /// Watches whose history was gone.
     WatchesGone = "watches_gone",
+    /// Trims that a replica has applied, and that the age of the history justifies.
+    TrimsByAge = "history_trims_by_age",
+    /// Trims that only the size of the history justifies.
+    TrimsBySize = "history_trims_by_size",
+    /// Trims that only a node with little memory or disk space justifies.
+    TrimsOfFullNodes = "history_trims_of_full_nodes",
+    /// Deletes of the stream that is created again and again.
+    StreamsDeleted = "streams_deleted",
+    /// Reads that named the generation of a deleted stream.
+    OldGenerations = "reads_of_old_generations",
+    /// Receipts of a deleted stream whose id was pending in the new stream.
+    OldReceipts = "receipts_of_old_generations",
     /// Messages that consumers got.
     Deliveries = "deliveries",
     /// Those of them that had been claimed before.

@@ -115,6 +115,13 @@ impl Sizes {
         Self { machines: (0..MACHINES).map(size).collect(), ..Self::default() }
     }
 
+    /// The lowest limit of any machine's memory. `None`: all machines have ample memory and disks.
+    pub(super) fn least_memory(&self) -> Option<u64> {
+        let sizes = self.machines.iter().copied().chain(self.filled.map(|(_, size)| size));
+        let limit = |size: Size| size.memory(0, 1).map_or(u64::MAX, |memory| memory.limit);
+        sizes.filter(|size| *size != Size::Ample).map(limit).min()
+    }
+
     /// Changes the size of a machine.
     #[cfg(test)]
     pub(super) fn set(&mut self, node: usize, size: Size) {

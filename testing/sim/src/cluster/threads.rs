@@ -89,7 +89,7 @@ impl Run {
             requests_max: mix.requests_max,
             unapplied_bytes_max: mix.unapplied_bytes_max,
             limits: mix.limits,
-            history: self.clients.watchers.history,
+            history: self.history_limits(),
             payload_bytes_target: mix.payload_bytes_target,
             snapshot_bytes_per_second: mix.snapshot_bytes_per_second,
             seed: self.random.next_u64(),

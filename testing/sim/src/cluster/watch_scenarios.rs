@@ -4,12 +4,20 @@ use ringfort_node::{ShardSummary, WatchId};
 use ringfort_request::{FROM_STATE, Note, Selector, Watch, WatchBatch, WatchFrom};
 
 use super::mix::{MILLI, SECOND};
+use super::mutants::{Mutant, try_mutant};
 use super::report::Count;
 use super::script::{TIMEOUT, usual_cluster};
 use super::{Run, RunOptions, run};
 
 #[test]
 fn watchers_and_consumers_miss_nothing_under_faults() {
+    let mut unseen = vec![
+        Count::TrimsByAge,
+        Count::TrimsBySize,
+        Count::WatchesGone,
+        Count::OldGenerations,
+        Count::OldReceipts,
+    ];
     for (seed, on_disk) in [(4, false), (5, true), (6, false)] {
         let outcome = run(RunOptions {
             seed,
@@ -28,6 +36,23 @@ fn watchers_and_consumers_miss_nothing_under_faults() {
                 .iter()
                 .all(|count| outcome.totals.of(*count) > 0)
         );
+        unseen.retain(|count| outcome.totals.of(*count) == 0);
+    }
+    assert!(unseen.is_empty(), "{unseen:?}");
+}
+
+#[test]
+#[ignore = "slow: a campaign for each mutant"]
+fn slow_history_that_ends_early_and_streams_that_inherit_are_caught() {
+    for (mutant, name) in [
+        (Mutant::HistoryTooYoung, "history_is_kept"),
+        (Mutant::HistoryTooSmall, "history_is_kept"),
+        (Mutant::HistoryDenied, "history_gone_is_true"),
+        (Mutant::GenerationReused, "a_generation_is_one_stream"),
+        (Mutant::ReceiptInherited, "receipts_end_with_their_stream"),
+    ] {
+        let caught = try_mutant(mutant, 0, 40, 10).caught;
+        assert_eq!(caught.map(|(_, broken)| broken.name), Some(name), "{mutant:?}");
     }
 }
 

@@ -4,11 +4,14 @@ use std::time::Duration;
 
 use ringfort_check::{Line, Watched, check_watches};
 use ringfort_node::{HistoryLimits, WatchId};
-use ringfort_request::{ChangeKind, Code, Note, Selector, Watch, WatchBatch, WatchFrom};
+use ringfort_request::{ChangeKind, Code, Note, Refusal, Selector, Watch, WatchBatch, WatchFrom};
 
+use super::clock::nanos;
 use super::mix::{MILLI, SECOND};
+use super::mutants::Mutant;
 use super::queue::Event;
 use super::report::{Count, Violation};
+use super::trims::{Ledger, Positions};
 use super::{Run, calls, consumers};
 
 const WATCHERS: usize = 6;
@@ -31,11 +34,19 @@ struct Watcher {
     seen: Watched,
     /// It has all that was acknowledged at this time.
     confirmed: u64,
+    /// What was trimmed when it last began without a token.
+    floors: Positions,
+    /// When the shards were last known to record for it, and the longest time without that knowledge since it began.
+    attended: u64,
+    away_max: u64,
+    /// When it last got a token.
+    token_received: u64,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Watchers {
     pub(super) history: HistoryLimits,
+    pub(super) ledger: Ledger,
     active: Vec<Watcher>,
     /// What ended watchers of keys have seen, and those of channels.
     ended: [Vec<Watched>; 2],
@@ -58,6 +69,10 @@ impl Watcher {
             connection: None,
             seen: Watched { prefix, is_exact, lines: Vec::new() },
             confirmed: 0,
+            floors: Positions::new(),
+            attended: 0,
+            away_max: 0,
+            token_received: 0,
         }
     }
 }
@@ -119,7 +134,7 @@ impl Run {
         };
         let has_lines = match connection {
             None => self.connect_watcher(number).map(|()| false)?,
-            Some(connection) => self.read_watch(number, connection),
+            Some(connection) => self.read_watch(number, connection)?,
         };
         let is_connected = self.clients.watchers.active[number].connection.is_some();
         let pause = match (self.healed, has_lines, is_connected) {
@@ -164,6 +179,10 @@ impl Run {
                 });
             }
         }
+        if !matches!(watcher.watch.from, WatchFrom::Token(_)) {
+            watcher.floors = self.clients.watchers.ledger.floors(self.mix.shards);
+            (watcher.attended, watcher.away_max) = (self.now, 0);
+        }
         let line = if watcher.watch.from == WatchFrom::State { Line::Reset } else { Line::Resumed };
         watcher.seen.lines.push((self.now / 1_000, line));
         self.totals
@@ -177,16 +196,21 @@ impl Run {
         &mut self,
         number: usize,
         Connection { node, boot, id, opened }: Connection,
-    ) -> bool {
+    ) -> Result<bool, Violation> {
         let machine = &mut self.machines[node];
         let Some(process) = machine.process.as_mut().filter(|_| machine.boot == boot) else {
             self.clients.watchers.active[number].connection = None;
-            return false;
+            return Ok(false);
         };
         if machine.paused {
-            return false;
+            return Ok(false);
         }
         let mut batch = process.pull_watch(machine.clock.at(self.now), id);
+        let is_resumed =
+            matches!(self.clients.watchers.active[number].watch.from, WatchFrom::Token(_));
+        if self.options.mutant == Some(Mutant::HistoryDenied) && is_resumed && opened.is_some() {
+            batch = Some(WatchBatch::end(Refusal::new(Code::HistoryGone, "a mutant says so")));
+        }
         let breaks = !self.healed && self.random.one_in(if batch.is_some() { 40 } else { 400 });
         if let Some(batch) = batch.as_mut().filter(|_| breaks && self.random.one_in(2)) {
             batch.changes.truncate(self.random.index(batch.changes.len() + 1));
@@ -204,7 +228,33 @@ impl Run {
         self.clients.watchers.active[number].connection =
             (!ends).then_some(Connection { node, boot, id, opened });
         self.plan_turns(node);
-        batch.map(|batch| self.take_lines(number, batch)).is_some()
+        let Some(batch) = batch else { return Ok(false) };
+        if matches!(&batch.note, Some(Note::End(why)) if why.code == Code::HistoryGone) {
+            self.totals.add(Count::WatchesGone, 1);
+            self.check_gone(number)?;
+        }
+        self.take_lines(number, batch);
+        Ok(true)
+    }
+
+    /// Checks that a watcher has really lost its history.
+    fn check_gone(&self, number: usize) -> Result<(), Violation> {
+        let Watchers { history, ledger, active, .. } = &self.clients.watchers;
+        let (watcher, age_max) = (&active[number], nanos(history.age_max));
+        let (positions, has_mark) = match &watcher.watch.from {
+            WatchFrom::Token(token) => ledger.positions_of(token),
+            _ => (watcher.floors.clone(), false),
+        };
+        let was_away = watcher.away_max.max(self.now - watcher.attended) >= age_max;
+        if ledger.has_trimmed_after(&positions)
+            || was_away && ledger.has_lapsed_after(&positions)
+            || has_mark && self.now - watcher.token_received >= age_max
+        {
+            return Ok(());
+        }
+        let floors = ledger.floors(self.mix.shards);
+        let what = format!("{:?} is at {positions:?}, and {floors:?} is trimmed", watcher.watch);
+        Err(Violation { name: "history_gone_is_true", what })
     }
 
     fn take_lines(&mut self, number: usize, batch: WatchBatch) {
@@ -243,15 +293,14 @@ impl Run {
                     behind_ms + 2 + (behind_ms + 4_000) * 3 * self.mix.drift / 1_000_000;
                 lines.push(Line::Progress(behind_ms * 1_000));
                 watcher.confirmed = self.now.saturating_sub(behind_ms * MILLI);
+                watcher.away_max = watcher.away_max.max(self.now - watcher.attended);
+                watcher.attended = watcher.attended.max(watcher.confirmed);
             }
-            Some(Note::End(why)) => {
-                self.totals.add(Count::WatchesGone, (why.code == Code::HistoryGone).into());
-            }
-            None => {}
+            Some(Note::End(_)) | None => {}
         }
         watcher.seen.lines.extend(lines.into_iter().map(|line| (self.now / 1_000, line)));
         if let Some(token) = batch.token {
-            watcher.watch.from = WatchFrom::parse(&token);
+            (watcher.watch.from, watcher.token_received) = (WatchFrom::parse(&token), self.now);
         }
     }
 

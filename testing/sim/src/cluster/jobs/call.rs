@@ -111,7 +111,10 @@ impl Call {
 }
 
 /// The answer to an append has the message's id as its last id.
-pub(super) fn answer_of(reply: Reply, defect: Option<QueueDefect>) -> Result<Messages, Refusal> {
+pub(in crate::cluster) fn answer_of(
+    reply: Reply,
+    defect: Option<QueueDefect>,
+) -> Result<Messages, Refusal> {
     let mut answer = match reply.other {
         Some(response) => StreamRead::default().to_shard(ShardId(0)).1.answer(Ok(response))?,
         None => {

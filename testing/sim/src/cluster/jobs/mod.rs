@@ -18,6 +18,7 @@ use ringfort_check::{JobAction, JobOutcome, check_jobs};
 use ringfort_request::{Code, Messages, Refusal};
 
 pub use self::call::QueueDefect;
+pub(super) use self::call::answer_of;
 use self::call::{Call, Task};
 use self::scene::Scene;
 use super::clients::Wake;
@@ -29,7 +30,7 @@ use super::report::{Count, Violation};
 use super::{Run, consumers};
 use crate::Random;
 
-/// The number of the first of these clients. The clients of the plain stream come before it.
+/// The number of the first of these clients. The clients of the plain streams come before it.
 pub(super) const FIRST: usize = consumers::FIRST + 16;
 const GROUPS: [&str; 3] = ["mail", "billing", "search"];
 /// Separates the random stream from that of the run.
@@ -142,7 +143,7 @@ impl Run {
         reply: Option<Reply>,
     ) -> Result<(), Violation> {
         let answer = match reply {
-            Some(reply) => call::answer_of(reply, self.queue_defect()),
+            Some(reply) => answer_of(reply, self.queue_defect()),
             None => Err(Refusal::not_applied(Code::Unavailable, "the node is down")),
         };
         self.end_job_attempt(client, request, answer)
@@ -228,7 +229,7 @@ impl Run {
 }
 
 /// A conflict is a locked stream, or a feature level that has not risen yet.
-fn is_transient(refusal: &Refusal) -> bool {
+pub(super) fn is_transient(refusal: &Refusal) -> bool {
     matches!(
         refusal.code,
         Code::Unavailable | Code::Timeout | Code::Overloaded | Code::StorageFull | Code::Conflict

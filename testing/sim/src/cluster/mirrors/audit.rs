@@ -14,7 +14,7 @@ use super::host::Site;
 use super::journal::{Items, State, difference, violation};
 use super::watcher::Watcher;
 use super::world::World;
-use super::{collections, jobs, operator};
+use super::{collections, jobs, operator, reader};
 use crate::cluster::calls::shard_of;
 use crate::cluster::mix::{MILLI, SECOND};
 use crate::cluster::report::Violation;
@@ -76,9 +76,12 @@ pub(super) async fn check_primary(
     loop {
         let Some(probes) = probe(world, site).await else { return Ok(None) };
         let owed = collections::owed(&world.journal.borrow())?;
-        let Items { state, queue, redis } = settled_items_of(world, site).await;
+        let Items { state, generation, queue, redis } = settled_items_of(world, site).await;
         redis.check_edits(&owed)?;
         world.journal.borrow().check(&state)?;
+        if let Some(generation) = generation {
+            reader::check(world, generation, &state)?;
+        }
         world.journal.borrow_mut().add_branch(&state, world.now());
         world.stage.replace(format!("the watcher of site {site} lacks {probes:?}"));
         let watched = world.within(READER_TIMEOUT, watchers[site].read_until(world, site, &probes));
@@ -90,7 +93,7 @@ pub(super) async fn check_primary(
         }
         world.count("watchers compared");
         repeat_lost_writes(world, site, &state).await?;
-        return Ok(Some((Items { state, queue, redis }, probes)));
+        return Ok(Some((Items { state, generation, queue, redis }, probes)));
     }
 }
 

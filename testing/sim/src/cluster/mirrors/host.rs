@@ -113,6 +113,13 @@ impl<'a> Site<'a> {
                 if self.world.mutant == Some(Mutant::NoAnswers) {
                     page.changes.retain(|change| change.kind() != ChangeKind::Answer);
                 }
+                if self.world.mutant == Some(Mutant::NoGenerations) {
+                    let streams =
+                        page.changes.iter_mut().filter(|it| it.kind() == ChangeKind::Stream);
+                    streams.for_each(|stream| {
+                        stream.value = Bytes::from_static(&[1, 0, 0, 0, 0, 0, 0, 0])
+                    });
+                }
                 page.encode_to_vec()
             }
             BackupStep::Cut(_) => {

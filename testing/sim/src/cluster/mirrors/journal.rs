@@ -13,6 +13,7 @@ use ringfort_request::{Change, ChangeKind, Operation};
 use super::clients::{STREAM, TTL, operations};
 use super::collections::Edit;
 use super::jobs::records::Records;
+use super::reader::Reader;
 use crate::cluster::mix::MILLI;
 use crate::cluster::redis::Database;
 use crate::cluster::report::Violation;
@@ -68,6 +69,7 @@ struct Branch {
 pub(super) struct Journal {
     pub(super) writes: Vec<Written>,
     pub(super) edits: Vec<Edit>,
+    pub(super) reader: Reader,
     pub(super) absences: Vec<Absence>,
     pub(super) disasters: Vec<Disaster>,
     /// The site and the number of each acknowledged write of a session.
@@ -92,6 +94,8 @@ pub(super) type State = BTreeMap<String, (u64, String)>;
 #[derive(Debug, Default)]
 pub(super) struct Items {
     pub(super) state: State,
+    /// The generation of the clients' stream.
+    pub(super) generation: Option<u64>,
     pub(super) queue: Records,
     pub(super) redis: Database,
 }
@@ -107,6 +111,8 @@ impl Items {
                 ChangeKind::Delete | ChangeKind::Expire => _ = self.redis.0.remove(&change.key),
                 _ => {}
             }
+        } else if change.kind() == ChangeKind::Stream && change.key == STREAM {
+            self.generation = change.value[..].try_into().ok().map(u64::from_le_bytes);
         } else if !self.queue.apply(change) {
             apply(&mut self.state, change);
         }

@@ -6,7 +6,8 @@
 //! A run consists of [`rounds`]. In each round, the [`operator`] changes the roles of the clusters, or a cluster is rolled back to earlier disks,
 //! recovered from a lost majority, or restored from a backup. After each round, the [`audit`] compares both clusters, a [`watcher`] and the
 //! answers of sessions with the [`journal`] of what the clients were told. At the end, every restore point is compared with the journal too.
-//! The primary also has a queue of [`jobs`] and Redis [`collections`], which are checked in the same audits.
+//! The primary also has a queue of [`jobs`] and Redis [`collections`], which are checked in the same audits, as is the
+//! [`reader`] of a stream.
 
 mod audit;
 mod backups;
@@ -18,6 +19,7 @@ mod host;
 mod jobs;
 mod journal;
 mod operator;
+mod reader;
 mod rounds;
 mod watcher;
 mod world;
@@ -66,11 +68,19 @@ pub enum Mutant {
     NoLag,
     /// Mirrors and backups do not check that they still read the same history.
     NoFingerprints,
+    /// A stream keeps its generation through a promotion, a recovery and a restore.
+    NoGenerations,
 }
 
 impl Mutant {
-    pub const ALL: [Self; 5] =
-        [Self::NoLateParts, Self::NoAnswers, Self::NoFence, Self::NoLag, Self::NoFingerprints];
+    pub const ALL: [Self; 6] = [
+        Self::NoLateParts,
+        Self::NoAnswers,
+        Self::NoFence,
+        Self::NoLag,
+        Self::NoFingerprints,
+        Self::NoGenerations,
+    ];
 }
 
 /// How often each situation has occurred in some runs.
@@ -206,6 +216,7 @@ impl Sites {
         for run in &*self.world.runs.borrow() {
             for (what, count) in [
                 ("simulated events", Count::Events),
+                ("trims of the history checked", Count::TrimsByAge),
                 ("faults: crashes", Count::Crashes),
                 ("faults: power losses", Count::PowerLosses),
                 ("faults: pauses", Count::Pauses),

@@ -6,6 +6,7 @@ use ringfort_mirror::Action;
 
 use super::host::Site;
 use super::journal::{content_of, difference, violation};
+use super::reader::Reader;
 use super::watcher::Watcher;
 use super::world::World;
 use super::{audit, backups, collections, jobs, operator};
@@ -109,6 +110,8 @@ impl Round<'_> {
             world.hidden.set(Some(primary));
             world.with_run(primary, |run| run.roll_back(image));
             self.note_setback(primary);
+            // A rollback keeps the generation, so the manual says to restart the readers.
+            world.journal.borrow_mut().reader = Reader::default();
             world.note(primary, "rollbacks of a primary");
             let base = content_of(&audit::settled_items_of(world, primary).await.state);
             let checked = world.journal.borrow().check_moment(&base, &(taken..=taken));

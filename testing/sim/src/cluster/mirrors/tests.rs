@@ -30,6 +30,8 @@ fn mirrors_and_backups_keep_their_promises_under_faults() {
         "jobs delivered by the last primary",
         "restore points of a primary checked",
         "restore points of a mirror checked",
+        "generations of a stream kept",
+        "generations of a stream renewed",
         "watch tokens ended with history_gone",
     ];
     let mut counts = Counts::default();
@@ -60,8 +62,8 @@ fn a_reader_that_ignores_the_fingerprints_of_the_history_is_caught() {
 
 #[test]
 #[ignore = "slow: a campaign for each mutant"]
-fn slow_a_mirror_without_its_fence_or_its_lag_is_caught() {
-    for mutant in [Mutant::NoFence, Mutant::NoLag] {
+fn slow_a_mirror_without_its_fence_its_lag_or_its_generations_is_caught() {
+    for mutant in [Mutant::NoFence, Mutant::NoLag, Mutant::NoGenerations] {
         let caught = first_violation(mutant, 0..40);
         assert!(caught.is_some_and(|name| name != "liveness"), "{mutant:?}: {caught:?}");
     }

@@ -1,15 +1,17 @@
-//! An engine with an artificial fault, for the mutants. It wraps a correct engine.
+//! Wraps a correct engine, and shows its writes to the [`Ledger`]. For a mutant, the wrapper also has an artificial fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ringfort_disk::{Disk, DiskCompletion, DiskError, DiskRequest, FileName};
 use ringfort_engine::{
-    CompletedFlush, EngineError, EngineStats, Generation, Job, JobDone, Range, Retention,
-    ScanControl, Scanned, SnapshotId, Staging, StorageEngine, StoreSize, StreamError, Value,
-    ValueHead, WriteBatch, WriteOperation,
+    CompactionStatus, CompletedFlush, EngineError, EngineStats, Generation, Job, JobDone, Range,
+    Retention, ScanControl, Scanned, SnapshotId, Staging, StorageEngine, StoreSize, StreamError,
+    Value, ValueHead, WriteBatch, WriteOperation,
 };
 use ringfort_types::{Applied, GroupId};
+
+use super::trims::Ledger;
 
 /// The artificial fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,9 +27,10 @@ pub(super) enum EngineFault {
 /// The first bytes of the keys of the retry table and of its expiry index: see the key layout in `replica`.
 const RETRIES: [u8; 2] = [3, 6];
 
-pub(super) struct BrokenEngine {
+pub(super) struct ObservedEngine {
     inner: Box<dyn StorageEngine>,
-    fault: EngineFault,
+    ledger: Ledger,
+    fault: Option<EngineFault>,
     /// For each store, the batch that undoes the last one, and the last one itself.
     last: BTreeMap<GroupId, (WriteBatch, WriteBatch)>,
     /// Flushes delayed by one batch.
@@ -36,10 +39,15 @@ pub(super) struct BrokenEngine {
     installed: BTreeSet<GroupId>,
 }
 
-impl BrokenEngine {
-    pub(super) fn new(inner: Box<dyn StorageEngine>, fault: EngineFault) -> Self {
+impl ObservedEngine {
+    pub(super) fn new(
+        inner: Box<dyn StorageEngine>,
+        ledger: Ledger,
+        fault: Option<EngineFault>,
+    ) -> Self {
         Self {
             inner,
+            ledger,
             fault,
             last: BTreeMap::new(),
             late: BTreeMap::new(),
@@ -73,7 +81,7 @@ impl BrokenEngine {
         self.last.remove(&group);
         self.late.remove(&group);
         self.installed.insert(group);
-        if let (Ok(applied), EngineFault::RetriesDropped) = (&installed, self.fault) {
+        if let (Ok(applied), Some(EngineFault::RetriesDropped)) = (&installed, self.fault) {
             self.drop_retries(group, *applied)?;
         }
         Ok(installed)
@@ -93,7 +101,8 @@ impl BrokenEngine {
     }
 }
 
-impl StorageEngine for BrokenEngine {
+#[warn(clippy::missing_trait_methods, reason = "a default would hide the engine's own method")]
+impl StorageEngine for ObservedEngine {
     fn blocks(&self) -> bool {
         self.inner.blocks()
     }
@@ -134,10 +143,13 @@ impl StorageEngine for BrokenEngine {
     }
 
     fn write(&mut self, group: GroupId, batch: &WriteBatch) -> Result<(), EngineError> {
-        if self.fault == EngineFault::BatchesTorn {
+        if self.fault == Some(EngineFault::BatchesTorn) {
             self.remember(group, batch)?;
         }
         self.inner.write(group, batch)?;
+        if let Some(shard) = group.shard() {
+            self.ledger.handle_batch(shard, batch);
+        }
         match self.late.remove(&group) {
             Some(generation) => self.inner.flush(group, generation),
             None => Ok(()),
@@ -221,7 +233,7 @@ impl StorageEngine for BrokenEngine {
     }
 
     fn flush(&mut self, group: GroupId, generation: Generation) -> Result<(), EngineError> {
-        if self.fault == EngineFault::FlushedAhead && !self.installed.remove(&group) {
+        if self.fault == Some(EngineFault::FlushedAhead) && !self.installed.remove(&group) {
             self.late.insert(group, generation);
             return Ok(());
         }
@@ -292,6 +304,30 @@ impl StorageEngine for BrokenEngine {
 
     fn reads_under_way(&self) -> u64 {
         self.inner.reads_under_way()
+    }
+
+    fn first_keys(
+        &self,
+        groups: &mut dyn Iterator<Item = GroupId>,
+        range: Range<'_>,
+    ) -> Option<Vec<(&[u8], usize)>> {
+        self.inner.first_keys(groups, range)
+    }
+
+    fn reclaim(&mut self, group: GroupId) {
+        self.inner.reclaim(group);
+    }
+
+    fn is_compacting(&self) -> bool {
+        self.inner.is_compacting()
+    }
+
+    fn compaction_status(&self, group: GroupId) -> CompactionStatus<'_> {
+        self.inner.compaction_status(group)
+    }
+
+    fn retry_compaction(&mut self, group: GroupId) {
+        self.inner.retry_compaction(group);
     }
 
     fn flushes_max(&self) -> usize {

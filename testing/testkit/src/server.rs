@@ -77,7 +77,13 @@ impl ServerOptions {
     /// Starts the node `a` on a data directory that version 0.2.0 wrote at feature level 4, and holds the upgrade.
     #[must_use]
     pub fn held_at_level_4(self) -> Self {
-        let archive = Some(&include_bytes!("../fixtures/data-level4.tar.gz")[..]);
+        self.held_with(include_bytes!("../fixtures/data-level4.tar.gz"))
+    }
+
+    /// Starts the node `a` on the data directory in a `.tar.gz`, and holds the upgrade.
+    #[must_use]
+    pub fn held_with(self, archive: &'static [u8]) -> Self {
+        let archive = Some(archive);
         Self { archive, ..self }.set("node.id", "a").set("cluster.hold_upgrade", "true")
     }
 

@@ -647,29 +647,3 @@ fn the_encoding_of_follows_and_messages_never_changes() {
         ]
     );
 }
-
-/// Each field and value of an enum, with its type, its number and the names around it.
-fn declarations(schema: &str) -> Vec<String> {
-    let code = Vec::from_iter(schema.lines().filter_map(|line| line.split("//").next())).join(" ");
-    let (mut around, mut all) = (Vec::new(), Vec::new());
-    for statement in code.split_inclusive(['{', '}', ';']) {
-        let text = Vec::from_iter(statement.split_whitespace()).join(" ");
-        match text.chars().last() {
-            Some('{') => around.push(text.split(' ').nth(1).unwrap().to_owned()),
-            Some('}') => drop(around.pop()),
-            _ if around.is_empty() || !text.contains('=') => {}
-            _ => all.push(format!("{}: {text}", around.join("."))),
-        }
-    }
-    all
-}
-
-#[test]
-fn each_field_keeps_its_number_and_type() {
-    let schemas =
-        [include_str!("../../proto/peer.proto"), include_str!("../../proto/cluster.proto")];
-    let declared = declarations(&schemas.concat());
-    for field in include_str!("../fixtures/fields-level5.txt").lines() {
-        assert!(declared.iter().any(|line| line == field), "{field}");
-    }
-}

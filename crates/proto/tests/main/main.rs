@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod divide;
+mod fields;
 mod fixture;
 mod hostile;
 mod round_trip;

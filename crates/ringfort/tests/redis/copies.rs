@@ -9,6 +9,7 @@ use ringfort_testkit::{Cluster, node_id};
 use serde_json::Value;
 
 use super::database::{Database, STEPS};
+use super::support::{connect, expect, start};
 use crate::backup::support::{Shell, cluster, until};
 use crate::mirror::support::Pair;
 use crate::support::executable;
@@ -39,6 +40,23 @@ fn a_backup_under_writes_restores_whole_collections_also_into_another_database()
     assert_eq!(other.call("LTRIM list 0 0\nLLEN list\nFLUSHDB"), "+OK :1 +OK");
     until("the sweeper", || to.ok("kv count --prefix {redis100}").text().trim() == "0");
     assert_eq!(Database::of(&to, 3).audit(), steps);
+}
+
+#[test]
+fn the_first_backup_with_a_redis_database_is_restored() -> anyhow::Result<()> {
+    let (server, port) = start(|options| options)?;
+    let backup = include_bytes!("../../../backup/fixtures/redis-v1.rfb");
+    std::fs::write(server.home().join("b.rfb"), backup)?;
+    let shell = Shell::new(server.home(), vec![server.port()]);
+    let database = Database::of(&shell, 3);
+    assert_eq!(database.steps(), 0);
+    shell.ok("backup restore b.rfb");
+    database.grow(1);
+    assert_eq!(database.audit(), 301);
+    assert_eq!(database.call("GET text\nHGET small field"), "$4 kept $5 value");
+    let [mut client] = connect([port])?;
+    let script = "EVALSHA bc70ae583496ef68242126e5f723b4224435af02 0";
+    expect(&mut client, &[("SELECT 3", "+OK"), (script, ":7")])
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! An upgrade that is held and finished, and a zone that is changed, by the commands that the status names.
 
+mod released;
+
 use std::time::Duration;
 
 use ringfort_testkit::wait_until;

@@ -310,6 +310,11 @@ impl Given<'_> {
                 "this cluster becomes the primary. If {} has taken over, the writes there are lost. That cluster accepts writes until it reaches this cluster, so stop it or keep clients away from it",
                 record.peer_url()
             )
+        } else if record.missed_generations > 0 {
+            format!(
+                "this cluster becomes the primary. Its data is older than the last changes of roles, so all newer writes in {} are lost. If that cluster accepts writes, stop it or keep clients away from it",
+                record.peer_url()
+            )
         } else {
             format!(
                 "this cluster becomes the primary. Writes from the last {lag} may be lost. The old primary {} accepts writes until it reaches this cluster, so stop it or keep clients away from it",
@@ -351,7 +356,7 @@ impl Given<'_> {
             true if is_fenced && record.is_fenced => self.copying(State::Clearing, met),
             true => return Err(self.wrong_state("fence it first, and save what was lost")),
             false if is_fenced => paired,
-            false => paired.fenced(State::Superseded, theirs.opened_unix_ms),
+            false => paired.superseded_by(theirs),
         };
         let effect = if deletes { COPIES_AGAIN } else { "this cluster refuses writes" };
         Ok((next, effect.into()))

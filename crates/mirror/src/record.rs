@@ -89,6 +89,9 @@ pub(crate) struct Record {
     /// The latest recovery of this cluster after which its shards were brought into the state of the record.
     #[prost(uint64, tag = 16)]
     pub(crate) recovery: u64,
+    /// In [`State::Superseded`], the number of generations between this cluster's own generation and the generation that has superseded it.
+    #[prost(uint64, tag = 17)]
+    pub(crate) missed_generations: u64,
 }
 
 impl Record {
@@ -105,10 +108,17 @@ impl Record {
         Ok(Self { generation: record.generation.max(1), ..record })
     }
 
-    /// Returns a copy of this record in `state`, with the halt, the problem and `is_fenced` reset.
+    /// Returns a copy of this record in `state`, with the halt, the problem and the fence reset.
     pub(crate) fn entering(&self, state: State) -> Self {
         let (halt, problem) = (Halt::None.into(), String::new());
-        Self { state: state.into(), halt, problem, is_fenced: false, ..self.clone() }
+        Self {
+            state: state.into(),
+            halt,
+            problem,
+            is_fenced: false,
+            missed_generations: 0,
+            ..self.clone()
+        }
     }
 
     /// The record of a cluster that begins to serve.
@@ -124,6 +134,14 @@ impl Record {
     /// The record of a cluster whose own writes end. Its state is complete as of that time.
     pub(crate) fn fenced(&self, state: State, as_of_unix_ms: u64) -> Self {
         Self { complete: CompleteCut { label: 0, as_of_unix_ms }, ..self.entering(state) }
+    }
+
+    /// The record of a primary that has found a later generation in the other cluster.
+    pub(crate) fn superseded_by(&self, other: &Self) -> Self {
+        Self {
+            missed_generations: other.generation.saturating_sub(self.generation + 1),
+            ..self.fenced(State::Superseded, other.opened_unix_ms)
+        }
     }
 
     /// The record of a recovered cluster that may have lost its role as the primary without knowing it.
@@ -179,7 +197,7 @@ impl Record {
 
     /// The generation after a promotion. A former primary has to pass the generation that has superseded it.
     pub(crate) fn promoted_generation(&self) -> u64 {
-        self.generation + 1 + u64::from(self.state() == State::Superseded)
+        self.generation + 1 + self.missed_generations + u64::from(self.state() == State::Superseded)
     }
 
     /// The role, as the status names it.
@@ -247,6 +265,7 @@ mod tests {
             failure: "f".into(),
             commands: 15,
             recovery: 16,
+            missed_generations: 0,
         };
         let content = b"\x08\x04\x10\x02\x18\x03\x22\x0a\x0a\x01u\x12\x05\x0a\x01c\x10\x01\x2a\x04\x08\x04\x10\x05\x30\x01\x38\x07\x40\x08\x48\x09\x50\x0a\x58\x01\x60\x0c\x6a\x01p\x72\x01f\x78\x0f\x80\x01\x10";
         let stored = |content: &'static [u8]| {
@@ -254,6 +273,7 @@ mod tests {
         };
         assert_eq!(record.encode_to_vec(), content);
         assert_eq!(stored(content), Ok(record));
+        assert_eq!(stored(b"\x88\x01\x11").unwrap().missed_generations, 17);
         assert!(
             stored(b"\x08\x63").is_err(),
             "an unknown state must not pass for that of a primary"

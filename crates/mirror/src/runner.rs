@@ -304,7 +304,7 @@ impl<'a, H: Host> Runner<'a, H> {
                 return Err(Refusal::of(Cause::MirrorReplaced));
             }
             _ if theirs.supersedes(&record) => {
-                self.write(record.fenced(State::Superseded, theirs.opened_unix_ms)).await?;
+                self.write(record.superseded_by(theirs)).await?;
                 return Ok(Duration::ZERO);
             }
             (State::Serving | State::HandingOver, _) => {
@@ -334,7 +334,7 @@ impl<'a, H: Host> Runner<'a, H> {
             let next = if theirs.final_of == record.handover && !is_halted {
                 Record { generation: record.generation + 1, ..record.entering(State::HandedOver) }
             } else if theirs.generation > record.generation {
-                record.fenced(State::Superseded, theirs.opened_unix_ms)
+                record.superseded_by(&theirs)
             } else if is_halted {
                 record
                     .reopening(format!("{CANCELLED} the mirror is broken or stopped: {SEE_THERE}"))

@@ -139,6 +139,10 @@ fn problem(record: &Record, lag_ms: u64) -> Option<String> {
         (Halt::Stopped, _) => {
             "this mirror was stopped: run `ringfort mirror start` to resume it".into()
         }
+        (_, State::Superseded) if record.missed_generations > 0 => format!(
+            "this cluster is fenced, because its data is older than the last changes of roles. If {} is not the primary, promote that cluster to keep its newer data. Then run `ringfort mirror rejoin --save-lost FILE` here",
+            record.peer_url()
+        ),
         (_, State::Superseded) => format!(
             "this cluster is fenced, because {} was promoted: run `ringfort mirror rejoin --save-lost FILE` here",
             record.peer_url()

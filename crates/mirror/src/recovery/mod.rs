@@ -209,7 +209,7 @@ pub(crate) fn confirmed(
     let undecided = |why: &'static str| Err(Refusal::new(Code::Conflict, why));
     let (informed, theirs) = (record.informed_by(met, own), &met.record);
     let is_later = theirs.generation > record.generation;
-    let superseded = || Ok(informed.fenced(State::Superseded, theirs.opened_unix_ms));
+    let superseded = || Ok(informed.superseded_by(theirs));
     match theirs.state() {
         _ if !informed.knows(&met.peer.origin.cluster_id) => {
             undecided("an unknown cluster answers at the address of its mirror")

@@ -85,6 +85,42 @@ fn a_mirror_breaks_when_its_primary_continues_from_earlier_disks() {
 }
 
 #[test]
+fn either_cluster_can_be_promoted_after_a_rollback_to_before_switchovers() {
+    let (home, mut east, west) = (tempfile::tempdir().unwrap(), single(), single());
+    let pair = Pair::start(home.path(), &east, &west);
+    take_images(&mut east, home.path());
+    pair.east.ok("kv put newer v");
+    for mirror in [&pair.west, &pair.east] {
+        mirror.catches_up();
+        mirror.ok("mirror switchover --yes");
+    }
+    let mut lose_switchovers = || {
+        pair.west.catches_up();
+        roll_back(&mut east, home.path());
+        pair.east.becomes("fenced");
+        pair.west.becomes("broken");
+        let status = pair.east.mirror();
+        assert!(status["problem"].as_str().unwrap().contains("promote that cluster"), "{status}");
+    };
+
+    lose_switchovers();
+    pair.west.ok("mirror promote --accept-loss --yes");
+    pair.east.ok("mirror rejoin --save-lost lost.jsonl --yes");
+    pair.east.becomes("following");
+    pair.east.ok("mirror switchover --yes");
+    pair.east.ok("kv get newer");
+
+    lose_switchovers();
+    pair.east.ok("mirror promote --accept-loss --yes");
+    assert_eq!([&pair.east, &pair.west].map(|site| site.mirror()["generation"].take()), [6, 5]);
+    pair.west.ok("mirror resync --accept-loss --yes");
+    pair.east.ok("kv put newest v");
+    pair.west.becomes("following");
+    pair.west.catches_up();
+    assert_eq!(["newer", "newest"].map(|key| pair.west.stale(key).status), [404, 200]);
+}
+
+#[test]
 fn a_resync_finds_a_rollback_that_the_stopped_mirror_has_not_noticed() {
     let (home, mut east, west) = (tempfile::tempdir().unwrap(), single(), single());
     let pair = Pair::start(home.path(), &east, &west);

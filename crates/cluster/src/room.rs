@@ -21,6 +21,8 @@ const SPARE_SHARE: u64 = 4;
 const STOP_SHARE: u64 = 2;
 /// A receiver leaves this fraction of the spare room free. That is less than above, so a move that stalls is also stopped.
 const INTAKE_SHARE: u64 = 4;
+/// With less free memory or disk space than this, a node counts as full.
+const FULL_BYTES: u64 = 64 << 10;
 
 /// The number of bytes by which a node's data may grow, in memory and on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +85,16 @@ impl NodeRoom {
     pub fn for_restore(&self) -> u64 {
         let left = |of: Supply| of.free.saturating_sub(of.spare);
         left(self.memory).min(left(self.disk) / 2)
+    }
+
+    /// Whether a shard of this node refuses new data because of this node. `replicas` has the room of each node of the shard that answers.
+    ///
+    /// Every running replica needs memory for a write, but only a majority needs disk space.
+    #[must_use]
+    pub fn stops_shard(&self, replicas: &[Option<Self>]) -> bool {
+        let has_disk = |room: &Self| room.disk.free >= FULL_BYTES;
+        let with_disk = replicas.iter().flatten().filter(|room| has_disk(room)).count();
+        self.memory.free < FULL_BYTES || !has_disk(self) && 2 * with_disk <= replicas.len()
     }
 
     /// The number of bytes by which the data may grow on the disk.
@@ -191,6 +203,21 @@ mod tests {
         assert_eq!(lack(room(256, 520, false), 101, 0), Some((Resource::Disk, 2)));
         assert_eq!(lack(room(0, 520, true).without_disk(), 0, 0), Some((Resource::Disk, 64)));
         assert_eq!(NodeRoom::UNLIMITED.lack(u64::MAX, u64::MAX), None);
+    }
+
+    #[test]
+    fn a_shard_is_stopped_by_one_full_memory_or_by_a_majority_without_disk() {
+        let (almost_full, full) = (room(222, 10_000, true), room(224, 10_000, true));
+        let no_disk = almost_full.without_disk();
+        for (own, third, stops) in [
+            (almost_full, None, false),
+            (full, Some(almost_full), true),
+            (no_disk, Some(almost_full), false),
+            (no_disk, Some(no_disk), true),
+            (no_disk, None, true),
+        ] {
+            assert_eq!(own.stops_shard(&[Some(own), Some(almost_full), third]), stops, "{own:?}");
+        }
     }
 
     #[test]

@@ -48,10 +48,10 @@ impl<'a, W> WorkerView<'a, W> {
         open_shards(self.0).map(|(_, replica)| replica.knows_mirror()).max()
     }
 
-    /// The free capacity of each node for which it is known. Only the first worker knows the figures of other nodes.
+    /// The free capacity of each running node for which it is known. Only the first worker knows the figures of other nodes.
     #[must_use]
     pub fn rooms(&self) -> std::collections::BTreeMap<NodeNumber, ringfort_cluster::NodeRoom> {
-        self.0.rooms()
+        self.0.rooms_of_running_nodes()
     }
 
     /// The total size of the history in this worker's open replicas, in bytes.

@@ -114,6 +114,9 @@ pub struct NodeCapacity {
     /// The number of bytes by which the node's data may grow.
     #[prost(uint64, tag = 3)]
     pub room_bytes: u64,
+    /// Whether one of the node's shards refuses new data because this node is full. Version 0.2.0 never says so.
+    #[prost(bool, tag = 4)]
+    pub is_full: bool,
 }
 
 /// Users, roles and settings.

@@ -131,10 +131,9 @@ impl Needs {
             // A full node accepts the deletes, and may still be full afterwards. It does not report how much it lacks, so only a restore
             // that removes far more than it writes is likely to end.
             let relief = share_of(deleted.saturating_sub(needed.saturating_mul(2)));
-            if node.room_bytes == 0 && node.replicas > 0 && needed > 0 && relief < RELIEF_BYTES_MIN
-            {
+            if node.is_full && needed > 0 && relief < RELIEF_BYTES_MIN {
                 return Err(Error::Cluster(format!(
-                    "node {} is full or almost full, so it could refuse the restored keys after the present keys are deleted. Delete keys that you do not need, or add nodes, memory or disk space",
+                    "node {} is full, so the restore could not write its keys. Delete keys that you do not need, or add nodes, memory or disk space",
                     node.id.escape_debug()
                 )));
             }

@@ -41,7 +41,8 @@ impl Cluster for Crowded {
             return self.0.call(body);
         }
         Box::pin(async move {
-            let nodes = vec![NodeCapacity { id: "a".into(), replicas: 1, room_bytes: 0 }];
+            let nodes =
+                vec![NodeCapacity { id: "a".into(), replicas: 1, ..NodeCapacity::default() }];
             let described = Description::decode(self.0.call(body).await?).unwrap();
             Ok(Description { nodes, ..described }.encode_to_vec().into())
         })

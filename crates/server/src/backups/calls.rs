@@ -118,10 +118,16 @@ async fn describe(host: &Host, origin: Origin) -> Result<Description, Refusal> {
         let held = map.shards().iter().filter(|shard| {
             shard.replicas().iter().any(|replica| replica.id.node() == member.number)
         });
+        let room = rooms.get(&member.number)?;
+        let is_full = held.clone().any(|shard| {
+            let nodes = shard.replicas().iter().map(|replica| replica.id.node());
+            room.stops_shard(&Vec::from_iter(nodes.map(|node| rooms.get(&node).copied())))
+        });
         Some(NodeCapacity {
             id: member.info.name.id.to_string(),
             replicas: u32::try_from(held.count()).ok()?,
-            room_bytes: rooms.get(&member.number)?.for_restore(),
+            room_bytes: room.for_restore(),
+            is_full,
         })
     };
     Ok(Description {

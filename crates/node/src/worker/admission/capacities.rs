@@ -87,6 +87,13 @@ impl<W> Worker<W> {
         rooms
     }
 
+    /// The same without the nodes that no longer answer, whose last figures do not limit any write.
+    pub(crate) fn rooms_of_running_nodes(&self) -> BTreeMap<NodeNumber, NodeRoom> {
+        let mut rooms = self.rooms();
+        rooms.retain(|node, _| !self.disk.peers.is_silent(*node));
+        rooms
+    }
+
     /// The room of this node, as other nodes learn it.
     pub(in crate::worker) fn own_room(&self) -> Option<NodeRoom> {
         let Rooms { measured, evictable, .. } = self.disk.rooms;

@@ -20,7 +20,7 @@
 //! - Requests under way are limited in number and in bytes. Reads that wait are limited by their senders, who also repeat them: they take
 //!   neither the places nor the retries of other requests.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use ringfort_cluster::Distances;
@@ -164,6 +164,8 @@ impl<W> Entry<W> {
 pub struct Forwarder<W> {
     config: ForwardConfig,
     routes: Routes,
+    /// The nodes whose connections have failed, until they are reached again.
+    disconnected: BTreeSet<NodeNumber>,
     retrier: RetryPolicy,
     table: Table<Entry<W>>,
     bytes: usize,
@@ -189,6 +191,7 @@ impl<W> Forwarder<W> {
             distances: Distances::new(),
             config,
             routes: Routes::new(Some(config.node), config.seed),
+            disconnected: BTreeSet::new(),
             retrier: RetryPolicy::new(now, config.seed.rotate_left(32), config.budget),
             table: Table::new(config.worker, config.seed),
             bytes: 0,
@@ -353,6 +356,7 @@ impl<W> Forwarder<W> {
 
     /// Handles a new connection to a node.
     pub fn handle_node_up(&mut self, node: NodeNumber) {
+        self.disconnected.remove(&node);
         self.routes.handle_reachable(node);
         self.unpark_all(|_| true);
     }
@@ -364,11 +368,13 @@ impl<W> Forwarder<W> {
             self.fail(now, id, &Failure::Lost);
         }
         // This comes last, because the refusal of a script depends on whether the node had failed before.
+        self.disconnected.insert(node);
         self.routes.handle_unreachable(now, node);
     }
 
     /// Handles a failure to reach a node: no request for it has left this node.
     pub fn handle_node_unreached(&mut self, now: Monotonic, node: NodeNumber) {
+        self.disconnected.insert(node);
         self.routes.handle_unreachable(now, node);
         for id in self.sent_to(node) {
             self.fail(now, id, &Failure::NotSent);

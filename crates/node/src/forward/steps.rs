@@ -109,7 +109,10 @@ impl<W> Forwarder<W> {
         if request.forwarded.has_script() && matches!(failure, Failure::Lost) {
             let refusal = match request.state {
                 // The node had failed before, and the attempt only tested whether the node is back. No further leader is lost.
-                State::Sent(to) if self.routes.is_avoided(to.node()) => {
+                State::Sent(to)
+                    if self.disconnected.contains(&to.node())
+                        && self.routes.is_avoided(to.node()) =>
+                {
                     request.attempts.time_out(true)
                 }
                 _ => request.attempts.give_up(failure).with_outcome(Outcome::Unknown),

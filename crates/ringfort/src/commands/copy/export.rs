@@ -31,6 +31,13 @@ pub(crate) async fn run(arguments: ExportArguments) -> Result<Exit, Failure> {
     let path = arguments.file.as_deref().filter(|path| *path != "-");
     let file_format = arguments.format.unwrap_or_else(|| format_of(path));
     let client = arguments.connection.client()?;
+    if !is_anonymous(&arguments)? {
+        let user = arguments.connection.call(&client, async || client.whoami().await).await?;
+        // Without any right, the server refuses the listing.
+        if !readable_prefixes(&user).is_empty() {
+            check_rights(&arguments, &user)?;
+        }
+    }
     let (destination, file) = Destination::open(path)?;
     let progress = Progress::new(format);
     let bar = if file.is_terminal() { progress.hidden() } else { progress }.keys("exporting", None);
@@ -74,17 +81,30 @@ pub(crate) async fn run(arguments: ExportArguments) -> Result<Exit, Failure> {
 /// A listing leaves out what the user may not read, and the export would look complete.
 fn check_rights(arguments: &ExportArguments, user: &Identity) -> Result<(), Failure> {
     let prefix = arguments.prefix.as_deref().unwrap_or_default().as_bytes();
-    let reading = user.grants.iter().filter(|grant| grant.allow.iter().any(|verb| verb == "read"));
-    let readable = Vec::from_iter(reading.filter_map(|grant| grant.prefix.as_deref()));
-    // Without any right, the server refuses the listing.
-    if readable.is_empty() || readable.iter().any(|granted| prefix.starts_with(granted)) {
+    let readable = readable_prefixes(user);
+    if user.kind == "none" || readable.iter().any(|granted| prefix.starts_with(granted)) {
         return Ok(());
+    }
+    if readable.is_empty() {
+        return Err(Failure::not_done(format_args!(
+            "permission_denied: the export would be incomplete, because you may no longer read any key"
+        )));
     }
     let names = readable.iter().map(|granted| format!("\"{}\"", output::escape(granted)));
     Err(Failure::not_done(format_args!(
         "permission_denied: the export would be incomplete, because you may read only {}: choose one with --prefix",
         Vec::from_iter(names).join(", ")
     )))
+}
+
+fn readable_prefixes(user: &Identity) -> Vec<&[u8]> {
+    let reading = user.grants.iter().filter(|grant| grant.allow.iter().any(|verb| verb == "read"));
+    reading.filter_map(|grant| grant.prefix.as_deref()).collect()
+}
+
+fn is_anonymous(arguments: &ExportArguments) -> Result<bool, Failure> {
+    let security = &arguments.connection.access()?.security;
+    Ok(security.credentials.is_none() && security.tls.is_none())
 }
 
 fn format_of(path: Option<&Path>) -> FileFormat {
@@ -110,8 +130,7 @@ async fn list(
         ..ListQuery::default()
     };
     let (mut count, mut streak, mut omitted) = (0, Streak::default(), Omitted::default());
-    let security = &connection.access()?.security;
-    let is_anonymous = security.credentials.is_none() && security.tls.is_none();
+    let is_anonymous = is_anonymous(arguments)?;
     loop {
         // A role can be narrowed at any time, so the rights are read after each page.
         let fetch = async || {

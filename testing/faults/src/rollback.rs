@@ -16,20 +16,23 @@ use crate::contents::{Contents, database_of};
 use crate::operator::{self, await_health, await_mirror, await_state, eventually};
 use crate::redis_caller::RedisCaller;
 use crate::site::{ENTRIES, MIRROR_NODES, NAMES, NODES, Site};
-use crate::workloads::redis;
 use crate::workloads::watcher::Watcher;
+use crate::workloads::{Features, redis};
 
 /// The key that the primary accepts after its rollback.
 const LATER: &str = "after-the-rollback";
 
 /// Images of the disks of all nodes, of one moment.
-pub(crate) struct Images(TempDir);
+pub(crate) struct Images {
+    directory: TempDir,
+    generation: u64,
+}
 
 impl Images {
     pub(crate) fn take(site: &mut Site) -> Result<Self> {
-        let images = TempDir::new()?;
-        while_off(site, |disk, name| copy(disk, &images.path().join(name)))?;
-        Ok(Self(images))
+        let (directory, generation) = (TempDir::new()?, generation_of(site)?);
+        while_off(site, |disk, name| copy(disk, &directory.path().join(name)))?;
+        Ok(Self { directory, generation })
     }
 
     /// Loses the round with this prefix and these contents, and follows one of the manual's two remedies.
@@ -42,11 +45,18 @@ impl Images {
     ) -> Result<()> {
         let (mut watcher, mut caller) = (Watcher::default(), site.caller(ENTRIES));
         watcher.await_state(&mut caller, prefix)?;
-        let backup = Backup::start(site)?;
+        let backup = Backup::start(site, Features::All)?;
+        let has_switched = generation_of(site)? > self.generation;
         while_off(site, |disk, name| {
             fs::remove_dir_all(disk)?;
-            copy(&self.0.path().join(name), disk)
+            copy(&self.directory.path().join(name), disk)
         })?;
+        if has_switched {
+            println!("    the images are older than a switchover");
+            await_state(site, &NODES, "fenced").context(Violation)?;
+            await_state(site, &MIRROR_NODES, "broken").context(Violation)?;
+            site.run(NODES, "mirror promote --accept-loss --yes")?;
+        }
         caller
             .insist(|caller| caller.put(&format!("/v1/kv/{prefix}{LATER}"), "1"))
             .context(Violation)?;
@@ -76,6 +86,11 @@ impl Images {
             lost.require_at(site, prefix)
         }
     }
+}
+
+fn generation_of(site: &Site) -> Result<u64> {
+    let status = eventually("the primary's status", || operator::mirror_status(site, &NODES))?;
+    status["generation"].as_u64().context("no generation")
 }
 
 /// Keeps the data of the mirror, and returns the role of primary to the five nodes.

@@ -11,7 +11,7 @@ use ringfort_testkit::{Random, wait_until};
 use crate::Violation;
 use crate::backup::{Archive, Backup};
 use crate::caller::{Caller, State, require_equal};
-use crate::contents::{self, Contents, listing, prefix_of};
+use crate::contents::{self, Contents, RESTORED, listing, prefix_of};
 use crate::episode::{Episode, SPARED};
 use crate::faults::Fault;
 use crate::operator::{self, TIMEOUT, eventually};
@@ -86,7 +86,7 @@ impl Campaign {
             Workloads::start(site, prefix, features, Random::new(self.random.next()))?;
         let caller = &mut workloads.caller(site, ENTRIES);
         workloads.await_writes()?;
-        let backup = Backup::start(site)?;
+        let backup = Backup::start(site, features)?;
         disturb(site, &workloads)?;
         operator::await_health(site)?;
         operator::await_mirror(site, MIRROR_NODES)?;
@@ -221,6 +221,8 @@ fn check_history(
 
 /// Stale listings show the replicas of each node, and those of the mirror.
 fn compare_copies(site: &Site, caller: &mut Caller) -> Result<()> {
+    // A restored point has keys that would expire between the listings.
+    operator::insist(site, &format!("kv del --yes --prefix {RESTORED}ttl/"))?;
     let all = caller.list(&listing("round/"))?;
     operator::await_mirror(site, MIRROR_NODES)?;
     NODES.chain([MIRROR]).try_for_each(|host| {

@@ -83,7 +83,7 @@ pub(crate) fn consume(
         match caller.random.below(100) {
             0..5 => {}
             chance if has_queues && (chance < 10 || receipt.0.is_multiple_of(FAILING)) => {
-                failed.push(receipt)
+                failed.push(receipt);
             }
             _ => finished.push(receipt),
         }

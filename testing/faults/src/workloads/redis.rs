@@ -219,10 +219,10 @@ impl Replies {
             let (id, place) = (edit.id, places.get(&edit.id).copied());
             match &edit.length {
                 Ok(length) => {
-                    ensure!(place == Some(*length), "edit {id} is at {place:?}, not at {length}")
+                    ensure!(place == Some(*length), "edit {id} is at {place:?}, not at {length}");
                 }
                 Err(Outcome::NotApplied) => {
-                    ensure!(place.is_none(), "the refused edit {id} was applied")
+                    ensure!(place.is_none(), "the refused edit {id} was applied");
                 }
                 Err(_) => {}
             }

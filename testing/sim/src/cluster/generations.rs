@@ -238,7 +238,7 @@ impl Generations {
         let state = self.state();
         match self.call.clone() {
             Call::Append => {
-                require(answer.last_id == state.last_id, "a_new_stream_inherits_nothing")?
+                require(answer.last_id == state.last_id, "a_new_stream_inherits_nothing")?;
             }
             Call::Delete => {
                 let existed = self.states[self.answered()].last_id > 0;

@@ -117,7 +117,7 @@ impl<'a> Site<'a> {
                     let streams =
                         page.changes.iter_mut().filter(|it| it.kind() == ChangeKind::Stream);
                     streams.for_each(|stream| {
-                        stream.value = Bytes::from_static(&[1, 0, 0, 0, 0, 0, 0, 0])
+                        stream.value = Bytes::from_static(&[1, 0, 0, 0, 0, 0, 0, 0]);
                     });
                 }
                 page.encode_to_vec()

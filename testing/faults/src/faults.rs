@@ -64,7 +64,7 @@ pub(crate) fn pick<T: Copy>(random: &mut Random, from: &[T]) -> Option<T> {
 }
 
 impl Fault {
-    /// The hosts that the fault can strike. An operation has none.
+    /// The hosts that the fault can strike. An operation strikes no host.
     pub(crate) fn hosts(self) -> Vec<usize> {
         match self {
             Self::RollingRestart | Self::Switchover | Self::Restore | Self::Rollback => Vec::new(),

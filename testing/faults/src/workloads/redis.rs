@@ -233,7 +233,7 @@ impl Replies {
         // For each length, the earliest time at which a client knew that the journal was longer.
         let mut exceeded_us = vec![u64::MAX; journal.len() + 1];
         for (length, edit) in applied.iter().enumerate().rev() {
-            let edit = edit.with_context(|| format!("nobody has sent edit {}", journal[length]))?;
+            let edit = edit.with_context(|| format!("no client sent edit {}", journal[length]))?;
             let later_us = exceeded_us[length + 1];
             ensure!(edit.sent_us <= later_us, "edit {} precedes an earlier edit", edit.id);
             exceeded_us[length] =

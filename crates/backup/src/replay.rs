@@ -66,6 +66,7 @@ impl Lacking {
 }
 
 /// Reads all files of a point. Each file is decrypted with the key that fits it. Without keys, the files must not be encrypted.
+/// A damaged automatic backup is marked in the target, so that retention does not count it.
 ///
 /// # Errors
 /// A file is damaged, truncated, missing or unreadable, or no key fits.
@@ -135,12 +136,25 @@ impl<'a> Replay<'a> {
 
     /// Opens the first file, and returns what it belongs to. This is optional, and must be the first call.
     pub(crate) async fn begin(&mut self) -> Result<Start, Error> {
-        let reader = self.open().await?;
+        let opened = self.open().await;
+        let reader = self.note_damage(opened).await?;
         Ok(self.reader.insert(reader).start.clone())
     }
 
     /// The entries of the next block. `None`: all files are read.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<Entry>>, Error> {
+        let block = self.read_block().await;
+        self.note_damage(block).await
+    }
+
+    async fn note_damage<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
+        if let Err(Error::Damaged(_)) = result {
+            Box::pin(repository::mark_damaged(self.target, self.point, self.observer)).await;
+        }
+        result
+    }
+
+    async fn read_block(&mut self) -> Result<Option<Vec<Entry>>, Error> {
         loop {
             let mut reader = match self.reader.take() {
                 Some(reader) => reader,

@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 
 use ringfort_request::{Change, Cut, ShardCut};
 
-use crate::format::{Entry, Manifest, Start, Writer};
+use crate::format::{Entry, Manifest, Start, Writer, has_valid_checksums};
+use crate::target::Stored;
 use crate::{
     Choice, EncryptionKey, Error, Place, Retention, Target, Verified, choose, list, repository,
     verify,
@@ -35,6 +36,11 @@ async fn read(
     let target = open(path);
     let point = choose(&target, &Choice { at_ms, cluster: None }, crate::now_ms(), &|_| {}).await?;
     verify(&target, &point, key.cloned().as_slice(), &|_| {}).await
+}
+
+async fn passes_without_key(path: &Path) -> bool {
+    let source = open(path).read(&Stored { path: path.into(), bytes: 0 }).unwrap();
+    has_valid_checksums(source).await.unwrap()
 }
 
 /// Writes a backup whose points have these labels.
@@ -72,6 +78,7 @@ async fn every_changed_missing_or_added_byte_is_noticed() {
     {
         let (whole, path) = (std::fs::read(fixture(&name)).unwrap(), home.path().join("file"));
         assert_eq!(read(&fixture(&name), None, key).await.unwrap().keys, 2);
+        assert!(passes_without_key(&fixture(&name)).await);
         let flipped = |at: usize| {
             Vec::from_iter(
                 whole
@@ -85,6 +92,7 @@ async fn every_changed_missing_or_added_byte_is_noticed() {
             std::fs::write(&path, &bytes).unwrap();
             let result = read(&path, None, key).await;
             assert!(matches!(result, Err(Error::Damaged(_))), "{result:?} of {bytes:?}");
+            assert!(!passes_without_key(&path).await, "{bytes:?}");
         }
     }
 }

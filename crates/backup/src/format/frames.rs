@@ -123,6 +123,15 @@ impl Frames {
         ))
     }
 
+    /// Passes over a whole frame without decrypting it. Returns whether its checksum is right.
+    pub(super) fn skip(&mut self, frame: &[u8]) -> bool {
+        let is_valid = frame.split_last_chunk().is_some_and(|(covered, checksum)| {
+            self.checksum(covered) == u64::from_le_bytes(*checksum)
+        });
+        self.number += 1;
+        is_valid
+    }
+
     fn checksum(&self, covered: &[u8]) -> u64 {
         xxh3_64_with_seed(covered, self.id.wrapping_add(self.number))
     }

@@ -15,6 +15,6 @@ pub(crate) use frames::{FOOTER_BYTES, Footer};
 pub use header::{Encryption, KeyId};
 pub(crate) use header::{HEADER_BYTES, Header, MAGIC, Unfit};
 pub use key::EncryptionKey;
-pub(crate) use reader::Reader;
+pub(crate) use reader::{Reader, has_valid_checksums};
 pub(crate) use records::{Entry, Manifest, Start};
 pub(crate) use writer::Writer;

@@ -7,7 +7,7 @@ use ringfort_types::limits::SHARDS_MAX;
 use super::frames::{
     CHECKSUM_BYTES, FOOTER_BYTES, FRAME_HEAD_BYTES, Footer, Frames, Kind, PAYLOAD_BYTES_MAX,
 };
-use super::header::{HEADER_BYTES, MAGIC, Unfit};
+use super::header::{HEADER_BYTES, Header, MAGIC, Unfit};
 use super::records::Block;
 use super::{EncryptionKey, Entry, Manifest, Start};
 use crate::Error;
@@ -124,5 +124,28 @@ impl Reader {
 
     fn damaged(&self) -> Error {
         Error::Damaged(format!("{} is damaged after byte {}", self.name(), self.offset))
+    }
+}
+
+/// Checks every byte of a file against its checksums, without decrypting or decoding the content.
+pub(crate) async fn has_valid_checksums(mut source: Source) -> Result<bool, Error> {
+    let mut bytes = Vec::new();
+    source.read(HEADER_BYTES, &mut bytes).await?;
+    let Ok(header) = Header::decode(&bytes) else { return Ok(false) };
+    let mut frames = Frames::create(None, &header);
+    loop {
+        bytes.clear();
+        source.read(FRAME_HEAD_BYTES, &mut bytes).await?;
+        let Some((len, &[kind])) = bytes.split_first_chunk() else { return Ok(false) };
+        let len = PAYLOAD_BYTES_MAX.min(u32::from_le_bytes(*len) as usize);
+        source.read(len + CHECKSUM_BYTES, &mut bytes).await?;
+        if !frames.skip(&bytes) {
+            return Ok(false);
+        }
+        if kind == Kind::Manifest as u8 {
+            bytes.clear();
+            source.read(FOOTER_BYTES + 1, &mut bytes).await?;
+            return Ok(Footer::decode(&bytes).is_some());
+        }
     }
 }

@@ -3,12 +3,14 @@
 //! ```text
 //!   20260131T093000Z-1a2b3c4d-9f3e21c7-auto.rfb                     began, cluster, random, whether retention may delete it
 //!   20260131T093000Z-1a2b3c4d-9f3e21c7-auto.changes/0000000001.rfb  the changes up to the next restore point
+//!   20260131T093000Z-1a2b3c4d-9f3e21c7-auto.damaged                 retention does not count this backup
 //!   partial/20260131T093000Z-1a2b3c4d-5d0c88e2.rfb                  a partial backup
 //! ```
 //!
 //! A problem of one file concerns only its own backup. An outage of the whole store ends the listing, the choice and the retention.
 
 mod choice;
+mod damage;
 mod listing;
 mod retention;
 #[cfg(test)]
@@ -20,6 +22,7 @@ use crate::format_time;
 use crate::target::{EXTENSION, Stored};
 pub(crate) use choice::{Candidates, find, location};
 pub use choice::{Choice, choose};
+pub(crate) use damage::mark_damaged;
 pub use listing::{Listed, Problem, list};
 pub use retention::Retention;
 pub(crate) use retention::{discard, rotate};

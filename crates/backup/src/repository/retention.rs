@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::damage::{find_marker, is_intact, mark_damaged};
 use super::{Listed, Problem, changes_of, cluster_of, is_automatic, list, path_of, sequence_of};
 use crate::target::Stored;
 use crate::{Error, Event, Observer, Target};
@@ -35,6 +36,7 @@ pub(crate) async fn rotate(
             && is_automatic(&backup.name)
             && cluster_of(&backup.name) == cluster_of(verified)
     });
+    find_damage(target, &mut all, keep, now_ms, observer).await?;
     let (expired, kept) = divide(&all, keep, now_ms, |backup| backup.problem.is_none());
     for backup in &kept {
         let why = match &backup.problem {
@@ -63,6 +65,44 @@ pub(crate) async fn rotate(
             refusals.len()
         ))),
     }
+}
+
+/// Notes the damage that others have marked. If a backup is to be deleted, also reads the oldest backup that counts, because that backup
+/// becomes the last resort for all later times. Reading all backups would multiply the cost of each run by their number.
+async fn find_damage(
+    target: &Target,
+    all: &mut [Listed],
+    keep: Retention,
+    now_ms: u64,
+    observer: Observer<'_>,
+) -> Result<(), Error> {
+    let mut wanted = keep.count.saturating_sub(1);
+    for place in (0..all.len()).rev() {
+        let backup = &all[place];
+        if wanted == 0 || backup.problem.is_some() || !can_count(backup, now_ms) {
+            continue;
+        }
+        let deletes = || !divide(all, keep, now_ms, |one| one.problem.is_none()).0.is_empty();
+        let mut problem = find_marker(target, &backup.name).await?.map(|_| Problem::Damaged);
+        if problem.is_none() && wanted == 1 && deletes() {
+            problem = match is_intact(target, &backup.whole()).await {
+                Ok(true) => None,
+                Ok(false) => {
+                    mark_damaged(target, &backup.whole(), observer).await;
+                    Some(Problem::Damaged)
+                }
+                Err(Error::File(why)) => Some(Problem::Unreadable(why)),
+                Err(outage) => return Err(outage),
+            };
+        }
+        wanted -= u32::from(problem.is_none());
+        all[place].problem = problem;
+    }
+    Ok(())
+}
+
+fn can_count(backup: &Listed, now_ms: u64) -> bool {
+    !backup.lacks_range && !backup.is_partial && !backup.is_from_future(now_ms)
 }
 
 /// Fails if unreadable backups pile up, as they do when a lifecycle rule archives each backup before the backup expires.
@@ -109,8 +149,7 @@ fn divide(
         let last_ms = backup.last_ms.unwrap_or(if has_changes { next_began_ms } else { began_ms });
         next_began_ms = began_ms;
         if wanted > 0 {
-            let is_good = is_sound(backup) && !backup.lacks_range && !backup.is_partial;
-            wanted -= u32::from(is_good);
+            wanted -= u32::from(is_sound(backup) && can_count(backup, now_ms));
             return false;
         }
         let age = Duration::from_millis(now_ms.saturating_sub(last_ms));
@@ -123,6 +162,7 @@ pub(crate) async fn discard(target: &Target, name: &str) -> Result<(), Error> {
     let mut changes = target.files(&changes_of(name)).await?;
     changes.retain(|file| sequence_of(&file.path).is_some());
     changes.reverse();
+    changes.extend(find_marker(target, name).await?);
     target.delete(&changes).await?;
     target.delete(&[Stored { path: path_of(name, 0), bytes: 0 }]).await
 }

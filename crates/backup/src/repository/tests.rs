@@ -151,6 +151,38 @@ async fn retention_goes_on_after_a_locked_backup_and_does_not_count_an_unreadabl
 }
 
 #[tokio::test]
+async fn retention_does_not_count_damage_that_a_reader_has_found() {
+    let (store, mut all) = (MemoryStore::default(), Vec::new());
+    for day in 1..=6 {
+        all.push(write(&store, &[day * DAY, day * DAY + 1]).await);
+    }
+    damage(&store, &all[3], 0);
+    damage(&store, &all[4], 1);
+    let (target, keep) = (Target::in_memory(&store), |count| Retention { count, every: None });
+    let (_, warnings) = read(&refusing(&store, Access::Create, ""), Some(4 * DAY)).await;
+    assert!(warnings.contains(&format!("{}.damaged", all[3])), "{warnings}");
+    read(&target, Some(4 * DAY)).await.0.unwrap_err();
+    verify(&target, &list(&target).await.unwrap()[4].whole(), &[], &|_| {}).await.unwrap_err();
+    rotate(&target, &all[5], keep(4), NOW, &|_| {}).await.unwrap();
+    assert_eq!(names(&store).await, all);
+    rotate(&target, &all[5], keep(1), NOW, &|_| {}).await.unwrap();
+    assert_eq!(store.files().len(), 2, "the markers are deleted with their backups");
+}
+
+#[tokio::test]
+async fn retention_reads_the_oldest_backup_that_counts_before_it_deletes() {
+    let (store, mut all) = (MemoryStore::default(), Vec::new());
+    for day in 1..=6 {
+        all.push(write(&store, &[day * DAY, day * DAY + 1]).await);
+    }
+    damage(&store, &all[2], 0);
+    damage(&store, &all[3], 1);
+    let keep = Retention { count: 3, every: None };
+    rotate(&Target::in_memory(&store), &all[5], keep, NOW, &|_| {}).await.unwrap();
+    assert_eq!(names(&store).await, all[1..]);
+}
+
+#[tokio::test]
 async fn retention_reports_archived_backups_once_they_pile_up() {
     let (store, mut all) = (MemoryStore::default(), Vec::new());
     for day in 1..=5 {

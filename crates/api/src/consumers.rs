@@ -183,29 +183,34 @@ impl<B: Keys> Consumer<'_, B> {
         self.creating(Bytes::new(), ConsumeStep::RemoveFinished(removes_finished)).await.map(drop)
     }
 
-    /// The answer counts the messages that all steps have removed.
+    /// The answer counts the messages that all steps have removed. With an identity, every step is remembered, so a repetition gets the same sum.
     pub(crate) async fn trim(
         &self,
         mut trim: Trim,
         identity: Identity,
     ) -> Result<Messages, Refusal> {
+        let is_remembered = identity != Identity::None;
         let first = Consume { group: Bytes::new(), step: Some(ConsumeStep::Trim(trim)) };
         let (all, is_repeated) = self.write(first, identity).await?;
         let mut all = existing(all)?;
-        // Only the first step has the identity. The others must not remove more because messages were appended after that step.
+        // Later steps must spare the messages that were appended after the first step.
         trim.before = trim.before.min(all.last_id + 1);
         if is_repeated && all.more {
             let now = self.follow(StreamRead::default()).await.map_err(partly)?;
-            all.more = now.generation == all.generation;
-            if trim.keep > 0 {
-                trim.keep = trim.keep.saturating_add(now.last_id.saturating_sub(all.last_id));
+            if now.generation != all.generation {
+                return Err(Refusal::new(
+                    Code::Conflict,
+                    "the stream was deleted or replaced after this trim began, so the trim is not repeated",
+                ));
             }
         }
         while all.more {
-            let next = self
-                .step(Bytes::new(), ConsumeStep::Trim(trim), Identity::None)
-                .await
-                .map_err(partly)?;
+            // The previous step has moved the start of the stream to this id, so no other trim has this key.
+            let key = format!("ringfort-trim-{:x}-{:x}", all.generation, all.first_id);
+            let identity =
+                if is_remembered { Identity::IdempotencyKey(key.into()) } else { Identity::None };
+            let next =
+                self.step(Bytes::new(), ConsumeStep::Trim(trim), identity).await.map_err(partly)?;
             all = Messages { trimmed: all.trimmed + next.trimmed, ..next };
         }
         Ok(all)

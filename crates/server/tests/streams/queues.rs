@@ -157,11 +157,14 @@ fn a_repeated_trim_spares_later_jobs_and_an_idle_consumer_holds_its_jobs_back_fr
                 .with_timeout(TIMEOUT)
                 .with_header("Idempotency-Key", &format!("keep{keep}")),
         );
-        (0..2).try_for_each(|_| jobs.append(600, json!({})))?;
-        keyed.send("POST", "trim", json!({ "keep": keep }))?;
+        (0..3).try_for_each(|_| jobs.append(700, json!({})))?;
+        let first = keyed.send("POST", "trim", json!({ "keep": keep }))?;
+        assert_eq!(first["trimmed"], 2100 - keep);
         jobs.append(5, json!({}))?;
-        keyed.send("POST", "trim", json!({ "keep": keep }))?;
+        assert_eq!(keyed.send("POST", "trim", json!({ "keep": keep }))?, first);
         assert_eq!(jobs.get("/info")?["messages"], keep + 5);
+        jobs.0.call("DELETE", "/v1/streams/jobs")?;
+        assert_eq!(keyed.send("POST", "trim", json!({ "keep": keep }))?["code"], "conflict");
     }
     Ok(())
 }

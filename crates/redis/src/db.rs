@@ -127,6 +127,8 @@ pub(crate) struct Running {
     pub(crate) is_alone: bool,
     pub(crate) resume_after: Option<Bytes>,
     pub(crate) receivers: u32,
+    /// The work that the patterns of subscribers have taken. The host bounds it.
+    match_work: u64,
     pub(crate) ending: Option<Ending>,
     /// Whether the first command that wrote something removes data.
     pub(crate) removes_first: Option<bool>,
@@ -223,11 +225,18 @@ impl Db<'_> {
         name.len() > keys::NAME_BYTES_MAX || self.store.prefetch(&self.key)
     }
 
-    /// Publishes a message when the round is applied. Returns the number of subscribers on the caller's node, which a script does not know.
+    /// Publishes a message when the round is applied. Returns the number of subscribers on the caller's node. A script computes
+    /// its channels here and cannot wait for that node, so it gets the number on this node.
     pub fn publish(&mut self, channel: &[u8], message: Bytes) -> Result<u32> {
         self.select_name(channel, true)?;
         self.check_write(message.len())?;
         self.spend(WRITE_WORK + message.len() as u64)?;
+        if let (Some(_), Some(host)) = (self.running.script_protocol, self.leader.script_host) {
+            let before = self.running.match_work;
+            let receivers = (host.receivers)(&self.key, &mut self.running.match_work);
+            self.running.receivers = u32::try_from(receivers).unwrap_or(u32::MAX);
+            self.spend(self.running.match_work - before)?;
+        }
         self.buffer.publish(Bytes::copy_from_slice(&self.key), message);
         self.check_size(0).map(|()| self.running.receivers)
     }
@@ -419,7 +428,7 @@ impl Db<'_> {
 
     /// Says that the command runs a script. The commands that follow can neither block nor work in steps.
     pub fn begin_script(&mut self) {
-        (self.running.is_alone, self.running.receivers) = (false, 0);
+        self.running.is_alone = false;
         self.buffer.keep_command();
     }
 

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-/// The clock and the log for scripts. A simulation has no host, so its scripts are limited by counted work alone.
+/// The clock, the log and the subscribers for scripts. A simulation has no host, so its scripts are limited by counted work alone.
 #[derive(Clone, Copy, Debug)]
 pub struct ScriptHost {
     /// The time that the current thread has used, to a few milliseconds. It is read before each instruction, so it has to be cheap.
     pub clock: fn() -> Duration,
     /// Takes the level and the message of `redis.log`. The levels go from 0 for debugging to 3 for warnings.
     pub log: fn(u8, &str),
+    /// Counts this node's subscribers of a Ringfort channel, and adds the work of matching patterns to the second argument.
+    pub receivers: fn(&[u8], &mut u64) -> usize,
 }
 
 impl ScriptHost {

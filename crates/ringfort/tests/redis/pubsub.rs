@@ -51,6 +51,11 @@ fn both_protocols(port: u16) -> Result<()> {
     assert_eq!(old.reply()?, "*3 $7 message $4 news $1 1");
     assert_eq!(old.reply()?, "*4 $8 pmessage $2 n* $4 news $1 1");
     assert_eq!(new.reply()?, ">3 $7 message $4 news $1 1");
+    if cfg!(feature = "lua") {
+        let script = "return{redis.call('publish','n'..1,2),redis.call('publish','other',2)}";
+        assert_eq!(publisher.call(&format!("EVAL {script} 0"))?, "*2 :1 :0");
+        assert_eq!(old.reply()?, "*4 $8 pmessage $2 n* $2 n1 $1 2");
+    }
     let listed = publisher.call("CLIENT LIST TYPE pubsub")?;
     assert!(
         listed.lines().count() == 2 && listed.contains("flags=P db=0 sub=1 psub=1"),

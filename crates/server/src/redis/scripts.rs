@@ -1,12 +1,23 @@
-//! The clock and the log of scripts.
+//! The clock, the log and the subscribers of scripts.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ringfort_redis::ScriptHost;
 use rustix::time::{ClockId, clock_gettime};
 
-pub(crate) const HOST: ScriptHost = ScriptHost { clock, log };
+use crate::worker::host::Shared;
+
+thread_local! {
+    static NODE: RefCell<Weak<Shared>> = const { RefCell::new(Weak::new()) };
+}
+
+/// The host for the scripts that run on the current thread.
+pub(crate) fn host(node: &Arc<Shared>) -> ScriptHost {
+    NODE.set(Arc::downgrade(node));
+    ScriptHost { clock, log, receivers }
+}
 
 /// A longer stall of the process counts only this much, so a single stall makes no short script fail.
 const STALL_MAX: Duration = Duration::from_millis(100);
@@ -37,4 +48,9 @@ fn log(level: u8, text: &str) {
         0 | 1 => tracing::debug!(text, "a Redis script has logged a message"),
         _ => tracing::info!(text, "a Redis script has logged a message"),
     }
+}
+
+fn receivers(key: &[u8], work: &mut u64) -> usize {
+    let node = NODE.with_borrow(Weak::upgrade);
+    node.map_or(0, |node| node.redis.broker.subscribers().receivers(key, work))
 }

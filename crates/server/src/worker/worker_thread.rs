@@ -92,7 +92,7 @@ impl WorkerStart {
         // Nothing receives the report if the start was given up.
         let reported = self.opened.send(report);
         if let (Some(mut worker), Ok(())) = (worker, reported) {
-            worker.set_script_host(redis::scripts::HOST);
+            worker.set_script_host(redis::scripts::host(&self.shared));
             let (member, formation) = self.member();
             let (cluster, started) = (self.shared.info.cluster_id, self.shared.started);
             let driver = Driver::new(worker, member, cluster, started);

@@ -136,6 +136,32 @@ fn an_export_repeats_a_page() {
 }
 
 #[test]
+fn an_export_fails_if_all_rights_are_lost_during_its_last_page() {
+    // Without authentication, nobody has a grant.
+    for (kind, exit, message) in [("token", 3, "no longer read any key"), ("none", 0, "1 key")] {
+        let mut grants = json!([{"prefix": "", "allow": ["read"]}]);
+        let endpoint = scripted(move |line| {
+            if line.contains("whoami") {
+                return (
+                    "200 OK",
+                    json!({"name": "app", "kind": kind, "grants": grants}).to_string(),
+                );
+            }
+            grants = json!([]);
+            page("a", None)
+        });
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("keys.jsonl");
+        let mut export =
+            command(&["kv", "export", "--endpoint", &endpoint, file.to_str().unwrap()]);
+        std::fs::write(dir.path().join("token"), "secret").unwrap();
+        export.env("RINGFORT_TOKEN_FILE", dir.path().join("token"));
+        finish(export, b"").exits(exit).says(message);
+        assert_eq!(file.exists(), exit == 0);
+    }
+}
+
+#[test]
 fn an_incomplete_export_fails_and_keeps_the_earlier_file() {
     let (asked, questions) = mpsc::channel();
     let endpoint = scripted(move |line| {

@@ -88,7 +88,8 @@ impl<W> Worker<W> {
     }
 
     /// The same without the nodes that no longer answer, whose last figures do not limit any write.
-    pub(crate) fn rooms_of_running_nodes(&self) -> BTreeMap<NodeNumber, NodeRoom> {
+    #[must_use]
+    pub fn rooms_of_running_nodes(&self) -> BTreeMap<NodeNumber, NodeRoom> {
         let mut rooms = self.rooms();
         rooms.retain(|node, _| !self.disk.peers.is_silent(*node));
         rooms

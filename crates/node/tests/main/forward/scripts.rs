@@ -51,3 +51,26 @@ fn a_leader_is_lost_only_once_until_it_is_reached_again() {
         assert_eq!((refusal.code, refusal.outcome), (code, Some(Outcome::Unknown)), "{ms}");
     }
 }
+
+#[test]
+fn a_leader_that_stalls_before_its_connection_fails_counts_as_lost() {
+    let mut forwarder = forwarder(&[&[1, 2, 3]]);
+    forwarder.handle_leader(at(0), ShardId(0), on(1), Term(1));
+    // An earlier failure is forgotten when the node is reached again.
+    forwarder.handle_node_down(at(0), NodeNumber(1));
+    forwarder.handle_node_up(NodeNumber(1));
+    for deadline in (0..ringfort_retry::TIMEOUTS_MAX).map(|_| 100).chain([5_000]) {
+        let redis = RedisRequest { sequence: 2, has_script: true, ..RedisRequest::default() };
+        let redis = request(Request::Redis(ShardId(0), redis.into()), at(deadline));
+        forwarder.begin(at(0), redis, || 1).unwrap();
+        assert_eq!(forwarder.poll_request(at(0)).unwrap().node, NodeNumber(1));
+    }
+    // These timeouts make the node avoided.
+    forwarder.handle_tick(at(100));
+    for _ in 0..ringfort_retry::TIMEOUTS_MAX {
+        assert_eq!(forwarder.poll_response().unwrap().1.unwrap_err().code, Code::Timeout);
+    }
+    forwarder.handle_node_down(at(101), NodeNumber(1));
+    let refusal = forwarder.poll_response().unwrap().1.unwrap_err();
+    assert_eq!((refusal.code, refusal.outcome), (Code::Unavailable, Some(Outcome::Unknown)));
+}

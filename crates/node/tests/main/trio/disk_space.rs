@@ -247,6 +247,21 @@ fn other_nodes_learn_the_room_of_a_node_with_what_it_would_evict() {
     assert_eq!(known(&mut trio), Some(NodeRoom::UNLIMITED), "it has an earlier version");
 }
 
+/// A restore is refused if one of these rooms is full.
+#[test]
+fn the_room_of_a_dead_node_does_not_limit_a_restore() {
+    let (mut trio, leader, [full, _]) = begin(79);
+    let room = NodeRoom::UNLIMITED.without_disk();
+    let known = |trio: &mut Trio| {
+        trio.run(Duration::from_secs(7));
+        trio.node(leader).worker().rooms_of_running_nodes().get(&NodeNumber(full)).copied()
+    };
+    trio.node(full).worker().set_room(room);
+    assert_eq!(known(&mut trio), Some(room));
+    trio.kill(full);
+    assert_eq!(known(&mut trio), None);
+}
+
 fn delete(trio: &mut Trio, leader: u16) -> Result<(), Refusal> {
     write(trio, leader, Operation::Delete { key: a_key(), condition: Condition::Always })
 }

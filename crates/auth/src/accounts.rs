@@ -40,6 +40,9 @@ pub struct Accounts {
     /// Users that were removed on this mirror, and that its primary may still have. They are not copied from there.
     #[prost(string, repeated, tag = "8")]
     pub(crate) shut_out: Vec<String>,
+    /// The stamps of the latest changes of users and roles, in ascending order. The list begins with 0 until a stamp has been discarded.
+    #[prost(uint64, repeated, tag = "9")]
+    pub(crate) stamps: Vec<u64>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -17,6 +17,8 @@ use crate::token::CLOCK_LEEWAY_SECONDS;
 const BYTES_MAX: usize = 240 << 10;
 /// Users and roles leave room, so that logins and revocations still work at the limit.
 const USERS_BYTES_MAX: usize = 200 << 10;
+/// The number of changes whose stamps are kept. A stamp takes 6 bytes.
+const STAMPS_MAX: usize = 256;
 /// The longest name. A subject of OpenID Connect has up to 255 bytes.
 pub(crate) const NAME_BYTES_MAX: usize = 255 + EXTERNAL.len();
 
@@ -122,6 +124,20 @@ impl Accounts {
             return Err(Refusal::not_applied(Code::TooLarge, detail));
         }
         Ok(next)
+    }
+
+    /// Records a change of users or roles, so that a mirror notices when a rollback of the disks loses that change.
+    ///
+    /// The stamp is the time of the change, because a counter would repeat its values after a rollback.
+    pub fn stamp(&mut self, change: &Change, unix_ms: u64) {
+        if matches!(change, Change::AddKey(_) | Change::RotateKeys | Change::DeleteKey(_)) {
+            return;
+        }
+        match self.stamps.last() {
+            Some(last) => self.stamps.push(unix_ms.max(last + 1)),
+            None => self.stamps = vec![0, unix_ms],
+        }
+        self.stamps.drain(..self.stamps.len().saturating_sub(STAMPS_MAX));
     }
 
     fn apply(&mut self, change: &Change, now: u64) -> Result<(), Refusal> {
@@ -405,6 +421,17 @@ mod tests {
             assert!(!mirror.admits(name) && mirror.has_revocations_of(&without));
             assert!(copy(&copy(&mirror, &without), &with).admits(name));
         }
+    }
+
+    #[test]
+    fn stamps_ascend_are_bounded_and_have_the_bytes_of_their_format() {
+        let (mut accounts, change) = (Accounts::default(), Change::DeleteUser("ada".into()));
+        accounts.stamp(&change, 7);
+        accounts.stamp(&Change::RotateKeys, 20);
+        accounts.stamp(&change, 5);
+        assert_eq!(accounts.to_bytes(), &b"\x4a\x03\x00\x07\x08"[..]);
+        (0..STAMPS_MAX).for_each(|_| accounts.stamp(&change, 30));
+        assert_eq!((accounts.stamps[0], accounts.stamps.len()), (30, STAMPS_MAX));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The commands of operators. Each checks both clusters, and changes only the own record.
 
 use ringfort_request::{Cause, Code, Description, Refusal};
+use ringfort_types::FeatureLevel;
 use serde::{Deserialize, Serialize};
 
 use crate::calls::{self, Host, Met, describe, meet};
@@ -72,9 +73,13 @@ pub async fn command(
             "this can lose writes, so it needs accept_loss",
         ));
     }
+    // After a recovery or a rollback, only the other cluster may know the latest generation.
+    let may_be_outdated = record.recovery != own.origin.recovery
+        || record.halt() == Halt::Broken
+        || record.missed_generations > 0;
     let met = match command.action {
-        // A recovery may have lost the latest generation, which the other cluster still knows. A promotion does not depend on its answer.
-        Action::Promote if record.is_promotable() && record.recovery != own.origin.recovery => {
+        // A promotion does not depend on the answer.
+        Action::Promote if record.is_promotable() && may_be_outdated => {
             meet(host, &record.peer()?.urls)
                 .await
                 .ok()
@@ -97,7 +102,7 @@ pub async fn command(
     let rollback = match met.as_ref().zip(record.peer.as_ref()) {
         // Positions count only in the history that this mirror has followed.
         Some((met, followed)) if may_lose && met.peer.origin == followed.origin => {
-            rollback::find(host, &met.peer).await?
+            rollback::find(host, &met.peer, record.accounts_stamp).await?
         }
         _ => Rollback::NotFound,
     };
@@ -281,6 +286,13 @@ impl Given<'_> {
                 "the mirror does not follow, or is more than 10 s behind: see its `ringfort mirror status`",
             ));
         }
+        // Version 0.2.0 does not report its level.
+        let their_level = met.description.feature_level.max(FeatureLevel::STREAMS.0.into());
+        if their_level < self.own.feature_level {
+            return Err(conflict(format!(
+                "the mirror has only feature level {their_level}, so it would refuse requests that this cluster serves: finish the mirror's upgrade first"
+            )));
+        }
         if theirs.is_restoring {
             return Err(conflict("a restore has closed a range: let it end first"));
         }
@@ -325,7 +337,7 @@ impl Given<'_> {
             effect += ". The old primary was recovered or put back to an earlier state, and all writes that it has accepted since then will be lost";
         }
         if record.is_restoring {
-            effect += ". A restore was under way there, so its range is incomplete";
+            effect += ". A restore was under way there, so its range is incomplete: repeat that restore here with --replace";
         }
         if record.role_name() == "mirror" && self.is_recovered() {
             effect += ". This mirror was recovered, so it may lack older writes and parts of transactions too";

@@ -92,6 +92,9 @@ pub(crate) struct Record {
     /// In [`State::Superseded`], the number of generations between this cluster's own generation and the generation that has superseded it.
     #[prost(uint64, tag = 17)]
     pub(crate) missed_generations: u64,
+    /// The stamp of the source's latest change of users and roles that this mirror has read. 0 means that the mirror has read no stamp.
+    #[prost(uint64, tag = 18)]
+    pub(crate) accounts_stamp: u64,
 }
 
 impl Record {
@@ -133,7 +136,8 @@ impl Record {
 
     /// The record of a cluster whose own writes end. Its state is complete as of that time.
     pub(crate) fn fenced(&self, state: State, as_of_unix_ms: u64) -> Self {
-        Self { complete: CompleteCut { label: 0, as_of_unix_ms }, ..self.entering(state) }
+        let complete = CompleteCut { label: 0, as_of_unix_ms };
+        Self { complete, accounts_stamp: 0, ..self.entering(state) }
     }
 
     /// The record of a primary that has found a later generation in the other cluster.
@@ -181,7 +185,7 @@ impl Record {
             let reached = match theirs.state() {
                 State::Serving | State::Opening | State::HandingOver => 0,
                 _ if theirs.is_unconfirmed() => 0,
-                State::Superseded => theirs.generation + 1,
+                State::Superseded => theirs.generation + 1 + theirs.missed_generations,
                 _ => theirs.generation,
             };
             record.generation = record.generation.max(reached);
@@ -266,6 +270,7 @@ mod tests {
             commands: 15,
             recovery: 16,
             missed_generations: 0,
+            accounts_stamp: 0,
         };
         let content = b"\x08\x04\x10\x02\x18\x03\x22\x0a\x0a\x01u\x12\x05\x0a\x01c\x10\x01\x2a\x04\x08\x04\x10\x05\x30\x01\x38\x07\x40\x08\x48\x09\x50\x0a\x58\x01\x60\x0c\x6a\x01p\x72\x01f\x78\x0f\x80\x01\x10";
         let stored = |content: &'static [u8]| {
@@ -274,6 +279,7 @@ mod tests {
         assert_eq!(record.encode_to_vec(), content);
         assert_eq!(stored(content), Ok(record));
         assert_eq!(stored(b"\x88\x01\x11").unwrap().missed_generations, 17);
+        assert_eq!(stored(b"\x90\x01\x12").unwrap().accounts_stamp, 18);
         assert!(
             stored(b"\x08\x63").is_err(),
             "an unknown state must not pass for that of a primary"

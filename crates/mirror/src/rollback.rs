@@ -4,7 +4,8 @@
 
 use std::cell::Cell;
 
-use ringfort_request::{BackupPage, BackupRead, Refusal, ShardCut, ShardRole};
+use prost::Message;
+use ringfort_request::{BackupPage, BackupRead, ControlsRead, Refusal, ShardCut, ShardRole};
 
 use crate::calls::{self, Host};
 use crate::record::Peer;
@@ -21,9 +22,43 @@ pub(crate) enum Rollback {
     Found,
 }
 
-/// Compares the position of each shard of this mirror with the history of `source`.
-pub(crate) async fn find(host: &impl Host, source: &Peer) -> Result<Rollback, Refusal> {
+/// The part of the source's accounts that identifies their latest changes (`docs/formats/catalog.md`).
+#[derive(Message)]
+pub(crate) struct AccountsHistory {
+    #[prost(uint64, repeated, tag = 9)]
+    stamps: Vec<u64>,
+}
+
+impl AccountsHistory {
+    pub(crate) fn of(accounts: &[u8]) -> Result<Self, Refusal> {
+        Self::decode(accounts).map_err(|_| calls::malformed())
+    }
+
+    pub(crate) fn newest(&self) -> u64 {
+        self.stamps.last().copied().unwrap_or(0)
+    }
+
+    /// Whether the source has lost the change with the stamp `seen`.
+    pub(crate) fn rollback(&self, seen: u64) -> Rollback {
+        match self.stamps.first() {
+            _ if seen == 0 || self.stamps.contains(&seen) => Rollback::NotFound,
+            Some(oldest) if *oldest > seen => Rollback::Unknown,
+            _ => Rollback::Found,
+        }
+    }
+}
+
+/// Compares the accounts and the position of each shard of this mirror with the history of `source`.
+pub(crate) async fn find(
+    host: &impl Host,
+    source: &Peer,
+    accounts_stamp: u64,
+) -> Result<Rollback, Refusal> {
     let highest = Cell::new(Rollback::NotFound);
+    if accounts_stamp > 0 {
+        let accounts = source.call(host, 0, ControlsRead {}).await?.accounts;
+        highest.set(AccountsHistory::of(&accounts)?.rollback(accounts_stamp));
+    }
     let compare = async |shard| {
         let finding = find_in_shard(host, source, shard).await?;
         highest.update(|highest| highest.max(finding));
@@ -60,4 +95,24 @@ async fn find_in_shard(host: &impl Host, source: &Peer, shard: u32) -> Result<Ro
         true => Rollback::Unknown,
         false => Rollback::NotFound,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_stamp_shows_a_rollback_unless_it_may_have_been_discarded() {
+        for (stamps, seen, expected) in [
+            (vec![], 0, Rollback::NotFound),
+            (vec![0, 5, 7], 5, Rollback::NotFound),
+            (vec![], 5, Rollback::Found),
+            (vec![0, 7], 5, Rollback::Found),
+            (vec![3, 4], 5, Rollback::Found),
+            (vec![6, 7], 5, Rollback::Unknown),
+        ] {
+            let history = AccountsHistory { stamps };
+            assert_eq!(history.rollback(seen), expected, "{seen} in {history:?}");
+        }
+    }
 }

@@ -11,6 +11,7 @@ use ringfort_request::{
 
 use crate::calls::{self, Clusters, Host, malformed, meet};
 use crate::record::{Halt, Peer, Record, State};
+use crate::rollback::{AccountsHistory, Rollback};
 use crate::shards::Shards;
 use crate::{copy, follow, recovery};
 
@@ -307,6 +308,15 @@ impl<'a, H: Host> Runner<'a, H> {
                 self.write(record.superseded_by(theirs)).await?;
                 return Ok(Duration::ZERO);
             }
+            (State::Serving | State::HandingOver, _) if !theirs.knows(&own.cluster_id) => {
+                let remedy = match record.supersedes(theirs) {
+                    true => "rejoin --from URL --save-lost FILE",
+                    false => "start --from URL",
+                };
+                format!(
+                    "the other cluster accepts writes too, and is not paired with this cluster. If you are ending the mirror, run `ringfort mirror stop` here. Otherwise keep clients away from that cluster, and run `ringfort mirror {remedy}` there"
+                )
+            }
             (State::Serving | State::HandingOver, _) => {
                 "the other cluster accepts writes too: run `ringfort mirror rejoin` there, and keep clients away from it until then".to_owned()
             }
@@ -456,11 +466,16 @@ impl<'a, H: Host> Runner<'a, H> {
             // An earlier runner that was paused may have stored older users meanwhile.
             (self.kept_unix_ms, self.accounts) = (as_of_unix_ms, None);
         }
+        // The cut was staged under this epoch, and copying the users may take a later epoch.
+        let label = self.shards.epoch;
         // Users that cannot be stored delay only a switchover, and no data.
         let accounts = self.copy_accounts(source).await;
+        if accounts.as_ref().is_err_and(|refusal| refusal.has_cause(&Cause::SourceRolledBack)) {
+            return accounts;
+        }
         let is_restoring = cut.shards.iter().any(|shard| shard.figures.restoring.is_some());
         let declared = Record {
-            complete: CompleteCut { label: self.shards.epoch, as_of_unix_ms },
+            complete: CompleteCut { label, as_of_unix_ms },
             final_of: if accounts.is_ok() && !is_restoring { final_of } else { 0 },
             is_restoring,
             state: State::Following.into(),
@@ -473,6 +488,14 @@ impl<'a, H: Host> Runner<'a, H> {
     async fn copy_accounts(&mut self, source: &Peer) -> Result<(), Refusal> {
         let host = self.shards.host;
         let Controls { accounts, .. } = source.call(host, 0, ControlsRead {}).await?;
+        let history = AccountsHistory::of(&accounts)?;
+        if history.rollback(self.record.accounts_stamp) == Rollback::Found {
+            return Err(Refusal::of(Cause::SourceRolledBack));
+        }
+        // The stamp is stored first, so that it covers every revocation that this mirror has confirmed.
+        if history.newest() != self.record.accounts_stamp {
+            self.write(Record { accounts_stamp: history.newest(), ..self.record.clone() }).await?;
+        }
         if self.accounts.as_ref() != Some(&accounts) {
             // The answer may be late, and a later runner may have stored newer users.
             if calls::read_record(host).await?.0 != self.shards.epoch {

@@ -91,6 +91,9 @@ impl RecoveredRole {
             _ if record.is_unconfirmed() => format!(
                 "This cluster was a primary as far as the survivors know, but its mirror {other} may have taken over since. It refuses writes until it has asked that cluster. If that cluster is lost, run `ringfort mirror promote --accept-loss` here. Otherwise see `ringfort mirror status` on both clusters."
             ),
+            State::Superseded if record.missed_generations > 0 => format!(
+                "This cluster is a former primary whose data is older than the last changes of roles, and it keeps refusing writes. If {other} is not the primary, promote that cluster. After the start, run `ringfort mirror rejoin --save-lost FILE` here."
+            ),
             State::Superseded => format!(
                 "This cluster is a former primary whose mirror {other} was promoted, and it keeps refusing writes. After the start, run `ringfort mirror rejoin --save-lost FILE` here."
             ),
@@ -142,7 +145,10 @@ fn advanced_to(old: &Record, shard: &MirrorShard, unix_ms: u64) -> Record {
     let as_mirror = |state: State| Record {
         state: state.into(),
         halt: if was_primary { Halt::None.into() } else { old.halt },
-        generation: old.generation + u64::from(was_primary && !is_new_pair),
+        generation: old.generation
+            + old.missed_generations
+            + u64::from(was_primary && !is_new_pair),
+        missed_generations: 0,
         complete: CompleteCut { label: 0, as_of_unix_ms: shard.as_of_unix_ms },
         ..old.clone()
     };

@@ -65,6 +65,17 @@ fn the_highest_epoch_decides() {
 }
 
 #[test]
+fn the_generations_that_a_former_primary_has_missed_count_in_a_recovery() {
+    let fenced = Record { missed_generations: 2, ..record(State::Superseded, 3, "west") };
+    let rejoined = advanced_to(&fenced, &with_role(11, ShardRole::Mirror).shard, NOW);
+    assert_eq!((rejoined.generation, rejoined.promoted_generation()), (6, 7));
+
+    let record = StoredRecord { epoch: 10, content: fenced.encode_to_vec().into() };
+    let (_, advice) = RecoveredRole { record, ..RecoveredRole::default() }.advice().unwrap();
+    assert!(advice.contains("promote that cluster"), "{advice}");
+}
+
+#[test]
 fn a_primary_without_an_intact_shard_may_have_missed_a_switchover() {
     let found = outcome(&[with_record(10, State::Serving)], false);
     assert_eq!(found, "primary unconfirmed 3, Fenced");
@@ -103,12 +114,14 @@ fn the_other_cluster_confirms_a_primary_only_if_it_cannot_be_one_itself() {
         confirmed(&own, &met, &origin("east", 1), NOW).map(|next| describe(&next)).ok()
     };
     let theirs = |state, generation| record(state, generation, "east");
+    let has_missed = Record { missed_generations: 2, ..theirs(State::Superseded, 2) };
     let has_final_cut = Record { final_of: 7, ..theirs(State::Following, 3) };
     for (theirs, recovery, expected) in [
         (theirs(State::Following, 3), 0, Some("primary opening 3")),
         (theirs(State::Following, 5), 0, Some("primary opening 5")),
         (theirs(State::Serving, 2), 0, Some("primary opening 3")),
         (theirs(State::Superseded, 2), 0, Some("primary opening 3")),
+        (has_missed, 0, Some("primary opening 5")),
         (theirs(State::Opening, 4), 0, Some("former_primary fencing 3")),
         (theirs(State::Serving, 3), 0, Some("former_primary fencing 3")),
         (has_final_cut.broken_by_recovery(), 0, Some("primary opening 3")),

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::ONCE;
 use super::support::Pair;
-use crate::backup::support::{Shell, cluster, single};
+use crate::backup::support::{Shell, cluster, single, until};
 
 /// Stops all nodes, runs `work` on each data directory and the place of its image, and starts the nodes again.
 fn while_stopped(nodes: &mut Cluster, home: &Path, work: impl Fn(&Path, &Path)) {
@@ -118,6 +118,57 @@ fn either_cluster_can_be_promoted_after_a_rollback_to_before_switchovers() {
     pair.west.becomes("following");
     pair.west.catches_up();
     assert_eq!(["newer", "newest"].map(|key| pair.west.stale(key).status), [404, 200]);
+
+    // The other cluster reaches a further generation after the fence.
+    lose_switchovers();
+    pair.west.ok("mirror promote --accept-loss --yes");
+    pair.east.ok("mirror promote --accept-loss --yes");
+    assert_eq!([&pair.east, &pair.west].map(|site| site.mirror()["generation"].take()), [8, 7]);
+}
+
+#[test]
+fn a_mirror_that_was_put_back_to_before_switchovers_can_be_promoted() {
+    let (home, east, mut west) = (tempfile::tempdir().unwrap(), single(), single());
+    let pair = Pair::start(home.path(), &east, &west);
+    take_images(&mut west, home.path());
+    for (mirror, key) in [(&pair.west, "western"), (&pair.east, "eastern")] {
+        mirror.catches_up();
+        mirror.ok("mirror switchover --yes");
+        mirror.ok(&format!("kv put {key} v"));
+    }
+    roll_back(&mut west, home.path());
+    pair.west.becomes("broken");
+    pair.west.ok("mirror promote --accept-loss --yes");
+    pair.east.becomes("fenced");
+    pair.east.ok("mirror rejoin --save-lost lost.jsonl --yes");
+    let lost = std::fs::read_to_string(home.path().join("lost.jsonl")).unwrap();
+    assert!(lost.contains("western") && lost.contains("eastern"), "{lost}");
+}
+
+#[test]
+fn a_mirror_notices_a_rollback_that_loses_only_a_revocation() {
+    let (home, mut east, west) = (tempfile::tempdir().unwrap(), single(), single());
+    let pair = Pair::start(home.path(), &east, &west);
+    let has_role = || pair.west.http().get("/v1/auth/roles/revoked").unwrap().status == 200;
+    pair.east.ok("auth role add revoked --read a/");
+    take_images(&mut east, home.path());
+    for is_stopped in [false, true] {
+        pair.west.catches_up();
+        until("the copy of the role", has_role);
+        pair.east.ok("auth role remove revoked --yes");
+        until("the copy of the revocation", || !has_role());
+        if is_stopped {
+            pair.west.ok("mirror stop");
+        }
+        roll_back(&mut east, home.path());
+        // A further change must not hide the lost change.
+        pair.east.ok("auth role add later --read b/");
+        pair.west.becomes(if is_stopped { "stopped" } else { "broken" });
+        pair.west.run("mirror resync --yes").exits(3).says("--accept-loss");
+        assert!(!has_role());
+        pair.west.ok("mirror resync --accept-loss --yes");
+        pair.west.becomes("following");
+    }
 }
 
 #[test]
@@ -194,7 +245,7 @@ fn no_repeated_write_is_confirmed_after_a_promotion_has_lost_it() {
     pair.west.ok("mirror promote --accept-loss");
     pair.mend();
     pair.east.becomes("fenced");
-    crate::backup::support::until("the fence of the shards", || write(1).status != 200);
+    until("the fence of the shards", || write(1).status != 200);
     assert_eq!(write(1).json()["code"], "session_expired");
     pair.east.ok("mirror rejoin --save-lost lost.jsonl");
     assert_eq!(pair.east.put_with("keyed", &[ONCE]).json()["code"], "not_primary");

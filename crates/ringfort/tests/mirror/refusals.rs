@@ -36,6 +36,10 @@ fn a_mirror_starts_only_empty_and_from_a_primary_that_fits() {
     east.ok("mirror stop");
     west.ok("mirror promote --accept-loss");
     until("the warning", || west.ok("cluster status").text().contains("accepts writes too"));
+    let status = west.ok("mirror status").text().to_owned();
+    assert!(status.contains("ending the mirror, run `ringfort mirror stop` here"), "{status}");
+    west.ok("mirror stop");
+    assert!(west.mirror()["problem"].is_null());
     east.ok("kv put still here");
 }
 
@@ -57,6 +61,7 @@ fn a_mirror_stays_at_its_last_cut_when_the_history_is_gone() {
         (pair.west.stale("first").status, pair.west.mirror()["promotable"].as_bool()),
         (200, Some(true))
     );
+    pair.west.run("mirror resync").exits(2).says("may have the only copy");
     pair.cut();
     pair.west.run("mirror resync --yes").exits(3);
     pair.mend();

@@ -17,7 +17,7 @@ use ringfort_cluster::control::{AccountsRecord, Command, CommandRequest};
 use ringfort_listener::clock;
 use ringfort_node::{Wait, Waited};
 use ringfort_request::{Code, Refusal};
-use ringfort_types::{Epoch, Monotonic, NodeId, Outcome, Version, join_names};
+use ringfort_types::{Epoch, FeatureLevel, Monotonic, NodeId, Outcome, Version, join_names};
 
 use crate::accounts::{self, RESET_FILE};
 use crate::cluster::catalog_waits::{mismatch, wait};
@@ -150,9 +150,13 @@ async fn store(
             return Err(refusal);
         }
         caller.into_iter().try_for_each(|caller| present.confirm(caller))?;
-        let next = present.changed(change, unix_seconds())?;
+        let mut next = present.changed(change, unix_seconds())?;
         if next == present {
             return Ok((false, replaces));
+        }
+        // A node of an earlier level would drop the stamps, which a mirror would take for a rollback.
+        if host.shared.map().settings().feature_level >= FeatureLevel::FINGERPRINTS {
+            next.stamp(change, ringfort_backup::now_ms());
         }
         let record = AccountsRecord { is_enabled: next.is_enabled, content: next.to_bytes() };
         let request =

@@ -105,7 +105,9 @@ fn a_mirror_and_scheduled_backups_work_on_three_nodes_with_authentication() {
     east.ok("auth role add mirror --allow backup");
     east.ok("auth user add mirror --role mirror --new-password-file root");
     east.ok("kv put k v");
-    west.ok(&format!("mirror start --from {}", super::support::url(east.ports[0])));
+    // The command waits only 15 s for the copy of the users, and then warns that it has to be repeated.
+    let start = format!("mirror start --from {}", super::support::url(east.ports[0]));
+    until("the pairing", || !west.ok(&start).stderr.contains("does not know this mirror"));
     until("the copy", || west.run("kv count --stale").text().trim() == "1");
     west.run("backup restore east/ --replace --yes").exits(3).says("primary");
     west.run("auth disable --yes").exits(3).says("primary");

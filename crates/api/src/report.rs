@@ -87,6 +87,20 @@ impl ClusterReport {
         }
         self
     }
+
+    /// The nodes that cannot connect to a running node.
+    pub(crate) fn nodes_with_broken_links(&self) -> impl Iterator<Item = &str> {
+        let nodes = self.conditions.iter();
+        let nodes = nodes.filter(|node| node.problems.iter().any(|it| it.kind == "broken_link"));
+        nodes.map(|node| node.node.as_str())
+    }
+
+    /// Whether the cluster lacks a quorum. While all nodes run, a node with a broken link may merely be cut off from the catalog's leader.
+    pub(crate) fn lacks_quorum(&self) -> bool {
+        let is_cut_off = self.nodes_with_broken_links().any(|node| node == self.answered_by)
+            && self.nodes.iter().all(|node| node.state != "down");
+        self.quorum == Some(false) && !is_cut_off
+    }
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]

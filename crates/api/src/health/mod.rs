@@ -75,12 +75,11 @@ impl Health {
         let shards = cluster.shards.len();
         let in_state = |state| cluster.shards.iter().filter(|shard| shard.state == state).count();
         let (leaderless, closed) = (in_state("no_leader"), in_state("closed"));
-        let no_quorum = cluster.quorum == Some(false);
         let all = reasons(cluster, (leaderless, closed), not_ready);
         let nothing_served = shards > 0 && leaderless + closed == shards;
         let state = match all.is_empty() {
             true => State::Healthy,
-            false if no_quorum || nothing_served => State::Unavailable,
+            false if cluster.lacks_quorum() || nothing_served => State::Unavailable,
             false => State::Degraded,
         };
         let lost = lost_majority(cluster);
@@ -145,10 +144,9 @@ fn reasons(
     let implied =
         |text: Option<String>| text.map(|text| Reason { text, is_of_lost_majority: true });
     let own = |text: Option<String>| text.map(|text| Reason { text, is_of_lost_majority: false });
-    let no_quorum = cluster.quorum == Some(false);
     let short = cluster.shards.iter().filter(|shard| cluster.lacks_copies(shard)).count();
     let all = [
-        implied(no_quorum.then(|| format!("no quorum: {node} hears no leader of the catalog"))),
+        implied(no_leader_of_catalog(cluster)),
         own(such_shards(leaderless, if leaderless == 1 { "has" } else { "have" }, "no leader")),
         own(such_shards(closed, are(closed), "closed")),
         own(lost_role(cluster)),
@@ -166,6 +164,16 @@ fn reasons(
         implied(not_ready.map(|why| format!("{node} is not ready ({why})"))),
     ];
     all.into_iter().flatten().collect()
+}
+
+fn no_leader_of_catalog(cluster: &ClusterReport) -> Option<String> {
+    let node = &cluster.answered_by;
+    (cluster.quorum == Some(false)).then(|| match cluster.lacks_quorum() {
+        true => format!("no quorum: {node} hears no leader of the catalog"),
+        false => {
+            format!("{node} is cut off and hears no leader of the catalog, so ask another node too")
+        }
+    })
 }
 
 /// Names the cause if there is no quorum, and at least half of the nodes are down.
@@ -230,9 +238,7 @@ fn lost_role(cluster: &ClusterReport) -> Option<String> {
 
 /// Nodes that refuse the keys of a running leader, because they cannot connect to its node.
 fn broken_links(cluster: &ClusterReport) -> Option<String> {
-    let nodes = cluster.conditions.iter();
-    let nodes = nodes.filter(|node| node.problems.iter().any(|it| it.kind == "broken_link"));
-    let names: Vec<_> = nodes.map(|node| node.node.as_str()).collect();
+    let names: Vec<_> = cluster.nodes_with_broken_links().collect();
     Some(format!("{} cannot connect to a running node", named(cluster, &names)?))
 }
 

@@ -39,7 +39,7 @@ pub(super) fn majority(cluster: &ClusterReport) -> Option<Finding> {
     let finding = Finding::new(Critical, "majority", "the cluster has lost its majority")
         .evidence(evidence)
         .remedy(format!("start the nodes that are down, or repair the network; {RECOVER}"));
-    (cluster.quorum == Some(false)).then_some(finding)
+    cluster.lacks_quorum().then_some(finding)
 }
 
 pub(super) fn shards(cluster: &ClusterReport) -> Vec<Finding> {

@@ -45,7 +45,7 @@ pub(super) fn lost(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding> {
             format!(
                 "node {id} is running, but is not reachable. Allow connections to {peer}, or correct its listen.advertise_peer and its certificates. Its log has details"
             )
-        } else if cluster.quorum == Some(false) {
+        } else if cluster.lacks_quorum() {
             // A removal and a replacement need the majority.
             format!(
                 "start node {id}. If it is already running, check its log and the network to {peer}. If it is permanently lost, see `ringfort cluster recover --help`"
@@ -174,7 +174,7 @@ fn room(what: &str, room: Room, remedy: &str) -> Option<Finding> {
 
 /// Processes that run and cannot serve. Without a majority, that is no news.
 pub(super) fn not_ready(survey: &Survey) -> Vec<Finding> {
-    let is_explained = survey.cluster.as_ref().is_some_and(|cluster| cluster.quorum == Some(false));
+    let is_explained = survey.cluster.as_ref().is_some_and(ClusterReport::lacks_quorum);
     let answered = survey.reports.iter().map(|report| (&report.node, &report.not_ready));
     let all =
         answered.chain(survey.missing.iter().map(|missing| (&missing.name, &missing.not_ready)));

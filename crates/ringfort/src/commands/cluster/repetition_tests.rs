@@ -85,3 +85,18 @@ fn a_broken_link_between_other_nodes_degrades_the_cluster() {
     assert!(text.starts_with("degraded: node b cannot connect to a running node\n"), "{text}");
     assert_eq!(text.matches("check the network").count(), 1, "{text}");
 }
+
+#[test]
+fn a_node_that_is_cut_off_from_the_catalogs_leader_reports_no_lost_quorum() {
+    let cut_off = json!({"node": "b", "state": "active", "problems": [{"kind": "broken_link"}]});
+    for (answered_by, other, start) in [
+        ("b", json!({"node": "c", "state": "suspect"}), "degraded: b is cut off"),
+        ("b", down("c"), "unavailable: no quorum"),
+        ("a", json!({"node": "c", "state": "suspect"}), "unavailable: no quorum"),
+    ] {
+        let text = status_with(
+            json!({"answered_by": answered_by, "quorum": false, "conditions": [cut_off, other]}),
+        );
+        assert!(text.starts_with(start), "{text}");
+    }
+}

@@ -42,7 +42,7 @@ fn value(number: u32) -> Vec<u8> {
 }
 
 /// The most memory that a server has used, without pages of files.
-fn highest_use(server: &Server) -> Result<u64> {
+pub(crate) fn highest_use(server: &Server) -> Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{}/status", server.id()?))?;
     let field = |name: &str| -> Result<u64> {
         let line = status.lines().find_map(|line| line.strip_prefix(name)).context("no field")?;

@@ -8,10 +8,7 @@ use super::{TIMEOUT, put, txn};
 use crate::auth::support::send;
 
 fn peak_mib(cluster: &Cluster) -> Result<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.node(0).id()?))?;
-    let peak =
-        status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next());
-    Ok(peak.context("no peak")?.parse::<u64>()? >> 10)
+    Ok(crate::memory::highest_use(cluster.node(0))? >> 20)
 }
 
 #[test]

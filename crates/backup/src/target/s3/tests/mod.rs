@@ -185,9 +185,9 @@ async fn transient_refusals_are_retried() {
 
 #[tokio::test]
 async fn a_request_that_makes_progress_outlasts_every_timeout() {
-    // A part takes more than 3 s, which is longer than the most patience for bytes in buffers.
-    let server = Server::start(|_, _| Some(Fault::Slow(Duration::from_millis(25))));
-    let target = try_open(&server, &[("TIMEOUT", "600ms")]).unwrap().retrying_for(Duration::ZERO);
+    // A part takes more than 6 s, which is longer than the most patience for bytes in buffers.
+    let server = Server::start(|_, _| Some(Fault::Slow(Duration::from_millis(50))));
+    let target = try_open(&server, &[("TIMEOUT", "1200ms")]).unwrap().retrying_for(Duration::ZERO);
     write(&target, LARGE, true).await.unwrap();
     assert!(read(&target, "one.rfb", LARGE).await.unwrap() == content(LARGE));
     assert_eq!((server.count(Call::Part), server.count(Call::Get)), (2, 2));

@@ -135,6 +135,10 @@ fn serve(stream: impl Read + Write, state: &Mutex<State>, faults: &Faults) -> io
             faults(&request, &mut state)
         };
         let pause = if let Some(Fault::Slow(pause)) = fault { pause } else { Duration::ZERO };
+        if !pause.is_zero() {
+            // Without optimization, the digest of a part takes so long that the server would seem to stall.
+            request.headers.remove("content-md5");
+        }
         let mut body =
             vec![0; request.headers.get("content-length").map_or(0, |text| text.parse().unwrap())];
         for burst in body.chunks_mut(BURST_BYTES) {

@@ -27,7 +27,7 @@ use crate::error::{Error, Failure};
 /// See [`Error`].
 #[derive(Clone)]
 pub struct MessageStream<'a> {
-    client: &'a Client,
+    pub(super) client: &'a Client,
     name: Key,
 }
 

@@ -23,6 +23,7 @@ pub(crate) mod requests;
 pub(crate) mod scan;
 pub(crate) mod stream_info;
 pub(crate) mod stream_reader;
+mod switchover;
 pub(crate) mod transaction;
 pub(crate) mod txn;
 pub(crate) mod watch;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ringfort_client::{Config, Event, Store};
 
 use super::support::Pair;
-use crate::backup::support::{single, until};
+use crate::backup::support::{Shell, single, until};
 
 #[test]
 fn the_rust_client_follows_a_switchover_and_a_promotion() {
@@ -56,6 +56,29 @@ fn the_rust_client_follows_a_switchover_and_a_promotion() {
     for key in ["single", "a", "b"] {
         assert_eq!(pair.east.ok(&format!("kv get {key}")).text(), (rounds + 1).to_string());
     }
+}
+
+#[test]
+fn a_consumer_and_a_waiting_lock_outlast_a_switchover() {
+    let (home, east, west) = (tempfile::tempdir().unwrap(), single(), single());
+    let pair = Pair::start(home.path(), &east, &west);
+    let both = Shell::new(home.path(), [east.ports(), west.ports()].concat());
+    pair.east.ok("kv put lock holder --ttl 1h");
+    let mut waiter = both.spawn("lock lock -- true");
+    until("the waiter to watch the lock", || {
+        let metrics = east.node(0).client().get("/metrics").unwrap().text();
+        metrics.lines().any(|line| line == "ringfort_watchers 1")
+    });
+    pair.east.ok("stream add jobs first");
+    let _consumer = both.spawn("stream consume jobs --group g -- tee job");
+    let has_worked_on =
+        |job: &str| std::fs::read(home.path().join("job")).is_ok_and(|it| it == job.as_bytes());
+    until("the first job", || has_worked_on("first"));
+    pair.east.ok("mirror switchover --yes");
+    pair.west.ok("stream add jobs second");
+    until("the second job", || has_worked_on("second"));
+    pair.west.ok("kv delete lock");
+    assert!(waiter.wait(Duration::from_secs(60)).unwrap().success());
 }
 
 #[test]

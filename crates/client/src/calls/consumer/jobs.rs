@@ -10,6 +10,7 @@ use ringfort_types::Outcome;
 use super::settings::Settings;
 use super::warning::ConsumerWarning;
 use crate::calls::messages::{Claimed, Delivery, Results, Step};
+use crate::calls::switchover::SwitchoverWait;
 use crate::clock;
 use crate::error::{Error, Failure};
 
@@ -36,6 +37,7 @@ pub(super) struct Jobs {
     is_ending: bool,
     /// Whether a failure was reported, and no request has succeeded since.
     is_failing: bool,
+    switchover: SwitchoverWait,
     warnings: Vec<ConsumerWarning>,
 }
 
@@ -76,8 +78,8 @@ impl Lane {
 }
 
 impl Jobs {
-    pub(super) fn new(settings: Settings) -> Self {
-        Self { settings, is_ending: settings.limit == 0, ..Self::default() }
+    pub(super) fn new(settings: Settings, switchover: SwitchoverWait) -> Self {
+        Self { settings, switchover, is_ending: settings.limit == 0, ..Self::default() }
     }
 
     /// Claims no further message.
@@ -169,7 +171,7 @@ impl Jobs {
         self.claims.is_busy = false;
         let Claimed { items, expired, missed, backoff } = match result {
             Ok(claimed) => claimed,
-            Err(error) if error.is_transient() => {
+            Err(error) if self.may_pass(now, &error) => {
                 self.claims.not_before = now + clock::jittered(PAUSE);
                 self.report_failure(error);
                 return Ok(Vec::new());
@@ -177,6 +179,7 @@ impl Jobs {
             Err(error) => return Err(error),
         };
         self.is_failing = false;
+        self.switchover.handle_primary();
         self.warnings.extend(expired.into_iter().map(ConsumerWarning::Expired));
         if self.missed.replace(missed).unwrap_or(0) < missed {
             self.warnings.push(ConsumerWarning::Missed(missed));
@@ -205,7 +208,10 @@ impl Jobs {
         Receipts { step, jobs }: Receipts,
         result: Result<Results, Error>,
     ) -> Result<(), Error> {
-        self.is_failing &= result.is_err();
+        if result.is_ok() {
+            self.is_failing = false;
+            self.switchover.handle_primary();
+        }
         if matches!(step, Step::Extend(_)) {
             self.handle_extension(now, &jobs, result);
             return Ok(());
@@ -218,7 +224,7 @@ impl Jobs {
             }
             Ok(_) => {}
             // A consumer that ends does not wait for the end of an outage.
-            Err(error) if error.is_transient() && !self.is_ending => {
+            Err(error) if self.may_pass(now, &error) && !self.is_ending => {
                 let is_open = error.outcome() == Some(Outcome::Unknown);
                 let again =
                     |job: Job| (step, Job { is_in_doubt: job.is_in_doubt || is_open, ..job });
@@ -235,6 +241,11 @@ impl Jobs {
             }
         }
         Ok(())
+    }
+
+    /// Whether a failure may end by itself.
+    fn may_pass(&mut self, now: Duration, error: &Error) -> bool {
+        error.is_transient() || self.switchover.explains(now, error)
     }
 
     fn handle_extension(&mut self, now: Duration, jobs: &[Job], result: Result<Results, Error>) {

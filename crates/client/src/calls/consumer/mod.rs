@@ -28,6 +28,7 @@ use self::settings::Settings;
 pub use self::warning::ConsumerWarning;
 use self::warning::Warn;
 use crate::calls::messages::{Claimed, Delivery, MessageStream, Results, Route, Step};
+use crate::calls::switchover::SwitchoverWait;
 use crate::clock;
 use crate::error::Error;
 
@@ -148,7 +149,8 @@ impl<'a> Consumer<'a> {
         mut handler: impl FnMut(Delivery) -> F,
     ) -> Result<(), E> {
         self.settings.check()?;
-        let (mut jobs, ending, mut failure) = (Jobs::new(self.settings), Notify::new(), None);
+        let mut jobs = Jobs::new(self.settings, SwitchoverWait::new(self.stream.client));
+        let (ending, mut failure) = (Notify::new(), None);
         let (mut handlers, mut requests) = (FuturesUnordered::new(), FuturesUnordered::new());
         let mut stop = pin!(stop);
         loop {

@@ -9,6 +9,7 @@ use ringfort_types::{Key, Outcome, Version};
 
 use super::holder::{Holder, Tenure, is_conflict};
 use super::{LockError, LockOptions, eviction};
+use crate::calls::switchover::SwitchoverWait;
 use crate::calls::watch::{Event, WatchOptions};
 use crate::client::Client;
 use crate::clock;
@@ -53,6 +54,7 @@ pub(super) async fn acquire(
     let mut contender =
         Contender { client, key, candidate, ttl, unsettled: None, is_checked: false };
     let (mut pause, mut extra, mut was_held, mut watches) = (PAUSE_MIN, 0, false, true);
+    let mut switchover = SwitchoverWait::new(client);
     loop {
         let error = match contender.attempt().await {
             Ok(acquired) => {
@@ -62,11 +64,16 @@ pub(super) async fn acquire(
             Err(error) => error,
         };
         let is_held = matches!(error, LockError::Held);
-        was_held |= is_held;
+        if is_held {
+            was_held = true;
+            switchover.handle_primary();
+        }
+        let is_switching =
+            matches!(&error, LockError::Call(it) if switchover.explains(clock::now(), it));
         let left = end.saturating_sub(clock::now());
         let is_open =
             contender.unsettled.is_some() || matches!(error, LockError::EvictionUnknown(_));
-        if was_held && !left.is_zero() && (is_held || error.is_transient()) {
+        if was_held && !left.is_zero() && (is_held || is_switching || error.is_transient()) {
             if is_held && watches && contender.unsettled.is_none() {
                 watches = tokio::select! {
                     released = released(client, key) => released.is_ok(),

@@ -111,6 +111,8 @@ fn a_switchover_sends_blocked_clients_and_subscribers_to_the_new_primary() -> Re
     assert_begins(&blocked.reply()?, "-READONLY ");
     subscriber.await_close()?;
     expect(&mut east, &refused)?;
+    await_info(ports[0], "role:slave")?;
+    await_info(ports[1], "role:master")?;
     assert_begins(&later_subscriber.call("SUBSCRIBE news")?, "*3 $9 subscribe");
     expect(&mut west, &[("LREM list 0 element", ":1000"), ("PUBLISH news west", ":1")])?;
     assert_eq!(later_subscriber.reply()?, "*3 $7 message $4 news $4 west");

@@ -33,6 +33,11 @@ impl Mirror {
         Some(Status { lag_ms: status.lag_ms.map(|lag| lag.saturating_add(since)), ..status })
     }
 
+    /// Whether this cluster was a mirror, fenced or unconfirmed when its role was last observed.
+    pub(crate) fn refuses_writes(&self) -> bool {
+        self.status().is_some_and(|it| it.role != "primary" || it.state == "unconfirmed")
+    }
+
     /// Changes the random number of a session if the other cluster would accept its id, and so execute a retry again.
     pub(crate) fn unlike_other_cluster(
         &self,

@@ -95,7 +95,7 @@ impl<'a> File<'a> {
     }
 }
 
-/// `None`: it is the progress of consumers, or what follows from other lines.
+/// `None`: it is the progress of consumers, the cache of Redis scripts, or what follows from other lines.
 fn line_of(lost: &Lost) -> Option<Value> {
     let (op, change) = match lost {
         // Only the delay of an append has an empty state.
@@ -103,6 +103,14 @@ fn line_of(lost: &Lost) -> Option<Value> {
             if delay.kind() == ChangeKind::Parked && delay.value.is_empty() =>
         {
             ("delay", delay)
+        }
+        Lost::Item(script) | Lost::Change(script)
+            if matches!(
+                keys::split(&script.key),
+                Some((_, [keys::INTERNAL, keys::SCRIPTS, ..]))
+            ) =>
+        {
+            return None;
         }
         Lost::History(shard) => return Some(json!({ "op": "history_gone", "shard": shard })),
         Lost::Item(item) if item.kind() == ChangeKind::Put => ("key", item),
@@ -134,4 +142,17 @@ fn line_of(lost: &Lost) -> Option<Value> {
     line.extend(due_ms.filter(|_| op != "delay").map(|_| ("expires".into(), json!(true))));
     line.extend((!txn.is_empty()).then(|| ("txn".into(), json!(txn))));
     Some(line.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cached_script_is_no_lost_write() {
+        for (key, is_saved) in [("{redis0}~se0e1f9", false), ("{redis0}/~s", true)] {
+            let put = Change { kind: ChangeKind::Put.into(), key: key.into(), ..Change::default() };
+            assert_eq!(line_of(&Lost::Change(put)).is_some(), is_saved, "{key}");
+        }
+    }
 }

@@ -48,6 +48,7 @@ pub(super) async fn auth(
 
 pub(super) async fn hello(
     authenticator: &Authenticator,
+    is_replica: bool,
     client: &Client,
     state: &mut connection::Client,
     arguments: &[Bytes],
@@ -95,7 +96,7 @@ pub(super) async fn hello(
         ("proto", Reply::Integer(if protocol == Protocol::Resp3 { 3 } else { 2 })),
         ("id", Reply::count(description.id)),
         ("mode", Reply::bulk("standalone")),
-        ("role", Reply::bulk("master")),
+        ("role", Reply::bulk(if is_replica { "replica" } else { "master" })),
         ("modules", Reply::Array(Vec::new())),
     ];
     Ok(Reply::Map(fields.map(|(field, value)| (Reply::bulk(field), value)).into()))

@@ -42,13 +42,14 @@ pub(super) async fn info(
         let is_default = section != "Commandstats" && (arguments.is_empty() || names("default"));
         is_default || names(section) || names("all") || names("everything")
     };
+    let role = if host.shared.mirror.refuses_writes() { "slave" } else { "master" };
     let mut sections = vec![
         ("Server", server(host, client)),
         ("Clients", clients(&metrics)),
         ("Memory", memory(host)),
         ("Persistence", "loading:0\nasync_loading:0\naof_enabled:1\n".to_owned()),
         ("Stats", stats(&metrics, evicted)),
-        ("Replication", "role:master\nconnected_slaves:0\n".to_owned()),
+        ("Replication", format!("role:{role}\nconnected_slaves:0\n")),
         ("Commandstats", by_command(&metrics)),
         ("Cluster", "cluster_enabled:0\n".to_owned()),
     ];

@@ -33,7 +33,16 @@ pub(super) async fn run(
         "client" => client::run(host, client, arguments).await,
         "command" => table::run(arguments),
         "config" => info::config(host, arguments),
-        "hello" => hello::hello(authenticator, client, state, arguments).await,
+        "hello" => {
+            hello::hello(
+                authenticator,
+                host.shared.mirror.refuses_writes(),
+                client,
+                state,
+                arguments,
+            )
+            .await
+        }
         "info" => Ok(info::info(host, (client, state), arguments).await),
         name @ "psubscribe" => {
             pubsub::subscribe(host, (client, state), (name, Kind::Pattern), arguments).await

@@ -66,6 +66,13 @@ pub(super) struct Plan {
     pub(super) spool: Option<SpoolId>,
 }
 
+impl Plan {
+    /// Whether a promotion has closed the range, because the old primary was restoring it. A mirror does not know the plan of that restore.
+    pub(super) fn is_inherited(&self) -> bool {
+        self.backup.is_empty()
+    }
+}
+
 pub(super) struct Claims<'a> {
     pub(super) calls: Calls<'a>,
     /// By shard, as of the last change of its claim.
@@ -114,6 +121,15 @@ impl<'a> Claims<'a> {
                 false => Ok((None, wanted.clone())),
             };
         };
+        if plan.is_inherited() {
+            return match restore.replaces && !restore.resumes && *wanted == range {
+                true => Ok((None, range)),
+                false => Err(Error::Cluster(format!(
+                    "this cluster was promoted during a restore into the prefix \"{}\", which cannot be resumed here. Restore the same range again with --replace, or open the incomplete range with `ringfort backup restore --abandon`",
+                    range.escape_ascii()
+                ))),
+            };
+        }
         let which = format!(
             "a restore of {} into the prefix \"{}\"",
             plan.backup.escape_debug(),

@@ -100,6 +100,8 @@ pub enum Abandoned {
     Nothing,
     /// The restore into this range was complete, and stays.
     Complete(Bytes),
+    /// A promotion had interrupted the restore into this range. Nothing is deleted, because restored and earlier keys look alike.
+    Inherited(Bytes),
     /// What it had written into this range is deleted. The flag says whether it may have deleted earlier keys.
     Deleted(Bytes, bool),
 }
@@ -299,8 +301,8 @@ impl Prepared<'_> {
     }
 }
 
-/// Deletes what an interrupted restore has written, and opens its range. `is_confirmed` is asked before, with that range.
-/// The restore's local copy is deleted too, if it is in `spool`.
+/// Deletes what an interrupted restore has written, and opens its range. `is_confirmed` is asked before, with that range, and with
+/// whether keys may be deleted. The restore's local copy is deleted too, if it is in `spool`.
 ///
 /// # Errors
 /// [`Error::Interrupted`] if the range may still be closed.
@@ -309,7 +311,7 @@ pub async fn abandon(
     spool: Option<&Target>,
     retry_timeout: Duration,
     observer: Observer<'_>,
-    is_confirmed: impl FnOnce(&Bytes) -> bool,
+    is_confirmed: impl FnOnce(&Bytes, bool) -> bool,
 ) -> Result<Option<Abandoned>, Error> {
     let (calls, description) = Calls::open(host, Intent::default(), retry_timeout).await?;
     let mut claims = Claims::inspect(calls, &description).await?;
@@ -320,7 +322,7 @@ pub async fn abandon(
         retry_timeout,
     )
     .await?;
-    if !is_confirmed(&range) {
+    if !is_confirmed(&range, !plan.is_inherited()) {
         return Ok(None);
     }
     let stage = plan.stage();
@@ -348,6 +350,8 @@ pub async fn abandon(
     }
     Ok(Some(if stage == Stage::Opening {
         Abandoned::Complete(range)
+    } else if plan.is_inherited() {
+        Abandoned::Inherited(range)
     } else {
         Abandoned::Deleted(range, plan.has_deleted)
     }))

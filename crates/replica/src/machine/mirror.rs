@@ -5,7 +5,7 @@ use prost::Message;
 use ringfort_engine::StorageEngine;
 use ringfort_request::{
     BETWEEN_CUTS, Change, ChangeKind, CompleteCut, MIRRORED_VERSION_LIMIT, MirrorAction,
-    MirrorAnswer, MirrorPage, MirrorShard, MirrorStep, NewRole, RestoreState, Seen, Selector,
+    MirrorAnswer, MirrorPage, MirrorShard, MirrorStep, NewRole, RestoreClaim, Seen, Selector,
     ShardAnswer, ShardCut, ShardRole, StoredRecord, VERSION_JUMP, version_floor,
 };
 use ringfort_types::{FeatureLevel, NamespaceId, ShardTime, Version};
@@ -130,9 +130,11 @@ impl Machine {
         let opened = if ends_tokens { self.meta.history.newest() } else { before.opened() };
         if role == ShardRole::Copying && self.intake.restore.claim.is_some() {
             // The restore has ended with the data, and a mirror would refuse the step that opens its range.
-            let serial = self.intake.restore.serial + 1;
-            self.intake.restore = RestoreState { serial, ..RestoreState::default() };
-            self.save(Bytes::from_static(layout::RESTORE), &self.intake.restore.clone());
+            self.replace_claim(None);
+        }
+        let half_restored = before.position.as_ref().and_then(|cut| cut.figures.restoring.clone());
+        if let Some(prefix) = half_restored.filter(|_| is_promotion) {
+            self.replace_claim(Some(RestoreClaim { prefix, plan: Bytes::new() }));
         }
         let given = new
             .position

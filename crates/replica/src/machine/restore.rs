@@ -94,6 +94,13 @@ impl Machine {
         Ok(ShardAnswer::Restore(self.restore_state()).into())
     }
 
+    /// Closes or opens a range because the shard's role has changed. No earlier restore can continue afterwards.
+    pub(super) fn replace_claim(&mut self, claim: Option<RestoreClaim>) {
+        let serial = self.intake.restore.serial + 1;
+        self.intake.restore = RestoreState { serial, claim, ..RestoreState::default() };
+        self.save(Bytes::from_static(layout::RESTORE), &self.intake.restore.clone());
+    }
+
     fn set_claim(&mut self, step: &RestoreStep) {
         // A slice would keep its whole entry in memory.
         let prefix = Bytes::copy_from_slice(&step.prefix);

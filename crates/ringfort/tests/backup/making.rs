@@ -48,11 +48,52 @@ fn a_backup_of_a_mirror_lacks_the_range_that_a_restore_has_closed_on_the_primary
     });
     drop(restore);
     let before = last_good(&mirror);
-    mirror.ok("backup create b/ --keep 1").says("lacks the prefix \"r/\"").says("on the primary");
+    mirror
+        .ok("backup create b/ --keep 1")
+        .says("lacks the prefix \"r/\"")
+        .says("on the primary")
+        .says("backed up at most");
     assert_eq!(last_good(&mirror), before);
     primary.ok("backup restore good.rfb --resume --yes");
     primary.ok("backup restore b --replace --yes");
     assert_eq!(primary.items("r/").len(), 500);
+}
+
+#[test]
+fn a_promotion_keeps_a_half_restored_range_closed() {
+    for repeats in [true, false] {
+        let (home, mut east, west) = (tempfile::tempdir().unwrap(), single(), single());
+        let [primary, mirror] = mirrored(home.path(), &east, &west);
+        primary.fill("r/", 500, 1024);
+        primary.ok("backup create good.rfb");
+        let restore =
+            primary.spawn("backup restore good.rfb --prefix r/ --replace --yes --rate 1KiB");
+        until("the mirror to lack keys because of the restore", || {
+            mirror.ok("mirror status").text().contains("a restore has closed")
+                && mirror
+                    .run("kv count r/ --stale")
+                    .text()
+                    .trim()
+                    .parse()
+                    .is_ok_and(|n: u32| n < 500)
+        });
+        drop(restore);
+        east.kill(0).unwrap();
+        mirror.ok("mirror promote --accept-loss --yes");
+        mirror.ok("kv put other 1");
+        mirror.run("kv count r/").says("the range is closed");
+        assert!(mirror.ok("cluster status").text().contains("an unfinished restore"));
+        for refused in ["--resume", "--replace", "--prefix r/"] {
+            mirror
+                .run(&format!("backup restore good.rfb --yes {refused}"))
+                .says("was promoted during");
+        }
+        match repeats {
+            true => mirror.ok("backup restore good.rfb --prefix r/ --replace --yes"),
+            false => mirror.ok("backup restore --abandon --yes").says("half restored"),
+        };
+        assert_eq!(mirror.items("r/").len() == 500, repeats);
+    }
 }
 
 #[test]

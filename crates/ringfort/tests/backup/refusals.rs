@@ -158,3 +158,16 @@ fn users_return_on_request_and_each_step_needs_its_permission() {
     assert_eq!(to.ok(&format!("cluster status -o json {root}")).json()["settings"]["moves_max"], 5);
     to.ok(&format!("auth whoami {saver}"));
 }
+
+#[test]
+fn a_restore_warns_if_the_cluster_evicts() {
+    for when_full in ["evict", "refuse"] {
+        let home = tempfile::tempdir().unwrap();
+        let nodes = cluster(1, |_, options| options.set("storage.when_full", when_full));
+        let shell = Shell::new(home.path(), nodes.ports());
+        shell.ok("kv put r/1 1");
+        shell.ok("backup create b.rfb");
+        let said = shell.ok("backup restore b.rfb --into undo/ --dry-run").stderr;
+        assert_eq!(said.contains("evict"), when_full == "evict", "{said}");
+    }
+}

@@ -141,8 +141,10 @@ fn announce(made: &Made, format: Format, place: &Place) {
         (Format::Json, _) => output::print_answer(&document),
         (Format::Table, _) => {
             let encrypted = made.key_id.map(|id| format!(", encrypted with the key {id}"));
+            // The shards count the keys of a closed range too.
+            let bound = if made.lacks_prefix.is_some() { "at most " } else { "" };
             output::say(&format!(
-                "backed up {} as of {} to {location} ({}{})",
+                "backed up {bound}{} as of {} to {location} ({}{})",
                 keys(*count),
                 format_time(*unix_ms),
                 human_size(*bytes),

@@ -4,9 +4,11 @@ use std::cell::Cell;
 use std::ffi::OsString;
 
 use bytes::Bytes;
+use ringfort_api::ClusterReport;
 use ringfort_backup::{
     Abandoned, Choice, Event, Host, Place, Prepared, Restore, Target, format_time,
 };
+use ringfort_client::Client;
 use serde_json::json;
 
 use super::reading::{keys_of, lacks, lacks_document, refuse_terminal};
@@ -74,6 +76,7 @@ async fn restore(
     let prepared = ringfort_backup::prepare(restore).await?;
     display.clear();
     warn_of_missing_data(&prepared);
+    warn_of_eviction(&change.connection.client()?).await;
     if arguments.replace && !arguments.resume || change.dry_run {
         let (what, asked) = (plan(&prepared, arguments.replace), change.clone());
         // The question waits on another thread, so that a signal can end it.
@@ -125,6 +128,19 @@ fn warn_of_missing_data(prepared: &Prepared<'_>) {
     }
     if let Some(lacking) = &prepared.verified.partial {
         output::say(&format!("warning: this backup is partial. It lacks {}", lacks(lacking)));
+    }
+}
+
+/// The check of the free space counts the keys that a node can evict as free, because a cache is always full.
+async fn warn_of_eviction(client: &Client) {
+    match client.document::<ClusterReport>("/v1/cluster/nodes").await {
+        Ok(cluster) if cluster.nodes.iter().all(|node| node.evicts != Some(true)) => {}
+        Ok(_) => output::say(
+            "warning: this cluster evicts keys when it is full. The restore may evict any key with a time to live, including keys outside its range and keys that it has restored",
+        ),
+        Err(error) => output::say(&format!(
+            "warning: it is unknown whether the restore may evict keys: {error}"
+        )),
     }
 }
 
@@ -191,9 +207,11 @@ async fn abandon(
     let (retry_timeout, observer) =
         (arguments.retries.retry_for, |event: Event<'_>| display.show(event));
     let mut decision = Ok(Decision::Go);
-    let is_confirmed = |prefix: &Bytes| {
+    let is_confirmed = |prefix: &Bytes, deletes| {
+        let effect =
+            if deletes { "delete what it has written" } else { "open the incomplete range" };
         decision = confirm::decide(
-            &format!("abandon the restore of {}, and delete what it has written", range(prefix)),
+            &format!("abandon the restore of {}, and {effect}", range(prefix)),
             &arguments.change,
         );
         matches!(decision, Ok(Decision::Go))
@@ -211,6 +229,13 @@ async fn abandon(
         Some(Abandoned::Complete(prefix)) => (
             "complete",
             format!("the restore of {} was complete, and stays. Its range is open", range(&prefix)),
+        ),
+        Some(Abandoned::Inherited(prefix)) => (
+            "abandoned",
+            format!(
+                "abandoned the old primary's restore of {}, and opened its range. No key was deleted, so the range may be half restored",
+                range(&prefix)
+            ),
         ),
         Some(Abandoned::Deleted(prefix, has_deleted)) => {
             let earlier = if has_deleted {

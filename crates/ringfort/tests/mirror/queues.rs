@@ -5,7 +5,7 @@ use ringfort_testkit::http::Request;
 use serde_json::{Value, json};
 
 use super::support::Pair;
-use crate::backup::support::{Shell, single};
+use crate::backup::support::{Shell, single, until};
 
 /// Leaves a stream with one dead, one waiting, one pending, one delayed and one new message. One message is missed, and one is finished.
 fn fill(shell: &Shell<'_>, name: &str) {
@@ -85,4 +85,21 @@ fn a_switchover_and_a_restore_keep_the_state_of_every_message() {
     pair.west.ok("backup restore b/ --replace --yes");
     check(&pair.west, "copied");
     check(&pair.west, "followed");
+}
+
+#[test]
+fn a_switchover_to_a_lower_feature_level_is_refused() {
+    let (home, east) = (tempfile::tempdir().unwrap(), single());
+    let options = ServerOptions::new().binary(crate::support::executable());
+    let primary = Shell::new(home.path(), east.ports());
+    let shards = primary.ok("cluster status -o json").json()["shards"]["total"].to_string();
+    let mut held =
+        options.set("cluster.shards", &shards).set("cluster.hold_upgrade", "true").start().unwrap();
+    let mirror = Shell::new(home.path(), vec![held.port()]);
+    mirror.ok(&format!("mirror start --from http://127.0.0.1:{}", east.ports()[0]));
+    mirror.becomes("following");
+    primary.run("mirror switchover --yes").says("finish the mirror's upgrade");
+    held.kill().unwrap();
+    held.restart_with(|options| options.unset("cluster.hold_upgrade")).unwrap();
+    until("a switchover to be possible", || primary.run("mirror switchover --dry-run").code == 0);
 }

@@ -126,7 +126,13 @@ impl Record {
 
     /// The record of a cluster that begins to serve.
     pub(crate) fn opening(&self, generation: u64, floor: u64, now: u64) -> Self {
-        Self { generation, floor, opened_unix_ms: now, ..self.entering(State::Opening) }
+        Self {
+            generation,
+            floor,
+            opened_unix_ms: now,
+            is_restoring: false,
+            ..self.entering(State::Opening)
+        }
     }
 
     /// The record of a cluster that serves again after its own fence.

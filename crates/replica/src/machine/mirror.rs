@@ -105,7 +105,7 @@ impl Machine {
     }
 
     fn set_role(&mut self, at: EntryContext, new: &NewRole) {
-        let (before, role) = (std::mem::take(&mut self.intake.mirror), new.role());
+        let (mut before, role) = (std::mem::take(&mut self.intake.mirror), new.role());
         let is_promotion = role == ShardRole::Primary && before.role() != ShardRole::Primary;
         let mut generation_min = if role == ShardRole::Copying { 0 } else { before.generation_min };
         if is_promotion && new.floor > 0 {
@@ -132,8 +132,11 @@ impl Machine {
             // The restore has ended with the data, and a mirror would refuse the step that opens its range.
             self.replace_claim(None);
         }
-        let half_restored = before.position.as_ref().and_then(|cut| cut.figures.restoring.clone());
-        if let Some(prefix) = half_restored.filter(|_| is_promotion) {
+        // The last cut outlasts the promotion, and must not close its half-restored range again after a recovery.
+        if is_promotion
+            && let Some(cut) = &mut before.position
+            && let Some(prefix) = cut.figures.restoring.take()
+        {
             self.replace_claim(Some(RestoreClaim { prefix, plan: Bytes::new() }));
         }
         let given = new

@@ -144,3 +144,18 @@ fn steps_and_their_records_are_those_of_the_fixture() {
     let found = format!("{}\n{}\n", hex(&payload), records(&bench, 0).join("\n"));
     assert_eq!(found, include_str!("../../fixtures/mirror-level5.txt"), "\n{found}");
 }
+
+#[test]
+fn a_promotion_forgets_the_closed_range_of_the_last_cut() {
+    let (mut bench, mut cut) = (Bench::new(), ShardCut::default());
+    cut.figures.restoring = Some("r/".into());
+    let page = MirrorPage { position: Some(cut), ..MirrorPage::default() };
+    assert!(takes(&mut bench, step(0, 1, role(ShardRole::Mirror))));
+    assert!(takes(&mut bench, step(1, 2, MirrorAction::Stage(page))));
+    let has_range = [step(2, 3, apply(2)), step(3, 3, role(ShardRole::Primary))].map(|step| {
+        let Reply::Shard(answer) = bench.run(step) else { panic!("no answer") };
+        let ShardAnswer::Mirror(answer) = *answer else { panic!("{answer:?}") };
+        answer.shard.position.unwrap().figures.restoring.is_some()
+    });
+    assert_eq!(has_range, [true, false]);
+}

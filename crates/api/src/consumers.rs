@@ -200,7 +200,7 @@ impl<B: Keys> Consumer<'_, B> {
             if now.generation != all.generation {
                 return Err(Refusal::new(
                     Code::Conflict,
-                    "the stream was deleted or replaced after this trim began, so the trim is not repeated",
+                    "after this trim began, the stream was deleted or restored, or the cluster was promoted or recovered: trim with a new idempotency key",
                 ));
             }
         }

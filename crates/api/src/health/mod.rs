@@ -26,7 +26,7 @@ const NAMED_MAX: usize = 4;
 /// Version 0.2.0 and earlier report a quarantined replica of the catalog only in a warning that begins with these words.
 const RELEASED_CATALOG_WARNING: &str = "the catalog's replica on ";
 
-pub(crate) const RESTORE_REMEDY: &str = "wait until the restore ends. If the restore was interrupted, run `ringfort backup restore` with --resume or --abandon";
+pub(crate) const RESTORE_REMEDY: &str = "wait until the restore ends. If the restore was interrupted, run `ringfort backup restore` with --resume or --abandon. After a promotion, repeat the restore with --replace";
 
 /// The state of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

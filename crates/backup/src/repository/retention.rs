@@ -41,7 +41,9 @@ pub(crate) async fn rotate(
     for backup in &kept {
         let why = match &backup.problem {
             Some(Problem::Unreadable(why)) => why.as_str(),
-            Some(_) => "it is damaged",
+            Some(_) => {
+                "it is damaged. If you have repaired the backup, delete its file that ends in .damaged"
+            }
             None if backup.is_from_future(now_ms) => {
                 "it is dated in the future. Check the clocks, and delete the backup by hand if its time is wrong"
             }

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::ffi::OsString;
+use std::io::IsTerminal;
 
 use bytes::Bytes;
 use ringfort_api::ClusterReport;
@@ -76,8 +77,10 @@ async fn restore(
     let prepared = ringfort_backup::prepare(restore).await?;
     display.clear();
     warn_of_missing_data(&prepared);
-    warn_of_eviction(&change.connection.client()?).await;
-    if arguments.replace && !arguments.resume || change.dry_run {
+    let may_evict = warn_of_eviction(&change.connection.client()?).await;
+    // Scripts that were written for version 0.2.0 pass --yes only with --replace.
+    let asks = arguments.replace || may_evict && std::io::stdin().is_terminal();
+    if asks && !arguments.resume || change.dry_run {
         let (what, asked) = (plan(&prepared, arguments.replace), change.clone());
         // The question waits on another thread, so that a signal can end it.
         let decision = tokio::task::spawn_blocking(move || confirm::decide(&what, &asked));
@@ -131,10 +134,10 @@ fn warn_of_missing_data(prepared: &Prepared<'_>) {
     }
 }
 
-/// The check of the free space counts the keys that a node can evict as free, because a cache is always full.
-async fn warn_of_eviction(client: &Client) {
+/// Returns whether the restore may evict keys. The check of the free space counts evictable keys as free, because a cache is always full.
+async fn warn_of_eviction(client: &Client) -> bool {
     match client.document::<ClusterReport>("/v1/cluster/nodes").await {
-        Ok(cluster) if cluster.nodes.iter().all(|node| node.evicts != Some(true)) => {}
+        Ok(cluster) if cluster.nodes.iter().all(|node| node.evicts != Some(true)) => return false,
         Ok(_) => output::say(
             "warning: this cluster evicts keys when it is full. The restore may evict any key with a time to live, including keys outside its range and keys that it has restored",
         ),
@@ -142,6 +145,7 @@ async fn warn_of_eviction(client: &Client) {
             "warning: it is unknown whether the restore may evict keys: {error}"
         )),
     }
+    true
 }
 
 /// Completes the sentence "This will …".

@@ -60,17 +60,23 @@ pub(crate) fn restore<'a>(
         ranges.reverse();
     }
     let first = ranges.remove(0);
-    let slowly = site.command(ENTRIES, &archive.command(&format!("{first} --rate 100KiB")));
+    // A restore that is killed must still be running then. Any other restore has to replay a whole round in time.
+    let is_killed = random.percent(50);
+    let rate = if is_killed { "100KiB" } else { "4MiB" };
+    let slowly = site.command(ENTRIES, &archive.command(&format!("{first} --rate {rate}")));
     let mut command = Process::start(slowly, Path::new("/run/restore.log"))?;
     eventually("the restore to close its range", || {
         let has_begun = is_restoring(site)? || command.poll()?.is_some();
         ensure!(has_begun, "{}", command.log_tail());
         Ok(())
     })?;
-    let is_killed = random.percent(50);
     Ok(Box::new(move |site| {
         let status = if is_killed { command.kill() } else { command.wait(TIMEOUT) }?;
         await_health(site)?;
+        if is_killed {
+            let is_closed = is_restoring(site)?;
+            site.effects.count("an interrupted restore", is_closed, 25)?;
+        }
         if !status.success() {
             println!("    the restore has ended with {status}");
             eventually("the restore to end", || {
@@ -85,6 +91,12 @@ pub(crate) fn restore<'a>(
     }))
 }
 
+/// Each node reports only the closed ranges of its own replicas.
 fn is_restoring(site: &Site) -> Result<bool> {
-    Ok(site.document(NODES.start, "/v1/cluster")?["restore"].is_object())
+    for node in NODES {
+        if site.document(node, "/v1/cluster")?["restoring_prefix"].is_string() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

@@ -322,14 +322,16 @@ fn a_cut_of_a_mirror_has_the_time_and_the_closed_range_of_its_source() {
     let stage = MirrorAction::Stage(MirrorPage { position: Some(source), ..MirrorPage::default() });
     let apply = MirrorAction::Apply(CompleteCut { label: 1, as_of_unix_ms: 7 });
     assert_eq!(cut_after(vec![role(ShardRole::Mirror), stage]), (Some(5), None));
-    assert_eq!(cut_after(vec![apply]), (Some(7), Some("orders/".into())));
-    assert_eq!(cut_after(vec![role(ShardRole::Primary)]), (None, None));
-    assert_eq!(cut_after(vec![role(ShardRole::Fenced)]), (Some(5), None));
+    let closed = || Some("orders/".into());
+    assert_eq!(cut_after(vec![apply]), (Some(7), closed()));
+    // The range is half restored, so it stays closed after a promotion.
+    assert_eq!(cut_after(vec![role(ShardRole::Primary)]), (None, closed()));
+    assert_eq!(cut_after(vec![role(ShardRole::Fenced)]), (Some(5), closed()));
     let superseded = NewRole {
         role: ShardRole::Fenced.into(),
         as_of_unix_ms: 5,
         is_superseded: true,
         ..NewRole::default()
     };
-    assert_eq!(cut_after(vec![MirrorAction::Role(superseded)]), (None, None));
+    assert_eq!(cut_after(vec![MirrorAction::Role(superseded)]), (None, closed()));
 }

@@ -1,4 +1,4 @@
-//! Damage that a listing cannot see. Whoever finds it leaves a marker next to the backup, so retention need not read every backup.
+//! Damage that a listing cannot see. The reader that finds the damage marks the backup, so retention need not read every backup.
 
 use std::path::PathBuf;
 

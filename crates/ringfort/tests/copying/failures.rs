@@ -137,7 +137,7 @@ fn an_export_repeats_a_page() {
 
 #[test]
 fn an_export_fails_if_all_rights_are_lost_during_its_last_page() {
-    // Without authentication, nobody has a grant.
+    // Without authentication, the caller has no grant.
     for (kind, exit, message) in [("token", 3, "no longer read any key"), ("none", 0, "1 key")] {
         let mut grants = json!([{"prefix": "", "allow": ["read"]}]);
         let endpoint = scripted(move |line| {

@@ -85,7 +85,11 @@ pub fn error_of(refusal: &Refusal) -> String {
     match refusal.code {
         // Job queues survive this code, and stop at most others.
         _ if is_temporary(refusal) => format!("LOADING the database is not available: {detail}"),
-        Code::NotPrimary => format!("READONLY {detail}"),
+        // The refusal's own text offers stale reads, which Redis clients cannot ask for.
+        Code::NotPrimary => format!(
+            "READONLY this cluster is not the primary: connect to the Redis port of {}",
+            refusal.primary().map_or("the primary".into(), |url| format!("the cluster at {url}"))
+        ),
         Code::StorageFull => format!("OOM command not allowed: {detail}"),
         _ => format!("ERR {detail}"),
     }

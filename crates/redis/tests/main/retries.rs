@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringfort_redis::connection::{Action, PATIENCE, Sessions};
 use ringfort_redis::testing::Server;
 use ringfort_request::redis::RedisRequest;
-use ringfort_request::{Code, Refusal};
+use ringfort_request::{Cause, Code, Refusal};
 use ringfort_types::{Monotonic, Outcome};
 
 /// Drives the connection of a server step by step.
@@ -95,8 +95,9 @@ fn a_request_that_never_ran_gets_loading_after_the_retries() {
 fn a_mirror_answers_readonly_and_keeps_the_connection() {
     let mut host = Host::new();
     host.request("INCR a\nPING\nGET a\n");
-    host.refuse(Refusal::not_applied(Code::NotPrimary, "mirror"));
-    assert_eq!(host.output(), "-READONLY mirror\r\n+PONG\r\n-READONLY mirror\r\n");
+    host.refuse(Refusal::of(Cause::not_primary("http://east")).with_outcome(Outcome::NotApplied));
+    let refused = "-READONLY this cluster is not the primary: connect to the Redis port of the cluster at http://east\r\n";
+    assert_eq!(host.output(), format!("{refused}+PONG\r\n{refused}"));
     assert!(host.request("GET a\n").is_some());
 }
 

@@ -86,7 +86,8 @@ impl Starting {
             Phase::Forming => {
                 let mut sentences = vec!["this node has not joined a cluster yet".to_owned()];
                 let status = self.status.borrow();
-                sentences.extend(status.seed_problems.first().cloned());
+                let problem = status.seed_problems.first();
+                sentences.extend(problem.map(|text| text.trim_end_matches('.').to_owned()));
                 sentences.extend(Some(status.waiting_for.clone()).filter(|text| !text.is_empty()));
                 progress = sentences.join(". ");
                 ("waits for the cluster", progress.as_str())

@@ -21,6 +21,19 @@ fn mirrored<'a>(home: &'a Path, east: &Cluster, west: &Cluster) -> [Shell<'a>; 2
 }
 
 #[test]
+fn a_new_mirror_replaces_the_backup_of_its_empty_state() {
+    let (home, east) = (tempfile::tempdir().unwrap(), single());
+    let target = home.path().join("b");
+    let west = cluster(1, |_, options| options.set("backup.target", target.to_str().unwrap()));
+    Shell::new(home.path(), east.ports()).ok("kv put k v");
+    until("a backup", || last_good(&Shell::new(home.path(), west.ports())).is_object());
+    let [primary, mirror] = mirrored(home.path(), &east, &west);
+    until("a backup of the copy", || last_good(&mirror).is_object());
+    primary.ok("backup restore b --replace --yes");
+    primary.ok("kv get k");
+}
+
+#[test]
 fn a_backup_of_a_stopped_mirror_has_the_time_of_the_mirrors_data() {
     let (home, east, west) = (tempfile::tempdir().unwrap(), single(), single());
     let began = format_time(now_ms());

@@ -67,6 +67,17 @@ pub(crate) async fn change(
     }
 }
 
+/// Makes the next scheduled backup due at once. The backups from before a cluster became a mirror have none of the primary's data.
+pub(crate) async fn forget_backups(host: &Host, deadline: Monotonic) -> Result<(), Refusal> {
+    let forget = |record: &mut BackupsView| {
+        (record.last_good, record.run) = (None, None);
+        if record.schedule.is_some() {
+            record.scheduled_unix_ms = now_ms();
+        }
+    };
+    change(host, deadline, forget).await.map(drop)
+}
+
 /// Adds the record, its warnings, and a restore that is under way.
 pub(crate) async fn add_to(host: &Host, report: &mut ClusterReport) -> Result<(), Refusal> {
     let (version, record) = read(host).await?;

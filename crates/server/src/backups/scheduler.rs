@@ -22,6 +22,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 const CHANGE_TIME: Duration = Duration::from_secs(5);
 /// A node also counts as down while a connection to it is made again.
 const DOWN_TIME: Duration = Duration::from_secs(10);
+/// Half of the time after which the status warns of a backup that has not begun.
+const POSTPONE_EVERY_MS: u64 = 30_000;
 
 struct Scheduler {
     host: Rc<Host>,
@@ -100,6 +102,13 @@ impl Scheduler {
         let lost = self.lost_runner(known).await?;
         let is_down = |node: &str| lost == Some(node);
         if known.schedule.is_some() && !known.is_due_on(&self.node, now_ms(), is_down) {
+            return Ok(());
+        }
+        if known.run.is_none() && crate::mirror::lacks_copy(&self.host).await {
+            // The first backup of a mirror waits for the copy, and must not count as late meanwhile.
+            if now_ms().abs_diff(known.scheduled_unix_ms) > POSTPONE_EVERY_MS {
+                self.change(|record| record.scheduled_unix_ms = now_ms()).await?;
+            }
             return Ok(());
         }
         let record = self.change(|record| {

@@ -16,6 +16,7 @@ use ringfort_types::Outcome;
 
 use self::calls::Calls;
 use crate::accounts::files;
+use crate::backups;
 use crate::directory::data_dir::MIRROR_MARKER;
 use crate::ticks::every;
 use crate::worker::host::Host;
@@ -36,10 +37,23 @@ pub(crate) async fn answer(
     let Some((command, dry_run)) = command else { return ringfort_mirror::status(&calls).await };
     let command = Command { peer: host.shared.mirror.link.check(&command.peer)?, ..command };
     let result = ringfort_mirror::command(&calls, &command, dry_run).await;
-    result.map_err(|refusal| Refusal {
+    let status = result.map_err(|refusal| Refusal {
         outcome: refusal.outcome.or(Some(Outcome::NotApplied)),
         ..refusal
-    })
+    })?;
+    if !dry_run
+        && status.state == "starting"
+        && let Err(refusal) = backups::record::forget_backups(host, context.deadline).await
+    {
+        tracing::warn!("the last good backup may be older than the mirror: {}", refusal.detail);
+    }
+    Ok(status)
+}
+
+/// Whether the cluster is known to be a mirror without a complete copy.
+pub(crate) async fn lacks_copy(host: &Host) -> bool {
+    let status = ringfort_mirror::status(&Calls { host, deadline: None }).await;
+    status.is_ok_and(|status| status.role == "mirror" && !status.promotable)
 }
 
 /// Keeps a node of a recovered primary from being ready until its cluster has made the first attempt to confirm its role.

@@ -75,7 +75,7 @@ pub async fn command(
     }
     // After a recovery or a rollback, only the other cluster may know the latest generation.
     let may_be_outdated = record.recovery != own.origin.recovery
-        || record.halt() == Halt::Broken
+        || record.halt() != Halt::None
         || record.missed_generations > 0;
     let met = match command.action {
         // A promotion does not depend on the answer.
@@ -177,6 +177,7 @@ impl Given<'_> {
             state: state.into(),
             peer: Some(source.peer.clone()),
             generation: source.record.generation,
+            handover: self.record.handover,
             commands: self.record.commands,
             recovery: self.own.origin.recovery,
             ..Record::default()
@@ -322,7 +323,7 @@ impl Given<'_> {
                 "this cluster becomes the primary. If {} has taken over, the writes there are lost. That cluster accepts writes until it reaches this cluster, so stop it or keep clients away from it",
                 record.peer_url()
             )
-        } else if record.missed_generations > 0 {
+        } else if record.has_missed_change_of_roles() {
             format!(
                 "this cluster becomes the primary. Its data is older than the last changes of roles, so all newer writes in {} are lost. If that cluster accepts writes, stop it or keep clients away from it",
                 record.peer_url()

@@ -148,10 +148,16 @@ impl Record {
 
     /// The record of a primary that has found a later generation in the other cluster.
     pub(crate) fn superseded_by(&self, other: &Self) -> Self {
-        Self {
-            missed_generations: other.generation.saturating_sub(self.generation + 1),
-            ..self.fenced(State::Superseded, other.opened_unix_ms)
-        }
+        let missed_generations = other.generation.saturating_sub(self.generation + 1);
+        // A cluster that has forgotten a change of roles was set back, and may lack every write since it became the primary.
+        let is_set_back = missed_generations > 0 || other.final_of > self.handover;
+        let as_of_unix_ms = if is_set_back { self.opened_unix_ms } else { other.opened_unix_ms };
+        Self { missed_generations, ..self.fenced(State::Superseded, as_of_unix_ms) }
+    }
+
+    /// Whether this former primary has found that it was set back to before a change of roles. The age of its data is then unknown.
+    pub(crate) fn has_missed_change_of_roles(&self) -> bool {
+        self.state() == State::Superseded && self.complete.as_of_unix_ms == self.opened_unix_ms
     }
 
     /// The record of a recovered cluster that may have lost its role as the primary without knowing it.

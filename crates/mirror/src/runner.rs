@@ -13,6 +13,7 @@ use crate::calls::{self, Clusters, Host, malformed, meet};
 use crate::record::{Halt, Peer, Record, State};
 use crate::rollback::{AccountsHistory, Rollback};
 use crate::shards::Shards;
+use crate::status::LAG_MS_MAX;
 use crate::{copy, follow, recovery};
 
 /// The pauses during a switchover, between two cuts, and otherwise. Many shards make that between cuts longer.
@@ -324,6 +325,12 @@ impl<'a, H: Host> Runner<'a, H> {
                 "the mirror is broken, because this cluster was recovered or put back to an earlier state. The mirror may have the only copy of the lost writes: {SEE_THERE}"
             ),
             (_, Halt::Broken) => format!("the mirror is broken: {SEE_THERE}"),
+            (State::Following, _) if met.age_ms > LAG_MS_MAX => {
+                format!("the mirror is more than 10 s behind: {SEE_THERE}")
+            }
+            (State::Copying, Halt::None) if !theirs.problem.is_empty() => {
+                format!("the mirror's copy is held up: {SEE_THERE}")
+            }
             _ => return Ok(SLOW),
         };
         Err(Refusal::new(Code::Conflict, problem))

@@ -146,6 +146,43 @@ fn a_mirror_that_was_put_back_to_before_switchovers_can_be_promoted() {
 }
 
 #[test]
+fn a_mirror_that_is_stopped_in_its_images_needs_only_one_promotion() {
+    let (home, east, mut west) = (tempfile::tempdir().unwrap(), single(), single());
+    let pair = Pair::start(home.path(), &east, &west);
+    pair.west.ok("mirror stop");
+    take_images(&mut west, home.path());
+    pair.west.ok("mirror resync --accept-loss --yes");
+    for mirror in [&pair.west, &pair.east] {
+        mirror.becomes("following");
+        mirror.catches_up();
+        mirror.ok("mirror switchover --yes");
+    }
+    roll_back(&mut west, home.path());
+    pair.west.becomes("stopped");
+    pair.west.ok("mirror promote --accept-loss --yes");
+    pair.east.becomes("fenced");
+    pair.west.ok("kv put k v");
+}
+
+#[test]
+fn a_primary_that_was_put_back_to_before_a_switchover_does_not_understate_its_staleness() {
+    let (home, mut east, west) = (tempfile::tempdir().unwrap(), single(), single());
+    let pair = Pair::start(home.path(), &east, &west);
+    pair.east.ok("kv put k old");
+    take_images(&mut east, home.path());
+    pair.east.ok("kv put k new");
+    let overwritten = std::time::Instant::now();
+    pair.west.catches_up();
+    pair.west.ok("mirror switchover --yes");
+    roll_back(&mut east, home.path());
+    pair.east.becomes("fenced");
+    let (outdated_ms, read) = (overwritten.elapsed().as_millis(), pair.east.stale("k"));
+    assert_eq!(read.text(), "old");
+    assert!(read.header("ringfort-staleness-ms").unwrap().parse::<u128>().unwrap() >= outdated_ms);
+    pair.east.run("mirror promote").says("all newer writes");
+}
+
+#[test]
 fn a_mirror_notices_a_rollback_that_loses_only_a_revocation() {
     let (home, mut east, west) = (tempfile::tempdir().unwrap(), single(), single());
     let pair = Pair::start(home.path(), &east, &west);

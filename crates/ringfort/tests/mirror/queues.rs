@@ -99,6 +99,10 @@ fn a_switchover_to_a_lower_feature_level_is_refused() {
     mirror.ok(&format!("mirror start --from http://127.0.0.1:{}", east.ports()[0]));
     mirror.becomes("following");
     primary.run("mirror switchover --yes").says("finish the mirror's upgrade");
+    fill(&primary, "of-a-later-level");
+    until("a warning of the primary", || {
+        primary.mirror()["problem"].as_str().is_some_and(|problem| problem.contains("behind"))
+    });
     held.kill().unwrap();
     held.restart_with(|options| options.unset("cluster.hold_upgrade")).unwrap();
     until("a switchover to be possible", || primary.run("mirror switchover --dry-run").code == 0);

@@ -55,8 +55,10 @@ impl Campaign {
     /// Runs a round under random faults.
     pub(crate) fn run_round(&mut self, site: &mut Site) -> Result<()> {
         let spared: &[usize] = if self.rounds % 40 >= 16 { &SPARED } else { &[] };
+        let mut possible = self.allowed.clone();
+        possible.retain(|fault| *fault != Fault::Restore || self.archive.is_some());
         let episodes =
-            [(); EPISODES].map(|()| Episode::choose(&mut self.random, &self.allowed, spared));
+            [(); EPISODES].map(|()| Episode::choose(&mut self.random, &possible, spared));
         let is_due = self.rounds % 4 == 1 || self.allowed == [Fault::Rollback];
         let rolls_back = is_due && spared.is_empty() && self.allowed.contains(&Fault::Rollback);
         for fault in

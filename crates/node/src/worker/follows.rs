@@ -96,7 +96,7 @@ pub(super) fn serve<W>(
         return super::redis::wait(worker, now, (group, wait, now + left.min(follow.wait)), waiter);
     }
     let keep = Some(worker.config.history.age_max).filter(|_| !worker.disk.is_exhausted());
-    let attempt = Attempt { asked: now, may_wait: true, keep, fetching: None, needs_poll: false };
+    let attempt = Attempt { asked: now, may_wait: true, keep, ..Attempt::default() };
     let waits_until = now + left.min(follow.wait);
     let mut read =
         Read { what: follow.what, attempt, waits_until, deadline: now + left, seen: None };

@@ -13,7 +13,7 @@ use ringfort_request::{
 use ringfort_types::{Monotonic, NamespaceId};
 
 use super::Replica;
-use super::follow::{Attempt, Attempted, FETCH_KEYS};
+use super::follow::{Attempt, Attempted, FETCH_KEYS, FETCH_TIME_MAX};
 use super::history::SLACK;
 use crate::fetch::Fetcher;
 use crate::layout::{self, DATA, DATA_PREFIX_BYTES, Head, IDEMPOTENCY, MESSAGE, PARKED, STREAM};
@@ -25,6 +25,8 @@ const ITEMS_MAX: usize = 1024;
 /// The maximum number of streams that one read examines. Each stream may have 64 groups.
 const STREAMS_MAX: usize = 16;
 const BYTES_MAX: u64 = 1 << 20;
+/// The bytes of changes that a read holds while it waits for the disk.
+const COLLECTED_BYTES_MAX: usize = 256 << 10;
 /// The kinds of records that are copied, in this order.
 const KINDS: [u8; 5] = [DATA, MESSAGE, PARKED, STREAM, IDEMPOTENCY];
 
@@ -139,15 +141,22 @@ impl Replica {
         if !kept.is_some_and(|first| (first..=extent.end).contains(&after)) {
             return Ok(Some(HistoryPage { is_gone: true, ..page }));
         }
-        let Some(start) = self.fingerprint_at(engine, now, after, attempt)? else {
+        if let Some(collected) = attempt.collected.take() {
+            page = HistoryPage { end: page.end, ..*collected };
+        } else if let Some(start) = self.fingerprint_at(engine, now, after, attempt)? {
+            (page.through, page.fingerprint) = (after, start);
+        } else {
             return Ok(None);
-        };
-        (page.through, page.fingerprint) = (after, start);
+        }
         let is_read = self.add_changes(engine, now, &history, attempt, &mut page)?;
         // Each page costs a round trip. With only the few changes that a small cache holds, a distant reader would never catch up.
         let bytes: usize = page.changes.iter().map(Change::bytes).sum();
-        let is_enough = page.through - after >= FETCH_KEYS as u64 || bytes >= 256 << 10;
-        Ok((is_read || is_enough).then_some(page))
+        let is_slow = now.since(attempt.asked) >= FETCH_TIME_MAX / 2;
+        if is_read || bytes >= COLLECTED_BYTES_MAX || is_slow && page.changes.len() >= FETCH_KEYS {
+            return Ok(Some(page));
+        }
+        attempt.collected = Some(Box::new(page));
+        Ok(None)
     }
 
     /// Adds the next items of one kind. Returns false if they have to be fetched.

@@ -5,24 +5,23 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_engine::StorageEngine;
 use ringfort_request::redis::RedisWoken;
-use ringfort_request::{Followed, Response, Selector, ShardRequest};
+use ringfort_request::{Followed, HistoryPage, Response, Selector, ShardRequest};
 use ringfort_types::{Monotonic, NamespaceId};
 
 use super::Replica;
-use crate::fetch::Fetcher;
 use crate::machine::MachineError;
 use crate::read::ListQuery;
 use crate::{ProbeOutcome, layout};
 
 /// A read that has been fetched for this long waits for the disk, because the cache may be too small for it.
-const FETCH_TIME_MAX: Duration = Duration::from_millis(500);
+pub(super) const FETCH_TIME_MAX: Duration = Duration::from_millis(500);
 /// The values that one read has fetched at once.
 const FETCH_BYTES: usize = 1 << 20;
 /// The keys that are fetched together with a key that is not in memory.
 pub(super) const FETCH_KEYS: usize = 128;
 
 /// The state of a read between its attempts.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Attempt {
     /// When the read arrived.
     pub asked: Monotonic,
@@ -34,6 +33,8 @@ pub struct Attempt {
     pub fetching: Option<Monotonic>,
     /// An attempt has queued a command or a probe, or ended a hold. The caller polls the replica, and clears this.
     pub needs_poll: bool,
+    /// The changes that earlier attempts have read for a backup or a mirror. The cache may be too small to hold a whole page.
+    pub collected: Option<Box<HistoryPage>>,
 }
 
 /// The end of an attempt.
@@ -143,10 +144,18 @@ impl Replica {
         if !engine.blocks() || keys.next().is_none_or(|first| engine.fetch(self.group, &first)) {
             return true;
         }
-        let mut fetcher = Fetcher::new(engine);
-        keys.take(FETCH_KEYS).for_each(|key| fetcher.key(self.group, key, true));
-        // The first key is missing in any case.
-        let _ = fetcher.finish(FETCH_BYTES);
+        // A value does not wait for the heads of later keys: as the reader advances, the last of those heads is always missing.
+        let mut left = FETCH_BYTES.min(engine.fetch_bytes_max());
+        for key in keys.take(FETCH_KEYS) {
+            // An error is reported when the key is read.
+            if engine.fetch_head(self.group, &key)
+                && let Ok(Some(head)) = engine.head(self.group, &key)
+            {
+                let Some(rest) = left.checked_sub(head.value_len()) else { break };
+                left = rest;
+                engine.fetch(self.group, &key);
+            }
+        }
         false
     }
 }

@@ -151,9 +151,11 @@ impl Replica {
         page: &mut HistoryPage,
     ) -> Result<bool, MachineError> {
         let is_backup = read.selectors == [Selector::BACKUP];
-        let (mut examined, mut taken, time) = (0, 0, (!is_backup).then(|| self.clock.now(now)));
-        let mut misses = 0;
-        for position in (page.through + 1..=page.end).take(RECORDS_MAX) {
+        let time = (!is_backup).then(|| self.clock.now(now));
+        let mut examined: usize = page.changes.iter().map(Change::bytes).sum();
+        let (mut taken, mut misses) = (examined as u64, 0);
+        let records_max = RECORDS_MAX.saturating_sub(page.changes.len());
+        for position in (page.through + 1..=page.end).take(records_max) {
             let is_in_memory =
                 self.fetch_first(engine, (position..=page.end).map(layout::history_key));
             misses += usize::from(!is_in_memory);

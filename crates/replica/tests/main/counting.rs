@@ -1,6 +1,6 @@
 //! An engine that records the size of its batches.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ringfort_disk::{Disk, DiskCompletion, DiskError, DiskRequest, FileName};
@@ -20,6 +20,25 @@ pub(crate) struct Counting {
     pub(crate) forgets_ranges: bool,
     /// So many further keys are in memory when they are fetched, and later keys never are. `None`: all keys are in memory.
     pub(crate) cached_keys: Option<usize>,
+    pub(crate) cold: Option<ColdCache>,
+}
+
+/// A cache that has only what was fetched before the last [`ColdCache::finish_reads`]. The flag tells a value from its head.
+#[derive(Default)]
+pub(crate) struct ColdCache {
+    asked: BTreeSet<(Vec<u8>, bool)>,
+    loaded: BTreeSet<(Vec<u8>, bool)>,
+}
+
+impl ColdCache {
+    fn fetch(&mut self, key: &[u8], is_value: bool) -> bool {
+        self.asked.insert((key.to_vec(), is_value));
+        self.loaded.contains(&(key.to_vec(), is_value))
+    }
+
+    pub(crate) fn finish_reads(&mut self) {
+        self.loaded.append(&mut self.asked);
+    }
 }
 
 fn put_bytes(operation: &WriteOperation) -> usize {
@@ -38,10 +57,17 @@ impl StorageEngine for Counting {
     }
 
     fn blocks(&self) -> bool {
-        self.cached_keys.is_some()
+        self.cached_keys.is_some() || self.cold.is_some()
     }
 
-    fn fetch(&mut self, _: GroupId, _: &[u8]) -> bool {
+    fn fetch_head(&mut self, _: GroupId, key: &[u8]) -> bool {
+        self.cold.as_mut().is_none_or(|cold| cold.fetch(key, false))
+    }
+
+    fn fetch(&mut self, _: GroupId, key: &[u8]) -> bool {
+        if let Some(cold) = &mut self.cold {
+            return cold.fetch(key, true);
+        }
         let is_in_memory = self.cached_keys != Some(0);
         self.cached_keys = self.cached_keys.map(|left| left.saturating_sub(1));
         is_in_memory

@@ -72,13 +72,8 @@ fn a_watch_does_not_begin_with_a_selector_that_the_next_entry_ends() {
         let selectors = vec![Selector { prefix: "a".into(), ..Selector::default() }];
         let mut read =
             Followed::History(HistoryRead { selectors, after, ..HistoryRead::default() });
-        let mut attempt = Attempt {
-            asked: host.now,
-            may_wait: false,
-            keep: Some(Duration::from_secs(1)),
-            fetching: None,
-            needs_poll: false,
-        };
+        let mut attempt =
+            Attempt { asked: host.now, keep: Some(Duration::from_secs(1)), ..Attempt::default() };
         let answer = (0..3).find_map(|_| {
             let attempted =
                 host.replica.follow(&mut host.engine, host.now, &mut read, &mut attempt).unwrap();
@@ -104,8 +99,7 @@ fn a_lock_from_before_a_restart_has_no_known_age() {
         after: Some(0),
         ..HistoryRead::default()
     });
-    let mut attempt =
-        Attempt { asked: host.now, may_wait: false, keep: None, fetching: None, needs_poll: false };
+    let mut attempt = Attempt { asked: host.now, ..Attempt::default() };
     let Ok(Attempted::Answer(page)) =
         host.replica.follow(&mut host.engine, host.now, &mut read, &mut attempt)
     else {
@@ -114,40 +108,61 @@ fn a_lock_from_before_a_restart_has_no_known_age() {
     assert_eq!(page_of(page).age_ms, u64::MAX);
 }
 
-/// One attempt to read the changes after a position, by a read that has waited so long for the disk.
-fn backup_page(host: &mut Host, after: Option<u64>, waited: Duration) -> Option<BackupPage> {
+/// The state of a backup's read that has waited so long for the disk.
+fn waiting(host: &Host, waited: Duration) -> Attempt {
+    let (asked, keep) = (host.now - waited, Some(Duration::from_secs(60)));
+    Attempt { asked, keep, fetching: Some(asked), ..Attempt::default() }
+}
+
+/// One attempt to read the changes after a position.
+fn backup_page(host: &mut Host, after: Option<u64>, attempt: &mut Attempt) -> Option<BackupPage> {
     let read = BackupRead { after, bytes_max: 1 << 20, keep_ms: 60_000, ..BackupRead::default() };
     let (mut follow, expected) = read.to_shard(ShardId(0));
-    let mut attempt = Attempt {
-        asked: host.now,
-        may_wait: false,
-        keep: Some(Duration::from_secs(60)),
-        fetching: Some(host.now - waited),
-        needs_poll: false,
-    };
-    let attempted = host.replica.follow(&mut host.engine, host.now, &mut follow.what, &mut attempt);
+    let attempted = host.replica.follow(&mut host.engine, host.now, &mut follow.what, attempt);
     host.settle();
     let Attempted::Answer(answer) = attempted.unwrap() else { return None };
     Some(expected.answer(Ok(answer)).unwrap())
 }
 
+/// A replica that has recorded so many puts, and the position before the puts.
+fn with_history(count: u64, value_bytes: usize) -> (Host, u64) {
+    let mut host = fresh();
+    let attempt = waiting(&host, Duration::ZERO);
+    let start = (0..3).find_map(|_| backup_page(&mut host, None, &mut attempt.clone())).unwrap();
+    for number in 0..count {
+        host.ask(number, None, &[put(&number.to_string(), &"v".repeat(value_bytes))]);
+    }
+    (host, start.through)
+}
+
 #[test]
 fn a_page_for_a_backup_is_worth_its_round_trip_and_waits_for_few_reads() {
-    let (never, long) = (Duration::ZERO, Duration::from_millis(600));
-    for (count, value_bytes, cached_keys, waited, expected) in [
-        (300, 1, 10, never, None),
-        (300, 1, 200, never, Some(199..=200)),
-        (300, 1, 0, long, Some(128..=128)),
-        (10, 100_000, 5, never, Some(4..=5)),
+    for (count, value_bytes, cached_keys, waited_ms, expected) in [
+        (300, 1, 10, 300, None),
+        (300, 1, 200, 0, None),
+        (300, 1, 200, 300, Some(199..=200)),
+        (300, 1, 0, 600, Some(128..=128)),
+        (10, 100_000, 5, 0, Some(4..=5)),
     ] {
-        let mut host = fresh();
-        let start = (0..3).find_map(|_| backup_page(&mut host, None, never)).unwrap().through;
-        for number in 0..count {
-            host.ask(number, None, &[put(&number.to_string(), &"v".repeat(value_bytes))]);
-        }
+        let (mut host, start) = with_history(count, value_bytes);
         host.engine.cached_keys = Some(cached_keys);
-        let changes = backup_page(&mut host, Some(start), waited).map(|page| page.changes.len());
+        let attempt = &mut waiting(&host, Duration::from_millis(waited_ms));
+        let changes = backup_page(&mut host, Some(start), attempt).map(|page| page.changes.len());
         let fits = expected.map_or(changes.is_none(), |it| it.contains(&changes.unwrap_or(0)));
         assert!(fits, "{changes:?} changes with {cached_keys} in memory");
     }
+}
+
+#[test]
+fn a_history_on_disk_gives_full_pages_after_few_waits() {
+    let (mut host, start) = with_history(1100, 1);
+    let mut attempt = waiting(&host, Duration::ZERO);
+    let cached = backup_page(&mut host, Some(start), &mut attempt.clone()).unwrap();
+    assert_eq!(cached.changes.len(), 1024);
+    host.engine.cold = Some(Default::default());
+    let fetched = (0..20).find_map(|_| {
+        host.engine.cold.as_mut().unwrap().finish_reads();
+        backup_page(&mut host, Some(start), &mut attempt)
+    });
+    assert!(fetched == Some(cached));
 }

@@ -54,6 +54,7 @@ impl Host {
             batches: Vec::new(),
             forgets_ranges: false,
             cached_keys: None,
+            cold: None,
         };
         let config = ReplicaConfig {
             group: GROUP,

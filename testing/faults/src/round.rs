@@ -82,7 +82,7 @@ impl Campaign {
         disturb: impl FnOnce(&mut Site, &Workloads) -> Result<()>,
     ) -> Result<()> {
         self.rounds += 1;
-        site.excuses = Excuses::default();
+        site.reset_excuses();
         let prefix = &prefix_of(self.rounds);
         let mut workloads =
             Workloads::start(site, prefix, features, Random::new(self.random.next()))?;
@@ -140,11 +140,11 @@ impl Campaign {
         prefix: &str,
         told: &mut Told,
     ) -> Result<()> {
-        let (mut watched, Excuses { was_full, switchovers }) = (Vec::new(), &site.excuses);
+        let (mut watched, Excuses { has_short_history, switchovers }) = (Vec::new(), &site.excuses);
         for mut watcher in told.watchers.drain(..) {
             watcher.await_state(caller, prefix)?;
             if let Some(gone) =
-                watcher.gone.as_ref().filter(|_| !was_full && switchovers.is_empty())
+                watcher.gone.as_ref().filter(|_| !has_short_history && switchovers.is_empty())
             {
                 return Err(anyhow!("a watcher has got {gone}"));
             }

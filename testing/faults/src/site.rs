@@ -54,7 +54,7 @@ const SETTINGS: [(&str, &str); 12] = [
 #[derive(Default)]
 pub(crate) struct Excuses {
     /// A node that is short of disk space or memory may shorten its history.
-    pub(crate) was_full: bool,
+    pub(crate) has_short_history: bool,
     /// The periods in which the clusters may have changed roles. A change ends all watches, and the leases of all messages.
     pub(crate) switchovers: Vec<Range<Instant>>,
 }
@@ -131,6 +131,12 @@ impl Site {
             }
         };
         credentials::secure(with_redis(host, options), NAMES[host])
+    }
+
+    /// A low memory limit leaves the engine `memory` a history of only some seconds, even if no node is full.
+    pub(crate) fn reset_excuses(&mut self) {
+        let has_short_history = self.memory_mib < AMPLE_MEMORY_MIB;
+        self.excuses = Excuses { has_short_history, switchovers: Vec::new() };
     }
 
     pub(crate) fn urls(&self, hosts: Range<usize>) -> Vec<String> {

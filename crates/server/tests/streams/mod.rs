@@ -150,7 +150,8 @@ fn a_claim_reports_and_clears_pending_messages_that_have_expired() -> Result<()>
 #[test]
 fn pending_messages_and_groups_are_limited_and_a_long_stream_is_deleted() -> Result<()> {
     let server = ServerOptions::new().start()?;
-    let mut client = server.client();
+    // In a debug build, the delete of 38,800 pending messages takes about a second of CPU time.
+    let mut client = server.client().with_header("Ringfort-Timeout-Ms", "30000");
     for _ in 0..3 {
         send(
             &mut client,

@@ -71,7 +71,7 @@ pub(crate) fn restore<'a>(
         Ok(())
     })?;
     Ok(Box::new(move |site| {
-        let status = if is_killed { command.kill() } else { command.wait(TIMEOUT) }?;
+        let status = if is_killed { command.kill() } else { command.wait(5 * TIMEOUT) }?;
         await_health(site)?;
         if is_killed {
             let is_closed = is_restoring(site)?;

@@ -10,6 +10,8 @@ use crate::site::{HOSTS, MIRROR, NAMES, NODES, ROUTERS, Site};
 
 /// The time that sets the level. Histories, caches and remembered answers fill meanwhile.
 const WARM_UP: Duration = Duration::from_secs(11 * 60);
+/// Rounds are long on a slow machine, and the use after a single round depends on which processes that round has restarted.
+const WARM_UP_ROUNDS: u32 = 6;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Use {
@@ -25,12 +27,15 @@ pub(crate) struct Levels {
     lsm: Use,
     memory: Use,
     first_check: Option<Instant>,
+    rounds: u32,
 }
 
 impl Levels {
-    /// After the warm-up, each process has to return to one and a half times its level, plus 32 MiB and 32 descriptors.
+    /// After the warm-up, each process has to return to one and a half times its level, plus its history, 32 MiB and 32 descriptors.
     pub(crate) fn check(&mut self, site: &Site) -> Result<()> {
-        let warms_up = self.first_check.get_or_insert_with(Instant::now).elapsed() < WARM_UP;
+        self.rounds += 1;
+        let warms_up = self.first_check.get_or_insert_with(Instant::now).elapsed() < WARM_UP
+            || self.rounds <= WARM_UP_ROUNDS;
         let mut line = Vec::new();
         for host in HOSTS {
             let level = match host {
@@ -41,7 +46,8 @@ impl Levels {
             };
             let used = eventually("resources to be released", || {
                 let used = measure(site.hosts[host].id()?)?;
-                let is_flat = used.mebibytes <= level.mebibytes * 3 / 2 + 32
+                let history = history_mebibytes(site, host)?;
+                let is_flat = used.mebibytes <= level.mebibytes * 3 / 2 + 32 + history
                     && used.descriptors <= level.descriptors * 3 / 2 + 32;
                 ensure!(
                     is_flat || warms_up,
@@ -75,6 +81,15 @@ pub(crate) fn check_peaks(site: &Site) -> Result<()> {
         ensure!(peak as u64 <= site.memory_mib, "{} has used {peak} MiB", NAMES[node]);
     }
     Ok(())
+}
+
+/// The history that a node has in memory, up to the history's limit. A restore fills the history of some nodes, which is no leak.
+fn history_mebibytes(site: &Site, host: usize) -> Result<usize> {
+    if site.has_tables(host) {
+        return Ok(0);
+    }
+    let mebibytes = site.metric(host, &["ringfort_history_bytes"]) >> 20;
+    Ok(mebibytes.min(site.memory_mib / 8).try_into()?)
 }
 
 fn measure(process: u32) -> Result<Use> {

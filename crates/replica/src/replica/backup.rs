@@ -152,7 +152,9 @@ impl Replica {
         // Each page costs a round trip. With only the few changes that a small cache holds, a distant reader would never catch up.
         let bytes: usize = page.changes.iter().map(Change::bytes).sum();
         let is_slow = now.since(attempt.asked) >= FETCH_TIME_MAX / 2;
-        if is_read || bytes >= COLLECTED_BYTES_MAX || is_slow && page.changes.len() >= FETCH_KEYS {
+        // The messages of channels cost reads too, although the page leaves them out.
+        let has_advanced = page.through.saturating_sub(after) >= FETCH_KEYS as u64;
+        if is_read || bytes >= COLLECTED_BYTES_MAX || is_slow && has_advanced {
             return Ok(Some(page));
         }
         attempt.collected = Some(Box::new(page));

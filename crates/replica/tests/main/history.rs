@@ -166,3 +166,20 @@ fn a_history_on_disk_gives_full_pages_after_few_waits() {
     });
     assert!(fetched == Some(cached));
 }
+
+#[test]
+fn a_slow_read_for_a_backup_ends_although_it_has_found_only_messages_of_channels() {
+    let (mut host, start) = with_history(0, 0);
+    let selectors = vec![Selector { is_channel: true, ..Selector::default() }];
+    let mut read = Followed::History(HistoryRead { selectors, ..HistoryRead::default() });
+    let mut attempt = waiting(&host, Duration::ZERO);
+    host.replica.follow(&mut host.engine, host.now, &mut read, &mut attempt).unwrap();
+    host.settle();
+    for number in 0..300 {
+        host.ask(number, None, &[Operation::Publish { key: key("c"), value: "news".into() }]);
+    }
+    host.engine.cached_keys = Some(200);
+    let attempt = &mut waiting(&host, Duration::from_millis(300));
+    let page = backup_page(&mut host, Some(start), attempt).unwrap();
+    assert!(page.changes.is_empty() && (start + 128..page.end).contains(&page.through));
+}

@@ -323,9 +323,9 @@ impl Given<'_> {
                 "this cluster becomes the primary. If {} has taken over, the writes there are lost. That cluster accepts writes until it reaches this cluster, so stop it or keep clients away from it",
                 record.peer_url()
             )
-        } else if record.has_missed_change_of_roles() {
+        } else if record.has_unknown_age() {
             format!(
-                "this cluster becomes the primary. Its data is older than the last changes of roles, so all newer writes in {} are lost. If that cluster accepts writes, stop it or keep clients away from it",
+                "this cluster becomes the primary. The age of its data is unknown, and all newer writes in {} are lost. If that cluster accepts writes, stop it or keep clients away from it",
                 record.peer_url()
             )
         } else {

@@ -35,9 +35,7 @@ pub async fn lost_writes(
     if met.record.state() != State::Serving {
         return Err(Refusal::new(Code::Conflict, "the other cluster does not serve yet"));
     }
-    // Positions count only in the history that the other cluster has followed until its promotion.
-    let is_known = met.record.generation == record.generation + 1
-        && met.record.peer.as_ref().is_some_and(|followed| followed.origin == own.origin);
+    let is_known = met.record.succeeds(&record, &own.origin);
     for shard in 0..own.shards {
         let kept = met.peer.shard(clusters, shard).await?.shard.position.filter(|_| is_known);
         if let Some(kept) = kept

@@ -5,6 +5,9 @@ use ringfort_request::{Cause, Code, CompleteCut, Origin, Refusal, StoredRecord, 
 
 use crate::calls::Met;
 
+/// The time of data whose age is unknown. A staleness that counts from 1970 is never too low.
+pub(crate) const UNKNOWN_TIME: u64 = 0;
+
 /// What the cluster is, or is becoming.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 pub(crate) enum State {
@@ -149,20 +152,23 @@ impl Record {
     /// The record of a primary that has found a later generation in the other cluster.
     pub(crate) fn superseded_by(&self, other: &Self) -> Self {
         let missed_generations = other.generation.saturating_sub(self.generation + 1);
-        // A cluster that has forgotten a change of roles was set back, and may lack every write since it became the primary.
-        let is_set_back = missed_generations > 0 || other.final_of > self.handover;
-        let as_of_unix_ms = if is_set_back { self.opened_unix_ms } else { other.opened_unix_ms };
-        Self { missed_generations, ..self.fenced(State::Superseded, as_of_unix_ms) }
+        Self { missed_generations, ..self.fenced(State::Superseded, UNKNOWN_TIME) }
     }
 
-    /// Whether this former primary has found that it was set back to before a change of roles. The age of its data is then unknown.
-    pub(crate) fn has_missed_change_of_roles(&self) -> bool {
-        self.state() == State::Superseded && self.complete.as_of_unix_ms == self.opened_unix_ms
+    /// Whether this former primary has no proof that it had all data of the other cluster when that cluster took over.
+    pub(crate) fn has_unknown_age(&self) -> bool {
+        self.state() == State::Superseded && self.complete.as_of_unix_ms == UNKNOWN_TIME
+    }
+
+    /// The record of a former primary after a recovery, which may have set back any of its shards.
+    pub(crate) fn fencing_again(&self) -> Self {
+        let complete = CompleteCut { label: 0, as_of_unix_ms: UNKNOWN_TIME };
+        Self { complete, is_fenced: false, ..self.clone() }
     }
 
     /// The record of a recovered cluster that may have lost its role as the primary without knowing it.
-    pub(crate) fn unconfirmed(&self, now: u64) -> Self {
-        Self { halt: Halt::Stopped.into(), ..self.fenced(State::Superseded, now) }
+    pub(crate) fn unconfirmed(&self) -> Self {
+        Self { halt: Halt::Stopped.into(), ..self.fenced(State::Superseded, UNKNOWN_TIME) }
     }
 
     pub(crate) fn is_unconfirmed(&self) -> bool {
@@ -209,6 +215,13 @@ impl Record {
     pub(crate) fn supersedes(&self, other: &Self) -> bool {
         let is_later = self.state() == State::Serving && self.opened_unix_ms > other.opened_unix_ms;
         self.generation > other.generation || self.generation == other.generation && is_later
+    }
+
+    /// Whether this cluster has followed the cluster with the record `former` until it took over. Only then do the positions of its shards
+    /// refer to that cluster's history.
+    pub(crate) fn succeeds(&self, former: &Self, origin: &Origin) -> bool {
+        self.generation == former.generation + 1
+            && self.peer.as_ref().is_some_and(|followed| followed.origin == *origin)
     }
 
     /// The generation after a promotion. A former primary has to pass the generation that has superseded it.

@@ -1,14 +1,17 @@
-//! Asks the source whether its history still contains everything that this mirror has.
+//! Checks whether a source's history still contains everything that its mirror has.
 //!
-//! The runner notices a rollback only while it follows. A mirror that is stopped or broken has to ask before it deletes its data.
+//! The runner notices a rollback only while it follows. A mirror that is stopped or broken has to ask before it deletes its data. A former
+//! primary checks its own history before it states the age of its data.
 
 use std::cell::Cell;
 
 use prost::Message;
-use ringfort_request::{BackupPage, BackupRead, ControlsRead, Refusal, ShardCut, ShardRole};
+use ringfort_request::{
+    BackupPage, BackupRead, ControlsRead, MirrorShard, Origin, Refusal, ShardCut, ShardRole,
+};
 
 use crate::calls::{self, Host};
-use crate::record::Peer;
+use crate::record::{Peer, Record};
 use crate::shards::Shards;
 
 /// What the source's history shows. The finding for a cluster is the highest finding of its shards.
@@ -73,11 +76,43 @@ pub(crate) async fn find(
 
 async fn find_in_shard(host: &impl Host, source: &Peer, shard: u32) -> Result<Rollback, Refusal> {
     let own = calls::read_shard(host, shard).await?.shard;
-    let seen = Vec::from_iter(own.position.iter().chain(&own.staged).map(ShardCut::seen));
-    let newest = seen.iter().map(|seen| seen.position).max();
-    let Some(newest) = newest.filter(|_| own.role() == ShardRole::Mirror) else {
+    if own.role() != ShardRole::Mirror {
         return Ok(Rollback::NotFound);
+    }
+    Ok(compare(&own, |read| source.call(host, shard, read)).await?.unwrap_or(Rollback::NotFound))
+}
+
+/// Returns the time at which the other cluster took over from this former primary, if this cluster's history contains everything that the
+/// other cluster had then.
+pub(crate) async fn complete_until<H: Host>(
+    shards: &Shards<'_, H>,
+    record: &Record,
+    own: &Origin,
+) -> Result<Option<u64>, Refusal> {
+    let (host, successor) = (shards.host, record.peer()?);
+    let theirs = successor.record(host).await?;
+    // Only a promotion sets a floor. A cluster that has opened again after a recovery no longer knows when it took over.
+    let has_all = Cell::new(theirs.succeeds(record, own) && theirs.floor > 0);
+    let check = async |shard| {
+        if has_all.get() {
+            let copy = successor.shard(host, shard).await?.shard;
+            let finding = compare(&copy, |read| calls::own(host, shard, read)).await?;
+            let has_fingerprint = copy.position.is_some_and(|cut| cut.fingerprint != 0);
+            has_all.update(|all| all && has_fingerprint && finding == Some(Rollback::NotFound));
+        }
+        Ok(())
     };
+    shards.each_with_pages(&check).await?;
+    Ok(has_all.get().then_some(theirs.opened_unix_ms))
+}
+
+/// Looks for the positions of `copy` in the history of its source. Returns `None` if the copy has no position.
+async fn compare<F: Future<Output = Result<BackupPage, Refusal>>>(
+    copy: &MirrorShard,
+    read_source: impl FnOnce(BackupRead) -> F,
+) -> Result<Option<Rollback>, Refusal> {
+    let seen = Vec::from_iter(copy.position.iter().chain(&copy.staged).map(ShardCut::seen));
+    let Some(newest) = seen.iter().map(|seen| seen.position).max() else { return Ok(None) };
     // The read takes no changes, and asks for the shortest possible recording.
     let (after, room_bytes) = (Some(newest), Some(0));
     let read = BackupRead {
@@ -88,13 +123,13 @@ async fn find_in_shard(host: &impl Host, source: &Peer, shard: u32) -> Result<Ro
         knows_queues: true,
         ..BackupRead::default()
     };
-    let page: BackupPage = source.call(host, shard, read).await?;
+    let page = read_source(read).await?;
     // A leader of version 0.2.0 has no fingerprints, so only a history that is too short shows the rollback.
-    Ok(match page.is_gone {
+    Ok(Some(match page.is_gone {
         true if page.is_forked || page.end < newest => Rollback::Found,
         true => Rollback::Unknown,
         false => Rollback::NotFound,
-    })
+    }))
 }
 
 #[cfg(test)]

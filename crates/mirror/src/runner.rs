@@ -11,7 +11,7 @@ use ringfort_request::{
 
 use crate::calls::{self, Clusters, Host, malformed, meet};
 use crate::record::{Halt, Peer, Record, State};
-use crate::rollback::{AccountsHistory, Rollback};
+use crate::rollback::{self, AccountsHistory, Rollback};
 use crate::shards::Shards;
 use crate::status::LAG_MS_MAX;
 use crate::{copy, follow, recovery};
@@ -178,7 +178,7 @@ impl<'a, H: Host> Runner<'a, H> {
             State::HandingOver => return self.hand_over().await,
             State::HandedOver => return self.await_successor().await,
             State::Superseded if self.record.is_fenced => return Ok(SLOW),
-            State::Superseded => self.fence().await?,
+            State::Superseded => self.step_down(own).await?,
             State::Starting => self.start().await?,
             State::Clearing => self.clear(own).await?,
             State::Copying => self.copy().await?,
@@ -210,7 +210,7 @@ impl<'a, H: Host> Runner<'a, H> {
                 self.write(record.reopening(format!("{CANCELLED} the primary was recovered"))).await
             }
             State::Superseded => {
-                self.write(Record { recovery: own.recovery, is_fenced: false, ..record }).await
+                self.write(Record { recovery: own.recovery, ..record.fencing_again() }).await
             }
             State::Copying | State::Following | State::HandedOver => {
                 if record.halt() != Halt::Broken {
@@ -334,6 +334,20 @@ impl<'a, H: Host> Runner<'a, H> {
             _ => return Ok(SLOW),
         };
         Err(Refusal::new(Code::Conflict, problem))
+    }
+
+    /// Fences a former primary, and then gives its shards the age of their data. Neither the refusal of writes nor a rejoin depends on
+    /// that age, so the age stays unknown if the comparison fails.
+    async fn step_down(&mut self, own: &Origin) -> Result<(), Refusal> {
+        self.claim().await?;
+        let mut record = Record { is_fenced: true, ..self.record.clone() };
+        self.shards.fence(&record).await?;
+        let compared = rollback::complete_until(&self.shards, &record, own).await;
+        if let Ok(Some(as_of_unix_ms)) = compared {
+            record.complete.as_of_unix_ms = as_of_unix_ms;
+            self.shards.fence(&record).await?;
+        }
+        self.write(record).await.and(compared.map(drop))
     }
 
     async fn hand_over(&mut self) -> Result<Duration, Refusal> {

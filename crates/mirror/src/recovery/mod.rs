@@ -17,7 +17,7 @@ use ringfort_request::{
 };
 
 use crate::calls::Met;
-use crate::record::{Halt, Peer, Record, State};
+use crate::record::{Halt, Peer, Record, State, UNKNOWN_TIME};
 
 /// Far more epochs than the lost nodes can have used without the survivors.
 const EPOCH_JUMP: u64 = 1 << 32;
@@ -68,7 +68,7 @@ impl RecoveredRole {
         if shard.epoch > stored.epoch || stored.epoch == 0 {
             record = advanced_to(&record, shard, unix_ms);
         }
-        let record = continued(&record, survivors.is_any_intact, unix_ms);
+        let record = continued(&record, survivors.is_any_intact);
         let epoch = stored.epoch.max(shard.epoch).saturating_add(EPOCH_JUMP);
         let stored = StoredRecord { epoch, content: record.encode_to_vec().into() };
         Ok(Some(Self { record: stored, is_new: true, closed_as: closed_as(&record) }))
@@ -156,7 +156,7 @@ fn advanced_to(old: &Record, shard: &MirrorShard, unix_ms: u64) -> Record {
         (ShardRole::Mirror, _) => as_mirror(State::Following),
         (ShardRole::Copying, _) => as_mirror(State::Copying),
         (ShardRole::Fenced, State::Starting | State::Superseded) => old.clone(),
-        (ShardRole::Fenced, _) => Record { generation: as_primary, ..old.unconfirmed(unix_ms) },
+        (ShardRole::Fenced, _) => Record { generation: as_primary, ..old.unconfirmed() },
         // The start of a mirror was abandoned.
         (ShardRole::Primary, State::Starting) => {
             Record { peer: None, ..old.entering(State::Serving) }
@@ -171,12 +171,12 @@ fn advanced_to(old: &Record, shard: &MirrorShard, unix_ms: u64) -> Record {
 }
 
 /// The record with which a cluster continues, if the first shard may have lost later records.
-fn continued(last: &Record, is_any_intact: bool, unix_ms: u64) -> Record {
+fn continued(last: &Record, is_any_intact: bool) -> Record {
     match last.state() {
         State::Serving | State::Opening if is_any_intact || last.peer.is_none() => last.clone(),
         // The end of a switchover changes only the record, so no other shard shows it.
-        State::Serving | State::Opening | State::HandingOver => last.unconfirmed(unix_ms),
-        State::Superseded => Record { is_fenced: false, ..last.clone() },
+        State::Serving | State::Opening | State::HandingOver => last.unconfirmed(),
+        State::Superseded => last.fencing_again(),
         // An outdated record must not delete data.
         State::Starting | State::Clearing => last.entering(State::Copying).broken_by_recovery(),
         State::Copying | State::Following | State::HandedOver => last.broken_by_recovery(),
@@ -197,7 +197,10 @@ fn closed_as(record: &Record) -> Option<NewRole> {
     Some(NewRole {
         role: role.into(),
         primary: if names_primary { record.peer_url() } else { String::new() },
-        as_of_unix_ms: record.complete.as_of_unix_ms,
+        as_of_unix_ms: match role {
+            ShardRole::Fenced => UNKNOWN_TIME,
+            _ => record.complete.as_of_unix_ms,
+        },
         ..NewRole::default()
     })
 }

@@ -76,6 +76,15 @@ fn the_generations_that_a_former_primary_has_missed_count_in_a_recovery() {
 }
 
 #[test]
+fn a_recovered_cluster_that_is_fenced_claims_no_age_for_its_data() {
+    for state in [State::Serving, State::HandingOver, State::Superseded] {
+        let last = record(state, 3, "west").fenced(state, NOW);
+        assert!(continued(&last, false).has_unknown_age(), "{state:?}");
+        assert_eq!(closed_as(&last).unwrap_or_default().as_of_unix_ms, UNKNOWN_TIME);
+    }
+}
+
+#[test]
 fn a_primary_without_an_intact_shard_may_have_missed_a_switchover() {
     let found = outcome(&[with_record(10, State::Serving)], false);
     assert_eq!(found, "primary unconfirmed 3, Fenced");
@@ -107,7 +116,7 @@ fn an_intact_first_shard_keeps_its_record_and_closes_the_others_unless_it_serves
 
 #[test]
 fn the_other_cluster_confirms_a_primary_only_if_it_cannot_be_one_itself() {
-    let own = record(State::Serving, 3, "west").unconfirmed(NOW);
+    let own = record(State::Serving, 3, "west").unconfirmed();
     let verdict = |theirs: Record, recovery| {
         let peer = Peer { urls: vec!["west".into()], origin: origin("west", recovery) };
         let met = Met { peer, description: Description::default(), record: theirs, age_ms: 0 };
@@ -127,7 +136,7 @@ fn the_other_cluster_confirms_a_primary_only_if_it_cannot_be_one_itself() {
         (has_final_cut.broken_by_recovery(), 0, Some("primary opening 3")),
         (has_final_cut.clone(), 0, None),
         (theirs(State::Following, 3), 1, None),
-        (theirs(State::Serving, 4).unconfirmed(NOW), 1, None),
+        (theirs(State::Serving, 4).unconfirmed(), 1, None),
     ] {
         assert_eq!(verdict(theirs.clone(), recovery).as_deref(), expected, "{theirs:?}");
     }

@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
 use ringfort_testkit::Cluster;
 use serde_json::{Value, json};
@@ -51,6 +52,12 @@ impl Shell<'_> {
     fn token(&self, target: &str) -> String {
         let note = self.first_note(target);
         format!("{target}&from={}", note["token"].as_str().unwrap())
+    }
+
+    fn staleness(&self, key: &str) -> Duration {
+        Duration::from_millis(
+            self.stale(key).header("ringfort-staleness-ms").unwrap().parse().unwrap(),
+        )
     }
 
     fn is_gone(&self, resumed: &str) -> bool {
@@ -165,21 +172,44 @@ fn a_mirror_that_is_stopped_in_its_images_needs_only_one_promotion() {
 }
 
 #[test]
-fn a_primary_that_was_put_back_to_before_a_switchover_does_not_understate_its_staleness() {
+fn a_primary_that_was_put_back_to_before_a_change_of_roles_does_not_understate_its_staleness() {
+    // After 2,000 new keys, the history is long enough again, and only its fingerprint differs.
+    let promote = "promote --accept-loss";
+    for (change, new_keys) in [("switchover", 1), (promote, 1), (promote, 2000)] {
+        let (home, mut east, west) = (tempfile::tempdir().unwrap(), single(), single());
+        let pair = Pair::start(home.path(), &east, &west);
+        pair.east.ok("kv put k old");
+        take_images(&mut east, home.path());
+        pair.east.ok("kv put k new");
+        let overwritten = Instant::now();
+        pair.west.catches_up();
+        pair.west.ok(&format!("mirror {change} --yes"));
+        pair.cut();
+        roll_back(&mut east, home.path());
+        pair.east.fill("new/", new_keys, 16);
+        pair.mend();
+        pair.east.becomes("fenced");
+        assert_eq!(pair.east.stale("k").text(), "old");
+        assert!(overwritten.elapsed() <= pair.east.staleness("k"), "{change}");
+        pair.east.run("mirror promote").says("all newer writes");
+    }
+}
+
+#[test]
+fn the_staleness_of_an_intact_former_primary_counts_from_the_promotion() {
+    let began = Instant::now();
     let (home, mut east, west) = (tempfile::tempdir().unwrap(), single(), single());
     let pair = Pair::start(home.path(), &east, &west);
-    pair.east.ok("kv put k old");
-    take_images(&mut east, home.path());
-    pair.east.ok("kv put k new");
-    let overwritten = std::time::Instant::now();
-    pair.west.catches_up();
-    pair.west.ok("mirror switchover --yes");
-    roll_back(&mut east, home.path());
+    pair.cut();
+    pair.east.ok("kv put lost v");
+    pair.west.ok("mirror promote --accept-loss --yes");
+    let promoted = Instant::now();
+    while_stopped(&mut east, home.path(), |_, _| ());
+    pair.mend();
     pair.east.becomes("fenced");
-    let (outdated_ms, read) = (overwritten.elapsed().as_millis(), pair.east.stale("k"));
-    assert_eq!(read.text(), "old");
-    assert!(read.header("ringfort-staleness-ms").unwrap().parse::<u128>().unwrap() >= outdated_ms);
-    pair.east.run("mirror promote").says("all newer writes");
+    let (least, staleness) = (promoted.elapsed(), pair.east.staleness("lost"));
+    assert!((least..began.elapsed()).contains(&staleness), "{staleness:?}");
+    pair.east.run("mirror promote").says("Writes from the last");
 }
 
 #[test]

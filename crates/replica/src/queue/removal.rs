@@ -95,13 +95,17 @@ impl Queue<'_> {
             None => self.all_groups()?,
         };
         let mut steps = 0..MESSAGES_MAX;
+        // A preview cannot drop a message whose record is still on disk. It passes that message, and must not ask for a repetition.
+        let mut has_dropped_all = true;
         for group in groups {
-            while let Some((_, id)) = self.scheduled(Some(group), (0, 0))? {
+            let mut from = (0, 0);
+            while let Some(((major, minor), id)) = self.scheduled(Some(group), from)? {
                 if steps.next().is_none() {
-                    return Ok(true);
+                    return Ok(has_dropped_all);
                 }
+                from = (major, minor.saturating_add(1));
+                has_dropped_all &= self.unpark(group, id)?.is_some();
                 // The group remains if its delete is interrupted.
-                self.unpark(group, id)?;
                 self.record_mut(group).miss();
             }
         }

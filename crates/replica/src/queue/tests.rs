@@ -489,3 +489,26 @@ fn the_records_and_changes_of_a_queue_never_change() {
     }
     assert!(text == include_str!("../../fixtures/queue-level6.txt"), "\n{text}");
 }
+
+#[test]
+fn the_preview_of_a_restored_delete_does_not_spin_on_parked_records_that_are_on_disk() {
+    for count in [1, 1500] {
+        let mut store = Store::default();
+        for _ in 0..count {
+            let id = store.append(0);
+            let receipts = store.claim("g", 1, 1000);
+            store.release("g", receipts, 1000);
+            let key =
+                store.with(|queue| Ok(layout::parked_key(queue.stream.generation, id, b"g", b"s")));
+            // A preview reads such a record as absent.
+            assert!(store.records.remove(&key).is_some());
+        }
+        for kind in [ChangeKind::StreamDeleted, ChangeKind::GroupDeleted] {
+            let mut mirror = Store { is_mirror: true, reads: 0, ..store.clone() };
+            let value = Group::default().state(&"g".into());
+            let delete = Change { kind: kind.into(), value, ..Change::default() };
+            mirror.with(|queue| queue.restore(&delete, None));
+            assert!(mirror.reads < 20 * count, "{} reads for {count} messages", mirror.reads);
+        }
+    }
+}

@@ -30,8 +30,9 @@ pub(crate) const NAMES: [&str; HOSTS.end] = ["a", "b", "c", "d", "e", "r1", "r2"
 const DISK_BYTES: u64 = 1 << 30;
 
 pub(crate) const REDIS_PORT: u16 = 6379;
-/// The memory limit of a node, unless the campaign is given a lower one. The workloads stay far below it.
-const AMPLE_MEMORY_MIB: u64 = 768;
+/// The memory limit of a node, unless the campaign is given a lower one. The engine `memory` uses an eighth for its history, which
+/// has to hold the restore of a round.
+const AMPLE_MEMORY_MIB: u64 = 2048;
 
 /// Small, so that flushes, snapshots and refusals are frequent.
 const SETTINGS: [(&str, &str); 12] = [

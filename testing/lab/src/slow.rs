@@ -9,7 +9,7 @@ use clap::{Args, ValueEnum};
 use xtask::workspace::{self, target_directory};
 
 use crate::deploy::{compose, kubernetes, package};
-use crate::options::up_to;
+use crate::options::{build_release, up_to};
 use crate::programs::execute;
 use crate::{faults, jobs_test, redis, upgrade};
 
@@ -78,9 +78,11 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
 
 fn run_part(root: &Path, part: Part, seeds: u64) -> anyhow::Result<()> {
     match part {
-        Part::Tests => {
-            execute(&mut cargo(root, "test --workspace --no-fail-fast -- --ignored slow_"))
-        }
+        // Each of these tests can keep a small machine busy by itself.
+        Part::Tests => execute(
+            cargo(root, "test --workspace --no-fail-fast -- --ignored --test-threads=1 slow_")
+                .env("RINGFORT_TEST_BINARY", build_release(root)?),
+        ),
         Part::Texts => random_texts(root),
         Part::Campaign => campaign(root, seeds),
         Part::Faults => faults::run(root, &faults::Options::upgrading_from(upgrade::LAST_RELEASE)),

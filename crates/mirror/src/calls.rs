@@ -1,5 +1,7 @@
 //! What the core asks of its own cluster and of the other one.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use prost::Message;
 use ringfort_request::{
@@ -33,6 +35,9 @@ pub trait Host: Clusters {
 
     /// The wall clock, in milliseconds of Unix time.
     fn unix_ms(&self) -> u64;
+
+    /// Waits for the given time.
+    fn pause(&self, time: Duration) -> impl Future<Output = ()>;
 
     /// Passes a step through the log of a shard.
     fn step(

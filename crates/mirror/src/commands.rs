@@ -298,6 +298,7 @@ impl Given<'_> {
             return Err(conflict("a restore has closed a range: let it end first"));
         }
         let next = Record {
+            peer: Some(self.record.with_other_addresses(&met.peer)),
             // A rollback of this cluster repeats its epochs, but sets back neither the clock nor the mirror.
             handover: self.now.max(paired.handover.max(theirs.final_of) + 1),
             recovery: self.own.origin.recovery,

@@ -2,13 +2,14 @@
 
 use bytes::Bytes;
 use ringfort_request::{
-    BackupPage, BackupRead, Cause, Change, Code, LOAD_CHANGES_MAX, MirrorAction, MirrorPage,
-    Refusal, Seen, ShardCut,
+    BackupPage, BackupRead, Cause, Change, ChangeKind, Code, LOAD_CHANGES_MAX, MirrorPage, Refusal,
+    Seen, ShardCut,
 };
 use ringfort_types::limits::TTL_MS_MAX;
 
 use crate::budget::{self, Reservation};
 use crate::calls::{Host, malformed};
+use crate::patience::Patience;
 use crate::record::Peer;
 use crate::shards::Shards;
 
@@ -75,7 +76,17 @@ fn gone(shard: u32) -> Refusal {
 /// A change with what is left of its time to live, when the source's shard has this time.
 pub(crate) fn for_mirror(change: Change, clock_ms: u64) -> Change {
     let ttl_ms = change.due_ms.map(|due| due.saturating_sub(clock_ms).min(TTL_MS_MAX));
-    Change { position: 0, txn: String::new(), due_ms: None, ttl_ms, ..change }
+    let change = Change { position: 0, txn: String::new(), due_ms: None, ttl_ms, ..change };
+    // An expired message only takes its id. A mirror that catches up would store such messages much faster than it removes them.
+    if change.kind() == ChangeKind::Appended && ttl_ms == Some(0) {
+        return Change {
+            kind: ChangeKind::Stream.into(),
+            value: Bytes::new(),
+            ttl_ms: None,
+            ..change
+        };
+    }
+    change
 }
 
 /// Stages exactly the changes that a cut has, and the shard's last one has not. `keeps`: an idle shard is read too, so that it goes on recording.
@@ -84,8 +95,13 @@ pub(crate) async fn stage<H: Host>(
     source: &Peer,
     (shard, cut): (u32, &ShardCut),
     keeps: bool,
+    patience: &Patience,
 ) -> Result<(), Refusal> {
-    let last = shards.state(shard).await?.position.ok_or_else(|| gone(shard))?;
+    let last = patience
+        .call(shards.host, || shards.state(shard))
+        .await?
+        .position
+        .ok_or_else(|| gone(shard))?;
     if last.position > cut.position {
         // The source will use its positions again for other changes, so the mirror can never go on.
         return Err(Refusal::of(Cause::SourceRolledBack));
@@ -100,9 +116,10 @@ pub(crate) async fn stage<H: Host>(
     let mut after = last.position;
     loop {
         // Every page must come from one history with the last cut and the new one.
-        let seen = vec![last.seen(), cut.seen()];
-        let (page, _reservation) =
-            read_page(shards, source, shard, (Some(after), None), seen, PAGE_BYTES).await?;
+        let seen = [last.seen(), cut.seen()];
+        let read =
+            || read_page(shards, source, shard, (Some(after), None), seen.into(), PAGE_BYTES);
+        let (page, _reservation) = patience.call(shards.host, read).await?;
         let is_last = page.through >= cut.late_through;
         if !is_last && page.through <= after {
             return Err(malformed());
@@ -116,10 +133,25 @@ pub(crate) async fn stage<H: Host>(
             // The mirror has a time of its own for each cut.
             position.figures.as_of_unix_ms = 0;
             let page = MirrorPage { changes, position: Some(position), cursor: None };
-            shards.step(shard, MirrorAction::Stage(page)).await?;
+            patience.call(shards.host, || shards.stage(shard, page.clone())).await?;
         }
         if is_last {
             return Ok(());
         }
+        patience.is_long.set(true);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_that_has_expired_in_the_source_only_takes_its_id() {
+        let id = Change { kind: ChangeKind::Stream.into(), version: 7, ..Change::default() };
+        let message = Change { kind: ChangeKind::Appended.into(), value: "v".into(), ..id.clone() };
+        let recorded = Change { due_ms: Some(100), ..message.clone() };
+        assert_eq!(for_mirror(recorded.clone(), 99), Change { ttl_ms: Some(1), ..message });
+        assert_eq!(for_mirror(recorded, 100), id);
     }
 }

@@ -36,6 +36,7 @@ mod commands;
 mod copy;
 mod follow;
 mod lost;
+mod patience;
 mod record;
 mod recovery;
 mod roles;

@@ -260,6 +260,18 @@ impl Record {
         self.peer.iter().flat_map(|peer| &peer.urls).next().cloned().unwrap_or_default()
     }
 
+    /// If `named` has only known addresses, appends the other known addresses, so that this cluster does not depend on a single node.
+    pub(crate) fn with_other_addresses(&self, named: &Peer) -> Peer {
+        let mut peer = named.clone();
+        if let Some(known) = self.peer.as_ref().filter(|_| self.knows(&named.origin.cluster_id))
+            && named.urls.iter().all(|url| known.urls.contains(url))
+        {
+            peer.urls.clone_from(&known.urls);
+            peer.urls.sort_by_key(|url| !named.urls.contains(url));
+        }
+        peer
+    }
+
     pub(crate) fn knows(&self, cluster_id: &str) -> bool {
         self.peer.as_ref().is_some_and(|peer| peer.origin.cluster_id == cluster_id)
     }

@@ -10,6 +10,7 @@ use ringfort_request::{
 };
 
 use crate::calls::{self, Clusters, Host, malformed, meet};
+use crate::patience::Patience;
 use crate::record::{Halt, Peer, Record, State};
 use crate::rollback::{self, AccountsHistory, Rollback};
 use crate::shards::Shards;
@@ -27,6 +28,8 @@ const HANDOVER_MS_MAX: u64 = 10_000;
 const KEEP_EVERY_MS: u64 = 5_000;
 /// The pause after a shard has failed to take its copy of the record, so that such a shard delays the other work only rarely.
 const COPY_RETRY_MS: u64 = 30_000;
+/// After an unavailable source has ended so many cuts in a row, the status keeps that problem during the next cut. It keeps others at once.
+const LASTING_FAILURES: u64 = 2;
 
 /// How many commands the cluster has got. A host begins with a new runner when that changes, so that no command waits for a slow call.
 ///
@@ -45,6 +48,8 @@ pub struct Runner<'a, H> {
     /// The users and roles that this runner has stored most recently.
     accounts: Option<Bytes>,
     kept_unix_ms: u64,
+    /// The rounds in a row that have got a cut from the source, and have not completed that cut.
+    failed_cuts: u64,
     /// The id and the latest recovery of this cluster, cached after the first lookup. No process outlives a recovery.
     origin: Option<Origin>,
     /// Whether this runner has made sure that no shard of a recovered mirror accepts writes.
@@ -63,6 +68,7 @@ impl<'a, H: Host> Runner<'a, H> {
             is_claimed: false,
             accounts: None,
             kept_unix_ms: 0,
+            failed_cuts: 0,
             origin: None,
             has_closed: false,
             copied: None,
@@ -79,11 +85,17 @@ impl<'a, H: Host> Runner<'a, H> {
             }
             Err(refusal) => return (SLOW / 4, Some(refusal)),
         }
+        let failed_before = self.failed_cuts;
         let (pause, refusal) = match self.advance().await {
             Ok(pause) => (pause, None),
             Err(refusal) if refusal.has_cause(&Cause::Overtaken) => return (4 * QUICK, None),
             Err(refusal) if self.is_urgent() => (4 * QUICK, Some(refusal)),
             Err(refusal) => (SLOW, Some(refusal)),
+        };
+        self.failed_cuts = match refusal.as_ref().filter(|_| self.failed_cuts > failed_before) {
+            Some(refusal) if refusal.code == Code::Unavailable => self.failed_cuts,
+            Some(_) => LASTING_FAILURES,
+            None => 0,
         };
         let noted = self.note(refusal.as_ref()).await.and(self.copy_record().await);
         (pause, refusal.or(noted.err().filter(|refusal| !refusal.has_cause(&Cause::Overtaken))))
@@ -477,10 +489,17 @@ impl<'a, H: Host> Runner<'a, H> {
         if cut.shards.len() != host.shards() as usize {
             return Err(malformed());
         }
+        // Staging may take minutes, during which the status must not say that the source is unreachable.
+        self.failed_cuts += 1;
+        if self.failed_cuts <= LASTING_FAILURES {
+            self.note(None).await?;
+        }
         self.claim().await?;
         let keeps = as_of_unix_ms.abs_diff(self.kept_unix_ms) >= KEEP_EVERY_MS;
+        let patience = Patience::default();
         let stage = |shard: u32| {
-            follow::stage(&self.shards, source, (shard, &cut.shards[shard as usize]), keeps)
+            let target = (shard, &cut.shards[shard as usize]);
+            follow::stage(&self.shards, source, target, keeps, &patience)
         };
         self.shards.each_with_pages(stage).await?;
         if keeps {
@@ -551,3 +570,6 @@ fn another_history() -> Refusal {
         "the other cluster was promoted or resynced after this cluster last followed it",
     )
 }
+
+#[cfg(test)]
+mod tests;

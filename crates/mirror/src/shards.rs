@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use futures_util::{StreamExt, stream};
 use prost::Message;
-use ringfort_request::{CompleteCut, MirrorAction, MirrorShard, MirrorStep, Refusal, ShardRole};
+use ringfort_request::{
+    CompleteCut, MirrorAction, MirrorPage, MirrorShard, MirrorStep, Refusal, ShardRole,
+};
 
 use crate::budget::Budget;
 use crate::calls::{self, Host, overtaken};
@@ -91,6 +93,20 @@ impl<'a, H: Host> Shards<'a, H> {
         let step = MirrorStep { serial, epoch: self.epoch, action: Some(action) };
         let answer = calls::step(self.host, shard, step).await?;
         self.known.borrow_mut().insert(shard, answer.shard);
+        Ok(())
+    }
+
+    /// Stages a page. After a failure, the call may be repeated with the same page.
+    pub(crate) async fn stage(&self, shard: u32, page: MirrorPage) -> Result<(), Refusal> {
+        let serial = self.state(shard).await?.serial;
+        let step =
+            MirrorStep { serial, epoch: self.epoch, action: Some(MirrorAction::Stage(page)) };
+        let state = self.host.step(shard, step).await?.shard;
+        // Only this runner uses its epoch, so the state also shows an earlier attempt whose answer was lost.
+        if (state.serial, state.epoch) != (serial + 1, self.epoch) {
+            return Err(overtaken());
+        }
+        self.known.borrow_mut().insert(shard, state);
         Ok(())
     }
 

@@ -245,3 +245,14 @@ fn a_switchover_keeps_the_generations_of_streams_and_a_promotion_changes_them() 
     let after = generations(&pair.east);
     assert!(after[0] > before[0] && after[1] > before[1], "{before:?}, and then {after:?}");
 }
+
+#[test]
+fn a_switchover_to_one_known_address_keeps_the_other_addresses() {
+    let (home, east, west) = (tempfile::tempdir().unwrap(), single(), single());
+    let pair = Pair::start(home.path(), &east, &west);
+    let (from, named, other) = (pair.to_east.url(), pair.to_west.url(), url(west.ports()[0]));
+    pair.west.ok(&format!("mirror start --from {from} --advertise {other},{named}"));
+    pair.west.catches_up();
+    pair.east.ok(&format!("mirror switchover --yes --to {named}"));
+    assert_eq!(pair.east.mirror()["peer"], json!([named, other]));
+}

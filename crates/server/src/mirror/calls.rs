@@ -62,6 +62,10 @@ impl ringfort_mirror::Host for Calls<'_> {
         ringfort_backup::now_ms()
     }
 
+    async fn pause(&self, time: Duration) {
+        tokio::time::sleep(time).await;
+    }
+
     async fn step(&self, shard: u32, step: MirrorStep) -> Result<MirrorAnswer, Refusal> {
         backups::calls::ask(self.host, &self.context(CALL_TIME), ShardId(shard), step).await
     }

@@ -135,7 +135,8 @@ pub(crate) async fn run(host: Rc<Host>) {
         looks.tick().await;
         let Some(known) = commands().await else { continue };
         let changed = async {
-            while commands().await == Some(known) {
+            // A failed read does not end the runner, because a new runner would discard all staged pages.
+            while commands().await.map_or_else(leads, |given| given == known) {
                 looks.tick().await;
             }
         };

@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join, select};
@@ -165,6 +166,10 @@ impl Host for Site<'_> {
         self.world.unix_ms()
     }
 
+    async fn pause(&self, time: Duration) {
+        self.world.pause(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)).await;
+    }
+
     async fn step(&self, shard: u32, mut step: MirrorStep) -> Result<MirrorAnswer, Refusal> {
         match (&mut step.action, self.world.mutant) {
             (Some(MirrorAction::Role(new)), Some(Mutant::NoFence))
@@ -190,8 +195,7 @@ pub(super) async fn supervise(world: &World, site: usize, until: u64) {
     let run = async || {
         let mut runner = Runner::new(&host);
         loop {
-            let pause = runner.work().await.0;
-            world.pause(u64::try_from(pause.as_nanos()).unwrap_or(u64::MAX)).await;
+            host.pause(runner.work().await.0).await;
         }
     };
     // No process outlives a rollback or a recovery of its cluster.

@@ -1,0 +1,47 @@
+//! Repeats the calls of a long cut.
+//!
+//! A failed cut discards all that it has staged, and the next cut is longer still. Without repetitions, a mirror whose link fails now and
+//! then would never catch up.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use ringfort_request::{Code, Refusal};
+
+use crate::calls::Host;
+
+const PAUSE: Duration = Duration::from_millis(500);
+const REPETITIONS_MAX: u32 = 20;
+/// How long a call is repeated after its first failure. The status names a failure only when the cut is given up.
+const PATIENCE_MS: u64 = 30_000;
+
+/// Decides whether the failed calls of one cut are repeated.
+#[derive(Default)]
+pub(crate) struct Patience {
+    /// Whether a shard has needed several pages. A shorter cut is cheap to replace.
+    pub(crate) is_long: Cell<bool>,
+}
+
+impl Patience {
+    /// Makes a call that is safe to repeat.
+    pub(crate) async fn call<T, F: Future<Output = Result<T, Refusal>>>(
+        &self,
+        host: &impl Host,
+        call: impl Fn() -> F,
+    ) -> Result<T, Refusal> {
+        let mut first_failure_ms = None;
+        let mut may_repeat = |refusal: &Refusal| {
+            let now_ms = host.unix_ms();
+            matches!(refusal.code, Code::Unavailable | Code::Timeout | Code::Overloaded)
+                && self.is_long.get()
+                && now_ms.abs_diff(*first_failure_ms.get_or_insert(now_ms)) < PATIENCE_MS
+        };
+        for _ in 0..REPETITIONS_MAX {
+            match call().await {
+                Err(refusal) if may_repeat(&refusal) => host.pause(PAUSE).await,
+                result => return result,
+            }
+        }
+        call().await
+    }
+}

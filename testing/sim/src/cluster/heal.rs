@@ -15,6 +15,7 @@ use super::clients::{Call, shard_of};
 use super::clock::nanos;
 use super::listings::Listing;
 use super::mix::{MILLI, SECOND};
+use super::node::ClusterNode;
 use super::report::{Count, Violation};
 
 /// The time limit besides some election timeouts: disks are slow, and replicas may have much to catch up with.
@@ -78,6 +79,9 @@ impl Run {
             self.step()?;
         }
         let lost = leader.unwrap_or_else(|| members[self.random.index(members.len())]);
+        if leader.is_some() && self.random.one_in(2) {
+            self.hang_until_replaced(lost)?;
+        }
         self.machines[lost].is_gone = true;
         self.end_process(lost, false);
         self.totals.add(Count::NodesLost, 1);
@@ -87,6 +91,22 @@ impl Run {
         self.await_detection(lost)?;
         self.await_clients(deadline)?;
         self.await_repair(lost, deadline)
+    }
+
+    /// Pauses a node until other nodes lead all shards. A node that hangs breaks no connection, so no early election helps them.
+    fn hang_until_replaced(&mut self, lost: usize) -> Result<(), Violation> {
+        let time = HEAL + ELECTIONS * self.mix.election();
+        self.pause_for(lost, 2 * time);
+        self.run_until(self.now + time, |run| {
+            let others = run.machines.iter().enumerate().filter(|(node, _)| *node != lost);
+            let processes = others.filter_map(|(_, machine)| machine.process.as_ref());
+            let replicas = processes.flat_map(ClusterNode::shards);
+            let led = BTreeSet::from_iter(replicas.filter(|it| it.leads).map(|it| it.shard));
+            match (0..run.mix.shards).find(|shard| !led.contains(&ShardId(*shard))) {
+                Some(shard) => Err(format!("shard {shard} has no leader while node {lost} hangs")),
+                None => Ok(()),
+            }
+        })
     }
 
     /// A node that leads a quiesced group.

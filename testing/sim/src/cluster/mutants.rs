@@ -6,8 +6,10 @@ use ringfort_log::ReopenedLog;
 use ringfort_node::NodeGuard;
 use ringfort_raft::Guard;
 
+use super::faults::Fault;
+use super::mix::SECOND;
 use super::observed_engine::EngineFault;
-use super::{QueueDefect, RunOptions, Violation, redis, run};
+use super::{QueueDefect, Run, RunOptions, Violation, redis, run};
 
 /// Something that is broken on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,6 +93,21 @@ impl Mutant {
                 | G::CutsNeedTheirHold
                 | G::CutsHaveLateParts
         )
+    }
+
+    /// Whether a run has enough of the rare events that can reveal the mutant.
+    fn may_show_in(self, run: &Run) -> bool {
+        let has_damage = (1..=30 * SECOND).contains(&run.mix.every(Fault::Damage));
+        match self {
+            // With an operator, damaged tables cannot be opened, so no row of them is read.
+            Self::Tables(TablesDefect::DamageUnnoticed) => has_damage && run.operator.every == 0,
+            Self::DamageUnnoticed | Self::Without(Guard::LostEntriesNoVote) => has_damage,
+            Self::Without(Guard::ChangeNeedsFollowers)
+            | Self::WithoutNode(NodeGuard::ChangeIsConditional | NodeGuard::RemovalNeedsProof) => {
+                (1..=3 * SECOND).contains(&run.operator.every)
+            }
+            _ => true,
+        }
     }
 
     /// Whether the mutant changes only nodes whose memory is full.
@@ -220,7 +237,6 @@ pub struct Trial {
 pub fn try_mutant(mutant: Mutant, first: u64, seeds_max: u64, seconds: u64) -> Trial {
     let mut trial = Trial { seeds: 0, caught: None };
     for seed in first..first.saturating_add(seeds_max) {
-        trial.seeds += 1;
         let options = RunOptions {
             seed,
             seconds,
@@ -232,6 +248,10 @@ pub fn try_mutant(mutant: Mutant, first: u64, seeds_max: u64, seconds: u64) -> T
             redis: false,
             trace: false,
         };
+        if !mutant.may_show_in(&Run::new(options)) {
+            continue;
+        }
+        trial.seeds += 1;
         let played = redis::play(mutant, seed);
         if let Some(violation) = played.map_or_else(|| run(options).violation, Result::err) {
             trial.caught = Some((seed, violation));

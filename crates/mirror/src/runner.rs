@@ -28,7 +28,8 @@ const HANDOVER_MS_MAX: u64 = 10_000;
 const KEEP_EVERY_MS: u64 = 5_000;
 /// The pause after a shard has failed to take its copy of the record, so that such a shard delays the other work only rarely.
 const COPY_RETRY_MS: u64 = 30_000;
-/// After an unavailable source has ended so many cuts in a row, the status keeps that problem during the next cut. It keeps others at once.
+/// During a cut, the status keeps the last problem only if so many cuts in a row have failed. Any failure other than `unavailable` counts
+/// as that many at once.
 const LASTING_FAILURES: u64 = 2;
 
 /// How many commands the cluster has got. A host begins with a new runner when that changes, so that no command waits for a slow call.

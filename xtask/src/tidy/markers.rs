@@ -94,6 +94,7 @@ const SLEEPS: &[(&str, &str)] = &[
     ),
     ("crates/client/src/calls/writes.rs", "the pause before a batch is repeated"),
     ("crates/server/src/mirror/mod.rs", "the pause between two cuts of a mirror"),
+    ("crates/server/src/mirror/calls.rs", "the pause before a mirror repeats a call"),
     ("crates/ringfort/src/pauses.rs", "a sleep that lasts too long is a pause"),
     ("crates/router/src/accounts.rs", "the interval between refreshes"),
     ("crates/router/src/router.rs", "router.stop_delay"),

@@ -90,6 +90,8 @@ struct Open {
     unanswered: usize,
     /// Why this attempt has failed.
     failure: Option<String>,
+    /// Why the last attempt with a hold has failed. The wait for that hold must not hide this cause.
+    last_failure: Option<String>,
     /// Whether a shard has had no leader since the last probe that succeeded. The last round may end too early to notice that again.
     lacks_leader: bool,
 }
@@ -155,6 +157,7 @@ impl<W> Cuts<W> {
             unsent: VecDeque::new(),
             unanswered: 0,
             failure: None,
+            last_failure: None,
             lacks_leader: false,
         };
         open.begin_round(now, Round::Probe);
@@ -277,7 +280,7 @@ impl Open {
                 if index != own.index && self.guards.has(NodeGuard::CutsNeedTheirHold) =>
             {
                 self.failure.get_or_insert(format!(
-                    "the hold of shard {shard} has ended before all leaders had answered"
+                    "the hold of shard {shard} has ended before all leaders had answered: look for a slow or overloaded node with `ringfort doctor`"
                 ));
             }
             Round::Resolve => (own.late_through, own.fingerprint) = (position, fingerprint),
@@ -313,6 +316,7 @@ impl Open {
             Round::Release | Round::Resolve | Round::Pause(_) => {}
         }
         if let Some(why) = self.failure.take() {
+            self.last_failure = Some(why.clone());
             return self.fail(now, &why).err().map(Err);
         }
         if self.round == Round::Release {
@@ -349,10 +353,11 @@ impl Open {
             return self.fail(now, &why);
         }
         if !wait.is_zero() && !std::mem::replace(&mut self.has_waited, true) {
-            let why =
-                "earlier cuts have delayed writes for a tenth of the time, so this cut has to wait";
+            let why = self.last_failure.take().unwrap_or_else(|| {
+                "earlier cuts have delayed writes for a tenth of the time, so this cut has to wait".into()
+            });
             // The probe, the hold and the release follow the wait.
-            return self.pause(now + wait, 3 * probe, why);
+            return self.pause(now + wait, 3 * probe, &why);
         }
         (self.hold, self.has_waited) = (timing.hold(probe, self.cut.attempts), false);
         self.cut.attempts += 1;

@@ -95,6 +95,17 @@ fn a_cut_whose_turn_comes_after_its_deadline_holds_nothing() {
 }
 
 #[test]
+fn a_cut_that_has_no_time_for_another_attempt_says_why_its_hold_has_failed() {
+    let mut bench = Bench::new(Scope::AllShards);
+    for index in [1, 1, 2] {
+        bench.round(100, [NEW; 2], index);
+    }
+    bench.round(100, [NEW, Some(4_000_000)], 2);
+    let detail = bench.answer.unwrap().unwrap_err().detail;
+    assert!(detail.contains("the hold of shard 0 has ended"), "{detail}");
+}
+
+#[test]
 fn a_shard_is_missing_only_if_it_stays_without_a_leader() {
     let cut = |scope, ms| Bench::new(scope).finish_without_leader_for(ms);
     assert!(cut(Scope::Partial, 1_500).unwrap().missing.is_empty());

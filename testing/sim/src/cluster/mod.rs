@@ -90,6 +90,7 @@ mod observed_engine;
 mod operator;
 mod opinions;
 mod outages;
+mod outdated_change;
 mod probes;
 mod queue;
 mod redis;

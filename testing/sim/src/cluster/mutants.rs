@@ -9,7 +9,7 @@ use ringfort_raft::Guard;
 use super::faults::Fault;
 use super::mix::SECOND;
 use super::observed_engine::EngineFault;
-use super::{QueueDefect, Run, RunOptions, Violation, redis, run};
+use super::{QueueDefect, Run, RunOptions, Violation, outdated_change, redis, run};
 
 /// Something that is broken on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,7 +103,7 @@ impl Mutant {
             Self::Tables(TablesDefect::DamageUnnoticed) => has_damage && run.operator.every == 0,
             Self::DamageUnnoticed | Self::Without(Guard::LostEntriesNoVote) => has_damage,
             Self::Without(Guard::ChangeNeedsFollowers)
-            | Self::WithoutNode(NodeGuard::ChangeIsConditional | NodeGuard::RemovalNeedsProof) => {
+            | Self::WithoutNode(NodeGuard::RemovalNeedsProof) => {
                 (1..=3 * SECOND).contains(&run.operator.every)
             }
             _ => true,
@@ -232,7 +232,7 @@ pub struct Trial {
     pub caught: Option<(u64, Violation)>,
 }
 
-/// Runs seeds until one detects the mutant, `seeds_max` at most. A mutant of Redis commands gets its script instead of random faults.
+/// Runs seeds until one detects the mutant, `seeds_max` at most. A mutant that has a script gets that script instead of random faults.
 #[must_use]
 pub fn try_mutant(mutant: Mutant, first: u64, seeds_max: u64, seconds: u64) -> Trial {
     let mut trial = Trial { seeds: 0, caught: None };
@@ -252,7 +252,12 @@ pub fn try_mutant(mutant: Mutant, first: u64, seeds_max: u64, seconds: u64) -> T
             continue;
         }
         trial.seeds += 1;
-        let played = redis::play(mutant, seed);
+        let played = match mutant {
+            Mutant::WithoutNode(NodeGuard::ChangeIsConditional) => {
+                Some(outdated_change::play(seed, Some(mutant)))
+            }
+            _ => redis::play(mutant, seed),
+        };
         if let Some(violation) = played.map_or_else(|| run(options).violation, Result::err) {
             trial.caught = Some((seed, violation));
             break;

@@ -97,3 +97,9 @@ fn mutants_are_detected() {
         assert_eq!(trial.stray, 0, "{name} ended in a panic that names no invariant");
     }
 }
+
+#[test]
+fn a_broken_promise_is_detected_before_it_leads_to_two_leaders() {
+    let trial = try_mutant(Mutant::Without(ringfort_raft::Guard::PromiseKept), 0, 5000, 5000);
+    assert_eq!(trial.caught.expect("no seed has detected the mutant").1.name, "promises_are_kept");
+}

@@ -1,12 +1,12 @@
 //! The inputs of a process: frames, requests, disk completions, time. They wait in the inboxes of its threads.
 
-use ringfort_cluster::control::CommandRequest;
+use ringfort_cluster::control::{CommandRequest, MembershipChange};
 use ringfort_disk::DiskCompletion;
 use ringfort_engine::JobDone;
 use ringfort_log::LogStore;
 use ringfort_node::{
     Connection, Holdings, Input, KeyRequest, Measurement, MemberInput, Memory, MemoryShare, Space,
-    UnsentReason, log_target,
+    UnsentReason, WorkerMessage, log_target,
 };
 use ringfort_proto::peer::{Channel, Frame};
 use ringfort_request::{Context, Principal, Trace};
@@ -175,6 +175,14 @@ impl ClusterNode {
         let nodes: Vec<_> = self.map().members().map(|member| member.number).collect();
         for inbox in &mut self.inboxes {
             inbox.push(WorkerInput::Driver(Input::HandOver(nodes.clone())));
+        }
+    }
+
+    /// Takes a membership change. Workers without the group ignore the change.
+    pub(in crate::cluster) fn handle_change(&mut self, change: &MembershipChange) {
+        for inbox in &mut self.inboxes {
+            let message = WorkerMessage::ChangeMembers(change.clone());
+            inbox.push(WorkerInput::Driver(Input::FromWorker(message)));
         }
     }
 

@@ -3,6 +3,7 @@
 use ringfort_raft::{Body, DataLoss, Effects, Message, Role};
 use ringfort_types::{Monotonic, ReplicaId};
 
+use super::promises::Promises;
 use super::queue::{Event, Local, oldest};
 use super::report::Count;
 use super::{Mutant, REPLAYS_MAX, Run, Violation};
@@ -25,6 +26,7 @@ pub(super) struct Host {
     pub(super) left: bool,
     /// The last heartbeats from other nodes.
     pub(super) heard: Vec<Heard>,
+    pub(super) promises: Promises,
 }
 
 /// The last heartbeat from another node.
@@ -54,6 +56,7 @@ impl Run {
         host.paused_until = 0;
         host.stalled_until = now;
         host.heard.clear();
+        host.promises = Promises::default();
         if let Some(node) = self.cluster.nodes.get_mut(&id) {
             node.stalled = false;
         }
@@ -214,6 +217,10 @@ impl Run {
             let Some(group) = &mut node.group else { return Ok(()) };
             let effects = group.poll_effects();
             let writes = effects.persist.is_some();
+            if let Some(host) = self.hosts.get_mut(&id) {
+                let now = node.clock(self.cluster.now);
+                effects.messages.iter().try_for_each(|sent| host.promises.check_sent(now, sent))?;
+            }
             self.execute(id, effects);
             self.cluster.check(id)?;
             self.answer_reads(id);
@@ -367,6 +374,9 @@ impl Run {
         if matches!(message.body, Body::Vote { .. } | Body::PreVote { .. }) {
             // The group has to know the promises made while it was quiesced.
             self.wake(to);
+        }
+        if let (Some(host), Some(node)) = (self.hosts.get_mut(&to), self.cluster.nodes.get(&to)) {
+            host.promises.note_received(node.clock(self.cluster.now), &message);
         }
         self.cluster.receive(message);
         self.happened(to)

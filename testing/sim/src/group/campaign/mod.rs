@@ -30,6 +30,7 @@ mod host;
 mod mix;
 mod monitor;
 mod mutants;
+mod promises;
 mod queue;
 mod report;
 mod trace;

@@ -64,7 +64,9 @@ mod tests {
         for seed in 0..3 {
             play(seed, None).unwrap();
             let mutant = Mutant::WithoutNode(NodeGuard::ChangeIsConditional);
-            assert_eq!(play(seed, Some(mutant)).unwrap_err().name, "changes_keep_copies");
+            let name = play(seed, Some(mutant)).unwrap_err().name;
+            // The simulator's own check of the copies may notice the missing voter first.
+            assert!(matches!(name, "changes_are_conditional" | "changes_keep_copies"), "{name}");
         }
     }
 }

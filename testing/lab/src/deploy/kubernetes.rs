@@ -110,7 +110,9 @@ fn defaults(shell: &Shell) -> anyhow::Result<()> {
     lose_pods(shell, writer)?;
     scale(shell, writer)?;
     writer.during("uninstall, and install again", Failures::Allowed, || {
-        shell.run("helm uninstall ringfort --wait --cascade foreground")?;
+        // With `--wait`, Helm 4.2 can fail long before its timeout, because the StatefulSet is still terminating.
+        shell.run("helm uninstall ringfort")?;
+        shell.run("kubectl wait --for=delete pods --all --timeout 5m")?;
         shell.run("helm install ringfort $CHART --wait --timeout 10m")?;
         await_healthy(shell, 3)
     })?;

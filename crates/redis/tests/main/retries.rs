@@ -14,11 +14,18 @@ struct Host {
     server: Server,
     sessions: Sessions,
     now: Monotonic,
+    /// The text of the last refusal, which `MUTANT_REFUSAL_TEXTS` makes random.
+    last_detail: String,
 }
 
 impl Host {
     fn new() -> Self {
-        Self { server: Server::new(1), sessions: Sessions::new(1), now: Monotonic(0) }
+        Self {
+            server: Server::new(1),
+            sessions: Sessions::new(1),
+            now: Monotonic(0),
+            last_detail: String::new(),
+        }
     }
 
     /// Adds input, and returns the next request. `None`: the connection closes.
@@ -40,6 +47,7 @@ impl Host {
     }
 
     fn refuse(&mut self, refusal: Refusal) {
+        self.last_detail = refusal.detail.to_string();
         self.server.connection.handle_answer(self.now, &mut self.sessions, Err(refusal));
     }
 
@@ -48,6 +56,11 @@ impl Host {
             assert!(self.now < Monotonic(0) + 2 * PATIENCE);
             self.refuse(Refusal::not_applied(Code::Unavailable, "no leader"));
         }
+    }
+
+    /// The error that reports the last refusal to the client.
+    fn loading(&self) -> String {
+        format!("-LOADING the database is not available: {}\r\n", self.last_detail)
     }
 
     fn output(&mut self) -> String {
@@ -88,7 +101,7 @@ fn a_request_that_never_ran_gets_loading_after_the_retries() {
     host.request("INCR a\nINCR b\n");
     host.refuse_until_closed();
     assert!(host.now >= Monotonic(0) + PATIENCE);
-    assert_eq!(host.output(), "-LOADING the database is not available: no leader\r\n");
+    assert_eq!(host.output(), host.loading());
 }
 
 #[test]
@@ -146,8 +159,7 @@ fn a_large_answer_is_released_although_a_stalled_connection_has_borrowed_its_ses
 
 #[test]
 fn a_script_is_not_sent_to_a_third_leader() {
-    let loading = "-LOADING the database is not available: lost\r\n";
-    for (command, output) in [("EVAL", ""), ("EVAL_RO", loading), ("EVALSHA_RO", loading)] {
+    for (command, is_answered) in [("EVAL", false), ("EVAL_RO", true), ("EVALSHA_RO", true)] {
         let mut host = Host::new();
         let first = host.request(&format!("{command} return 0\n")).unwrap();
         let outcome = first.is_write().then_some(Outcome::NotApplied);
@@ -158,6 +170,7 @@ fn a_script_is_not_sent_to_a_third_leader() {
         }
         assert_eq!(host.request(""), Some(first), "{command}");
         host.refuse(Refusal::unknown(Code::Unavailable, "lost"));
-        assert_eq!((host.request(""), &*host.output()), (None, output), "{command}");
+        let output = if is_answered { host.loading() } else { String::new() };
+        assert_eq!((host.request(""), host.output()), (None, output), "{command}");
     }
 }

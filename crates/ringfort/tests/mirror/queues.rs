@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::support::Pair;
 use crate::backup::support::{Shell, single, until};
+use crate::support::has_words;
 
 /// Leaves a stream with one dead, one waiting, one pending, one delayed and one new message. One message is missed, and one is finished.
 fn fill(shell: &Shell<'_>, name: &str) {
@@ -101,7 +102,7 @@ fn a_switchover_to_a_lower_feature_level_is_refused() {
     primary.run("mirror switchover --yes").says("finish the mirror's upgrade");
     fill(&primary, "of-a-later-level");
     until("a warning of the primary", || {
-        primary.mirror()["problem"].as_str().is_some_and(|problem| problem.contains("behind"))
+        primary.mirror()["problem"].as_str().is_some_and(|problem| has_words(problem, "behind"))
     });
     held.kill().unwrap();
     held.restart_with(|options| options.unset("cluster.hold_upgrade")).unwrap();

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::support::{Pair, url};
 use crate::backup::support::{Shell, cluster, single, until};
-use crate::support::Ran;
+use crate::support::{Ran, has_words};
 
 fn keys() -> impl Iterator<Item = String> {
     (0..40).map(|number| format!("k/{number:06}"))
@@ -42,7 +42,7 @@ fn node_without_first_shard(nodes: &Cluster) -> usize {
 
 #[track_caller]
 fn warns(shell: &Shell<'_>, words: &str) {
-    until(words, || shell.mirror()["problem"].as_str().is_some_and(|text| text.contains(words)));
+    until(words, || shell.mirror()["problem"].as_str().is_some_and(|text| has_words(text, words)));
 }
 
 #[test]

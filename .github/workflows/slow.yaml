@@ -41,7 +41,7 @@ jobs:
           - part: package
             apt: debian-archive-keyring debootstrap systemd-container
           - part: rocksdb
-            apt: btrfs-progs libclang-dev nginx-light strace
+            apt: btrfs-progs libclang-dev nginx-light python3-venv strace
     steps:
       - uses: actions/checkout@v4
         with:
@@ -68,6 +68,12 @@ jobs:
         run: |
           xargs micromamba create --quiet --yes --prefix "$RUNNER_TEMP/tools" --channel conda-forge <<< "$PACKAGES"
           echo "$RUNNER_TEMP/tools/bin" >> "$GITHUB_PATH"
+      - name: Install the Python packages for the tests of gRPC
+        if: matrix.part == 'rocksdb'
+        run: |
+          python3 -m venv "$RUNNER_TEMP/python"
+          "$RUNNER_TEMP/python/bin/pip" install --quiet --requirement examples/python/requirements-dev.txt
+          echo "RINGFORT_TEST_PYTHON=$RUNNER_TEMP/python/bin/python" >> "$GITHUB_ENV"
       - name: Create a Kubernetes cluster with the image
         if: matrix.part == 'chart'
         run: |

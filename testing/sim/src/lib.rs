@@ -1,11 +1,5 @@
-//! The simulator. It runs cores against simulated disks, networks and clocks, and everything follows from one seed.
+//! The simulator. It runs whole clusters against simulated disks, networks and clocks, and everything follows from one seed.
+//!
+//! This crate uses every core, so no other crate depends on it. The tests of the cores use the small crates `ringfort-sim-*`.
 
 pub mod cluster;
-mod disk;
-pub mod group;
-mod node;
-mod random;
-
-pub use disk::{DiskCounts, PowerLoss, SimDisk};
-pub use node::{SimNode, SimNodeOptions, Stopped};
-pub use random::Random;

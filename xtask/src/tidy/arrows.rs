@@ -6,7 +6,7 @@ use super::Finding;
 
 /// Arrows of each crate, besides the one to `types` that everyone has.
 #[rustfmt::skip]
-const ARROWS: [(&str, &[&str]); 34] = [
+const ARROWS: [(&str, &[&str]); 38] = [
     ("types", &[]),
     ("request", &[]),
     ("raft", &[]),
@@ -35,6 +35,10 @@ const ARROWS: [(&str, &[&str]); 34] = [
     ("bench", &["client"]),
     ("ringfort", &["request", "api", "otlp", "server", "auth", "tls", "router", "client", "bench", "backup", "mirror", "redis"]),
     ("check", &[]),
+    ("sim-random", &[]),
+    ("sim-disk", &["disk", "sim-random"]),
+    ("sim-raft", &["raft", "sim-random"]),
+    ("sim-node", &["request", "disk", "log", "engine", "raft", "proto", "cluster", "node", "sim-disk"]),
     ("sim", ANY),
     ("fuzz", ANY),
     ("testkit", &["client", "check"]),
@@ -43,21 +47,17 @@ const ARROWS: [(&str, &[&str]); 34] = [
     ("lab", &["testkit"]),
 ];
 
-/// May depend on every crate.
+/// May depend on every crate that ships, and on the helpers of tests.
 const ANY: &[&str] = &["*"];
-/// The crates in `testing/`.
-const NEVER_SHIPPED: [&str; 7] =
-    ["check", "sim", "fuzz", "testkit", "conformance", "faults", "lab"];
-/// Nothing but tests may depend on these; any crate's tests may.
-const FOR_TESTS: [&str; 3] = ["sim", "testkit", "check"];
-/// These may stand among the ordinary dependencies of these, too: helpers of tests built on helpers of tests.
-const HELPERS: [(&str, &str); 5] = [
-    ("testkit", "check"),
-    ("faults", "check"),
-    ("faults", "testkit"),
-    ("conformance", "testkit"),
-    ("lab", "testkit"),
-];
+/// The helpers of tests. The tests of every crate may use them.
+const HELPERS: [&str; 6] = ["check", "testkit", "sim-random", "sim-disk", "sim-raft", "sim-node"];
+/// The other crates in `testing/`. They use much of the workspace, so a crate that depended on one would be slow to build and to test.
+const TOOLS: [&str; 5] = ["sim", "fuzz", "conformance", "faults", "lab"];
+
+/// Whether a package is in `testing/`.
+pub(super) fn never_ships(package: &str) -> bool {
+    short(package).is_some_and(|name| HELPERS.contains(&name) || TOOLS.contains(&name))
+}
 
 /// Checks one manifest: its arrows, and that it takes the workspace's lints.
 pub(super) fn check(path: &str, text: &str) -> Vec<Finding> {
@@ -101,13 +101,13 @@ fn is_allowed(from: &str, allowed: &[&str], kind: Kind, to: &str) -> bool {
         // A crate's tests may switch on its own features.
         return kind == Kind::Dev;
     }
-    if FOR_TESTS.contains(&to) && kind != Kind::Dev && allowed != ANY {
-        return HELPERS.contains(&(from, to));
+    if TOOLS.contains(&to) {
+        return false;
     }
     to == "types"
         || allowed == ANY
         || allowed.contains(&to)
-        || (kind == Kind::Dev && FOR_TESTS.contains(&to))
+        || (kind == Kind::Dev && HELPERS.contains(&to))
 }
 
 /// A package `ringfort-x` lives in `crates/x`, or in `testing/x` if it never ships.
@@ -117,7 +117,7 @@ fn check_name(path: &str, package: &str) -> Option<Finding> {
 }
 
 fn manifest_path(name: &str) -> String {
-    let folder = if NEVER_SHIPPED.contains(&name) { "testing" } else { "crates" };
+    let folder = if never_ships(&format!("ringfort-{name}")) { "testing" } else { "crates" };
     format!("{folder}/{name}/Cargo.toml")
 }
 
@@ -187,7 +187,7 @@ mod tests {
     fn an_arrow_of_the_table_is_fine() {
         for (name, dependencies) in [
             ("log", "[dependencies]\nringfort-types = {}\nringfort-disk = {}\ntokio = \"1\""),
-            ("log", "[dev-dependencies]\nringfort-sim = {}\nringfort-testkit = {}"),
+            ("log", "[dev-dependencies]\nringfort-sim-disk = {}\nringfort-testkit = {}"),
             ("sim", "[dependencies]\nringfort-node = {}\nringfort-check = {}"),
             ("testkit", "[dependencies]\nringfort-check = {}\nringfort-client = {}"),
             ("log", "[dev-dependencies]\nringfort-log = { features = [\"suite\"] }"),
@@ -202,7 +202,10 @@ mod tests {
         for (name, dependencies, arrow) in [
             ("types", "[dependencies]\nringfort-disk = {}", "types -> disk"),
             ("raft", "[dependencies]\nringfort-log = {}", "raft -> log"),
-            ("log", "[dependencies]\nringfort-sim = {}", "log -> sim"),
+            ("log", "[dependencies]\nringfort-sim-disk = {}", "log -> sim-disk"),
+            ("log", "[dev-dependencies]\nringfort-sim = {}", "log -> sim (dev"),
+            ("fuzz", "[dependencies]\nringfort-sim = {}", "fuzz -> sim"),
+            ("sim-disk", "[dependencies]\nringfort-node = {}", "sim-disk -> node"),
             ("log", "[build-dependencies]\nringfort-node = {}", "log -> node (build"),
             ("engine", "[dev-dependencies]\nringfort-log = {}", "engine -> log (dev"),
             ("api", "[dependencies]\nringfort-node.workspace = true", "api -> node"),

@@ -3,10 +3,8 @@
 
 use toml::{Table, Value};
 
+use super::arrows::never_ships;
 use super::{Finding, TextFile};
-
-/// Only tests depend on these, and they depend on the crates under test: a version would close a circle that cannot be packaged.
-const FOR_TESTS: [&str; 3] = ["ringfort-check", "ringfort-sim", "ringfort-testkit"];
 
 /// Checks one manifest. What is no TOML has its finding elsewhere.
 pub(super) fn check(file: &TextFile) -> Vec<Finding> {
@@ -26,7 +24,8 @@ pub(super) fn check(file: &TextFile) -> Vec<Finding> {
             continue;
         }
         let found = text(dependency, "version");
-        let expected = version.clone().filter(|_| !FOR_TESTS.contains(&name.as_str()));
+        // The helpers of tests depend on the crates under test, so a version would close a circle that cannot be packaged.
+        let expected = version.clone().filter(|_| !never_ships(name));
         if found != expected {
             let what = match expected {
                 Some(version) => format!(

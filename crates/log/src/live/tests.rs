@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ringfort_sim::Random;
+use ringfort_sim_random::Random;
 use ringfort_types::Applied;
 
 use super::*;

@@ -2,7 +2,8 @@
 
 use ringfort_disk::Lane;
 use ringfort_log::{Base, GroupWrite, LogStore};
-use ringfort_sim::{PowerLoss, Random, SimDisk};
+use ringfort_sim_disk::{PowerLoss, SimDisk};
+use ringfort_sim_random::Random;
 use ringfort_types::{Applied, GroupId};
 
 use crate::support::campaign;

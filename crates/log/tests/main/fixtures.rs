@@ -11,7 +11,7 @@ use ringfort_disk::{Disk, DiskOperation, FileName};
 use ringfort_log::{
     Base, GroupWrite, LogError, ReopenedLog, SourceId, Submission, SubmissionId, reopen,
 };
-use ringfort_sim::{PowerLoss, SimDisk};
+use ringfort_sim_disk::{PowerLoss, SimDisk};
 use ringfort_types::{Applied, Entry, GroupId, HardState, Index, Monotonic, ReplicaId, Term};
 
 use crate::support::host::{Host, small_options};

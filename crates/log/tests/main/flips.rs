@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 
 use ringfort_disk::{Disk, FileName};
 use ringfort_log::{DamageKind, GroupWrite, LogOptions, ReopenedLog};
-use ringfort_sim::{Random, SimDisk};
+use ringfort_sim_disk::SimDisk;
+use ringfort_sim_random::Random;
 use ringfort_types::{Entry, GroupId, HardState, Index, Term};
 
 use crate::support::campaign;

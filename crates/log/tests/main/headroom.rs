@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ringfort_disk::{Disk, FileName, Lane};
 use ringfort_log::{GroupWrite, Headroom, LogError, LogOptions, LogStore};
-use ringfort_sim::PowerLoss;
+use ringfort_sim_disk::PowerLoss;
 use ringfort_types::{Entry, GroupId, Index, ReplicaId};
 
 use crate::support::client::{Client, entry, fill_segment, restart, segments};

@@ -2,7 +2,8 @@
 
 use ringfort_disk::Lane;
 use ringfort_log::{LogOptions, LogStore};
-use ringfort_sim::{PowerLoss, Random};
+use ringfort_sim_disk::PowerLoss;
+use ringfort_sim_random::Random;
 use ringfort_types::{GroupId, Index};
 
 use crate::support::campaign;

@@ -5,7 +5,7 @@ use ringfort_log::{
     DamageKind, GroupWrite, LogError, LogOptions, LogStore, ReopenedGroup, ReopenedLog,
     load_payloads_of, reopen,
 };
-use ringfort_sim::{PowerLoss, SimDisk};
+use ringfort_sim_disk::{PowerLoss, SimDisk};
 use ringfort_types::{GroupId, Index, Monotonic, ReplicaId};
 
 use crate::support::client::{Client, entry, fill_segment, newest_used, restart};

@@ -10,7 +10,7 @@ use ringfort_engine::{
     WriteOperation,
 };
 use ringfort_log::Damage;
-use ringfort_sim::{PowerLoss, SimDisk};
+use ringfort_sim_disk::{PowerLoss, SimDisk};
 use ringfort_types::{Applied, Index, ReplicaId, Term};
 
 use super::*;

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use ringfort_disk::{Disk, FileName};
-use ringfort_sim::SimDisk;
+use ringfort_sim_disk::SimDisk;
 use ringfort_types::ShardId;
 
 use crate::owner::owners;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_cluster::control::CreatedGroups;
 use ringfort_request::{Condition, Consistency, Get, Identity, Operation, Write};
-use ringfort_sim::SimNode;
+use ringfort_sim_node::SimNode;
 
 use crate::support::{Driver, Requests, context, key, options};
 

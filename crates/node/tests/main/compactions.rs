@@ -7,7 +7,8 @@ use ringfort_cluster::control::CreatedGroups;
 use ringfort_engine::suite::ModelTables;
 use ringfort_node::host::{TableEngine, TableOptions, TableStore};
 use ringfort_request::{Code, Condition, Identity, Operation, Refusal, Write};
-use ringfort_sim::{SimDisk, SimNode};
+use ringfort_sim_disk::SimDisk;
+use ringfort_sim_node::SimNode;
 use ringfort_types::{Key, Monotonic, Outcome, ShardId};
 
 use crate::support::{Driver, Requests, context, key, options, shard_of};

@@ -12,7 +12,8 @@ use ringfort_cluster::control::{
 };
 use ringfort_placement::{DesiredNodes, ShardPlacement};
 use ringfort_request::{Condition, Identity, Operation, Write};
-use ringfort_sim::{SimDisk, SimNode, SimNodeOptions};
+use ringfort_sim_disk::SimDisk;
+use ringfort_sim_node::{SimNode, SimNodeOptions};
 use ringfort_types::{
     BootId, Epoch, FeatureLevel, Levels, Monotonic, NodeNumber, ShardId, Version,
 };

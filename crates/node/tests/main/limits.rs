@@ -7,7 +7,8 @@ use ringfort_disk::Lane;
 use ringfort_cluster::control::CreatedGroups;
 use ringfort_node::Memory;
 use ringfort_request::{Code, Condition, Identity, Operation, Refusal, Response, Write};
-use ringfort_sim::{SimDisk, SimNode, SimNodeOptions};
+use ringfort_sim_disk::SimDisk;
+use ringfort_sim_node::{SimNode, SimNodeOptions};
 use ringfort_types::{GroupId, Monotonic, Outcome, ShardId};
 
 use crate::support::{Driver, Requests, SHARDS, code, context, key, options, shard_of};

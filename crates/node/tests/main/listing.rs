@@ -8,7 +8,8 @@ use ringfort_disk::Disk;
 use ringfort_request::{
     Code, Condition, Consistency, Identity, List, Operation, Page, RequestResult, Response, Write,
 };
-use ringfort_sim::{SimDisk, SimNode};
+use ringfort_sim_disk::SimDisk;
+use ringfort_sim_node::SimNode;
 use ringfort_types::{Key, Monotonic, ShardId};
 
 use crate::support::{Driver, LISTING, Requests, SHARDS, code, context, list, options, shard_of};

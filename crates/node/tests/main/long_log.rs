@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_cluster::control::CreatedGroups;
 use ringfort_request::{Condition, Done, Identity, Operation, OperationResult, Response, Write};
-use ringfort_sim::{SimDisk, SimNode, SimNodeOptions};
+use ringfort_sim_disk::SimDisk;
+use ringfort_sim_node::{SimNode, SimNodeOptions};
 use ringfort_types::{Monotonic, ShardId};
 
 use crate::support::{Requests, context, key, options, shard_of};

@@ -5,7 +5,7 @@ use ringfort_disk::{Disk, DiskCompletion, DiskOperation, FileName};
 use ringfort_engine::{
     Generation, MemoryEngine, MemoryOptions, StorageEngine, WriteBatch, WriteOperation,
 };
-use ringfort_sim::SimDisk;
+use ringfort_sim_disk::SimDisk;
 use ringfort_types::{GroupId, ShardId};
 
 use crate::support::{Driver, SHARDS, key, shard_of};

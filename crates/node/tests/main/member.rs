@@ -7,7 +7,8 @@ use ringfort_cluster::control::{ControlPlane, CreatedGroups, FormationRecord, In
 use ringfort_node::{Member, MemberEffect};
 use ringfort_proto::peer::{Frame, Gossip};
 use ringfort_raft::Configuration;
-use ringfort_sim::{SimDisk, SimNode};
+use ringfort_sim_disk::SimDisk;
+use ringfort_sim_node::SimNode;
 use ringfort_types::{BootId, GroupId, Monotonic, NodeNumber, ReplicaId};
 
 use super::control::formation;

@@ -12,7 +12,8 @@ use ringfort_request::{
     Code, Condition, Consistency, Done, Get, GetResult, Identity, Operation, Principal, Request,
     RequestResult, Response, Trace, Write,
 };
-use ringfort_sim::{SimDisk, SimNode, SimNodeOptions};
+use ringfort_sim_disk::SimDisk;
+use ringfort_sim_node::{SimNode, SimNodeOptions};
 use ringfort_types::{Epoch, Key, Monotonic, NodeNumber, Outcome, ShardId};
 
 use crate::support::{SHARDS, key, options, shard_of};

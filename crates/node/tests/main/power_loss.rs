@@ -3,7 +3,7 @@
 //! `RINGFORT_SEEDS=1000` runs the campaign. `RINGFORT_SEED=n` repeats one seed.
 
 use ringfort_disk::{DiskOperation, Lane};
-use ringfort_sim::{PowerLoss, SimDisk};
+use ringfort_sim_disk::{PowerLoss, SimDisk};
 
 use crate::support::{Driver, seeds};
 

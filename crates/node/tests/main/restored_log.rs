@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ringfort_disk::{Disk, DiskOperation, FileName};
 use ringfort_placement::{DesiredNodes, Replica, Role, ShardPlacement};
-use ringfort_sim::SimDisk;
+use ringfort_sim_disk::SimDisk;
 use ringfort_types::{Epoch, NodeId, NodeNumber, ReplicaId, ShardId};
 
 use crate::support::{Driver, SHARDS, number};

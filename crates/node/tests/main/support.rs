@@ -14,7 +14,9 @@ use ringfort_request::{
     Condition, Consistency, Context, Get, Identity, List, Operation, Page, Principal, Refusal,
     Request, RequestResult, Response, Trace, Write,
 };
-use ringfort_sim::{Random, SimDisk, SimNode, SimNodeOptions};
+use ringfort_sim_disk::SimDisk;
+use ringfort_sim_node::{SimNode, SimNodeOptions};
+use ringfort_sim_random::Random;
 use ringfort_types::{
     FeatureLevel, GroupId, Key, Levels, Monotonic, NamespaceId, NodeNumber, ReplicaId, ShardId,
     shard_of_token,

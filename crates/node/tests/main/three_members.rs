@@ -15,7 +15,8 @@ use ringfort_node::host::{Headroom, Reads, Settings};
 use ringfort_node::{Member, MemberEffect, MemoryShare};
 use ringfort_proto::peer::Frame;
 use ringfort_request::{Code, Condition, Consistency, Get, Identity, Operation, Write};
-use ringfort_sim::{SimDisk, SimNode, SimNodeOptions};
+use ringfort_sim_disk::SimDisk;
+use ringfort_sim_node::{SimNode, SimNodeOptions};
 use ringfort_types::{
     BootId, Epoch, GroupId, Key, Monotonic, NamespaceId, NodeNumber, ShardId, shard_of_token,
 };

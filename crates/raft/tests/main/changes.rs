@@ -20,7 +20,7 @@ use bytes::Bytes;
 use ringfort_raft::{
     Change, ChangeError, Configuration, Guard, Guards, Learner, Position, Role, Settings,
 };
-use ringfort_sim::group::{Cluster, ClusterOptions, Crash, GroupDisk, Violation};
+use ringfort_sim_raft::{Cluster, ClusterOptions, Crash, GroupDisk, Violation};
 use ringfort_types::{Index, ReplicaId};
 
 use crate::campaign;

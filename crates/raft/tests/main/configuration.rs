@@ -1,7 +1,7 @@
 //! The encoding of configurations: that of docs/formats/configuration.md, and arbitrary bytes.
 
 use ringfort_raft::{CONFIGURATION_MARK, Change, Configuration, Guards, Learner, MEMBERS_MAX};
-use ringfort_sim::Random;
+use ringfort_sim_random::Random;
 use ringfort_types::ReplicaId;
 
 use crate::campaign::size;

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_raft::{Guard, Guards, Position, Reads, Role, Settings};
-use ringfort_sim::group::{Cluster, ClusterOptions};
+use ringfort_sim_raft::{Cluster, ClusterOptions};
 use ringfort_types::{Monotonic, ReplicaId, Term};
 
 use crate::campaign;
@@ -159,7 +159,7 @@ impl Observed {
     fn step(&mut self) {
         let ticked = self.timed.step().unwrap();
         let Some(id) = ticked.filter(|_| self.proposes) else { return };
-        let leads = |node: &ringfort_sim::group::Node| {
+        let leads = |node: &ringfort_sim_raft::Node| {
             node.group.as_ref().is_some_and(|group| group.role() == Role::Leader)
         };
         if self.timed.cluster.nodes.get(&id).is_some_and(leads)

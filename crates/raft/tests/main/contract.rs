@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_raft::{Body, Change, Learner, Message, Role, Round, Settings};
-use ringfort_sim::group::{Cluster, Crash, GroupDisk};
+use ringfort_sim_raft::{Cluster, Crash, GroupDisk};
 use ringfort_types::{Index, ReplicaId, Term};
 
 use crate::support::{cluster, cluster_with, elect, pass};

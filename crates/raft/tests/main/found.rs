@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_raft::{Body, Change, Group, Guards, Learner, ReplicationState, Settings};
-use ringfort_sim::group::{Cluster, ClusterOptions, Crash, GroupDisk, Node};
+use ringfort_sim_raft::{Cluster, ClusterOptions, Crash, GroupDisk, Node};
 use ringfort_types::{Index, ReplicaId};
 
 use crate::support::{cluster, elect, pass};

@@ -50,7 +50,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use bytes::Bytes;
 use ringfort_raft::{Body, Change, Group, Guard, Guards, Learner, Message, Reads, Role, Settings};
-use ringfort_sim::group::{Cluster, ClusterOptions, Crash, GroupDisk, Violation};
+use ringfort_sim_raft::{Cluster, ClusterOptions, Crash, GroupDisk, Violation};
 use ringfort_types::{ReplicaId, Term};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 

@@ -7,7 +7,7 @@
 use ringfort_raft::{
     Configuration, Election, Guard, Guards, election, majority_value, quorum_value,
 };
-use ringfort_sim::Random;
+use ringfort_sim_random::Random;
 use ringfort_types::ReplicaId;
 
 use crate::campaign;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_raft::{Guards, Settings};
-use ringfort_sim::group::{Cluster, ClusterOptions, Crash};
+use ringfort_sim_raft::{Cluster, ClusterOptions, Crash};
 use ringfort_types::{Index, ReplicaId};
 
 use crate::support::elect;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringfort_raft::{Guards, Settings};
-use ringfort_sim::group::{Cluster, ClusterOptions};
+use ringfort_sim_raft::{Cluster, ClusterOptions};
 use ringfort_types::ReplicaId;
 
 /// A group of the replicas 1 to `voters`, with all guards and default settings.

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ringfort_raft::Message;
-use ringfort_sim::Random;
-use ringfort_sim::group::{Cluster, Node, Violation};
+use ringfort_sim_raft::{Cluster, Node, Violation};
+use ringfort_sim_random::Random;
 use ringfort_types::{Monotonic, ReplicaId};
 
 /// Largest delay of a message in milliseconds; the smallest is one.

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use clap::Parser;
-use ringfort_sim::group::campaign::{Count, Outcome, RunOptions, Totals, mutants, run, try_mutant};
+use ringfort_sim_raft::campaign::{Count, Outcome, RunOptions, Totals, mutants, run, try_mutant};
 
 /// Simulates Raft groups
 #[derive(Debug, Parser)]

@@ -13,6 +13,7 @@
 //! Store", 2021, section 4), without its macro: see `docs/rfd/0006-buggify-by-parameters.md`.
 
 use ringfort_disk::{DiskCompletion, Lane};
+use ringfort_sim_random::Random;
 use ringfort_types::GroupId;
 
 use super::Run;
@@ -20,7 +21,6 @@ use super::mix::{MILLI, Mix};
 use super::node::{Intake, Source};
 use super::queue::Event;
 use super::report::{Count, Violation};
-use crate::Random;
 
 /// Separates the random stream from that of the run.
 const STREAM: u64 = 0x6275_6767_6966_7921;

@@ -10,6 +10,7 @@ use ringfort_request::{
     self as request, Batch, Code, Consistency, Done, Get, Identity, List, OperationResult, Refusal,
     Write,
 };
+use ringfort_sim_random::Random;
 use ringfort_types::{Key, Version};
 
 use super::counters;
@@ -18,7 +19,6 @@ use super::mix::Mix;
 use super::node::Reply;
 use super::probes::TTL_MIN_MS;
 use super::report::Violation;
-use crate::Random;
 
 /// A client's call: one operation, a batch or a listing. It may take several requests.
 #[derive(Clone, Debug)]

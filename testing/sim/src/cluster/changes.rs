@@ -2,12 +2,12 @@
 
 use ringfort_cluster::control::{ClusterMap, Command, MapMember, SettingsChange};
 use ringfort_node::host::{MemberState, ReplicationFactor};
+use ringfort_sim_disk::PowerLoss;
 use ringfort_types::{FeatureLevel, NodeId};
 
 use super::Run;
 use super::queue::Event;
 use super::report::Count;
-use crate::PowerLoss;
 
 impl Run {
     /// The next command, if any.

@@ -14,6 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ringfort_check::{Event as Asking, Member, Operation, Outcome};
+use ringfort_sim_random::Random;
 
 use super::Run;
 use super::calls;
@@ -33,7 +34,6 @@ use super::report::{Count, Violation};
 use super::session::Session;
 use super::sweeper::{self, Sweeper};
 use super::watchers::Watchers;
-use crate::Random;
 
 /// How long a client waits for an answer after the request's timeout.
 const GRACE: u64 = 500 * MILLI;

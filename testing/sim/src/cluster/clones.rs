@@ -13,6 +13,8 @@ use ringfort_disk::{Disk, DiskError, DiskOperation, FileName};
 use ringfort_engine::suite::ModelTables;
 use ringfort_node::lineage::{LINEAGE_FILE, LINEAGE_FILE_NEW, Ledger, LedgerOwner, Lineage};
 use ringfort_node::{NodeGuard, NodeGuards};
+use ringfort_sim_disk::{PowerLoss, SimDisk};
+use ringfort_sim_random::Random;
 use ringfort_types::BootId;
 
 use super::mix::{MILLI, SECOND};
@@ -20,7 +22,6 @@ use super::mutants::Mutant;
 use super::queue::Event;
 use super::report::{Count, Violation};
 use super::{Run, RunOptions};
-use crate::{PowerLoss, Random, SimDisk};
 
 /// Separates the random stream from that of the run.
 const STREAM: u64 = 0x636c_6f6e_6573;

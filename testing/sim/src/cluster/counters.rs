@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use ringfort_check::Operation;
 use ringfort_request::{self as request, Condition, Step};
+use ringfort_sim_random::Random;
 use ringfort_types::Key;
 
 use super::calls::TTL_MAX_MS;
 use super::clients::Call;
 use super::probes::TTL_MIN_MS;
-use crate::Random;
 
 /// Chooses a call on a counter of this era. One lasts, one has a bound, and one expires.
 pub(super) fn choose(random: &mut Random, era: u64) -> Call {

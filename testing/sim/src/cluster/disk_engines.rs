@@ -16,6 +16,8 @@ use ringfort_engine::{
 use ringfort_node::{
     ConversionError, EngineFiles, ExclusiveEngine, OpenError, WorkerPart, convert_stores,
 };
+use ringfort_sim_disk::SimDisk;
+use ringfort_sim_random::Random;
 
 use super::engine_files::{Deletions, Files};
 use super::faults::Undo;
@@ -26,7 +28,6 @@ use super::queue::Event;
 use super::report::Count;
 use super::trims::Ledger;
 use super::{Run, RunOptions};
-use crate::{Random, SimDisk};
 
 /// Separates the random stream from that of the run.
 const STREAM: u64 = 0x7461_626c_6573_2121;

@@ -12,6 +12,7 @@ use ringfort_request::{
     Ack, Claim, Consume, ConsumeStep, Follow, Identity, Message, Messages, Operation, Receipt,
     Release, ShardRequest, StreamPart, StreamRead, Write,
 };
+use ringfort_sim_random::Random;
 use ringfort_types::Key;
 
 use super::clients::{Wake, shard_of};
@@ -21,7 +22,6 @@ use super::node::{ClientRequest, Reply};
 use super::queue::Event;
 use super::report::{Count, Totals, Violation};
 use super::{Run, consumers, jobs};
-use crate::Random;
 
 /// The number of the owner among the clients. The readers follow it.
 pub(super) const FIRST: usize = consumers::FIRST + 8;

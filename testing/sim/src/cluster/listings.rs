@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use ringfort_check::{Event as Asking, Operation, Outcome};
 use ringfort_request::{Code, Page};
+use ringfort_sim_random::Random;
 
 use super::Run;
 use super::clients::Wake;
@@ -17,7 +18,6 @@ use super::node::Reply;
 use super::queue::Event;
 use super::report::{Count, Violation};
 use super::{calls, sweeper};
-use crate::Random;
 
 /// A listing in progress.
 #[derive(Clone, Debug)]

@@ -5,11 +5,11 @@ use std::collections::{BTreeSet, VecDeque};
 use ringfort_cluster::control::NodeInfo;
 use ringfort_disk::{DiskOperation, DiskRequest, FileName, Lane};
 use ringfort_engine::suite::ModelTables;
+use ringfort_sim_disk::{PowerLoss, SimDisk};
 use ringfort_types::{ReplicaId, ShardId};
 
 use super::clock::Clock;
 use super::node::{ClusterNode, Thread};
-use crate::{PowerLoss, SimDisk};
 
 pub(super) struct Machine {
     /// What the node says about itself.

@@ -8,11 +8,11 @@ use std::time::Duration;
 use ringfort_log::LogOptions;
 use ringfort_node::WorkerLimits;
 use ringfort_raft::{Reads, Settings};
+use ringfort_sim_random::Random;
 
 use super::clock::nanos;
 use super::faults::Fault;
 use super::formed::Formed;
-use crate::Random;
 
 /// Nanoseconds of a millisecond.
 pub(super) const MILLI: u64 = 1_000_000;

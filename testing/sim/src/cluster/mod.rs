@@ -130,9 +130,10 @@ use std::sync::Arc;
 
 use ringfort_cluster::control::InitialGroups;
 use ringfort_node::recovery::Plan;
+use ringfort_sim_disk::SimDisk;
+use ringfort_sim_random::Random;
 use ringfort_types::NodeNumber;
 
-use crate::{Random, SimDisk};
 use buggify::Buggify;
 use clients::Clients;
 use clock::Clock;

@@ -122,7 +122,7 @@ impl Mutant {
 /// The mutants that a campaign has to detect, with their names.
 ///
 /// They include the Raft guards whose absence whole clusters reveal. The other guards are left to the random groups
-/// ([`group::campaign`](crate::group::campaign)), which produce rare situations far more often: 600 seeds of 30 seconds
+/// ([`ringfort_sim_raft::campaign`]), which produce rare situations far more often: 600 seeds of 30 seconds
 /// did not detect a forgotten vote or a broken promise here. Rare situations of transactions have scripts, in `txn_scenarios.rs`.
 #[must_use]
 pub fn mutants() -> Vec<(&'static str, Mutant)> {

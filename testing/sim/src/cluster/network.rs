@@ -14,10 +14,10 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use ringfort_proto::peer::{Channel, Frame};
+use ringfort_sim_random::Random;
 
 use super::mix::{Mix, about};
 use super::sites::site_of;
-use crate::Random;
 
 /// The most frames in flight on one connection. More are dropped, as by a full queue.
 const IN_FLIGHT_MAX: usize = 256;

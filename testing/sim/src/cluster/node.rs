@@ -38,6 +38,8 @@ use ringfort_node::{
 use ringfort_proto::peer::{Channel, Frame};
 use ringfort_raft::{Configuration, Guards, Settings, Status};
 use ringfort_request::{Code, Context, OperationResult, Page, Refusal, RequestResult, Response};
+use ringfort_sim_disk::SimDisk;
+use ringfort_sim_node::Stopped;
 use ringfort_types::{Applied, BootId, GroupId, Index, Levels, Monotonic, NodeNumber};
 
 use super::disk_engines::EngineMaker;
@@ -45,7 +47,6 @@ use super::engine_files::Deletions;
 use super::formed::Formed;
 use super::mutants::{self, Mutant};
 use super::report::Violation;
-use crate::{SimDisk, Stopped};
 pub(super) use intake::{Intake, Source};
 
 /// The most frames that wait for the workers. More are dropped, as if the peer did not read its connection.

@@ -16,6 +16,8 @@ use ringfort_cluster::control::{
     Command, CommandDone, CommandRefusal, CommandRefusalKind, CommandRequest, CommandResult,
     NodeInfo,
 };
+use ringfort_sim_disk::SimDisk;
+use ringfort_sim_random::Random;
 use ringfort_types::{FeatureLevel, NodeNumber};
 
 use super::Run;
@@ -26,7 +28,6 @@ use super::mix::{MILLI, SECOND, about};
 use super::node::catalog_file;
 use super::queue::Event;
 use super::report::{Count, Violation};
-use crate::{Random, SimDisk};
 
 /// Separates the random stream from that of the run.
 const STREAM: u64 = 0x6f70_6572_6174_6f72;

@@ -3,13 +3,14 @@
 
 use std::sync::Arc;
 
+use ringfort_sim_random::Random;
+
 use super::Run;
 use super::faults::Undo;
 use super::formed::Formed;
 use super::mix::{MILLI, Mix, SECOND};
 use super::queue::Event;
 use super::report::Count;
-use crate::Random;
 
 /// Separates the random stream from that of the run.
 const STREAM: u64 = 0x6f75_7461_6765;

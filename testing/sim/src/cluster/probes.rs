@@ -1,13 +1,13 @@
 //! Bursts of calls on one key, for faults that show for a few milliseconds only. Ordinary clients are too slow to hit those.
 
 use ringfort_check::{Condition, Operation};
+use ringfort_sim_random::Random;
 
 use super::Run;
 use super::clients::{Call, shard_of};
 use super::counters;
 use super::mix::MILLI;
 use super::report::Count;
-use crate::Random;
 
 /// What the probe clients do, and when.
 #[derive(Clone, Debug)]

@@ -6,6 +6,7 @@ use ringfort_cluster::control::{
 use ringfort_disk::{Disk, DiskOperation, FileName};
 use ringfort_node::host::{Capacity, MemberState, ReplicationFactor, Zone};
 use ringfort_raft::ReplicationState;
+use ringfort_sim_disk::{PowerLoss, SimDisk};
 use ringfort_types::GroupId;
 
 use super::Run;
@@ -13,7 +14,6 @@ use super::mix::{MILLI, SECOND};
 use super::node::ClusterNode;
 use super::report::Count;
 use super::script::{TIMEOUT, cluster, id};
-use crate::{PowerLoss, SimDisk};
 
 fn replicas(factor: u8) -> Command {
     let replication_factor = ReplicationFactor::new(factor).ok();

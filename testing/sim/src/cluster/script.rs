@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ringfort_cluster::control::Command;
 use ringfort_raft::Settings;
+use ringfort_sim_random::Random;
 use ringfort_types::{FeatureLevel, NodeId};
 
 use super::buggify::Buggify;
@@ -15,7 +16,6 @@ use super::mix::{MILLI, Mix, SECOND};
 use super::operator::Operator;
 use super::report::Violation;
 use super::{Run, RunOptions};
-use crate::Random;
 
 /// The longest time for any step.
 pub(super) const TIMEOUT: u64 = 60 * SECOND;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ringfort_engine::suite::ModelTables;
 use ringfort_node::recovery::{PlanError, make_plan};
+use ringfort_sim_disk::{PowerLoss, SimDisk};
 use ringfort_types::{GroupId, Index};
 
 use super::Run;
@@ -13,7 +14,6 @@ use super::machine::Machine;
 use super::mix::MILLI;
 use super::node::recovery;
 use super::queue::Event;
-use crate::{PowerLoss, SimDisk};
 
 /// The disks of all machines at one moment, as a power loss would leave them.
 pub(super) struct Image(Vec<(SimDisk, ModelTables)>);

@@ -9,13 +9,13 @@ use ringfort_cluster::control::{Command, SettingsChange};
 use ringfort_node::KeyRequest;
 use ringfort_node::host::Zone;
 use ringfort_request::Consistency;
+use ringfort_sim_random::Random;
 
 use super::formed::Formed;
 use super::mix::{MILLI, Mix, SECOND};
 use super::outages::Outage;
 use super::queue::Event;
 use super::{Run, RunOptions};
-use crate::Random;
 
 /// Separates the random stream from that of the run.
 const STREAM: u64 = 0x0073_6974_6573;

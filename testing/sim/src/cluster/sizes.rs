@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use ringfort_cluster::control::ClusterMap;
 use ringfort_node::{Memory, NodeGuard, Space};
+use ringfort_sim_random::Random;
 
 use super::mutants::Mutant;
 use super::report::{Count, Violation};
 use super::{Run, RunOptions, number};
-use crate::Random;
 
 /// Separates the random stream from that of the run.
 const STREAM: u64 = 0x7369_7a65;

@@ -7,6 +7,7 @@ use ringfort_node::{Connection, MemberInput, NodeGuards, UnsentReason};
 use ringfort_proto::peer::{Channel, Frame};
 use ringfort_proto::{FRAME_BYTES_MAX, decode_frame, put_frame, take_frame};
 use ringfort_raft::Guards;
+use ringfort_sim_node::Stopped;
 use ringfort_types::NodeNumber;
 
 use super::mix::{MILLI, SECOND, about};
@@ -16,7 +17,6 @@ use super::node::{ClusterNode, NodeOptions, Outputs, Thread};
 use super::queue::Event;
 use super::report::{Count, Violation};
 use super::{Run, number};
-use crate::Stopped;
 
 /// The number of ticks between two checks of the free disk space.
 const HOUSEKEEPING_TICKS: u64 = 25;

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use ringfort_check::{Condition, Operation};
+use ringfort_sim_random::Random;
 
 use super::Run;
 use super::calls::{choose_one, condition};
 use super::clients::Call;
 use super::mix::Mix;
-use crate::Random;
 
 /// Chooses a transaction on the keys that single requests and listings use too.
 pub(super) fn choose(

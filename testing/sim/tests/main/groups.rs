@@ -1,6 +1,6 @@
 //! A few random groups. The campaign is `cargo run --release -p ringfort-sim --bin raft-groups`.
 
-use ringfort_sim::group::campaign::{
+use ringfort_sim_raft::campaign::{
     Count, Mutant, Outcome, RunOptions, Totals, mutants, run, try_mutant,
 };
 

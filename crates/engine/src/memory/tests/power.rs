@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use ringfort_disk::{DiskAnswer, DiskErrorKind};
-use ringfort_sim::{PowerLoss, SimDisk};
+use ringfort_sim_disk::{PowerLoss, SimDisk};
 
 use super::*;
 use crate::store::WriteOperation;

@@ -6,7 +6,7 @@ use ringfort_disk::{DiskError, DiskOperation, Lane};
 use ringfort_log::{
     FileLog, Headroom, LogError, LogEvent, LogOptions, LogStore, ReopenedLog, Submission,
 };
-use ringfort_sim::SimDisk;
+use ringfort_sim_disk::SimDisk;
 use ringfort_types::{GroupId, Monotonic};
 
 /// The smallest segments, so that tests write kilobytes instead of gigabytes.

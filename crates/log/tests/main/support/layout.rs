@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 
 use ringfort_disk::FileName;
-use ringfort_sim::{Random, SimDisk};
+use ringfort_sim_disk::SimDisk;
+use ringfort_sim_random::Random;
 use ringfort_types::GroupId;
 
 /// What a byte belongs to.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ringfort_log::{Base, GroupWrite, SourceId, Submission, SubmissionId};
-use ringfort_sim::Random;
+use ringfort_sim_random::Random;
 use ringfort_types::{Applied, Entry, GroupId, HardState, Index, ReplicaId, Term};
 
 use super::model::{Groups, ModelGroup};

@@ -13,7 +13,7 @@ use ringfort_request::{
     Code, Consistency, Done, GetResult, Identity, OperationResult, Principal, Refusal, Request,
     RequestResult, Response, Write,
 };
-use ringfort_sim::Random;
+use ringfort_sim_random::Random;
 use ringfort_types::{Epoch, Monotonic, NodeNumber, Outcome, ReplicaId, ShardId, Term, Version};
 
 use super::support::{OWN, at, config, get, on, put, request, shard};

@@ -9,7 +9,8 @@ use ringfort_cluster::control::CreatedGroups;
 use ringfort_engine::suite::ModelTables;
 use ringfort_engine::{MemoryEngine, MemoryOptions, StorageEngine};
 use ringfort_node::host::Settings;
-use ringfort_sim::{SimDisk, SimNode};
+use ringfort_sim_disk::SimDisk;
+use ringfort_sim_node::SimNode;
 
 use super::{SHARDS, Trio, node_options};
 use crate::compactions::engine_on;

@@ -10,7 +10,7 @@ use ringfort_node::host::Settings;
 use ringfort_node::{EvictionState, Memory, MemoryShare, Space};
 use ringfort_proto::peer::{Consensus, consensus::Body};
 use ringfort_request::{Code, Condition, Identity, Operation, Refusal, Write};
-use ringfort_sim::{SimNode, SimNodeOptions};
+use ringfort_sim_node::{SimNode, SimNodeOptions};
 use ringfort_types::{Key, NodeNumber, Outcome};
 
 use super::listings::send_placements;

@@ -7,7 +7,8 @@ use std::time::Duration;
 use bytes::BytesMut;
 use ringfort_disk::{Disk as _, DiskOperation, Lane};
 use ringfort_proto::peer::{Consensus, Frame, Snapshot, consensus::Body};
-use ringfort_sim::{PowerLoss, SimDisk, SimNode};
+use ringfort_sim_disk::{PowerLoss, SimDisk};
+use ringfort_sim_node::SimNode;
 use ringfort_types::{GroupId, Index};
 
 use super::{SHARDS, Trio, node_options};

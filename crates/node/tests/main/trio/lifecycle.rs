@@ -8,7 +8,8 @@ use ringfort_cluster::control::CreatedGroups;
 use ringfort_disk::{Disk as _, DiskOperation, Lane};
 use ringfort_node::LifecycleError;
 use ringfort_raft::{Change, Learner};
-use ringfort_sim::{PowerLoss, SimDisk, SimNode};
+use ringfort_sim_disk::{PowerLoss, SimDisk};
+use ringfort_sim_node::SimNode;
 use ringfort_types::{GroupId, NodeNumber, ShardId};
 
 use super::quarantine::{DAMAGED, Damage, promote, replace, votes_again, with_damage};

@@ -34,7 +34,8 @@ use ringfort_node::host::Settings;
 use ringfort_proto::peer::{Frame, consensus::Body};
 use ringfort_raft::{Configuration, Reads};
 use ringfort_request::{Condition, Identity, Operation, RequestResult, Write};
-use ringfort_sim::{PowerLoss, SimDisk, SimNode, SimNodeOptions};
+use ringfort_sim_disk::{PowerLoss, SimDisk};
+use ringfort_sim_node::{SimNode, SimNodeOptions};
 use ringfort_types::{
     FeatureLevel, GroupId, Index, Key, Levels, Monotonic, NodeNumber, ReplicaId, ShardId,
 };

@@ -10,7 +10,9 @@ use ringfort_disk::{Disk as _, DiskOperation, FileName};
 use ringfort_engine::suite::ModelTables;
 use ringfort_raft::{Change, Learner};
 use ringfort_request::{Consistency, Get};
-use ringfort_sim::{Random, SimDisk, SimNode};
+use ringfort_sim_disk::SimDisk;
+use ringfort_sim_node::SimNode;
+use ringfort_sim_random::Random;
 use ringfort_types::{GroupId, NodeNumber, ShardId};
 
 use super::{SHARDS, Trio, node_options, promises, replica};

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use ringfort_disk::Lane;
 use ringfort_raft::{Change, Learner};
 use ringfort_request::{Condition, Consistency, Get, Identity, Operation, Response, Write};
-use ringfort_sim::{PowerLoss, Random};
+use ringfort_sim_disk::PowerLoss;
+use ringfort_sim_random::Random;
 use ringfort_types::{GroupId, Key, NodeNumber, ReplicaId, ShardId};
 
 use super::{SHARDS, Trio, replica};

@@ -8,7 +8,8 @@ use ringfort_engine::suite::ModelTables;
 use ringfort_node::host::{TableEngine, TableOptions, TableStore};
 use ringfort_placement::Role;
 use ringfort_proto::peer::consensus::Body;
-use ringfort_sim::{SimDisk, SimNode};
+use ringfort_sim_disk::SimDisk;
+use ringfort_sim_node::SimNode;
 
 use super::placement::send_map;
 use super::quarantine::DAMAGED;

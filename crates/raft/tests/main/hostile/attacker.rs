@@ -8,8 +8,8 @@ use bytes::Bytes;
 use ringfort_raft::{
     Body, Guards, Message, Position, ReadId, ReportedLoss, Role, Round, Settings, SnapshotId,
 };
-use ringfort_sim::Random;
-use ringfort_sim::group::{Cluster, ClusterOptions, Violation};
+use ringfort_sim_raft::{Cluster, ClusterOptions, Violation};
+use ringfort_sim_random::Random;
 use ringfort_types::{Entry, Index, ReplicaId, Term};
 
 use super::forger::Forger;

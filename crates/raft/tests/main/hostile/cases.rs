@@ -7,8 +7,8 @@ use ringfort_raft::{
     Body, Config, Configuration, Group, InitialState, Message, Position, ReadId, Role, Round,
     Settings, SnapshotId, SnapshotMeta,
 };
-use ringfort_sim::Random;
-use ringfort_sim::group::Machine;
+use ringfort_sim_raft::Machine;
+use ringfort_sim_random::Random;
 use ringfort_types::{Applied, Entry, HardState, Index, Monotonic, ReplicaId, Term};
 
 use super::forger::NUMBER_MAX;

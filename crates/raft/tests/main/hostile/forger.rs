@@ -7,8 +7,8 @@ use ringfort_raft::{
     Body, CONFIGURATION_MARK, Configuration, Group, Learner, Message, Position, ReadId,
     ReportedLoss, Round, SnapshotId, SnapshotMeta,
 };
-use ringfort_sim::Random;
-use ringfort_sim::group::Machine;
+use ringfort_sim_raft::Machine;
+use ringfort_sim_random::Random;
 use ringfort_types::{Entry, Index, ReplicaId, Term};
 
 /// The highest term or index that a message may contain.

@@ -11,7 +11,7 @@ mod scene;
 use std::time::Duration;
 
 use ringfort_raft::{Body, Counters, Group, Message};
-use ringfort_sim::Random;
+use ringfort_sim_random::Random;
 use ringfort_types::Term;
 
 use crate::campaign::size;

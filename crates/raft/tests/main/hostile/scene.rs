@@ -8,8 +8,8 @@ use ringfort_raft::{
     Body, Change, DataLoss, Learner, Message, Position, ReadId, Role, Settings, SnapshotId,
     SnapshotMeta,
 };
-use ringfort_sim::Random;
-use ringfort_sim::group::{Cluster, ClusterOptions, Crash, GroupDisk, Machine, Node};
+use ringfort_sim_raft::{Cluster, ClusterOptions, Crash, GroupDisk, Machine, Node};
+use ringfort_sim_random::Random;
 use ringfort_types::{Index, Monotonic, ReplicaId, Term};
 
 use crate::support::{elect, pass};

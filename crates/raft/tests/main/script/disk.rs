@@ -1,7 +1,7 @@
 //! Verbs for storage, crashes and restarts.
 
 use ringfort_raft::DataLoss;
-use ringfort_sim::group::Crash;
+use ringfort_sim_raft::Crash;
 use ringfort_types::{Index, ReplicaId};
 
 use super::args::{Args, Failure};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_raft::{Change, Learner, Priority, Role};
-use ringfort_sim::group::GroupDisk;
+use ringfort_sim_raft::GroupDisk;
 use ringfort_types::{Monotonic, ReplicaId};
 
 use super::Storage;

@@ -1,7 +1,7 @@
 //! Verbs for the network: which messages arrive, when, how often, and in which order.
 
 use ringfort_raft::Message;
-use ringfort_sim::group::InFlight;
+use ringfort_sim_raft::InFlight;
 
 use super::args::{Args, Failure, parse_ids};
 use super::filter::Filter;

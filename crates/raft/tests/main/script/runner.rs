@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use goldenscript::{Command, Context};
-use ringfort_sim::group::Violation;
+use ringfort_sim_raft::Violation;
 
 use super::args::{Args, Failure};
 use super::world::World;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringfort_raft::{Guard, Guards, Reads, Settings};
-use ringfort_sim::group::ClusterOptions;
+use ringfort_sim_raft::ClusterOptions;
 use ringfort_types::ReplicaId;
 
 use super::Storage;

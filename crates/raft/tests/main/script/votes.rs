@@ -1,7 +1,7 @@
 //! Why a vote is refused, as far as that is visible from outside.
 
 use ringfort_raft::{Body, Message, Role};
-use ringfort_sim::group::Cluster;
+use ringfort_sim_raft::Cluster;
 use ringfort_types::Monotonic;
 
 use super::world::World;

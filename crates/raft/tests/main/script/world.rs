@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringfort_raft::{
     Body, Configuration, Counters, Effects, Message, Position, ReplicationState, Role,
 };
-use ringfort_sim::group::{Cluster, ClusterOptions, InFlight};
+use ringfort_sim_raft::{Cluster, ClusterOptions, InFlight};
 use ringfort_types::{Entry, Index, Monotonic, ReplicaId, Term};
 
 use super::Storage;
@@ -135,7 +135,7 @@ impl World {
     }
 
     pub(super) fn snapshot_one(&mut self, id: ReplicaId) -> bool {
-        self.cluster.with(id, ringfort_sim::group::Node::snapshot_one).unwrap_or(false)
+        self.cluster.with(id, ringfort_sim_raft::Node::snapshot_one).unwrap_or(false)
     }
 
     /// Applies committed entries; gives how many there were.

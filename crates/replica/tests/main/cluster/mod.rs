@@ -19,7 +19,7 @@ use ringfort_raft::{Body, Configuration, Message, Settings};
 use ringfort_replica::command::CommandIdentity;
 use ringfort_replica::{Output, ReadResult, Replica, Ticket};
 use ringfort_request::{Condition, Operation};
-use ringfort_sim::Random;
+use ringfort_sim_random::Random;
 use ringfort_types::{Applied, Index, Key, Monotonic, NodeNumber, ReplicaId};
 
 use crate::support::key;

@@ -6,12 +6,12 @@ use ringfort_check::JobGroup;
 use ringfort_request::{
     ConsumeStep, GroupPage, GroupSettings, MessageIds, Messages, StreamPart, Trim,
 };
+use ringfort_sim_random::Random;
 
 use super::audit::Audit;
 use super::call::{Call, Task};
 use super::scene::Scene;
 use super::{GROUPS, Next, Role};
-use crate::Random;
 use crate::cluster::mix::{MILLI, about};
 
 #[derive(Debug)]

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use ringfort_check::{JobAction, JobOutcome, check_jobs};
 use ringfort_request::{Code, Messages, Refusal};
+use ringfort_sim_random::Random;
 
 pub use self::call::QueueDefect;
 pub(super) use self::call::answer_of;
@@ -28,7 +29,6 @@ use super::node::{ClientRequest, Reply};
 use super::queue::Event;
 use super::report::{Count, Violation};
 use super::{Run, consumers};
-use crate::Random;
 
 /// The number of the first of these clients. The clients of the plain streams come before it.
 pub(super) const FIRST: usize = consumers::FIRST + 16;

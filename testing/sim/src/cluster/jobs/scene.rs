@@ -2,9 +2,9 @@
 
 use ringfort_check::{JobAction, JobHistory, JobOutcome, JobStep};
 use ringfort_request::{ConsumeStep, MessageIds, Messages, Receipt};
+use ringfort_sim_random::Random;
 
 use super::call::{Call, Task};
-use crate::Random;
 
 #[derive(Debug)]
 pub(super) struct Scene {

@@ -2,8 +2,9 @@
 
 use std::rc::Rc;
 
+use ringfort_sim_random::Random;
+
 use super::{Sites, World};
-use crate::Random;
 use crate::cluster::formed::Formed;
 use crate::cluster::mix::{MILLI, SECOND};
 use crate::cluster::script::usual_cluster;

@@ -34,6 +34,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{Either, join, join_all, join5, select};
+use ringfort_sim_random::Random;
 use ringfort_types::FeatureLevel;
 
 use self::world::World;
@@ -46,7 +47,6 @@ use super::operator::Operator;
 use super::queue::Event;
 use super::report::{self, Count, Violation};
 use super::{Run, RunOptions};
-use crate::Random;
 
 /// The number of all callers among the clients of a run.
 const CLIENT: usize = (1 << 16) + 2;

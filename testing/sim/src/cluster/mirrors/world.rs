@@ -11,10 +11,10 @@ use futures_util::future::{Either, select};
 use ringfort_backup::MemoryStore;
 use ringfort_node::KeyRequest;
 use ringfort_request::{Code, Refusal};
+use ringfort_sim_random::Random;
 
 use super::journal::Journal;
 use super::{CALM, CLIENT, Counts, Mutant};
-use crate::Random;
 use crate::cluster::Run;
 use crate::cluster::mix::{MILLI, SECOND};
 use crate::cluster::node::{ClientRequest, Reply};

@@ -4,8 +4,7 @@
 use bytes::Bytes;
 use ringfort_cluster::control::{CATALOG_FILE, CatalogCopy};
 use ringfort_disk::{Disk, DiskError, DiskOperation, FileName};
-
-use crate::SimDisk;
+use ringfort_sim_disk::SimDisk;
 
 /// A catalog of a few shards is a few kilobytes.
 const CATALOG_BYTES_MAX: usize = 1 << 20;

@@ -10,11 +10,11 @@ use ringfort_node::{
 };
 use ringfort_proto::peer::{Channel, Frame};
 use ringfort_request::{Context, Principal, Trace};
+use ringfort_sim_node::Stopped;
 use ringfort_types::{GroupId, Monotonic, NodeNumber};
 
 use super::streams::NextItem;
 use super::{ClientRequest, ClusterNode, FRAMES_MAX, LogInput, Owner, Waiter, WorkerInput};
-use crate::Stopped;
 use crate::cluster::sizes::Size;
 
 impl ClusterNode {

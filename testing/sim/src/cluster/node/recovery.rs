@@ -4,10 +4,10 @@ use std::error::Error;
 
 use ringfort_cluster::control::{CatalogCopy, RecoveryId};
 use ringfort_node::recovery::{Inspection, Report, build_stores, inspect, switch_log};
+use ringfort_sim_disk::SimDisk;
 use ringfort_types::Monotonic;
 
 use super::{NodeOptions, Reopened, catalog_file};
-use crate::SimDisk;
 use crate::cluster::disk_engines::EngineMaker;
 
 impl NodeOptions {

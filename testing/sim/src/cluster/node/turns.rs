@@ -4,13 +4,13 @@ use ringfort_disk::{DiskOperation, DiskRequest, OperationId};
 use ringfort_log::{LogEvent, LogStore, SourceId, SubmissionId};
 use ringfort_node::{DiskOwner, Input, Output, WorkerMessage};
 use ringfort_request::{RequestResult, Response};
+use ringfort_sim_node::Stopped;
 use ringfort_types::Monotonic;
 
 use super::{
     ClusterNode, Intake, LogInput, Outputs, Owner, Reply, Thread, Waiter, WorkerInput,
     intake::take, stopped,
 };
-use crate::Stopped;
 use crate::cluster::mutants::Mutant;
 
 impl ClusterNode {

@@ -3,7 +3,7 @@
 //! An *edit* follows from its id, and appends that id to the list `order`. The list therefore says what the collections must contain.
 //! A *look* reads the length of the list and one collection. No command of either can fail.
 
-use crate::Random;
+use ringfort_sim_random::Random;
 
 /// The first letters of the collections: hash, list, set, sorted set and stream.
 const KINDS: [char; 5] = ['h', 'l', 's', 'z', 'x'];

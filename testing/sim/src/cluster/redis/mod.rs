@@ -26,6 +26,7 @@ use ringfort_redis::Protocol;
 use ringfort_redis::connection::Sessions;
 use ringfort_request::Code;
 use ringfort_request::redis::keys;
+use ringfort_sim_random::Random;
 use ringfort_types::FeatureLevel;
 
 pub(super) use self::database::{Database, Seen};
@@ -41,7 +42,6 @@ use super::node::{ClientRequest, Reply};
 use super::queue::Event;
 use super::report::{Count, Violation};
 use super::{Run, jobs};
-use crate::Random;
 
 /// The number of the first of these clients. The clients of the job queue come before it.
 pub(super) const FIRST: usize = jobs::FIRST + 16;

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use ringfort_node::KeyRequest;
 use ringfort_request::redis::keys;
 use ringfort_request::{Batch, Condition, DeleteRange, Identity, Operation, Step, Write};
+use ringfort_sim_random::Random;
 use ringfort_types::Key;
 
 use super::edits;
-use crate::Random;
 
 /// The length of an id in the log.
 pub(super) const ID_BYTES: usize = 6;

@@ -6,7 +6,7 @@ use ringfort_types::{Index, ReplicaId};
 use super::queue::{Action, Event, Local};
 use super::report::Count;
 use super::{Mutant, Run, Violation};
-use crate::group::Crash;
+use crate::Crash;
 
 /// The limit for replica ids: the number of bits in a row of links.
 pub(super) const IDS_MAX: u64 = 64;

@@ -7,7 +7,7 @@ use super::promises::Promises;
 use super::queue::{Event, Local, oldest};
 use super::report::Count;
 use super::{Mutant, REPLAYS_MAX, Run, Violation};
-use crate::group::node::Node;
+use crate::node::Node;
 
 /// The host's state besides the replica's group.
 #[derive(Debug, Default)]

@@ -1,7 +1,7 @@
 //! A whole node on a simulated disk, in one thread: the log and one worker. The seed chooses the order of disk
 //! completions. Jobs of an engine on disk run between them, newest first.
 //!
-//! It is for tests of a worker by itself, which call its methods. So it has no driver: [`cluster`](crate::cluster) tests those.
+//! It is for tests of a worker by itself, which call its methods. So it has no driver: the simulated clusters of `ringfort-sim` test drivers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::iter::from_fn;
@@ -19,9 +19,8 @@ use ringfort_node::{
 use ringfort_proto::peer::{Channel, Frame};
 use ringfort_raft::{Guards, Settings};
 use ringfort_request::RequestResult;
+use ringfort_sim_disk::SimDisk;
 use ringfort_types::{BootId, GroupId, Levels, Monotonic, NodeNumber, ShardId};
-
-use crate::SimDisk;
 
 /// The settings of a simulated node.
 #[derive(Clone, Debug)]

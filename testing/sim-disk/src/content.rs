@@ -5,9 +5,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringfort_sim_random::Random;
 
 use super::PowerLoss;
-use crate::Random;
 
 /// Disks write whole sectors.
 const SECTOR: usize = 512;

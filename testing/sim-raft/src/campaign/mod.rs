@@ -39,10 +39,10 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use ringfort_raft::{Guards, Message};
+use ringfort_sim_random::Random;
 use ringfort_types::{Monotonic, ReplicaId};
 
 use super::{Cluster, ClusterOptions, ReadState, Violation};
-use crate::Random;
 
 use faults::Links;
 use host::Host;

@@ -32,8 +32,8 @@ use ringfort_disk::{
     Disk, DiskAnswer, DiskCompletion, DiskError, DiskErrorKind, DiskOperation, DiskRequest,
     FileName, Lane,
 };
+use ringfort_sim_random::Random;
 
-use crate::Random;
 use content::Content;
 use faults::Faults;
 

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use ringfort_raft::{Reads, Settings};
+use ringfort_sim_random::Random;
 
 use super::queue::Action;
-use crate::Random;
 
 /// Nanoseconds of a millisecond.
 pub(super) const MILLI: u64 = 1_000_000;

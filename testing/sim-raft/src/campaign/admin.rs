@@ -7,7 +7,7 @@ use ringfort_types::ReplicaId;
 use super::faults::IDS_MAX;
 use super::report::Count;
 use super::{Run, Violation};
-use crate::group::GroupDisk;
+use crate::GroupDisk;
 use ringfort_raft::DataLoss;
 
 /// The most replicas of a group, including those that are joining or leaving.

@@ -1,4 +1,4 @@
-//! The simulator's random numbers: fast, equal on every machine, and seeded only explicitly.
+//! The simulators' random numbers: fast, equal on every machine, and seeded only explicitly.
 
 /// A stream of random numbers from a seed: xoshiro256++ (Blackman and Vigna, "Scrambled linear pseudorandom number
 /// generators", 2021), its state drawn by SplitMix64.

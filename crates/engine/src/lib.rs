@@ -28,7 +28,7 @@
 //!
 //! Merge operators, range deletions, and iterators that outlive a call. An engine has no write-ahead log
 //! of its own: it catches up from the node's log. `docs/formats/snapshot.md` describes the bytes of
-//! snapshots. Outside this crate, the test suite needs the feature `suite`.
+//! snapshots. Every engine has to pass the tests in [`suite`].
 
 mod heads;
 mod job;
@@ -36,7 +36,6 @@ mod memory;
 mod records;
 mod store;
 mod stream;
-#[cfg(any(test, feature = "suite"))]
 pub mod suite;
 mod table_engine;
 mod tables;

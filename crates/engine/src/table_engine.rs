@@ -169,7 +169,9 @@ impl TableEngine {
     }
 
     /// Removes a guard.
-    #[cfg(feature = "mutants")]
+    ///
+    /// # Panics
+    /// The build has no debug assertions.
     #[must_use]
     pub fn without(mut self, guard: TableGuard) -> Self {
         self.guards.remove(guard);

@@ -1,5 +1,5 @@
 //! The guards of this crate, by name. A simulation can remove one and show that its absence is noticed, as with those of `ringfort_raft`.
-//! Without the feature `mutants` every guard is a constant `true`.
+//! In a build without debug assertions, such as a release, every guard is a constant `true`.
 
 /// A check that can be removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -82,30 +82,26 @@ pub enum NodeGuard {
 /// Which guards are in place.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeGuards {
-    #[cfg(feature = "mutants")]
     without: u64,
 }
 
 impl NodeGuards {
     /// All guards but this one.
-    #[cfg(feature = "mutants")]
+    ///
+    /// # Panics
+    /// The build has no debug assertions.
     #[must_use]
     pub fn without(guard: NodeGuard) -> Self {
+        if !cfg!(debug_assertions) {
+            panic!("a mutant needs debug assertions: build with `--profile optimized`");
+        }
         Self { without: 1 << guard as u8 }
     }
 
     /// Whether the guard is in place.
-    #[cfg(feature = "mutants")]
     #[must_use]
-    pub fn has(self, guard: NodeGuard) -> bool {
-        self.without & (1 << guard as u8) == 0
-    }
-
-    /// Whether the guard is in place.
-    #[cfg(not(feature = "mutants"))]
     #[inline]
-    #[must_use]
-    pub fn has(self, _: NodeGuard) -> bool {
-        true
+    pub fn has(self, guard: NodeGuard) -> bool {
+        !cfg!(debug_assertions) || self.without & (1 << guard as u8) == 0
     }
 }

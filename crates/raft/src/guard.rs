@@ -1,8 +1,8 @@
 //! The checks of this crate by name, so that tests can disable them.
 //!
 //! Without one of these checks, data can be lost, reads can be outdated, or a group can stop
-//! forever. A test that disables a check proves that another test detects this. Without the feature
-//! `mutants`, every check is always enabled, at no cost.
+//! forever. A test that disables a check proves that another test detects this. In a build without
+//! debug assertions, such as a release, every check is always enabled, at no cost.
 
 macro_rules! guards {
     ($($(#[$doc:meta])* $name:ident,)*) => {
@@ -13,13 +13,11 @@ macro_rules! guards {
             $($(#[$doc])* $name,)*
         }
 
-        #[cfg(feature = "mutants")]
         impl Guard {
             /// All guards.
             pub const ALL: &[Self] = &[$(Self::$name),*];
         }
 
-        #[cfg(feature = "mutants")]
         const _: () = assert!(Guard::ALL.len() <= u64::BITS as usize);
     };
 }
@@ -121,37 +119,35 @@ guards! {
 /// The set of enabled guards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Guards {
-    #[cfg(feature = "mutants")]
     without: u64,
 }
 
 impl Guards {
     /// All guards but one.
-    #[cfg(feature = "mutants")]
+    ///
+    /// # Panics
+    /// The build has no debug assertions.
     #[must_use]
     pub fn without(guard: Guard) -> Self {
-        Self { without: 1 << guard as u8 }
+        Self::default().and_without(guard)
     }
 
     /// These guards without another one.
-    #[cfg(feature = "mutants")]
+    ///
+    /// # Panics
+    /// The build has no debug assertions.
     #[must_use]
     pub fn and_without(self, guard: Guard) -> Self {
+        if !cfg!(debug_assertions) {
+            panic!("a mutant needs debug assertions: build with `--profile optimized`");
+        }
         Self { without: self.without | 1 << guard as u8 }
     }
 
     /// Whether a guard is enabled.
-    #[cfg(feature = "mutants")]
     #[must_use]
-    pub fn has(self, guard: Guard) -> bool {
-        self.without & (1 << guard as u8) == 0
-    }
-
-    /// Whether a guard is enabled.
-    #[cfg(not(feature = "mutants"))]
     #[inline]
-    #[must_use]
-    pub fn has(self, _: Guard) -> bool {
-        true
+    pub fn has(self, guard: Guard) -> bool {
+        !cfg!(debug_assertions) || self.without & (1 << guard as u8) == 0
     }
 }

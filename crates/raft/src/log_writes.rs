@@ -182,13 +182,11 @@ impl LogWrites {
     }
 
     /// The distance of a write from the latest durable one; 0 if it is durable.
-    #[cfg(feature = "mutants")]
     pub(crate) fn distance_from_durable(&self, id: PersistId) -> u64 {
         id.0.saturating_sub(self.done.0)
     }
 
     /// See `group::digest`.
-    #[cfg(feature = "mutants")]
     pub(crate) fn digest(&self, hasher: &mut impl std::hash::Hasher) {
         use std::hash::Hash as _;
         let Self {

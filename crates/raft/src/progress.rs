@@ -255,7 +255,6 @@ impl Progress {
     }
 
     /// See `group::digest`.
-    #[cfg(feature = "mutants")]
     pub(crate) fn digest(&self, hasher: &mut impl std::hash::Hasher) {
         use std::hash::Hash as _;
         let Self {

@@ -37,7 +37,6 @@ mod round;
 mod script;
 mod script_host;
 pub mod sweeper;
-#[cfg(feature = "testing")]
 pub mod testing;
 
 pub use db::{Db, Entry, Leader, Moment};

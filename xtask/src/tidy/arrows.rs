@@ -88,7 +88,7 @@ pub(super) fn check(path: &str, text: &str) -> Vec<Finding> {
         return findings;
     };
     for (kind, dependency) in dependencies(&manifest) {
-        if !is_allowed(name, allowed, kind, &dependency) {
+        if !is_allowed(allowed, kind, &dependency) {
             let what = format!("forbidden arrow: {name} -> {dependency} ({kind})");
             findings.push(Finding::new(path, 0, what));
         }
@@ -96,11 +96,7 @@ pub(super) fn check(path: &str, text: &str) -> Vec<Finding> {
     findings
 }
 
-fn is_allowed(from: &str, allowed: &[&str], kind: Kind, to: &str) -> bool {
-    if to == from {
-        // A crate's tests may switch on its own features.
-        return kind == Kind::Dev;
-    }
+fn is_allowed(allowed: &[&str], kind: Kind, to: &str) -> bool {
     if TOOLS.contains(&to) {
         return false;
     }
@@ -190,7 +186,6 @@ mod tests {
             ("log", "[dev-dependencies]\nringfort-sim-disk = {}\nringfort-testkit = {}"),
             ("sim", "[dependencies]\nringfort-node = {}\nringfort-check = {}"),
             ("testkit", "[dependencies]\nringfort-check = {}\nringfort-client = {}"),
-            ("log", "[dev-dependencies]\nringfort-log = { features = [\"suite\"] }"),
             ("ringfort", "[dependencies]\nringfort-server = {}"),
         ] {
             assert_eq!(findings(name, dependencies), Vec::<String>::new(), "{name}");

@@ -1,11 +1,12 @@
 //! `cargo xtask tidy`: what no compiler and no linter checks.
 //!
-//! Every check is a pure function from text to findings, so that each has a test with bad examples; this file alone reads
-//! the tree. Checked is what is committed or would be: files that git knows or does not ignore.
+//! Every check is a pure function from text to findings, so that each has a test with bad examples; this file reads
+//! the tree, and `features` asks cargo. Checked is what is committed or would be: files that git knows or does not ignore.
 
 mod arrows;
 mod cycles;
 mod documents;
+mod features;
 mod harnesses;
 mod imports;
 mod leaks;
@@ -57,7 +58,8 @@ struct TextFile {
 pub(crate) fn run(root: &Path) -> anyhow::Result<()> {
     let paths = list_files(root)?;
     let files = read_texts(root, &paths)?;
-    let findings = check(&files, &paths);
+    let mut findings = check(&files, &paths);
+    findings.extend(features::check(root)?);
     for finding in &findings {
         eprintln!("{finding}");
     }

@@ -1,6 +1,6 @@
 //! The guards of the engine on disk, by name. A simulation can remove one and show that its absence is
-//! noticed, as with those of `ringfort_raft`. Without the feature `mutants` every guard is a constant
-//! `true`.
+//! noticed, as with those of `ringfort_raft`. In a build without debug assertions, such as a release, every
+//! guard is a constant `true`.
 
 /// A check that can be removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -16,27 +16,21 @@ pub enum TableGuard {
 /// Which guards are in place.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct TableGuards {
-    #[cfg(feature = "mutants")]
     without: u64,
 }
 
 impl TableGuards {
     /// Removes a guard.
-    #[cfg(feature = "mutants")]
     pub(super) fn remove(&mut self, guard: TableGuard) {
+        if !cfg!(debug_assertions) {
+            panic!("a mutant needs debug assertions: build with `--profile optimized`");
+        }
         self.without |= 1 << guard as u8;
     }
 
     /// Whether the guard is in place.
-    #[cfg(feature = "mutants")]
-    pub(super) fn has(self, guard: TableGuard) -> bool {
-        self.without & (1 << guard as u8) == 0
-    }
-
-    /// Whether the guard is in place.
-    #[cfg(not(feature = "mutants"))]
     #[inline]
-    pub(super) fn has(self, _: TableGuard) -> bool {
-        true
+    pub(super) fn has(self, guard: TableGuard) -> bool {
+        !cfg!(debug_assertions) || self.without & (1 << guard as u8) == 0
     }
 }

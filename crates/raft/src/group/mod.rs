@@ -13,7 +13,6 @@
 
 mod admit;
 mod commit;
-#[cfg(feature = "mutants")]
 mod digest;
 mod early_election;
 mod election;

@@ -10,7 +10,7 @@
 //! - A new member of a committed configuration has a higher id than all earlier members.
 //! - A committed configuration has a voter.
 //!
-//! 100,000 changes: `RINGFORT_CAMPAIGN=full cargo test --release -p ringfort-raft --test main
+//! 100,000 changes: `RINGFORT_CAMPAIGN=full cargo test --profile mutants -p ringfort-raft --test main
 //! changes -- --nocapture`.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -14,7 +14,7 @@
 //! Nothing is claimed without such a replica. If the links are the reason, nothing could be
 //! committed anyway, because acknowledgements need the way back.
 //!
-//! All graphs, with a table: `RINGFORT_CAMPAIGN=full cargo test --release -p ringfort-raft --test
+//! All graphs, with a table: `RINGFORT_CAMPAIGN=full cargo test --profile mutants -p ringfort-raft --test
 //! main connectivity -- --nocapture`.
 
 use std::collections::BTreeSet;

@@ -43,7 +43,7 @@
 //! (`changes` covers them at random), and snapshots, reads, transfers and quiescence, which scripts
 //! and the random simulator cover.
 //!
-//! The complete run, with the number of states: `RINGFORT_CAMPAIGN=full cargo test --release -p
+//! The complete run, with the number of states: `RINGFORT_CAMPAIGN=full cargo test --profile mutants -p
 //! ringfort-raft --test main model -- --nocapture`.
 
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -2,7 +2,7 @@
 //! more than half of each half of the configuration.
 //!
 //! The reference examines every set of members. All cases: `RINGFORT_CAMPAIGN=full cargo test
-//! --release -p ringfort-raft --test main quorum -- --nocapture`.
+//! --profile mutants -p ringfort-raft --test main quorum -- --nocapture`.
 
 use ringfort_raft::{
     Configuration, Election, Guard, Guards, election, majority_value, quorum_value,

@@ -10,7 +10,6 @@
 //!
 //! Other APIs can write any page. So every page is checked against the checksum in its parent, and no page can cause a panic.
 
-#[cfg(feature = "testing")]
 pub(crate) mod audit;
 mod page;
 mod pager;

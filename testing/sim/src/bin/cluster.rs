@@ -3,7 +3,7 @@
 //! ```text
 //! cargo run --release -p ringfort-sim --bin cluster -- --campaign --seeds 0..200 --jobs 2 --json figures.json
 //! cargo run --release -p ringfort-sim --bin cluster -- --seed 17 --trace
-//! cargo run --release -p ringfort-sim --bin cluster -- --mutants
+//! cargo run --profile mutants -p ringfort-sim --bin cluster -- --mutants
 //! cargo run --release -p ringfort-sim --bin cluster -- --full --jobs 2 --commit abc
 //! cargo run --release -p ringfort-sim --bin cluster -- --campaign --seeds 0..2500 --seconds 720 --commit abc --json a.json
 //! cargo run --release -p ringfort-sim --bin cluster -- --sum a.json b.json
@@ -103,6 +103,10 @@ struct Arguments {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    if (arguments.mutants || arguments.mutant.is_some()) && !cfg!(debug_assertions) {
+        eprintln!("a release build has no mutants: build with `--profile mutants`");
+        return ExitCode::FAILURE;
+    }
     match (arguments.gossip, arguments.scale) {
         (Some(nodes), _) => return gossip(nodes, &arguments),
         (_, Some(nodes)) => return scale(nodes, &arguments),

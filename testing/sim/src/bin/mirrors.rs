@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cargo run --release -p ringfort-sim --bin mirrors -- 0 1000 10
-//! cargo run --release -p ringfort-sim --bin mirrors -- 0 100 10 --mutants
+//! cargo run --profile mutants -p ringfort-sim --bin mirrors -- 0 100 10 --mutants
 //! ```
 
 use std::process::ExitCode;
@@ -32,6 +32,10 @@ struct Arguments {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    if arguments.mutants && !cfg!(debug_assertions) {
+        eprintln!("a release build has no mutants: build with `--profile mutants`");
+        return ExitCode::FAILURE;
+    }
     let seeds = arguments.first_seed..arguments.first_seed.saturating_add(arguments.seeds);
     let passed = match arguments.mutants {
         true => mutants(&seeds, arguments.seconds),

@@ -3,7 +3,7 @@
 //! ```text
 //! cargo run --release -p ringfort-sim --bin raft-groups -- --seeds 20000 --first-seed 0 --steps 5000
 //! cargo run --release -p ringfort-sim --bin raft-groups -- --seed 17 --trace
-//! cargo run --release -p ringfort-sim --bin raft-groups -- --mutants
+//! cargo run --profile mutants -p ringfort-sim --bin raft-groups -- --mutants
 //! ```
 
 use std::process::ExitCode;
@@ -51,6 +51,10 @@ struct Arguments {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    if (arguments.mutants || arguments.mutant.is_some()) && !cfg!(debug_assertions) {
+        eprintln!("a release build has no mutants: build with `--profile mutants`");
+        return ExitCode::FAILURE;
+    }
     // Panics are results, and are reported as such.
     std::panic::set_hook(Box::new(|panic| {
         if std::env::var_os("RUST_BACKTRACE").is_some() {

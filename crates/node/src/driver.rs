@@ -23,9 +23,10 @@ use ringfort_request::{Context, Refusal, RequestResult, Scan, Stages, StreamEven
 use ringfort_types::{ClusterId, Epoch, GroupId, Monotonic, NodeNumber};
 
 use crate::coordinator::{
-    Coordinator, CoordinatorMessage, Effect, KeyRequest, Layout, Part, PartId, ScanInput,
-    ScanStats, Shortage, Wait, WaitId, WaitResult, Waiter, WatchId,
+    Coordinator, CoordinatorMessage, Effect, KeyRequest, Layout, Part, ScanInput, ScanStats,
+    Shortage, Wait, WaitId, WaitResult, WatchId,
 };
+use crate::handle::{Handle, PartId};
 use crate::member::{Member, MemberEffect};
 use crate::member_input::MemberInput;
 use crate::outbox::UnsentReason;
@@ -138,7 +139,7 @@ pub enum WorkerMessage {
 
 /// What the host has to do.
 #[derive(Debug)]
-pub enum Output<W> {
+pub enum Output {
     /// Send this frame to another node. If no connection accepts it, it comes back as [`Input::Unsent`].
     Frame(NodeNumber, Channel, Box<Frame>),
     /// Pass this to the log, in the order of the outputs.
@@ -147,10 +148,10 @@ pub enum Output<W> {
     Disk(DiskOwner, DiskRequest),
     /// Run this job of the worker on a thread that may wait for the disk, and pass back its result.
     Job(Job),
-    /// Answer a request that was accepted by [`Driver::request`], or a part of one: see [`Waiter::part`].
+    /// Answer a request that was accepted by [`Driver::request`], or a part of one: see [`Waiter::part`](crate::Waiter::part).
     Response {
         /// The host's handle for the request.
-        waiter: W,
+        waiter: Handle,
         result: RequestResult,
         /// How long the request spent in each stage.
         stages: Stages,
@@ -162,7 +163,7 @@ pub enum Output<W> {
     /// Pass this to a worker of this node, which may be this one, as [`Input::FromWorker`].
     ToWorker(usize, WorkerMessage),
     /// Pass this to [`Driver::handle_part`] of another worker of this node.
-    Part(usize, Box<Part<W>>),
+    Part(usize, Box<Part>),
     /// Show the operator what the worker has refused, and tell the log whether the disk is short.
     Admission(AdmissionReport),
     /// Measure the disk and the memory now, and answer with [`Input::MeasuredForEviction`].
@@ -185,8 +186,8 @@ pub enum Output<W> {
     CatalogError(String),
 }
 
-impl<W> From<Effect<W>> for Output<W> {
-    fn from(effect: Effect<W>) -> Self {
+impl From<Effect> for Output {
+    fn from(effect: Effect) -> Self {
         match effect {
             Effect::Part(worker, part) => Self::Part(worker, part),
             // The stages were reported with the parts.
@@ -206,11 +207,11 @@ impl<W> From<Effect<W>> for Output<W> {
 }
 
 /// A worker, its coordinator and, on the first one, the node's member of the catalog.
-pub struct Driver<W> {
+pub struct Driver {
     number: usize,
     layout: Layout,
-    worker: Worker<W>,
-    coordinator: Coordinator<W>,
+    worker: Worker,
+    coordinator: Coordinator,
     member: Option<Member>,
     catalog_file: CatalogFile,
     meter: Meter,
@@ -218,29 +219,31 @@ pub struct Driver<W> {
     /// What the workers were told last.
     distances: Distances,
     now: Monotonic,
-    outputs: VecDeque<Output<W>>,
+    outputs: VecDeque<Output>,
 }
 
-impl<W> fmt::Debug for Driver<W> {
+impl fmt::Debug for Driver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Driver").field("number", &self.number).finish_non_exhaustive()
     }
 }
 
-impl<W: Waiter> Driver<W> {
-    /// A driver for a worker of a node that has `started` at this time. The first one gets the node's member.
+impl Driver {
+    /// A driver for a worker of a node that has `started` at this time. The first one gets the node's member. `internal` makes the
+    /// handle for a request of the driver itself. Only the parts of such a request get responses.
     #[must_use]
     pub fn new(
-        worker: Worker<W>,
+        worker: Worker,
         member: Option<Member>,
         cluster: ClusterId,
         started: Monotonic,
+        internal: fn() -> Handle,
     ) -> Self {
         let config = &worker.config;
         Self {
             number: config.source.0.into(),
             layout: Layout { shards: config.shards, workers: config.workers.into() },
-            coordinator: Coordinator::new(config, cluster, started),
+            coordinator: Coordinator::new(config, cluster, started, internal),
             worker,
             member,
             catalog_file: CatalogFile::default(),
@@ -254,7 +257,7 @@ impl<W: Waiter> Driver<W> {
 
     /// The state of the worker.
     #[must_use]
-    pub fn view(&self) -> WorkerView<'_, W> {
+    pub fn view(&self) -> WorkerView<'_> {
         WorkerView(&self.worker)
     }
 
@@ -277,7 +280,7 @@ impl<W: Waiter> Driver<W> {
         now: Monotonic,
         context: &Context,
         request: KeyRequest,
-        waiter: impl FnOnce() -> W,
+        waiter: &mut dyn FnMut() -> Handle,
     ) -> Option<RequestResult> {
         self.now = self.now.max(now);
         self.meter.handle_request();
@@ -306,7 +309,7 @@ impl<W: Waiter> Driver<W> {
     }
 
     /// Handles the [`Output::Part`] of another worker. The result comes as [`Output::Response`].
-    pub fn handle_part(&mut self, now: Monotonic, part: Part<W>) {
+    pub fn handle_part(&mut self, now: Monotonic, part: Part) {
         self.now = self.now.max(now);
         self.coordinator.handle_part(now, &mut self.worker, part);
     }
@@ -544,7 +547,7 @@ impl<W: Waiter> Driver<W> {
     /// The next output for the host. Frames come first, so that followers write to their disks while this node does. Then come submissions
     /// to the log, disk operations, answers, messages to the operator and to other workers, and what the coordinator asks for. So a wait
     /// ends after the map that has ended it was passed on.
-    pub fn poll_output(&mut self) -> Option<Output<W>> {
+    pub fn poll_output(&mut self) -> Option<Output> {
         if let Some((to, channel, frame)) = self.worker.poll_frame() {
             return Some(Output::Frame(to, channel, Box::new(frame)));
         }

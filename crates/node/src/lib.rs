@@ -26,7 +26,7 @@
 //!
 //! ```
 //! use ringfort_node::host::Submission;
-//! use ringfort_node::{Driver, Input, KeyRequest, Output, Stages, Waiter, WorkerError};
+//! use ringfort_node::{Driver, Handle, Input, KeyRequest, Output, Stages, WorkerError};
 //! use ringfort_request::{Context, RequestResult};
 //! use ringfort_types::Monotonic;
 //! # use ringfort_disk::DiskRequest;
@@ -35,16 +35,16 @@
 //! # use ringfort_node::{AdmissionReport, DiskOwner, Part, Shortage, WaitId, WaitResult, WorkerMessage};
 //! # use ringfort_proto::peer::{Channel, Frame};
 //! # use ringfort_types::NodeNumber;
-//! # trait Host<W> {
+//! # trait Host {
 //! #     fn send(&mut self, to: NodeNumber, channel: Channel, frame: Frame);
 //! #     fn submit(&mut self, submission: Submission);
 //! #     fn execute(&mut self, owner: DiskOwner, request: DiskRequest);
 //! #     fn run(&mut self, job: Job);
-//! #     fn answer(&mut self, waiter: W, result: RequestResult, stages: Stages);
+//! #     fn answer(&mut self, waiter: Handle, result: RequestResult, stages: Stages);
 //! #     fn deliver(&mut self, stream: ringfort_node::StreamId, event: ringfort_request::StreamEvent);
 //! #     fn pull(&mut self, _: ringfort_node::WatchId);
 //! #     fn tell(&mut self, worker: usize, message: WorkerMessage);
-//! #     fn pass(&mut self, worker: usize, part: Box<Part<W>>);
+//! #     fn pass(&mut self, worker: usize, part: Box<Part>);
 //! #     fn report(&mut self, report: AdmissionReport);
 //! #     fn measure(&mut self);
 //! #     fn log(&mut self, shortage: &Shortage);
@@ -56,17 +56,17 @@
 //! #     fn show(&mut self, message: String);
 //! # }
 //!
-//! fn turn<W: Waiter>(
-//!     driver: &mut Driver<W>,
+//! fn turn(
+//!     driver: &mut Driver,
 //!     now: Monotonic,
-//!     requests: Vec<(W, Context, KeyRequest)>,
+//!     requests: Vec<(Handle, Context, KeyRequest)>,
 //!     inputs: Vec<Input>,
-//!     host: &mut dyn Host<W>,
+//!     host: &mut dyn Host,
 //! ) -> Result<(), WorkerError> {
 //!     for (waiter, context, request) in requests {
 //!         let mut waiter = Some(waiter);
 //!         // Most reads are answered at once. The others keep the waiter.
-//!         let result = driver.request(now, &context, request, || waiter.take().unwrap());
+//!         let result = driver.request(now, &context, request, &mut || waiter.take().unwrap());
 //!         if let (Some(result), Some(waiter)) = (result, waiter) {
 //!             host.answer(waiter, result, Stages::default());
 //!         }
@@ -137,6 +137,7 @@ mod driver;
 mod eviction;
 mod forward;
 mod guard;
+mod handle;
 mod heartbeats;
 mod laggards;
 mod large_window;
@@ -164,13 +165,14 @@ pub use conversion::{
     ConversionError, EngineFiles, ExclusiveEngine, Progress as ConversionProgress, convert_stores,
 };
 pub use coordinator::{
-    CoordinatorMessage, KeyRequest, Layout, Part, PartId, ScanInput, ScanStats, Shortage, TxnStats,
-    Wait, WaitId, WaitResult, Waited, Waiter, WatchId, WatchStats,
+    CoordinatorMessage, KeyRequest, Layout, Part, ScanInput, ScanStats, Shortage, TxnStats, Wait,
+    WaitId, WaitResult, Waited, WatchId, WatchStats,
 };
 pub use driver::{Connection, DiskOwner, Driver, Input, Output, WorkerMessage};
 pub use eviction::{EvictionState, EvictionSurvey, Room};
 pub use forward::{ForwardConfig, ForwardRequest, ForwardStats, Forwarded, Forwarder, Returned};
 pub use guard::{NodeGuard, NodeGuards};
+pub use handle::{Handle, PartId, Waiter};
 pub use laggards::Laggards;
 pub use limits::{WORKERS_MAX, WorkerLimits};
 pub use member::{Member, MemberEffect};

@@ -402,7 +402,7 @@ impl Member {
     }
 
     /// Exchanges records, proposals and outcomes with the first worker. A turn of the worker must follow.
-    pub fn poll<W>(&mut self, now: Monotonic, worker: &mut Worker<W>) {
+    pub fn poll(&mut self, now: Monotonic, worker: &mut Worker) {
         self.take_records(now, worker);
         while let Some((id, response)) = worker.poll_catalog() {
             self.control.handle_proposed(now, ProposalId(id), outcome_of(&response));
@@ -443,7 +443,7 @@ impl Member {
     }
 
     /// Answers the checks that arrived before this node was last known to lead the catalog.
-    fn answer_checks<W>(&mut self, now: Monotonic, worker: &mut Worker<W>) {
+    fn answer_checks(&mut self, now: Monotonic, worker: &mut Worker) {
         if self.checks.is_empty() {
             return;
         }
@@ -469,7 +469,7 @@ impl Member {
     }
 
     /// Passes newly applied records of the catalog's replica to the control plane.
-    fn take_records<W>(&mut self, now: Monotonic, worker: &mut Worker<W>) {
+    fn take_records(&mut self, now: Monotonic, worker: &mut Worker) {
         let state = worker.catalog_state();
         self.may_decide_alone = state.is_some_and(|state| state.is_alone);
         let Some(state) = state else { return self.set_role(now, false) };
@@ -484,7 +484,7 @@ impl Member {
         self.set_role(now, state.leads);
     }
 
-    fn apply_records<W>(&mut self, now: Monotonic, worker: &Worker<W>) -> Result<(), String> {
+    fn apply_records(&mut self, now: Monotonic, worker: &Worker) -> Result<(), String> {
         let records = worker
             .catalog_records(now, self.applied)
             .map_err(|error| format!("the catalog cannot be read: {error}"))?;
@@ -502,7 +502,7 @@ impl Member {
         }
     }
 
-    fn execute<W>(&mut self, now: Monotonic, worker: &mut Worker<W>, effect: ControlEffect) {
+    fn execute(&mut self, now: Monotonic, worker: &mut Worker, effect: ControlEffect) {
         let effect = match effect {
             ControlEffect::Map(map) => {
                 self.gossiper.handle_map(now, &mut self.control);

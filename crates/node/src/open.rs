@@ -94,8 +94,8 @@ pub struct WorkerPart {
 }
 
 /// An opened worker.
-pub struct Opened<W> {
-    pub worker: Worker<W>,
+pub struct Opened {
+    pub worker: Worker,
     /// New groups, for [`creation_submission`].
     pub created: Vec<GroupWrite>,
     /// Findings to be shown to the operator, one line each.
@@ -172,14 +172,14 @@ pub fn split_by_worker(
 ///
 /// # Errors
 /// The disk failed, or a store has a newer format. Damage is not an error: it closes the replica.
-pub fn open<W>(
+pub fn open(
     disk: &mut dyn Disk,
     part: WorkerPart,
     options: &OpenOptions,
     now: Monotonic,
     engine: Box<dyn StorageEngine>,
     between: &mut dyn FnMut(),
-) -> Result<Opened<W>, OpenError> {
+) -> Result<Opened, OpenError> {
     let WorkerPart { number, mut groups, mut unconverted, is_complete, missing_is_deleted } = part;
     let is_new = |group| match options.created_groups {
         CreatedGroups::None => is_complete,
@@ -231,13 +231,13 @@ pub fn open<W>(
     Ok(opened)
 }
 
-fn new_worker<W>(
+fn new_worker(
     disk: &mut dyn Disk,
     number: u16,
     options: &OpenOptions,
     now: Monotonic,
     engine: Box<dyn StorageEngine>,
-) -> Worker<W> {
+) -> Worker {
     let (shards, workers) = (options.shards, options.workers);
     let config = WorkerConfig { source: SourceId(number), shards, workers, ..options.worker };
     let settings = ReplicaSettings {
@@ -275,9 +275,9 @@ pub fn creation_submission(created: Vec<GroupWrite>) -> Option<Submission> {
 ///
 /// If memory is scarce, it `replays` its log at once, which frees the memory of the entries before more
 /// are read. Otherwise the first turns do that, and serve requests meanwhile.
-fn start_reopened<W>(
+fn start_reopened(
     disk: &mut dyn Disk,
-    opened: &mut Opened<W>,
+    opened: &mut Opened,
     (group, mut reopened): (GroupId, ReopenedGroup),
     options: &OpenOptions,
     unconverted: Option<String>,
@@ -391,7 +391,7 @@ fn is_alone(
     newest.as_ref().unwrap_or(initial).is_alone(replica)
 }
 
-fn close<W>(opened: &mut Opened<W>, group: GroupId, closed: ClosedGroup) {
+fn close(opened: &mut Opened, group: GroupId, closed: ClosedGroup) {
     opened.findings.push(format!("{} is closed: {}", name_of(group), closed.reason));
     opened.worker.add_closed_group(group, closed);
 }
@@ -423,8 +423,8 @@ pub(crate) fn open_store(
 
 /// Starts a replica on its open store. If the store has valid checksums but unreadable content, the
 /// replica is closed.
-fn start_replica<W>(
-    opened: &mut Opened<W>,
+fn start_replica(
+    opened: &mut Opened,
     group: GroupId,
     restoring: ReopenedReplica,
 ) -> Result<(), OpenError> {

@@ -11,9 +11,9 @@ use crate::worker::queues::{self, LedQueues, StreamSpace};
 use crate::worker::{Reach, ShardLead, ShardSummary, Worker, WorkerStats, open_shards, replica_of};
 
 /// The state of a worker, for status, readiness, metrics and the checks of the simulator. It changes nothing.
-pub struct WorkerView<'a, W>(pub(crate) &'a Worker<W>);
+pub struct WorkerView<'a>(pub(crate) &'a Worker);
 
-impl<'a, W> WorkerView<'a, W> {
+impl<'a> WorkerView<'a> {
     /// Number of requests under way.
     #[must_use]
     pub fn pending(&self) -> usize {
@@ -199,7 +199,7 @@ impl<'a, W> WorkerView<'a, W> {
     }
 
     /// The replicas that are to be replaced, with the reasons.
-    pub fn quarantined(&self) -> impl Iterator<Item = (GroupId, ReplicaId, &'a str)> + use<'a, W> {
+    pub fn quarantined(&self) -> impl Iterator<Item = (GroupId, ReplicaId, &'a str)> + use<'a> {
         self.0.quarantined()
     }
 }

@@ -13,8 +13,8 @@ use ringfort_disk::{DiskCompletion, DiskRequest, OperationId};
 use ringfort_engine::{Job, MemoryEngine, MemoryOptions, StorageEngine};
 use ringfort_log::{FileLog, LogEvent, LogOptions, LogStore, SourceId, reopen};
 use ringfort_node::{
-    NodeGuards, OpenOptions, Opened, Worker, WorkerConfig, WorkerError, WorkerLimits,
-    creation_submission, open, split_by_worker,
+    Handle, NodeGuards, OpenOptions, Opened, PartId, Waiter, Worker, WorkerConfig, WorkerError,
+    WorkerLimits, creation_submission, open, split_by_worker,
 };
 use ringfort_proto::peer::{Channel, Frame};
 use ringfort_raft::{Guards, Settings};
@@ -50,6 +50,26 @@ impl From<WorkerError> for Stopped {
     }
 }
 
+/// The waiter of a request that a test knows by its number.
+struct Numbered(u64);
+
+impl Waiter for Numbered {
+    fn part(&mut self, _: PartId) -> Handle {
+        unreachable!("only a driver splits requests")
+    }
+}
+
+/// Makes the handle for the request with this number.
+pub fn numbered(number: u64) -> impl FnOnce() -> Handle {
+    move || Handle::new(Numbered(number))
+}
+
+/// The number of the request that a handle of [`numbered`] stands for.
+#[must_use]
+pub fn number_of(handle: Handle) -> u64 {
+    handle.into_waiter::<Numbered>().0
+}
+
 enum Owner {
     Log,
     Worker,
@@ -64,7 +84,7 @@ pub struct SimNode {
     /// Answers so far, in the order they were given.
     pub answers: Vec<(u64, RequestResult)>,
     log: FileLog,
-    worker: Worker<u64>,
+    worker: Worker,
     frames: VecDeque<(NodeNumber, Channel, Frame)>,
     messages: VecDeque<String>,
     disk: SimDisk,
@@ -158,13 +178,13 @@ impl SimNode {
     }
 
     /// The worker, for requests. The next step runs its turn.
-    pub fn worker(&mut self) -> &mut Worker<u64> {
+    pub fn worker(&mut self) -> &mut Worker {
         &mut self.worker
     }
 
     /// The worker, read-only.
     #[must_use]
-    pub fn look(&self) -> &Worker<u64> {
+    pub fn look(&self) -> &Worker {
         &self.worker
     }
 
@@ -268,7 +288,7 @@ impl SimNode {
             }
             self.jobs.extend(from_fn(|| self.worker.poll_job()));
             while let Some((waiter, result, _)) = self.worker.poll_response() {
-                self.answers.push((waiter, result));
+                self.answers.push((number_of(waiter), result));
             }
             self.messages.extend(from_fn(|| self.worker.poll_message()));
             while let Some(request) = self.log.poll_disk() {

@@ -50,7 +50,7 @@ pub use eviction::Shortage;
 use eviction::{Action, Orders, Passes};
 pub use layout::{KeyRequest, Layout};
 use levels::{Held, LevelGate, LevelReport, LevelState};
-pub use parts::{Part, PartId, Waiter};
+pub use parts::Part;
 use parts::{Split, SplitRequests};
 use range_deletes::{RangeDeletes, Step};
 use scans::{Leaders, PageRead, Scans};
@@ -64,6 +64,7 @@ pub use watches::{WatchId, WatchStats};
 
 use crate::eviction::{Candidates, EvictionSurvey};
 use crate::guard::NodeGuard;
+use crate::handle::{Handle, PartId};
 use crate::member::Member;
 use crate::pace::Restraint;
 use crate::worker::admission::{Holdings, Measurement};
@@ -104,9 +105,9 @@ enum Message {
 
 /// What the host has to do for a coordinator. [`Output`](crate::Output) explains each.
 #[derive(Debug)]
-pub(crate) enum Effect<W> {
-    Part(usize, Box<Part<W>>),
-    Response(W, RequestResult),
+pub(crate) enum Effect {
+    Part(usize, Box<Part>),
+    Response(Handle, RequestResult),
     ToWorker(usize, CoordinatorMessage),
     Measure,
     Evicting(Box<Shortage>),
@@ -127,21 +128,23 @@ enum Purpose {
 
 /// The coordinator of one worker.
 #[derive(Debug)]
-pub(crate) struct Coordinator<W> {
+pub(crate) struct Coordinator {
     number: usize,
     layout: Layout,
-    split: SplitRequests<W>,
+    split: SplitRequests,
+    /// Makes the handle for a request of the coordinator itself.
+    internal: fn() -> Handle,
     scans: Scans,
-    range_deletes: RangeDeletes<W>,
+    range_deletes: RangeDeletes<Handle>,
     /// How strongly background work held back in the last turn.
     restraint: Restraint,
     transactions: Transactions,
-    cuts: Cuts<W>,
+    cuts: Cuts<Handle>,
     pub(crate) hub: Hub,
     /// The split requests of the coordinator itself, by their numbers.
     purposes: BTreeMap<u64, Purpose>,
     cluster: ClusterId,
-    levels: LevelGate<W>,
+    levels: LevelGate<Handle>,
     /// Present on the first worker of a node that evicts.
     passes: Option<Passes>,
     waits: Waits,
@@ -149,18 +152,24 @@ pub(crate) struct Coordinator<W> {
     is_due: bool,
     /// Messages to itself. They are handled before the call returns that has sent them.
     own: VecDeque<Message>,
-    effects: VecDeque<Effect<W>>,
+    effects: VecDeque<Effect>,
 }
 
-impl<W: Waiter> Coordinator<W> {
+impl Coordinator {
     /// The coordinator of a worker whose node has `started` at this time.
-    pub(crate) fn new(config: &WorkerConfig, cluster: ClusterId, started: Monotonic) -> Self {
+    pub(crate) fn new(
+        config: &WorkerConfig,
+        cluster: ClusterId,
+        started: Monotonic,
+        internal: fn() -> Handle,
+    ) -> Self {
         let number = config.source.0.into();
         let layout = Layout { shards: config.shards, workers: config.workers.into() };
         Self {
             number,
             layout,
             split: SplitRequests::new(number),
+            internal,
             scans: Scans::new(config),
             range_deletes: RangeDeletes::new(layout),
             restraint: Restraint::NONE,
@@ -182,10 +191,10 @@ impl<W: Waiter> Coordinator<W> {
     pub(crate) fn request(
         &mut self,
         now: Monotonic,
-        worker: &mut Worker<W>,
+        worker: &mut Worker,
         context: &Context,
         request: KeyRequest,
-        waiter: impl FnOnce() -> W,
+        waiter: &mut dyn FnMut() -> Handle,
     ) -> Option<RequestResult> {
         if let Err(refusal) = sessions::check(self.cluster, &context.principal, request.identity())
         {
@@ -199,7 +208,7 @@ impl<W: Waiter> Coordinator<W> {
     }
 
     /// Executes this worker's part of a request.
-    pub(crate) fn handle_part(&mut self, now: Monotonic, worker: &mut Worker<W>, part: Part<W>) {
+    pub(crate) fn handle_part(&mut self, now: Monotonic, worker: &mut Worker, part: Part) {
         let Part { waiter, context, request } = part;
         let at_once = with_waiter(waiter, |waiter| {
             let result = worker.request(now, &context, request, waiter);
@@ -211,7 +220,7 @@ impl<W: Waiter> Coordinator<W> {
     /// Handles the result of a part of a request that this coordinator has split.
     pub(crate) fn handle_part_result(&mut self, now: Monotonic, id: PartId, result: RequestResult) {
         let Some((waiter, result)) = self.split.handle_result(id, result) else { return };
-        match self.purposes.remove(&id.request()) {
+        match self.purposes.remove(&id.request) {
             Some(Purpose::Scan(read)) => {
                 self.scans.handle_page(now, read, result.and_then(Response::into_page));
             }
@@ -252,7 +261,7 @@ impl<W: Waiter> Coordinator<W> {
     pub(crate) fn handle_measurement(
         &mut self,
         now: Monotonic,
-        worker: &mut Worker<W>,
+        worker: &mut Worker,
         member: Option<&Member>,
         measured: Option<Measurement>,
     ) {
@@ -264,7 +273,7 @@ impl<W: Waiter> Coordinator<W> {
     pub(crate) fn handle_message(
         &mut self,
         now: Monotonic,
-        worker: &mut Worker<W>,
+        worker: &mut Worker,
         member: Option<&Member>,
         message: CoordinatorMessage,
     ) {
@@ -294,7 +303,7 @@ impl<W: Waiter> Coordinator<W> {
 
     /// Does what is due. Runs after the worker's turn. If the host measures at once, the worker then applies nothing between its survey and
     /// its search, so keys that were just evicted are not counted again.
-    pub(crate) fn poll(&mut self, now: Monotonic, worker: &mut Worker<W>, member: Option<&Member>) {
+    pub(crate) fn poll(&mut self, now: Monotonic, worker: &mut Worker, member: Option<&Member>) {
         self.is_due = false;
         if self.levels.poll_question(now) {
             self.send(0, Message::AskLevel { from: self.number });
@@ -339,7 +348,7 @@ impl<W: Waiter> Coordinator<W> {
         self.waits.poll(now, member, end);
     }
 
-    pub(crate) fn poll_effect(&mut self) -> Option<Effect<W>> {
+    pub(crate) fn poll_effect(&mut self) -> Option<Effect> {
         self.effects.pop_front()
     }
 
@@ -347,10 +356,10 @@ impl<W: Waiter> Coordinator<W> {
     fn execute(
         &mut self,
         now: Monotonic,
-        worker: &mut Worker<W>,
+        worker: &mut Worker,
         context: &Context,
         request: KeyRequest,
-        waiter: impl FnOnce() -> W,
+        waiter: &mut dyn FnMut() -> Handle,
     ) -> Option<RequestResult> {
         let request = match request {
             KeyRequest::Get(get) => Request::Get(get),
@@ -396,7 +405,7 @@ impl<W: Waiter> Coordinator<W> {
         now: Monotonic,
         context: &Context,
         scope: Scope,
-        waiter: impl FnOnce() -> W,
+        waiter: &mut dyn FnMut() -> Handle,
     ) -> Option<RequestResult> {
         if let Err(refusal) = self.cuts.begin(now, context, scope, waiter) {
             return Some(Err(refusal));
@@ -410,13 +419,13 @@ impl<W: Waiter> Coordinator<W> {
     fn ask(
         &mut self,
         now: Monotonic,
-        worker: &mut Worker<W>,
+        worker: &mut Worker,
         context: &Context,
         (shard, request): (ShardId, Request),
         purpose: Purpose,
     ) {
         let split = Split::single(self.layout, shard, request);
-        self.scatter(now, worker, context, split, W::internal());
+        self.scatter(now, worker, context, split, (self.internal)());
         self.purposes.insert(self.split.last(), purpose);
     }
 
@@ -424,10 +433,10 @@ impl<W: Waiter> Coordinator<W> {
     fn scatter(
         &mut self,
         now: Monotonic,
-        worker: &mut Worker<W>,
+        worker: &mut Worker,
         context: &Context,
         split: Split,
-        waiter: W,
+        waiter: Handle,
     ) {
         for (owner, part) in self.split.begin(context, split, waiter) {
             match owner == self.number {
@@ -437,7 +446,7 @@ impl<W: Waiter> Coordinator<W> {
         }
     }
 
-    fn handle_own(&mut self, now: Monotonic, worker: &mut Worker<W>, member: Option<&Member>) {
+    fn handle_own(&mut self, now: Monotonic, worker: &mut Worker, member: Option<&Member>) {
         while let Some(message) = self.own.pop_front() {
             match message {
                 Message::AskLevel { from } => {
@@ -478,7 +487,7 @@ impl<W: Waiter> Coordinator<W> {
         }
     }
 
-    fn handle_level(&mut self, now: Monotonic, worker: &mut Worker<W>, report: &LevelReport) {
+    fn handle_level(&mut self, now: Monotonic, worker: &mut Worker, report: &LevelReport) {
         for (held, verdict) in self.levels.handle_level(now, report) {
             let Held { waiter, context, request, .. } = held;
             let at_once = with_waiter(waiter, |waiter| match verdict {
@@ -515,10 +524,10 @@ impl<W: Waiter> Coordinator<W> {
 }
 
 /// Executes a request whose waiter exists already. Returns the response if the result is known at once.
-fn with_waiter<W>(
-    waiter: W,
-    execute: impl FnOnce(&mut dyn FnMut() -> W) -> Option<RequestResult>,
-) -> Option<Effect<W>> {
+fn with_waiter(
+    waiter: Handle,
+    execute: impl FnOnce(&mut dyn FnMut() -> Handle) -> Option<RequestResult>,
+) -> Option<Effect> {
     let mut waiter = Some(waiter);
     let result = execute(&mut || waiter.take().expect("a request takes its waiter once"))?;
     // A request that has taken its waiter is answered through it.
@@ -526,7 +535,7 @@ fn with_waiter<W>(
 }
 
 /// Executes the orders of a pass of eviction.
-fn follow<W>(worker: &mut Worker<W>, orders: Orders) {
+fn follow(worker: &mut Worker, orders: Orders) {
     worker.set_eviction(orders.state, orders.is_short, orders.put_max);
     worker.set_evictable(orders.evictable);
     for (group, last) in orders.last_keys {

@@ -15,46 +15,14 @@ use ringfort_request::{
 use ringfort_types::ShardId;
 
 use super::layout::Layout;
+use crate::handle::{Handle, PartId};
 use crate::page_shape::PageShape;
 use crate::worker::shards_of_worker;
 
-/// The host's handle for a request that waits for its answer.
-pub trait Waiter {
-    /// Returns the handle for a part of this request. The host passes the response for that handle to [`PartId::worker`], as
-    /// [`Input::PartResult`](crate::Input::PartResult).
-    #[must_use]
-    fn part(&mut self, id: PartId) -> Self;
-
-    /// Returns a handle for a request of the driver itself. Only its parts get responses.
-    #[must_use]
-    fn internal() -> Self;
-}
-
-/// Identifies a part of a request within a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PartId {
-    worker: usize,
-    request: u64,
-    position: usize,
-}
-
-impl PartId {
-    /// The worker that merges the results.
-    #[must_use]
-    pub fn worker(self) -> usize {
-        self.worker
-    }
-
-    /// The number of the request at that worker.
-    pub(super) fn request(self) -> u64 {
-        self.request
-    }
-}
-
 /// One worker's part of a request.
 #[derive(Debug)]
-pub struct Part<W> {
-    pub(super) waiter: W,
+pub struct Part {
+    pub(super) waiter: Handle,
     pub(super) context: Context,
     pub(super) request: Request,
 }
@@ -116,21 +84,21 @@ impl Split {
 
 /// The requests of one worker's clients that wait for their parts.
 #[derive(Debug)]
-pub(super) struct SplitRequests<W> {
+pub(super) struct SplitRequests {
     worker: usize,
     last: u64,
-    open: BTreeMap<u64, Open<W>>,
+    open: BTreeMap<u64, Open>,
 }
 
 #[derive(Debug)]
-struct Open<W> {
-    waiter: W,
+struct Open {
+    waiter: Handle,
     /// The result of each part, indexed by part. `None` until the result has arrived.
     results: Vec<Option<RequestResult>>,
     merge: Merge,
 }
 
-impl<W> SplitRequests<W> {
+impl SplitRequests {
     pub(super) fn new(worker: usize) -> Self {
         Self { worker, last: 0, open: BTreeMap::new() }
     }
@@ -145,11 +113,8 @@ impl<W> SplitRequests<W> {
         &mut self,
         context: &Context,
         split: Split,
-        mut waiter: W,
-    ) -> Vec<(usize, Part<W>)>
-    where
-        W: Waiter,
-    {
+        mut waiter: Handle,
+    ) -> Vec<(usize, Part)> {
         self.last += 1;
         let part = |(position, (worker, request))| {
             let waiter = waiter.part(PartId { worker: self.worker, request: self.last, position });
@@ -166,7 +131,7 @@ impl<W> SplitRequests<W> {
         &mut self,
         id: PartId,
         result: RequestResult,
-    ) -> Option<(W, RequestResult)> {
+    ) -> Option<(Handle, RequestResult)> {
         // A listing may have been refused already.
         let open = self.open.get_mut(&id.request)?;
         open.results[id.position] = Some(result);
@@ -184,7 +149,7 @@ impl<W> SplitRequests<W> {
     }
 }
 
-impl<W> Open<W> {
+impl Open {
     fn is_decided(&self) -> bool {
         let mut first = self.results.iter().map_while(Option::as_ref);
         self.results.iter().all(Option::is_some)
@@ -229,25 +194,23 @@ mod tests {
     use ringfort_types::{Key, Monotonic, Outcome, Version};
 
     use super::*;
+    use crate::handle::Waiter;
 
     const LAYOUT: Layout = Layout { shards: 8, workers: 3 };
 
     impl Waiter for Option<PartId> {
-        fn part(&mut self, id: PartId) -> Self {
-            Some(id)
-        }
-
-        fn internal() -> Self {
-            None
+        fn part(&mut self, id: PartId) -> Handle {
+            Handle::new(Some(id))
         }
     }
 
-    fn begin(split: Split) -> (SplitRequests<Option<PartId>>, Vec<(PartId, Request)>) {
+    fn begin(split: Split) -> (SplitRequests, Vec<(PartId, Request)>) {
         let (principal, trace) = (Principal::default(), Trace::default());
         let context = Context { arrived: Monotonic(0), deadline: Monotonic(1), principal, trace };
         let mut requests = SplitRequests::new(0);
-        let parts = requests.begin(&context, split, None).into_iter();
-        (requests, parts.map(|(_, part)| (part.waiter.unwrap(), part.request)).collect())
+        let parts = requests.begin(&context, split, Handle::new(None)).into_iter();
+        let id = |handle: Handle| handle.into_waiter::<Option<PartId>>().unwrap();
+        (requests, parts.map(|(_, part)| (id(part.waiter), part.request)).collect())
     }
 
     fn key_of(worker: usize) -> Key {

@@ -4,12 +4,12 @@ use ringfort_proto::{StreamId, peer};
 use ringfort_request::{Code, Context, List, Refusal, Scan};
 use ringfort_types::{FeatureLevel, Monotonic, NodeNumber, ShardId};
 
-use super::parts::{Split, Waiter};
+use super::parts::Split;
 use super::scans::{Action, PageRead, ScanInput, ScanStats};
 use super::{Coordinator, Effect, Message, Purpose};
 use crate::worker::{PeerAccess, Worker};
 
-impl<W: Waiter> Coordinator<W> {
+impl Coordinator {
     /// Opens a scan, as [`Driver::open_scan`](crate::Driver::open_scan) describes.
     pub(crate) fn open_scan(
         &mut self,
@@ -55,7 +55,7 @@ impl<W: Waiter> Coordinator<W> {
         self.scans.stats()
     }
 
-    pub(super) fn act_for_scan(&mut self, now: Monotonic, worker: &mut Worker<W>, action: Action) {
+    pub(super) fn act_for_scan(&mut self, now: Monotonic, worker: &mut Worker, action: Action) {
         match action {
             Action::Send(to, id, message) if to == worker.config.node => {
                 self.scans.handle_message(now, to, id, message);
@@ -74,7 +74,7 @@ impl<W: Waiter> Coordinator<W> {
     fn read_page(
         &mut self,
         now: Monotonic,
-        worker: &mut Worker<W>,
+        worker: &mut Worker,
         (read, context, list, shards): (PageRead, Context, List, Vec<ShardId>),
     ) {
         let refusal = if shards.iter().any(|shard| shard.0 >= self.layout.shards) {
@@ -86,14 +86,14 @@ impl<W: Waiter> Coordinator<W> {
             return self.scans.handle_page(now, read, Err(refusal));
         }
         let split = Split::of_shards(self.layout, &list, shards);
-        self.scatter(now, worker, &context, split, W::internal());
+        self.scatter(now, worker, &context, split, (self.internal)());
         self.purposes.insert(self.split.last(), Purpose::Scan(read));
     }
 
     /// Answers which node should produce each shard of the worker that may have keys with a prefix: its leader, or else this node.
     pub(super) fn locate(
         &mut self,
-        worker: &mut Worker<W>,
+        worker: &mut Worker,
         stream: StreamId,
         prefix: &[u8],
         is_stale: bool,

@@ -5,12 +5,11 @@ use std::time::Duration;
 use ringfort_types::Monotonic;
 
 use super::{Driver, Output, WorkerMessage};
-use crate::coordinator::Waiter;
 
 /// How often the member checks the time and the reports of the workers.
 const MEMBER_TICK: Duration = Duration::from_millis(100);
 
-impl<W: Waiter> Driver<W> {
+impl Driver {
     pub(super) fn tick_member(&mut self, now: Monotonic) {
         let Some(member) = &mut self.member else { return };
         if now.since(self.member_ticked) < MEMBER_TICK {

@@ -5,9 +5,9 @@ use ringfort_request::{Cause, Refusal, Watch, WatchBatch, sentences};
 use ringfort_types::Monotonic;
 
 use super::Driver;
-use crate::coordinator::{Waiter, WatchId, WatchStats};
+use crate::coordinator::{WatchId, WatchStats};
 
-impl<W: Waiter> Driver<W> {
+impl Driver {
     /// Opens a watch on any driver of a node whose latest recovery is this one. The host has to close it, also after its end.
     ///
     /// # Errors

@@ -22,14 +22,15 @@ use super::Worker;
 use super::forwarding::Search;
 use super::peer_requests::fit_for_peer;
 use super::request_table::read_bytes;
+use crate::handle::Handle;
 use crate::page_shape::PageShape;
 use crate::pending::{Kind, Waiting};
 
 /// Who gets an answer.
 #[derive(Debug)]
-pub(crate) enum Waiter<W> {
+pub(crate) enum Waiter {
     /// A client of this node, by the host's handle.
-    Host(W),
+    Host(Handle),
     /// Another node, with its id of the request and, for a listing, the shards that the answer covers.
     Peer { node: NodeNumber, id: u64, shards: Vec<ShardId> },
     /// The control plane on this node, with its id of the proposal to the catalog.
@@ -37,22 +38,22 @@ pub(crate) enum Waiter<W> {
     /// The requests of a round of Redis programs, by the number of the round.
     Round(u64),
     /// A request that was first tried on other nodes and is now served here. Its earlier attempts may have been executed.
-    Returned { waiter: Box<Waiter<W>>, attempts: RetryState, search: Search },
+    Returned { waiter: Box<Waiter>, attempts: RetryState, search: Search },
     /// One operation of a batch, at its position, or one part of a listing.
     Part { gathering: u64, position: usize },
     /// Several operations of a batch: the position of each, and whether it is a write.
     Operations { gathering: u64, parts: Vec<(usize, bool)> },
 }
 
-impl<W> Waiter<W> {
+impl Waiter {
     /// An answer for this waiter is dropped.
     pub(crate) const DISCARD: Self = Self::Operations { gathering: 0, parts: Vec::new() };
 }
 
 /// An answer that is put together from several parts, as far as they have arrived.
 #[derive(Debug)]
-struct Gathering<W> {
-    waiter: Waiter<W>,
+struct Gathering {
+    waiter: Waiter,
     missing: usize,
     /// Bytes of values in the parts that have arrived.
     bytes: usize,
@@ -71,27 +72,27 @@ pub(crate) enum Gathered {
 
 /// All partial answers of a worker. Limited by the number of requests under way, and in bytes by [`Gatherings::fits`].
 #[derive(Debug)]
-pub(crate) struct Gatherings<W> {
+pub(crate) struct Gatherings {
     last: u64,
-    by_id: BTreeMap<u64, Gathering<W>>,
+    by_id: BTreeMap<u64, Gathering>,
     /// Bytes of values that wait for other parts.
     bytes: usize,
 }
 
-impl<W> Default for Gatherings<W> {
+impl Default for Gatherings {
     fn default() -> Self {
         Self { last: 0, by_id: BTreeMap::new(), bytes: 0 }
     }
 }
 
-impl<W> Gatherings<W> {
+impl Gatherings {
     /// Bytes of values that wait for other parts.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Starts an answer of `missing` parts.
-    pub(crate) fn begin(&mut self, waiter: Waiter<W>, missing: usize, parts: Gathered) -> u64 {
+    pub(crate) fn begin(&mut self, waiter: Waiter, missing: usize, parts: Gathered) -> u64 {
         self.last += 1;
         let stages = Stages::default();
         self.by_id.insert(self.last, Gathering { waiter, missing, bytes: 0, parts, stages });
@@ -99,7 +100,7 @@ impl<W> Gatherings<W> {
     }
 
     /// Starts the answer to a batch with this many operations.
-    pub(crate) fn begin_batch(&mut self, waiter: Waiter<W>, operations: usize) -> u64 {
+    pub(crate) fn begin_batch(&mut self, waiter: Waiter, operations: usize) -> u64 {
         let results = (0..operations).map(|_| None).collect();
         self.begin(waiter, operations, Gathered::Operations(results))
     }
@@ -126,7 +127,7 @@ impl<W> Gatherings<W> {
         position: usize,
         result: RequestResult,
         stages: Stages,
-    ) -> Option<(Waiter<W>, RequestResult, Stages)> {
+    ) -> Option<(Waiter, RequestResult, Stages)> {
         let gathering = self.by_id.get_mut(&id)?;
         let bytes = read_bytes(&result);
         gathering.bytes += bytes;
@@ -168,10 +169,10 @@ impl<W> Gatherings<W> {
     }
 }
 
-impl<W> Worker<W> {
+impl Worker {
     pub(super) fn answer_all(
         &mut self,
-        answers: impl IntoIterator<Item = (Waiter<W>, RequestResult)>,
+        answers: impl IntoIterator<Item = (Waiter, RequestResult)>,
     ) {
         for (waiter, result) in answers {
             self.answer(waiter, result);
@@ -179,13 +180,13 @@ impl<W> Worker<W> {
     }
 
     /// Delivers an answer to its waiter.
-    pub(super) fn answer(&mut self, waiter: Waiter<W>, result: RequestResult) {
+    pub(super) fn answer(&mut self, waiter: Waiter, result: RequestResult) {
         self.answer_after(self.requests.pending.stages_so_far(), waiter, result);
     }
 
     /// Refuses requests that their replica has not answered. A write counts as waiting for the own log if that is stalled,
     /// and else for the followers.
-    pub(super) fn answer_unfinished(&mut self, refused: Vec<(Waiting<Waiter<W>>, Refusal)>) {
+    pub(super) fn answer_unfinished(&mut self, refused: Vec<(Waiting<Waiter>, Refusal)>) {
         for (waiting, refusal) in refused {
             let stage = match waiting.kind {
                 Kind::Read => Stage::Confirm,
@@ -201,12 +202,7 @@ impl<W> Worker<W> {
     }
 
     /// Delivers an answer like [`Worker::answer`], and reports `stages` as the time that the request spent in each stage.
-    pub(super) fn answer_after(
-        &mut self,
-        stages: Stages,
-        waiter: Waiter<W>,
-        result: RequestResult,
-    ) {
+    pub(super) fn answer_after(&mut self, stages: Stages, waiter: Waiter, result: RequestResult) {
         let bytes_max = self.config.unapplied_bytes_max;
         match waiter {
             Waiter::Host(host) => {
@@ -272,7 +268,7 @@ impl<W> Worker<W> {
     }
 
     /// The next answer for the host, with the time that the request spent in each stage.
-    pub fn poll_response(&mut self) -> Option<(W, RequestResult, Stages)> {
+    pub fn poll_response(&mut self) -> Option<(Handle, RequestResult, Stages)> {
         self.requests.poll()
     }
 }

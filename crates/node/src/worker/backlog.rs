@@ -9,7 +9,7 @@ use ringfort_types::GroupId;
 use super::Worker;
 use super::replicas::OpenReplica;
 
-impl<W> Worker<W> {
+impl Worker {
     /// Applies a part of the backlog.
     pub(super) fn poll_backlog(&mut self, holds: bool, out: &mut Output) {
         let leads = |group: &GroupId| self.replicas.get(*group).is_ok_and(|it| it.replica.leads());

@@ -24,7 +24,7 @@ struct AnswerLimit<'a> {
 
 impl<'a> AnswerLimit<'a> {
     /// Counts the value that one operation reads.
-    fn take<W>(&mut self, worker: &Worker<W>, operation: &'a Operation) -> Result<(), Refusal> {
+    fn take(&mut self, worker: &Worker, operation: &'a Operation) -> Result<(), Refusal> {
         let bytes = self.puts.read_bytes(operation, |key| worker.value_bytes(key));
         let Some(left) = self.left.checked_sub(bytes) else {
             let detail = "the values that the batch reads exceed limits.max_request_bytes";
@@ -36,8 +36,8 @@ impl<'a> AnswerLimit<'a> {
 }
 
 /// Refuses atomic operations that would read too much.
-pub(super) fn check_answer_size<W>(
-    worker: &Worker<W>,
+pub(super) fn check_answer_size(
+    worker: &Worker,
     operations: &[Operation],
     read_elsewhere: usize,
 ) -> Result<(), Refusal> {
@@ -55,7 +55,7 @@ pub(super) fn check_answer_size<W>(
 /// A batch's operations on one shard, with the place of each among the results and whether it is a write.
 type Share = (Vec<(u16, Operation)>, Vec<(usize, bool)>);
 
-impl<W> Worker<W> {
+impl Worker {
     /// Executes the operations of a batch that belong to this worker's shards, on this node or on others. Each comes with its position in
     /// the batch.
     pub(super) fn execute_batch(
@@ -64,7 +64,7 @@ impl<W> Worker<W> {
         context: &Context,
         identity: &Identity,
         operations: Vec<(u16, Operation)>,
-        waiter: Waiter<W>,
+        waiter: Waiter,
     ) {
         let gathering = self.requests.gatherings.begin_batch(waiter, operations.len());
         // All operations on one shard are sent together, so that operations on one key keep their order.
@@ -100,7 +100,7 @@ impl<W> Worker<W> {
         context: &Context,
         shard: ShardId,
         batch: &Batch,
-        waiter: impl FnOnce() -> Waiter<W>,
+        waiter: impl FnOnce() -> Waiter,
     ) -> Result<(), Refusal> {
         check_answer_size(self, &batch.operations, 0)?;
         let identity = CommandIdentity::of(&batch.identity, context.principal.as_str(), 0);
@@ -197,7 +197,7 @@ impl<W> Worker<W> {
         identity: &CommandIdentity,
         operation: &Operation,
         kind: Kind,
-        waiter: impl FnOnce() -> Waiter<W>,
+        waiter: impl FnOnce() -> Waiter,
     ) -> Option<RequestResult> {
         let group = GroupId::of_shard(self.shard_of(operation.key()));
         let operations = std::slice::from_ref(operation);

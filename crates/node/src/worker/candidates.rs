@@ -41,7 +41,7 @@ struct Merge<'a> {
     is_fetching: bool,
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// The keys that expire first, up to `need` bytes. Shards without a leader are left out, because they cannot evict.
     pub(crate) fn eviction_candidates(&mut self, now: Monotonic, need: u64) -> Candidates {
         let can_evict = |group: &GroupId| {

@@ -35,7 +35,7 @@ pub(crate) struct CatalogState {
     pub(crate) revision: Version,
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// The state of the catalog's replica; `None` if it is closed or not here.
     pub(crate) fn catalog_state(&self) -> Option<CatalogState> {
         let open = self.replicas.get(GroupId::CATALOG).ok()?;

@@ -57,7 +57,7 @@ pub(crate) fn has_others(configuration: &Configuration, replica: ReplicaId) -> b
     configuration.is_blank() || configuration.members() != [replica]
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// Closes a group whose replica had to stop, and answers all requests that wait for it. Returns the refusal for the request at hand.
     pub(super) fn close(&mut self, group: GroupId, error: &MachineError) -> Refusal {
         let reason = self.reason(group, error);

@@ -33,7 +33,7 @@ pub(super) fn backlog_refusal(
     Some((Code::StorageFull, detail.into()))
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// The first group of this worker whose last compaction has failed, with the reason.
     #[must_use]
     pub fn failed_compaction(&self) -> Option<(GroupId, &TableError)> {

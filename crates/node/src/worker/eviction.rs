@@ -177,7 +177,7 @@ impl Eviction {
     }
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// What this worker knows that decides how much the node evicts.
     #[must_use]
     pub fn eviction_survey(&self, now: Monotonic) -> EvictionSurvey {

@@ -30,43 +30,43 @@ const FETCHES_MAX: u32 = 8;
 /// With this many reads under way, puts without a condition wait too. Only the requests that wait here limit the reads.
 const BLIND_READS_MAX: u64 = 1024;
 
-struct Waiting<W> {
+struct Waiting {
     context: Context,
     request: Request,
-    waiter: Waiter<W>,
+    waiter: Waiter,
     fetches: u32,
     since: Monotonic,
 }
 
 /// The requests that wait for the disk, by the group that they wait for.
-pub(super) struct Fetches<W> {
-    waiting: BTreeMap<GroupId, Vec<Waiting<W>>>,
+pub(super) struct Fetches {
+    waiting: BTreeMap<GroupId, Vec<Waiting>>,
     len: usize,
     /// The engine may have read what groups or requests wait for.
     pub(super) due: bool,
 }
 
-impl<W> Default for Fetches<W> {
+impl Default for Fetches {
     fn default() -> Self {
         Self { waiting: BTreeMap::new(), len: 0, due: false }
     }
 }
 
-impl<W> Fetches<W> {
+impl Fetches {
     /// Number of waiting requests.
     pub(super) fn len(&self) -> usize {
         self.len
     }
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// Makes a request wait if something that it reads is not in memory. Otherwise returns the request.
     pub(super) fn fetch_first(
         &mut self,
         now: Monotonic,
         context: &Context,
         request: Request,
-        waiter: impl FnOnce() -> Waiter<W>,
+        waiter: impl FnOnce() -> Waiter,
     ) -> Option<Request> {
         if !self.replicas.engine.blocks() {
             return Some(request);
@@ -86,7 +86,7 @@ impl<W> Worker<W> {
         .then(|| self.overloaded(is_write))
     }
 
-    fn wait_for_fetch(&mut self, group: GroupId, waiting: Waiting<W>) {
+    fn wait_for_fetch(&mut self, group: GroupId, waiting: Waiting) {
         // The next turn passes the reads on to the host.
         self.fetches.due = true;
         self.fetches.len += 1;
@@ -210,7 +210,7 @@ impl<W> Worker<W> {
         }
     }
 
-    fn execute_fetched(&mut self, now: Monotonic, waiting: Waiting<W>) {
+    fn execute_fetched(&mut self, now: Monotonic, waiting: Waiting) {
         let Waiting { context, request, waiter, .. } = waiting;
         if let Waiter::Peer { node, id, .. } = waiter {
             let (id, shard) = (RequestId(id), self.first_shard_of(&request));

@@ -35,7 +35,7 @@ pub(super) struct Flushes {
     pub(super) rewrites: Rewrites,
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// Flushes the stores that have shrunk, which returns their space. The log does not ask for that: deletes hardly make it longer.
     pub(super) fn flush_shrunk(&mut self) {
         let has_shrunk = |group: &GroupId| {

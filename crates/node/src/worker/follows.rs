@@ -45,9 +45,9 @@ impl Read {
     }
 }
 
-pub(super) struct Follows<W> {
+pub(super) struct Follows {
     /// The waiting reads of each group, in order of arrival.
-    waiting: BTreeMap<GroupId, Vec<(Read, Waiter<W>)>>,
+    waiting: BTreeMap<GroupId, Vec<(Read, Waiter)>>,
     len: usize,
     /// The groups whose reads all wait for news, each with the news at that time.
     quiet: BTreeMap<GroupId, u64>,
@@ -56,7 +56,7 @@ pub(super) struct Follows<W> {
     surveyed: Monotonic,
 }
 
-impl<W> Default for Follows<W> {
+impl Default for Follows {
     fn default() -> Self {
         Self {
             waiting: BTreeMap::new(),
@@ -68,7 +68,7 @@ impl<W> Default for Follows<W> {
     }
 }
 
-impl<W> Follows<W> {
+impl Follows {
     /// Something was read from the disk, for which reads may wait.
     pub(super) fn handle_fetched(&mut self) {
         self.polled.extend(self.waiting.keys().filter(|group| !self.quiet.contains_key(group)));
@@ -83,12 +83,12 @@ impl<W> Follows<W> {
 }
 
 /// Serves a read of a shard that this node leads.
-pub(super) fn serve<W>(
-    worker: &mut Worker<W>,
+pub(super) fn serve(
+    worker: &mut Worker,
     now: Monotonic,
     context: &Context,
     follow: Follow,
-    waiter: impl FnOnce() -> Waiter<W>,
+    waiter: impl FnOnce() -> Waiter,
 ) -> Option<RequestResult> {
     let (group, left) = (GroupId::of_shard(follow.shard), context.deadline.since(now));
     let left = left.saturating_sub(ANSWER_TIME.min(left / 4));
@@ -114,13 +114,13 @@ pub(super) fn serve<W>(
 }
 
 /// Tries the reads of the groups that this turn has polled.
-pub(super) fn poll<W>(worker: &mut Worker<W>, now: Monotonic) {
+pub(super) fn poll(worker: &mut Worker, now: Monotonic) {
     while let Some(group) = worker.requests.follows.polled.pop_first() {
         try_group(worker, now, group, false);
     }
 }
 
-pub(super) fn tick<W>(worker: &mut Worker<W>, now: Monotonic) {
+pub(super) fn tick(worker: &mut Worker, now: Monotonic) {
     let follows = &mut worker.requests.follows;
     if now.since(follows.surveyed) >= SURVEY_EVERY {
         follows.surveyed = now;
@@ -131,7 +131,7 @@ pub(super) fn tick<W>(worker: &mut Worker<W>, now: Monotonic) {
 }
 
 /// Of the consumers of a group, only the one that has waited longest is tried. Its claim has the next one tried.
-fn try_group<W>(worker: &mut Worker<W>, now: Monotonic, group: GroupId, is_survey: bool) {
+fn try_group(worker: &mut Worker, now: Monotonic, group: GroupId, is_survey: bool) {
     let any_news = worker
         .replicas
         .get(group)
@@ -201,8 +201,8 @@ fn try_group<W>(worker: &mut Worker<W>, now: Monotonic, group: GroupId, is_surve
     }
 }
 
-fn try_read<W>(
-    worker: &mut Worker<W>,
+fn try_read(
+    worker: &mut Worker,
     now: Monotonic,
     group: GroupId,
     read: &mut Read,

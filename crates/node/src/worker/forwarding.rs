@@ -9,8 +9,8 @@ use super::Waiter;
 
 /// A request that was forwarded.
 #[derive(Debug)]
-pub(super) struct Forwarding<W> {
-    pub(super) waiter: Waiter<W>,
+pub(super) struct Forwarding {
+    pub(super) waiter: Waiter,
     since: Monotonic,
     /// The latest attempt that ended without an answer, or the leader that could not be reached.
     unanswered_by: Option<NodeNumber>,
@@ -43,9 +43,9 @@ impl Search {
     }
 }
 
-impl<W> Forwarding<W> {
+impl Forwarding {
     /// `unreachable`: the shard's last known leader, if it is known not to answer.
-    pub(super) fn new(now: Monotonic, waiter: Waiter<W>, unreachable: Option<NodeNumber>) -> Self {
+    pub(super) fn new(now: Monotonic, waiter: Waiter, unreachable: Option<NodeNumber>) -> Self {
         Self { waiter, since: now, unanswered_by: unreachable, attempt: None, waits: false }
     }
 

@@ -9,7 +9,7 @@ use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId};
 use super::Worker;
 use super::zones::leader_rank;
 
-impl<W> Worker<W> {
+impl Worker {
     /// Announces that this node is about to stop. Other nodes then transfer no leadership to it while it answers the requests in flight.
     pub fn handle_stop(&mut self, now: Monotonic) {
         self.announce_stop(now);

@@ -12,7 +12,7 @@ use super::Worker;
 use crate::heartbeats::Led;
 use crate::limits::{WORKERS_MAX, is_worker};
 
-impl<W> Worker<W> {
+impl Worker {
     /// Sends heartbeats that are due, and wakes groups that must not stay quiesced, a limited number per tick.
     pub(super) fn tick_heartbeats(&mut self, now: Monotonic) {
         let timeout = self.replicas.settings.raft.election_timeout;

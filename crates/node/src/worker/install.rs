@@ -53,7 +53,7 @@ impl Installing {
     }
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// Loads complete snapshots into their stores.
     pub(super) fn begin_installs(&mut self, installs: Vec<Install>) {
         for Install { group, snapshot, stream } in installs {

@@ -66,7 +66,7 @@ impl Command<'_> {
 
 /// A command that waits here.
 #[derive(Debug)]
-struct Waiting<W> {
+struct Waiting {
     context: Context,
     group: GroupId,
     identity: CommandIdentity,
@@ -74,12 +74,12 @@ struct Waiting<W> {
     operations: Vec<Operation>,
     step: Option<TxnStep>,
     kind: Kind,
-    waiter: Waiter<W>,
+    waiter: Waiter,
     bytes: usize,
     since: Monotonic,
 }
 
-impl<W> Waiting<W> {
+impl Waiting {
     fn touches(&self, group: GroupId, keys: &BTreeSet<Key>) -> bool {
         self.group == group && self.operations.iter().any(|each| keys.contains(each.key()))
     }
@@ -87,8 +87,8 @@ impl<W> Waiting<W> {
 
 /// The large writes of a worker, and the commands that wait for one on the same key.
 #[derive(Debug)]
-pub(super) struct LargeWrites<W> {
-    queue: VecDeque<Waiting<W>>,
+pub(super) struct LargeWrites {
+    queue: VecDeque<Waiting>,
     /// Number of waiting commands per key.
     keys: BTreeMap<(GroupId, Key), usize>,
     /// Bytes of waiting values.
@@ -98,7 +98,7 @@ pub(super) struct LargeWrites<W> {
     window: LargeWindow,
 }
 
-impl<W> Default for LargeWrites<W> {
+impl Default for LargeWrites {
     fn default() -> Self {
         Self {
             queue: VecDeque::new(),
@@ -110,12 +110,12 @@ impl<W> Default for LargeWrites<W> {
     }
 }
 
-impl<W> LargeWrites<W> {
+impl LargeWrites {
     pub(super) fn len(&self) -> usize {
         self.queue.len()
     }
 
-    fn push(&mut self, waiting: Waiting<W>) {
+    fn push(&mut self, waiting: Waiting) {
         self.bytes += waiting.bytes;
         for operation in &waiting.operations {
             *self.keys.entry((waiting.group, operation.key().clone())).or_default() += 1;
@@ -123,7 +123,7 @@ impl<W> LargeWrites<W> {
         self.queue.push_back(waiting);
     }
 
-    fn remove(&mut self, position: usize) -> Option<Waiting<W>> {
+    fn remove(&mut self, position: usize) -> Option<Waiting> {
         let waiting = self.queue.remove(position)?;
         self.bytes -= waiting.bytes;
         for operation in &waiting.operations {
@@ -139,7 +139,7 @@ impl<W> LargeWrites<W> {
     }
 
     /// Removes and returns the commands that match, in order.
-    fn take(&mut self, goes: impl Fn(&Waiting<W>) -> bool) -> Vec<Waiting<W>> {
+    fn take(&mut self, goes: impl Fn(&Waiting) -> bool) -> Vec<Waiting> {
         let mut taken = Vec::new();
         let mut position = 0;
         while position < self.queue.len() {
@@ -153,7 +153,7 @@ impl<W> LargeWrites<W> {
     }
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// Whether a command has to wait before it enters its shard's log.
     pub(super) fn has_to_wait(&mut self, now: Monotonic, command: &Command<'_>) -> bool {
         let touched = |operation: &Operation| {
@@ -205,7 +205,7 @@ impl<W> Worker<W> {
         &mut self,
         now: Monotonic,
         command: &Command<'_>,
-        waiter: impl FnOnce() -> Waiter<W>,
+        waiter: impl FnOnce() -> Waiter,
     ) -> Result<(), Refusal> {
         let bytes = value_bytes(command.operations);
         if self.replicas.load().bytes + self.large.bytes + bytes > self.config.unapplied_bytes_max {
@@ -274,7 +274,7 @@ impl<W> Worker<W> {
         }
     }
 
-    fn redirect(&mut self, now: Monotonic, waiting: Waiting<W>, is_alone: bool) {
+    fn redirect(&mut self, now: Monotonic, waiting: Waiting, is_alone: bool) {
         let Waiting { context, group, identity, atomic, operations, step, kind, waiter, .. } =
             waiting;
         let shard = group.shard().unwrap_or_default();
@@ -319,7 +319,7 @@ impl<W> Worker<W> {
         }
     }
 
-    fn enqueue_waiting(&mut self, now: Monotonic, waiting: Waiting<W>) {
+    fn enqueue_waiting(&mut self, now: Monotonic, waiting: Waiting) {
         let Waiting {
             context, group, identity, atomic, operations, step, kind, waiter, since, ..
         } = waiting;
@@ -352,7 +352,7 @@ impl<W> Worker<W> {
         self.refuse_waiting(rest, code, "another operation of the batch was refused");
     }
 
-    fn refuse_waiting(&mut self, commands: Vec<Waiting<W>>, code: Code, detail: &str) {
+    fn refuse_waiting(&mut self, commands: Vec<Waiting>, code: Code, detail: &str) {
         for Waiting { waiter, kind, since, .. } in commands {
             let stages = Stages::default().with(Stage::Queue, self.now.since(since));
             self.answer_after(stages, waiter, Err(refused(kind, code, detail.to_owned())));

@@ -73,7 +73,7 @@ impl Announcement {
     }
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// What is known about each shard that belongs to this worker by number, with or without a replica here. The replica ids name their
     /// nodes.
     #[must_use]

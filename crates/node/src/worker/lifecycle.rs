@@ -122,7 +122,7 @@ impl ReplicaSettings {
     }
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// Creates a replica that joins its group as a learner, in place of a quarantined one if there is one. The replica sends and receives
     /// nothing before its creation is durable. Does nothing if it is here already.
     ///

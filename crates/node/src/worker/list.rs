@@ -64,7 +64,7 @@ enum ListError {
     Broken(ShardId, MachineError),
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// Lists one page of keys of these shards, on this node and on others.
     pub(super) fn begin_list(
         &mut self,
@@ -72,7 +72,7 @@ impl<W> Worker<W> {
         context: &Context,
         list: List,
         shards: Vec<ShardId>,
-        waiter: impl FnOnce() -> Waiter<W>,
+        waiter: impl FnOnce() -> Waiter,
     ) -> Option<RequestResult> {
         let stale = list.consistency == Consistency::Stale;
         let is_here = |shard: &ShardId| {
@@ -104,7 +104,7 @@ impl<W> Worker<W> {
         context: &Context,
         list: &List,
         shards: Vec<ShardId>,
-        waiter: Waiter<W>,
+        waiter: Waiter,
     ) {
         let is_here = |shard: &ShardId| self.place_of(*shard) == Place::Here;
         let (here, elsewhere): (Vec<_>, Vec<_>) = shards.into_iter().partition(is_here);
@@ -120,7 +120,7 @@ impl<W> Worker<W> {
         list: &List,
         here: Vec<ShardId>,
         parts: Vec<(Option<NodeNumber>, Vec<ShardId>)>,
-        waiter: Waiter<W>,
+        waiter: Waiter,
     ) {
         // Shards that this node is believed to lead, but does not, are requested one by one, so that each finds its leader.
         let is_own = |node: Option<NodeNumber>| node == Some(self.config.node);
@@ -151,7 +151,7 @@ impl<W> Worker<W> {
         context: &Context,
         list: List,
         shards: Vec<ShardId>,
-        waiter: impl FnOnce() -> Waiter<W>,
+        waiter: impl FnOnce() -> Waiter,
     ) -> Result<(), Refusal> {
         if self.requests.pending.len() >= self.config.requests_max {
             return Err(self.overloaded(false));

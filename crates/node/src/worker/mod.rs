@@ -207,18 +207,18 @@ pub struct WorkerStats {
     pub departed: ringfort_raft::Counters,
 }
 
-/// One worker. `W` is the host's handle for a request that waits for its answer.
-pub struct Worker<W> {
+/// One worker.
+pub struct Worker {
     pub(crate) config: WorkerConfig,
     replicas: Replicas,
-    requests: RequestTable<W>,
-    large: LargeWrites<W>,
-    fetches: Fetches<W>,
+    requests: RequestTable,
+    large: LargeWrites,
+    fetches: Fetches,
     pub(crate) stale: StaleReads,
     listings: Listings,
-    redis: Rounds<W>,
+    redis: Rounds,
     /// Requests forwarded to other nodes.
-    forwarder: Forwarder<Option<Forwarding<W>>>,
+    forwarder: Forwarder<Option<Forwarding>>,
     placement: Placement,
     leaders: Leaders,
     heartbeats: Heartbeats,
@@ -237,7 +237,7 @@ pub struct Worker<W> {
     now: Monotonic,
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// A worker without replicas.
     #[must_use]
     pub(crate) fn new(

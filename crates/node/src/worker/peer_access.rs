@@ -8,9 +8,9 @@ use ringfort_types::{FeatureLevel, NodeNumber, ShardId};
 use super::Worker;
 
 /// A worker's knowledge of other nodes, and its way to them.
-pub(crate) struct PeerAccess<'a, W>(pub(crate) &'a mut Worker<W>);
+pub(crate) struct PeerAccess<'a>(pub(crate) &'a mut Worker);
 
-impl<W> PeerAccess<'_, W> {
+impl PeerAccess<'_> {
     /// Whether all nodes are known to support a feature level.
     pub(crate) fn has_level(&self, level: FeatureLevel) -> bool {
         self.0.placement.map().is_some_and(|map| map.settings().feature_level >= level)

@@ -18,7 +18,7 @@ use crate::outbox::Outbox;
 /// Refuses another node's read, because too many bytes of answers wait for that node.
 const TOO_MANY_ANSWERS: &str = "too many answers are already waiting for the node that asked";
 
-impl<W> Worker<W> {
+impl Worker {
     // --- to other nodes ---
 
     /// Forwards a request to the shard's leader.
@@ -28,7 +28,7 @@ impl<W> Worker<W> {
         context: &Context,
         shard: ShardId,
         request: Request,
-        waiter: Waiter<W>,
+        waiter: Waiter,
     ) {
         let Context { deadline, principal, trace, .. } = context.clone();
         let forwarded = Forwarded { shard, deadline, principal, trace, request };
@@ -84,7 +84,7 @@ impl<W> Worker<W> {
     }
 
     /// Serves a request that was to be forwarded, because this node leads its shard.
-    fn serve_returned(&mut self, now: Monotonic, returned: Returned<Option<Forwarding<W>>>) {
+    fn serve_returned(&mut self, now: Monotonic, returned: Returned<Option<Forwarding>>) {
         let shard = returned.forwarded.shard;
         let several =
             matches!(&returned.forwarded.request, Request::List { shards, .. } if shards.len() > 1);
@@ -353,7 +353,7 @@ fn queue_reply(
     outbox.answer(to, bytes, peer::Response { stages, ..ForwardedResponse { id, result }.into() });
 }
 
-fn peer_waiter<W>(node: NodeNumber, id: RequestId, request: &Request) -> Waiter<W> {
+fn peer_waiter(node: NodeNumber, id: RequestId, request: &Request) -> Waiter {
     let shards = match request {
         Request::List { shards, .. } => shards.clone(),
         _ => Vec::new(),

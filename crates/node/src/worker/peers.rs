@@ -10,7 +10,7 @@ use super::Worker;
 use crate::forward::ForwardStats;
 use crate::outbox::UnsentReason;
 
-impl<W> Worker<W> {
+impl Worker {
     /// Handles a frame for this worker's groups. The host has verified which node sent it.
     pub fn handle_frame(&mut self, now: Monotonic, from: NodeNumber, frame: Frame) {
         super::zones::handle_frame(self, now, from);

@@ -70,7 +70,7 @@ impl Placement {
     }
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// Returns a node, and an epoch by which it routed requests, that this node's member has to know ([`crate::Member::handle_epoch`]).
     /// Each node is returned once until it sends another such request.
     pub fn poll_epoch_heard(&mut self) -> Option<(NodeNumber, Epoch)> {
@@ -246,7 +246,7 @@ impl<W> Worker<W> {
 }
 
 /// Gives all replicas, and those created later, the timeouts that the cluster has set.
-pub(super) fn tick_timing<W>(worker: &mut Worker<W>, now: Monotonic) {
+pub(super) fn tick_timing(worker: &mut Worker, now: Monotonic) {
     let Some(timing) = worker.placement.map().and_then(|map| map.sites().timing) else { return };
     let raft = &mut worker.replicas.settings.raft;
     if (raft.heartbeat, raft.election_timeout) == (timing.heartbeat, timing.election_timeout) {

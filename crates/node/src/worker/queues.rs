@@ -73,7 +73,7 @@ pub(super) struct Surveys {
 }
 
 /// Finds the shards whose pass is due.
-pub(crate) fn begin<W>(worker: &mut Worker<W>, now: Monotonic, elsewhere: StreamSpace) {
+pub(crate) fn begin(worker: &mut Worker, now: Monotonic, elsewhere: StreamSpace) {
     let due = open_shards(worker).filter(|(_, replica)| replica.wants_survey(now));
     let due = due.map(|(shard, _)| GroupId::of_shard(shard)).collect();
     let surveys = &mut worker.replicas.surveys;
@@ -82,7 +82,7 @@ pub(crate) fn begin<W>(worker: &mut Worker<W>, now: Monotonic, elsewhere: Stream
     (surveys.ready, surveys.elsewhere) = (due, elsewhere);
 }
 
-pub(super) fn tick<W>(worker: &mut Worker<W>, now: Monotonic) {
+pub(super) fn tick(worker: &mut Worker, now: Monotonic) {
     let mut work = 0;
     while work < TICK_WORK
         && let Some(group) = worker.replicas.surveys.take_next()
@@ -92,14 +92,14 @@ pub(super) fn tick<W>(worker: &mut Worker<W>, now: Monotonic) {
 }
 
 /// Continues the pass of a shard that has waited for the disk.
-pub(super) fn handle_fetched<W>(worker: &mut Worker<W>, now: Monotonic, group: GroupId) {
+pub(super) fn handle_fetched(worker: &mut Worker, now: Monotonic, group: GroupId) {
     if worker.replicas.surveys.waiting.remove(&group) {
         step(worker, now, group);
     }
 }
 
 /// The streams of the shards that a worker leads.
-pub(crate) fn led<W>(worker: &Worker<W>, now: Monotonic) -> LedQueues {
+pub(crate) fn led(worker: &Worker, now: Monotonic) -> LedQueues {
     let mut all = LedQueues::default();
     for (_, replica) in open_shards(worker).filter(|(_, replica)| replica.leads()) {
         // After a start, the state lacks the end of the log until the leader has applied it.
@@ -112,7 +112,7 @@ pub(crate) fn led<W>(worker: &Worker<W>, now: Monotonic) -> LedQueues {
 }
 
 /// The space of all replicas of a worker.
-pub(crate) fn space<W>(worker: &Worker<W>) -> StreamSpace {
+pub(crate) fn space(worker: &Worker) -> StreamSpace {
     let spaces = open_shards(worker).map(|(_, replica)| StreamSpace {
         stream_bytes: replica.stream_bytes(),
         data_bytes: replica.size().bytes,
@@ -121,12 +121,12 @@ pub(crate) fn space<W>(worker: &Worker<W>) -> StreamSpace {
 }
 
 /// The space of all replicas of the node.
-pub(super) fn space_of_node<W>(worker: &Worker<W>) -> StreamSpace {
+pub(super) fn space_of_node(worker: &Worker) -> StreamSpace {
     [space(worker), worker.replicas.surveys.elsewhere].into_iter().sum()
 }
 
 /// Runs one step, and returns its work.
-fn step<W>(worker: &mut Worker<W>, now: Monotonic, group: GroupId) -> u64 {
+fn step(worker: &mut Worker, now: Monotonic, group: GroupId) -> u64 {
     let Ok((open, engine)) = worker.replicas.with_engine(group) else { return 1 };
     let stepped = open.replica.survey_streams(engine, now);
     let continues = open.replica.wants_survey(now);

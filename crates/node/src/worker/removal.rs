@@ -27,7 +27,7 @@ pub(super) struct UnnamedReplicas {
     next_ask: Monotonic,
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// Compares the replica that is here with a newer placement of its group.
     pub(super) fn note_placement(&mut self, group: GroupId, placement: &ShardPlacement) {
         let held = self.replicas.slot(group).map(Slot::replica);

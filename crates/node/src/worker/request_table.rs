@@ -9,6 +9,7 @@ use ringfort_types::{GroupId, Key};
 use super::answers::{Gatherings, Waiter};
 use super::follows::Follows;
 use super::transactions::Inbox;
+use crate::handle::Handle;
 use crate::pending::Pending;
 
 /// What a linearizable read asks for.
@@ -19,24 +20,24 @@ pub(super) enum Wanted {
 }
 
 /// Requests under way. Bounded by the worker's admission.
-pub(super) struct RequestTable<W> {
+pub(super) struct RequestTable {
     /// Requests that a replica of this worker or a listing answers.
-    pub(super) pending: Pending<Waiter<W>>,
+    pub(super) pending: Pending<Waiter>,
     /// Answers that are put together from several parts.
-    pub(super) gatherings: Gatherings<W>,
+    pub(super) gatherings: Gatherings,
     /// Reads that wait until a replica has confirmed that it still leads.
     pub(super) reads: BTreeMap<Ticket, (GroupId, Wanted)>,
     pub(super) transactions: Inbox,
-    pub(super) follows: Follows<W>,
+    pub(super) follows: Follows,
     /// Answers to proposals to the catalog.
     pub(super) to_catalog: VecDeque<(u64, RequestResult)>,
     /// Answers for the host, each with the number of bytes that it adds to `to_host_bytes`.
-    to_host: VecDeque<(W, RequestResult, Stages, usize)>,
+    to_host: VecDeque<(Handle, RequestResult, Stages, usize)>,
     /// Bytes of values in `to_host`, without those of atomic batches.
     to_host_bytes: usize,
 }
 
-impl<W> RequestTable<W> {
+impl RequestTable {
     pub(super) fn new() -> Self {
         Self {
             pending: Pending::new(),
@@ -65,12 +66,18 @@ impl<W> RequestTable<W> {
     }
 
     /// Queues an answer for the host. `bytes` of it count towards the limit.
-    pub(super) fn push(&mut self, host: W, result: RequestResult, stages: Stages, bytes: usize) {
+    pub(super) fn push(
+        &mut self,
+        host: Handle,
+        result: RequestResult,
+        stages: Stages,
+        bytes: usize,
+    ) {
         self.to_host_bytes += bytes;
         self.to_host.push_back((host, result, stages, bytes));
     }
 
-    pub(super) fn poll(&mut self) -> Option<(W, RequestResult, Stages)> {
+    pub(super) fn poll(&mut self) -> Option<(Handle, RequestResult, Stages)> {
         let (host, result, stages, bytes) = self.to_host.pop_front()?;
         self.to_host_bytes -= bytes;
         Some((host, result, stages))

@@ -19,6 +19,7 @@ use super::request_table::Wanted;
 use super::stale::is_recent;
 use super::{TxnAccess, Waiter, Worker, follows, redis};
 use crate::guard::NodeGuard;
+use crate::handle::Handle;
 use crate::pending::Kind;
 
 /// Where a request for a shard is served.
@@ -30,7 +31,7 @@ pub(super) enum Place {
     Elsewhere,
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// The shard that a key belongs to.
     #[must_use]
     pub fn shard_of(&self, key: &Key) -> ShardId {
@@ -64,7 +65,7 @@ impl<W> Worker<W> {
         now: Monotonic,
         context: &Context,
         request: Request,
-        waiter: impl FnOnce() -> W,
+        waiter: impl FnOnce() -> Handle,
     ) -> Option<RequestResult> {
         let mut waiter = Some(waiter);
         let mut waiter = || waiter.take().map_or(Waiter::DISCARD, |waiter| Waiter::Host(waiter()));
@@ -81,7 +82,7 @@ impl<W> Worker<W> {
         now: Monotonic,
         context: &Context,
         request: Request,
-        waiter: impl FnOnce() -> Waiter<W>,
+        waiter: impl FnOnce() -> Waiter,
     ) -> Option<RequestResult> {
         let shard = self.shard_of_request(&request);
         match (request, shard) {
@@ -126,7 +127,7 @@ impl<W> Worker<W> {
         context: &Context,
         shard: ShardId,
         request: Request,
-        waiter: impl FnOnce() -> Waiter<W>,
+        waiter: impl FnOnce() -> Waiter,
     ) -> Option<RequestResult> {
         match request {
             Request::Get(get) if get.consistency == Consistency::Stale => {
@@ -170,7 +171,7 @@ impl<W> Worker<W> {
         context: &Context,
         shard: ShardId,
         key: &Key,
-        waiter: impl FnOnce() -> Waiter<W>,
+        waiter: impl FnOnce() -> Waiter,
     ) -> Option<RequestResult> {
         let open = match self.replicas.of_shard(shard) {
             Ok(open) => open,
@@ -211,7 +212,7 @@ impl<W> Worker<W> {
         shard: ShardId,
         context: &Context,
         wanted: Wanted,
-        waiter: impl FnOnce() -> Waiter<W>,
+        waiter: impl FnOnce() -> Waiter,
     ) -> Option<RequestResult> {
         if self.requests.pending.len() >= self.config.requests_max {
             return Some(Err(self.overloaded(false)));
@@ -238,7 +239,7 @@ impl<W> Worker<W> {
         context: &Context,
         shard: ShardId,
         write: &Write,
-        waiter: impl FnOnce() -> Waiter<W>,
+        waiter: impl FnOnce() -> Waiter,
     ) -> Result<(), Refusal> {
         let identity =
             &CommandIdentity::of(&write.identity, context.principal.as_str(), POSITION_SINGLE);
@@ -257,7 +258,7 @@ impl<W> Worker<W> {
         &mut self,
         now: Monotonic,
         command: &Command<'_>,
-        waiter: impl FnOnce() -> Waiter<W>,
+        waiter: impl FnOnce() -> Waiter,
     ) -> Result<(), Refusal> {
         if self.requests.pending.len() + self.large.len() + self.fetches.len()
             >= self.config.requests_max
@@ -280,7 +281,7 @@ impl<W> Worker<W> {
         now: Monotonic,
         accepted: Monotonic,
         command: &Command<'_>,
-        waiter: impl FnOnce() -> Waiter<W>,
+        waiter: impl FnOnce() -> Waiter,
     ) -> Result<(), Refusal> {
         let &Command { context, group, identity, atomic, operations, step, kind } = command;
         if context.deadline <= now {

@@ -45,7 +45,7 @@ pub(super) struct Retention {
     trims: u64,
 }
 
-pub(super) fn tick<W>(worker: &mut Worker<W>, now: Monotonic) {
+pub(super) fn tick(worker: &mut Worker, now: Monotonic) {
     if now >= worker.replicas.retention.due {
         let mut retention = std::mem::take(&mut worker.replicas.retention);
         survey(&mut retention, worker, now);
@@ -54,11 +54,11 @@ pub(super) fn tick<W>(worker: &mut Worker<W>, now: Monotonic) {
 }
 
 /// The number of trims that a worker has asked for.
-pub(crate) fn trims<W>(worker: &Worker<W>) -> u64 {
+pub(crate) fn trims(worker: &Worker) -> u64 {
     worker.replicas.retention.trims
 }
 
-fn survey<W>(retention: &mut Retention, worker: &mut Worker<W>, now: Monotonic) {
+fn survey(retention: &mut Retention, worker: &mut Worker, now: Monotonic) {
     let size_of = |group: &GroupId| {
         Some((worker.replicas.get(*group).ok()?.replica.history_bytes(), *group))
             .filter(|(bytes, _)| *bytes > 0)
@@ -99,9 +99,9 @@ fn survey<W>(retention: &mut Retention, worker: &mut Worker<W>, now: Monotonic) 
 }
 
 /// The bytes for all histories of a worker, which have these sizes.
-fn budget<W>(
+fn budget(
     retention: &mut Retention,
-    worker: &Worker<W>,
+    worker: &Worker,
     now: Monotonic,
     sizes: &[(u64, GroupId)],
 ) -> u64 {

@@ -50,7 +50,7 @@ impl Shedding {
     }
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// Sets which nodes are slow.
     pub fn handle_slow_nodes(&mut self, nodes: SlowNodes) {
         self.leaders.shedding.nodes = nodes;

@@ -57,7 +57,7 @@ pub(super) struct Spread {
     settled: Option<Known>,
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// Transfers one shard, if this worker has to.
     pub(super) fn tick_spread(&mut self, now: Monotonic) {
         if now < self.leaders.spread.due {

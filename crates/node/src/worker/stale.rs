@@ -71,7 +71,7 @@ struct Waiting {
     until: Monotonic,
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// Reads one key from this node's replica.
     pub(super) fn get_stale(
         &mut self,
@@ -79,7 +79,7 @@ impl<W> Worker<W> {
         context: &Context,
         shard: ShardId,
         key: &Key,
-        waiter: impl FnOnce() -> Waiter<W>,
+        waiter: impl FnOnce() -> Waiter,
     ) -> Option<RequestResult> {
         let group = GroupId::of_shard(shard);
         let open = match self.replicas.get_mut(group) {
@@ -180,8 +180,8 @@ fn no_bound() -> Refusal {
 
 /// Whether this node has a replica of a shard that is recent enough for a stale read. If it is behind, it probes its leader, so that
 /// later reads can stay here.
-pub(super) fn is_recent<W>(
-    worker: &mut Worker<W>,
+pub(super) fn is_recent(
+    worker: &mut Worker,
     now: Monotonic,
     context: &Context,
     shard: ShardId,
@@ -202,7 +202,7 @@ pub(super) fn is_recent<W>(
 }
 
 /// Probes the leader if the bound is large. The node that has sent a listing may need a smaller one for its next page.
-pub(super) fn renew_bound<W>(worker: &mut Worker<W>, now: Monotonic, shard: ShardId) {
+pub(super) fn renew_bound(worker: &mut Worker, now: Monotonic, shard: ShardId) {
     let group = GroupId::of_shard(shard);
     if let Ok(open) = worker.replicas.get_mut(group)
         && open.replica.staleness(now).is_some_and(|bound| bound > renewed_above(&open.replica))

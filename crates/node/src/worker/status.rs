@@ -31,7 +31,7 @@ pub(super) fn is_led(replica: &Replica) -> bool {
     }
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// Number of requests under way.
     #[must_use]
     pub fn pending(&self) -> usize {

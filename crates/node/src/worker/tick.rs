@@ -8,7 +8,7 @@ use super::status::is_led;
 use super::{Worker, follows, queues, redis, retention, zones};
 use crate::guard::NodeGuard;
 
-impl<W> Worker<W> {
+impl Worker {
     /// Advances the time. The host calls it about every 20 ms.
     pub fn handle_tick(&mut self, now: Monotonic) {
         self.now = self.now.max(now);

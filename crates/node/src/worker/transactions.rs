@@ -40,16 +40,16 @@ impl Inbox {
 }
 
 /// A worker's part in transactions.
-pub(crate) struct TxnAccess<'a, W>(pub(crate) &'a mut Worker<W>);
+pub(crate) struct TxnAccess<'a>(pub(crate) &'a mut Worker);
 
-impl<W> TxnAccess<'_, W> {
+impl TxnAccess<'_> {
     /// Serves a transaction request for a shard that this node leads.
     pub(super) fn serve(
         &mut self,
         now: Monotonic,
         context: &Context,
         txn: TxnRequest,
-        waiter: impl FnOnce() -> Waiter<W>,
+        waiter: impl FnOnce() -> Waiter,
     ) -> Option<RequestResult> {
         let group = GroupId::of_shard(txn.shard);
         let identity = &CommandIdentity::of(&txn.identity, context.principal.as_str(), 0);
@@ -91,7 +91,7 @@ impl<W> TxnAccess<'_, W> {
         context: &Context,
         identity: &CommandIdentity,
         txn: TxnRequest,
-        waiter: impl FnOnce() -> Waiter<W>,
+        waiter: impl FnOnce() -> Waiter,
     ) -> Result<(), Refusal> {
         let worker = &mut *self.0;
         if worker.requests.pending.len() >= worker.config.requests_max {
@@ -162,11 +162,11 @@ impl<W> TxnAccess<'_, W> {
 }
 
 /// The replicas of a worker's shards that are open.
-pub(crate) fn open_shards<W>(worker: &Worker<W>) -> impl Iterator<Item = (ShardId, &Replica)> {
+pub(crate) fn open_shards(worker: &Worker) -> impl Iterator<Item = (ShardId, &Replica)> {
     worker.shards_of(b"").into_iter().filter_map(|shard| Some((shard, replica_of(worker, shard)?)))
 }
 
 /// The replica of a shard, if it is open.
-pub(crate) fn replica_of<W>(worker: &Worker<W>, shard: ShardId) -> Option<&Replica> {
+pub(crate) fn replica_of(worker: &Worker, shard: ShardId) -> Option<&Replica> {
     worker.replicas.of_shard(shard).ok().map(|open| &open.replica)
 }

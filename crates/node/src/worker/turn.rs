@@ -16,7 +16,7 @@ use super::{TxnAccess, Waiter, Worker, WorkerError, follows, redis};
 use crate::clocks;
 use crate::pending::{Kind, result_of};
 
-impl<W> Worker<W> {
+impl Worker {
     /// Handles the durability of a submission and of all earlier ones from the same source.
     pub fn handle_durable(&mut self, now: Monotonic, source: SourceId, id: SubmissionId) {
         self.submissions.last_durable = self.now;

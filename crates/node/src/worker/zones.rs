@@ -41,13 +41,13 @@ pub(super) struct Zones {
 }
 
 /// A silence that can depose a leader may end before a connection breaks or an announcement is missed.
-fn silence_max<W>(worker: &Worker<W>) -> Duration {
+fn silence_max(worker: &Worker) -> Duration {
     worker.replicas.settings.raft.election_timeout / 2
 }
 
 /// Notes a frame from a node. If the node had been silent, its period of calm starts again.
 #[inline]
-pub(super) fn handle_frame<W>(worker: &mut Worker<W>, now: Monotonic, from: NodeNumber) {
+pub(super) fn handle_frame(worker: &mut Worker, now: Monotonic, from: NodeNumber) {
     let Some(heard) = worker.leaders.zones.heard.get_mut(&from) else { return };
     if now.since(std::mem::replace(heard, now)) > silence_max(worker) {
         worker.leaders.zones.calm_since.remove(&from);
@@ -55,7 +55,7 @@ pub(super) fn handle_frame<W>(worker: &mut Worker<W>, now: Monotonic, from: Node
 }
 
 /// Sets the priorities of replicas, and transfers the groups that a better zone can lead.
-pub(super) fn tick<W>(worker: &mut Worker<W>, now: Monotonic) {
+pub(super) fn tick(worker: &mut Worker, now: Monotonic) {
     let zones = &mut worker.leaders.zones;
     if now < zones.due {
         return;
@@ -107,11 +107,11 @@ pub(super) fn tick<W>(worker: &mut Worker<W>, now: Monotonic) {
 }
 
 /// The rank of a node's zone for leaders; lower is better.
-pub(super) fn leader_rank<W>(worker: &Worker<W>, node: NodeNumber) -> usize {
+pub(super) fn leader_rank(worker: &Worker, node: NodeNumber) -> usize {
     worker.placement.map().map_or(0, |map| map.leader_rank(node))
 }
 
-fn note_calm_nodes<W>(worker: &mut Worker<W>, now: Monotonic, map: &ClusterMap) {
+fn note_calm_nodes(worker: &mut Worker, now: Monotonic, map: &ClusterMap) {
     let earlier = std::mem::take(&mut worker.leaders.zones.calm_since);
     let active =
         map.members().filter(|node| node.state == MemberState::Active && !node.is_given_up);
@@ -126,8 +126,8 @@ fn note_calm_nodes<W>(worker: &mut Worker<W>, now: Monotonic, map: &ClusterMap) 
 }
 
 /// The voter that should take over a group that this node leads. Among equals, it is the one whose node has received the fewest.
-fn better_leader<W>(
-    worker: &mut Worker<W>,
+fn better_leader(
+    worker: &mut Worker,
     now: Monotonic,
     map: &ClusterMap,
     group: GroupId,

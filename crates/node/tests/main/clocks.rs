@@ -17,7 +17,7 @@ fn is_there(node: &mut SimNode) -> bool {
         node.now,
         Get { key: key(1), consistency: Consistency::Linearizable, max_staleness: None },
     );
-    let got = node.worker().get(now, &context(now), &get, || 1).unwrap_or_else(|| {
+    let got = node.worker().get(now, &context(now), &get, 1).unwrap_or_else(|| {
         node.settle().unwrap();
         node.answers.pop().unwrap().1
     });
@@ -32,7 +32,7 @@ fn keys_expire_in_a_crash_loop() {
     let condition = Condition::Always;
     let operation = Operation::Put { key: key(1), value, ttl: Some(TTL), condition };
     let (written, write) = (driver.node.now, Write { operation, identity: Identity::None });
-    driver.node.worker().write(written, &context(written), &write, || 1).unwrap();
+    driver.node.worker().write(written, &context(written), &write, 1).unwrap();
     driver.node.settle().unwrap();
     driver.node.answers.clear();
     let mut node = driver.node;

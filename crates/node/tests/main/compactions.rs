@@ -41,7 +41,7 @@ fn keys(shard: ShardId) -> impl Iterator<Item = Key> {
 
 fn write(node: &mut SimNode, operation: Operation) -> Result<(), Refusal> {
     let (now, write) = (node.now, Write { operation, identity: Identity::None });
-    node.worker().write(now, &context(now), &write, || 1)?;
+    node.worker().write(now, &context(now), &write, 1)?;
     node.settle().unwrap();
     node.answers.pop().unwrap().1.map(drop)
 }
@@ -168,12 +168,12 @@ fn only_a_put_without_a_condition_goes_to_the_log_before_its_key_is_read() {
             let operation =
                 Operation::Put { key, value: "v".into(), ttl: None, condition: Condition::Absent };
             node.worker()
-                .write(now, &context(now), &Write { operation, identity: Identity::None }, || 1)
+                .write(now, &context(now), &Write { operation, identity: Identity::None }, 1)
                 .unwrap();
         }
         let key = keys(SHARD).nth(50).unwrap();
         let operation = Operation::Put { key, value: "v".into(), ttl: None, condition };
-        node.worker().write(now, &context(now), &Write { operation, identity }, || 1).unwrap();
+        node.worker().write(now, &context(now), &Write { operation, identity }, 1).unwrap();
         node.worker().poll(now);
         assert!(node.worker().poll_job().is_some(), "the read has begun");
         assert_eq!(node.worker().poll_submission().is_some(), is_logged);

@@ -38,7 +38,7 @@ fn write(
     let now = driver.node.now;
     let mut context = context(now);
     context.deadline = now + time;
-    driver.node.worker().write(now, &context, &Write { operation, identity: Identity::None }, || id)
+    driver.node.worker().write(now, &context, &Write { operation, identity: Identity::None }, id)
 }
 
 /// The requests that are answered within a second, with the codes of refusals.

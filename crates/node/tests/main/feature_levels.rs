@@ -50,7 +50,7 @@ fn write(node: &mut SimNode, waiter: u64, number: u64) {
     let (key, value) = (key(number), Bytes::from_static(b"v"));
     let operation = Operation::Put { key, value, ttl: None, condition: Condition::Always };
     let (now, write) = (node.now, Write { operation, identity: Identity::None });
-    node.worker().write(now, &context(now), &write, || waiter).unwrap();
+    node.worker().write(now, &context(now), &write, waiter).unwrap();
     node.settle().unwrap();
     assert!(node.answers.iter().any(|(who, answer)| *who == waiter && answer.is_ok()));
 }

@@ -30,7 +30,7 @@ fn a_write_that_times_out_after_its_proposal_has_an_unknown_outcome() {
     let now = driver.node.now;
     let mut context = context(now);
     context.deadline = now + Duration::from_secs(5);
-    driver.node.worker().write(now, &context, &put(1), || 7).unwrap();
+    driver.node.worker().write(now, &context, &put(1), 7).unwrap();
     driver.node.settle().unwrap();
     driver.node.pass(Duration::from_millis(4999)).unwrap();
     assert!(driver.node.answers.is_empty());
@@ -50,7 +50,7 @@ fn deletes_on_a_full_disk_replace_the_snapshot() {
     let mut driver = Driver::new(1);
     let mut step = |write: Write, growth_max: u64, flush: &[ShardId]| {
         let (now, node) = (driver.node.now, &mut driver.node);
-        node.worker().write(now, &context(now), &write, || 1).unwrap();
+        node.worker().write(now, &context(now), &write, 1).unwrap();
         node.settle().unwrap();
         node.want_flush(flush);
         node.worker().set_growth_max(growth_max);
@@ -116,7 +116,7 @@ fn after_an_unproposed_write_a_batch_does_not_write_the_same_key() {
     };
     let now = node.now;
     let write = Write { operation: put(), identity: Identity::None };
-    node.worker().write(now, &context(now), &write, || 1).unwrap();
+    node.worker().write(now, &context(now), &write, 1).unwrap();
     let delete = Operation::Delete { key: key(1), condition: Condition::Always };
     let identity = Identity::IdempotencyKey("repeated".into());
     node.worker().batch(now, &identity, [put(), delete], 2);
@@ -133,7 +133,7 @@ fn after_an_unproposed_write_a_batch_does_not_write_the_same_key() {
     assert!(results.iter().all(is_overloaded), "{results:?}");
     // The next turn accepts as much as fits.
     let now = node.now;
-    node.worker().write(now, &context(now), &write, || 4).unwrap();
+    node.worker().write(now, &context(now), &write, 4).unwrap();
     node.settle().unwrap();
     assert_eq!(
         node.answers.last().map(|(waiter, response)| (*waiter, code(response))),
@@ -146,13 +146,13 @@ fn a_full_disk_refuses_puts_and_accepts_deletes() {
     let mut driver = Driver::new(2);
     driver.node.worker().set_growth_max(0);
     let now = driver.node.now;
-    let refusal = driver.node.worker().write(now, &context(now), &put(1), || 1).unwrap_err();
+    let refusal = driver.node.worker().write(now, &context(now), &put(1), 1).unwrap_err();
     assert_eq!((refusal.code, refusal.outcome), (Code::StorageFull, Some(Outcome::NotApplied)));
     let delete = Operation::Delete { key: key(1), condition: Condition::Always };
     let delete = Write { operation: delete, identity: Identity::None };
-    driver.node.worker().write(now, &context(now), &delete, || 2).unwrap();
+    driver.node.worker().write(now, &context(now), &delete, 2).unwrap();
     driver.node.worker().set_growth_max(1 << 20);
-    driver.node.worker().write(now, &context(now), &put(1), || 3).unwrap();
+    driver.node.worker().write(now, &context(now), &put(1), 3).unwrap();
     driver.node.settle().unwrap();
     let answers: Vec<_> =
         driver.node.answers.iter().map(|(id, response)| (*id, code(response))).collect();
@@ -170,11 +170,11 @@ fn a_node_over_its_memory_limit_accepts_deletes_with_an_idempotency_key() {
     let now = driver.node.now;
     let identity = || Identity::IdempotencyKey("once".into());
     let put = Write { identity: identity(), ..put(1) };
-    let refusal = driver.node.worker().write(now, &context(now), &put, || 1).unwrap_err();
+    let refusal = driver.node.worker().write(now, &context(now), &put, 1).unwrap_err();
     assert_eq!((refusal.code, refusal.outcome), (Code::StorageFull, Some(Outcome::NotApplied)));
     let operation = Operation::Delete { key: key(1), condition: Condition::Always };
     let delete = Write { operation, identity: identity() };
-    driver.node.worker().write(now, &context(now), &delete, || 2).unwrap();
+    driver.node.worker().write(now, &context(now), &delete, 2).unwrap();
     driver.node.settle().unwrap();
     let (waiter, response) = driver.node.answers.pop().unwrap();
     assert_eq!((waiter, code(&response)), (2, None));
@@ -195,7 +195,7 @@ fn a_log_that_is_long_for_the_memory_is_flushed() {
         };
         let now = driver.node.now;
         let write = Write { operation, identity: Identity::None };
-        driver.node.worker().write(now, &context(now), &write, || 1).unwrap();
+        driver.node.worker().write(now, &context(now), &write, 1).unwrap();
         driver.node.settle().unwrap();
         driver.node.pass(Duration::from_secs(1)).unwrap();
         driver.node.settle().unwrap();
@@ -230,7 +230,7 @@ fn without_new_segments_puts_are_refused_then_all_writes_until_space_returns() {
     let mut try_write = |driver: &mut Driver, write: &Write| {
         id += 1;
         let now = driver.node.now;
-        driver.node.worker().write(now, &context(now), write, || id)?;
+        driver.node.worker().write(now, &context(now), write, id)?;
         driver.node.settle().unwrap();
         driver.node.pass(Duration::from_millis(20)).unwrap();
         driver.node.settle().unwrap();
@@ -266,7 +266,7 @@ fn after_a_failed_sync_the_node_stops_without_answering() {
     let mut driver = Driver::new(3);
     driver.node.disk().fail_sync_in(0);
     let now = driver.node.now;
-    driver.node.worker().write(now, &context(now), &put(1), || 1).unwrap();
+    driver.node.worker().write(now, &context(now), &put(1), 1).unwrap();
     assert!(driver.node.settle().is_err());
     assert!(driver.node.answers.is_empty());
 }
@@ -310,7 +310,7 @@ fn a_flush_that_does_not_fit_leaves_the_space_to_the_log() {
         };
         let now = driver.node.now;
         let write = Write { operation, identity: Identity::None };
-        driver.node.worker().write(now, &context(now), &write, || number).unwrap();
+        driver.node.worker().write(now, &context(now), &write, number).unwrap();
         driver.node.settle().unwrap();
     }
     let stored = driver.node.look().holdings().largest_store;
@@ -349,7 +349,7 @@ fn requests_beyond_the_limit_are_refused_at_once() {
     let now = driver.node.now;
     let mut refused = None;
     for id in 0..20_000 {
-        if let Err(refusal) = driver.node.worker().write(now, &context(now), &put(id % 12), || id) {
+        if let Err(refusal) = driver.node.worker().write(now, &context(now), &put(id % 12), id) {
             refused = Some(refusal);
             break;
         }
@@ -378,7 +378,7 @@ fn commands_count_against_the_limit_after_their_requests_timed_out() {
             condition: Condition::Always,
         };
         let write = Write { operation, identity: Identity::None };
-        match driver.node.worker().write(now, &context, &write, || 1) {
+        match driver.node.worker().write(now, &context, &write, 1) {
             Ok(()) => admitted += 60_000,
             Err(refusal) => break refusal,
         }
@@ -392,7 +392,7 @@ fn commands_count_against_the_limit_after_their_requests_timed_out() {
     driver.node.disk().stall(Lane::Log, false);
     driver.node.settle().unwrap();
     let now = driver.node.now;
-    driver.node.worker().write(now, &context(now), &put(2), || 2).unwrap();
+    driver.node.worker().write(now, &context(now), &put(2), 2).unwrap();
     driver.node.settle().unwrap();
     assert!(matches!(driver.node.answers.last(), Some((2, Ok(_)))));
 }
@@ -402,7 +402,7 @@ fn remembered_answers_expire_without_traffic() {
     let mut driver = Driver::new(8);
     let keyed = Write { identity: Identity::IdempotencyKey("k".into()), ..put(1) };
     let now = driver.node.now;
-    driver.node.worker().write(now, &context(now), &keyed, || 1).unwrap();
+    driver.node.worker().write(now, &context(now), &keyed, 1).unwrap();
     driver.node.settle().unwrap();
     let remembered = |driver: &mut Driver| {
         let shards = driver.node.worker().shards();
@@ -428,7 +428,7 @@ fn the_bytes_that_one_batch_reads_are_limited() {
         condition: Condition::Always,
     };
     let large = Write { operation: large, identity: Identity::None };
-    driver.node.worker().write(now, &context(now), &large, || 1).unwrap();
+    driver.node.worker().write(now, &context(now), &large, 1).unwrap();
     driver.node.settle().unwrap();
     let gets = (0..1000).map(|_| Operation::Get { key: key(1) });
     driver.node.worker().batch(now, &Identity::None, gets, 2);
@@ -445,7 +445,7 @@ fn restart(change: impl FnOnce(&mut SimNodeOptions)) -> SimNode {
     let mut driver = Driver::new(2);
     for number in 0..50 {
         let now = driver.node.now;
-        driver.node.worker().write(now, &context(now), &put(number), || number).unwrap();
+        driver.node.worker().write(now, &context(now), &put(number), number).unwrap();
         driver.node.settle().unwrap();
     }
     let (mut disk, now) = (driver.node.into_disk(), Monotonic(1_000_000_000));

@@ -9,7 +9,7 @@ use ringfort_request::{
     Code, Condition, Consistency, Identity, List, Operation, Page, RequestResult, Response, Write,
 };
 use ringfort_sim_disk::SimDisk;
-use ringfort_sim_node::SimNode;
+use ringfort_sim_node::{SimNode, number_of};
 use ringfort_types::{Key, Monotonic, ShardId};
 
 use crate::support::{Driver, LISTING, Requests, SHARDS, code, context, list, options, shard_of};
@@ -31,7 +31,7 @@ fn put_of(key: &str, ttl: Option<Duration>) -> Operation {
 fn put(driver: &mut Driver, key: &str) {
     let operation = put_of(key, None);
     let (now, write) = (driver.node.now, Write { operation, identity: Identity::None });
-    driver.node.worker().write(now, &context(now), &write, || 1).unwrap();
+    driver.node.worker().write(now, &context(now), &write, 1).unwrap();
     driver.node.settle().unwrap();
 }
 
@@ -82,7 +82,7 @@ fn many(seed: u64) -> Driver {
             condition: Condition::Always,
         };
         let (now, write) = (driver.node.now, Write { operation, identity: Identity::None });
-        driver.node.worker().write(now, &context(now), &write, || 1).unwrap();
+        driver.node.worker().write(now, &context(now), &write, 1).unwrap();
     }
     driver.node.settle().unwrap();
     driver.node.answers.clear();
@@ -101,9 +101,9 @@ fn a_large_page_takes_several_turns_and_other_requests_continue() {
     let mut driver = many(12);
     let now = driver.node.now;
     let worker = driver.node.worker();
-    worker.list(now, &context(now), list(), || LISTING).unwrap();
+    worker.list(now, &context(now), list(), LISTING).unwrap();
     let other = Write { operation: put_of("other", None), identity: Identity::None };
-    worker.write(now, &context(now), &other, || 2).unwrap();
+    worker.write(now, &context(now), &other, 2).unwrap();
     worker.poll(now);
     assert!(worker.poll_submission().is_some(), "the write is on its way after one turn");
     let mut turns = 1;
@@ -115,7 +115,7 @@ fn a_large_page_takes_several_turns_and_other_requests_continue() {
         worker.poll(now);
         turns += 1;
     };
-    assert_eq!(answer.0, LISTING);
+    assert_eq!(number_of(answer.0), LISTING);
     assert_eq!(page(answer.1).items.len(), MANY);
     assert!(turns >= 2 * MANY / 1024, "{turns} turns for {MANY} keys that are looked at twice");
 }
@@ -125,7 +125,7 @@ fn with_a_due_key(seed: u64) -> Driver {
     let mut driver = Driver::new(seed);
     let operation = put_of("a", Some(Duration::from_millis(10)));
     let (now, write) = (driver.node.now, Write { operation, identity: Identity::None });
-    driver.node.worker().write(now, &context(now), &write, || 1).unwrap();
+    driver.node.worker().write(now, &context(now), &write, 1).unwrap();
     driver.node.settle().unwrap();
     driver.node.answers.clear();
     driver.node.now = now + Duration::from_millis(20);
@@ -143,7 +143,7 @@ fn a_page_omits_an_expired_key_once_the_log_is_stamped() {
     let mut driver = with_a_due_key(17);
     let (now, before) = (driver.node.now, applied(&mut driver));
     let worker = driver.node.worker();
-    worker.list(now, &context(now), list(), || LISTING).unwrap();
+    worker.list(now, &context(now), list(), LISTING).unwrap();
     while worker.has_work() {
         worker.poll(now);
         let answer = worker.poll_response();
@@ -177,7 +177,7 @@ fn a_page_waits_for_one_entry_per_shard_however_many_keys_have_expired() {
     // One after the other: the second page finds the entries of the first one under way.
     for waiter in [LISTING, 1] {
         let first = List { limit: 1, ..list() };
-        driver.node.worker().list(now, &context(now), first, || waiter).unwrap();
+        driver.node.worker().list(now, &context(now), first, waiter).unwrap();
     }
     driver.node.settle().unwrap();
     assert_eq!(driver.node.answers.len(), 2);
@@ -202,11 +202,11 @@ fn a_page_after_many_expired_keys_takes_several_turns() {
     driver.node.now = driver.node.now + Duration::from_secs(3600);
     let now = driver.node.now;
     let first = List { limit: 1, ..list() };
-    driver.node.worker().list(now, &context(now), first.clone(), || 1).unwrap();
+    driver.node.worker().list(now, &context(now), first.clone(), 1).unwrap();
     driver.node.settle().unwrap();
     driver.node.answers.clear();
     let worker = driver.node.worker();
-    worker.list(now, &context(now), first, || LISTING).unwrap();
+    worker.list(now, &context(now), first, LISTING).unwrap();
     let mut turns = 0;
     let answer = loop {
         worker.poll(now);
@@ -227,17 +227,17 @@ fn a_listing_ends_at_its_deadline() {
     let mut context = context(now);
     context.deadline = now + Duration::from_millis(5);
     let worker = driver.node.worker();
-    worker.list(now, &context, list(), || LISTING).unwrap();
+    worker.list(now, &context, list(), LISTING).unwrap();
     worker.poll(now);
     assert!(worker.poll_response().is_none());
     worker.handle_tick(context.deadline);
     let (waiter, response, _) = worker.poll_response().unwrap();
-    assert_eq!((waiter, code(&response)), (LISTING, Some("timeout")));
+    assert_eq!((number_of(waiter), code(&response)), (LISTING, Some("timeout")));
     assert_eq!(response.unwrap_err().outcome, None);
     driver.node.settle().unwrap();
     assert!(driver.node.answers.is_empty(), "the request is answered once");
     let worker = driver.node.worker();
-    let late = worker.list(context.deadline, &context, list(), || LISTING).unwrap_err();
+    let late = worker.list(context.deadline, &context, list(), LISTING).unwrap_err();
     assert_eq!(late.code, Code::Timeout);
 }
 
@@ -252,16 +252,16 @@ fn a_listing_waits_for_leaders_and_a_stale_one_for_a_bound() {
     }
     assert!(node.worker().reach(|_| true).missed > 0);
     let stale = List { consistency: Consistency::Stale, ..list() };
-    node.worker().list(now, &context(now), stale.clone(), || 1).unwrap();
+    node.worker().list(now, &context(now), stale.clone(), 1).unwrap();
     let mut late = context(now);
     late.deadline = now + Duration::from_millis(1);
-    node.worker().list(now, &late, list(), || 2).unwrap();
-    node.worker().list(now, &context(now), list(), || 3).unwrap();
+    node.worker().list(now, &late, list(), 2).unwrap();
+    node.worker().list(now, &context(now), list(), 3).unwrap();
     node.worker().poll(now);
     assert!(node.worker().poll_response().is_none());
     node.worker().handle_tick(late.deadline);
     let (waiter, response, _) = node.worker().poll_response().unwrap();
-    assert_eq!((waiter, code(&response)), (2, Some("timeout")));
+    assert_eq!((number_of(waiter), code(&response)), (2, Some("timeout")));
     node.settle().unwrap();
     let mut bounds: Vec<_> = node.answers.drain(..).collect();
     bounds.sort_unstable_by_key(|(waiter, _)| *waiter);
@@ -271,7 +271,7 @@ fn a_listing_waits_for_leaders_and_a_stale_one_for_a_bound() {
         .collect();
     assert_eq!(bounds, [(1, Some(0)), (3, None)]);
     // The bound of a leader's own state is the time since it was read.
-    node.worker().list(now, &context(now), stale, || 4).unwrap();
+    node.worker().list(now, &context(now), stale, 4).unwrap();
     node.settle().unwrap();
     assert_eq!(page(node.answers.pop().unwrap().1).staleness_ms, Some(0));
 }
@@ -282,7 +282,7 @@ fn the_age_of_a_stale_page_counts_from_its_first_read() {
     let mut now = driver.node.now;
     let stale = List { consistency: Consistency::Stale, ..list() };
     let worker = driver.node.worker();
-    worker.list(now, &context(now), stale, || LISTING).unwrap();
+    worker.list(now, &context(now), stale, LISTING).unwrap();
     let begun = now;
     let answer = loop {
         worker.poll(now);

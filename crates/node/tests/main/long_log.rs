@@ -16,7 +16,7 @@ const OVERWRITES: u64 = 60;
 fn write(node: &mut SimNode, operation: Operation, waiter: u64) {
     let now = node.now;
     let write = Write { operation, identity: Identity::None };
-    node.worker().write(now, &context(now), &write, || waiter).unwrap();
+    node.worker().write(now, &context(now), &write, waiter).unwrap();
     node.settle().unwrap();
 }
 

@@ -15,7 +15,7 @@ use ringfort_request::{
     Request, RequestResult, Response, Trace, Write,
 };
 use ringfort_sim_disk::SimDisk;
-use ringfort_sim_node::{SimNode, SimNodeOptions};
+use ringfort_sim_node::{SimNode, SimNodeOptions, numbered};
 use ringfort_sim_random::Random;
 use ringfort_types::{
     FeatureLevel, GroupId, Key, Levels, Monotonic, NamespaceId, NodeNumber, ReplicaId, ShardId,
@@ -201,7 +201,7 @@ impl Driver {
         let history = self.histories.get_mut(&shard_of(&key)).unwrap();
         history.writes.push((id, operation.clone()));
         let (now, write) = (self.node.now, Write { operation, identity: Identity::None });
-        self.node.worker().write(now, &context(now), &write, || id).unwrap();
+        self.node.worker().write(now, &context(now), &write, id).unwrap();
     }
 
     /// Collects the answers. Every answered write counts as acknowledged, even if its condition failed.
@@ -274,7 +274,7 @@ impl Driver {
                 consistency: Consistency::Linearizable,
                 max_staleness: None,
             };
-            let got = self.node.worker().get(now, &context(now), &get, || 0);
+            let got = self.node.worker().get(now, &context(now), &get, 0);
             let got = got.ok_or("a read had to wait")?.and_then(Response::into_read);
             let found = got.map_err(|refusal| refusal.to_string())?.found;
             keys.extend(found.map(|found| (key, (found.version.0, found.value))));
@@ -291,7 +291,7 @@ impl Driver {
     /// One page.
     pub(crate) fn list(&mut self, list: List) -> Result<Page, Refusal> {
         let now = self.node.now;
-        self.node.worker().list(now, &context(now), list, || LISTING)?;
+        self.node.worker().list(now, &context(now), list, LISTING)?;
         self.node.settle().unwrap();
         let answers = &mut self.node.answers;
         let position = answers.iter().position(|(waiter, _)| *waiter == LISTING).unwrap();
@@ -321,7 +321,7 @@ pub(crate) trait Requests {
         now: Monotonic,
         context: &Context,
         get: &Get,
-        waiter: impl FnOnce() -> u64,
+        waiter: u64,
     ) -> Option<RequestResult>;
 
     /// Writes one key. The result comes later, except for a refusal.
@@ -330,7 +330,7 @@ pub(crate) trait Requests {
         now: Monotonic,
         context: &Context,
         write: &Write,
-        waiter: impl FnOnce() -> u64,
+        waiter: u64,
     ) -> Result<(), Refusal>;
 
     /// Executes operations of a batch.
@@ -348,19 +348,19 @@ pub(crate) trait Requests {
         now: Monotonic,
         context: &Context,
         list: List,
-        waiter: impl FnOnce() -> u64,
+        waiter: u64,
     ) -> Result<(), Refusal>;
 }
 
-impl Requests for Worker<u64> {
+impl Requests for Worker {
     fn get(
         &mut self,
         now: Monotonic,
         context: &Context,
         get: &Get,
-        waiter: impl FnOnce() -> u64,
+        waiter: u64,
     ) -> Option<RequestResult> {
-        self.request(now, context, Request::Get(get.clone()), waiter)
+        self.request(now, context, Request::Get(get.clone()), numbered(waiter))
     }
 
     fn write(
@@ -368,9 +368,9 @@ impl Requests for Worker<u64> {
         now: Monotonic,
         context: &Context,
         write: &Write,
-        waiter: impl FnOnce() -> u64,
+        waiter: u64,
     ) -> Result<(), Refusal> {
-        refusal(self.request(now, context, Request::Write(write.clone()), waiter))
+        refusal(self.request(now, context, Request::Write(write.clone()), numbered(waiter)))
     }
 
     fn batch(
@@ -382,7 +382,7 @@ impl Requests for Worker<u64> {
     ) {
         let operations = (0..).zip(operations).collect();
         let request = Request::Operations { identity: identity.clone(), operations };
-        assert_eq!(self.request(now, &context(now), request, || waiter), None);
+        assert_eq!(self.request(now, &context(now), request, numbered(waiter)), None);
     }
 
     fn list(
@@ -390,10 +390,10 @@ impl Requests for Worker<u64> {
         now: Monotonic,
         context: &Context,
         list: List,
-        waiter: impl FnOnce() -> u64,
+        waiter: u64,
     ) -> Result<(), Refusal> {
         let shards = self.shards_of(&list.prefix);
-        refusal(self.request(now, context, Request::List { list, shards }, waiter))
+        refusal(self.request(now, context, Request::List { list, shards }, numbered(waiter)))
     }
 }
 

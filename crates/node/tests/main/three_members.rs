@@ -177,7 +177,7 @@ impl Members {
             Get { key: key_of(shard), consistency: Consistency::Linearizable, max_staleness: None };
         let now = self.now;
         let (node, _) = &mut self.nodes[usize::from(node.0)];
-        let answer = node.worker().get(now, &context(now), &get, || id);
+        let answer = node.worker().get(now, &context(now), &get, id);
         assert_eq!(answer, None);
     }
 
@@ -190,7 +190,7 @@ impl Members {
             let write = Write { operation, identity: Identity::None };
             let leader = self.leader(shard).expect("it has a leader");
             let (node, _) = &mut self.nodes[usize::from(leader.0)];
-            node.worker().write(now, &context(now), &write, || shard.0.into()).unwrap();
+            node.worker().write(now, &context(now), &write, shard.0.into()).unwrap();
         }
         (0..10).for_each(|_| self.pass());
         let answers = self.nodes.iter_mut().flat_map(|(node, _)| node.answers.drain(..));
@@ -389,7 +389,7 @@ fn the_catalog_changes_while_clients_are_refused_as_overloaded() {
         let (node, member) = &mut members.nodes[leader];
         let write = put(&key, bytes);
         let refusal =
-            (0..).find_map(|id| node.worker().write(now, &context(now), &write, || id).err());
+            (0..).find_map(|id| node.worker().write(now, &context(now), &write, id).err());
         assert_eq!(refusal.unwrap().code, Code::Overloaded);
         member.handle_frame(now, from, &mut report);
         member.poll(now, node.worker());
@@ -405,7 +405,7 @@ fn a_refusal_for_lack_of_room_names_the_node() {
     let (now, (node, member)) = (members.now, &mut members.nodes[leader]);
     let id = member.map().members().nth(leader).unwrap().info.name.id.clone();
     let check = |node: &mut SimNode, start: String| {
-        let refusal = node.worker().write(now, &context(now), &put(&key, 1), || 1).unwrap_err();
+        let refusal = node.worker().write(now, &context(now), &put(&key, 1), 1).unwrap_err();
         assert_eq!(refusal.code, Code::StorageFull);
         assert!(refusal.detail.starts_with(&start), "{}", refusal.detail);
     };

@@ -8,14 +8,14 @@ use ringfort_api::{
 use ringfort_cluster::control::{ClusterMap, MOVES_MAX, MapMember, PeerStatus, Task, TaskState};
 use ringfort_listener::clock;
 use ringfort_node::host::{EngineStats, LeaderHint, Replica, ReplicaRole, ShardPlacement};
-use ringfort_node::{ShardLead, ShardSummary};
+use ringfort_node::{ShardLead, ShardSummary, WorkerView};
 use ringfort_request::{Code, Refusal};
 use ringfort_types::{
     Epoch, FullDisk, FullMemory, GroupId, Index, Lagging, Monotonic, NodeCondition, NodeNumber,
     ReplicaId, ShardId, Term, token_range_of_shard,
 };
 
-use crate::worker::host::{Host, NodeWorker};
+use crate::worker::host::Host;
 
 /// The cluster as this node knows it.
 pub(crate) async fn cluster(host: &Host) -> Result<ClusterReport, Refusal> {
@@ -360,7 +360,7 @@ fn shard_view(
 /// The nodes that some worker names.
 async fn nodes_of_workers(
     host: &Host,
-    named: fn(NodeWorker<'_>) -> Vec<NodeNumber>,
+    named: fn(WorkerView<'_>) -> Vec<NodeNumber>,
 ) -> Result<BTreeSet<NodeNumber>, Refusal> {
     let mut all = BTreeSet::new();
     for number in 0..host.shared.workers.len() {

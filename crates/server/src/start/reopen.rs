@@ -32,7 +32,6 @@ use crate::storage::memory::MemoryMonitor;
 use crate::worker::budget_shortage::BudgetShortage;
 use crate::worker::host::NodeInfo;
 use crate::worker::idempotency::IdempotencyShortage;
-use crate::worker::inflight::Waiter;
 use crate::worker::stream_spaces::StreamSpaces;
 
 /// If memory is scarce, about this many bytes of the log are read at once.
@@ -157,11 +156,7 @@ pub(crate) struct WorkerOpener {
 
 impl WorkerOpener {
     /// Opens one worker. Runs on the worker's own thread, so that the data is in that thread's memory.
-    pub(crate) fn open(
-        &self,
-        disk: &mut FileDisk,
-        part: WorkerPart,
-    ) -> Result<Opened<Waiter>, OpenError> {
+    pub(crate) fn open(&self, disk: &mut FileDisk, part: WorkerPart) -> Result<Opened, OpenError> {
         let engine = self.engines.engine(disk);
         // Other nodes on this machine may need the core: see `give_way` in `disk.rs`.
         let give_way = &mut std::thread::yield_now;

@@ -51,9 +51,6 @@ use crate::worker::stream_queues::Queues;
 use crate::worker::stream_spaces::StreamSpaces;
 use crate::worker::unsynced::Unsynced;
 
-/// The state of a worker's core, for reading.
-pub(crate) type NodeWorker<'a> = WorkerView<'a, Waiter>;
-
 /// A function that runs on a worker's thread.
 pub(crate) type Call = Box<dyn FnOnce(&Host) + Send>;
 
@@ -63,7 +60,7 @@ pub(crate) enum WorkerInput {
     Driver(Input),
     Call(Call),
     /// A part of a request that another worker has split.
-    Part(Box<Part<Waiter>>),
+    Part(Box<Part>),
     /// A frame of another node.
     Frame {
         input: Input,
@@ -212,7 +209,7 @@ pub(crate) struct Host {
     pub(crate) connections: OpenConnections,
     pub(crate) redis: Clients,
     /// Never dropped: the end of the process frees the memory at once, a drop would free it record by record.
-    driver: ManuallyDrop<RefCell<Driver<Waiter>>>,
+    driver: ManuallyDrop<RefCell<Driver>>,
     pub(crate) peers: PeerConnections,
     /// Windows of other nodes' connections that wait for the log.
     pub(crate) unsynced: RefCell<Unsynced>,
@@ -231,7 +228,7 @@ impl Host {
     pub(crate) fn new(
         number: usize,
         shared: &Arc<Shared>,
-        driver: Driver<Waiter>,
+        driver: Driver,
         peers: PeerConnections,
     ) -> Self {
         Self {
@@ -263,12 +260,12 @@ impl Host {
     }
 
     /// Reads the state of the worker.
-    pub(crate) fn with_worker<T>(&self, used: impl FnOnce(NodeWorker<'_>) -> T) -> T {
+    pub(crate) fn with_worker<T>(&self, used: impl FnOnce(WorkerView<'_>) -> T) -> T {
         self.with_driver(|driver| used(driver.view()))
     }
 
     /// Uses the driver. A turn follows if that left work.
-    pub(crate) fn with_driver<T>(&self, used: impl FnOnce(&mut Driver<Waiter>) -> T) -> T {
+    pub(crate) fn with_driver<T>(&self, used: impl FnOnce(&mut Driver) -> T) -> T {
         // A panic in here leaves the core half changed: it must not be served from again.
         fatal::guard(|| {
             let mut driver = self.driver.borrow_mut();
@@ -281,7 +278,7 @@ impl Host {
     }
 
     /// The driver, for the turns themselves: no turn follows.
-    pub(crate) fn driver(&self) -> RefMut<'_, Driver<Waiter>> {
+    pub(crate) fn driver(&self) -> RefMut<'_, Driver> {
         self.driver.borrow_mut()
     }
 
@@ -289,7 +286,7 @@ impl Host {
     pub(crate) fn execute(&self, context: &Context, request: KeyRequest) -> Executing {
         let is_write = request.is_write();
         let mut receiver = None;
-        let waiter = || {
+        let waiter = &mut || {
             let (waiter, waiting) = Waiter::of_client();
             receiver = Some(waiting);
             waiter
@@ -325,7 +322,7 @@ impl Host {
     pub(crate) async fn on_worker<T: Send + 'static>(
         &self,
         number: usize,
-        used: impl FnOnce(NodeWorker<'_>) -> T + Send + 'static,
+        used: impl FnOnce(WorkerView<'_>) -> T + Send + 'static,
     ) -> Result<T, Refusal> {
         self.on_host(number, move |host| host.with_worker(used)).await
     }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ringfort_api::{Budget, Reservation};
-use ringfort_node::PartId;
+use ringfort_node::{Handle, PartId};
 use ringfort_request::{Code, Refusal, RequestResult, Response, Stages};
 use tokio::sync::oneshot;
 
@@ -36,21 +36,22 @@ enum Receiver {
 pub(crate) type Delivered = (RequestResult, Stages, Option<Arc<Mutex<Parts>>>);
 
 impl ringfort_node::Waiter for Waiter {
-    fn part(&mut self, id: PartId) -> Self {
+    fn part(&mut self, id: PartId) -> Handle {
         let parts = Some(Arc::clone(self.parts.get_or_insert_default()));
-        Self { receiver: Receiver::Part(id), parts }
-    }
-
-    fn internal() -> Self {
-        Self { receiver: Receiver::Driver, parts: None }
+        Handle::new(Self { receiver: Receiver::Part(id), parts })
     }
 }
 
 impl Waiter {
+    /// The waiter of a request of the driver itself.
+    pub(crate) fn of_driver() -> Handle {
+        Handle::new(Self { receiver: Receiver::Driver, parts: None })
+    }
+
     /// The waiter of a client's request.
-    pub(crate) fn of_client() -> (Self, oneshot::Receiver<Delivered>) {
+    pub(crate) fn of_client() -> (Handle, oneshot::Receiver<Delivered>) {
         let (sender, receiver) = oneshot::channel();
-        (Self { receiver: Receiver::Client(sender), parts: None }, receiver)
+        (Handle::new(Self { receiver: Receiver::Client(sender), parts: None }), receiver)
     }
 
     /// Sends a response to its client. The response to a part is returned instead, for the worker that merges it. Its values count as in

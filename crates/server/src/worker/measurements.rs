@@ -3,15 +3,15 @@
 use std::sync::atomic::Ordering;
 
 use ringfort_node::host::SourceId;
-use ringfort_node::{AdmissionReport, Measurement, Space};
+use ringfort_node::{AdmissionReport, Measurement, Space, WorkerView};
 
 use crate::storage::disk;
 use crate::storage::disk_space::LogShortage;
 use crate::storage::log_thread::{Holdings, LogInput};
-use crate::worker::host::{Host, NodeWorker};
+use crate::worker::host::Host;
 
 /// The regular measurement. A disk whose space cannot be read counts as full.
-pub(crate) fn for_admission(host: &Host, worker: &NodeWorker<'_>) -> Measurement {
+pub(crate) fn for_admission(host: &Host, worker: &WorkerView<'_>) -> Measurement {
     let space = disk::space(&host.shared.info.data_dir).unwrap_or_else(|error| {
         tracing::warn!("the free space of the data directory cannot be read: {error}");
         (0, 0)
@@ -20,7 +20,7 @@ pub(crate) fn for_admission(host: &Host, worker: &NodeWorker<'_>) -> Measurement
 }
 
 /// The measurement for a pass of eviction. `None` if the disk has a fault that eviction does not mend; the workers report it.
-pub(crate) fn for_eviction(host: &Host, worker: &NodeWorker<'_>) -> Option<Measurement> {
+pub(crate) fn for_eviction(host: &Host, worker: &WorkerView<'_>) -> Option<Measurement> {
     let (free, total) = disk::space(&host.shared.info.data_dir).ok()?;
     let free = match host.shared.disk_space.log_shortage() {
         None => free,
@@ -32,7 +32,7 @@ pub(crate) fn for_eviction(host: &Host, worker: &NodeWorker<'_>) -> Option<Measu
 }
 
 /// Passes a worker's report to the status of memory, disk and engine, and tells the log by how much the data may grow.
-pub(crate) fn report(host: &Host, worker: &NodeWorker<'_>, report: &AdmissionReport) {
+pub(crate) fn report(host: &Host, worker: &WorkerView<'_>, report: &AdmissionReport) {
     let (shared, number) = (&host.shared, host.number);
     let &AdmissionReport { space, disk_refused, disk_is_full, memory } = report;
     shared.memory.handle_worker(number, memory);
@@ -56,7 +56,7 @@ pub(crate) fn report(host: &Host, worker: &NodeWorker<'_>, report: &AdmissionRep
     drop(shared.log.send(LogInput::Holdings { source, holdings }));
 }
 
-fn measure(host: &Host, worker: &NodeWorker<'_>, (free, total): (u64, u64)) -> Measurement {
+fn measure(host: &Host, worker: &WorkerView<'_>, (free, total): (u64, u64)) -> Measurement {
     let (shared, holdings) = (&host.shared, worker.holdings());
     let memory = shared.memory.measure(host.number, holdings.stored);
     shared.for_flushes[host.number].store(holdings.for_flushes(), Ordering::Relaxed);

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_cluster::Contact;
 use ringfort_listener::clock;
-use ringfort_node::{PeerReports, Reach, Routes, ShardSummary};
+use ringfort_node::{PeerReports, Reach, Routes, ShardSummary, WorkerView};
 use ringfort_request::ReadyCheck;
 use ringfort_types::{GroupId, Lagging, Monotonic, NodeNumber};
 
 use crate::cluster::removed;
-use crate::worker::host::{Host, NodeWorker};
+use crate::worker::host::Host;
 
 /// Whether the node can serve. [`Routes`] has the rules about shards.
 pub(crate) async fn checks(host: &Host) -> Vec<ReadyCheck> {
@@ -30,7 +30,7 @@ pub(crate) async fn checks(host: &Host) -> Vec<ReadyCheck> {
     let mut is_replayed = true;
     for number in 0..shared.workers.len() {
         let contacts = routes.contacts.clone();
-        let look = move |worker: NodeWorker<'_>| {
+        let look = move |worker: WorkerView<'_>| {
             let reach = worker.reach(|node| contacts.get(&node) == Some(&Contact::Direct));
             (worker.is_replayed(now), reach, worker.shards(), worker.leaders(now))
         };

@@ -10,7 +10,7 @@ use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use ringfort_listener::clock;
-use ringfort_node::{Driver, Input, MemberInput, Output, WorkerMessage};
+use ringfort_node::{Driver, Input, MemberInput, Output, WorkerMessage, WorkerView};
 use ringfort_request::Stage;
 use ringfort_types::Monotonic;
 use tokio::sync::oneshot;
@@ -22,7 +22,7 @@ use crate::storage::background::Job;
 use crate::storage::engine_jobs::EngineJobs;
 use crate::storage::log_thread::LogInput;
 use crate::worker::eviction::EvictionLog;
-use crate::worker::host::{Host, NodeWorker, WorkerInput};
+use crate::worker::host::{Host, WorkerInput};
 use crate::worker::inflight::Waiter;
 use crate::worker::repairs::RepairLog;
 use crate::worker::{measurements, peer_events, queues, readiness};
@@ -111,7 +111,7 @@ impl Turns {
             if since_space >= SPACE_INTERVAL {
                 since_space = Duration::ZERO;
                 let measure =
-                    |worker: NodeWorker<'_>| measurements::for_admission(&self.host, &worker);
+                    |worker: WorkerView<'_>| measurements::for_admission(&self.host, &worker);
                 self.host.handle(Input::Measured(self.host.with_worker(measure)));
                 queues::survey(&self.host);
                 self.announce_status();
@@ -199,7 +199,7 @@ impl Turns {
     }
 
     /// Does what the driver asks for. Its poll has taken `turn_time`, which a core cannot measure: it counts as applying.
-    fn perform(&self, driver: &mut Driver<Waiter>, output: Output<Waiter>, turn_time: Duration) {
+    fn perform(&self, driver: &mut Driver, output: Output, turn_time: Duration) {
         let host = &*self.host;
         match output {
             Output::Frame(to, channel, mut frame) => {
@@ -238,6 +238,7 @@ impl Turns {
                 }
                 host.stages.borrow_mut().observe(&stages);
                 let body_bytes_max = host.shared.limits.request_bytes_max;
+                let waiter: Waiter = waiter.into_waiter();
                 match waiter.deliver(&host.inflight, body_bytes_max, result, stages) {
                     Some((id, result)) if id.worker() == host.number => {
                         pass(driver, clock::now(), Input::PartResult(id, result));
@@ -308,7 +309,7 @@ impl Turns {
         self.handing_over.set(None);
     }
 
-    fn continue_hand_over(&self, driver: &mut Driver<Waiter>, now: Monotonic) {
+    fn continue_hand_over(&self, driver: &mut Driver, now: Monotonic) {
         let Some(done) = self.handing_over.take() else { return };
         self.handing_over.set(Some(done));
         let peers = &self.host.peers;
@@ -319,7 +320,7 @@ impl Turns {
 }
 
 /// Hands an input to a driver that is in its turn.
-fn pass(driver: &mut Driver<Waiter>, now: Monotonic, input: Input) {
+fn pass(driver: &mut Driver, now: Monotonic, input: Input) {
     if let Err(error) = driver.handle(now, input) {
         fatal::disk_failed(&error);
     }

@@ -32,6 +32,7 @@ use crate::storage::disk::FileDisk;
 use crate::storage::engine_jobs::EngineJobs;
 use crate::worker::backend::NodeBackend;
 use crate::worker::host::{Host, Shared};
+use crate::worker::inflight::Waiter;
 use crate::worker::peer_connections::PeerConnections;
 use crate::worker::peer_events::PeerEvents;
 use crate::worker::turns::Turns;
@@ -95,7 +96,7 @@ impl WorkerStart {
             worker.set_script_host(redis::scripts::host(&self.shared));
             let (member, formation) = self.member();
             let (cluster, started) = (self.shared.info.cluster_id, self.shared.started);
-            let driver = Driver::new(worker, member, cluster, started);
+            let driver = Driver::new(worker, member, cluster, started, Waiter::of_driver);
             let peers = PeerConnections::new(self.own.clone(), &self.shared.map());
             let host = Rc::new(Host::new(self.number, &self.shared, driver, peers));
             tokio::task::LocalSet::new().block_on(runtime, self.run(host, formation));

@@ -69,7 +69,7 @@ const RULES: &[(&str, Option<Work>)] = &[
     ("ringfort_engine::", Some(Work::Apply)),
     ("ringfort_types::key::", Some(Work::Routing)),
     ("ringfort_retry::", Some(Work::Routing)),
-    ("Worker<W>>::place_of", Some(Work::Routing)),
+    ("Worker>::place_of", Some(Work::Routing)),
     // Raft. For shared functions, the caller determines the work.
     ("ringfort_raft::log::", CALLER),
     ("ringfort_raft::progress::", CALLER),
@@ -116,7 +116,7 @@ const RULES: &[(&str, Option<Work>)] = &[
     ("ringfort_replica::", Some(Work::Apply)),
     ("ringfort_node::worker::requests", Some(Work::Lead)),
     ("ringfort_node::worker::answers", Some(Work::Lead)),
-    ("Worker<W>>::handle_tick", Some(Work::WakeUps)),
+    ("Worker>::handle_tick", Some(Work::WakeUps)),
     ("ringfort_raft::", Some(Work::Raft)),
     ("ringfort_node::", Some(Work::Raft)),
     ("ringfort_server::storage::disk", Some(Work::WriteAndSync)),

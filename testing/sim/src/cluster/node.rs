@@ -30,8 +30,8 @@ use ringfort_engine::Job;
 use ringfort_log::{FileLog, LogOptions, LogStats, LogStore, Submission, reopen};
 use ringfort_node::recovery::Plan;
 use ringfort_node::{
-    DiskOwner, Driver, ForwardStats, HistoryLimits, Input, KeyRequest, Layout, Member, NodeGuards,
-    OpenOptions, Opened, Part, PartId, ShardSummary, WaitResult, WatchId, WorkerConfig,
+    DiskOwner, Driver, ForwardStats, Handle, HistoryLimits, Input, KeyRequest, Layout, Member,
+    NodeGuards, OpenOptions, Opened, Part, PartId, ShardSummary, WaitResult, WatchId, WorkerConfig,
     WorkerLimits, WorkerPart, WorkerStats, WorkerView, creation_submission, expected_groups, open,
     split_by_worker,
 };
@@ -144,12 +144,8 @@ pub(super) enum Waiter {
 }
 
 impl ringfort_node::Waiter for Waiter {
-    fn part(&mut self, id: PartId) -> Self {
-        Self::Part(id)
-    }
-
-    fn internal() -> Self {
-        Self::Driver
+    fn part(&mut self, id: PartId) -> Handle {
+        Handle::new(Self::Part(id))
     }
 }
 
@@ -173,7 +169,7 @@ enum WorkerInput {
     Driver(Input),
     Request(Waiter, Context, KeyRequest),
     NextItem(streams::NextItem),
-    Part(Box<Part<Waiter>>),
+    Part(Box<Part>),
     /// A numbered command of an operator or a joining node, and its deadline.
     Command(u64, CommandRequest, Monotonic),
 }
@@ -209,7 +205,7 @@ pub(super) struct ClusterNode {
     log: FileLog,
     log_inbox: Vec<LogInput>,
     /// The first one has the member.
-    drivers: Vec<Driver<Waiter>>,
+    drivers: Vec<Driver>,
     inboxes: Vec<Vec<WorkerInput>>,
     /// The start found a copy of the catalog.
     pub(super) had_catalog_file: bool,
@@ -320,7 +316,8 @@ impl ClusterNode {
         }
         let cluster = control.map().cluster_id();
         let mut member = Some(Member::new(options.number, control, boot, ""));
-        let drive = |worker| Driver::new(worker, member.take(), cluster, now);
+        let internal = || Handle::new(Waiter::Driver);
+        let drive = |worker| Driver::new(worker, member.take(), cluster, now, internal);
         let drivers: Vec<_> = workers.into_iter().map(drive).collect();
         let inboxes = drivers.iter().map(|_| vec![WorkerInput::Driver(Input::Tick)]).collect();
         let node = Self {
@@ -392,11 +389,11 @@ impl ClusterNode {
         Layout { shards: self.options.shards, workers: self.drivers.len() }
     }
 
-    fn workers(&self) -> impl Iterator<Item = WorkerView<'_, Waiter>> {
+    fn workers(&self) -> impl Iterator<Item = WorkerView<'_>> {
         self.drivers.iter().map(Driver::view)
     }
 
-    fn owner_of(&self, group: GroupId) -> WorkerView<'_, Waiter> {
+    fn owner_of(&self, group: GroupId) -> WorkerView<'_> {
         let shard = group.shard().unwrap_or_default();
         self.drivers[self.layout().worker_of(shard)].view()
     }

@@ -92,7 +92,7 @@ impl Transactions {
     }
 
     /// Does what is due, and returns the requests to shards.
-    pub(super) fn poll<W>(&mut self, now: Monotonic, worker: &mut TxnAccess<'_, W>) -> Requests {
+    pub(super) fn poll(&mut self, now: Monotonic, worker: &mut TxnAccess<'_>) -> Requests {
         let mut requests = Vec::new();
         self.read_bytes = 0;
         while let Some((sent, result)) = self.results.pop_front() {
@@ -133,11 +133,11 @@ impl Transactions {
     }
 
     /// Gives a transaction an input, and answers it if it has ended.
-    fn advance<W>(
+    fn advance(
         &mut self,
         now: Monotonic,
         ticket: Ticket,
-        worker: &mut TxnAccess<'_, W>,
+        worker: &mut TxnAccess<'_>,
         requests: &mut Requests,
         input: impl FnOnce(&mut Run, &mut Turn<'_>) -> Option<RequestResult>,
     ) {

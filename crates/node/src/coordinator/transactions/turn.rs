@@ -28,7 +28,7 @@ pub(super) trait Homes {
     fn end_attempt(&mut self, id: TxnId);
 }
 
-impl<W> Homes for TxnAccess<'_, W> {
+impl Homes for TxnAccess<'_> {
     fn begin_attempt(&mut self, home: ShardId) -> Option<TxnId> {
         TxnAccess::begin_attempt(self, home)
     }

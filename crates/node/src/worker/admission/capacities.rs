@@ -61,7 +61,7 @@ impl Rooms {
     }
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// Sets the room of this node. No replica moves here before the first call.
     pub fn set_room(&mut self, room: NodeRoom) {
         let rooms = &mut self.disk.rooms;

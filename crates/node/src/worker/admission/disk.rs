@@ -271,7 +271,7 @@ impl DiskAdmission {
     }
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// Sets how many bytes this worker's shards may grow until the next call. Returns whether this node's disk refused a put since the last
     /// call.
     pub fn set_growth_max(&mut self, bytes: u64) -> bool {

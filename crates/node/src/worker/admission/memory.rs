@@ -268,7 +268,7 @@ fn put_bytes(entry: &Entry, is_overwrite: impl Fn(&CommandOperation) -> bool) ->
     bytes
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// Sets the memory that this worker may use until the next call. Returns what was refused since the last one.
     pub fn set_memory(&mut self, share: MemoryShare) -> MemoryReport {
         self.disk.change_memory(|memory| memory.measure(share));

@@ -12,7 +12,7 @@ const REMEDY: &str = "free space there, or delete keys; deletes and reads still 
 /// The remedy if no majority of the logs takes entries.
 const REMEDY_WITHOUT_LOGS: &str = "free space there, or start the nodes that are down; until then deletes fail too, and reads may";
 
-impl<W> Worker<W> {
+impl Worker {
     /// Why a group may not grow by `growth` bytes, and what helps.
     pub(in crate::worker) fn explain_full(
         &self,

@@ -57,19 +57,19 @@ pub struct RoundStats {
 }
 
 /// A round that is in the log.
-struct Proposed<W> {
+struct Proposed {
     group: GroupId,
-    requests: Vec<(Waiting<W>, RedisAnswer)>,
+    requests: Vec<(Waiting, RedisAnswer)>,
     /// The keys for which blocked commands may have to be woken.
     keys: Vec<Bytes>,
 }
 
-pub(super) struct Rounds<W> {
-    queues: BTreeMap<GroupId, Queue<W>>,
+pub(super) struct Rounds {
+    queues: BTreeMap<GroupId, Queue>,
     /// A turn begins with this group, which an earlier turn did not reach.
     first: GroupId,
-    proposed: BTreeMap<u64, Proposed<W>>,
-    waits: Waits<W>,
+    proposed: BTreeMap<u64, Proposed>,
+    waits: Waits,
     /// The groups that may have pages to sweep. Each tick gives them a round, even without requests.
     pub(super) unswept: BTreeSet<GroupId>,
     leader: Leader,
@@ -85,7 +85,7 @@ pub(super) struct Rounds<W> {
     bytes: usize,
 }
 
-impl<W> Rounds<W> {
+impl Rounds {
     pub(super) fn new(seed: u64, page_bytes: usize) -> Self {
         let mut leader = Leader::new(seed);
         leader.page_bytes = page_bytes;
@@ -126,7 +126,7 @@ impl<W> Rounds<W> {
     }
 }
 
-impl<W> Worker<W> {
+impl Worker {
     /// Gives Redis scripts a clock and a log.
     pub fn set_script_host(&mut self, host: ScriptHost) {
         self.redis.leader.script_host = Some(host);
@@ -139,12 +139,12 @@ impl<W> Worker<W> {
 }
 
 /// Serves a request for a shard that this node leads.
-pub(super) fn serve<W>(
-    worker: &mut Worker<W>,
+pub(super) fn serve(
+    worker: &mut Worker,
     now: Monotonic,
     context: &Context,
     (shard, request): (ShardId, Arc<RedisRequest>),
-    waiter: impl FnOnce() -> Waiter<W>,
+    waiter: impl FnOnce() -> Waiter,
 ) -> Option<RequestResult> {
     let (group, rounds, config) = (GroupId::of_shard(shard), &worker.redis, &worker.config);
     let mut waiting = Waiting::new(request, now, context.deadline);
@@ -182,11 +182,11 @@ pub(super) fn serve<W>(
 }
 
 /// Lets a blocked command wait at a shard that this node leads.
-pub(super) fn wait<W>(
-    worker: &mut Worker<W>,
+pub(super) fn wait(
+    worker: &mut Worker,
     now: Monotonic,
     (group, wait, until): (GroupId, RedisWait, Monotonic),
-    waiter: impl FnOnce() -> Waiter<W>,
+    waiter: impl FnOnce() -> Waiter,
 ) -> Option<RequestResult> {
     let waits = &mut worker.redis.waits;
     if waits.is_full(wait.names.len()) {
@@ -202,7 +202,7 @@ pub(super) fn wait<W>(
 }
 
 /// Runs the requests that can run. Returns whether a replica has to be polled again.
-pub(super) fn poll<W>(worker: &mut Worker<W>, now: Monotonic) -> bool {
+pub(super) fn poll(worker: &mut Worker, now: Monotonic) -> bool {
     (worker.redis.due, worker.redis.work) = (false, Duration::ZERO);
     let mut needs_poll = false;
     let (queues, first) = (&worker.redis.queues, worker.redis.first);
@@ -223,12 +223,12 @@ pub(super) fn poll<W>(worker: &mut Worker<W>, now: Monotonic) -> bool {
 }
 
 /// Ends the waits for which an element has arrived.
-pub(super) fn wake<W>(worker: &mut Worker<W>, now: Monotonic) {
+pub(super) fn wake(worker: &mut Worker, now: Monotonic) {
     let woken = worker.redis.waits.poll(now, &mut worker.replicas);
     worker.answer_all(woken);
 }
 
-pub(super) fn tick<W>(worker: &mut Worker<W>, now: Monotonic) {
+pub(super) fn tick(worker: &mut Worker, now: Monotonic) {
     let rounds = &mut worker.redis;
     let late = Vec::from_iter(rounds.queues.values_mut().flat_map(|queue| queue.handle_tick(now)));
     rounds.exemptions.handle_tick(worker.config.node, &worker.replicas, &worker.disk);
@@ -250,8 +250,8 @@ pub(super) fn tick<W>(worker: &mut Worker<W>, now: Monotonic) {
 }
 
 /// Answers the requests of a round whose entry has been applied, or has failed.
-pub(super) fn handle_result<W>(
-    worker: &mut Worker<W>,
+pub(super) fn handle_result(
+    worker: &mut Worker,
     round: u64,
     result: RequestResult,
     stages: Stages,
@@ -274,11 +274,11 @@ pub(super) fn handle_result<W>(
 }
 
 /// Runs the programs of a group on the parts of the worker that they need, and then does what concerns the other parts.
-fn with_turn<W, T>(
-    worker: &mut Worker<W>,
+fn with_turn<T>(
+    worker: &mut Worker,
     now: Monotonic,
     group: GroupId,
-    work: impl FnOnce(&mut Turn<'_, W>) -> T,
+    work: impl FnOnce(&mut Turn<'_>) -> T,
 ) -> T {
     let mut turn = Turn {
         group,
@@ -313,12 +313,7 @@ fn with_turn<W, T>(
 }
 
 /// Answers a request. `stages` are those of its round.
-fn finish<W>(
-    worker: &mut Worker<W>,
-    waiting: Waiting<W>,
-    result: RequestResult,
-    stages: Option<Stages>,
-) {
+fn finish(worker: &mut Worker, waiting: Waiting, result: RequestResult, stages: Option<Stages>) {
     worker.redis.len -= 1;
     worker.redis.bytes -= waiting.bytes;
     let is_write = waiting.request.is_write();

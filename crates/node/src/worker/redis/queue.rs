@@ -34,9 +34,9 @@ pub(super) enum Pause {
 }
 
 /// A request, and what its earlier runs have shown.
-pub(super) struct Waiting<W> {
+pub(super) struct Waiting {
     pub(super) request: Arc<RedisRequest>,
-    pub(super) waiter: Waiter<W>,
+    pub(super) waiter: Waiter,
     pub(super) bytes: usize,
     pub(super) since: Monotonic,
     pub(super) deadline: Monotonic,
@@ -56,7 +56,7 @@ pub(super) struct Waiting<W> {
     pub(super) lacks_room: Option<String>,
 }
 
-impl<W> Waiting<W> {
+impl Waiting {
     pub(super) fn new(request: Arc<RedisRequest>, since: Monotonic, deadline: Monotonic) -> Self {
         Self {
             bytes: request.bytes(),
@@ -76,11 +76,11 @@ impl<W> Waiting<W> {
     }
 }
 
-pub(super) struct Queue<W> {
-    pub(super) reads: VecDeque<Waiting<W>>,
+pub(super) struct Queue {
+    pub(super) reads: VecDeque<Waiting>,
     /// The requests for the next round.
-    pub(super) writes: VecDeque<Waiting<W>>,
-    paused: Vec<(Pause, Waiting<W>)>,
+    pub(super) writes: VecDeque<Waiting>,
+    paused: Vec<(Pause, Waiting)>,
     /// Whether the sweeper waits for a round.
     pub(super) sweeps: bool,
     /// No program runs before this time.
@@ -93,7 +93,7 @@ pub(super) struct Queue<W> {
     locks_ended: u64,
 }
 
-impl<W> Default for Queue<W> {
+impl Default for Queue {
     fn default() -> Self {
         Self {
             reads: VecDeque::new(),
@@ -108,8 +108,8 @@ impl<W> Default for Queue<W> {
     }
 }
 
-impl<W> Queue<W> {
-    pub(super) fn push(&mut self, mut waiting: Waiting<W>, pause: Option<Pause>) {
+impl Queue {
+    pub(super) fn push(&mut self, mut waiting: Waiting, pause: Option<Pause>) {
         // A read that has met a lock needs the turn of a round, because new locks are held back only for rounds.
         waiting.has_met_lock |= pause == Some(Pause::Lock);
         waiting.joins_round |= matches!(pause, Some(Pause::Round | Pause::Lock));
@@ -134,9 +134,9 @@ impl<W> Queue<W> {
     }
 
     /// Ends pauses, and removes the requests whose time has passed.
-    pub(super) fn handle_tick(&mut self, now: Monotonic) -> Vec<Waiting<W>> {
-        let is_late = |waiting: &Waiting<W>| waiting.deadline <= now + ANSWER_TIME;
-        let goes_on = |(pause, waiting): &mut (Pause, Waiting<W>)| {
+    pub(super) fn handle_tick(&mut self, now: Monotonic) -> Vec<Waiting> {
+        let is_late = |waiting: &Waiting| waiting.deadline <= now + ANSWER_TIME;
+        let goes_on = |(pause, waiting): &mut (Pause, Waiting)| {
             matches!(pause, Pause::Fetches(_)) && !is_late(waiting)
         };
         let fetching = Vec::from_iter(self.paused.extract_if(.., goes_on));
@@ -150,7 +150,7 @@ impl<W> Queue<W> {
         late
     }
 
-    pub(super) fn take_all(&mut self) -> Vec<Waiting<W>> {
+    pub(super) fn take_all(&mut self) -> Vec<Waiting> {
         let paused = self.paused.drain(..).map(|(_, waiting)| waiting);
         paused.chain(self.reads.drain(..)).chain(self.writes.drain(..)).collect()
     }

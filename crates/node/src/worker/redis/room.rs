@@ -132,11 +132,11 @@ impl<'a> Room<'a> {
 }
 
 /// Finds out whether room will be made for a request that has found none. If not, the request runs again at once, and fails.
-pub(super) fn after_pause<W>(
-    worker: &mut Worker<W>,
+pub(super) fn after_pause(
+    worker: &mut Worker,
     now: Monotonic,
     group: GroupId,
-    waiting: &mut Waiting<W>,
+    waiting: &mut Waiting,
     growth: u64,
 ) -> Option<Pause> {
     let pause = Pause::Room(growth);

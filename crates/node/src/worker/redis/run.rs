@@ -121,7 +121,7 @@ impl<'a> Runner<'a> {
         pages
     }
 
-    pub(super) fn run<W>(&mut self, waiting: &mut Waiting<W>, room: &mut Room<'_>) -> Ran {
+    pub(super) fn run(&mut self, waiting: &mut Waiting, room: &mut Room<'_>) -> Ran {
         waiting.ran = Some(self.now);
         let blocking =
             waiting.progress.blocking_reads(self.leader.script_host.map(|host| host.clock));
@@ -206,9 +206,9 @@ impl<'a> Runner<'a> {
     }
 
     /// Also returns the number of reads before the first one that missed the cache.
-    fn execute<W>(
+    fn execute(
         &mut self,
-        waiting: &mut Waiting<W>,
+        waiting: &mut Waiting,
         blocking_reads: Option<BlockingReads>,
         room: &mut Room<'_>,
     ) -> (Ran, u64) {

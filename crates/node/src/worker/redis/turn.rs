@@ -19,30 +19,30 @@ use crate::worker::replicas::Replicas;
 use crate::worker::{Waiter, WorkerConfig};
 
 /// What the worker has to handle after the programs have run.
-pub(super) enum Event<W> {
-    Finished(Waiting<W>, RequestResult),
-    DiskIsExhausted(Waiting<W>),
+pub(super) enum Event {
+    Finished(Waiting, RequestResult),
+    DiskIsExhausted(Waiting),
     /// A node has no room for this growth.
-    LacksRoom(Waiting<W>, u64),
+    LacksRoom(Waiting, u64),
     RoundIsRefused(Ticket, Refusal),
     /// The engine has failed, and the replica must stop.
     Failed(MachineError),
 }
 
-pub(super) struct Turn<'a, W> {
+pub(super) struct Turn<'a> {
     pub(super) group: GroupId,
     pub(super) now: Monotonic,
     pub(super) unix_ms: Option<u64>,
     pub(super) config: &'a WorkerConfig,
-    pub(super) rounds: &'a mut Rounds<W>,
+    pub(super) rounds: &'a mut Rounds,
     pub(super) replicas: &'a mut Replicas,
     pub(super) disk: &'a mut DiskAdmission,
-    pub(super) pending: &'a mut Pending<Waiter<W>>,
+    pub(super) pending: &'a mut Pending<Waiter>,
     pub(super) stats: &'a mut RoundStats,
-    pub(super) events: Vec<Event<W>>,
+    pub(super) events: Vec<Event>,
 }
 
-impl<W> Turn<'_, W> {
+impl Turn<'_> {
     /// Runs the requests that can run. Returns whether the replica has to be polled.
     pub(super) fn poll(&mut self) -> bool {
         let (group, now) = (self.group, self.now);
@@ -98,7 +98,7 @@ impl<W> Turn<'_, W> {
     }
 
     /// Answers the reads that arrived before the leadership was last confirmed. Returns whether a probe was sent for the others.
-    fn run_reads(&mut self, queue: &mut Queue<W>) -> bool {
+    fn run_reads(&mut self, queue: &mut Queue) -> bool {
         let (group, now) = (self.group, self.now);
         let (before, needs_lease) =
             (self.rounds.work, self.config.guards.has(NodeGuard::RedisReadsAreConfirmed));
@@ -124,7 +124,7 @@ impl<W> Turn<'_, W> {
     }
 
     /// Runs a request that only reads on the applied state, which is current.
-    pub(super) fn read(&mut self, waiting: &mut Waiting<W>) -> Ran {
+    pub(super) fn read(&mut self, waiting: &mut Waiting) -> Ran {
         let ran = self.with_runner(false, |runner, _| runner.run(waiting, &mut Room::none()));
         let Some((ran, _)) = ran else { return Ran::Refused(Refusal::of(Cause::NoLeader)) };
         self.stats.paused += u64::from(matches!(ran, Ran::Paused(_)));
@@ -132,7 +132,7 @@ impl<W> Turn<'_, W> {
     }
 
     /// Runs the waiting writes as one round, if the replica is settled. Returns whether the round was queued.
-    fn run_round(&mut self, queue: &mut Queue<W>) -> bool {
+    fn run_round(&mut self, queue: &mut Queue) -> bool {
         let Ok(open) = self.replicas.get(self.group) else { return false };
         let is_settled = open.replica.is_settled()
             || !self.config.guards.has(NodeGuard::RoundsWaitForWrites)
@@ -246,7 +246,7 @@ impl<W> Turn<'_, W> {
         }
     }
 
-    fn propose(&mut self, round: &Round, requests: Vec<(Waiting<W>, RedisAnswer)>) {
+    fn propose(&mut self, round: &Round, requests: Vec<(Waiting, RedisAnswer)>) {
         let (group, now) = (self.group, self.now);
         let stats = &mut *self.stats;
         (stats.rounds, stats.requests) = (stats.rounds + 1, stats.requests + requests.len() as u64);

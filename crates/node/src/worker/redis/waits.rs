@@ -26,15 +26,15 @@ const RETURN_TIME: Duration = Duration::from_millis(100);
 
 /// When the command began to wait, and a number. Older waits sort first.
 type WaitId = (Monotonic, u64);
-type Answers<W> = Vec<(Waiter<W>, RequestResult)>;
+type Answers = Vec<(Waiter, RequestResult)>;
 
-struct Wait<W> {
+struct Wait {
     group: GroupId,
     keys: Vec<Bytes>,
     kind: u32,
     after_revision: Option<Version>,
     until: Monotonic,
-    waiter: Waiter<W>,
+    waiter: Waiter,
 }
 
 /// The waits for one key.
@@ -46,8 +46,8 @@ struct Line {
     woken_at: Monotonic,
 }
 
-pub(super) struct Waits<W> {
-    waits: BTreeMap<WaitId, Wait<W>>,
+pub(super) struct Waits {
+    waits: BTreeMap<WaitId, Wait>,
     lines: BTreeMap<Bytes, Line>,
     deadlines: BTreeSet<(Monotonic, WaitId)>,
     /// The number of waits of each group.
@@ -59,14 +59,14 @@ pub(super) struct Waits<W> {
     bytes: usize,
 }
 
-impl<W> Default for Waits<W> {
+impl Default for Waits {
     fn default() -> Self {
         let (waits, lines, deadlines, groups, changed, postponed) = Default::default();
         Self { waits, lines, deadlines, groups, changed, postponed, last: 0, bytes: 0 }
     }
 }
 
-impl<W> Waits<W> {
+impl Waits {
     /// Whether a wait for so many keys is refused. Half of the memory is kept for waits with few keys.
     pub(super) fn is_full(&self, keys: usize) -> bool {
         self.bytes >= if keys > 64 { BYTES_MAX / 2 } else { BYTES_MAX }
@@ -77,7 +77,7 @@ impl<W> Waits<W> {
         &mut self,
         now: Monotonic,
         (group, wait, until): (GroupId, RedisWait, Monotonic),
-        waiter: Waiter<W>,
+        waiter: Waiter,
     ) -> Vec<Bytes> {
         self.last += 1;
         let waited = wait.waited_ms.saturating_mul(1_000_000);
@@ -113,7 +113,7 @@ impl<W> Waits<W> {
     }
 
     /// Ends the waits whose time has passed, and those of shards that this node no longer leads.
-    pub(super) fn handle_tick(&mut self, now: Monotonic, replicas: &Replicas) -> Answers<W> {
+    pub(super) fn handle_tick(&mut self, now: Monotonic, replicas: &Replicas) -> Answers {
         self.changed.append(&mut self.postponed);
         let mut ended = Vec::new();
         while let Some(&(_, id)) = self.deadlines.first().filter(|(until, _)| *until <= now) {
@@ -131,7 +131,7 @@ impl<W> Waits<W> {
     }
 
     /// Ends the waits for which a changed key has elements.
-    pub(super) fn poll(&mut self, now: Monotonic, replicas: &mut Replicas) -> Answers<W> {
+    pub(super) fn poll(&mut self, now: Monotonic, replicas: &mut Replicas) -> Answers {
         let mut ended = Vec::new();
         while let Some(key) = self.changed.pop_first() {
             let Some(line) = self.lines.get_mut(&key) else { continue };
@@ -159,7 +159,7 @@ impl<W> Waits<W> {
         ended
     }
 
-    fn remove(&mut self, id: WaitId) -> Option<Waiter<W>> {
+    fn remove(&mut self, id: WaitId) -> Option<Waiter> {
         let wait = self.waits.remove(&id)?;
         self.deadlines.remove(&(wait.until, id));
         if let Some(count) = self.groups.remove(&wait.group).filter(|count| *count > 1) {
@@ -181,10 +181,10 @@ impl<W> Waits<W> {
 
 impl Line {
     /// The waits that end because their key is this collection.
-    fn choose<W>(
+    fn choose(
         &mut self,
         now: Monotonic,
-        waits: &BTreeMap<WaitId, Wait<W>>,
+        waits: &BTreeMap<WaitId, Wait>,
         head: CollectionHead,
         version: Version,
     ) -> Vec<WaitId> {

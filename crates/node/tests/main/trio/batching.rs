@@ -6,6 +6,7 @@ use bytes::Bytes;
 use ringfort_request::{
     Condition, Identity, Operation, Request, TxnId, TxnRequest, TxnStep, Write,
 };
+use ringfort_sim_node::numbered;
 use ringfort_types::{Index, Key, Term};
 
 use super::{SHARDS, Trio};
@@ -21,7 +22,7 @@ impl Trio {
             let (value, condition) = (Bytes::from_static(b"v"), Condition::Always);
             let operation = Operation::Put { key, value, ttl: None, condition };
             let write = Write { operation, identity: Identity::None };
-            self.node(leader).worker().write(now, &context(now), &write, || id).unwrap();
+            self.node(leader).worker().write(now, &context(now), &write, id).unwrap();
         }
         self.node(leader).worker().poll(now);
     }
@@ -37,7 +38,7 @@ impl Trio {
             share_bytes: None,
         }));
         let worker = self.node(leader).worker();
-        assert_eq!(worker.request(now, &context(now), request, || waiter), None);
+        assert_eq!(worker.request(now, &context(now), request, numbered(waiter)), None);
         worker.poll(now);
     }
 

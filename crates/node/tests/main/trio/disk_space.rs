@@ -41,7 +41,7 @@ pub(super) fn write(trio: &mut Trio, leader: u16, operation: Operation) -> Resul
     trio.writes = id;
     let key = operation.key().clone();
     let write = Write { operation, identity: Identity::None };
-    trio.node(leader).worker().write(now, &context(now), &write, || id)?;
+    trio.node(leader).worker().write(now, &context(now), &write, id)?;
     trio.asked.insert(id, key.clone());
     trio.settle();
     assert_eq!(trio.answered.last(), Some(&key), "an accepted write is committed");

@@ -39,7 +39,7 @@ fn a_waiting_listing_is_sent_to_the_new_leader() {
     let operation = Operation::Put { key: key.clone(), value, ttl: None, condition };
     let now = trio.now;
     let write = Write { operation, identity: Identity::None };
-    trio.node(leader).worker().write(now, &context(now), &write, || 1).unwrap();
+    trio.node(leader).worker().write(now, &context(now), &write, 1).unwrap();
     trio.until("it is written", |trio| trio.answers.contains_key(&1));
     trio.cut_off.insert(leader);
     trio.run(Duration::from_millis(900));
@@ -47,7 +47,7 @@ fn a_waiting_listing_is_sent_to_the_new_leader() {
     let prefix = key.to_bytes().slice(..key.as_bytes().len() - 1);
     let now = trio.now;
     let asked = List { prefix, ..list() };
-    trio.node(leader).worker().list(now, &context(now), asked, || 7).unwrap();
+    trio.node(leader).worker().list(now, &context(now), asked, 7).unwrap();
     trio.until("another leads, and this one knows", |trio| {
         trio.claimed_leader(SHARDS[0]).is_some_and(|new| new != leader)
             && trio.summary(leader, SHARDS[0]).is_some_and(|shard| !shard.leads)
@@ -81,19 +81,19 @@ fn a_page_that_omits_an_expired_key_waits_for_a_quorum() {
     let ttl = Some(Duration::from_millis(100));
     let operation = Operation::Put { key: key.clone(), value, ttl, condition };
     let (now, write) = (trio.now, Write { operation, identity: Identity::None });
-    trio.node(leader).worker().write(now, &context(now), &write, || 1).unwrap();
+    trio.node(leader).worker().write(now, &context(now), &write, 1).unwrap();
     trio.until("it is written", |trio| trio.answers.contains_key(&1));
     trio.cut_off.insert(leader);
     trio.run(Duration::from_millis(140));
     let prefix = key.to_bytes().slice(..key.as_bytes().len() - 1);
     let (now, asked) = (trio.now, List { prefix, ..list() });
-    trio.node(leader).worker().list(now, &context(now), asked, || 7).unwrap();
+    trio.node(leader).worker().list(now, &context(now), asked, 7).unwrap();
     trio.run(Duration::from_millis(100));
     let other =
         (0..).map(name).find(|other| *other != key && shard_of(other) == SHARDS[0]).unwrap();
     let get = Get { key: other, consistency: Consistency::Linearizable, max_staleness: None };
     let now = trio.now;
-    let got = trio.node(leader).worker().get(now, &context(now), &get, || 8);
+    let got = trio.node(leader).worker().get(now, &context(now), &get, 8);
     assert!(matches!(got, Some(Ok(_))), "its lease has not run out: {got:?}");
     assert!(!trio.answers.contains_key(&7));
     trio.cut_off.clear();

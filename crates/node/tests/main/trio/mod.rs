@@ -354,7 +354,7 @@ impl Trio {
         let now = self.now;
         let write = Write { operation, identity: Identity::None };
         self.asked.insert(id, key.clone());
-        self.node(leader).worker().write(now, &context(now), &write, || id).unwrap();
+        self.node(leader).worker().write(now, &context(now), &write, id).unwrap();
         self.settle();
         assert_eq!(self.answered.last(), Some(&key));
     }

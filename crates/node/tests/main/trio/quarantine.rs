@@ -268,7 +268,7 @@ fn a_replica_with_a_malformed_store_is_quarantined() {
     trio.start(DAMAGED);
     trio.elect(shard);
     let (now, get) = (trio.now, Get { key, consistency: Consistency::Stale, max_staleness: None });
-    trio.node(DAMAGED).worker().get(now, &context(now), &get, || 1000);
+    trio.node(DAMAGED).worker().get(now, &context(now), &get, 1000);
     trio.until("the value is read", |trio| trio.summary(DAMAGED, shard).unwrap().closed.is_some());
     let reason = trio.summary(DAMAGED, shard).unwrap().quarantined.unwrap();
     assert!(reason.contains(file.as_str()) && reason.contains("malformed value"), "{reason}");

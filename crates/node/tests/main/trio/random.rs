@@ -40,7 +40,7 @@ fn write(trio: &mut Trio, random: &mut Random) {
         Operation::Put { key: key.clone(), value, ttl: None, condition: Condition::Always };
     let now = trio.now;
     let write = Write { operation, identity: Identity::None };
-    let enqueued = trio.node(node).worker().write(now, &context(now), &write, || id);
+    let enqueued = trio.node(node).worker().write(now, &context(now), &write, id);
     if enqueued.is_ok() {
         trio.asked.insert(id, key);
     }
@@ -146,7 +146,7 @@ fn holds(trio: &mut Trio, node: u16, key: &Key) -> bool {
     let get = Get { key: key.clone(), consistency: Consistency::Linearizable, max_staleness: None };
     let now = trio.now;
     let id = u64::MAX;
-    let answer = trio.node(node).worker().get(now, &context(now), &get, || id);
+    let answer = trio.node(node).worker().get(now, &context(now), &get, id);
     let answer = answer.expect("the leader need not wait");
     matches!(answer, Ok(Response::Read(got)) if got.found.is_some())
 }

@@ -21,7 +21,7 @@ fn send_write(trio: &mut Trio, leader: u16) {
         Operation::Put { key: key.clone(), value, ttl: None, condition: Condition::Always };
     let write = Write { operation, identity: Identity::None };
     trio.asked.insert(id, key);
-    trio.node(leader).worker().write(now, &context(now), &write, || id).unwrap();
+    trio.node(leader).worker().write(now, &context(now), &write, id).unwrap();
     trio.settle();
 }
 

@@ -46,7 +46,7 @@ fn a_get_is_confirmed_over_slow_links() {
     let (mut trio, leader) = trio(72);
     let get = Get { key: key(), consistency: Consistency::Linearizable, max_staleness: None };
     let now = trio.now;
-    assert_eq!(trio.node(leader).worker().get(now, &context(now), &get, || ID), None);
+    assert_eq!(trio.node(leader).worker().get(now, &context(now), &get, ID), None);
     match answer_over_slow_links(&mut trio) {
         Some(Ok(Response::Read(read))) => assert!(read.found.is_some()),
         other => panic!("{other:?}"),

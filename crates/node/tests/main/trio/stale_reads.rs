@@ -23,7 +23,7 @@ fn bound_after(seed: u64, calm: Duration, alone: Duration) -> Duration {
     trio.run(alone);
     let key = trio.answered.last().unwrap().clone();
     let (now, get) = (trio.now, Get { key, consistency: Consistency::Stale, max_staleness: None });
-    let answer = trio.node(followers[1]).worker().get(now, &context(now), &get, || 1000);
+    let answer = trio.node(followers[1]).worker().get(now, &context(now), &get, 1000);
     let Some(Ok(Response::Read(GetResult { found: Some(_), staleness_ms: Some(bound) }))) = answer
     else {
         panic!("no bound, {calm:?} after the write: {answer:?}");
@@ -60,7 +60,7 @@ fn a_leader_that_is_isolated_during_a_transfer_knows_how_old_its_state_is() {
     trio.run(Duration::from_secs(3));
     let key = trio.answered.last().unwrap().clone();
     let (now, get) = (trio.now, Get { key, consistency: Consistency::Stale, max_staleness: None });
-    let answer = trio.node(leader).worker().get(now, &context(now), &get, || 1000);
+    let answer = trio.node(leader).worker().get(now, &context(now), &get, 1000);
     let bound = answer.unwrap().unwrap().into_read().unwrap().staleness_ms.unwrap();
     assert!((3000..4000).contains(&bound), "{bound} ms");
 }

@@ -34,7 +34,7 @@ fn a_forwarded_request_keeps_its_trace() {
         let write = Write { operation, identity: Identity::None };
         let now = trio.now;
         let context = Context { trace, ..context(now) };
-        trio.node(other).worker().write(now, &context, &write, || id).unwrap();
+        trio.node(other).worker().write(now, &context, &write, id).unwrap();
         trio.until("it is written", |trio| trio.answers.contains_key(&id));
     }
     assert_eq!(*seen.borrow(), [trace.parent, Bytes::new(), later.parent]);

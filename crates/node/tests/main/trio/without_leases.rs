@@ -34,7 +34,7 @@ fn trio_with(seed: u64, value: Bytes) -> (Trio, u16) {
     let leader = trio.elect(SHARDS[0]);
     let operation = Operation::Put { key: key(), value, ttl: None, condition: Condition::Always };
     let (now, write) = (trio.now, Write { operation, identity: Identity::None });
-    trio.node(leader).worker().write(now, &context(now), &write, || 1).unwrap();
+    trio.node(leader).worker().write(now, &context(now), &write, 1).unwrap();
     trio.settle();
     (trio, leader)
 }
@@ -43,7 +43,7 @@ fn trio_with(seed: u64, value: Bytes) -> (Trio, u16) {
 pub(super) fn begin(trio: &mut Trio, node: u16) {
     let now = trio.now;
     let list = List { prefix: Bytes::from(tag()), ..list() };
-    trio.node(node).worker().list(now, &context(now), list, || ID).unwrap();
+    trio.node(node).worker().list(now, &context(now), list, ID).unwrap();
 }
 
 /// Readiness must not depend on leases, which nodes with `reads = "read_index"` never have.
@@ -93,7 +93,7 @@ fn the_values_of_reads_that_complete_in_one_turn_are_limited() {
     let (now, ids) = (trio.now, ID..ID + 300);
     for id in ids.clone() {
         let get = Get { key: key(), consistency: Consistency::Linearizable, max_staleness: None };
-        let answer = trio.node(leader).worker().get(now, &context(now), &get, || id);
+        let answer = trio.node(leader).worker().get(now, &context(now), &get, id);
         assert_eq!(answer, None);
     }
     trio.until("all are answered", |trio| ids.clone().all(|id| trio.answers.contains_key(&id)));

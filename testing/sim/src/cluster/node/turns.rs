@@ -2,7 +2,7 @@
 
 use ringfort_disk::{DiskOperation, DiskRequest, OperationId};
 use ringfort_log::{LogEvent, LogStore, SourceId, SubmissionId};
-use ringfort_node::{DiskOwner, Input, Output, WorkerMessage};
+use ringfort_node::{DiskOwner, Handle, Input, Output, WorkerMessage};
 use ringfort_request::{RequestResult, Response};
 use ringfort_sim_node::Stopped;
 use ringfort_types::Monotonic;
@@ -120,7 +120,9 @@ impl ClusterNode {
                     out.disk.push(self.mutated(owner, request));
                 }
                 Output::Job(job) => out.jobs.push((number, job)),
-                Output::Response { waiter, result, .. } => self.answer(waiter, result, out),
+                Output::Response { waiter, result, .. } => {
+                    self.answer(waiter.into_waiter(), result, out)
+                }
                 Output::ToWorker(worker, message) => {
                     self.maps_spread +=
                         u64::from(worker == 0 && matches!(message, WorkerMessage::Map(_)));
@@ -171,7 +173,8 @@ impl ClusterNode {
                 driver.handle(now, input).map_err(|error| stopped(&error))?;
             }
             WorkerInput::Request(waiter, context, request) => {
-                if let Some(result) = driver.request(now, &context, request, || waiter) {
+                let handle = &mut || Handle::new(waiter);
+                if let Some(result) = driver.request(now, &context, request, handle) {
                     self.answer(waiter, result, out);
                 }
             }

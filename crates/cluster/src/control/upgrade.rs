@@ -10,7 +10,7 @@ use ringfort_types::{FeatureLevel, NodeId, NodeNumber};
 use super::cluster_map::ClusterMap;
 use super::commands::{Liveness, NodeLife};
 
-/// The level of the previous release. A new cluster that holds the upgrade rises to it.
+/// The level of the last release that lacks [`FeatureLevel::NEWEST`]. A new cluster that holds the upgrade rises to it.
 pub(super) const PREVIOUS_RELEASE: FeatureLevel = FeatureLevel::OPERATIONS;
 
 /// How far an upgrade is.

@@ -1,6 +1,7 @@
 //! The upgrade from the last release under load: it is held, taken back, and then finished.
 
 use std::path::Path;
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use ringfort_testkit::ServerOptions;
@@ -18,11 +19,12 @@ const FILLED_PREFIX: &str = "round/filled/";
 /// Founds the site with the earlier executable, and upgrades it during a round. The continuous backup keeps that executable throughout.
 pub(crate) fn run(site: &mut Site, campaign: &mut Campaign, old: &Path) -> Result<()> {
     let new = std::mem::replace(&mut site.executable, old.to_owned());
-    HOSTS.for_each(|host| site.hosts[host].set_options(|options| released(options, old)));
+    let features = features_of(old)?;
+    HOSTS.for_each(|host| site.hosts[host].set_options(|options| released(options, old, features)));
     operator::found(site)?;
-    campaign.run(site, Features::Released, None, |site, workloads| {
+    campaign.run(site, features, None, |site, workloads| {
         site.executable.clone_from(&new);
-        upgrade(site, workloads, old, &new)
+        upgrade(site, workloads, old, &new, features)
     })?;
     let state = site.caller(ENTRIES).list(&listing(FILLED_PREFIX))?;
     let is_intact = |(key, (value, _)): &(&String, &(String, u64))| {
@@ -36,11 +38,26 @@ pub(crate) fn run(site: &mut Site, campaign: &mut Campaign, old: &Path) -> Resul
     operator::insist(site, &format!("kv del --yes --prefix {FILLED_PREFIX}"))
 }
 
-fn released(options: ServerOptions, executable: &Path) -> ServerOptions {
-    options.binary(executable.to_owned()).unset(HOLD).unset("listen.redis")
+fn features_of(executable: &Path) -> Result<Features> {
+    let output = Command::new(executable).arg("--version").output();
+    let version = output.with_context(|| format!("cannot run {}", executable.display()))?.stdout;
+    Ok(if version.starts_with(b"ringfort 0.2.") { Features::Released } else { Features::All })
 }
 
-fn upgrade(site: &mut Site, workloads: &Workloads, old: &Path, new: &Path) -> Result<()> {
+fn released(options: ServerOptions, executable: &Path, features: Features) -> ServerOptions {
+    let options = options.binary(executable.to_owned()).unset(HOLD);
+    if features == Features::All { options } else { options.unset("listen.redis") }
+}
+
+fn upgrade(
+    site: &mut Site,
+    workloads: &Workloads,
+    old: &Path,
+    new: &Path,
+    features: Features,
+) -> Result<()> {
+    // The new version may have the same level. The hold and the finish then change nothing.
+    let held = level(site, NODES.start, "newest_feature_level")?;
     for (step, goes_back) in [("held", false), ("back", true), ("again", false)] {
         println!("  upgrade: {step}");
         fill(site, step)?;
@@ -54,7 +71,7 @@ fn upgrade(site: &mut Site, workloads: &Workloads, old: &Path, new: &Path) -> Re
             operator::stop(site, host).context(Violation)?;
             site.hosts[host].restart_with(|options| {
                 match (goes_back, ROUTERS.contains(&host)) {
-                    (true, _) => released(options, old),
+                    (true, _) => released(options, old, features),
                     (false, true) => options.binary(new.to_owned()),
                     (false, false) => {
                         with_redis(host, options).binary(new.to_owned()).set(HOLD, "true")
@@ -71,7 +88,7 @@ fn upgrade(site: &mut Site, workloads: &Workloads, old: &Path, new: &Path) -> Re
         }
         operator::await_mirror(site, MIRROR_NODES)?;
         for node in [NODES.start, MIRROR] {
-            ensure!(goes_back || !is_newest(site, node)?, "the feature level is not held");
+            ensure!(level(site, node, "feature_level")? <= held, "the feature level is not held");
         }
     }
     for nodes in [MIRROR_NODES, NODES] {
@@ -90,10 +107,12 @@ fn upgrade(site: &mut Site, workloads: &Workloads, old: &Path, new: &Path) -> Re
 }
 
 fn is_newest(site: &Site, node: usize) -> Result<bool> {
+    Ok(level(site, node, "feature_level")? == level(site, node, "newest_feature_level")?)
+}
+
+fn level(site: &Site, node: usize, name: &str) -> Result<u64> {
     let upgrade = site.document(node, "/v1/cluster")?["upgrade"].take();
-    let level =
-        |name: &str| upgrade[name].as_u64().with_context(|| format!("no {name} in {upgrade}"));
-    Ok(level("feature_level")? == level("newest_feature_level")?)
+    upgrade[name].as_u64().with_context(|| format!("no {name} in {upgrade}"))
 }
 
 /// So many values of 100 kB are more than the buffers of `lsm` hold.

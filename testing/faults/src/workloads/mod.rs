@@ -31,7 +31,7 @@ const FIRST_CALLER: u32 = 100;
 /// The features that the clients use.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Features {
-    /// Those of the last release, which has neither job queues nor the Redis protocol.
+    /// Those of release 0.2.0, which has neither job queues nor the Redis protocol.
     Released,
     All,
 }

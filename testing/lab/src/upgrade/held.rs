@@ -1,5 +1,7 @@
 //! An upgrade that is held: all nodes get the new version, return to the earlier version, and get the new version again. Only then is the
 //! upgrade finished.
+//!
+//! If both versions have the same feature level, the steps are the same, but no node holds anything and the finish changes nothing.
 
 use anyhow::ensure;
 use ringfort_testkit::{Cluster, node_id, retry};
@@ -19,7 +21,8 @@ pub(super) fn go_back_and_finish(
 ) -> anyhow::Result<()> {
     // A new cluster accepts this once it has the level of its version.
     await_patch(cluster, "/v1/cluster/settings", r#"{"repair_after_ms":900000}"#)?;
-    upgrade_and_hold(cluster, traffic, new)?;
+    let earlier_level = newest_level(cluster)?;
+    upgrade_and_hold(cluster, traffic, new, earlier_level)?;
     step("change the cluster while the upgrade is held");
     await_patch(cluster, "/v1/cluster/settings", r#"{"moves_max":7}"#)?;
     await_patch(cluster, &format!("/v1/cluster/nodes/{}", node_id(0)), r#"{"capacity":1.01}"#)?;
@@ -35,23 +38,33 @@ pub(super) fn go_back_and_finish(
     })?;
     await_patch(cluster, "/v1/cluster/settings", r#"{"moves_max":4}"#)?;
 
-    upgrade_and_hold(cluster, traffic, new)?;
-    finish(cluster)?;
+    upgrade_and_hold(cluster, traffic, new, earlier_level)?;
+    finish(cluster, earlier_level)?;
     traffic.await_progress()
 }
 
-/// Upgrades all nodes. The upgrade cannot be finished before the last node has the new version.
+/// The highest feature level that the first node's version supports. Releases before 0.2.0 do not report it, and count as 0.
+fn newest_level(cluster: &Cluster) -> anyhow::Result<u64> {
+    retry("the first node to describe the cluster", NOTICE_TIMEOUT, || {
+        let document = cluster.document(0, "/v1/cluster")?;
+        Ok(document["upgrade"]["newest_feature_level"].as_u64().unwrap_or_default())
+    })
+}
+
+/// Upgrades all nodes. An upgrade to a higher level cannot be finished before the last node has the new version.
 fn upgrade_and_hold(
     cluster: &mut Cluster,
     traffic: &Traffic,
     new: &Launcher,
+    earlier_level: u64,
 ) -> anyhow::Result<()> {
     let all: Vec<_> = (0..NODES).map(node_id).collect();
     for node in 0..NODES {
         step(&format!("upgrade node {}, and hold the upgrade", all[node]));
         replace(cluster, traffic, node, new, true)?;
-        let earlier = &all[node + 1..];
-        let what = format!("a dry run of the finish to agree that {earlier:?} are not upgraded");
+        let is_same_level = newest_level(cluster)? == earlier_level;
+        let earlier = if is_same_level { &all[..0] } else { &all[node + 1..] };
+        let what = format!("a dry run of the finish to agree that {earlier:?} lack the level");
         retry(&what, NOTICE_TIMEOUT, || {
             let target = format!("{FINISH}?dry_run=true");
             let answer = cluster.node(0).client().send_json("POST", &target, "{}")?;
@@ -64,13 +77,14 @@ fn upgrade_and_hold(
             Ok(())
         })?;
     }
-    await_all(cluster, "the upgrade to be held by all", |document| {
-        document["upgrade"]["held_by"] == json!(all)
+    let holders = if newest_level(cluster)? == earlier_level { Vec::new() } else { all };
+    await_all(cluster, &format!("the upgrade to be held by {holders:?}"), |document| {
+        document["upgrade"]["held_by"] == json!(holders)
             && document["upgrade"]["waits_for"] == json!([])
     })
 }
 
-fn finish(cluster: &Cluster) -> anyhow::Result<()> {
+fn finish(cluster: &Cluster, earlier_level: u64) -> anyhow::Result<()> {
     step("finish the upgrade");
     // The earlier version may have logged the same words when it formed the cluster.
     let notices = || running(cluster).map(|node| node.log_text().matches("no way back").count());
@@ -78,6 +92,9 @@ fn finish(cluster: &Cluster) -> anyhow::Result<()> {
     let answer = cluster.node(0).client().send_json("POST", FINISH, "{}")?;
     ensure!(answer.status == 200, "the upgrade was not finished: {}", answer.text());
     cluster.await_feature_level()?;
+    if newest_level(cluster)? == earlier_level {
+        return Ok(());
+    }
     retry("every node to log that the way back is closed", NOTICE_TIMEOUT, || {
         let silent = notices().zip(&before).filter(|(now, before)| now == *before).count();
         ensure!(silent == 0, "{silent} nodes have not logged it");

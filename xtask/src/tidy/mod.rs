@@ -15,6 +15,7 @@ mod markers;
 mod packages;
 mod source;
 mod tokens;
+mod versions;
 
 use std::fmt;
 use std::path::Path;
@@ -90,6 +91,7 @@ fn check(files: &[TextFile], paths: &[String]) -> Vec<Finding> {
     findings.extend(documents::check_test_command(files));
     findings.extend(markers::check_allow_list(paths));
     findings.extend(cycles::check(files));
+    findings.extend(versions::check(files));
     findings
 }
 

@@ -32,7 +32,8 @@ use crate::member_input::MemberInput;
 use crate::outbox::UnsentReason;
 use crate::view::WorkerView;
 use crate::worker::admission::{AdmissionReport, Measurement, room_of};
-use crate::worker::{PeerAccess, Worker, WorkerError, queues};
+use crate::worker::maintenance::queues;
+use crate::worker::{PeerAccess, Worker, WorkerError};
 
 mod member_tick;
 mod watch;

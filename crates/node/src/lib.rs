@@ -193,7 +193,7 @@ pub use worker::admission::{
     AdmissionReport, Fullness, FullnessMonitor, Holdings, Measurement, Memory, MemoryReport,
     MemoryShare, Space, log_takes, log_target, memory_remedy, room_of,
 };
-pub use worker::queues::{LedQueues, StreamSpace};
+pub use worker::maintenance::queues::{LedQueues, StreamSpace};
 pub use worker::{
     HistoryLimits, LifecycleError, Reach, RoundStats, ShardLead, ShardSummary, Worker,
     WorkerConfig, WorkerError, WorkerStats,

@@ -7,7 +7,7 @@ use ringfort_types::{Applied, GroupId, Index, Monotonic, NodeNumber, ReplicaId, 
 
 use crate::forward::ForwardStats;
 use crate::worker::admission::Holdings;
-use crate::worker::queues::{self, LedQueues, StreamSpace};
+use crate::worker::maintenance::queues::{self, LedQueues, StreamSpace};
 use crate::worker::{Reach, ShardLead, ShardSummary, Worker, WorkerStats, open_shards, replica_of};
 
 /// The state of a worker, for status, readiness, metrics and the checks of the simulator. It changes nothing.

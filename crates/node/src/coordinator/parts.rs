@@ -213,6 +213,15 @@ mod tests {
         (requests, parts.map(|(_, part)| (id(part.waiter), part.request)).collect())
     }
 
+    /// Handles the result of a part. Returns the answer, with the part that its waiter stands for.
+    fn finish(
+        requests: &mut SplitRequests,
+        id: PartId,
+        result: RequestResult,
+    ) -> Option<(Option<PartId>, RequestResult)> {
+        requests.handle_result(id, result).map(|(waiter, whole)| (waiter.into_waiter(), whole))
+    }
+
     fn key_of(worker: usize) -> Key {
         let mut keys = (0..).map(|number: u32| Key::new(number.to_string()).unwrap());
         keys.find(|key| LAYOUT.worker_of(LAYOUT.shard_of(key)) == worker).unwrap()
@@ -246,11 +255,11 @@ mod tests {
         let positions: Vec<_> = operations.iter().map(|(position, _)| *position).collect();
         assert_eq!(positions, [1, 3]);
         let refusal = Refusal::unknown(Code::Timeout, "late");
-        assert_eq!(requests.handle_result(*second, Err(refusal.clone())), None);
+        assert_eq!(finish(&mut requests, *second, Err(refusal.clone())), None);
         let done = |version| {
             Ok(OperationResult { done: Done::Deleted(Some(Version(version))), replayed: false })
         };
-        let whole = requests.handle_result(*first, Ok(Response::Batch(vec![done(1), done(2)])));
+        let whole = finish(&mut requests, *first, Ok(Response::Batch(vec![done(1), done(2)])));
         let refused = |outcome| Err(Refusal { outcome, ..refusal.clone() });
         let expected = vec![refused(Some(Outcome::Unknown)), done(1), refused(None), done(2)];
         assert_eq!(whole, Some((None, Ok(Response::Batch(expected)))));
@@ -261,9 +270,9 @@ mod tests {
         let refused = |detail| Err(Refusal::new(Code::Unavailable, detail));
         let page = || Ok(Response::Page(Page::default()));
         let (mut requests, parts) = begin(Split::of_list(LAYOUT, &list("")));
-        assert_eq!(requests.handle_result(parts[1].0, refused("second")), None);
-        assert_eq!(requests.handle_result(parts[0].0, page()), Some((None, refused("second"))));
-        assert_eq!(requests.handle_result(parts[2].0, refused("third")), None);
+        assert_eq!(finish(&mut requests, parts[1].0, refused("second")), None);
+        assert_eq!(finish(&mut requests, parts[0].0, page()), Some((None, refused("second"))));
+        assert_eq!(finish(&mut requests, parts[2].0, refused("third")), None);
         assert!(requests.open.is_empty());
     }
 

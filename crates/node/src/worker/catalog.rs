@@ -13,8 +13,8 @@ use ringfort_request::{Context, Operation, Principal, RequestResult, Trace};
 use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, Version};
 
 use super::admission::room_for;
-use super::large::Command;
-use super::replicas::{Quiet, Slot};
+use super::replicas::table::{Quiet, Slot};
+use super::requests::large::Command;
 use super::{Waiter, Worker};
 use crate::guard::NodeGuard;
 use crate::pending::Kind;

@@ -3,8 +3,19 @@
 //! The host passes in requests, frames and completions, then calls [`Worker::poll`] once per turn. All commands enqueued for a shard become
 //! one log entry, and all entries of the turn become one submission to the log. Committed entries are applied, and their requests answered.
 //!
-//! The state is divided into parts, each with a file of its own: replicas, request table, large writes, stale reads, listings, placement,
-//! leaders, disk admission, submissions and flushes. The methods of `Worker` in a file work on that file's part first.
+//! The state is divided into parts, each with a file of its own. The methods of `Worker` in a file work on that file's part first.
+//!
+//! | folder | content |
+//! | --- | --- |
+//! | [`requests`] | the requests of clients, from their arrival to their answers |
+//! | [`admission`] | whether there is memory and disk space for a write |
+//! | [`redis`] | the rounds of Redis programs |
+//! | [`replicas`] | the replicas, and their creation, repair and removal |
+//! | [`leadership`] | announcements and transfers of leaderships |
+//! | [`peers`] | frames, heartbeats and requests between nodes |
+//! | [`maintenance`] | flushes, compactions, eviction, retention and surveys |
+//!
+//! [`turn`] and [`tick`] order the work of these parts, and [`submissions`] passes their writes to the log.
 
 use std::collections::VecDeque;
 
@@ -16,30 +27,30 @@ use ringfort_retry::BudgetConfig;
 use ringfort_types::{BootId, GroupId, Monotonic, NodeNumber, ReplicaId, ShardId};
 
 use admission::DiskAdmission;
-use answers::Waiter;
-pub(crate) use closed::{ClosedGroup, RESTORE, RESTORE_LOG, has_others, reason_of};
-use fetch::Fetches;
-use flush::Flushes;
-use forwarding::Forwarding;
-use large::LargeWrites;
-use leads::Leaders;
-pub use leads::ShardLead;
-pub use lifecycle::LifecycleError;
-pub(crate) use lifecycle::{ReopenedReplica, ReplicaSettings};
-use list::Listings;
-pub(crate) use list::shards_of_worker;
-pub(crate) use peer_access::PeerAccess;
-use placement::Placement;
+use leadership::leads::Leaders;
+pub use leadership::leads::ShardLead;
+use maintenance::flush::Flushes;
+pub use maintenance::retention::HistoryLimits;
+pub(crate) use maintenance::retention::trims;
+pub(crate) use peers::access::PeerAccess;
+use peers::forwarding::Forwarding;
 pub use redis::RoundStats;
 use redis::Rounds;
-use replicas::{Replicas, Slot};
-use request_table::RequestTable;
-pub use retention::HistoryLimits;
-pub(crate) use retention::trims;
-use stale::StaleReads;
+pub(crate) use replicas::closed::{ClosedGroup, RESTORE, RESTORE_LOG, has_others, reason_of};
+pub use replicas::lifecycle::LifecycleError;
+pub(crate) use replicas::lifecycle::{ReopenedReplica, ReplicaSettings};
+use replicas::placement::Placement;
+use replicas::table::{Replicas, Slot};
+use requests::answers::Waiter;
+use requests::fetch::Fetches;
+use requests::large::LargeWrites;
+use requests::list::Listings;
+pub(crate) use requests::list::shards_of_worker;
+use requests::stale::StaleReads;
+use requests::table::RequestTable;
+pub(crate) use requests::transactions::{Arrived, TxnAccess, open_shards, replica_of};
 pub use status::Reach;
 use submissions::Submissions;
-pub(crate) use transactions::{Arrived, TxnAccess, open_shards, replica_of};
 
 use crate::batching::ProposalBatching;
 use crate::clocks::Clocks;
@@ -52,45 +63,17 @@ use crate::pace::Pace;
 use crate::snapshot_rate::SnapshotRateLimiter;
 
 pub(crate) mod admission;
-mod answers;
-mod backlog;
-mod batch;
-mod candidates;
 pub(crate) mod catalog;
-mod closed;
-mod compactions;
-mod eviction;
-mod fetch;
-mod flush;
-mod follows;
-mod forwarding;
-mod hand_over;
-mod heartbeats;
-mod install;
-mod large;
-mod leads;
-mod lifecycle;
-mod list;
-mod peer_access;
-mod peer_requests;
+mod leadership;
+pub(crate) mod maintenance;
 mod peers;
-mod placement;
-pub(crate) mod queues;
 mod redis;
-mod removal;
 mod replicas;
-mod request_table;
 mod requests;
-mod retention;
-mod shed;
-mod spread;
-mod stale;
 mod status;
 mod submissions;
 mod tick;
-mod transactions;
 mod turn;
-mod zones;
 
 /// A shard without a leader for this many election timeouts has no quorum: the election after a silent leader takes about one and a half.
 const LEADERLESS_TIMEOUTS: u32 = 3;

@@ -5,7 +5,7 @@ use ringfort_replica::Replica;
 use ringfort_types::{Applied, GroupId, Monotonic, NodeNumber, ReplicaId, ShardId};
 
 use super::admission::Holdings;
-use super::replicas::Slot;
+use super::replicas::table::Slot;
 use super::{ShardSummary, Worker, WorkerStats};
 
 /// Counts shards by whether they can be read and written, on this node or another.

@@ -9,7 +9,7 @@ use ringfort_log::{GroupWrite, SourceId, Submission, SubmissionId};
 use ringfort_raft::PersistId;
 use ringfort_types::{GroupId, Monotonic};
 
-use super::flush::Record;
+use super::maintenance::flush::Record;
 
 /// A healthy disk never takes this long.
 const SLOW_SYNC: Duration = Duration::from_millis(100);

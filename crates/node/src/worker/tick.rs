@@ -2,10 +2,14 @@
 
 use ringfort_types::{GroupId, Monotonic};
 
-use super::placement::tick_timing;
-use super::replicas::Quiet;
+use super::leadership::zones;
+use super::maintenance::queues;
+use super::maintenance::retention;
+use super::replicas::placement::tick_timing;
+use super::replicas::table::Quiet;
+use super::requests::follows;
 use super::status::is_led;
-use super::{Worker, follows, queues, redis, retention, zones};
+use super::{Worker, redis};
 use crate::guard::NodeGuard;
 
 impl Worker {

@@ -9,10 +9,11 @@ use ringfort_replica::{ChunkRequest, Load, Output, ReadResult, Reply, Submitted,
 use ringfort_request::{GetResult, Operation, Refusal, RequestResult, Response, Stage, Stages};
 use ringfort_types::{GroupId, Key, Monotonic};
 
-use super::flush::Record;
-use super::request_table::Wanted;
+use super::maintenance::flush::Record;
+use super::requests::follows;
+use super::requests::table::Wanted;
 use super::submissions::Writes;
-use super::{TxnAccess, Waiter, Worker, WorkerError, follows, redis};
+use super::{TxnAccess, Waiter, Worker, WorkerError, redis};
 use crate::clocks;
 use crate::pending::{Kind, result_of};
 

@@ -12,11 +12,11 @@ use ringfort_request::Code;
 use ringfort_types::{FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId};
 
 use super::capacities::Rooms;
+use super::exemptions::Reserves;
 use super::memory::{FullMemory, MemoryAdmission};
 use super::peer_budgets::PeerDiskSpace;
-use super::reserves::Reserves;
 use crate::worker::Worker;
-use crate::worker::eviction::Eviction;
+use crate::worker::maintenance::eviction::Eviction;
 
 /// How often this worker announces its free space to other nodes. It does so at once when the space runs out or comes back.
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);

@@ -11,7 +11,7 @@
 //! | By how many bytes may this node grow? | [`disk_budget`] and [`memory_budget`] are pure functions of what the host has measured. A [`measurement`] carries the result to each worker. |
 //! | By how many bytes may other nodes grow? | [`peer_budgets`] keeps what they have announced. |
 //! | May this shard grow now? | [`disk`] needs space on the leader and on a quorum. [`memory`] needs memory on every replica's node. Both subtract what they admit until the next measurement. |
-//! | May a write pass although a limit is reached? | [`reserves`] admits small overwrites on a full node, and the writes of other keys beside a busy one. Each draws from a [`reserve`]. |
+//! | May a write pass although a limit is reached? | [`exemptions`] admits small overwrites on a full node, and the writes of other keys beside a busy one. Each draws from a [`shared_reserve`]. |
 //! | What is a refused client told? | [`refusals`] names the node that is full, and the remedy. |
 //! | May a replica move to a node? | [`own_capacity`] computes what this node can take, and [`capacities`] keeps that figure for all nodes. |
 //! | What are operators told? | [`fullness`] turns the workers' changing answers into one steady state. |
@@ -21,6 +21,7 @@
 mod capacities;
 mod disk;
 mod disk_budget;
+mod exemptions;
 mod fullness;
 mod measurement;
 mod memory;
@@ -28,8 +29,7 @@ mod memory_budget;
 mod own_capacity;
 mod peer_budgets;
 mod refusals;
-mod reserve;
-mod reserves;
+mod shared_reserve;
 
 pub(super) use disk::{DiskAdmission, Full};
 pub(crate) use disk_budget::growth;

@@ -6,7 +6,8 @@ use ringfort_types::{GroupId, NodeNumber, ReplicaId, join_names};
 use super::disk::Full;
 use super::memory::FullMemory;
 use crate::pending::Kind;
-use crate::worker::{Worker, queues};
+use crate::worker::Worker;
+use crate::worker::maintenance::queues;
 
 const REMEDY: &str = "free space there, or delete keys; deletes and reads still work";
 /// The remedy if no majority of the logs takes entries.

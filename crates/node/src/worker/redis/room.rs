@@ -15,8 +15,8 @@ use ringfort_types::{FeatureLevel, GroupId, Monotonic, NodeNumber};
 
 use super::queue::{Pause, Waiting};
 use crate::worker::admission::{DiskAdmission, Full, growth};
-use crate::worker::compactions::backlog_refusal;
-use crate::worker::replicas::Replicas;
+use crate::worker::maintenance::compactions::backlog_refusal;
+use crate::worker::replicas::table::Replicas;
 use crate::worker::{Worker, WorkerConfig};
 
 /// By how much exempt programs may let the data of a full node grow, over all its workers. It is a quarter of the smallest reserve.

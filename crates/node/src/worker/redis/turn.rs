@@ -15,7 +15,7 @@ use super::{LONG_WORK, Proposed, RoundStats, Rounds, TURN_WORK};
 use crate::guard::NodeGuard;
 use crate::pending::{Kind, Pending};
 use crate::worker::admission::DiskAdmission;
-use crate::worker::replicas::Replicas;
+use crate::worker::replicas::table::Replicas;
 use crate::worker::{Waiter, WorkerConfig};
 
 /// What the worker has to handle after the programs have run.

@@ -15,7 +15,7 @@ use ringfort_request::{Cause, Refusal, RequestResult};
 use ringfort_types::{GroupId, Monotonic, Version};
 
 use crate::worker::Waiter;
-use crate::worker::replicas::Replicas;
+use crate::worker::replicas::table::Replicas;
 
 /// The most memory that the waits of a worker may take.
 const BYTES_MAX: usize = 32 << 20;

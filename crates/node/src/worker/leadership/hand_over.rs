@@ -1,0 +1,110 @@
+//! Transfers leadership to other nodes before this one stops, so that no request has to wait for an election. It owns no state.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use ringfort_raft::{Change, Guards, PeerStatus, ReplicationState};
+use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId};
+
+use super::zones::leader_rank;
+use crate::worker::Worker;
+
+impl Worker {
+    /// Announces that this node is about to stop. Other nodes then transfer no leadership to it while it answers the requests in flight.
+    pub fn handle_stop(&mut self, now: Monotonic) {
+        self.announce_stop(now);
+    }
+
+    /// Transfers every group that this node leads to a voter on a reachable node: to the one with most of the log, and among equals to a
+    /// node that received few. A slow or full node is the last choice among those that have all that is committed, and of the others one in
+    /// the best zone for leaders is the first. The host calls this in each turn until nothing is left, because a transfer may fail and this
+    /// node may win a group meanwhile.
+    ///
+    /// Returns how many groups this node still leads that another node could lead.
+    pub fn hand_over(&mut self, now: Monotonic, reachable: impl Fn(NodeNumber) -> bool) -> usize {
+        let mut transferred: BTreeMap<NodeNumber, usize> = BTreeMap::new();
+        let mut left = 0;
+        for group in self.replicas.groups().to_vec() {
+            let Some(transferee) = self.transferee(group, &reachable, &transferred) else {
+                continue;
+            };
+            left += 1;
+            // A transfer is refused if one is under way already.
+            if self.transfer(now, group, transferee) {
+                *transferred.entry(transferee.node()).or_default() += 1;
+            }
+        }
+        left
+    }
+
+    /// The voter that takes over before these changes remove this node's replica, which leads the group. `None` if it stays, or if no voter
+    /// that stays has everything that is committed.
+    pub(in crate::worker) fn successor(
+        &self,
+        group: GroupId,
+        changes: &[Change],
+    ) -> Option<ReplicaId> {
+        let replica = &self.replicas.get(group).ok()?.replica;
+        let next = replica.configuration().begin(changes, Guards::default()).ok()?.leave();
+        if next.is_voter(replica.id()) {
+            return None;
+        }
+        let raft = replica.status().raft;
+        let has_all = |peer: &PeerStatus| {
+            peer.state == ReplicationState::Replicate && peer.matched >= raft.commit
+        };
+        let is_ready = |change: &Change| match change {
+            Change::Promote(id) => raft.peers.iter().any(|peer| peer.id == *id && has_all(peer)),
+            _ => true,
+        };
+        // Until then nothing changes, and a new leader would have to begin with the learner again.
+        if !changes.iter().all(is_ready) {
+            return None;
+        }
+        let follows = |peer: &&PeerStatus| {
+            has_all(peer)
+                && next.is_voter(peer.id)
+                && raft.configuration.is_voter(peer.id)
+                && !self.disk.peers.is_silent(peer.id.node())
+        };
+        let rank = |peer: &&PeerStatus| (Reverse(leader_rank(self, peer.id.node())), peer.matched);
+        raft.peers.iter().filter(follows).max_by_key(rank).map(|peer| peer.id)
+    }
+
+    /// Transfers a group to another voter. Returns whether the transfer has started.
+    pub(in crate::worker) fn transfer(
+        &mut self,
+        now: Monotonic,
+        group: GroupId,
+        transferee: ReplicaId,
+    ) -> bool {
+        let begun =
+            self.replicas.update(group, |open, _| open.replica.transfer(now, transferee).is_ok());
+        self.replicas.mark_dirty(group);
+        begun.unwrap_or(false)
+    }
+
+    /// The voter that a group should be transferred to; `None` if this node does not lead the group, or no other voter can be reached.
+    fn transferee(
+        &self,
+        group: GroupId,
+        reachable: &impl Fn(NodeNumber) -> bool,
+        transferred: &BTreeMap<NodeNumber, usize>,
+    ) -> Option<ReplicaId> {
+        let open = self.replicas.get(group).ok().filter(|open| open.replica.leads())?;
+        let status = open.replica.status().raft;
+        let voters = status
+            .peers
+            .iter()
+            .filter(|peer| status.configuration.is_voter(peer.id) && reachable(peer.id.node()));
+        let got = |node| transferred.get(&node).copied().unwrap_or_default();
+        let rank = |peer: &&PeerStatus| {
+            let node = peer.id.node();
+            let is_well = !self.leaders.shedding.nodes.slow.contains(&node)
+                && self.has_disk_space(node, group);
+            let is_ready = is_well && peer.matched >= status.commit;
+            (is_ready.then(|| Reverse(leader_rank(self, node))), peer.matched, Reverse(got(node)))
+        };
+        voters.max_by_key(rank).map(|peer| peer.id)
+    }
+}

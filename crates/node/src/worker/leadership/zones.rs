@@ -1,0 +1,155 @@
+//! Keeps leaders in the zones that the cluster prefers. This part owns since when the other nodes are calm, and the recent transfers.
+//!
+//! A leader hands its group to a voter in a better zone that is caught up, on a node that is calm. A replica in a zone that is not listed
+//! waits longer before it starts an election. It does start one in the end, because it may be the only one with all committed entries.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ringfort_cluster::control::ClusterMap;
+use ringfort_placement::MemberState;
+use ringfort_raft::{PeerStatus, Priority, ReplicationState};
+use ringfort_types::{GroupId, Index, Monotonic, NodeNumber, ReplicaId};
+
+use super::spread::{CALM_FOR, HEARD_WITHIN};
+use crate::worker::Worker;
+
+/// Time between two looks.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// A look begins at most this many transfers.
+const TRANSFERS_PER_LOOK: usize = 16;
+/// A group is not transferred again within this time: it accepts no writes while a transfer fails.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+/// A replica is caught up if it has what was committed at most this long ago. Under load, a distant one never has the latest commit.
+const BEHIND_MAX: Duration = Duration::from_secs(1);
+
+/// What a worker keeps from one look to the next.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Zones {
+    /// When the next look is due.
+    due: Monotonic,
+    /// The last look found zones for leaders, so replicas may have a low priority.
+    is_active: bool,
+    /// Since when each node has been heard from, fast and active without a break.
+    pub(in crate::worker) calm_since: BTreeMap<NodeNumber, Monotonic>,
+    /// The last frame of each node from which heartbeats or their answers are due.
+    heard: BTreeMap<NodeNumber, Monotonic>,
+    /// A recent commit index of each group that should move, and when it was noted.
+    commits: BTreeMap<GroupId, (Monotonic, Index)>,
+    /// When each transfer began, until another node leads its group.
+    begun: BTreeMap<GroupId, Monotonic>,
+}
+
+/// A silence that can depose a leader may end before a connection breaks or an announcement is missed.
+fn silence_max(worker: &Worker) -> Duration {
+    worker.replicas.settings.raft.election_timeout / 2
+}
+
+/// Notes a frame from a node. If the node had been silent, its period of calm starts again.
+#[inline]
+pub(in crate::worker) fn handle_frame(worker: &mut Worker, now: Monotonic, from: NodeNumber) {
+    let Some(heard) = worker.leaders.zones.heard.get_mut(&from) else { return };
+    if now.since(std::mem::replace(heard, now)) > silence_max(worker) {
+        worker.leaders.zones.calm_since.remove(&from);
+    }
+}
+
+/// Sets the priorities of replicas, and transfers the groups that a better zone can lead.
+pub(in crate::worker) fn tick(worker: &mut Worker, now: Monotonic) {
+    let zones = &mut worker.leaders.zones;
+    if now < zones.due {
+        return;
+    }
+    zones.due = now + LOOK_EVERY;
+    let Some(map) = worker.placement.shared_map() else { return };
+    let is_active = !map.sites().leader_zones.is_empty();
+    if !std::mem::replace(&mut zones.is_active, is_active) && !is_active {
+        zones.heard.clear();
+        return zones.calm_since.clear();
+    }
+    zones.commits.retain(|_, (at, _)| now.since(*at) < BEHIND_MAX);
+    zones.begun.retain(|_, at| now.since(*at) < RETRY_AFTER);
+    note_calm_nodes(worker, now, &map);
+    let (unlisted, own) = (map.sites().leader_zones.len(), map.leader_rank(worker.config.node));
+    let (mut received, mut awaited) = (BTreeMap::new(), BTreeSet::new());
+    for group in worker.replicas.groups().to_vec() {
+        let Ok(open) = worker.replicas.get_mut(group) else { continue };
+        let voters = open.replica.configuration().voters();
+        let has_better = voters.iter().any(|voter| map.leader_rank(voter.node()) < own);
+        match open.replica.leads() {
+            true => awaited.extend(voters.iter().map(|voter| voter.node())),
+            false => {
+                if let Some(leader) = open.replica.leader().leader {
+                    awaited.insert(leader.node());
+                    worker.leaders.zones.begun.remove(&group);
+                }
+            }
+        }
+        // With one listed zone, the others have nobody to wait for when that is lost.
+        let is_witness = has_better && own == unlisted && unlisted > 1;
+        open.replica.set_priority(if is_witness { Priority::Low } else { Priority::Normal });
+        if has_better
+            && open.replica.leads()
+            && received.values().sum::<usize>() < TRANSFERS_PER_LOOK
+            && let Some(voter) = better_leader(worker, now, &map, group, &received)
+            && worker.transfer(now, group, voter)
+        {
+            worker.leaders.zones.begun.insert(group, now);
+            *received.entry(voter.node()).or_default() += 1;
+        }
+    }
+    awaited.remove(&worker.config.node);
+    let (silence_max, heard) = (silence_max(worker), &mut worker.leaders.zones.heard);
+    heard.retain(|node, at| awaited.contains(node) || now.since(*at) > silence_max);
+    for node in awaited {
+        heard.entry(node).or_insert(now);
+    }
+}
+
+/// The rank of a node's zone for leaders; lower is better.
+pub(in crate::worker) fn leader_rank(worker: &Worker, node: NodeNumber) -> usize {
+    worker.placement.map().map_or(0, |map| map.leader_rank(node))
+}
+
+fn note_calm_nodes(worker: &mut Worker, now: Monotonic, map: &ClusterMap) {
+    let earlier = std::mem::take(&mut worker.leaders.zones.calm_since);
+    let active =
+        map.members().filter(|node| node.state == MemberState::Active && !node.is_given_up);
+    let calm = active.map(|member| member.number).filter(|node| {
+        let heard = worker.leaders.zones.heard.get(node);
+        worker.disk.peers.stays(now, *node, HEARD_WITHIN)
+            && heard.is_none_or(|at| now.since(*at) <= silence_max(worker))
+            && !worker.leaders.shedding.nodes.slow.contains(node)
+    });
+    worker.leaders.zones.calm_since =
+        calm.map(|node| (node, earlier.get(&node).copied().unwrap_or(now))).collect();
+}
+
+/// The voter that should take over a group that this node leads. Among equals, it is the one whose node has received the fewest.
+fn better_leader(
+    worker: &mut Worker,
+    now: Monotonic,
+    map: &ClusterMap,
+    group: GroupId,
+    received: &BTreeMap<NodeNumber, usize>,
+) -> Option<ReplicaId> {
+    if worker.leaders.zones.begun.contains_key(&group) {
+        return None;
+    }
+    let raft = worker.replicas.get(group).ok()?.replica.status().raft;
+    let (_, commit) = *worker.leaders.zones.commits.entry(group).or_insert((now, raft.commit));
+    let desired = map.group(group)?.desired();
+    let is_fit = |node: NodeNumber| {
+        let since = worker.leaders.zones.calm_since.get(&node);
+        let stays = |id| desired.nodes().is_empty() || desired.contains(id);
+        since.is_some_and(|since| now.since(*since) >= CALM_FOR)
+            && map.leader_rank(node) < map.leader_rank(worker.config.node)
+            && map.member(node).is_some_and(|member| stays(&member.info.name.id))
+            && worker.has_disk_space(node, group)
+    };
+    let is_caught_up =
+        |peer: &&PeerStatus| peer.state == ReplicationState::Replicate && peer.matched >= commit;
+    let able = raft.peers.iter().filter(is_caught_up).map(|peer| peer.id);
+    able.filter(|id| raft.configuration.is_voter(*id) && is_fit(id.node()))
+        .min_by_key(|id| (map.leader_rank(id.node()), received.get(&id.node())))
+}

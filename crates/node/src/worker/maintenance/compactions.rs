@@ -1,0 +1,98 @@
+//! A worker's part in compactions: it [returns the space of removed data](crate::reclaim), repeats compactions that have failed, and refuses
+//! the puts of a shard whose compactions are far behind.
+
+use std::borrow::Cow;
+
+use ringfort_engine::{Backlog, StorageEngine, TableError};
+use ringfort_request::Code;
+use ringfort_types::{GroupId, Monotonic};
+
+use super::flush::Flushes;
+use crate::pace::{Pacing, Restraint};
+use crate::reclaim::{Garbage, RewriteBudget, is_worth_writing};
+use crate::worker::Worker;
+
+/// Why a growth is refused, if the shard's tables have too many unmerged files. The remaining flushes are then left to deletes, which may be
+/// what makes a compaction fit on the disk.
+pub(in crate::worker) fn backlog_refusal(
+    engine: &dyn StorageEngine,
+    group: GroupId,
+    growth: u64,
+) -> Option<(Code, Cow<'static, str>)> {
+    let status = engine.compaction_status(group);
+    if status.backlog == Backlog::Short || growth == 0 || group == GroupId::CATALOG {
+        return None;
+    }
+    let Some(error) = status.failure else {
+        let detail = "the shard is written faster than the disk merges its files";
+        return Some((Code::Overloaded, detail.into()));
+    };
+    let detail = format!(
+        "the shard has too many files, and they cannot be merged ({error}); deletes and reads still work"
+    );
+    Some((Code::StorageFull, detail.into()))
+}
+
+impl Worker {
+    /// The first group of this worker whose last compaction has failed, with the reason.
+    #[must_use]
+    pub fn failed_compaction(&self) -> Option<(GroupId, &TableError)> {
+        let failure = |group| Some((group, self.replicas.engine.compaction_status(group).failure?));
+        let open = self.replicas.groups().iter().filter(|group| self.replicas.get(**group).is_ok());
+        open.copied().find_map(failure)
+    }
+
+    /// How this worker's background work holds back.
+    #[must_use]
+    pub fn pacing(&self) -> Pacing {
+        let restraint = self.pace.restraint(self.now).0;
+        Pacing { restraint, waiting_rewrites: self.flushes.rewrites.len() }
+    }
+
+    pub(in crate::worker) fn tick_compactions(&mut self, now: Monotonic) {
+        if self.flushes.looks.begin(now) {
+            self.look_for_garbage();
+        }
+        // On a full disk, puts wait for the space.
+        let restraint = if self.is_full() { Restraint::NONE } else { self.pace.restraint(now) };
+        loop {
+            let Flushes { rewrites, checkpoints, .. } = &mut self.flushes;
+            let is_writing = || !checkpoints.is_idle() || self.replicas.engine.is_compacting();
+            let Some(group) = rewrites.next(now, restraint, is_writing) else { return };
+            self.write_again(group);
+        }
+    }
+
+    fn look_for_garbage(&mut self) {
+        let has_failed = self.failed_compaction().is_some();
+        let (retries, is_full) = (self.flushes.looks.retries(has_failed), self.is_full());
+        let is_compacting = self.replicas.engine.is_compacting();
+        let mut allowance = RewriteBudget::new(self.disk.free, is_full, is_compacting);
+        for group in self.replicas.groups().to_vec() {
+            let Ok((open, engine)) = self.replicas.with_engine(group) else { continue };
+            if retries {
+                engine.retry_compaction(group);
+            }
+            let live = open.replica.size().bytes;
+            let is_due = match engine.blocks() {
+                true => open.garbage.look(live, is_full),
+                // Each flush writes the whole store. On a full disk, `flush_shrunk` does more.
+                false => is_worth_writing(open.flushed_bytes.saturating_sub(live), live),
+            };
+            if is_due && allowance.take(live) {
+                self.flushes.rewrites.want(group);
+            }
+        }
+    }
+
+    /// Flushes a store and merges all its files, unless a flush is under way: that would not contain the latest removals.
+    pub(in crate::worker) fn write_again(&mut self, group: GroupId) {
+        let Ok((open, engine)) = self.replicas.with_engine(group) else { return };
+        if open.flushing.is_none() {
+            open.garbage = Garbage::default();
+            open.garbage.count(0, open.replica.size().bytes);
+            engine.reclaim(group);
+            self.flushes.checkpoints.want([group]);
+        }
+    }
+}

@@ -1,0 +1,359 @@
+//! A worker's part in [eviction](crate::eviction): it asks leaders to evict, returns the space of removed keys, and knows whether a put
+//! without room should wait.
+//!
+//! The node that is short of room chooses the keys from its own replicas, whether they lead or not. A request names the last key to evict,
+//! so it can be lost, repeated, or made by several nodes, without evicting more.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ringfort_proto::peer::{self, Channel};
+use ringfort_raft::Configuration;
+use ringfort_replica::EvictionPlace;
+use ringfort_types::{FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId};
+
+use crate::eviction::{EvictionState, EvictionSurvey, KEY_OVERHEAD_BYTES};
+use crate::worker::Worker;
+use crate::worker::admission::{Full, FullMemory};
+use crate::worker::replicas::table::OpenReplica;
+
+/// A put that has waited is remembered for this long. That covers the time between two announcements.
+const WANTED_FOR: Duration = Duration::from_millis(1500);
+/// While the disk is short of room, a store is written again once this fraction of its size was removed.
+const RECLAIM_SHARE: u64 = 16;
+/// While puts wait for free space, a store is rewritten once this smaller fraction of its size was removed.
+const RECLAIM_SHARE_URGENT: u64 = 64;
+
+/// What a worker knows about the eviction of all nodes.
+#[derive(Debug, Default)]
+pub(crate) struct Eviction {
+    own: Policy,
+    /// This node is short of room.
+    pub(in crate::worker) is_short: bool,
+    /// The other nodes whose state is not `Off`.
+    peers: BTreeMap<NodeNumber, Policy>,
+    /// The other nodes that have announced any state.
+    announced: BTreeSet<NodeNumber>,
+    wanted_here: Wanted,
+    /// Like `wanted_here`, for each node that has a replica of a waiting put's shard.
+    wanted_of: BTreeMap<NodeNumber, Wanted>,
+    wanted_elsewhere: Wanted,
+    /// Searches for candidates in a row that had to wait for the disk.
+    pub(in crate::worker) fetches: u32,
+    /// Keys that were evicted from shards while this worker led them, since its start.
+    pub(crate) keys_evicted: u64,
+}
+
+/// Whether a node makes room, and for which puts.
+#[derive(Clone, Copy, Debug, Default)]
+struct Policy {
+    state: EvictionState,
+    /// The largest growth of one put. `None`: any.
+    put_max: Option<u64>,
+}
+
+/// Whether an evicting node will free space for a put that does not fit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Prospect {
+    /// The node will free space for the put.
+    Room,
+    /// The node will not free space for the put, for this reason.
+    NoRoom(&'static str),
+}
+
+impl Policy {
+    /// `None` if the node does not evict.
+    fn prospect(self, growth: u64) -> Option<Prospect> {
+        let reason = match self.state {
+            EvictionState::Off => return None,
+            EvictionState::On if self.put_max.is_none_or(|max| growth <= max) => {
+                return Some(Prospect::Room);
+            }
+            EvictionState::On => "this write is so large that it would displace too many keys",
+            EvictionState::NoKeys => "no key with a time to live is left to evict",
+            EvictionState::AwaitsUpgrade => "eviction begins when all nodes are upgraded",
+        };
+        Some(Prospect::NoRoom(reason))
+    }
+}
+
+/// The largest growth that a put has lately waited for.
+#[derive(Clone, Copy, Debug, Default)]
+struct Wanted {
+    bytes: u64,
+    at: Monotonic,
+}
+
+impl Wanted {
+    fn get(self, now: Monotonic) -> u64 {
+        if now.since(self.at) < WANTED_FOR { self.bytes } else { 0 }
+    }
+
+    fn note(&mut self, now: Monotonic, bytes: u64) {
+        if bytes >= self.get(now) {
+            *self = Self { bytes, at: now };
+        }
+    }
+}
+
+impl Eviction {
+    /// Whether any node is set to evict.
+    fn is_anywhere(&self) -> bool {
+        self.own.state != EvictionState::Off || !self.peers.is_empty()
+    }
+
+    /// Whether another node is set to evict. `None`: it has announced nothing.
+    pub(crate) fn peer_evicts(&self, node: NodeNumber) -> Option<bool> {
+        self.announced.contains(&node).then(|| self.peers.contains_key(&node))
+    }
+
+    /// Whether this node makes room.
+    pub(in crate::worker) fn is_on(&self) -> bool {
+        self.own.state == EvictionState::On
+    }
+
+    /// Notes that a move waits for this much room here, like a put on another node.
+    pub(in crate::worker) fn want(&mut self, now: Monotonic, bytes: u64) {
+        self.wanted_elsewhere.note(now, bytes);
+    }
+
+    /// Whether a put has lately waited for room on this worker.
+    pub(in crate::worker) fn has_waiting(&self, now: Monotonic) -> bool {
+        self.wanted_here.get(now) > 0
+    }
+
+    /// The largest growth that a put has lately waited for in a shard of which this node has a replica.
+    pub(in crate::worker) fn wanted_of(&self, now: Monotonic, node: NodeNumber) -> u64 {
+        self.wanted_of.get(&node).map_or(0, |wanted| wanted.get(now))
+    }
+
+    /// Notes that a put waits in a shard with replicas on these nodes. Returns whether that is news to one of them.
+    fn note_waiting(
+        &mut self,
+        now: Monotonic,
+        nodes: impl Iterator<Item = NodeNumber>,
+        growth: u64,
+    ) -> bool {
+        self.wanted_here.note(now, growth);
+        self.wanted_of.retain(|_, wanted| wanted.get(now) > 0);
+        let known = self.wanted_of.len();
+        nodes.for_each(|node| self.wanted_of.entry(node).or_default().note(now, growth));
+        self.wanted_of.len() > known
+    }
+
+    /// Adds this node's policy to an announcement.
+    pub(in crate::worker) fn announce(&self, space: &mut peer::DiskSpace) {
+        space.put_max_bytes = self.own.put_max;
+        space.set_eviction(match self.own.state {
+            EvictionState::Off => peer::EvictionState::Unspecified,
+            EvictionState::On => peer::EvictionState::On,
+            EvictionState::NoKeys => peer::EvictionState::NoKeys,
+            EvictionState::AwaitsUpgrade => peer::EvictionState::AwaitsUpgrade,
+        });
+    }
+
+    pub(in crate::worker) fn handle_announced(
+        &mut self,
+        now: Monotonic,
+        from: NodeNumber,
+        space: &peer::DiskSpace,
+    ) {
+        self.wanted_elsewhere.note(now, space.wanted_bytes);
+        self.announced.insert(from);
+        let state = match space.eviction() {
+            peer::EvictionState::Unspecified => {
+                self.peers.remove(&from);
+                return;
+            }
+            peer::EvictionState::On => EvictionState::On,
+            peer::EvictionState::NoKeys => EvictionState::NoKeys,
+            peer::EvictionState::AwaitsUpgrade => EvictionState::AwaitsUpgrade,
+        };
+        self.peers.insert(from, Policy { state, put_max: space.put_max_bytes });
+    }
+
+    fn of_peer(&self, node: NodeNumber) -> Policy {
+        self.peers.get(&node).copied().unwrap_or_default()
+    }
+}
+
+impl Worker {
+    /// What this worker knows that decides how much the node evicts.
+    #[must_use]
+    pub fn eviction_survey(&self, now: Monotonic) -> EvictionSurvey {
+        let open = self.replicas.groups().iter().filter_map(|group| self.replicas.get(*group).ok());
+        let data = |open: &OpenReplica| {
+            let size = open.replica.size();
+            size.bytes - open.replica.unswept_bytes() + size.keys * KEY_OVERHEAD_BYTES
+        };
+        let eviction = &self.disk.eviction;
+        EvictionSurvey {
+            data: open.clone().map(data).sum(),
+            evictable: open.clone().filter(|open| open.replica.has_deadlines()).map(data).sum(),
+            wanted: eviction.wanted_here.get(now).max(eviction.wanted_elsewhere.get(now)),
+            unswept: open.map(|open| open.replica.unswept_bytes()).sum(),
+            is_writing: !self.flushes.checkpoints.is_idle() || self.replicas.engine.is_compacting(),
+            awaits_upgrade: self.replicas.settings.levels.active < FeatureLevel::EVICTION,
+        }
+    }
+
+    /// What this worker knows about the eviction of all nodes.
+    pub(crate) fn eviction(&self) -> &Eviction {
+        &self.disk.eviction
+    }
+
+    /// Sets whether this node evicts, whether it is short of room, and the largest growth of a put that may wait for room.
+    pub fn set_eviction(&mut self, state: EvictionState, is_short: bool, put_max: u64) {
+        let policy = Policy { state, put_max: Some(put_max) };
+        if std::mem::replace(&mut self.disk.eviction.own, policy).state != state {
+            self.disk.announce_soon();
+        }
+        self.disk.eviction.is_short = is_short;
+    }
+
+    /// Has the leader of a group evict its keys up to and including this one. The request may be lost.
+    pub(crate) fn evict(&mut self, group: GroupId, last: EvictionPlace) {
+        let Ok(open) = self.replicas.get_mut(group) else { return };
+        match open.replica.leader().leader.map(ReplicaId::node) {
+            Some(leader) if leader != self.config.node => {
+                let request = peer::Eviction { group: group.0, last: last.to_bytes() };
+                self.outbox.frame(leader, Channel::Consensus).evictions.push(request);
+            }
+            _ => open.replica.evict(last),
+        }
+    }
+
+    /// Handles the request of another node to evict. It counts whatever this node's own setting is, if that node has a replica.
+    pub(in crate::worker) fn handle_eviction(
+        &mut self,
+        from: NodeNumber,
+        request: &peer::Eviction,
+    ) {
+        let group = GroupId(request.group);
+        let Some(last) = EvictionPlace::parse(&request.last).filter(|_| group.shard().is_some())
+        else {
+            self.stats.frames_malformed += 1;
+            return;
+        };
+        let Ok(open) = self.replicas.get_mut(group) else { return };
+        if nodes_of(open.replica.configuration()).any(|node| node == from) {
+            open.replica.evict(last);
+        }
+    }
+
+    /// Writes the stores again from which enough was removed, which returns that space to the disk. `is_urgent`: puts wait for it.
+    pub(crate) fn reclaim(&mut self, is_urgent: bool) {
+        let share = if is_urgent { RECLAIM_SHARE_URGENT } else { RECLAIM_SHARE };
+        for group in self.replicas.groups().to_vec() {
+            let Ok(open) = self.replicas.get(group) else { continue };
+            if open.garbage.removed() > open.replica.size().bytes / share {
+                self.write_again(group);
+            }
+        }
+    }
+
+    /// Whether a put has to wait for room. If so, the nodes of its shard learn how much it needs.
+    pub(in crate::worker) fn holds_for_room(
+        &mut self,
+        now: Monotonic,
+        group: GroupId,
+        growth: u64,
+    ) -> bool {
+        let waits = self.waits_for_room(group, growth);
+        if waits && let Ok(open) = self.replicas.get(group) {
+            let nodes = nodes_of(open.replica.configuration());
+            if self.disk.eviction.note_waiting(now, nodes, growth) {
+                self.disk.announce_soon();
+            }
+        }
+        waits
+    }
+
+    /// Whether a put lacks room that eviction is about to make.
+    fn waits_for_room(&self, group: GroupId, growth: u64) -> bool {
+        if growth == 0 || !self.disk.eviction.is_anywhere() || self.disk.is_exhausted() {
+            return false;
+        }
+        let Some(open) = self.replicas.get(group).ok().filter(|open| open.replica.leads()) else {
+            return false;
+        };
+        let configuration = || Some(open.replica.configuration());
+        let full = self.disk.full_for(self.config.node, group, configuration, growth);
+        full.is_some_and(|full| {
+            self.eviction_for(full, group, open, growth) == Some(Prospect::Room)
+        })
+    }
+
+    /// The explanation in the refusal of a put, with the reason why nothing is evicted.
+    pub(in crate::worker) fn full_detail(&self, full: Full, group: GroupId, growth: u64) -> String {
+        let detail = self.explain_full(full, group, growth) + &self.explain_streams(full);
+        let open = self.replicas.get(group).ok();
+        let prospect = open.and_then(|open| self.eviction_for(full, group, open, growth));
+        let Some(Prospect::NoRoom(reason)) = prospect else { return detail };
+        format!("{detail}; storage.when_full is \"evict\", but {reason}")
+    }
+
+    /// What the nodes that lack room do for a put. Of several, one that makes room counts.
+    fn eviction_for(
+        &self,
+        full: Full,
+        group: GroupId,
+        open: &OpenReplica,
+        growth: u64,
+    ) -> Option<Prospect> {
+        let (eviction, disks) = (&self.disk.eviction, &self.disk.peers);
+        let others = nodes_of(open.replica.configuration())
+            .filter(|node| *node != self.config.node && !disks.is_silent(*node));
+        let policies: Vec<_> = match full {
+            Full::Memory(FullMemory::Own) if !self.disk.memory.holds_data() => Vec::new(),
+            Full::OwnDisk | Full::Memory(FullMemory::Own) => vec![eviction.own],
+            Full::Memory(FullMemory::Other(node)) => vec![eviction.of_peer(node)],
+            // The next measurement shows which node it is, if any.
+            Full::Memory(FullMemory::Unmeasured) => {
+                let all = others.map(|node| eviction.of_peer(node)).chain([eviction.own]);
+                all.filter(|policy| policy.prospect(growth) == Some(Prospect::Room)).collect()
+            }
+            Full::QuorumOfDisks => {
+                let full = others.filter(|node| disks.of(*node, group) < growth);
+                full.map(|node| eviction.of_peer(node)).collect()
+            }
+        };
+        let prospects = policies.into_iter().filter_map(|policy| policy.prospect(growth));
+        prospects.min_by_key(|prospect| *prospect != Prospect::Room)
+    }
+}
+
+fn nodes_of(configuration: &Configuration) -> impl Iterator<Item = NodeNumber> {
+    configuration.members().into_iter().map(ReplicaId::node)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_nodes_of_its_shard_hear_of_a_waiting_put() {
+        let (mut eviction, now) = (Eviction::default(), Monotonic(1));
+        let mut is_news = |nodes: [_; 2], growth| {
+            eviction.note_waiting(now, nodes.map(NodeNumber).into_iter(), growth)
+        };
+        assert!(is_news([0, 1], 900));
+        assert!(is_news([0, 2], 300));
+        assert!(!is_news([0, 2], 200));
+        let wanted = |now| [1, 2, 3].map(|node| eviction.wanted_of(now, NodeNumber(node)));
+        assert_eq!(wanted(now), [900, 300, 0]);
+        assert_eq!(wanted(now + WANTED_FOR), [0, 0, 0]);
+    }
+
+    #[test]
+    fn a_leader_learns_for_which_puts_another_node_makes_room() {
+        let own = Policy { state: EvictionState::On, put_max: Some(100) };
+        let mut space = peer::DiskSpace::default();
+        Eviction { own, ..Eviction::default() }.announce(&mut space);
+        let mut leader = Eviction::default();
+        leader.handle_announced(Monotonic(1), NodeNumber(1), &space);
+        let policy = leader.of_peer(NodeNumber(1));
+        assert_eq!(policy.prospect(100), Some(Prospect::Room));
+        assert!(matches!(policy.prospect(101), Some(Prospect::NoRoom(_))));
+    }
+}

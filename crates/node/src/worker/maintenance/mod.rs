@@ -1,0 +1,8 @@
+//! Work that no client has asked for: flushes, compactions, eviction, the retention of history, and surveys of streams.
+
+pub(super) mod candidates;
+pub(super) mod compactions;
+pub(super) mod eviction;
+pub(super) mod flush;
+pub(crate) mod queues;
+pub(super) mod retention;

@@ -1,0 +1,147 @@
+//! Decides how much history each shard keeps, and has leaders trim it.
+//!
+//! The replicas of a worker share one budget: the largest histories are cut to the same size. While a node of a shard lacks room for as much
+//! again, the budget is halved each second. So history goes before keys are evicted or refused.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ringfort_types::{GroupId, Monotonic};
+
+use crate::worker::Worker;
+
+const SURVEY_EVERY: Duration = Duration::from_millis(200);
+/// The time between two changes of the budget, and before a command that has had no effect is repeated.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Lack of room leaves this much, so that watchers who keep up see deletes.
+const SQUEEZED_BYTES_MIN: u64 = 1 << 20;
+/// History takes at most this fraction of the memory, if that holds the data.
+const MEMORY_SHARE: u64 = 8;
+
+/// How much history a node keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HistoryLimits {
+    /// Older changes are removed, and a prefix without a reader for this long is recorded no more.
+    pub age_max: Duration,
+    /// The maximum size of the history of all replicas of the node together, in bytes.
+    pub bytes_max: u64,
+}
+
+impl Default for HistoryLimits {
+    fn default() -> Self {
+        Self { age_max: Duration::from_secs(3600), bytes_max: 256 << 20 }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Retention {
+    due: Monotonic,
+    /// How often the budget is halved, and when that was last decided.
+    halvings: u32,
+    decided: Monotonic,
+    /// The groups that were asked to trim, each with its floor and the time.
+    asked: BTreeMap<GroupId, (u64, Monotonic)>,
+    fetches: BTreeMap<GroupId, u8>,
+    trims: u64,
+}
+
+pub(in crate::worker) fn tick(worker: &mut Worker, now: Monotonic) {
+    if now >= worker.replicas.retention.due {
+        let mut retention = std::mem::take(&mut worker.replicas.retention);
+        survey(&mut retention, worker, now);
+        worker.replicas.retention = retention;
+    }
+}
+
+/// The number of trims that a worker has asked for.
+pub(crate) fn trims(worker: &Worker) -> u64 {
+    worker.replicas.retention.trims
+}
+
+fn survey(retention: &mut Retention, worker: &mut Worker, now: Monotonic) {
+    let size_of = |group: &GroupId| {
+        Some((worker.replicas.get(*group).ok()?.replica.history_bytes(), *group))
+            .filter(|(bytes, _)| *bytes > 0)
+    };
+    let mut sizes: Vec<_> = worker.replicas.groups().iter().filter_map(size_of).collect();
+    sizes.sort_unstable();
+    let bytes_max =
+        level(sizes.iter().map(|(bytes, _)| *bytes), budget(retention, worker, now, &sizes));
+    // A shard that is far too large needs several commands.
+    let is_urgent =
+        sizes.last().is_some_and(|(bytes, _)| *bytes > bytes_max.saturating_add(bytes_max / 4));
+    retention.due = if is_urgent { now } else { now + SURVEY_EVERY };
+    retention.asked.retain(|_, (_, at)| now.since(*at) < PAUSE);
+    if worker.disk.is_exhausted() {
+        return;
+    }
+    for (_, group) in sizes {
+        let (asked, age_max) = (&mut retention.asked, worker.config.history.age_max);
+        let fetches = retention.fetches.entry(group).or_default();
+        let trimmed = worker.replicas.update(group, |open, engine| {
+            let floor = open.replica.history_floor();
+            let is_under_way = asked.get(&group).is_some_and(|(before, _)| *before == floor)
+                && !open.replica.is_trim_refused();
+            (!is_under_way).then(|| {
+                (floor, open.replica.trim_history(engine, now, bytes_max, age_max, fetches))
+            })
+        });
+        match trimmed.ok().flatten() {
+            Some((floor, Ok(true))) => {
+                asked.insert(group, (floor, now));
+                retention.trims += 1;
+                worker.replicas.mark_dirty(group);
+            }
+            Some((_, Err(error))) => drop(worker.close(group, &error)),
+            Some((_, Ok(false))) | None => {}
+        }
+    }
+}
+
+/// The bytes for all histories of a worker, which have these sizes.
+fn budget(
+    retention: &mut Retention,
+    worker: &Worker,
+    now: Monotonic,
+    sizes: &[(u64, GroupId)],
+) -> u64 {
+    let memory = Some(worker.disk.memory.limit())
+        .filter(|limit| *limit > 0 && worker.disk.memory.holds_data());
+    let whole =
+        worker.config.history.bytes_max.min(memory.map_or(u64::MAX, |limit| limit / MEMORY_SHARE))
+            / u64::from(worker.config.workers);
+    let least = whole.min(SQUEEZED_BYTES_MIN);
+    if now.since(retention.decided) >= PAUSE {
+        let total: u64 = sizes.iter().map(|(bytes, _)| bytes).sum();
+        let lacks_room = |(_, group): &(u64, GroupId)| {
+            let configuration = || Some(worker.replicas.get(*group).ok()?.replica.configuration());
+            worker.disk.lacks_room(worker.config.node, *group, configuration, total)
+        };
+        let halvings = match total > least && sizes.iter().any(lacks_room) {
+            true => (whole / total).max(1).ilog2() + 1,
+            false => retention.halvings.saturating_sub(1),
+        };
+        (retention.halvings, retention.decided) = (halvings, now);
+    }
+    (whole >> retention.halvings).max(least)
+}
+
+/// The size to which the largest of some ascending sizes have to be cut, so that their sum is within a budget.
+fn level(sizes: impl ExactSizeIterator<Item = u64>, mut budget: u64) -> u64 {
+    for (others, size) in (1..=sizes.len() as u64).rev().zip(sizes) {
+        if size > budget / others {
+            return budget / others;
+        }
+        budget -= size;
+    }
+    u64::MAX
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn small_histories_are_spared() {
+        let level = |budget| super::level([1, 10, 100, 200].into_iter(), budget);
+        assert_eq!([311, 310, 111, 8, 0].map(level), [u64::MAX, 199, 50, 2, 0]);
+    }
+}

@@ -1,0 +1,41 @@
+//! What the coordinator needs of a worker to work with other nodes: their leaderships, and the frames to them.
+
+use ringfort_cluster::Distances;
+use ringfort_proto::{ProducerId, StreamMessage};
+use ringfort_request::Credit;
+use ringfort_types::{FeatureLevel, NodeNumber, ShardId};
+
+use crate::worker::Worker;
+
+/// A worker's knowledge of other nodes, and its way to them.
+pub(crate) struct PeerAccess<'a>(pub(crate) &'a mut Worker);
+
+impl PeerAccess<'_> {
+    /// Whether all nodes are known to support a feature level.
+    pub(crate) fn has_level(&self, level: FeatureLevel) -> bool {
+        self.0.placement.map().is_some_and(|map| map.settings().feature_level >= level)
+    }
+
+    /// Divides shards of the worker by their leaders. `None`: no leader is known and reachable.
+    pub(crate) fn leaders(&self, shards: &[ShardId]) -> Vec<(Option<NodeNumber>, Vec<ShardId>)> {
+        self.0.forwarder.divide(shards)
+    }
+
+    /// Sets how far the nodes of other zones are.
+    pub(crate) fn set_distances(&mut self, distances: Distances) {
+        self.0.forwarder.distances = distances;
+    }
+
+    /// Adds a message to the turn's frame for a node.
+    pub(crate) fn send(&mut self, to: NodeNumber, id: ProducerId, message: StreamMessage) {
+        let bytes = match &message {
+            StreamMessage::Item { page, .. } => Credit::cost(page),
+            _ => 0,
+        };
+        self.0.outbox.stream(
+            to,
+            usize::try_from(bytes).unwrap_or(usize::MAX),
+            (id, message).into(),
+        );
+    }
+}

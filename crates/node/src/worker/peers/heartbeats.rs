@@ -1,0 +1,188 @@
+//! The worker's side of coalesced heartbeats ([`crate::heartbeats`]): collects the quiesced groups for each node, renews leases, and wakes
+//! groups whose leader or followers are silent.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringfort_proto::peer::{self, Channel};
+use ringfort_types::{BootId, GroupId, Monotonic, NodeNumber, ReplicaId, Term};
+
+use crate::heartbeats::Led;
+use crate::limits::{WORKERS_MAX, is_worker};
+use crate::worker::Worker;
+
+impl Worker {
+    /// Sends heartbeats that are due, and wakes groups that must not stay quiesced, a limited number per tick.
+    pub(in crate::worker) fn tick_heartbeats(&mut self, now: Monotonic) {
+        let timeout = self.replicas.settings.raft.election_timeout;
+        let silent = self.heartbeats.silent_leaders(now, timeout);
+        self.heartbeats.to_wake.extend(silent);
+        if self.heartbeats.take_due(now, self.replicas.settings.raft.heartbeat) {
+            self.send_pair_heartbeats(now);
+        }
+        let sent = self.heartbeats.sent.values_mut();
+        let silent: Vec<_> = sent.flat_map(|node| node.silent(now, timeout)).collect();
+        self.heartbeats.to_wake.extend(silent);
+        for _ in 0..self.config.limits.wakes_per_tick {
+            let Some(group) = self.heartbeats.to_wake.pop_front() else { return };
+            self.wake_group(now, group);
+        }
+        self.stats.wakes_put_off += u64::from(!self.heartbeats.to_wake.is_empty());
+    }
+
+    fn wake_group(&mut self, now: Monotonic, group: GroupId) {
+        if let Ok(open) = self.replicas.get_mut(group) {
+            open.replica.handle_wake(now);
+            self.replicas.mark_dirty(group);
+        }
+    }
+
+    /// The quiesced groups that this worker leads, by the nodes of their other members; and whether the leases of all of them are valid.
+    fn quiesced_sets(&self, now: Monotonic) -> (BTreeMap<NodeNumber, Vec<Led>>, bool) {
+        let mut sets: BTreeMap<NodeNumber, Vec<Led>> = BTreeMap::new();
+        let mut certain = true;
+        for group in self.replicas.groups() {
+            let Ok(open) = self.replicas.get(*group) else { continue };
+            let replica = &open.replica;
+            if !replica.is_quiesced() || !replica.leads() {
+                continue;
+            }
+            certain &= replica.can_read_now(now);
+            let (leader, term) = (replica.id(), replica.leader().term);
+            for member in replica.configuration().members() {
+                if member != leader {
+                    let led = Led { group: *group, leader, term, member };
+                    sets.entry(member.node()).or_default().push(led);
+                }
+            }
+        }
+        (sets, certain)
+    }
+
+    fn send_pair_heartbeats(&mut self, now: Monotonic) {
+        let (mut sets, certain) = self.quiesced_sets(now);
+        for node in self.heartbeats.sent.keys() {
+            sets.entry(*node).or_default();
+        }
+        for (node, set) in sets {
+            let to_node = self.heartbeats.sent.entry(node).or_default();
+            let Some(beat) = to_node.begin(now, set) else { continue };
+            let led = |led: &Led| peer::LedGroup {
+                group: led.group.0,
+                from: led.leader.0,
+                term: led.term.0,
+                ..peer::LedGroup::default()
+            };
+            let heartbeat = peer::CoalescedHeartbeat {
+                round: beat.round,
+                set_version: beat.version,
+                groups: beat.set.iter().map(led).collect(),
+                lease_us: microseconds(self.replicas.settings.raft.lease),
+                boot_id: boot_bytes(self.config.boot),
+                worker: self.config.source.0.into(),
+                acknowledged: if certain { beat.acknowledged } else { 0 },
+            };
+            self.outbox.frame(node, Channel::Consensus).heartbeat = Some(heartbeat);
+        }
+    }
+
+    /// Handles a heartbeat for quiesced groups. Groups of other workers are ignored.
+    pub(in crate::worker) fn handle_coalesced_heartbeat(
+        &mut self,
+        now: Monotonic,
+        from: NodeNumber,
+        heartbeat: &peer::CoalescedHeartbeat,
+    ) {
+        let boot = boot_of(&heartbeat.boot_id);
+        let Some(boot) = boot.filter(|_| is_worker(heartbeat.worker, WORKERS_MAX.into())) else {
+            self.stats.frames_malformed += 1;
+            return;
+        };
+        let replicas = &self.replicas;
+        let is_mine = |led: &peer::LedGroup| {
+            replicas.get(GroupId(led.group)).is_ok() && ReplicaId(led.from).node() == from
+        };
+        let mine = heartbeat.groups.iter().filter(|led| is_mine(led));
+        let mine = mine.map(|led| (GroupId(led.group), ReplicaId(led.from), Term(led.term)));
+        let set: Option<Vec<_>> = (!heartbeat.groups.is_empty()).then(|| mine.collect());
+        let (round, set_version) = (heartbeat.round, heartbeat.set_version);
+        let pair = (from, heartbeat.worker);
+        if set.is_some() {
+            // A group that is missing from the new set has to monitor its leader itself.
+            for (group, _, _) in self.heartbeats.covered_groups(pair) {
+                self.replicas.wake(*group);
+            }
+        }
+        let (is_known, orphans) =
+            self.heartbeats.handle_heartbeat(now, pair, boot, set_version, set);
+        let sent_after = self.heartbeats.acknowledge(now, pair, round, heartbeat.acknowledged);
+        let lease = Duration::from_micros(heartbeat.lease_us);
+        let mut exceptions = Vec::new();
+        for (group, leader, term) in
+            if is_known { self.heartbeats.covered_groups(pair) } else { &[] }
+        {
+            let follows = self.replicas.get_mut(*group).is_ok_and(|open| {
+                open.replica.handle_coalesced_heartbeat(now, *leader, *term, lease, sent_after)
+            });
+            if !follows {
+                exceptions.push(group.0);
+            }
+        }
+        self.heartbeats.to_wake.extend(orphans);
+        self.outbox.frame(from, Channel::Consensus).heartbeat_acks.push(
+            peer::CoalescedHeartbeatAck {
+                round,
+                set_version,
+                unknown_set: !is_known,
+                exceptions,
+                boot_id: boot_bytes(self.config.boot),
+                worker: heartbeat.worker,
+                by: self.config.source.0.into(),
+                of: self.config.workers.into(),
+            },
+        );
+    }
+
+    /// Handles the acknowledgement of a heartbeat of this worker.
+    pub(in crate::worker) fn handle_coalesced_ack(
+        &mut self,
+        now: Monotonic,
+        from: NodeNumber,
+        ack: &peer::CoalescedHeartbeatAck,
+    ) {
+        if !is_worker(ack.by, ack.of) {
+            self.stats.frames_malformed += 1;
+            return;
+        }
+        let Some(to_node) = self.heartbeats.sent.get_mut(&from) else { return };
+        if ack.unknown_set {
+            return to_node.handle_unknown_set(ack.by);
+        }
+        let by = (ack.by, ack.of);
+        let Some((sent, set)) = to_node.acknowledged(now, ack.round, ack.set_version, by) else {
+            return;
+        };
+        for Led { group, term, member, .. } in set {
+            if ack.exceptions.contains(&group.0) {
+                // That member does not follow, or no longer does: the group has to exchange Raft messages.
+                self.wake_group(now, group);
+            } else if let Ok(open) = self.replicas.get_mut(group) {
+                open.replica.handle_coalesced_ack(now, member, term, sent);
+            }
+        }
+    }
+}
+
+/// Rounded up: a lease promise must not end early.
+fn microseconds(lease: Duration) -> u64 {
+    u64::try_from(lease.as_nanos().div_ceil(1000)).unwrap_or(u64::MAX)
+}
+
+fn boot_bytes(boot: BootId) -> Bytes {
+    Bytes::copy_from_slice(&boot.0.to_be_bytes())
+}
+
+fn boot_of(bytes: &[u8]) -> Option<BootId> {
+    bytes.try_into().ok().map(|bytes| BootId(u128::from_be_bytes(bytes)))
+}

@@ -1,0 +1,7 @@
+//! What a worker exchanges with other nodes: frames, heartbeats and forwarded requests.
+
+pub(super) mod access;
+pub(super) mod forwarding;
+pub(super) mod frames;
+pub(super) mod heartbeats;
+pub(super) mod requests;

@@ -1,0 +1,381 @@
+//! Requests between nodes: forwards this node's requests to the leaders of their shards, and serves those that other nodes forward here.
+
+use ringfort_cluster::control::ClusterMap;
+use ringfort_proto::{ForwardResult, ForwardedRequest, ForwardedResponse, RequestId, peer};
+use ringfort_request::redis::keys::{self, DATABASES};
+use ringfort_request::{
+    Code, Consistency, Context, Done, GetResult, Operation, OperationResult, Refusal, Request,
+    RequestResult, Response, ShardAnswer, Stages, TxnStep,
+};
+use ringfort_types::{Monotonic, NodeNumber, ReplicaId, ShardId, Term};
+
+use super::forwarding::Forwarding;
+use crate::forward::{Forwardable, Forwarded, Returned};
+use crate::guard::NodeGuard;
+use crate::outbox::Outbox;
+use crate::worker::{Waiter, Worker};
+
+/// Refuses another node's read, because too many bytes of answers wait for that node.
+const TOO_MANY_ANSWERS: &str = "too many answers are already waiting for the node that asked";
+
+impl Worker {
+    // --- to other nodes ---
+
+    /// Forwards a request to the shard's leader.
+    pub(in crate::worker) fn forward(
+        &mut self,
+        now: Monotonic,
+        context: &Context,
+        shard: ShardId,
+        request: Request,
+        waiter: Waiter,
+    ) {
+        let Context { deadline, principal, trace, .. } = context.clone();
+        let forwarded = Forwarded { shard, deadline, principal, trace, request };
+        let routes = self.forwarder.routes();
+        let unreachable = routes.leader(shard).filter(|_| routes.reachable_leader(shard).is_none());
+        let mut waiter = Some(Forwarding::new(now, waiter, unreachable.map(ReplicaId::node)));
+        let begun = self.forwarder.begin(now, forwarded, || waiter.take());
+        self.forwarder.due = true;
+        if let (Err(refusal), Some(Forwarding { waiter, .. })) = (begun, waiter) {
+            self.stats.refused += 1;
+            self.answer(waiter, Err(refusal));
+        }
+    }
+
+    /// Sends requests that are due, serves those whose shard turned out to be led here, and delivers answers.
+    pub(in crate::worker) fn poll_forwards(&mut self, now: Monotonic) {
+        loop {
+            while let Some(attempt) = self.forwarder.poll_request(now) {
+                let Forwarded { shard, deadline, principal, trace, request } = attempt.forwarded;
+                let forward = ForwardedRequest {
+                    id: RequestId(attempt.id),
+                    shard: *shard,
+                    replica: Some(attempt.replica),
+                    epoch: attempt.epoch,
+                    timeout: deadline.since(now),
+                    principal: principal.clone(),
+                    trace: trace.clone(),
+                    request: request.clone(),
+                };
+                let (node, id, waits) =
+                    (attempt.node, attempt.id, matches!(request, Request::Follow(_)));
+                self.outbox.request(node, request.bytes(), forward.into_wire(&self.shard_keys));
+                if let Some(Some(forwarding)) = self.forwarder.waiter_at(node, id) {
+                    forwarding.handle_sent(now, node, waits);
+                }
+            }
+            if let Some(returned) = self.forwarder.poll_local() {
+                self.serve_returned(now, returned);
+            } else if let Some((forwarding, result)) = self.forwarder.poll_response() {
+                if let Some(forwarding) = forwarding {
+                    // The forwarder says `unavailable` when it gives up between two attempts.
+                    let is_given_up = result.as_ref().is_err_and(|of| of.code == Code::Unavailable);
+                    self.answer_after(
+                        forwarding.stages(now, !is_given_up),
+                        forwarding.waiter,
+                        result,
+                    );
+                }
+            } else {
+                return;
+            }
+        }
+    }
+
+    /// Serves a request that was to be forwarded, because this node leads its shard.
+    fn serve_returned(&mut self, now: Monotonic, returned: Returned<Option<Forwarding>>) {
+        let shard = returned.forwarded.shard;
+        let several =
+            matches!(&returned.forwarded.request, Request::List { shards, .. } if shards.len() > 1);
+        let here = self.replicas.of_shard(shard).is_ok_and(|open| open.replica.serves());
+        if !here && !several {
+            let hint = self.hint(shard);
+            return self.forwarder.handle_not_local(now, returned, hint);
+        }
+        let Returned { forwarded, waiter: Some(forwarding), attempts } = returned else { return };
+        let Forwarded { deadline, principal, trace, request, .. } = forwarded;
+        let context = Context { arrived: now, deadline, principal, trace };
+        let search = forwarding.search(now);
+        let waiter = Waiter::Returned { waiter: Box::new(forwarding.waiter), attempts, search };
+        if let Some(refusal) = self.refuse_anonymous(&context) {
+            return self.answer(waiter, Err(refusal));
+        }
+        if let Request::List { list, shards } = request {
+            return self.list_returned(now, &context, &list, shards, waiter);
+        }
+        let mut waiter = Some(waiter);
+        // The waiter is left if there is a result at once.
+        let take = || waiter.take().unwrap_or(Waiter::DISCARD);
+        let result = self.serve(now, &context, shard, request, take);
+        if let (Some(result), Some(waiter)) = (result, waiter) {
+            self.answer(waiter, result);
+        }
+    }
+
+    /// Refuses a forwarded request whose permissions were not checked: its node did not know that authentication is on.
+    pub(crate) fn refuse_anonymous(&self, context: &Context) -> Option<Refusal> {
+        let detail = "authentication was turned on or off, and not every node knows it yet";
+        let is_needed = self.placement.map().is_some_and(ClusterMap::needs_identity);
+        (is_needed && context.principal.0.is_none())
+            .then(|| Refusal::not_applied(Code::Unavailable, detail))
+    }
+
+    /// Handles another node's answer.
+    pub(in crate::worker) fn handle_answer(
+        &mut self,
+        now: Monotonic,
+        from: NodeNumber,
+        wire: peer::Response,
+    ) {
+        if let Some(Some(forwarding)) = self.forwarder.waiter_at(from, wire.id) {
+            forwarding.handle_answer(wire.stages.map(Stages::from).unwrap_or_default());
+        }
+        match ForwardedResponse::try_from(wire) {
+            Ok(reply) => {
+                self.forwarder.handle_answer(now, from, reply.id.0, reply.result);
+                self.forwarder.due = true;
+            }
+            Err(_) => self.stats.frames_malformed += 1,
+        }
+    }
+
+    /// The leader of a shard as this node's replica knows it; `None` while this node transfers leadership.
+    fn hint(&self, shard: ShardId) -> Option<(ReplicaId, Term)> {
+        let replica = &self.replicas.of_shard(shard).ok()?.replica;
+        let hint = replica.leader();
+        if replica.leads() && !replica.serves() {
+            return None;
+        }
+        Some((hint.leader?, hint.term))
+    }
+
+    // --- from other nodes ---
+
+    /// Handles a request from another node.
+    pub(in crate::worker) fn handle_request(
+        &mut self,
+        now: Monotonic,
+        from: NodeNumber,
+        wire: peer::Request,
+    ) {
+        let id = RequestId(wire.id);
+        match ForwardedRequest::try_from(wire) {
+            Ok(forward) => self.handle_forwarded(now, from, forward),
+            // Nothing was executed, and the answer says why.
+            Err(error) => {
+                self.stats.frames_malformed += 1;
+                let refusal = Refusal::not_applied(Code::Internal, error.to_string());
+                self.reply(from, id, ForwardResult::Refused(refusal));
+            }
+        }
+    }
+
+    fn handle_forwarded(&mut self, now: Monotonic, from: NodeNumber, forward: ForwardedRequest) {
+        let ForwardedRequest { id, shard, epoch, timeout, principal, trace, request, .. } = forward;
+        if !self.belongs(shard, &request) {
+            self.stats.frames_malformed += 1;
+            let detail = format!("a key of the request does not belong to shard {shard}");
+            let refusal = Refusal::not_applied(Code::Internal, detail);
+            return self.reply(from, id, ForwardResult::Refused(refusal));
+        }
+        let context = Context { arrived: now, deadline: now + timeout, principal, trace };
+        let elsewhere = self.elsewhere(shard, &request);
+        let own_epoch = self.forwarder.routes().epoch();
+        self.placement.note_epoch(from, epoch, own_epoch, elsewhere.is_some());
+        if let Some(shard) = elsewhere {
+            return self.reply_not_leader(from, id, shard);
+        }
+        if let Some(refusal) =
+            self.refuse_anonymous(&context).or_else(|| self.refuse_fetch(&request))
+        {
+            return self.reply(from, id, ForwardResult::Refused(refusal));
+        }
+        let waiter = peer_waiter(from, id, &request);
+        if let Some(request) = self.fetch_first(now, &context, request, || waiter) {
+            self.serve_peer(now, (from, id), &context, shard, request);
+        }
+    }
+
+    /// Serves another node's request from this node's replicas.
+    pub(in crate::worker) fn serve_peer(
+        &mut self,
+        now: Monotonic,
+        (from, id): (NodeNumber, RequestId),
+        context: &Context,
+        shard: ShardId,
+        request: Request,
+    ) {
+        let waiter = peer_waiter(from, id, &request);
+        let is_snapshot = matches!(&request, Request::Txn(txn) if txn.step == TxnStep::Read);
+        match self.serve(now, context, shard, request, || waiter) {
+            Some(Ok(response)) if is_snapshot && !self.outbox.fits(from, response.read_bytes()) => {
+                let refusal = Refusal::new(Code::Unavailable, TOO_MANY_ANSWERS);
+                self.reply(from, id, ForwardResult::Refused(refusal));
+            }
+            Some(Ok(response)) => self.reply(from, id, response.into()),
+            Some(Err(refusal)) => self.reply(from, id, ForwardResult::Refused(refusal)),
+            None => {}
+        }
+    }
+
+    /// The first shard of a request that this node cannot serve, if any.
+    pub(in crate::worker) fn elsewhere(
+        &self,
+        shard: ShardId,
+        request: &Request,
+    ) -> Option<ShardId> {
+        let any_replica = match request {
+            Request::List { list, .. } => list.consistency == Consistency::Stale,
+            Request::Get(get) if get.consistency == Consistency::Stale => true,
+            _ => !self.config.guards.has(NodeGuard::OnlyLeadersServe),
+        };
+        let is_here = |shard: &ShardId| {
+            let open = self.replicas.of_shard(*shard);
+            open.is_ok_and(|open| any_replica || open.replica.serves())
+        };
+        let mut shards = match request {
+            Request::List { shards, .. } => shards.iter(),
+            _ => std::slice::from_ref(&shard).iter(),
+        };
+        shards.find(|shard| !is_here(shard)).copied()
+    }
+
+    /// Whether all keys of a request belong to its shard. A key in another shard's store would never be found again.
+    fn belongs(&self, shard: ShardId, request: &Request) -> bool {
+        let there = |operation: &Operation| self.shard_of(operation.key()) == shard;
+        match request {
+            Request::Get(get) => self.shard_of(&get.key) == shard,
+            Request::Write(write) => there(&write.operation),
+            Request::Atomic(batch) => batch.operations.iter().all(there),
+            Request::Operations { operations, .. } => {
+                operations.iter().all(|(_, each)| there(each))
+            }
+            Request::Txn(txn) => {
+                let home = txn.operations.iter().map(|each| self.shard_of(each.key())).max();
+                let fits = if txn.step == TxnStep::Run {
+                    home == Some(shard)
+                } else {
+                    txn.operations.iter().all(there)
+                };
+                fits && txn.shard == shard
+            }
+            Request::Follow(_) | Request::ShardWrite(_) => request.named_shard() == Some(shard),
+            Request::Redis(_, request) => {
+                request.database < DATABASES
+                    && keys::shard_of(request.database, self.config.shards) == shard
+            }
+            // A listing names shards, not keys.
+            Request::List { .. } => true,
+        }
+    }
+
+    pub(in crate::worker) fn reply_not_leader(
+        &mut self,
+        to: NodeNumber,
+        id: RequestId,
+        shard: ShardId,
+    ) {
+        let hint = self.hint(shard);
+        let term = hint.map_or(Term(0), |(_, term)| term);
+        let (leader, epoch) = (hint.map(|(leader, _)| leader), self.forwarder.routes().epoch());
+        self.reply(to, id, ForwardResult::NotLeader { shard, leader, term, epoch });
+    }
+
+    /// Sends an answer to the node that forwarded the request.
+    pub(in crate::worker) fn answer_peer(
+        &mut self,
+        (node, id): (NodeNumber, u64),
+        shards: Vec<ShardId>,
+        result: RequestResult,
+        stages: Stages,
+    ) {
+        let result = match result {
+            // A read that had to go through the log is still answered as a read.
+            Ok(Response::Operation(OperationResult { done: Done::Read(found), .. })) => {
+                Response::Read(GetResult { found, staleness_ms: None }).into()
+            }
+            Ok(response) => ForwardResult::Served { response, shards },
+            Err(refusal) => ForwardResult::Refused(refusal),
+        };
+        queue_reply(&mut self.outbox, stages, node, RequestId(id), result);
+    }
+
+    fn reply(&mut self, to: NodeNumber, id: RequestId, result: ForwardResult) {
+        queue_reply(&mut self.outbox, self.requests.pending.stages_so_far(), to, id, result);
+    }
+}
+
+/// Limits the values in the answer to several operations. If they do not fit, each value is replaced by a refusal; the results of
+/// writes are kept, because those were executed.
+pub(in crate::worker) fn fit_for_peer(
+    outbox: &Outbox,
+    to: NodeNumber,
+    result: RequestResult,
+) -> RequestResult {
+    let response = result?;
+    match outbox.fits(to, response.read_bytes()) {
+        true => Ok(response),
+        false => response.limit_values(0, &Refusal::new(Code::Overloaded, TOO_MANY_ANSWERS)),
+    }
+}
+
+/// Whether an answer may be dropped if there is no room for it. A read can be repeated, a step of a restore or a mirror has a serial
+/// number, and what a claim took comes back after its lease.
+fn may_be_dropped(response: &Response) -> bool {
+    match response {
+        Response::Read(_)
+        | Response::Page(_)
+        | Response::Operation(OperationResult { done: Done::Consumed(_), .. }) => true,
+        Response::Shard(answer) => !matches!(**answer, ShardAnswer::Prepared(_)),
+        // A transaction or an atomic batch that has only read.
+        Response::Batch(results) => results
+            .iter()
+            .all(|result| matches!(result, Ok(OperationResult { done: Done::Read(_), .. }))),
+        _ => false,
+    }
+}
+
+fn queue_reply(
+    outbox: &mut Outbox,
+    stages: Stages,
+    to: NodeNumber,
+    id: RequestId,
+    result: ForwardResult,
+) {
+    let mut bytes = match &result {
+        ForwardResult::Served { response, .. } => response.read_bytes(),
+        ForwardResult::Encoded { bytes, .. } => bytes.len(),
+        ForwardResult::Refused(_) | ForwardResult::NotLeader { .. } => 0,
+    };
+    let result = match result {
+        // The node that forwarded the request repeats it after a pause.
+        ForwardResult::Served { response, .. }
+            if may_be_dropped(&response) && !outbox.fits(to, bytes) =>
+        {
+            bytes = 0;
+            let why = match response {
+                Response::Batch(_) => Refusal::not_applied(Code::Unavailable, TOO_MANY_ANSWERS),
+                _ => Refusal::new(Code::Unavailable, TOO_MANY_ANSWERS),
+            };
+            ForwardResult::Refused(response.dropped(why))
+        }
+        // Values have grown since a transaction was admitted. A frame that is too large would never leave.
+        ForwardResult::Served { .. } if bytes > ringfort_types::limits::REQUEST_BYTES_MAX => {
+            bytes = 0;
+            let detail = "the values that were read are too large to be passed on";
+            ForwardResult::Refused(Refusal::unknown(Code::Internal, detail))
+        }
+        result => result,
+    };
+    let stages = (stages != Stages::default()).then(|| stages.into());
+    outbox.answer(to, bytes, peer::Response { stages, ..ForwardedResponse { id, result }.into() });
+}
+
+fn peer_waiter(node: NodeNumber, id: RequestId, request: &Request) -> Waiter {
+    let shards = match request {
+        Request::List { shards, .. } => shards.clone(),
+        _ => Vec::new(),
+    };
+    Waiter::Peer { node, id: id.0, shards }
+}

@@ -1,0 +1,9 @@
+//! The replicas of one worker: their table, and how they are created, repaired and removed.
+
+pub(super) mod backlog;
+pub(super) mod closed;
+pub(super) mod install;
+pub(super) mod lifecycle;
+pub(super) mod placement;
+pub(super) mod removal;
+pub(super) mod table;

@@ -1,0 +1,493 @@
+//! Client requests: decides whether each is answered at once, enqueued, forwarded to another node, or refused. It owns no state.
+
+use std::borrow::Cow;
+
+use ringfort_log::Headroom;
+use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
+use ringfort_replica::{ReadResult, Replica, Submitted};
+use ringfort_request::{
+    Cause, Code, Consistency, ConsumeStep, Context, GetResult, MARKS_STREAM, MirrorShard,
+    Operation, Refusal, Request, RequestResult, Response, ShardStep, Step, TxnStep, Write,
+};
+
+use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, Outcome, ShardId, shard_of_token};
+
+use super::follows;
+use super::large::Command;
+use super::stale::is_recent;
+use super::table::Wanted;
+use crate::guard::NodeGuard;
+use crate::handle::Handle;
+use crate::pending::Kind;
+use crate::worker::admission::{Full, growth};
+use crate::worker::replicas::table::Replicas;
+use crate::worker::{TxnAccess, Waiter, Worker, redis};
+
+/// Where a request for a shard is served.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::worker) enum Place {
+    /// By this node's replica: it leads the shard, or no other node has a replica.
+    Here,
+    /// By another node's replica, or by the next leader if this node's replica is transferring leadership.
+    Elsewhere,
+}
+
+impl Worker {
+    /// The shard that a key belongs to.
+    #[must_use]
+    pub fn shard_of(&self, key: &Key) -> ShardId {
+        shard_of_token(key.token(NamespaceId::default()), self.config.shards)
+    }
+
+    /// The shard of a request. `None`: the request may concern several shards, or has no operation.
+    pub(in crate::worker) fn shard_of_request(&self, request: &Request) -> Option<ShardId> {
+        let key = match request {
+            Request::Get(get) => &get.key,
+            Request::Write(write) => write.operation.key(),
+            Request::Atomic(batch) => batch.operations.first()?.key(),
+            request => return request.named_shard(),
+        };
+        Some(self.shard_of(key))
+    }
+
+    /// Where a request for a shard is served.
+    pub(in crate::worker) fn place_of(&self, shard: ShardId) -> Place {
+        match self.replicas.of_shard(shard) {
+            Ok(open) if open.replica.serves() => Place::Here,
+            _ if self.forwarder.routes().has_remote_replica(shard) => Place::Elsewhere,
+            _ => Place::Here,
+        }
+    }
+
+    /// Handles a client's request. Returns the result if it is known at once. Otherwise calls `waiter`, and the result comes later with
+    /// [`Worker::poll_response`].
+    pub fn request(
+        &mut self,
+        now: Monotonic,
+        context: &Context,
+        request: Request,
+        waiter: impl FnOnce() -> Handle,
+    ) -> Option<RequestResult> {
+        let mut waiter = Some(waiter);
+        let mut waiter = || waiter.take().map_or(Waiter::DISCARD, |waiter| Waiter::Host(waiter()));
+        if let Some(refusal) = self.refuse_fetch(&request) {
+            return Some(Err(refusal));
+        }
+        let request = self.fetch_first(now, context, request, &mut waiter)?;
+        self.execute(now, context, request, waiter)
+    }
+
+    /// Executes a request here or on another node.
+    pub(in crate::worker) fn execute(
+        &mut self,
+        now: Monotonic,
+        context: &Context,
+        request: Request,
+        waiter: impl FnOnce() -> Waiter,
+    ) -> Option<RequestResult> {
+        let shard = self.shard_of_request(&request);
+        match (request, shard) {
+            (Request::Get(get), Some(shard))
+                if get.consistency == Consistency::Stale
+                    && is_recent(self, now, context, shard, get.max_staleness, |replica| {
+                        replica.staleness_of(now, &get.key)
+                    }) =>
+            {
+                self.get_stale(now, context, shard, &get.key, waiter)
+            }
+            (request, Some(shard)) if self.place_of(shard) == Place::Here => {
+                self.serve(now, context, shard, request, waiter)
+            }
+            (Request::Txn(txn), _)
+                if matches!(txn.step, TxnStep::Decide(_) | TxnStep::Forget(_)) =>
+            {
+                Some(Err(unqueued(Kind::Write, Refusal::of(Cause::NoLeader))))
+            }
+            (request, Some(shard)) => {
+                self.forward(now, context, shard, request, waiter());
+                None
+            }
+            (Request::Operations { identity, operations }, None) => {
+                self.execute_batch(now, context, &identity, operations, waiter());
+                None
+            }
+            (Request::List { list, shards }, None) => {
+                self.begin_list(now, context, list, shards, waiter)
+            }
+            (_, None) => {
+                let detail = "the batch has no operation";
+                Some(Err(Refusal::not_applied(Code::InvalidArgument, detail)))
+            }
+        }
+    }
+
+    /// Serves a request from this node's replica. For a listing, this node has replicas of all its shards.
+    pub(in crate::worker) fn serve(
+        &mut self,
+        now: Monotonic,
+        context: &Context,
+        shard: ShardId,
+        request: Request,
+        waiter: impl FnOnce() -> Waiter,
+    ) -> Option<RequestResult> {
+        match request {
+            Request::Get(get) if get.consistency == Consistency::Stale => {
+                self.get_stale(now, context, shard, &get.key, waiter)
+            }
+            Request::Get(get) => self.get_here(now, context, shard, &get.key, waiter),
+            Request::Write(write) => {
+                self.write_here(now, context, shard, &write, waiter).err().map(Err)
+            }
+            Request::ShardWrite(write) => {
+                let write = Write {
+                    operation: self.shard_keys.operation(&write),
+                    identity: write.identity,
+                };
+                self.write_here(now, context, shard, &write, waiter).err().map(Err)
+            }
+            Request::Atomic(batch) => {
+                self.atomic_here(now, context, shard, &batch, waiter).err().map(Err)
+            }
+            Request::Operations { identity, operations } => {
+                let gathering = self.requests.gatherings.begin_batch(waiter(), operations.len());
+                let positions = 0..operations.len();
+                self.batch_here(now, context, &identity, &operations, gathering, positions);
+                None
+            }
+            Request::Txn(txn) => TxnAccess(self).serve(now, context, *txn, waiter),
+            Request::Follow(follow) => follows::serve(self, now, context, *follow, waiter),
+            Request::Redis(shard, request) => {
+                redis::serve(self, now, context, (shard, request), waiter)
+            }
+            Request::List { list, shards } => {
+                self.list_here(now, context, list, shards, waiter).err().map(Err)
+            }
+        }
+    }
+
+    /// Reads one key of a shard that this node leads.
+    pub(in crate::worker) fn get_here(
+        &mut self,
+        now: Monotonic,
+        context: &Context,
+        shard: ShardId,
+        key: &Key,
+        waiter: impl FnOnce() -> Waiter,
+    ) -> Option<RequestResult> {
+        let open = match self.replicas.of_shard(shard) {
+            Ok(open) => open,
+            Err(refusal) => return Some(Err(refusal)),
+        };
+        let accepts = !open.replica.leads() && !self.config.guards.has(NodeGuard::OnlyLeadersServe);
+        if !open.replica.can_read_now(now) && !accepts {
+            return self.get_later(now, shard, context, Wanted::Key(key.clone()), waiter);
+        }
+        let group = GroupId::of_shard(shard);
+        match open.replica.get(self.replicas.engine.as_ref(), now, key) {
+            Ok(ReadResult::Found(found)) => {
+                Some(Ok(Response::Read(GetResult { found, staleness_ms: None })))
+            }
+            // The read follows the removal of the expired key, or the end of its lock, through the log.
+            Ok(ReadResult::Due) => {
+                let get = [Operation::Get { key: key.clone() }];
+                let (identity, kind) = (&CommandIdentity::None, Kind::Read);
+                let command = Command {
+                    context,
+                    group,
+                    identity,
+                    atomic: false,
+                    operations: &get,
+                    kind,
+                    step: None,
+                };
+                self.enqueue(now, &command, waiter).err().map(Err)
+            }
+            Err(error) => Some(Err(self.close(group, &error))),
+        }
+    }
+
+    /// Reads when the replica has confirmed that it leads.
+    pub(in crate::worker) fn get_later(
+        &mut self,
+        now: Monotonic,
+        shard: ShardId,
+        context: &Context,
+        wanted: Wanted,
+        waiter: impl FnOnce() -> Waiter,
+    ) -> Option<RequestResult> {
+        if self.requests.pending.len() >= self.config.requests_max {
+            return Some(Err(self.overloaded(false)));
+        }
+        let group = GroupId::of_shard(shard);
+        match self.replicas.get_mut(group) {
+            Ok(open) if open.replica.leads() => {
+                let ticket =
+                    self.requests.pending.insert(now, context.deadline, Kind::Read, waiter());
+                open.replica.enqueue_read(now, ticket);
+                self.requests.reads.insert(ticket, (group, wanted));
+                self.replicas.mark_dirty(group);
+                None
+            }
+            Ok(_) => Some(Err(Refusal::of(Cause::NoLeader))),
+            Err(refusal) => Some(Err(refusal)),
+        }
+    }
+
+    /// Writes one key of a shard that this node leads.
+    fn write_here(
+        &mut self,
+        now: Monotonic,
+        context: &Context,
+        shard: ShardId,
+        write: &Write,
+        waiter: impl FnOnce() -> Waiter,
+    ) -> Result<(), Refusal> {
+        let identity =
+            &CommandIdentity::of(&write.identity, context.principal.as_str(), POSITION_SINGLE);
+        let (group, kind) = (GroupId::of_shard(shard), Kind::Write);
+        let operations = std::slice::from_ref(&write.operation);
+        let command =
+            Command { context, group, identity, atomic: false, operations, kind, step: None };
+        self.enqueue(now, &command, waiter)
+    }
+
+    /// Adds a command to its replica's queue, or makes it wait for room or for large writes before it.
+    ///
+    /// # Errors
+    /// The command was refused, and will not be executed.
+    pub(in crate::worker) fn enqueue(
+        &mut self,
+        now: Monotonic,
+        command: &Command<'_>,
+        waiter: impl FnOnce() -> Waiter,
+    ) -> Result<(), Refusal> {
+        if self.requests.pending.len() + self.large.len() + self.fetches.len()
+            >= self.config.requests_max
+            && command.is_limited()
+        {
+            return Err(self.overloaded(command.kind == Kind::Write));
+        }
+        if self.has_to_wait(now, command) {
+            return self.wait_as_large(now, command, waiter);
+        }
+        self.enqueue_now(now, now, command, waiter)
+    }
+
+    /// Adds a command to its replica's queue without waiting for large writes. `accepted` is when the request arrived.
+    ///
+    /// # Errors
+    /// The command was refused, and will not be executed.
+    pub(in crate::worker) fn enqueue_now(
+        &mut self,
+        now: Monotonic,
+        accepted: Monotonic,
+        command: &Command<'_>,
+        waiter: impl FnOnce() -> Waiter,
+    ) -> Result<(), Refusal> {
+        let &Command { context, group, identity, atomic, operations, step, kind } = command;
+        if context.deadline <= now {
+            let detail = "the request's time passed before it was begun";
+            return Err(refused(kind, Code::Timeout, detail));
+        }
+        if self.replicas.load().bytes > self.config.unapplied_bytes_max && command.is_limited() {
+            return Err(self.overloaded(kind == Kind::Write));
+        }
+        if self.disk.headroom() == Headroom::Exhausted {
+            return Err(self.exhausted(kind));
+        }
+        let open = self.replicas.get(group).map_err(|refusal| unqueued(kind, refusal))?;
+        let engine = self.replicas.engine.as_ref();
+        if let Some(refusal) = closed_to(&open.replica, now, operations)
+            && !open.replica.remembers(engine, identity, operations)
+        {
+            return Err(unqueued(kind, refusal));
+        }
+        self.admit(now, command)?;
+        let ticket = self.requests.pending.insert(accepted, context.deadline, kind, waiter());
+        let enqueued = self.replicas.update(group, |open, engine| {
+            if !self.config.guards.has(NodeGuard::PendingPutsExpire) {
+                open.replica.forget_pending_deadlines();
+            }
+            let until = command.until(now);
+            open.replica.submit(
+                engine,
+                now,
+                Submitted { ticket, identity, atomic, operations, step, until },
+            )
+        })?;
+        if let Err(error) = enqueued {
+            // The waiter is answered like all others that the closed shard gives up.
+            self.close(group, &error);
+            let lost = self.requests.pending.lose(vec![ticket]);
+            self.answer_unfinished(lost);
+            return Ok(());
+        }
+        match self.can_wait_for_next_entry(command) {
+            true => self.replicas.wake(group),
+            false => self.replicas.mark_dirty(group),
+        }
+        Ok(())
+    }
+
+    /// Whether a queued command is proposed only with its shard's next entry, or at the next tick. A transaction is answered
+    /// before its locks and records end, so a busy worker saves their entries. A command that meets such a lock causes the entry at once.
+    fn can_wait_for_next_entry(&self, command: &Command<'_>) -> bool {
+        matches!(command.step, Some(TxnStep::Resolve { commit: Some(_), .. } | TxnStep::Forget(_)))
+            && self.requests.pending.len() > self.config.batching_min
+            && self.replicas.get(command.group).is_ok_and(|open| !open.replica.awaits_lock())
+    }
+
+    /// Checks that the disks and the memory have room for a command and for its remembered answer, and counts both.
+    ///
+    /// # Errors
+    /// There is no room, or this node does not lead the command's shard.
+    fn admit(&mut self, now: Monotonic, command: &Command<'_>) -> Result<(), Refusal> {
+        let &Command { group, identity, operations, step, kind, .. } = command;
+        let replica = &self.replicas.get(group).map_err(|refusal| unqueued(kind, refusal))?.replica;
+        let engine = self.replicas.engine.as_ref();
+        let growth = growth_of(&self.replicas, group, operations, step);
+        let elsewhere =
+            step.filter(|_| *identity != CommandIdentity::None).map_or(0, TxnStep::read_elsewhere);
+        let configuration = replica.configuration();
+        let full = self.disk.full_for(self.config.node, group, || Some(configuration), growth);
+        let needs_memory = self.config.guards.has(NodeGuard::PutsNeedMemory);
+        let full = full.filter(|full| needs_memory || !matches!(full, Full::Memory(_)));
+        let retry_max = self.config.retry_bytes_max;
+        let retry_full = !replica.can_remember(engine, identity, operations, elsewhere, retry_max);
+        let backlog =
+            crate::worker::maintenance::compactions::backlog_refusal(engine, group, growth);
+        let (mut overwrite, mut answer) = (None, None);
+        // A repeated write gets its first answer even if the limits are reached: it adds nothing.
+        if (backlog.is_some() || full.is_some() || retry_full)
+            && !replica.remembers(engine, identity, operations)
+        {
+            if let Some((code, detail)) = backlog {
+                return Err(refused(kind, code, detail));
+            }
+            if let Some(full) = full {
+                let (node, level) = (self.config.node, self.replicas.settings.levels.active);
+                let may_draw = self.disk.can_overwrite(node, group, configuration, growth, level)
+                    && replica.is_small_overwrite(engine, operations);
+                if may_draw {
+                    let (reserves, workers) = (&self.disk.reserves, self.config.workers);
+                    overwrite = reserves.for_overwrite((replica, engine), command, growth, workers);
+                }
+                if overwrite.is_none() {
+                    self.disk.refuse(now, growth, full);
+                    let mut detail = self.full_detail(full, group, growth);
+                    if may_draw {
+                        detail += "; this write does not grow the data, but its share of the reserve for small overwrites is used up";
+                    }
+                    return Err(refused(kind, self.disk.code(full), detail));
+                }
+            }
+            if retry_full {
+                let draw = self.disk.reserves.for_answer((replica, engine), command, retry_max);
+                answer = Some(draw.ok_or_else(|| cannot_remember(kind, identity))?);
+            }
+        }
+        if !replica.leads() {
+            return Err(unqueued(kind, Refusal::of(Cause::NoLeader)));
+        }
+        self.disk.reserves.take(now, group, overwrite, answer);
+        self.disk.admit(growth);
+        Ok(())
+    }
+
+    pub(in crate::worker) fn overloaded(&mut self, write: bool) -> Refusal {
+        self.stats.refused += 1;
+        let detail = "too many requests are under way on this worker (limits.inflight_requests, limits.inflight_bytes)";
+        if write {
+            Refusal::not_applied(Code::Overloaded, detail)
+        } else {
+            Refusal::new(Code::Overloaded, detail)
+        }
+    }
+}
+
+/// Why the state of a shard refuses operations, if that is known before they enter its log.
+#[inline]
+fn closed_to(replica: &Replica, now: Monotonic, operations: &[Operation]) -> Option<Refusal> {
+    if matches!(operations, [] | [Operation::OnShard { step: ShardStep::Mirror(_), .. }]) {
+        return None;
+    }
+    // A client takes this refusal as proof that no earlier attempt was executed. A former leader cannot know that.
+    let not_primary = replica.not_primary().filter(|_| replica.can_read_now(now));
+    not_primary
+        .map(MirrorShard::refusal)
+        .or_else(|| replica.is_restoring(operations).then(|| Refusal::of(Cause::Restoring)))
+}
+
+/// Bytes that a command's writes add to a store.
+pub(in crate::worker) fn growth_of(
+    replicas: &Replicas,
+    group: GroupId,
+    operations: &[Operation],
+    step: Option<&TxnStep>,
+) -> u64 {
+    let (engine, replica) =
+        (replicas.engine.as_ref(), replicas.get(group).ok().map(|open| &open.replica));
+    // A prepared value is stored twice: in its lock, and when that ends.
+    let copies = 1 + u64::from(matches!(step, Some(TxnStep::Prepare { .. })));
+    let of = |operation: &Operation| {
+        let is_recorded = replica.is_some_and(|replica| replica.is_recorded(operation));
+        let value = match operation {
+            // A watch can begin on a full node.
+            Operation::Append { key, .. } if key.as_bytes() == MARKS_STREAM => return 0,
+            Operation::Put { value, .. }
+            | Operation::PutKeepingTtl { value, .. }
+            | Operation::Publish { value, .. }
+            | Operation::Append { value, .. } => value.len(),
+            Operation::Increment { .. } => Step::TEXT_BYTES_MAX,
+            Operation::OnShard { step: ShardStep::Restore(step), .. } => {
+                let stored: u64 = step.stored_bytes().map(|bytes| growth(bytes as u64)).sum();
+                return (1 + u64::from(is_recorded)) * stored;
+            }
+            Operation::OnShard { step: ShardStep::Mirror(step), .. } => {
+                let stored: u64 = step.stored_bytes().map(|bytes| growth(bytes as u64)).sum();
+                return (1 + u64::from(is_recorded)) * stored;
+            }
+            // An engine on disk stores the value again, with its new deadline. So do the history and a lock.
+            Operation::Expire { key, .. } if engine.blocks() || is_recorded || copies > 1 => {
+                replica.map_or(0, |replica| replica.value_bytes(engine, key))
+            }
+            Operation::Expire { .. } => 0,
+            Operation::Consume { consume, .. } if consume.step == Some(ConsumeStep::Create(())) => {
+                0
+            }
+            Operation::Get { .. }
+            | Operation::Check { .. }
+            | Operation::Delete { .. }
+            | Operation::Consume { .. }
+            | Operation::OnShard { step: ShardStep::DeleteListed(_), .. } => {
+                return 0;
+            }
+        };
+        (copies + u64::from(is_recorded))
+            * growth((operation.key().as_bytes().len() + value) as u64)
+    };
+    operations.iter().map(of).sum()
+}
+
+/// The refusal of a command for whose answer its shard has no memory.
+fn cannot_remember(kind: Kind, identity: &CommandIdentity) -> Refusal {
+    let detail = match identity {
+        CommandIdentity::Session(_) => "the memory for sessions is full (limits.idempotency_bytes)",
+        _ => "the memory for idempotency keys is full (limits.idempotency_bytes)",
+    };
+    refused(kind, Code::Overloaded, detail)
+}
+
+/// A refusal of a command that was not enqueued.
+pub(in crate::worker) fn refused(
+    kind: Kind,
+    code: Code,
+    detail: impl Into<Cow<'static, str>>,
+) -> Refusal {
+    unqueued(kind, Refusal::new(code, detail))
+}
+
+/// Gives a refusal the outcome of a command that was not enqueued.
+fn unqueued(kind: Kind, refusal: Refusal) -> Refusal {
+    Refusal { outcome: (kind == Kind::Write).then_some(Outcome::NotApplied), ..refusal }
+}

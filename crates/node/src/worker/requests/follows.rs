@@ -1,0 +1,257 @@
+//! Reads that wait for news of a shard that this worker leads. Owns them.
+//!
+//! A read is tried when it arrives, after its replica was polled, and ten times a second. It wakes no quiesced group, unless that has no lease.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringfort_proto::RequestId;
+use ringfort_replica::{Attempt, Attempted};
+use ringfort_request::{
+    Cause, Code, Context, Follow, Followed, Refusal, RequestResult, Response, ShardAnswer,
+    StreamPart, StreamRead,
+};
+
+use ringfort_types::{GroupId, Monotonic};
+
+use crate::worker::{Waiter, Worker};
+
+/// The most reads that wait on one worker.
+const WAITING_MAX: usize = 1 << 17;
+const SURVEY_EVERY: Duration = Duration::from_millis(100);
+/// A read ends this long before its deadline, so that the node that sent it does not take this one for dead.
+const ANSWER_TIME: Duration = Duration::from_millis(250);
+
+struct Read {
+    what: Followed,
+    attempt: Attempt,
+    /// The read waits for new changes until `waits_until`, and for anything else until `deadline`.
+    waits_until: Monotonic,
+    deadline: Monotonic,
+    /// The value of the replica's `news` counter when the read last found nothing to return.
+    seen: Option<u64>,
+}
+
+impl Read {
+    /// The stream and the group, if it waits for something to claim.
+    fn consumers(&self) -> Option<(&Bytes, &Bytes)> {
+        match &self.what {
+            Followed::Stream(StreamRead {
+                name, part: Some(StreamPart::Claimable(group)), ..
+            }) => Some((name, group)),
+            _ => None,
+        }
+    }
+}
+
+pub(in crate::worker) struct Follows {
+    /// The waiting reads of each group, in order of arrival.
+    waiting: BTreeMap<GroupId, Vec<(Read, Waiter)>>,
+    len: usize,
+    /// The groups whose reads all wait for news, each with the news at that time.
+    quiet: BTreeMap<GroupId, u64>,
+    /// Groups with waiting reads that were polled in this turn.
+    polled: BTreeSet<GroupId>,
+    surveyed: Monotonic,
+}
+
+impl Default for Follows {
+    fn default() -> Self {
+        Self {
+            waiting: BTreeMap::new(),
+            len: 0,
+            quiet: BTreeMap::new(),
+            polled: BTreeSet::new(),
+            surveyed: Monotonic::default(),
+        }
+    }
+}
+
+impl Follows {
+    /// Something was read from the disk, for which reads may wait.
+    pub(in crate::worker) fn handle_fetched(&mut self) {
+        self.polled.extend(self.waiting.keys().filter(|group| !self.quiet.contains_key(group)));
+    }
+
+    #[inline]
+    pub(in crate::worker) fn handle_polled(&mut self, group: GroupId) {
+        if self.waiting.contains_key(&group) {
+            self.polled.insert(group);
+        }
+    }
+}
+
+/// Serves a read of a shard that this node leads.
+pub(in crate::worker) fn serve(
+    worker: &mut Worker,
+    now: Monotonic,
+    context: &Context,
+    follow: Follow,
+    waiter: impl FnOnce() -> Waiter,
+) -> Option<RequestResult> {
+    let (group, left) = (GroupId::of_shard(follow.shard), context.deadline.since(now));
+    let left = left.saturating_sub(ANSWER_TIME.min(left / 4));
+    if let Followed::Redis(wait) = follow.what {
+        return crate::worker::redis::wait(
+            worker,
+            now,
+            (group, wait, now + left.min(follow.wait)),
+            waiter,
+        );
+    }
+    let keep = Some(worker.config.history.age_max).filter(|_| !worker.disk.is_exhausted());
+    let attempt = Attempt { asked: now, may_wait: true, keep, ..Attempt::default() };
+    let waits_until = now + left.min(follow.wait);
+    let mut read =
+        Read { what: follow.what, attempt, waits_until, deadline: now + left, seen: None };
+    let result = try_read(worker, now, group, &mut read);
+    let follows = &mut worker.requests.follows;
+    if result.is_none() {
+        if follows.len >= WAITING_MAX {
+            return Some(Err(Refusal::new(Code::Overloaded, "too many reads wait on this worker")));
+        }
+        follows.len += 1;
+        follows.quiet.remove(&group);
+        follows.waiting.entry(group).or_default().push((read, waiter()));
+    }
+    result
+}
+
+/// Tries the reads of the groups that this turn has polled.
+pub(in crate::worker) fn poll(worker: &mut Worker, now: Monotonic) {
+    while let Some(group) = worker.requests.follows.polled.pop_first() {
+        try_group(worker, now, group, false);
+    }
+}
+
+pub(in crate::worker) fn tick(worker: &mut Worker, now: Monotonic) {
+    let follows = &mut worker.requests.follows;
+    if now.since(follows.surveyed) >= SURVEY_EVERY {
+        follows.surveyed = now;
+        for group in Vec::from_iter(follows.waiting.keys().copied()) {
+            try_group(worker, now, group, true);
+        }
+    }
+}
+
+/// Of the consumers of a group, only the one that has waited longest is tried. Its claim has the next one tried.
+fn try_group(worker: &mut Worker, now: Monotonic, group: GroupId, is_survey: bool) {
+    let any_news = worker
+        .replicas
+        .get(group)
+        .ok()
+        .filter(|open| open.replica.serves())
+        .map(|open| open.replica.any_news());
+    if !is_survey
+        && any_news.is_some()
+        && worker.requests.follows.quiet.get(&group) == any_news.as_ref()
+    {
+        return;
+    }
+    worker.requests.follows.quiet.remove(&group);
+    let Some(mut waiting) = worker.requests.follows.waiting.remove(&group) else { return };
+    let mut tried = BTreeSet::new();
+    let (mut results, mut bytes) = (Vec::new(), 0);
+    let ended = waiting.extract_if(.., |(read, _)| {
+        let news = worker
+            .replicas
+            .get(group)
+            .ok()
+            .filter(|open| open.replica.serves())
+            .map(|open| open.replica.news(&read.what));
+        let is_idle = read.seen.is_some() && news.is_some() && now < read.waits_until;
+        // A lease may have ended.
+        let has_news = read.seen != news || is_survey && read.consumers().is_some();
+        if is_idle
+            && (!has_news
+                || read
+                    .consumers()
+                    .is_some_and(|(name, group)| !tried.insert((name.clone(), group.clone()))))
+        {
+            return false;
+        }
+        // One message may wake thousands of readers. Those beyond the limit ask again, and then share the copy that the first ones have.
+        let is_repeated = matches!(read.what, Followed::Stream(_) | Followed::History(_));
+        let result = match is_repeated && bytes > worker.config.unapplied_bytes_max / 4 {
+            true => Some(Err(Refusal::new(Code::Overloaded, "too many reads were woken at once"))),
+            false => try_read(worker, now, group, read),
+        };
+        bytes += result.iter().flatten().map(Response::read_bytes).sum::<usize>();
+        result.map(|result| results.push(result)).is_some()
+    });
+    let ended: Vec<_> = ended.collect();
+    worker.requests.follows.len -= ended.len();
+    if !waiting.is_empty() {
+        let is_quiet = waiting.iter().all(|(read, _)| read.seen.is_some());
+        worker
+            .requests
+            .follows
+            .quiet
+            .extend(any_news.filter(|_| is_quiet).map(|news| (group, news)));
+        worker.requests.follows.waiting.insert(group, waiting);
+    }
+    for ((_, waiter), result) in ended.into_iter().zip(results) {
+        match (
+            waiter,
+            group.shard().filter(|shard| {
+                !worker.replicas.of_shard(*shard).is_ok_and(|open| open.replica.serves())
+            }),
+        ) {
+            (Waiter::Peer { node, id, .. }, Some(shard)) => {
+                worker.reply_not_leader(node, RequestId(id), shard);
+            }
+            (waiter, _) => worker.answer(waiter, result),
+        }
+    }
+}
+
+fn try_read(
+    worker: &mut Worker,
+    now: Monotonic,
+    group: GroupId,
+    read: &mut Read,
+) -> Option<RequestResult> {
+    read.attempt.may_wait = now < read.waits_until;
+    let tried = worker.replicas.update(group, |open, engine| {
+        let replica = Some(&mut open.replica).filter(|replica| replica.serves())?;
+        Some((
+            replica.follow(engine, now, &mut read.what, &mut read.attempt),
+            replica.news(&read.what),
+        ))
+    });
+    let (attempted, news) = match tried {
+        Ok(Some(tried)) => tried,
+        Ok(None) => return Some(Err(Refusal::of(Cause::NoLeader))),
+        Err(refusal) => return Some(Err(refusal)),
+    };
+    if std::mem::take(&mut read.attempt.needs_poll) {
+        worker.replicas.mark_dirty(group);
+    }
+    match attempted {
+        Err(error) => return Some(Err(worker.close(group, &error))),
+        Ok(Attempted::Answer(mut answer)) => {
+            if let Response::Shard(shard) = &mut answer
+                && let ShardAnswer::Backup(page) = &mut **shard
+            {
+                page.restraint = worker.pace.restraint(now).0;
+            }
+            return Some(Ok(answer));
+        }
+        Ok(Attempted::Restoring) => return Some(Err(Refusal::of(Cause::Restoring))),
+        Ok(Attempted::UnknownToReader) => {
+            let detail = "the cluster has job queues with delays, dead messages or retention, which Ringfort 0.2.0 cannot copy: upgrade this mirror or this command";
+            return Some(Err(Refusal::new(Code::InvalidArgument, detail)));
+        }
+        Ok(Attempted::NotPrimary(primary)) => {
+            return Some(Err(Refusal::of(Cause::not_primary(&primary))));
+        }
+        Ok(Attempted::Unchanged) => read.seen = Some(news),
+        Ok(Attempted::Later) if now >= read.deadline => {
+            let detail = "the read has waited for a lock, for the disk or for a majority until its time passed";
+            return Some(Err(Refusal::new(Code::Timeout, detail)));
+        }
+        Ok(Attempted::Later) => read.seen = None,
+    }
+    None
+}

@@ -1,0 +1,12 @@
+//! The requests of clients on one worker, from their arrival to their answers.
+
+pub(super) mod answers;
+pub(super) mod batch;
+pub(super) mod dispatch;
+pub(super) mod fetch;
+pub(super) mod follows;
+pub(super) mod large;
+pub(super) mod list;
+pub(super) mod stale;
+pub(super) mod table;
+pub(super) mod transactions;

@@ -2,6 +2,7 @@
 
 pub mod chart;
 pub mod shell;
+pub mod system_tests;
 pub mod workspace;
 
 use std::process::ExitCode;

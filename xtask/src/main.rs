@@ -13,12 +13,21 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::{Arg, CommandFactory, FromArgMatches, Parser};
-use xtask::{LAB_COMMANDS, chart, exit_code, workspace};
+use xtask::{LAB_COMMANDS, chart, exit_code, system_tests, workspace};
 
 /// Developer commands of Ringfort. `cargo xtask COMMAND --help` shows the options of a command
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask")]
 enum Command {
+    /// Run the tests with real processes and the scenarios of the simulator, in an optimized build
+    SystemTests {
+        /// Only build the tests and target/optimized/ringfort
+        #[arg(long)]
+        no_run: bool,
+        /// Arguments of the test harness, such as a part of a test's name, --include-ignored or --list
+        #[arg(allow_hyphen_values = true, trailing_var_arg = true)]
+        arguments: Vec<OsString>,
+    },
     /// Check rules that the compiler does not: dependencies between crates, lengths, leftover code, links
     Tidy,
     /// Generate the code of the protobuf schemas
@@ -49,6 +58,9 @@ fn main() -> ExitCode {
     });
     exit_code(
         match Command::from_arg_matches(&Command::command().subcommands(of_lab).get_matches()) {
+            Ok(Command::SystemTests { no_run, arguments }) => {
+                system_tests::run(root, no_run, &arguments)
+            }
             Ok(Command::Tidy) => tidy::run(root),
             Ok(Command::Proto { check }) => proto::run(root, check),
             Ok(Command::Chart { check }) => chart::run(root, check),

@@ -93,7 +93,7 @@ impl NodeGuards {
     #[must_use]
     pub fn without(guard: NodeGuard) -> Self {
         if !cfg!(debug_assertions) {
-            panic!("a mutant needs debug assertions: build with `--profile optimized`");
+            panic!("a mutant needs debug assertions: build with `--profile mutants`");
         }
         Self { without: 1 << guard as u8 }
     }

@@ -139,7 +139,7 @@ impl Guards {
     #[must_use]
     pub fn and_without(self, guard: Guard) -> Self {
         if !cfg!(debug_assertions) {
-            panic!("a mutant needs debug assertions: build with `--profile optimized`");
+            panic!("a mutant needs debug assertions: build with `--profile mutants`");
         }
         Self { without: self.without | 1 << guard as u8 }
     }

@@ -6,6 +6,7 @@ use std::time::{Instant, SystemTime};
 
 use anyhow::{Context, ensure};
 use clap::{Args, ValueEnum};
+use xtask::system_tests::optimized_tests;
 use xtask::workspace::{self, target_directory};
 
 use crate::deploy::{compose, kubernetes, package};
@@ -80,7 +81,8 @@ fn run_part(root: &Path, part: Part, seeds: u64) -> anyhow::Result<()> {
     match part {
         // Each of these tests can keep a small machine busy by itself.
         Part::Tests => execute(
-            cargo(root, "test --workspace --no-fail-fast -- --ignored --test-threads=1 slow_")
+            all_tests(root)
+                .args(["--", "--ignored", "--test-threads=1", "slow_"])
                 .env("RINGFORT_TEST_BINARY", build_release(root)?),
         ),
         Part::Texts => random_texts(root),
@@ -104,6 +106,13 @@ fn cargo(root: &Path, arguments: &str) -> Command {
     cargo
 }
 
+/// The targets of both test commands, with optimization.
+fn all_tests(root: &Path) -> Command {
+    let mut cargo = optimized_tests(root);
+    cargo.args(["--workspace", "--lib", "--bins", "--test", "*"]);
+    cargo
+}
+
 /// Simulates single clusters, and clusters with mirrors and backups, with seeds that no earlier run has used.
 fn campaign(root: &Path, seeds: u64) -> anyhow::Result<()> {
     let first = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_secs() * SEEDS_MAX;
@@ -123,14 +132,22 @@ fn campaign(root: &Path, seeds: u64) -> anyhow::Result<()> {
     execute(&mut cargo(root, &mirrors))
 }
 
-/// Shows that no decision depends on the text of a refusal. Only builds that include the simulator have this mutant.
+/// Shows that no decision depends on the text of a refusal.
 fn random_texts(root: &Path) -> anyhow::Result<()> {
-    for arguments in [
-        "run --release -p ringfort-sim --bin cluster -- --campaign --counters --seeds 0..20 --seconds 30",
-        "run --release -p ringfort-sim --bin mirrors -- 0 10 30",
-        "test --workspace --tests --no-fail-fast -- retry retries restore_ restores switchover set_back replaced_source mirror::clients mirror::secured",
+    let mutant = "--features ringfort-request/mutants";
+    let simulate =
+        |run: &str| cargo(root, &format!("run --release -p ringfort-sim {mutant} {run}"));
+    let names = "retry retries restore_ restores switchover set_back replaced_source mirror::clients mirror::secured";
+    let mut tests = all_tests(root);
+    tests.args(mutant.split(' ')).arg("--").args(names.split(' '));
+    // That command also builds this executable, with the mutant.
+    tests.env("RINGFORT_TEST_BINARY", target_directory(root).join("debug/ringfort"));
+    for mut command in [
+        simulate("--bin cluster -- --campaign --counters --seeds 0..20 --seconds 30"),
+        simulate("--bin mirrors -- 0 10 30"),
+        tests,
     ] {
-        execute(cargo(root, arguments).env("MUTANT_REFUSAL_TEXTS", "1"))?;
+        execute(command.env("MUTANT_REFUSAL_TEXTS", "1"))?;
     }
     Ok(())
 }
@@ -148,8 +165,11 @@ fn rocksdb(root: &Path) -> anyhow::Result<()> {
         execute(&mut cargo)?;
     }
     execute(
-        cargo(root, "test -p ringfort-server --test main -- --include-ignored")
-            .env("RINGFORT_TEST_ROCKSDB", "1")
-            .env("RINGFORT_TEST_BINARY", target.join("release/ringfort")),
+        cargo(
+            root,
+            "test -p ringfort-system --test system -- --include-ignored --skip command_line::",
+        )
+        .env("RINGFORT_TEST_ROCKSDB", "1")
+        .env("RINGFORT_TEST_BINARY", target.join("release/ringfort")),
     )
 }

@@ -1,8 +1,7 @@
 //! The executable under test.
 //!
-//! Cargo tells only the package that defines an executable where it is. The tests of other packages therefore ask cargo for
-//! it: once in each process, with the target directory and the features of `cargo test --workspace`. Within that command it is
-//! built already. `RINGFORT_TEST_BINARY` selects an existing executable instead.
+//! `RINGFORT_TEST_BINARY` names an existing executable, and `cargo xtask system-tests` sets that variable. Otherwise the tests of the package
+//! `ringfort` use the executable that cargo has built for them, and other programs ask cargo to build it, once in each process.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -57,7 +56,8 @@ pub fn workspace_dir() -> Result<PathBuf> {
 /// The build failed.
 pub fn ringfort() -> Result<PathBuf> {
     static BUILT: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    if let Some(path) = std::env::var_os("RINGFORT_TEST_BINARY") {
+    let variables = ["RINGFORT_TEST_BINARY", "CARGO_BIN_EXE_ringfort"];
+    if let Some(path) = variables.into_iter().find_map(std::env::var_os) {
         return Ok(path.into());
     }
     let result = BUILT.get_or_init(|| build().map_err(|error| format!("{error:#}")));
@@ -67,13 +67,12 @@ pub fn ringfort() -> Result<PathBuf> {
 fn build() -> Result<PathBuf> {
     let Place { target, profile: profile_dir } = place()?;
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    // The profile `test` uses the directory `debug`. All others use their own name.
-    let profile = if profile_dir == "debug" { "test".as_ref() } else { profile_dir.as_os_str() };
+    // The profile `dev` uses the directory `debug`. All others use their own name.
+    let profile = if profile_dir == "debug" { "dev".as_ref() } else { profile_dir.as_os_str() };
     let mut command = Command::new(cargo);
     command
         .current_dir(workspace_dir()?)
-        // `cargo build` would leave out the features that only tests need, and compile most dependencies again.
-        .args(["test", "--quiet", "--no-run", "--workspace", "--test", "command_line"])
+        .args(["build", "--quiet", "--package", "ringfort"])
         .arg("--profile")
         .arg(profile)
         .arg("--target-dir")

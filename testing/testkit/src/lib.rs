@@ -7,6 +7,7 @@
 //! - [`Cluster`]: several servers that form a cluster.
 //! - [`StretchedCluster`], [`MirroredPair`]: clusters in several sites, with a [`Proxy`] on each link.
 //! - [`Router`]: a `ringfort router` in front of servers.
+//! - [`command_line`]: runs commands of the executable, and checks their output and exit codes.
 //! - [`certificates`]: an authority that signs certificates of nodes and clients. [`tls`] connects with them.
 //! - [`shim`]: a preloaded library that discards unsynced data, so that `kill -9` has the effect of a power loss.
 //! - [`http`]: a plain client that reports whether any byte of a request was sent. It shares no code with
@@ -28,6 +29,7 @@ pub mod binary;
 mod btrfs;
 pub mod certificates;
 mod cluster;
+pub mod command_line;
 pub mod counter;
 pub mod http;
 pub mod load;

@@ -6,7 +6,7 @@ use super::Finding;
 
 /// Arrows of each crate, besides the one to `types` that everyone has.
 #[rustfmt::skip]
-const ARROWS: [(&str, &[&str]); 38] = [
+const ARROWS: [(&str, &[&str]); 39] = [
     ("types", &[]),
     ("request", &[]),
     ("raft", &[]),
@@ -41,6 +41,7 @@ const ARROWS: [(&str, &[&str]); 38] = [
     ("sim-node", &["request", "disk", "log", "engine", "raft", "proto", "cluster", "node", "sim-disk"]),
     ("sim", ANY),
     ("fuzz", ANY),
+    ("system", ANY),
     ("testkit", &["client", "check"]),
     ("conformance", &["client", "testkit"]),
     ("faults", &["check", "testkit"]),
@@ -52,7 +53,7 @@ const ANY: &[&str] = &["*"];
 /// The helpers of tests. The tests of every crate may use them.
 const HELPERS: [&str; 6] = ["check", "testkit", "sim-random", "sim-disk", "sim-raft", "sim-node"];
 /// The other crates in `testing/`. They use much of the workspace, so a crate that depended on one would be slow to build and to test.
-const TOOLS: [&str; 5] = ["sim", "fuzz", "conformance", "faults", "lab"];
+const TOOLS: [&str; 6] = ["sim", "system", "fuzz", "conformance", "faults", "lab"];
 
 /// Whether a package is in `testing/`.
 pub(super) fn never_ships(package: &str) -> bool {

@@ -14,6 +14,8 @@ pub(super) fn check(manifest: &TextFile, files: &[TextFile]) -> Vec<Finding> {
     if files.iter().any(|file| file.path == format!("{sources}main.rs")) {
         return Vec::new();
     }
+    // `cargo xtask system-tests` asks for the unit tests of the simulator explicitly.
+    let is_off = |key| is_off(key) && (key, sources.as_str()) != ("test", "testing/sim/src/");
     let mut findings = Vec::new();
     for file in files.iter().filter(|file| file.path.starts_with(&sources)) {
         for (key, has_test) in

@@ -23,7 +23,7 @@ impl TableGuards {
     /// Removes a guard.
     pub(super) fn remove(&mut self, guard: TableGuard) {
         if !cfg!(debug_assertions) {
-            panic!("a mutant needs debug assertions: build with `--profile optimized`");
+            panic!("a mutant needs debug assertions: build with `--profile mutants`");
         }
         self.without |= 1 << guard as u8;
     }

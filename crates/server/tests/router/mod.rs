@@ -1,5 +1,0 @@
-//! A router in front of real nodes. `auth` has the tests with users.
-
-mod addresses;
-mod failures;
-mod same;

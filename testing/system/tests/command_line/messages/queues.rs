@@ -1,0 +1,160 @@
+//! Streams as job queues: consumers, and the commands that administer a queue.
+
+use std::time::Duration;
+
+use ringfort_testkit::command_line::{Ran, Target};
+use ringfort_testkit::{Process, wait_until};
+use serde_json::{Value, json};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+fn stream(target: &Target, line: &str) -> Ran {
+    target.run(&Vec::from_iter(["stream"].into_iter().chain(line.split(' '))))
+}
+
+fn add(target: &Target, jobs: &[&str]) {
+    for job in jobs {
+        stream(target, &format!("add s {job}")).exits(0);
+    }
+}
+
+/// Starts a consumer of a shell script, in the server's directory.
+fn consumer(target: &Target, name: &str, options: &str, script: &str) -> Process {
+    let words = ["stream", "consume", "s"].into_iter().chain(options.split(' '));
+    let mut command = target.command(&Vec::from_iter(words.chain(["--", "sh", "-c", script])));
+    command.current_dir(target.server.home());
+    Process::start(command, &target.server.home().join(name)).unwrap()
+}
+
+/// Runs a consumer to its end, and returns what it has printed.
+fn consume(target: &Target, name: &str, options: &str, script: &str) -> String {
+    let mut process = consumer(target, name, options, script);
+    assert!(process.wait(TIMEOUT).unwrap().success(), "{}", process.log_text());
+    process.log_text()
+}
+
+fn await_text(process: &Process, text: &str) {
+    wait_until(text, TIMEOUT, || Ok(process.log_text().contains(text).then_some(()))).unwrap();
+}
+
+fn info(target: &Target) -> Value {
+    stream(target, "info s -o json").exits(0).json()
+}
+
+fn await_end_of(process: &str) {
+    let has_ended = || {
+        let stat = std::fs::read_to_string(format!("/proc/{}/stat", process.trim()));
+        Ok(stat.ok().is_none_or(|stat| stat.contains(") Z ")).then_some(()))
+    };
+    wait_until("the end of the job's child", TIMEOUT, has_ended).unwrap();
+}
+
+#[test]
+fn a_job_that_outlasts_its_lease_runs_once_and_blocks_no_other() {
+    let target = Target::start();
+    add(&target, &["long"]);
+    let script = "echo begun; until [ -e go ]; do sleep 0.05; done";
+    let mut first = consumer(&target, "first", "--lease 2s --count 1", script);
+    await_text(&first, "begun");
+    // This job becomes deliverable only after the lease of the first one would have ended.
+    add(&target, &["short --delay 3s"]);
+    assert_eq!(consume(&target, "second", "--count 1", "cat"), "short");
+    std::fs::write(target.server.home().join("go"), "").unwrap();
+    assert!(first.wait(TIMEOUT).unwrap().success());
+    assert_eq!(first.log_text(), "begun\n");
+    let group = &info(&target)["groups"][0];
+    assert_eq!([&group["pending"], &group["backlog"], &group["waiting"]], [0; 3]);
+}
+
+#[test]
+fn failing_jobs_do_not_keep_a_consumer_from_the_others() {
+    let target = Target::start();
+    add(&target, &["bad", "bad", "bad", "good"]);
+    let script = "if [ $(cat) = good ]; then echo succeeded; else sleep 0.3; exit 1; fi";
+    await_text(&consumer(&target, "log", "--lease 600ms", script), "succeeded");
+}
+
+#[test]
+fn jobs_that_expire_unclaimed_are_reported() {
+    let target = Target::start();
+    stream(&target, "group s").exits(0);
+    add(&target, &["missed --ttl 1ms", "missed --ttl 1ms", "last --delay 100ms"]);
+    let printed = consume(&target, "log", "--count 1", "cat");
+    assert!(printed.contains("2 missed") && printed.contains("last"), "{printed}");
+    assert!(stream(&target, "info s").exits(0).text().contains("2 missed"));
+}
+
+#[test]
+fn commands_run_concurrently() {
+    let target = Target::start();
+    add(&target, &["1", "2", "3"]);
+    let script = "touch at$(cat); until [ -e at1 -a -e at2 -a -e at3 ]; do sleep 0.05; done";
+    assert_eq!(consume(&target, "log", "--concurrency 3 --no-wait", script), "");
+    assert_eq!(info(&target)["groups"][0]["pending"], 0);
+}
+
+#[test]
+fn a_job_is_killed_with_its_children_at_its_timeout_and_when_its_lease_is_lost() {
+    let target = Target::start();
+    add(&target, &["hangs", "discarded"]);
+    let script = "sleep 600 & echo $! > child; echo begun; wait";
+    let child = || std::fs::read_to_string(target.server.home().join("child")).unwrap();
+    let printed = consume(&target, "first", "--lease 1h --job-timeout 2s --count 1", script);
+    assert!(printed.contains("timeout"), "{printed}");
+    await_end_of(&child());
+    assert_eq!(info(&target)["groups"][0]["waiting"], 1);
+
+    let mut second = consumer(&target, "second", "--lease 2s --count 1", script);
+    await_text(&second, "begun");
+    assert!(stream(&target, "pending s").exits(0).text().starts_with("2\t1\t"));
+    assert_eq!(stream(&target, "discard s 2").exits(0).text(), "1\n");
+    assert!(second.wait(TIMEOUT).unwrap().success());
+    assert!(second.log_text().contains("message 2 is cancelled"), "{}", second.log_text());
+    await_end_of(&child());
+}
+
+#[test]
+fn dead_messages_are_listed_retried_and_discarded() {
+    let target = Target::start();
+    assert_eq!(stream(&target, "group s --max-deliveries 2 --backoff 1ms").text(), "created\n");
+    stream(&target, "retain s unacknowledged").exits(0);
+    add(&target, &["a", "b", "c"]);
+    consume(&target, "failing", "--count 6", "exit 1");
+    assert_eq!(stream(&target, "dead s").exits(0).text(), "1\t2\ta\n2\t2\tb\n3\t2\tc\n");
+    let first = stream(&target, "dead s --limit 1 -o json").exits(0).json();
+    assert_eq!(first, json!({"id": 1, "deliveries": 2, "value": "a"}));
+    let listed = stream(&target, "list -o json").exits(0).json();
+    assert_eq!((&listed["name"], &listed["groups"][0]["dead"]), (&json!("s"), &json!(3)));
+
+    assert_eq!(stream(&target, "discard s 2 9").exits(1).says("message 9").text(), "1\n");
+    assert_eq!(stream(&target, "retry s 3").exits(0).text(), "1\n");
+    assert_eq!(stream(&target, "retry s --all").exits(0).text(), "1\n");
+    assert!(["ac", "ca"].contains(&&*consume(&target, "working", "--count 2", "cat")));
+    assert_eq!(info(&target)["messages"], 0);
+    stream(&target, "dead s --group absent").exits(1);
+}
+
+#[test]
+fn a_group_starts_where_it_is_told_and_trimming_removes_old_messages() {
+    let target = Target::start();
+    add(&target, &["a", "b", "c"]);
+    stream(&target, "group s --start end").exits(0);
+    add(&target, &["d"]);
+    assert_eq!(consume(&target, "log", "--no-wait", "cat"), "d");
+    assert_eq!(stream(&target, "trim s --before 2").exits(0).text(), "1\n");
+    assert_eq!(stream(&target, "trim s --keep 1").exits(0).text(), "2\n");
+    assert_eq!(stream(&target, "read s").exits(0).text(), "4\td\n");
+}
+
+#[test]
+fn a_reader_notices_a_new_stream_at_its_start() {
+    let target = Target::start();
+    add(&target, &["old"]);
+    let generation = info(&target)["generation"].clone();
+    stream(&target, "delete s").exits(0);
+    add(&target, &["a", "b"]);
+    for position in ["--after 5".to_owned(), format!("--after 1 --generation {generation}")] {
+        let ran = stream(&target, &format!("read s {position}")).exits(0).says("replaced");
+        assert_eq!(ran.text(), "1\ta\n2\tb\n");
+    }
+}

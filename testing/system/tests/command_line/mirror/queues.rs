@@ -1,0 +1,110 @@
+//! Job queues in backups and mirrors.
+
+use ringfort_testkit::ServerOptions;
+use ringfort_testkit::command_line::has_words;
+use ringfort_testkit::http::Request;
+use serde_json::{Value, json};
+
+use super::support::Pair;
+use crate::command_line::backup::support::{Shell, single, until};
+
+/// Leaves a stream with one dead, one waiting, one pending, one delayed and one new message. One message is missed, and one is finished.
+fn fill(shell: &Shell<'_>, name: &str) {
+    let post =
+        |route: &str, body: Value| shell.post(&format!("/v1/streams/{name}{route}"), &body).json();
+    let put = |route: &str, body: Value| {
+        let (target, body) = (format!("/v1/streams/{name}{route}"), body.to_string());
+        let headers = &[("Content-Type", "application/json")];
+        let request = Request { method: "PUT", target: &target, headers, body: body.as_bytes() };
+        assert_eq!(shell.http().send(&request).unwrap().status, 200);
+    };
+    put("/settings", json!({"retain": "unacknowledged"}));
+    put("/groups/g", json!({"max_deliveries": 2}));
+    for query in ["", "", "?delay=1ms", "", "", "?delay=1h"] {
+        post(query, json!("job"));
+    }
+    post("/trim", json!({"before": 2}));
+    let step = |route: &str, mut body: Value| {
+        let claimed = post("/groups/g/claim?wait=20s&lease=1h", json!({}));
+        body["receipts"] = json!([claimed["items"][0]["receipt"]]);
+        assert_eq!(post(&format!("/groups/g/{route}"), body)["results"][0]["status"], 200);
+    };
+    step("release", json!({}));
+    step("release", json!({}));
+    step("release", json!({"delay": "1h"}));
+    step("ack", json!({}));
+    step("extend", json!({}));
+    post("", json!("job"));
+}
+
+fn check(shell: &Shell<'_>, name: &str) {
+    let info = shell.http().get(&format!("/v1/streams/{name}/info")).unwrap().json();
+    let counts = ["backlog", "pending", "waiting", "dead", "missed", "max_deliveries"]
+        .map(|count| &info["groups"][0][count]);
+    assert_eq!(
+        json!([counts, info["messages"], info["delayed"], info["retain"]]),
+        json!([[2, 1, 1, 1, 1, 2], 5, 1, "unacknowledged"])
+    );
+    // The lease of the pending message has ended, and the delays have not.
+    let claimed =
+        shell.post(&format!("/v1/streams/{name}/groups/g/claim?limit=9"), &json!({})).json();
+    assert_eq!(
+        Vec::from_iter(claimed["items"].as_array().unwrap().iter().map(|item| &item["deliveries"])),
+        [2, 1]
+    );
+}
+
+#[test]
+fn the_first_backup_with_a_queue_is_restored() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let fixtures =
+        ringfort_testkit::binary::workspace_dir().unwrap().join("crates/backup/fixtures");
+    std::os::unix::fs::symlink(fixtures, home.path().join("f")).unwrap();
+    let shell = Shell::new(home.path(), nodes.ports());
+    shell.ok("backup restore f/queue-v1.rfb");
+    check(&shell, "jobs");
+
+    let options = ServerOptions::new().binary(ringfort_testkit::command_line::executable());
+    let held = options.set("cluster.hold_upgrade", "true").start().unwrap();
+    let shell = Shell::new(home.path(), vec![held.port()]);
+    shell.ok("kv put kept 1");
+    shell.run("backup restore f/queue-v1.rfb --replace --yes").exits(3).says("feature level 6");
+    assert_eq!(shell.ok("kv get kept").text(), "1");
+    assert_eq!(shell.post("/v1/streams/jobs?delay=1s", &json!({})).status, 409);
+}
+
+#[test]
+fn a_switchover_and_a_restore_keep_the_state_of_every_message() {
+    let (home, east, west) = (tempfile::tempdir().unwrap(), single(), single());
+    fill(&Shell::new(home.path(), east.ports()), "copied");
+    let pair = Pair::start(home.path(), &east, &west);
+    fill(&pair.east, "followed");
+    pair.west.ok("mirror switchover --yes");
+    pair.west.ok("backup create b/");
+    check(&pair.west, "copied");
+    check(&pair.west, "followed");
+    pair.west.ok("backup restore b/ --replace --yes");
+    check(&pair.west, "copied");
+    check(&pair.west, "followed");
+}
+
+#[test]
+fn a_switchover_to_a_lower_feature_level_is_refused() {
+    let (home, east) = (tempfile::tempdir().unwrap(), single());
+    let options = ServerOptions::new().binary(ringfort_testkit::command_line::executable());
+    let primary = Shell::new(home.path(), east.ports());
+    let shards = primary.ok("cluster status -o json").json()["shards"]["total"].to_string();
+    let mut held =
+        options.set("cluster.shards", &shards).set("cluster.hold_upgrade", "true").start().unwrap();
+    let mirror = Shell::new(home.path(), vec![held.port()]);
+    mirror.ok(&format!("mirror start --from http://127.0.0.1:{}", east.ports()[0]));
+    mirror.becomes("following");
+    primary.run("mirror switchover --yes").says("finish the mirror's upgrade");
+    fill(&primary, "of-a-later-level");
+    until("a warning of the primary", || {
+        primary.mirror()["problem"].as_str().is_some_and(|problem| has_words(problem, "behind"))
+    });
+    held.kill().unwrap();
+    held.restart_with(|options| options.unset("cluster.hold_upgrade")).unwrap();
+    until("a switchover to be possible", || primary.run("mirror switchover --dry-run").code == 0);
+}

@@ -1,0 +1,116 @@
+//! A mirror over TLS, with users.
+
+use ringfort_testkit::command_line::{executable, run_in};
+use ringfort_testkit::{Cluster, ServerOptions};
+
+use crate::command_line::backup::support::{Shell, until};
+
+#[test]
+fn a_mirror_takes_the_users_of_its_source_over_tls() {
+    let home = tempfile::tempdir().unwrap();
+    let file = |name: &str| home.path().join(name).to_str().unwrap().to_owned();
+    run_in(home.path(), "certs init east west --dir .").exits(0);
+    for name in ["root", "mirror", "app"] {
+        std::fs::write(file(name), format!("the password of {name}\r\n")).unwrap();
+    }
+    let nodes = ["east", "west"].map(|name| {
+        let options = ServerOptions::new()
+            .binary(executable())
+            .set("node.id", name)
+            .set("mirror.user", "mirror");
+        let files = [
+            ("security.client_cert", format!("{name}.pem")),
+            ("security.client_key", format!("{name}.key")),
+            ("mirror.ca", "ca.pem".into()),
+            ("mirror.password_file", "mirror".into()),
+        ];
+        let mut node = files
+            .iter()
+            .fold(options, |options, (key, name)| options.set(key, &file(name)))
+            .prepare()
+            .unwrap();
+        node.spawn().unwrap();
+        node
+    });
+    let urls = [0, 1].map(|site| format!("https://127.0.0.1:{}", nodes[site].port()));
+    let run = |site: usize, user: &str, line: &str| {
+        run_in(
+            home.path(),
+            &format!(
+                "{line} --user {user} --password-file {user} --ca ca.pem --endpoint {}",
+                urls[site]
+            ),
+        )
+    };
+    until("the nodes", || (0..2).all(|site| run(site, "root", "health").code == 0));
+    run_in(
+        home.path(),
+        &format!("auth enable --password-file root --ca ca.pem --endpoint {}", urls[0]),
+    )
+    .exits(0);
+    let start = format!("mirror start --from {}", urls[0]);
+    run(1, "root", &start).exits(3).says("mirror.user");
+    for line in [
+        "auth role add mirror --allow backup",
+        "auth role add app --read-write app/ --allow cluster",
+        "auth user add mirror --role mirror --new-password-file mirror",
+        "auth user add app --role app --new-password-file app",
+        "auth user add leaver --role app --new-password-file app",
+        "kv put app/k v",
+    ] {
+        run(0, "root", line).exits(0);
+    }
+    assert!(!run(1, "root", &start).exits(0).stderr.contains("warning"));
+    until("the copy", || run(1, "app", "kv get app/k --stale").code == 0);
+    run_in(home.path(), &format!("kv get app/k --stale --ca ca.pem --endpoint {}", urls[1]))
+        .exits(3)
+        .says("credentials");
+    run(1, "app", "mirror resync --yes").exits(3).says("backup");
+    run(1, "mirror", "mirror promote --accept-loss").exits(3).says("cluster");
+    run(1, "root", "auth user remove leaver --yes").exits(3).says("not_primary");
+    run(0, "root", "auth user remove leaver --yes").exits(0);
+    run(1, "app", "mirror switchover --yes").exits(0);
+    run(1, "root", "auth user show leaver").exits(1);
+    run(1, "app", "kv put app/k w").exits(0);
+    until("the way back", || run(0, "app", "kv get app/k --stale").text() == "w");
+}
+
+/// Both forward calls of their own to other nodes, which refuse those without a user.
+#[test]
+fn a_mirror_and_scheduled_backups_work_on_three_nodes_with_authentication() {
+    let home = tempfile::tempdir().unwrap();
+    let file = |name: &str| home.path().join(name).to_str().unwrap().to_owned();
+    std::fs::write(file("root"), "the password of root").unwrap();
+    let sites = ["east/", "west/"].map(|target| {
+        Cluster::start(3, 3, |_, options| {
+            options
+                .binary(executable())
+                .set("security.root_password_file", &file("root"))
+                .set("mirror.user", "mirror")
+                .set("mirror.password_file", &file("root"))
+                .set("backup.target", &file(target))
+        })
+        .unwrap()
+    });
+    let [east, west] = sites.each_ref().map(|nodes| Shell {
+        environment: vec![
+            ("RINGFORT_USER", "root".into()),
+            ("RINGFORT_PASSWORD_FILE", file("root")),
+        ],
+        ..Shell::new(home.path(), nodes.ports())
+    });
+    for target in ["east/", "west/"] {
+        until("a scheduled backup", || east.run(&format!("backup verify {target}")).code == 0);
+    }
+    east.ok("auth role add mirror --allow backup");
+    east.ok("auth user add mirror --role mirror --new-password-file root");
+    east.ok("kv put k v");
+    // The command waits only 15 s for the copy of the users, and then warns that it has to be repeated.
+    let start = format!("mirror start --from {}", super::support::url(east.ports[0]));
+    until("the pairing", || !west.ok(&start).stderr.contains("does not know this mirror"));
+    until("the copy", || west.run("kv count --stale").text().trim() == "1");
+    west.run("backup restore east/ --replace --yes").exits(3).says("primary");
+    west.run("auth disable --yes").exits(3).says("primary");
+    east.ok("mirror switchover --yes");
+    assert_eq!(west.ok("kv get k").text(), "v");
+}

@@ -1,0 +1,150 @@
+//! `ringfort redis import`, from a real Valkey.
+
+mod situations;
+
+use std::process::Command;
+
+use ringfort_testkit::certificates::Authority;
+use ringfort_testkit::{Process, RedisClient, free_ports};
+use serde_json::{Value, json};
+
+use super::database::{Database, step};
+use crate::command_line::backup::support::{Shell, cluster, single, until};
+
+struct Valkey {
+    _process: Process,
+    port: u16,
+}
+
+impl Valkey {
+    fn start(shell: &Shell<'_>, options: &str) -> Self {
+        let (port, mut command) = (free_ports(1).unwrap()[0], Command::new("valkey-server"));
+        command.args(["--bind", "127.0.0.1", "--save", "", "--port", &port.to_string()]);
+        command.args(options.split_whitespace()).current_dir(shell.home);
+        let process = Process::start(command, &shell.home.join(format!("{port}.log"))).unwrap();
+        until("Valkey", || process.log_text().contains("Ready to accept"));
+        Self { _process: process, port }
+    }
+
+    /// Runs inline commands.
+    fn run(&self, commands: &str) {
+        let mut client = RedisClient::connect(self.port, None).unwrap();
+        client.send(&format!("{commands}\n")).unwrap();
+        for command in commands.lines() {
+            let reply = client.reply().unwrap();
+            assert!(!reply.starts_with('-'), "{command}: {reply}");
+        }
+    }
+
+    fn import(&self, rest: &str) -> String {
+        format!("redis import redis://127.0.0.1:{}{rest}", self.port)
+    }
+}
+
+fn names(problems: &Value) -> Vec<String> {
+    problems
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|it| format!("{:.9}", it["key"].as_str().unwrap()))
+        .collect()
+}
+
+#[test]
+#[ignore = "needs valkey-server"]
+fn every_type_is_copied_and_compared_and_nothing_is_overwritten_unasked() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    let valkey = Valkey::start(&shell, "");
+    valkey.run(&(String::from_iter((1..=2500).map(step)) + "EXPIRE list 5000"));
+    valkey.run(&format!("SELECT 1\n{}{}EXPIRE set 5000", step(1), step(2)));
+    valkey.run(
+        r#"SELECT 2
+        SET "\xff\x00" "\xf5RF\x00" EX 5000
+        SET "" ""
+        ZADD scores -inf a 1e300 b
+        XADD emptied MAXLEN 0 9-9 a b"#,
+    );
+    shell.ok(&valkey.import("")).says("imported 14 keys\ncompared 14 keys: 14 equal\n");
+    let [large, small, odd] = [0, 1, 2].map(|number| Database::of(&shell, number));
+    assert_eq!([large, small].map(Database::audit), [2500, 2]);
+    for (database, name) in [(large, "list"), (small, "set"), (odd, r#""\xff\x00""#)] {
+        let ttl = database.call(&format!("TTL {name}"));
+        assert!((4800..=5000).contains(&ttl[1..].parse::<i64>().unwrap()), "{name}: {ttl}");
+    }
+    assert_eq!(large.call("DBSIZE\nTTL hash\nXDEL stream 2500-7"), ":5 :-1 :1");
+    assert_eq!(odd.call("ZSCORE scores a\nXADD emptied 9-* a b"), "$4 -inf $4 9-10");
+
+    large.call("LSET list 2000 other\nHSET hash 002000 other\nEXPIRE set 500\nSET more 1");
+    large.call(&format!("ZINCRBY zset 0.5 element{:040}", 2000));
+    let report = shell.run(&valkey.import("/0 -o json")).exits(1).json();
+    assert_eq!([&report["imported"], &report["kept"], &report["only_in_ringfort"]], [0, 5, 1]);
+    assert_eq!(names(&report["different"]), ["hash", "list", "set", "stream", "zset"]);
+    assert_eq!(large.call("LINDEX list 2000"), "$5 other");
+    shell.ok(&valkey.import("/0 --into 1 --replace"));
+    assert_eq!(small.audit(), 2500);
+}
+
+#[test]
+#[ignore = "needs valkey-server"]
+fn each_key_that_cannot_be_taken_is_named_and_leaves_nothing() {
+    let home = tempfile::tempdir().unwrap();
+    let nodes = cluster(1, |_, options| {
+        options.set("limits.max_value_bytes", "32KiB").set("limits.max_request_bytes", "128KiB")
+    });
+    let shell = Shell::new(home.path(), nodes.ports());
+    let (valkey, wide) = (Valkey::start(&shell, ""), "w".repeat(40_000));
+    valkey.run(&format!(
+        "SETRANGE value 40000 x\nSETRANGE request 9000000 x\nSET {wide:.5000} 1\nPFADD counter a
+        XGROUP CREATE grouped workers 0 MKSTREAM\nHSET fields a 1 b 2\nHEXPIRE fields 5000 FIELDS 1 b
+        RPUSH short a {wide}\nRPUSH long {}{wide}",
+        "a ".repeat(3000)
+    ));
+    // This list fits only into several requests.
+    (0..7).for_each(|number| valkey.run(&format!("RPUSH fine {number}{wide:.30000}")));
+    let report = shell.run(&valkey.import(" -o json")).exits(1).json();
+    let expected =
+        ["counter", "fields", "grouped", "long", "request", "short", "value", "wwwwwwwww"];
+    assert_eq!(names(&report["not_imported"]), expected);
+    assert_eq!((&report["equal"], &report["different"]), (&json!(1), &json!([])));
+    assert_eq!(Database::of(&shell, 0).call("KEYS *"), "*1 $4 fine");
+}
+
+#[test]
+#[ignore = "needs valkey-server"]
+fn tls_and_passwords_work_and_wrong_sources_are_refused() {
+    let (home, ports) = (tempfile::tempdir().unwrap(), free_ports(3).unwrap());
+    let nodes =
+        cluster(1, |_, options| options.set("listen.redis", &format!("127.0.0.1:{}", ports[0])));
+    let shell = Shell::new(home.path(), nodes.ports());
+    let authority = Authority::new().unwrap();
+    let (server, user) = (authority.sign_server().unwrap(), authority.sign_user("ada").unwrap());
+    let [ca, cert, key, own_cert, own_key] =
+        [&server.ca, &server.cert, &server.key, &user.cert, &user.key].map(|it| it.display());
+    let tls = format!(
+        "--tls-port {} --tls-ca-cert-file {ca} --tls-cert-file {cert} --tls-key-file {key}",
+        ports[1]
+    );
+    let valkey = Valkey::start(&shell, &format!("{tls} --requirepass s3cret"));
+    valkey.run("AUTH s3cret\nSET a 1");
+    std::fs::write(home.path().join("password"), "s3cret\n").unwrap();
+    let files = format!(
+        "--source-ca {ca} --source-cert {own_cert} --source-key {own_key} --source-password-file password"
+    );
+    let clustered =
+        Valkey::start(&shell, &format!("--cluster-enabled yes --cluster-port {}", ports[2]));
+    for (scheme, port, rest, code, text) in [
+        ("rediss://", ports[1], &*format!(" {files}"), 0, "imported 1 key"),
+        ("redis://:s3cret@", valkey.port, "", 0, "kept 1"),
+        ("rediss://:s3cret@", ports[1], "", 3, "certificate"),
+        ("redis://", valkey.port, "", 3, "a password is needed"),
+        ("redis://:s3cret2@", valkey.port, "", 3, "WRONGPASS"),
+        ("redis://:s3cret@", valkey.port, "/x", 2, "must have the form"),
+        ("redis://:s3cret@", valkey.port, "/256", 2, "no database 256"),
+        ("redis://", clustered.port, "", 2, "cluster mode"),
+        ("redis://", ports[0], "", 2, "is a node of Ringfort"),
+    ] {
+        let ran = shell.run(&format!("redis import {scheme}127.0.0.1:{port}{rest}"));
+        assert!(!ran.exits(code).says(text).stderr.contains("s3cret"));
+    }
+}

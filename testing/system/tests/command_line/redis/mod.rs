@@ -1,0 +1,119 @@
+//! The listener of the Redis protocol, on real nodes.
+
+mod blocking;
+mod copies;
+mod database;
+mod failover;
+mod features;
+mod http;
+mod import;
+mod memory;
+mod pubsub;
+mod scripts;
+mod security;
+mod situations;
+mod stops;
+mod support;
+
+use anyhow::Result;
+use ringfort_testkit::RedisClient;
+
+use self::support::{assert_begins, start};
+
+#[test]
+fn a_node_answers_the_commands_about_connections_and_settings() -> Result<()> {
+    let (server, port) = start(|options| options.set("server.workers", "2"))?;
+    let (mut one, mut other) =
+        (RedisClient::connect(port, None)?, RedisClient::connect(port, None)?);
+    for (command, beginning) in [
+        ("AUTH secret", "-ERR AUTH <password> called without any password"),
+        ("AUTH ada secret", "-WRONGPASS "),
+        ("AUTH default secret", "+OK"),
+        ("HELLO 4", "-NOPROTO "),
+        ("HELLO 3 SETNAME first", "%7 $6 server $5 redis $7 version $5 7.2.0 $5 proto :3 "),
+        ("CLIENT GETNAME", "$5 first"),
+        ("CLIENT SETINFO lib-name test", "+OK"),
+        ("CLIENT TRACKING on", "-ERR unknown subcommand 'tracking'"),
+        ("CONFIG GET DATA*", "%1 $9 databases $3 256"),
+        ("CONFIG SET save 1", "-ERR unknown subcommand 'set'"),
+        ("COMMAND INFO get nothing", "*2 *10 $3 get :2 ~1 +readonly :1 :1 :1 ~0 ~0 ~0 ~0 _"),
+        ("COMMAND GETKEYS mset a 1 b 2", "*2 $1 a $1 b"),
+        ("ACL WHOAMI", "$7 default"),
+        ("WAIT 1 0", ":0"),
+        ("MULTI", "+OK"),
+        ("CLIENT GETNAME", "+QUEUED"),
+        ("SET key value", "+QUEUED"),
+        ("EXEC", "*2 $5 first +OK"),
+        ("INCR key", "-ERR value is not an integer"),
+        ("RESET", "+RESET"),
+        ("CLIENT GETNAME", "$-1"),
+    ] {
+        assert_begins(&one.call(command)?, beginning);
+    }
+    let id = other.call("CLIENT ID")?;
+    assert_eq!(one.call("CLIENT LIST")?.lines().count(), 2);
+    let info = one.call("INFO")?;
+    for line in ["redis_version:7.2.0", "loading:0", "connected_clients:2", "role:master"] {
+        assert!(info.lines().any(|found| found == line), "{line} is not in {info}");
+    }
+    assert_eq!(one.call(&format!("CLIENT KILL ID {}", &id[1..]))?, ":1");
+    other.await_close()?;
+
+    let metrics = server.client().get("/metrics")?.text();
+    for line in [
+        r#"ringfort_redis_commands_total{command="incr"} 1"#,
+        r#"ringfort_redis_command_errors_total{command="incr"} 1"#,
+        "ringfort_redis_connections 1",
+    ] {
+        assert!(metrics.lines().any(|found| found == line), "{line} is not in {metrics}");
+    }
+    let diagnostics = server.client().get("/v1/diagnostics")?.json().to_string();
+    assert!(diagnostics.contains(r#""protocol":"redis""#), "{diagnostics}");
+    assert_eq!(server.client().get("/v1/kv/%7Bredis0%7D/key")?.text(), "value");
+    Ok(())
+}
+
+#[test]
+fn input_that_is_too_large_or_comes_from_a_browser_ends_the_connection() -> Result<()> {
+    let (_server, port) = start(|options| options)?;
+    let mut client = RedisClient::connect(port, None)?;
+    client.send("*3\r\n$3\r\nSET\r\n$3\r\nkey\r\n$100000000\r\n")?;
+    assert_begins(&client.reply()?, "-ERR Protocol error: the command is larger than ");
+    client.await_close()?;
+
+    let mut client = RedisClient::connect(port, None)?;
+    client.send("POST / HTTP/1.1\r\nHost: localhost\r\n\r\nSET key value\r\n")?;
+    client.await_close()?;
+    assert_eq!(RedisClient::connect(port, None)?.call("GET key")?, "$-1");
+    Ok(())
+}
+
+/// Both the commands and their replies are larger than the buffers of the sockets.
+#[test]
+fn a_client_can_send_a_whole_pipeline_before_it_reads() -> Result<()> {
+    let (_server, port) = start(|options| options)?;
+    let (mut client, value) = (RedisClient::connect(port, None)?, "v".repeat(1 << 20));
+    client.send(&RedisClient::encode(&format!("ECHO {value}")).repeat(24))?;
+    for _ in 0..24 {
+        assert!(client.reply()?.ends_with(&value));
+    }
+    assert_eq!(client.call(&format!("SET key {value}"))?, "+OK");
+    assert!(client.call("GET key")?.ends_with(&value));
+    Ok(())
+}
+
+#[test]
+fn connections_beyond_the_limit_are_refused_and_idle_ones_do_not_delay_a_stop() -> Result<()> {
+    let (mut server, port) =
+        start(|options| options.set("server.workers", "1").set("limits.connections", "16"))?;
+    let mut served = Vec::new();
+    for _ in 0..16 {
+        let mut client = RedisClient::connect(port, None)?;
+        assert_eq!(client.call("PING")?, "+PONG");
+        served.push(client);
+    }
+    assert_eq!(RedisClient::connect(port, None)?.reply()?, "-ERR max number of clients reached");
+    assert!(server.terminate()?.success());
+    assert!(!server.log_text().contains("stop_timeout has passed"), "{}", server.log_text());
+    served.iter_mut().try_for_each(RedisClient::await_close)
+}

@@ -1,0 +1,184 @@
+//! All Redis features in each situation that a cluster can be in. `docs/internals/feature-pairs.md` lists the pairs.
+
+mod full;
+mod probes;
+mod proxies;
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use ringfort_testkit::{Cluster, ServerOptions, StretchedCluster, free_ports, node_id};
+
+use self::probes::{Probes, STORED_SCRIPT};
+use super::database::STEPS;
+use super::support::{expect, listening};
+use crate::command_line::backup::support::{Shell, cluster, until};
+use crate::command_line::mirror::support::Pair;
+
+/// Starts a cluster with one shard, and returns the probes through each node.
+fn start<const N: usize>(
+    change: impl Fn(usize, ServerOptions) -> ServerOptions,
+) -> Result<(Cluster, [Probes; N])> {
+    let ports = free_ports(N)?;
+    let nodes = cluster(N, |node, options| {
+        change(node, listening(options, ports[node]).set("cluster.shards", "1"))
+    });
+    let probes = probes_of(&nodes, &ports);
+    Ok((nodes, probes))
+}
+
+fn probes_of<const N: usize>(nodes: &Cluster, redis_ports: &[u16]) -> [Probes; N] {
+    let probes =
+        |node| Probes { http_port: nodes.node(node).port(), redis_port: redis_ports[node] };
+    std::array::from_fn(probes)
+}
+
+/// The leader of the only shard, and then its two followers.
+fn roles(nodes: &Cluster) -> Result<[usize; 3]> {
+    let (id, _) = nodes.await_agreement()?.remove(&0).context("no leader")?;
+    let leader = (0..3).find(|node| node_id(*node) == id).context("an unknown leader")?;
+    Ok([0, 1, 2].map(|offset| (leader + offset) % 3))
+}
+
+#[test]
+fn a_restore_in_place_aborts_blocks_and_serves_the_clients_that_wait() -> Result<()> {
+    let (nodes, [probes]) = start(|_, options| options)?;
+    let shell = Shell::new(nodes.node(0).home(), nodes.ports());
+    let mut client = probes.client()?;
+    probes.store()?;
+    expect(&mut client, &[("RPUSH jobs job", ":1"), ("PUBLISH news early", ":0")])?;
+    shell.ok("backup create b.rfb");
+    expect(&mut client, &[("FLUSHDB", "+OK"), ("SCRIPT FLUSH", "+OK"), ("SET later 1", "+OK")])?;
+    expect(&mut client, &[(STORED_SCRIPT, "-NOSCRIPT "), ("WATCH later", "+OK")])?;
+    let waiting = probes.wait()?;
+
+    shell.ok("backup restore b.rfb --prefix {redis0} --replace --yes");
+    expect(&mut client, &[("MULTI", "+OK"), ("INCR count", "+QUEUED"), ("EXEC", "*-1")])?;
+    expect(&mut client, &[("EXISTS later", ":0"), ("PUBLISH news sent", ":1")])?;
+    probes.check()?;
+    waiting.receive()
+}
+
+#[test]
+fn a_switchover_carries_scripts_and_a_block_notices_the_writes_of_the_other_site() -> Result<()> {
+    let (east_nodes, [east]) = start(|_, options| options)?;
+    let (west_nodes, [west]) = start(|_, options| options)?;
+    let pair = Pair::start(east_nodes.node(0).home(), &east_nodes, &west_nodes);
+    east.store()?;
+    let mut client = east.client()?;
+    expect(&mut client, &[("WATCH passing", "+OK")])?;
+    expect(&mut west.client()?, &[(STORED_SCRIPT, "-READONLY ")])?;
+
+    pair.east.ok("mirror switchover --yes");
+    west.check()?;
+    west.wait()?.serve(west)?;
+    expect(&mut west.client()?, &[("SET passing 1", "+OK"), ("DEL passing", ":1")])?;
+    pair.east.becomes("following");
+    pair.east.catches_up();
+    pair.east.ok("mirror switchover --yes");
+    expect(&mut client, &[("MULTI", "+OK"), ("INCR count", "+QUEUED"), ("EXEC", "*-1")])?;
+    east.check()
+}
+
+/// The survivor begins early elections that it cannot win, and may not know that its last entries are committed.
+#[test]
+fn a_follower_that_outlives_the_majority_is_recovered_with_all_features() -> Result<()> {
+    let (mut nodes, probes) = start::<3>(|_, options| options)?;
+    let [leader, survivor, other] = roles(&nodes)?;
+    // Without the third node, each acknowledged write is on the survivor's disk.
+    nodes.kill(other)?;
+    let probes = probes[survivor];
+    probes.store()?;
+    nodes.kill(leader)?;
+    until("the loss of the leader", || {
+        nodes.document(survivor, "/v1/cluster").unwrap()["shards"][0]["leader"].is_null()
+    });
+    nodes.kill(survivor)?;
+
+    let node = nodes.node(survivor);
+    let command = format!("cluster recover --yes --data-dir {}", node.data_dir().display());
+    Shell::new(node.home(), vec![node.port()]).ok(&command);
+    nodes.start_node(survivor)?;
+    probes.check()?;
+    probes.wait()?.serve(probes)
+}
+
+/// A proxy stands before each node, and still accepts connections when its node is dead.
+#[test]
+fn clients_in_a_distant_site_keep_waiting_while_the_leading_site_fails() -> Result<()> {
+    // The options of the three nodes are changed in turn, twice.
+    let (ports, calls) = (free_ports(3)?, Cell::new(0));
+    let mut sites = StretchedCluster::start(Duration::from_millis(40), |options| {
+        listening(options, ports[calls.replace(calls.get() + 1) % 3])
+    })?;
+    let [_, second, third] = probes_of(&sites.cluster, &ports);
+    third.store()?;
+    let waiting = third.wait()?;
+    sites.cluster.kill(0)?;
+    third.check()?;
+    waiting.serve(second)
+}
+
+#[test]
+fn a_cluster_at_level_5_keeps_restored_data_until_its_upgrade_is_finished() -> Result<()> {
+    let (source_nodes, [source]) = start(|_, options| options)?;
+    let (home, redis_port) = (source_nodes.node(0).home(), free_ports(1)?[0]);
+    source.store()?;
+    Shell::new(home, source_nodes.ports()).ok("backup create b.rfb");
+    let options = listening(ServerOptions::new(), redis_port).set("cluster.hold_upgrade", "true");
+    let server = options.start()?;
+    let shell = Shell::new(home, vec![server.port()]);
+    until("level 5", || shell.run("cluster status").text().contains("feature level 5 of"));
+    shell.ok("backup restore b.rfb");
+
+    let probes = Probes { http_port: server.port(), redis_port };
+    let mut client = probes.client()?;
+    for command in ["GET count", "LPOP list", "BLPOP list 0", "PUBLISH news early", STORED_SCRIPT] {
+        let reply = client.call(command)?;
+        assert!(reply.starts_with("-ERR ") && reply.contains("cluster upgrade finish"), "{reply}");
+    }
+    shell.ok("cluster upgrade finish --yes");
+    until("the new level", || client.call("GET count").unwrap() == "$1 7");
+    probes.check()?;
+    probes.wait()?.serve(probes)
+}
+
+#[test]
+fn clients_of_a_node_that_stays_notice_no_restart_of_the_other_nodes() -> Result<()> {
+    let (mut nodes, probes) = start::<3>(|_, options| options)?;
+    let [leader, other, staying] = roles(&nodes)?;
+    probes[staying].store()?;
+    let waiting = probes[staying].wait()?;
+    for node in [leader, other] {
+        assert!(nodes.node_mut(node).terminate()?.success());
+        nodes.stopped(node);
+        probes[staying].check()?;
+        nodes.start_node(node)?;
+    }
+    waiting.serve(probes[leader])
+}
+
+#[test]
+fn a_grant_that_is_revoked_during_an_election_stops_queued_blocks_and_scripts() -> Result<()> {
+    let (mut nodes, probes) = start::<3>(|_, options| options)?;
+    let (home, [leader, asked, serving]) = (tempfile::tempdir()?, roles(&nodes)?);
+    let [asked, serving] = [probes[asked], probes[serving]];
+    let shell = Shell::new(home.path(), vec![asked.http_port]);
+    asked.store()?;
+    std::fs::write(home.path().join("password"), "the-password")?;
+    shell.ok("auth role add all --read-write {redis0}/");
+    shell.ok("auth role add part --read-write {redis0}/other");
+    shell.ok("auth user add ada --role all --role part --new-password-file password");
+    shell.ok("auth enable --password-file password");
+    let [mut ada, mut root] = [serving.client()?, serving.client()?];
+    expect(&mut root, &[("AUTH root the-password", "+OK")])?;
+    expect(&mut ada, &[("AUTH ada the-password", "+OK"), (STORED_SCRIPT, ":6"), ("MULTI", "+OK")])?;
+    expect(&mut ada, &[("SET other 1", "+QUEUED"), ("LPOP list", "+QUEUED")])?;
+
+    nodes.kill(leader)?;
+    shell.ok("auth user set ada --role part --user root --password-file password");
+    expect(&mut ada, &[("EXEC", "-NOPERM "), (STORED_SCRIPT, "-NOPERM ")])?;
+    expect(&mut ada, &[("HGET hash 000001", "-NOPERM "), ("GET other", "$-1")])?;
+    expect(&mut root, &[("GET count", "$1 6"), ("LLEN list", &format!(":{STEPS}"))])
+}

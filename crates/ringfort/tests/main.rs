@@ -2,4 +2,12 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
+mod cluster;
+mod keys;
+mod messages;
+mod redis;
 mod reference;
+mod security;
+mod storage;
+mod support;
+mod tools;

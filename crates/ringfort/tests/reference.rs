@@ -34,6 +34,8 @@ fn row(family: &str) -> (String, String) {
     let mut lines = family.lines();
     let (name, help) = lines.next().unwrap().split_once(' ').unwrap();
     let (_, kind) = lines.next().unwrap().rsplit_once(' ').unwrap();
+    // This metric has samples only while a node has a problem, such as a busy machine. Its help text names the labels.
+    let lines = lines.filter(|_| name != "ringfort_cluster_node_problem");
     let pairs = lines.filter_map(|line| line.split_once('{')).flat_map(|(_, rest)| rest.split(','));
     let labels = pairs.filter_map(|pair| Some(pair.split_once("=\"")?.0));
     let labels: BTreeSet<_> = labels.filter(|label| *label != "le").collect();

@@ -31,8 +31,9 @@ impl Site {
     pub(crate) fn start(engines: [&str; 3]) -> Result<Self> {
         let origin = format!("http://127.0.0.1:{}", free_ports(1)?[0]);
         let allow = |options: ServerOptions| options.set("security.allowed_origins", &origin);
-        let cluster =
-            Cluster::start(3, 3, |node, it| allow(it).set("storage.engine", engines[node]))?;
+        let cluster = Cluster::start(3, 3, |node, it| {
+            allow(it).for_failover().with_production_sizes().set("storage.engine", engines[node])
+        })?;
         cluster.await_agreement()?;
         cluster.await_feature_level()?;
         let (nodes, router) = (cluster.ports(), Router::start(&cluster.ports(), allow)?);

@@ -26,9 +26,10 @@ impl Launcher {
         Ok(Self { executable, directory: LabDirectory::new(root)? })
     }
 
-    /// Makes a node or router use the launcher's executable and directory.
+    /// Makes a node or router use the launcher's executable and directory, and the product's default settings.
     pub(crate) fn configure(&self, options: ServerOptions) -> ServerOptions {
         options
+            .with_production_defaults()
             .binary(self.executable.clone())
             .on_host(Ipv4Addr::LOCALHOST, self.directory.path())
             .under(&TETHER.map(OsString::from))
@@ -50,10 +51,7 @@ impl Launcher {
         nodes: usize,
         change: impl Fn(ServerOptions) -> ServerOptions,
     ) -> anyhow::Result<Cluster> {
-        // The testkit would use fewer shards than the default.
-        Cluster::start(nodes, nodes.min(NODES), |_, options| {
-            change(self.configure(options).unset("cluster.shards"))
-        })
+        Cluster::start(nodes, nodes.min(NODES), |_, options| change(self.configure(options)))
     }
 
     /// Runs the command line against a node, and returns how many seconds the command took.

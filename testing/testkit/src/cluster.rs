@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
+use crate::defaults::{ELECTION_TIMEOUT, PATIENT};
 use crate::wait::POLL_PAUSE;
 use crate::{Server, ServerOptions, wait_until_every};
 
@@ -31,7 +32,8 @@ pub fn node_id(node: usize) -> String {
 
 impl Cluster {
     /// Creates nodes without starting them. All nodes are seeds, all are expected, and each shard has this many
-    /// replicas. `change` can modify the options of each node.
+    /// replicas. `change` can modify the options of each node. Several nodes have a long election timeout, so a test in which nodes fail
+    /// uses [`ServerOptions::for_failover`].
     ///
     /// # Errors
     /// Ports, directories or the executable are not available.
@@ -50,8 +52,9 @@ impl Cluster {
                     .set("node.id", &node_id(node))
                     .set("cluster.seeds", &seeds.join(","))
                     .set("cluster.bootstrap_expect", &nodes.to_string())
-                    .set("cluster.replication_factor", &replication_factor.to_string())
-                    .set("cluster.shards", "8");
+                    .set("cluster.replication_factor", &replication_factor.to_string());
+                let options =
+                    if nodes > 1 { options.set(ELECTION_TIMEOUT, PATIENT) } else { options };
                 change(node, options)
             });
         }
@@ -89,6 +92,14 @@ impl Cluster {
             .set("node.id", &node_id(node))
             .set("cluster.seeds", &seeds.join(","))
             .set("cluster.bootstrap_expect", "0");
+        // A node warns if its settings differ from those with which the cluster was formed.
+        let options = ["cluster.shards", ELECTION_TIMEOUT].into_iter().fold(
+            options,
+            |options, key| match self.nodes[0].setting(key) {
+                Some(value) => options.set(key, value),
+                None => options.unset(key),
+            },
+        );
         self.nodes.push(change(options).prepare()?);
         self.running.push(false);
         Ok(node)

@@ -31,6 +31,7 @@ pub mod certificates;
 mod cluster;
 pub mod command_line;
 pub mod counter;
+mod defaults;
 pub mod http;
 pub mod load;
 pub mod manual;

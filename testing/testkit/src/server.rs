@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use tempfile::TempDir;
 
+use crate::defaults::{ELECTION_TIMEOUT, FOR_FAILOVER, SMALL_NODE, SMALL_SIZES, is_size};
 use crate::http::HttpClient;
 use crate::process::{Process, Signal};
 use crate::tls::ClientTls;
@@ -25,6 +26,7 @@ const PORT_ATTEMPTS: usize = 5;
 #[derive(Clone, Debug, Default)]
 pub struct ServerOptions {
     is_router: bool,
+    has_small_sizes: bool,
     /// Its address, and where its directories are.
     host: Option<(Ipv4Addr, PathBuf)>,
     binary: Option<PathBuf>,
@@ -41,10 +43,30 @@ pub struct ServerOptions {
 }
 
 impl ServerOptions {
-    /// Uses the executable of this workspace, a temporary data directory and default settings.
+    /// Uses the executable of this workspace, a temporary data directory, 8 shards and one worker. Segments have 8 MiB and requests
+    /// up to 2 MiB, unless the test sets a size of `limits` or `storage` itself: these sizes depend on each other.
     #[must_use]
     pub fn new() -> Self {
-        Self::default()
+        Self { has_small_sizes: true, ..Self::default() }.set_all(&SMALL_NODE)
+    }
+
+    /// Uses the product's default sizes of segments, requests and values.
+    #[must_use]
+    pub fn with_production_sizes(self) -> Self {
+        Self { has_small_sizes: false, ..self }
+    }
+
+    /// Uses the product's defaults for everything that [`Self::new`] and [`Cluster`](crate::Cluster) set to suit tests.
+    #[must_use]
+    pub fn with_production_defaults(self) -> Self {
+        let options = self.with_production_sizes().unset(ELECTION_TIMEOUT);
+        SMALL_NODE.iter().fold(options, |options, (key, _)| options.unset(key))
+    }
+
+    /// Uses the short election timeout of production. The nodes of a [`Cluster`](crate::Cluster) otherwise have a long one.
+    #[must_use]
+    pub fn for_failover(self) -> Self {
+        self.set(ELECTION_TIMEOUT, FOR_FAILOVER)
     }
 
     /// A router for the nodes with these URLs.
@@ -84,7 +106,11 @@ impl ServerOptions {
     #[must_use]
     pub fn held_with(self, archive: &'static [u8]) -> Self {
         let archive = Some(archive);
-        Self { archive, ..self }.set("node.id", "a").set("cluster.hold_upgrade", "true")
+        // The archive determines the number of shards.
+        Self { archive, ..self }
+            .unset("cluster.shards")
+            .set("node.id", "a")
+            .set("cluster.hold_upgrade", "true")
     }
 
     /// Uses this port for other nodes. It may belong to another server that is stopped.
@@ -100,6 +126,10 @@ impl ServerOptions {
         self.settings.retain(|(other, _)| other != key);
         self.settings.push((key.to_owned(), value.to_string()));
         self
+    }
+
+    fn set_all(self, settings: &[(&str, &str)]) -> Self {
+        settings.iter().fold(self, |options, (key, value)| options.set(key, value))
     }
 
     /// Removes a setting: the default applies.
@@ -165,7 +195,10 @@ impl ServerOptions {
     ///
     /// # Errors
     /// The directories cannot be created, or the executable cannot be built.
-    pub fn prepare(self) -> Result<Server> {
+    pub fn prepare(mut self) -> Result<Server> {
+        if self.has_small_sizes && !self.settings.iter().any(|(key, _)| is_size(key)) {
+            self = self.set_all(&SMALL_SIZES);
+        }
         let binary = match &self.binary {
             Some(path) => path.clone(),
             None => binary::ringfort()?,
@@ -317,6 +350,12 @@ impl Server {
 
     fn process(&mut self) -> Result<&mut Process> {
         self.process.as_mut().context("the server does not run")
+    }
+
+    /// The value that its options give a setting.
+    pub(crate) fn setting(&self, key: &str) -> Option<&str> {
+        let setting = self.options.settings.iter().find(|(other, _)| other == key);
+        setting.map(|(_, value)| value.as_str())
     }
 
     /// The port of the client API.

@@ -39,7 +39,7 @@ impl StretchedCluster {
         round_trip: Duration,
         change: impl Fn(ServerOptions) -> ServerOptions,
     ) -> Result<Self> {
-        let mut cluster = Cluster::prepare(3, 3, |_, options| change(options))?;
+        let mut cluster = Cluster::prepare(3, 3, |_, options| change(options.for_failover()))?;
         let ports = (0..3).map(|node| cluster.node(node).peer_port());
         let ports = ports.chain([0, 1].map(|node| cluster.node(node).port()));
         let links = ports.map(|port| Proxy::delaying(port, round_trip));

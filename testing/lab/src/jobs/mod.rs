@@ -90,7 +90,7 @@ impl Side {
     fn measure(self, launcher: &Launcher, workload: Workload) -> anyhow::Result<Measured> {
         match self {
             Self::OneNode => {
-                let node = launcher.node().unset("cluster.shards").start()?;
+                let node = launcher.node().start()?;
                 drive::run(workload, &[node.port()], ringfort::connect)
             }
             Self::Valkey => {

@@ -61,9 +61,14 @@ fn disk_engine() -> &'static str {
 
 /// Three nodes at the newest feature level. The first has the engine `memory`, and the others one on disk.
 fn mixed_cluster() -> Result<Cluster> {
+    mixed_cluster_with(|options| options)
+}
+
+/// The same, with changed options.
+fn mixed_cluster_with(change: impl Fn(ServerOptions) -> ServerOptions) -> Result<Cluster> {
     let engine = |node| if node == 0 { "memory" } else { disk_engine() };
     let cluster =
-        Cluster::start(3, 3, |node, options| options.set("storage.engine", engine(node)))?;
+        Cluster::start(3, 3, |node, options| change(options).set("storage.engine", engine(node)))?;
     cluster.await_feature_level()?;
     Ok(cluster)
 }

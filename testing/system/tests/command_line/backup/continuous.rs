@@ -13,7 +13,8 @@ const CONTINUOUS: &str = "backup create b --continuous --point-every 200ms";
 #[test]
 #[ignore = "slow: a campaign that restores twenty points"]
 fn slow_twenty_points_are_true_states_while_a_node_dies_and_shards_move() {
-    let (home, mut source) = (tempfile::tempdir().unwrap(), cluster(3, |_, options| options));
+    let (home, mut source) =
+        (tempfile::tempdir().unwrap(), cluster(3, |_, options| options.for_failover()));
     let target = cluster(1, |_, options| options.set("cluster.shards", "5"));
     let (from, to) =
         (Shell::new(home.path(), source.ports()), Shell::new(home.path(), target.ports()));

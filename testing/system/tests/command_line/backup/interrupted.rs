@@ -21,7 +21,8 @@ fn begin(shell: &Shell<'_>, flags: &str) -> Process {
 
 #[test]
 fn the_range_stays_closed_through_crashes_until_the_restore_is_resumed() {
-    let (home, mut nodes) = (tempfile::tempdir().unwrap(), cluster(3, |_, options| options));
+    let (home, mut nodes) =
+        (tempfile::tempdir().unwrap(), cluster(3, |_, options| options.for_failover()));
     let shell = Shell::new(home.path(), nodes.ports());
     shell.fill("a/", 3000, 512);
     shell.ok("stream add a/jobs one");

@@ -112,7 +112,7 @@ fn a_promotion_keeps_a_half_restored_range_closed() {
 #[test]
 fn a_schedule_needs_a_target_on_some_node() {
     let home = tempfile::tempdir().unwrap();
-    let mut nodes = cluster(2, |_, options| options);
+    let mut nodes = cluster(2, |_, options| options.for_failover());
     let shell = Shell::new(home.path(), vec![nodes.ports()[0]]);
     let warning = "warning: no node has the setting backup.target";
     assert!(shell.ok("backup schedule --continuous").text().contains(warning));
@@ -167,7 +167,7 @@ fn a_schedule_takes_up_a_new_key_and_a_backup_without_a_key_says_so() {
 fn the_shards_with_a_leader_are_saved_only_on_request() {
     let (home, target) = (tempfile::tempdir().unwrap(), single());
     let mut nodes = cluster(3, |_, options| {
-        options.set("cluster.replication_factor", "1").set("cluster.shards", "3")
+        options.for_failover().set("cluster.replication_factor", "1").set("cluster.shards", "3")
     });
     let shell = Shell::new(home.path(), vec![nodes.ports()[0]]);
     shell.fill("k/", 60, 16);

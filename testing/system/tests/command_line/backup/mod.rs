@@ -22,10 +22,14 @@ fn everything_returns_in_other_nodes_shards_and_engines_through_routers() {
     let home = tempfile::tempdir().unwrap();
     let engines = ["memory", "lsm", "lsm"];
     let source = cluster(3, |node, options| {
-        options.set("storage.engine", engines[node]).set("server.workers", "2")
+        options
+            .with_production_sizes()
+            .set("storage.engine", engines[node])
+            .set("server.workers", "2")
     });
-    let target =
-        cluster(1, |_, options| options.set("storage.engine", "lsm").set("cluster.shards", "3"));
+    let target = cluster(1, |_, options| {
+        options.with_production_sizes().set("storage.engine", "lsm").set("cluster.shards", "3")
+    });
     let routers = [&source, &target].map(|nodes| {
         Router::start(&nodes.ports(), |options| options.binary(executable())).unwrap()
     });
@@ -81,7 +85,7 @@ fn everything_returns_in_other_nodes_shards_and_engines_through_routers() {
 #[test]
 fn a_backup_is_one_moment_while_a_node_dies_and_shards_move() {
     let (home, mut source, target) =
-        (tempfile::tempdir().unwrap(), cluster(3, |_, options| options), single());
+        (tempfile::tempdir().unwrap(), cluster(3, |_, options| options.for_failover()), single());
     let (from, to) =
         (Shell::new(home.path(), source.ports()), Shell::new(home.path(), target.ports()));
     from.fill("bank/ballast", 2000, 256);

@@ -281,7 +281,7 @@ fn every_setting_is_restored_or_named() {
 fn a_partial_backup_is_restored_only_by_name_and_never_replaces_keys() {
     let (home, target) = (tempfile::tempdir().unwrap(), single());
     let mut nodes = cluster(3, |_, options| {
-        options.set("cluster.replication_factor", "1").set("cluster.shards", "3")
+        options.for_failover().set("cluster.replication_factor", "1").set("cluster.shards", "3")
     });
     let from = Shell::new(home.path(), vec![nodes.ports()[0]]);
     from.fill("k/", 60, 16);

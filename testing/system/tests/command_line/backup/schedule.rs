@@ -19,7 +19,10 @@ fn a_target_turns_backups_on_and_another_node_takes_over() {
     let home = tempfile::tempdir().unwrap();
     let directory = home.path().join("b");
     let mut nodes = cluster(3, |_, options| {
-        options.set("backup.target", directory.to_str().unwrap()).set("backup.point_every", "200ms")
+        options
+            .for_failover()
+            .set("backup.target", directory.to_str().unwrap())
+            .set("backup.point_every", "200ms")
     });
     let shell = Shell::new(home.path(), nodes.ports());
     until("the first backup", || record(&shell)["run"]["ended_unix_ms"].is_u64());

@@ -7,7 +7,7 @@ mod pace;
 use std::process::Command;
 
 use ringfort_testkit::command_line::{Ran, Target, command, executable, finish, run};
-use ringfort_testkit::{Router, manual};
+use ringfort_testkit::{Router, ServerOptions, manual};
 use serde_json::{Value, json};
 
 fn import(target: &Target, flags: &[&str], input: &str) -> Ran {
@@ -71,7 +71,10 @@ fn both_formats_copy_all_keys_through_a_router() {
 
 #[test]
 fn large_values_are_counted_in_bytes() {
-    let (source, target) = (Target::start(), Target::start());
+    let (source, target) = (
+        Target::with(ServerOptions::with_production_sizes),
+        Target::with(ringfort_testkit::ServerOptions::with_production_sizes),
+    );
     // Bytes 0xff in base64: together far above the 16 MiB of a request.
     let binary = |key: usize, bytes: usize| {
         format!("{{\"key\":\"{key}\",\"value_b64\":\"{}\"}}\n", "////".repeat(bytes / 3))

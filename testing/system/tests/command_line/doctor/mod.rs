@@ -40,9 +40,10 @@ impl Application {
 
 impl Deployment {
     fn start(change: impl Fn(usize, ServerOptions) -> ServerOptions) -> Self {
-        let cluster =
-            Cluster::start(3, 3, |node, options| change(node, options.binary(executable())))
-                .unwrap();
+        let cluster = Cluster::start(3, 3, |node, options| {
+            change(node, options.with_production_sizes().for_failover().binary(executable()))
+        })
+        .unwrap();
         let router =
             Router::start(&cluster.ports(), |options| options.binary(executable())).unwrap();
         // Its answers do not matter: the faults make some of them fail.

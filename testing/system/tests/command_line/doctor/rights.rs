@@ -17,6 +17,7 @@ fn keys_need_the_right_to_read_them_and_a_bundle_has_none() {
     std::fs::write(&password, PASSWORD).unwrap();
     let mut cluster = Cluster::start(3, 3, |_, options| {
         let options = options
+            .for_failover()
             .binary(executable())
             .set("security.root_password_file", password.to_str().unwrap());
         let options = options

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use ringfort_testkit::command_line::{Target, finish};
 use ringfort_testkit::http::Request;
-use ringfort_testkit::{Signal, wait_until};
+use ringfort_testkit::{ServerOptions, Signal, wait_until};
 use rustix::process::{Pid, kill_process};
 
 #[test]
 fn values_come_back_byte_for_byte_and_alone() {
-    let target = Target::start();
+    let target = Target::with(ServerOptions::with_production_sizes);
     let put = target.run(&["kv", "put", "k", "hello"]).exits(0);
     assert!(put.stdout.is_empty());
     assert_eq!(put.stderr, "version 1\n");
@@ -319,7 +319,7 @@ fn a_transaction_is_read_from_a_file_as_people_save_it() {
 
 #[test]
 fn standard_input_is_read_up_to_its_limit() {
-    let target = Target::start();
+    let target = Target::with(ServerOptions::with_production_sizes);
     let (put, txn) = (&["kv", "put", "k", "-"][..], &["kv", "txn", "-"][..]);
     let ops = br#"{"ops":[{"op":"put","key":"k","value":"v"}]}"#;
     for (arguments, bytes, code, text) in [

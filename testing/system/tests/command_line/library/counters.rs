@@ -52,8 +52,9 @@ async fn a_batch_takes_every_operation_and_condition() -> Result<(), Box<dyn Err
 #[test]
 fn the_sum_of_64_clients_is_exact_through_kills() -> anyhow::Result<()> {
     let engine = |node| if node == 0 { "memory" } else { "lsm" };
-    let mut cluster =
-        Cluster::start(3, 3, |node, options| options.set("storage.engine", engine(node)))?;
+    let mut cluster = Cluster::start(3, 3, |node, options| {
+        options.for_failover().set("storage.engine", engine(node))
+    })?;
     cluster.await_feature_level()?;
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;

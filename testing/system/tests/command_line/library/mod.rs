@@ -68,7 +68,7 @@ async fn any_key_passes_through_a_gateway() -> Result<(), Box<dyn Error>> {
 
 #[tokio::test]
 async fn any_condition_and_identity_passes_through_a_gateway() -> Result<(), Box<dyn Error>> {
-    let server = ServerOptions::new().start()?;
+    let server = ServerOptions::new().with_production_sizes().start()?;
     let (gateway, envelope) = (builder(server.port()).build_gateway()?, Envelope::new(TIMEOUT));
     for case in 0..20 {
         let (key, mut current) = (Key::new(case.to_string())?, Version::ABSENT);
@@ -116,7 +116,7 @@ async fn any_condition_and_identity_passes_through_a_gateway() -> Result<(), Box
 #[tokio::test]
 async fn writes_are_applied_once_while_the_only_given_node_is_paused_and_killed()
 -> Result<(), Box<dyn Error>> {
-    let mut cluster = Cluster::start(3, 3, |_, options| options)?;
+    let mut cluster = Cluster::start(3, 3, |_, options| options.for_failover())?;
     cluster.await_agreement()?;
     let route = cluster.document(0, "/v1/cluster/route?key=k")?;
     let leader =

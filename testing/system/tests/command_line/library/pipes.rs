@@ -137,7 +137,7 @@ async fn a_pipe_gives_the_results_of_http_and_a_single_caller_opens_none() -> Re
 
 #[tokio::test]
 async fn each_write_counts_once_while_pipes_are_replaced_and_nodes_fail() -> Result {
-    let mut cluster = Cluster::start(3, 3, |_, options| options)?;
+    let mut cluster = Cluster::start(3, 3, |_, options| options.for_failover())?;
     cluster.await_feature_level()?;
     let client =
         Arc::new(builder(cluster.ports()[0]).connection_age(Duration::from_millis(300)).build()?);

@@ -88,7 +88,8 @@ fn await_rest(cluster: &Cluster, readers: u64) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_stream_through_a_router_rests_ends_with_its_reader_and_outlives_its_node() -> Result {
     let mut cluster = Cluster::start(3, 3, |node, options| {
-        let options = options.set("cluster.shards", "6").set("storage.engine", "lsm");
+        let options =
+            options.for_failover().set("cluster.shards", "6").set("storage.engine", "lsm");
         options.set("server.workers", if node == 0 { "1" } else { "2" })
     })?;
     cluster.await_agreement()?;

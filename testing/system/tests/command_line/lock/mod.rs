@@ -8,7 +8,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use ringfort_testkit::command_line::{Ran, Target, command, executable, finish};
-use ringfort_testkit::{Cluster, Process, Router, Signal, manual, node_id, transcript, wait_until};
+use ringfort_testkit::{
+    Cluster, Process, Router, ServerOptions, Signal, manual, node_id, transcript, wait_until,
+};
 use tempfile::TempDir;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -150,7 +152,8 @@ fn contenders_never_overlap_and_their_fencing_numbers_rise() {
 
 #[test]
 fn locks_are_refused_and_given_up_where_any_node_evicts() {
-    let mut cluster = Cluster::start(3, 3, |_, options| options.binary(executable())).unwrap();
+    let mut cluster =
+        Cluster::start(3, 3, |_, options| options.for_failover().binary(executable())).unwrap();
     let ports = cluster.ports();
     let router = Router::start(&ports, |options| options.binary(executable())).unwrap();
     let mut holder = Holder::start(ports[0], "", "echo started; exec sleep 600");
@@ -188,7 +191,7 @@ fn a_signal_that_the_caller_ignores_stays_ignored() {
 #[test]
 fn the_manual_shows_what_happens() {
     for (page, least) in [("locks", 9), ("recipes", 18), ("watch", 4), ("streams", 10)] {
-        let target = Target::start();
+        let target = Target::with(ServerOptions::with_production_defaults);
         let port = target.server.port();
         let steps =
             transcript::steps(&manual::read(&format!("develop/{page}.md")).unwrap()).unwrap();

@@ -46,7 +46,7 @@ fn at_level_debug_each_request_has_a_line_with_its_ids() {
 
 #[test]
 fn a_lost_majority_its_return_and_a_pause_are_events() {
-    let mut cluster = Cluster::start(3, 3, |_, options| in_json(options)).unwrap();
+    let mut cluster = Cluster::start(3, 3, |_, options| in_json(options.for_failover())).unwrap();
     cluster.kill(1).unwrap();
     cluster.node_mut(2).pause().unwrap();
     let paused = Instant::now();
@@ -65,7 +65,8 @@ fn a_lost_majority_its_return_and_a_pause_are_events() {
 
 #[test]
 fn nodes_join_without_a_warning_and_the_end_of_a_repair_is_an_event() {
-    let mut cluster = Cluster::prepare_growing(4, 3, |_, options| in_json(options)).unwrap();
+    let mut cluster =
+        Cluster::prepare_growing(4, 3, |_, options| in_json(options.for_failover())).unwrap();
     cluster.start_all().unwrap();
     let is_settled = || {
         let document = cluster.document(0, "/v1/cluster")?;

@@ -22,9 +22,11 @@ const ONCE: (&str, &str) = ("Idempotency-Key", "once");
 #[test]
 fn a_mirror_has_everything_with_other_engines_through_routers() {
     let home = tempfile::tempdir().unwrap();
-    let source = cluster(1, |_, options| options.set("server.workers", "2"));
-    let mirror =
-        cluster(3, |node, options| options.set("storage.engine", ["lsm", "lsm", "memory"][node]));
+    let source =
+        cluster(1, |_, options| options.with_production_sizes().set("server.workers", "2"));
+    let mirror = cluster(3, |node, options| {
+        options.with_production_sizes().set("storage.engine", ["lsm", "lsm", "memory"][node])
+    });
     let routers = [&source, &mirror].map(|nodes| {
         Router::start(&nodes.ports(), |options| options.binary(executable())).unwrap()
     });

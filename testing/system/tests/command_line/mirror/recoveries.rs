@@ -33,7 +33,7 @@ fn recover<'a>(home: &'a Path, nodes: &mut Cluster, survivors: &[usize]) -> (Ran
 
 /// Two nodes that share no shard.
 fn unreplicated() -> Cluster {
-    cluster(2, |_, options| options.set("cluster.replication_factor", "1"))
+    cluster(2, |_, options| options.for_failover().set("cluster.replication_factor", "1"))
 }
 
 fn node_without_first_shard(nodes: &Cluster) -> usize {
@@ -73,7 +73,7 @@ fn a_mirror_that_has_lost_its_first_shard_stays_a_mirror() {
 #[test]
 fn a_mirror_is_not_recovered_from_a_node_without_a_shard() {
     let one_shard = |_, options: ringfort_testkit::ServerOptions| {
-        options.set("cluster.shards", "1").set("cluster.replication_factor", "1")
+        options.for_failover().set("cluster.shards", "1").set("cluster.replication_factor", "1")
     };
     let (home, east, mut west) =
         (tempfile::tempdir().unwrap(), cluster(1, one_shard), cluster(2, one_shard));
@@ -103,7 +103,7 @@ fn a_fenced_former_primary_that_has_lost_its_first_shard_stays_fenced() {
 #[test]
 fn a_survivor_that_has_missed_a_switchover_does_not_act_as_the_primary() {
     let (home, west) = (tempfile::tempdir().unwrap(), single());
-    let mut east = cluster(3, |_, options| options);
+    let mut east = cluster(3, |_, options| options.for_failover());
     let pair = Pair::start(home.path(), &east, &west);
     let shards = || east.document(2, "/v1/cluster/map").unwrap_or_default();
     until("the pairing on the third node", || !shards()["mirror"]["peer_cluster_id"].is_null());
@@ -126,7 +126,7 @@ fn a_survivor_that_has_missed_a_switchover_does_not_act_as_the_primary() {
 #[test]
 fn a_recovered_primary_whose_mirror_is_lost_serves_after_a_promotion() {
     let (home, west) = (tempfile::tempdir().unwrap(), single());
-    let mut east = cluster(3, |_, options| options);
+    let mut east = cluster(3, |_, options| options.for_failover());
     let pair = Pair::start(home.path(), &east, &west);
     assert_eq!(writes(&pair.east), [200].into());
     pair.cut();
@@ -141,7 +141,7 @@ fn a_recovered_primary_whose_mirror_is_lost_serves_after_a_promotion() {
 #[test]
 fn a_recovered_primary_whose_mirror_answers_gives_its_streams_a_new_generation() {
     let (home, west) = (tempfile::tempdir().unwrap(), single());
-    let mut east = cluster(3, |_, options| options);
+    let mut east = cluster(3, |_, options| options.for_failover());
     let pair = Pair::start(home.path(), &east, &west);
     assert_eq!(pair.east.post("/v1/streams/s", &json!({})).status, 200);
     let old = pair.east.http().get("/v1/streams/s").unwrap().json()["generation"].take();
@@ -157,7 +157,7 @@ fn a_recovered_primary_whose_mirror_answers_gives_its_streams_a_new_generation()
 #[test]
 fn all_shards_of_a_promoted_cluster_accept_writes_although_a_survivor_has_missed_the_promotion() {
     let (home, east) = (tempfile::tempdir().unwrap(), single());
-    let mut west = cluster(4, |_, options| options);
+    let mut west = cluster(4, |_, options| options.for_failover());
     let pair = Pair::start(home.path(), &east, &west);
     let shards = west.document(0, "/v1/cluster/shards").unwrap()["shards"].take();
     let holds = |shard: &Value, node| {
@@ -179,7 +179,7 @@ fn all_shards_of_a_promoted_cluster_accept_writes_although_a_survivor_has_missed
 #[test]
 fn a_switchover_that_a_recovery_interrupts_ends_with_one_primary() {
     let (home, west) = (tempfile::tempdir().unwrap(), single());
-    let mut east = cluster(3, |_, options| options);
+    let mut east = cluster(3, |_, options| options.for_failover());
     let pair = Pair::start(home.path(), &east, &west);
     pair.west.catches_up();
     pair.to_east.cut();

@@ -107,7 +107,7 @@ fn recover(shell: &Shell<'_>, nodes: &mut Cluster, survivor: usize) {
 #[test]
 fn a_recovery_of_either_cluster_stops_the_mirror_until_it_copies_again() {
     let home = tempfile::tempdir().unwrap();
-    let [mut east, mut west] = [(); 2].map(|()| cluster(3, |_, options| options));
+    let [mut east, mut west] = [(); 2].map(|()| cluster(3, |_, options| options.for_failover()));
     let pair = Pair::start(home.path(), &east, &west);
     pair.east.ok("kv put first v");
     pair.west.catches_up();
@@ -152,7 +152,8 @@ fn a_full_mirror_stays_at_its_last_cut_and_says_why() {
 #[test]
 fn a_shard_that_a_recovery_of_the_mirror_has_emptied_serves_nothing() {
     let (home, east) = (tempfile::tempdir().unwrap(), single());
-    let mut west = cluster(2, |_, options| options.set("cluster.replication_factor", "1"));
+    let mut west =
+        cluster(2, |_, options| options.for_failover().set("cluster.replication_factor", "1"));
     let pair = Pair::start(home.path(), &east, &west);
     pair.east.fill("k/", 40, 1);
     pair.west.catches_up();

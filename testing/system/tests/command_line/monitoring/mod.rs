@@ -90,7 +90,8 @@ fn each_alert_fires_in_its_test() {
 #[test]
 #[ignore = "needs Prometheus"]
 fn a_real_prometheus_fills_the_dashboard_and_names_a_dead_node() {
-    let mut cluster = Cluster::start(3, 3, |_, options| options.binary(executable())).unwrap();
+    let mut cluster =
+        Cluster::start(3, 3, |_, options| options.for_failover().binary(executable())).unwrap();
     let router = Router::start(&cluster.ports(), |options| options.binary(executable())).unwrap();
     let mut prometheus = Prometheus::start(&cluster.ports(), router.port());
     let mut client = router.client();

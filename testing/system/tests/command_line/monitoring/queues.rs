@@ -114,7 +114,8 @@ fn a_last_lease_that_ends_makes_a_dead_message_without_any_request() {
 
 #[test]
 fn the_next_leader_reports_the_same_figures() {
-    let mut cluster = Cluster::start(3, 3, |_, options| options.binary(executable())).unwrap();
+    let mut cluster =
+        Cluster::start(3, 3, |_, options| options.for_failover().binary(executable())).unwrap();
     cluster.await_feature_level().unwrap();
     cluster.await_agreement().unwrap();
     fill_queue(&mut cluster.node(0).client());

@@ -7,7 +7,7 @@ use ringfort_testkit::{Cluster, ServerOptions};
 use serde_json::Value;
 
 use super::probes::read;
-use crate::command_line::backup::support::{Shell, single};
+use crate::command_line::backup::support::{Shell, cluster, single};
 
 /// The options of a node that makes scheduled backups.
 pub(super) fn with_target(home: &Path, options: ServerOptions) -> ServerOptions {
@@ -38,7 +38,8 @@ pub(super) struct Mirror(Cluster);
 
 impl Mirror {
     pub(super) fn start(primary: &Shell<'_>) -> Self {
-        let nodes = single();
+        // A mirror has to accept the largest value of its primary.
+        let nodes = cluster(1, |_, options| options.with_production_sizes());
         let mirror = Shell::new(primary.home, nodes.ports());
         mirror.ok(&format!("mirror start --from http://127.0.0.1:{}", primary.ports[0]));
         mirror.becomes("following");

@@ -58,7 +58,7 @@ fn features_continue_after_a_restore() {
 #[test]
 fn features_continue_after_a_recovery() {
     let home = tempfile::tempdir().unwrap();
-    let mut nodes = cluster(2, |_, options| with_target(home.path(), options));
+    let mut nodes = cluster(2, |_, options| with_target(home.path(), options.for_failover()));
     let shell = Shell::new(home.path(), vec![nodes.ports()[0]]);
     nodes.await_agreement().unwrap();
     let probes = Probes::set_up(&shell);
@@ -101,8 +101,8 @@ fn features_continue_after_a_rolling_upgrade() {
     let home = tempfile::tempdir().unwrap();
     let earlier = std::env::var_os("RINGFORT_TEST_EARLIER_BINARY").map(PathBuf::from);
     let mut nodes = Cluster::start(3, 3, |_, options| match &earlier {
-        Some(earlier) => with_target(home.path(), options).binary(earlier.clone()),
-        None => with_target(home.path(), options).set(HOLD, "true"),
+        Some(earlier) => with_target(home.path(), options.for_failover()).binary(earlier.clone()),
+        None => with_target(home.path(), options.for_failover()).set(HOLD, "true"),
     })
     .unwrap();
     let shell = Shell::new(home.path(), nodes.ports());

@@ -14,7 +14,8 @@ use crate::command_line::backup::support::Shell;
 
 #[test]
 fn blocks_are_atomic_beside_transactions_and_may_have_ten_thousand_keys() -> Result<()> {
-    let (server, port) = start(|options| options.set("cluster.shards", "8"))?;
+    let (server, port) =
+        start(|options| options.with_production_sizes().set("cluster.shards", "8"))?;
     let [mut client] = connect([port])?;
     client.call("SET place0 here")?;
     std::thread::scope(|scope| {

@@ -22,7 +22,8 @@ use self::support::{assert_begins, start};
 
 #[test]
 fn a_node_answers_the_commands_about_connections_and_settings() -> Result<()> {
-    let (server, port) = start(|options| options.set("server.workers", "2"))?;
+    let (server, port) =
+        start(|options| options.with_production_sizes().set("server.workers", "2"))?;
     let (mut one, mut other) =
         (RedisClient::connect(port, None)?, RedisClient::connect(port, None)?);
     for (command, beginning) in [
@@ -75,7 +76,7 @@ fn a_node_answers_the_commands_about_connections_and_settings() -> Result<()> {
 
 #[test]
 fn input_that_is_too_large_or_comes_from_a_browser_ends_the_connection() -> Result<()> {
-    let (_server, port) = start(|options| options)?;
+    let (_server, port) = start(|options| options.with_production_sizes())?;
     let mut client = RedisClient::connect(port, None)?;
     client.send("*3\r\n$3\r\nSET\r\n$3\r\nkey\r\n$100000000\r\n")?;
     assert_begins(&client.reply()?, "-ERR Protocol error: the command is larger than ");

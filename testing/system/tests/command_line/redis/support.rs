@@ -20,7 +20,9 @@ pub(super) fn start(change: impl FnOnce(ServerOptions) -> ServerOptions) -> Resu
 /// Three nodes with one shard, and their ports for Redis.
 pub(super) fn start_three() -> Result<(Cluster, Vec<u16>)> {
     let ports = free_ports(3)?;
-    let change = |node: usize, options| listening(options, ports[node]).set("cluster.shards", "1");
+    let change = |node: usize, options| {
+        listening(options, ports[node]).for_failover().set("cluster.shards", "1")
+    };
     let cluster = Cluster::start(3, 3, change)?;
     cluster.await_feature_level()?;
     Ok((cluster, ports))

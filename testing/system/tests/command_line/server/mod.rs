@@ -22,6 +22,7 @@ fn await_text(path: &Path, text: &str) -> String {
 fn a_flag_wins_over_a_variable() {
     let target = Target::with(|options| {
         options
+            .unset("cluster.shards")
             .set("node.capacity", "2.5")
             .environment("RINGFORT_NODE__ZONE", "environment")
             .environment("RINGFORT_CLUSTER__SHARDS", "2")

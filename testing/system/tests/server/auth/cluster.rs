@@ -127,7 +127,9 @@ fn await_refusal(client: &mut HttpClient) -> Result<()> {
 fn a_node_that_cannot_be_reached_is_named_and_stops_trusting_its_copy() -> Result<()> {
     let setup = Setup::new()?;
     let mut cluster = Cluster::start(3, 3, |node, options| {
-        setup.apply(options).set("security.auth_staleness", if node == 2 { "5s" } else { "60s" })
+        setup
+            .apply(options.for_failover())
+            .set("security.auth_staleness", if node == 2 { "5s" } else { "60s" })
     })?;
     add_user(cluster.node(0), "app")?;
     let mut open = client(cluster.node(2), &basic("app"));
@@ -180,7 +182,7 @@ fn start_alone_without(
 
 #[test]
 fn a_node_from_before_authentication_passes_no_anonymous_request_on() -> Result<()> {
-    let mut cluster = Cluster::start(3, 3, |_, options| options)?;
+    let mut cluster = Cluster::start(3, 3, |_, options| options.for_failover())?;
     add_user(cluster.node(0), "app")?;
     start_alone_without(&mut cluster, "POST", "enable", &json!({"password": password("root")}))?;
     // The other nodes have crashed before they saved their copies of the catalog.
@@ -233,7 +235,7 @@ fn changes_that_wait_do_not_bring_their_removed_sender_back() -> Result<()> {
 #[test]
 fn neither_an_old_data_directory_nor_a_snapshot_revives_a_user() -> Result<()> {
     let mut cluster = Cluster::start(3, 3, |_, options| {
-        with_small_segments(options).client_authorization(&basic("root"))
+        with_small_segments(options.for_failover()).client_authorization(&basic("root"))
     })?;
     manage(cluster.node(0), "POST", "enable", &json!({"password": password("root")}))?;
     add_user(cluster.node(0), "app")?;
@@ -250,7 +252,7 @@ fn neither_an_old_data_directory_nor_a_snapshot_revives_a_user() -> Result<()> {
 
 #[test]
 fn authentication_is_turned_on_only_with_all_nodes() -> Result<()> {
-    let mut cluster = Cluster::start(3, 3, |_, options| options)?;
+    let mut cluster = Cluster::start(3, 3, |_, options| options.for_failover())?;
     add_user(cluster.node(0), "app")?;
     cluster.kill(2)?;
     let root = json!({"password": password("root")});

@@ -42,7 +42,7 @@ fn certificates_and_keys_rotate_without_a_failed_request() -> Result<()> {
     let tls = trusting(&both)?;
     (0..3).try_for_each(|node| install(&setup, node, &old, &old.pem()))?;
     let mut cluster = Cluster::start(3, 3, |node, options| {
-        let options = files(&setup, node, "peer").apply(setup.apply(options));
+        let options = files(&setup, node, "peer").apply(setup.apply(options.for_failover()));
         files(&setup, node, "client").serve_clients(options).client_tls(&tls)
     })?;
     add_user(cluster.node(0), "app")?;

@@ -70,7 +70,8 @@ fn run(engine: &'static str, seed: u64, seconds: u64) -> Result<()> {
     let reads = if random.percent(50) { "read_index" } else { "lease" };
     println!("raft.reads = {reads:?}");
     let set = |_, options| {
-        let options = crate::server::with_small_segments(options).set("raft.reads", reads);
+        let options =
+            crate::server::with_small_segments(options).for_failover().set("raft.reads", reads);
         match engine {
             "memory" => options,
             _ => options.set("storage.engine", engine).shim(ShimOptions::default()),

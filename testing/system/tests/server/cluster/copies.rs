@@ -68,7 +68,7 @@ fn has_seen_start(witness: &Server, node: &Server) -> Result<bool> {
 
 #[test]
 fn a_copy_that_appears_while_its_node_is_down_is_refused_until_that_is_lifted() -> Result<()> {
-    let mut cluster = Cluster::start(3, 3, |_, options| options)?;
+    let mut cluster = Cluster::start(3, 3, |_, options| options.for_failover())?;
     put(cluster.node(0), "key", "old")?;
     cluster.kill(2)?;
     let directory = cluster.node(2).home().join("copy");
@@ -112,7 +112,7 @@ fn a_copy_that_appears_while_its_node_is_down_is_refused_until_that_is_lifted() 
 
 #[test]
 fn a_first_node_that_lost_its_disk_stops_and_can_carry_on_or_rejoin() -> Result<()> {
-    let mut cluster = Cluster::prepare_growing(3, 3, |_, options| options)?;
+    let mut cluster = Cluster::prepare_growing(3, 3, |_, options| options.for_failover())?;
     (0..3).try_for_each(|node| cluster.start_node(node))?;
     super::membership::await_placed(&cluster, 3, &[0, 1, 2])?;
     put(cluster.node(0), "order", "paid")?;

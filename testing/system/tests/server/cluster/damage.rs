@@ -78,7 +78,8 @@ fn await_replacement(cluster: &Cluster, before: &BTreeSet<(u64, u64)>) -> Result
 
 #[test]
 fn a_node_whose_log_is_damaged_gets_everything_again() -> Result<()> {
-    let mut cluster = Cluster::start(3, 3, |_, options| options.set("cluster.shards", "8"))?;
+    let mut cluster =
+        Cluster::start(3, 3, |_, options| options.for_failover().set("cluster.shards", "8"))?;
     cluster.await_agreement()?;
     put_all(&mut cluster.node(0).client(), 0..150)?;
     let before = replicas(&cluster, 0)?;
@@ -124,7 +125,7 @@ fn group_of(snapshot: &Path) -> Option<&str> {
 fn a_node_that_changes_its_engine_gets_only_damaged_shards_from_others() -> Result<()> {
     const KEYS: u32 = 60;
     const VALUE_BYTES: u64 = 200 << 10;
-    let small = |_, options| with_small_segments(options).set("cluster.shards", "4");
+    let small = |_, options| with_small_segments(options).for_failover().set("cluster.shards", "4");
     let mut cluster = Cluster::start(3, 3, small)?;
     cluster.await_agreement()?;
     let value = |key: u32| vec![u8::try_from(key).unwrap(); usize::try_from(VALUE_BYTES).unwrap()];

@@ -103,7 +103,8 @@ fn write(cluster: &Cluster, value: &[u8]) -> Result<()> {
 #[test]
 fn nodes_wait_for_init_and_return_at_other_addresses_while_dns_is_wrong() -> Result<()> {
     let dns = NameServer::start()?;
-    let mut cluster = Cluster::prepare(3, 3, |_, options| with_seeds(options, &dns, SRV_SEED))?;
+    let mut cluster =
+        Cluster::prepare(3, 3, |_, options| with_seeds(options.for_failover(), &dns, SRV_SEED))?;
     (0..3).try_for_each(|node| cluster.spawn(node))?;
     await_shown(&cluster, "/readyz", "the name does not exist", true)?;
     let refused = init(&cluster, "1000")?;
@@ -178,7 +179,8 @@ fn a_static_seed_forms_a_cluster_with_nodes_from_a_and_aaaa_records() -> Result<
     let seeds = format!("127.0.0.2:{port},dns+a://db.test:{port}");
     dns.set_addresses("db.test", &ips)?;
     let mut cluster = Cluster::start(3, 3, |node, options| {
-        with_seeds(options, &dns, &seeds).set("listen.peer", &addresses(ips)[node].to_string())
+        with_seeds(options.for_failover(), &dns, &seeds)
+            .set("listen.peer", &addresses(ips)[node].to_string())
     })?;
     await_addresses(&mut cluster, &addresses(ips))?;
     write(&cluster, b"third")?;

@@ -28,7 +28,7 @@ fn holders(shard: &Value) -> Vec<usize> {
 /// If two of the three nodes with a shard die, the third one steps down. No other node may go on reporting it as the leader.
 #[test]
 fn every_node_knows_how_much_there_is_and_which_shard_has_lost_its_majority() -> Result<()> {
-    let mut cluster = Cluster::start(5, 3, |_, options| options)?;
+    let mut cluster = Cluster::start(5, 3, |_, options| options.for_failover())?;
     cluster.await_agreement()?;
     let mut http = cluster.node(0).client();
     for number in 0..KEYS {

@@ -46,7 +46,7 @@ fn led_by(cluster: &Cluster, at: usize, node: usize) -> Result<u64> {
 #[test]
 fn a_dead_node_is_rebuilt_elsewhere_and_gets_its_share_when_it_returns() -> Result<()> {
     let seed = ringfort_testkit::fixed_seed()?;
-    let mut cluster = Cluster::start(4, 3, |_, options| options)?;
+    let mut cluster = Cluster::start(4, 3, |_, options| options.for_failover())?;
     ensure!(cluster.document(0, "/v1/cluster/settings")?["repair_after_ms"] == 600_000);
     ensure!(set_repair_after(&cluster, 10)?.0 == 400);
     let (status, answer) = set_repair_after(&cluster, 2_000)?;
@@ -82,7 +82,7 @@ fn a_dead_node_is_rebuilt_elsewhere_and_gets_its_share_when_it_returns() -> Resu
 /// Its connections stay open, so only probes find it.
 #[test]
 fn a_node_that_hangs_is_down_until_it_refutes_that() -> Result<()> {
-    let mut cluster = Cluster::start(3, 3, |_, options| options)?;
+    let mut cluster = Cluster::start(3, 3, |_, options| options.for_failover())?;
     ensure!(set_repair_after(&cluster, 0)?.0 == 200);
     wait_until("both nodes to run their failure detectors", DEADLINE, || {
         let is_set = cluster.document(0, "/v1/cluster/settings")?["repair_after_ms"] == 0;

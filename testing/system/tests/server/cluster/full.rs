@@ -91,7 +91,7 @@ fn a_quorum_of_full_disks_refuses_puts_in_time_and_heals() -> Result<()> {
         fs::create_dir(disk.path().join("data"))?;
     }
     let mut cluster = Cluster::start(3, 3, |node, options| {
-        with_small_segments(options).data_dir(&disks[node].path().join("data"))
+        with_small_segments(options.for_failover()).data_dir(&disks[node].path().join("data"))
     })?;
     cluster.await_agreement()?;
     let result = run(&cluster, &disks);

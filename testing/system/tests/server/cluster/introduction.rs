@@ -12,7 +12,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// Without `catalog.bin`, a single founder knows only itself, and refuses the connections of the node that has taken over.
 #[test]
 fn a_founder_without_its_copy_of_the_catalog_learns_of_later_members() -> Result<()> {
-    let mut cluster = Cluster::prepare_growing(2, 1, |_, options| options)?;
+    let mut cluster = Cluster::prepare_growing(2, 1, |_, options| options.for_failover())?;
     for node in 0..2 {
         cluster.spawn(node)?;
         cluster.await_ready(node)?;

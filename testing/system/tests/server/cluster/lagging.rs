@@ -58,7 +58,7 @@ fn a_new_node_has_not_caught_up_before_it_has_its_share() -> Result<()> {
 #[test]
 fn a_node_that_waits_for_snapshots_is_named_until_it_has_them() -> Result<()> {
     let mut cluster = Cluster::start(3, 3, |_, options| {
-        with_small_segments(options).set("cluster.shards", "4").set(PACE, "64KiB")
+        with_small_segments(options.for_failover()).set("cluster.shards", "4").set(PACE, "64KiB")
     })?;
     cluster.await_agreement()?;
     cluster.kill(2)?;

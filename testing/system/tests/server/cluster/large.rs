@@ -21,7 +21,7 @@ fn leader(cluster: &Cluster, key: &str) -> Result<String> {
 
 #[test]
 fn many_reads_of_a_large_value_at_once_are_all_answered() -> Result<()> {
-    let cluster = Cluster::start(3, 3, |_, options| options)?;
+    let cluster = Cluster::start(3, 3, |_, options| options.with_production_sizes())?;
     cluster.await_agreement()?;
     let leader = leader(&cluster, "large")?;
     let follower = (0..3).find(|node| node_id(*node) != leader).context("three nodes")?;
@@ -53,7 +53,7 @@ fn many_reads_of_a_large_value_at_once_are_all_answered() -> Result<()> {
 #[ignore = "slow: replicates many values of 8 MiB"]
 fn slow_many_large_writes_at_once_are_taken() -> Result<()> {
     const WRITERS: usize = 18;
-    let cluster = Cluster::start(3, 3, |_, options| options)?;
+    let cluster = Cluster::start(3, 3, |_, options| options.with_production_sizes())?;
     cluster.await_agreement()?;
     let value: Arc<[u8]> = (0..=250).cycle().take(VALUE_BYTES).collect();
     let writers = (0..WRITERS).map(|writer| {
@@ -82,8 +82,9 @@ fn slow_many_large_writes_at_once_are_taken() -> Result<()> {
 #[test]
 fn nodes_with_small_segments_follow_one_with_large_ones() -> Result<()> {
     let mut cluster = Cluster::start(3, 3, |node, options| match node {
-        0 => options,
+        0 => options.with_production_sizes().for_failover(),
         _ => options
+            .for_failover()
             .set("storage.segment_bytes", "1MiB")
             .set("storage.log_bytes", "4MiB")
             .set("limits.max_request_bytes", "256KiB")

@@ -160,7 +160,8 @@ fn is_early_read(event: &Event, history: &[Event]) -> bool {
 #[ignore = "slow: a campaign with five nodes"]
 fn slow_a_cluster_grows_and_shrinks_under_load() -> Result<()> {
     let seed = ringfort_testkit::fixed_seed()?;
-    let set = |_, options: ServerOptions| crate::server::with_small_segments(options);
+    let set =
+        |_, options: ServerOptions| crate::server::with_small_segments(options).for_failover();
     let mut cluster = Cluster::prepare_growing(5, 3, set)?;
     cluster.spawn(0)?;
     cluster.await_ready(0)?;
@@ -194,7 +195,7 @@ fn slow_a_cluster_grows_and_shrinks_under_load() -> Result<()> {
 
 #[test]
 fn a_dead_node_is_replaced_by_starting_another() -> Result<()> {
-    let mut cluster = Cluster::start(3, 3, |_, options| options)?;
+    let mut cluster = Cluster::start(3, 3, |_, options| options.for_failover())?;
     cluster.await_agreement()?;
     let mut http = cluster.node(0).client();
     ensure!(http.put("key", b"value")?.status == 200);
@@ -233,7 +234,7 @@ fn copy_files(from: &Path, to: &Path) -> Result<()> {
 /// The copy knows no other node, and would lead all shards with old data.
 #[test]
 fn a_copy_of_the_first_node_from_before_the_cluster_grew_ends() -> Result<()> {
-    let mut cluster = Cluster::prepare_growing(3, 3, |_, options| options)?;
+    let mut cluster = Cluster::prepare_growing(3, 3, |_, options| options.for_failover())?;
     cluster.spawn(0)?;
     cluster.await_ready(0)?;
     ensure!(cluster.node_mut(0).terminate()?.success());

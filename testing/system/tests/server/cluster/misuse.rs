@@ -54,7 +54,7 @@ pub(super) fn is_ready(server: &Server) -> bool {
 
 #[test]
 fn a_node_of_another_cluster_at_a_peers_address_is_not_taken_for_the_peer() -> Result<()> {
-    let mut cluster = Cluster::start(3, 3, |_, options| options)?;
+    let mut cluster = Cluster::start(3, 3, |_, options| options.for_failover())?;
     let place = cluster.node(2).peer_port();
     cluster.kill(2)?;
     // It forms a cluster of its own first, and comes to the address afterwards.
@@ -75,13 +75,13 @@ fn a_node_of_another_cluster_at_a_peers_address_is_not_taken_for_the_peer() -> R
 
 #[test]
 fn a_node_of_another_cluster_that_has_this_ones_addresses_says_that_it_is_refused() -> Result<()> {
-    let mut other = Cluster::start(3, 3, |_, options| options)?;
+    let mut other = Cluster::start(3, 3, |_, options| options.for_failover())?;
     other.kill(1)?;
     let place = other.node(1).peer_port();
     // A node that hears of an existing cluster while it forms one would ask to join that cluster instead.
     [0, 2].into_iter().try_for_each(|node| other.node_mut(node).pause())?;
     let one = Cluster::start(3, 3, |node, options| match node {
-        1 => options.peer_port(place),
+        1 => options.for_failover().peer_port(place),
         _ => options,
     })?;
     [0, 2].into_iter().try_for_each(|node| other.node_mut(node).resume())?;
@@ -96,7 +96,7 @@ fn a_node_of_another_cluster_that_has_this_ones_addresses_says_that_it_is_refuse
 
 #[test]
 fn a_wiped_disk_under_an_old_node_id_is_refused() -> Result<()> {
-    let mut cluster = Cluster::start(3, 3, |_, options| options)?;
+    let mut cluster = Cluster::start(3, 3, |_, options| options.for_failover())?;
     serves(&cluster, &[0])?;
     cluster.kill(1)?;
     let data = cluster.node(1).data_dir().to_owned();
@@ -178,7 +178,7 @@ fn with_copy(cluster: &mut Cluster) -> Result<Server> {
 
 #[test]
 fn a_copy_of_a_data_directory_beside_its_node_is_refused_and_ends() -> Result<()> {
-    let mut cluster = Cluster::start(3, 3, |_, options| options)?;
+    let mut cluster = Cluster::start(3, 3, |_, options| options.for_failover())?;
     serves(&cluster, &[0, 1, 2])?;
     let mut copy = with_copy(&mut cluster)?;
     let before = spread(&cluster)?;
@@ -200,7 +200,7 @@ fn a_copy_of_a_data_directory_beside_its_node_is_refused_and_ends() -> Result<()
 /// Something supervises both, and the copy is quicker.
 #[test]
 fn a_copy_that_comes_while_its_node_starts_again_gives_way_to_it() -> Result<()> {
-    let mut cluster = Cluster::start(3, 3, |_, options| options)?;
+    let mut cluster = Cluster::start(3, 3, |_, options| options.for_failover())?;
     serves(&cluster, &[0, 1, 2])?;
     let mut copy = with_copy(&mut cluster)?;
     // The copy does not have these.
@@ -228,7 +228,7 @@ fn a_copy_that_comes_while_its_node_starts_again_gives_way_to_it() -> Result<()>
 
 #[test]
 fn settings_that_differ_are_warned_about_by_every_node() -> Result<()> {
-    let mut cluster = Cluster::start(3, 3, |_, options| options)?;
+    let mut cluster = Cluster::start(3, 3, |_, options| options.for_failover())?;
     cluster.kill(1)?;
     cluster.node_mut(1).set_options(|options| {
         options

@@ -4,6 +4,7 @@
 mod campaign;
 mod copies;
 mod damage;
+mod defaults;
 mod dns;
 mod elsewhere;
 mod failures;

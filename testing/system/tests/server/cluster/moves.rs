@@ -45,7 +45,7 @@ fn come_back_elsewhere(cluster: &mut Cluster, node: usize) -> Result<()> {
 
 #[test]
 fn a_node_at_another_address_is_ready_again_and_everybody_learns_where() -> Result<()> {
-    let mut cluster = Cluster::start(3, 3, |_, options| options)?;
+    let mut cluster = Cluster::start(3, 3, |_, options| options.for_failover())?;
     cluster.await_agreement()?;
     // From here on, only the new address changes the catalog.
     cluster.await_feature_level()?;
@@ -69,7 +69,7 @@ fn a_node_at_another_address_is_ready_again_and_everybody_learns_where() -> Resu
 /// The only majority there is needs the node that moved: the catalog gets no leader before it is reached where it is.
 #[test]
 fn a_node_that_moved_makes_the_majority() -> Result<()> {
-    let mut cluster = Cluster::start(3, 3, |_, options| options)?;
+    let mut cluster = Cluster::start(3, 3, |_, options| options.for_failover())?;
     cluster.await_agreement()?;
     cluster.kill(2)?;
     cluster.kill(1)?;
@@ -88,7 +88,7 @@ fn a_node_that_moved_makes_the_majority() -> Result<()> {
 /// A cluster is its data directories: all nodes come back elsewhere, with the seeds that they are told now.
 #[test]
 fn a_whole_cluster_comes_back_at_other_addresses() -> Result<()> {
-    let mut cluster = Cluster::start(3, 3, |_, options| options)?;
+    let mut cluster = Cluster::start(3, 3, |_, options| options.for_failover())?;
     cluster.await_agreement()?;
     ensure!(cluster.node(0).client().put("key", b"value")?.status == 200);
     for node in 0..3 {

@@ -98,7 +98,7 @@ fn frames_received(port: u16) -> Result<f64> {
 
 /// As many nodes as replicas; those named go, and what is left is no quorum.
 fn without_a_quorum(nodes: usize, lost: &[usize]) -> Result<()> {
-    let mut cluster = Cluster::start(nodes, nodes, |_, options| options)?;
+    let mut cluster = Cluster::start(nodes, nodes, |_, options| options.for_failover())?;
     cluster.await_agreement()?;
     let mut possible = Possible::default();
     let left = cluster.node(0).port();
@@ -199,7 +199,7 @@ fn slow_three_of_five_lost_refuses_and_heals() -> Result<()> {
 
 #[test]
 fn with_one_replica_the_shards_of_other_nodes_serve() -> Result<()> {
-    let mut cluster = Cluster::start(3, 1, |_, options| options)?;
+    let mut cluster = Cluster::start(3, 1, |_, options| options.for_failover())?;
     cluster.await_agreement()?;
     let mut possible = Possible::default();
     fill(&mut possible, cluster.node(0).port(), "before")?;
@@ -247,7 +247,7 @@ fn with_one_replica_the_shards_of_other_nodes_serve() -> Result<()> {
 /// with a quorum out of service, too.
 #[test]
 fn shards_without_a_quorum_take_no_node_out_of_service() -> Result<()> {
-    let mut cluster = Cluster::start(5, 3, |_, options| options)?;
+    let mut cluster = Cluster::start(5, 3, |_, options| options.for_failover())?;
     cluster.await_agreement()?;
     let shards = cluster.document(0, "/v1/cluster/shards")?;
     let replicas = shards["shards"][0]["replicas"].as_array().context("no replicas")?;
@@ -269,7 +269,7 @@ fn shards_without_a_quorum_take_no_node_out_of_service() -> Result<()> {
 
 #[test]
 fn after_each_failover_all_maps_agree() -> Result<()> {
-    let mut cluster = Cluster::start(3, 3, |_, options| options)?;
+    let mut cluster = Cluster::start(3, 3, |_, options| options.for_failover())?;
     let mut possible = Possible::default();
     for turn in 0..3 {
         let node = cluster.leads_most()?;

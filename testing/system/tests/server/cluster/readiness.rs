@@ -83,7 +83,7 @@ fn a_removed_node_says_so_and_joins_again_when_it_is_emptied() -> Result<()> {
 
 #[test]
 fn a_lost_majority_leads_to_the_recovery() -> Result<()> {
-    let mut cluster = Cluster::start(3, 3, |_, options| options)?;
+    let mut cluster = Cluster::start(3, 3, |_, options| options.for_failover())?;
     cluster.kill(1)?;
     await_text(&cluster, 0, "/v1/cluster", "or add a node")?;
     cluster.kill(2)?;

@@ -42,7 +42,8 @@ fn leader(cluster: &Cluster) -> Result<usize> {
 
 #[test]
 fn without_leases_a_majority_is_asked_before_each_read() -> Result<()> {
-    let mut cluster = Cluster::start(3, 3, |_, options| options.set("raft.reads", "read_index"))?;
+    let mut cluster =
+        Cluster::start(3, 3, |_, options| options.for_failover().set("raft.reads", "read_index"))?;
     let old = leader(&cluster)?;
     let others: Vec<_> = cluster.live().into_iter().filter(|node| *node != old).collect();
     put(&mut bounded(&cluster, others[0]), "first")?;

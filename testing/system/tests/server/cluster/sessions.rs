@@ -33,8 +33,9 @@ fn batch(client: &mut HttpClient, batch: &Value, place: &str) -> Result<Response
 #[test]
 fn a_batch_is_applied_once_across_leader_changes_and_restarts() -> Result<()> {
     let engine = |node| if node == 0 { "memory" } else { crate::server::disk_engine() };
-    let mut cluster =
-        Cluster::start(3, 3, |node, options| options.set("storage.engine", engine(node)))?;
+    let mut cluster = Cluster::start(3, 3, |node, options| {
+        options.for_failover().set("storage.engine", engine(node))
+    })?;
     let place = format!("{}, 1, 1", open(&mut cluster.node(0).client())?);
     let puts = (0..30).map(|at| json!({"op": "put", "key": format!("k{}", at % 20), "value": "1"}));
     let puts = json!({"ops": puts.collect::<Vec<_>>()});
@@ -59,7 +60,7 @@ fn a_batch_is_applied_once_across_leader_changes_and_restarts() -> Result<()> {
 
 #[test]
 fn sessions_work_without_the_other_shards_and_the_catalog() -> Result<()> {
-    let mut cluster = Cluster::start(3, 1, |_, options| options)?;
+    let mut cluster = Cluster::start(3, 1, |_, options| options.for_failover())?;
     let mut client = cluster.node(2).client();
     let (foreign, _) = (open(&mut cluster.node(0).client())?, open(&mut client)?);
     let is_own = |key: &String| {
@@ -107,7 +108,7 @@ fn wrong_sessions_and_numbers_are_not_executed() -> Result<()> {
 
 #[test]
 fn full_memory_refuses_only_large_answers_until_earlier_ones_are_closed() -> Result<()> {
-    let server = ServerOptions::new().start()?;
+    let server = ServerOptions::new().with_production_sizes().start()?;
     let mut client =
         server.client().with_header("Ringfort-Timeout-Ms", "60000").with_timeout(TIMEOUT);
     let id = open(&mut client)?;

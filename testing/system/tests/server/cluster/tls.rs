@@ -37,7 +37,7 @@ const KEYS: usize = 24;
 fn three(authority: &Authority) -> Result<Cluster> {
     let files: Result<Vec<_>> = (0..3).map(|node| authority.sign_node(&node_id(node))).collect();
     let files = files?;
-    let cluster = Cluster::start(3, 3, |node, options| files[node].apply(options))?;
+    let cluster = Cluster::start(3, 3, |node, options| files[node].apply(options.for_failover()))?;
     cluster.await_agreement()?;
     Ok(cluster)
 }
@@ -74,7 +74,7 @@ fn holds(cluster: &Cluster, word: &str) -> Result<()> {
 #[test]
 fn tls_is_turned_on_in_a_running_cluster() -> Result<()> {
     let authority = Authority::new()?;
-    let mut cluster = Cluster::start(3, 3, |_, options| options)?;
+    let mut cluster = Cluster::start(3, 3, |_, options| options.for_failover())?;
     fill(&cluster, 0, "plain")?;
     let files: Result<Vec<_>> = (0..3).map(|node| authority.sign_node(&node_id(node))).collect();
     let files = files?;

@@ -222,7 +222,7 @@ fn transactions_wait_for_room_like_puts() -> Result<()> {
 fn slow_a_full_follower_has_its_leaders_evict_and_the_replicas_agree_after_a_crash() -> Result<()> {
     const COUNT: u64 = 500;
     let mut cluster = Cluster::start(3, 3, |node, options| match node {
-        1 => evicting(options).set("limits.memory_bytes", "128MiB"),
+        1 => evicting(options.for_failover()).set("limits.memory_bytes", "128MiB"),
         _ => options,
     })?;
     cluster.await_agreement()?;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{count, keys, put_all};
 use crate::server::auth::routed::Routed;
 use crate::server::auth::support::{TIMEOUT, add_user_with, basic, client, send};
-use crate::server::mixed_cluster;
+use crate::server::{mixed_cluster, mixed_cluster_with};
 
 fn part(client: &mut HttpClient, range: &Value, identity: &str) -> Result<Response> {
     let headers = &[("Content-Type", "application/json"), ("Idempotency-Key", identity)];
@@ -76,7 +76,7 @@ fn a_node_and_a_router_delete_exactly_the_range() -> Result<()> {
 
 #[test]
 fn a_retry_gets_the_first_answer_and_spares_new_keys_also_through_kills() -> Result<()> {
-    let mut cluster = mixed_cluster()?;
+    let mut cluster = mixed_cluster_with(ServerOptions::for_failover)?;
     let router = Router::start(&cluster.ports(), |options| options)?;
     let (mut client, range) = (router.client(), json!({"prefix": "a/"}));
     put_all(&mut client, (0..20_000).map(|n| format!("a/{n}")))?;

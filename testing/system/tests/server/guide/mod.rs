@@ -9,7 +9,7 @@ fn check(page: &str, least: usize) -> Result<()> {
     let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
     let steps = transcript::steps(&text)?;
     ensure!(steps.len() >= least, "only {} transcripts in {page}", steps.len());
-    let server = ServerOptions::new().set("node.id", "a").start()?;
+    let server = ServerOptions::new().with_production_defaults().set("node.id", "a").start()?;
     let names = [("127.0.0.1:7400".to_owned(), format!("127.0.0.1:{}", server.port()))];
     let mut failures = Vec::new();
     for step in &steps {

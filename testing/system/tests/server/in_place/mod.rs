@@ -122,7 +122,7 @@ fn each_node_and_a_router_answer_as_the_contract_says() -> Result<()> {
 
 #[test]
 fn an_expire_beyond_the_limit_of_a_batch_is_not_applied_on_any_node() -> Result<()> {
-    let cluster = Cluster::start(3, 3, |_, options| options)?;
+    let cluster = Cluster::start(3, 3, |_, options| options.with_production_sizes())?;
     cluster.await_feature_level()?;
     let mut client = cluster.node(0).client();
     let put = || Ok((client.put("large", &vec![0; 6 << 20])?.status == 200).then_some(()));

@@ -64,7 +64,7 @@ fn run(cluster: &mut Cluster) -> Result<()> {
 #[ignore = "slow: fills the memory of three nodes"]
 fn slow_the_smallest_memory_of_three_nodes_decides_and_none_is_exceeded() -> Result<()> {
     let mut cluster = Cluster::start(3, 3, |node, options| {
-        options.set("limits.memory_bytes", &format!("{}MiB", LIMITS[node]))
+        options.for_failover().set("limits.memory_bytes", &format!("{}MiB", LIMITS[node]))
     })?;
     cluster.await_agreement()?;
     let result = run(&mut cluster);

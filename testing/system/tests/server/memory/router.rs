@@ -7,7 +7,7 @@ use super::{MIB, expect_below};
 
 #[test]
 fn a_router_stays_near_its_limit_while_many_large_answers_arrive() -> Result<()> {
-    let node = ServerOptions::new().set("cluster.shards", "1").start()?;
+    let node = ServerOptions::new().with_production_sizes().set("cluster.shards", "1").start()?;
     let router = Router::start(&[node.port()], |options| {
         options.set("server.workers", "1").set("limits.inflight_bytes", "16MiB")
     })?;

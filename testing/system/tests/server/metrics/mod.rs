@@ -32,7 +32,7 @@ fn value(families: &BTreeMap<String, Family>, name: &str, labels: &[(&str, &str)
 
 #[test]
 fn metrics_are_prometheus_text_and_count_what_happened() -> Result<()> {
-    let server = ServerOptions::new().start()?;
+    let server = ServerOptions::new().with_production_defaults().start()?;
     let mut client = server.client();
     // Answered once the new cluster has written its feature level to the catalog: an entry that would count below.
     let settled = client.send(&Request {

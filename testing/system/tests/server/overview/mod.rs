@@ -16,7 +16,7 @@ use crate::server::auth::support::{Setup, TIMEOUT, basic, client, manage, passwo
 #[test]
 fn a_node_shows_the_requests_and_samples_of_others_within_the_rights_of_its_caller() -> Result<()> {
     let setup = Setup::new()?;
-    let mut cluster = Cluster::start(3, 3, |_, options| setup.apply(options))?;
+    let mut cluster = Cluster::start(3, 3, |_, options| setup.apply(options.for_failover()))?;
     let grants = json!([{"prefix": "open", "allow": ["read"]}, {"allow": ["cluster", "metrics"]}]);
     manage(cluster.node(0), "PUT", "roles/ops", &json!({"grants": grants}))?;
     manage(

@@ -70,7 +70,7 @@ fn the_command_finishes_what_a_power_loss_has_interrupted() -> Result<()> {
     let directories: Vec<PathBuf> = (0..5).map(|node| machine.join(node.to_string())).collect();
     directories.iter().try_for_each(std::fs::create_dir_all)?;
     let mut cluster = Cluster::start(5, 5, |node, options| {
-        let options = with_small_segments(options).set("cluster.shards", "2");
+        let options = with_small_segments(options.for_failover()).set("cluster.shards", "2");
         if node < 2 { options.data_dir(&directories[node]) } else { options }
     })?;
     // The first survivor misses a write to each shard.
@@ -120,7 +120,7 @@ fn the_command_finishes_what_a_power_loss_has_interrupted() -> Result<()> {
 /// A stopped cluster of two. The first node has the plan of a recovery, and its shard has a store on disk and a log behind it.
 fn cluster_with_plan(engine: &str) -> Result<Cluster> {
     let mut cluster = Cluster::start(2, 2, |_, options| {
-        let options = with_small_segments(options);
+        let options = with_small_segments(options.for_failover());
         options
             .set("cluster.shards", "1")
             .set("storage.engine", engine)

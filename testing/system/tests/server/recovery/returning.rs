@@ -40,7 +40,9 @@ fn the_history_is_that_of_one_store_when_the_lost_majority_returns() -> Result<(
     let seed = ringfort_testkit::fixed_seed()?;
     let mut cluster = Cluster::start(3, 3, |node, options| {
         let engine = if (seed + node as u64).is_multiple_of(2) { disk_engine() } else { "memory" };
-        with_small_segments(options).set("storage.engine", engine).set("cluster.shards", "4")
+        with_small_segments(options.for_failover())
+            .set("storage.engine", engine)
+            .set("cluster.shards", "4")
     })?;
     let (mut recorder, options) =
         (Recorder::default(), LoadOptions { seed, clients: 4, ..LoadOptions::default() });
@@ -115,7 +117,7 @@ fn nodes_that_were_cut_off_stop_serving_and_rejoin_with_tls_and_users() -> Resul
     let files: Result<Vec<_>> = (0..3).map(|node| authority.sign_node(&node_id(node))).collect();
     let files = files?;
     let mut cluster = Cluster::prepare_growing(3, 3, |node, options| {
-        let options = files[node].apply(with_small_segments(options));
+        let options = files[node].apply(with_small_segments(options.for_failover()));
         options.set("cluster.shards", "2").client_authorization(ROOT)
     })?;
     let password = password.to_str().context("a path")?;

@@ -74,8 +74,9 @@ fn answer_lost(listener: &TcpListener, hello: &Hello, times: usize) -> Result<()
 
 #[test]
 fn neither_a_hello_nor_another_cluster_makes_a_node_give_up_its_data() -> Result<()> {
-    let mut cluster =
-        Cluster::start(3, 3, |_, options| with_small_segments(options).set("cluster.shards", "1"))?;
+    let mut cluster = Cluster::start(3, 3, |_, options| {
+        with_small_segments(options.for_failover()).set("cluster.shards", "1")
+    })?;
     put(cluster.node(0), "key", "kept")?;
     let id = cluster.document(0, "/v1/cluster")?["cluster_id"].take();
     let id = u128::from_str_radix(id.as_str().context("no id")?, 16)?;
@@ -130,8 +131,9 @@ fn introduction(hello: &Hello, address: &str, what: What) -> FormationMessage {
 
 #[test]
 fn a_node_asks_about_recoveries_at_no_address_that_was_passed_on() -> Result<()> {
-    let mut cluster =
-        Cluster::start(3, 3, |_, options| with_small_segments(options).set("cluster.shards", "1"))?;
+    let mut cluster = Cluster::start(3, 3, |_, options| {
+        with_small_segments(options.for_failover()).set("cluster.shards", "1")
+    })?;
     put(cluster.node(0), "key", "kept")?;
     let id = cluster.document(0, "/v1/cluster")?["cluster_id"].take();
     let id = u128::from_str_radix(id.as_str().context("no id")?, 16)?;

@@ -31,7 +31,9 @@ fn surviving_replicas(cluster: &Cluster) -> Result<Vec<Vec<usize>>> {
 fn two_of_five_nodes_continue_by_way_of_a_report_and_a_plan() -> Result<()> {
     let mut cluster = Cluster::start(5, 3, |node, options| {
         let engine = if node == 1 { disk_engine() } else { "memory" };
-        with_small_segments(options).set("storage.engine", engine).set("cluster.shards", "16")
+        with_small_segments(options.for_failover())
+            .set("storage.engine", engine)
+            .set("cluster.shards", "16")
     })?;
     let (keys, survivors) =
         (key_of_each_shard(cluster.node(0), "k")?, surviving_replicas(&cluster)?);

@@ -60,7 +60,7 @@ fn without_a_node_it_refuses_at_once_and_serves_again() -> Result<()> {
 
 #[test]
 fn it_outlives_the_node_that_it_was_given_and_is_not_ready_without_a_quorum() -> Result<()> {
-    let mut cluster = Cluster::start(3, 3, |_, options| options)?;
+    let mut cluster = Cluster::start(3, 3, |_, options| options.for_failover())?;
     let router = Router::start(&cluster.ports()[..1], |options| options)?;
     await_text(router.port(), "/readyz", "3 of 3 nodes answer")?;
     cluster.kill(0)?;

@@ -39,7 +39,13 @@ struct Twins {
 
 impl Twins {
     fn start() -> Result<Self> {
-        let node = || ServerOptions::new().set("node.id", "a").set("cluster.shards", "4").start();
+        let node = || {
+            ServerOptions::new()
+                .with_production_sizes()
+                .set("node.id", "a")
+                .set("cluster.shards", "4")
+                .start()
+        };
         let (direct, behind) = (node()?, node()?);
         let router = Router::start(&[behind.port()], |options| options.set("server.workers", "2"))?;
         Ok(Self { direct, router, behind })

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, ensure};
 use ringfort_check::{Ack, Delivery, check_deliveries};
-use ringfort_testkit::{Random, fixed_seed, seed_from_environment, wait_until};
+use ringfort_testkit::{Random, ServerOptions, fixed_seed, seed_from_environment, wait_until};
 use serde_json::json;
 
 use crate::server::auth::support::send;
-use crate::server::mixed_cluster;
+use crate::server::mixed_cluster_with;
 use crate::server::routers::number_from_environment;
 use crate::server::txn::{block_on, key, library};
 
@@ -83,7 +83,7 @@ fn slow_each_job_is_done_and_is_repeated_only_after_its_lease() -> Result<()> {
 
 fn run(seed: u64, jobs: u64) -> Result<()> {
     println!("RINGFORT_SEED={seed}");
-    let mut cluster = mixed_cluster()?;
+    let mut cluster = mixed_cluster_with(ServerOptions::for_failover)?;
     for ids in Vec::from_iter(1..=jobs).chunks(1000) {
         let ops: Vec<_> = ids
             .iter()

@@ -17,7 +17,7 @@ const BEFORE_THE_TIMEOUT: Duration = Duration::from_secs(8);
 #[test]
 fn both_versions_of_tls_carry_both_versions_of_http() -> Result<()> {
     let setup = Setup::new()?;
-    let server = setup.options().start()?;
+    let server = setup.options().with_production_sizes().start()?;
     for version in rustls::ALL_VERSIONS {
         let tls = ClientTls::with_versions(&setup.files.ca, None, &[version])?;
         let mut client = server.client().with_tls(&tls.clone().with_protocol("http/1.1"));

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::server::auth::routed::Routed;
 use crate::server::auth::support::{TIMEOUT, add_user_with, basic, client, send};
-use crate::server::mixed_cluster;
+use crate::server::{mixed_cluster, mixed_cluster_with};
 
 fn txn(client: &mut HttpClient, body: &Value) -> Result<Response> {
     send(client, "POST", "/v1/txn", body)
@@ -116,7 +116,7 @@ fn all_takes_effect_or_nothing_and_a_refusal_names_its_part() -> Result<()> {
 
 #[test]
 fn large_values_are_written_and_read_together_and_a_retry_gets_the_first_answer() -> Result<()> {
-    let cluster = mixed_cluster()?;
+    let cluster = mixed_cluster_with(ServerOptions::with_production_sizes)?;
     let router = Router::start(&cluster.ports(), |options| options)?;
     let mut client = router.client().with_header("Ringfort-Timeout-Ms", "60000");
     let large = "x".repeat(1 << 20);

@@ -22,7 +22,8 @@ fn locks(cluster: &Cluster) -> Result<u64> {
 
 /// Each shard has one replica. The first node has a lock on the key that is returned, and the third, which decides, is killed.
 fn with_stuck_lock() -> Result<(Cluster, String)> {
-    let mut cluster = Cluster::start(3, 1, |_, options| options.set("cluster.shards", "64"))?;
+    let mut cluster =
+        Cluster::start(3, 1, |_, options| options.for_failover().set("cluster.shards", "64"))?;
     cluster.await_feature_level()?;
     let mut routes = Vec::new();
     for key in (0..100).map(|n| format!("k{n}")) {

@@ -154,7 +154,7 @@ fn run(seed: u64, seconds: u64) -> Result<()> {
     let all = std::env::var("RINGFORT_TRANSFER_ENGINE").ok();
     let mut cluster = Cluster::start(3, 3, |node, options| {
         let own = if node == 0 { crate::server::disk_engine() } else { "memory" };
-        crate::server::with_small_segments(options)
+        crate::server::with_small_segments(options.for_failover())
             .set("storage.engine", all.as_deref().unwrap_or(own))
     })?;
     cluster.await_feature_level()?;

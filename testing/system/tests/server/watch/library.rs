@@ -7,7 +7,7 @@ use ringfort_testkit::client::{Client, Event, Increment, Op, Txn, WatchOptions};
 use ringfort_testkit::{Router, ServerOptions};
 
 use crate::server::auth::support::TIMEOUT;
-use crate::server::mixed_cluster;
+use crate::server::mixed_cluster_with;
 use crate::server::txn::{block_on, key, library};
 
 async fn write(client: &Client, op: Op, identity: &str) -> Result<()> {
@@ -17,7 +17,7 @@ async fn write(client: &Client, op: Op, identity: &str) -> Result<()> {
 
 #[test]
 fn each_change_comes_once_while_every_node_is_killed_in_turn() -> Result<()> {
-    let mut cluster = mixed_cluster()?;
+    let mut cluster = mixed_cluster_with(ServerOptions::for_failover)?;
     let router = Router::start(&cluster.ports(), |options| options)?;
     block_on(async {
         let (direct, routed) = (library(&cluster.ports())?, library(&[router.port()])?);

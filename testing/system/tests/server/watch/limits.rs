@@ -116,7 +116,8 @@ fn history_makes_room_for_keys() -> Result<()> {
 /// A shard without a majority refuses puts, as a full one does. Trimming would not help it.
 #[test]
 fn a_shard_without_a_majority_costs_the_others_no_history() -> Result<()> {
-    let mut cluster = Cluster::start(5, 3, |_, options| options.set("server.workers", "1"))?;
+    let mut cluster =
+        Cluster::start(5, 3, |_, options| options.for_failover().set("server.workers", "1"))?;
     cluster.await_feature_level()?;
     let _all = Lines::open(cluster.node(0).client(), "/v1/watch?keys_only=true")?;
     let mut client = cluster.node(0).client().with_timeout(TIMEOUT);

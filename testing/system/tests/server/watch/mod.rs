@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::server::auth::routed::Routed;
 use crate::server::auth::support::{TIMEOUT, add_user, basic, client, manage, send};
-use crate::server::mixed_cluster;
+use crate::server::{mixed_cluster, mixed_cluster_with};
 
 /// The answer to a watch.
 struct Lines {
@@ -129,7 +129,7 @@ fn each_kind_of_change_appears_and_each_token_resumes_at_any_node() -> Result<()
 
 #[test]
 fn the_state_and_the_changes_during_its_copy_leave_no_gap() -> Result<()> {
-    let cluster = mixed_cluster()?;
+    let cluster = mixed_cluster_with(ServerOptions::with_production_sizes)?;
     let mut client = cluster.node(0).client().with_timeout(TIMEOUT);
     let mut write = |op: &str, value: Option<String>, step| {
         let ops: Vec<_> = (0..1000)

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Parser;
-use ringfort_testkit::ServerOptions;
 
 /// Measures clusters in several sites. RINGFORT_TEST_BINARY selects the executable
 #[derive(Parser)]
@@ -29,10 +28,6 @@ fn main() -> Result<()> {
         Command::Stretched => stretched::measure(),
         Command::Mirror => mirror::measure(),
     }
-}
-
-fn with_default_shards(options: ServerOptions) -> ServerOptions {
-    options.set("cluster.shards", "64")
 }
 
 fn print_times(what: &str, mut times: Vec<Duration>) {

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use ringfort_client::Store;
-use ringfort_testkit::{Cluster, MirroredPair, Process, Signal, binary, wait_until};
+use ringfort_testkit::{Cluster, MirroredPair, Process, ServerOptions, Signal, binary, wait_until};
 use serde_json::json;
 use tokio::runtime::{Builder, Handle};
 
 use crate::bank::{Bank, Book};
-use crate::{print_times, with_default_shards};
+use crate::print_times;
 
 const ROUND_TRIP: Duration = Duration::from_millis(80);
 const MEASURED: Duration = Duration::from_secs(60);
@@ -24,7 +24,7 @@ struct Load {
 }
 
 pub(crate) fn measure() -> Result<()> {
-    let mut pair = MirroredPair::start(3, ROUND_TRIP, with_default_shards)?;
+    let mut pair = MirroredPair::start(3, ROUND_TRIP, ServerOptions::with_production_defaults)?;
     let driven = Builder::new_current_thread().enable_all().build()?;
     let runtime = driven.handle().clone();
     // It ends with the process.

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use ringfort_testkit::http::{HttpClient, Response};
-use ringfort_testkit::{Router, StretchedCluster};
+use ringfort_testkit::{Router, ServerOptions, StretchedCluster};
 
-use crate::{print_times, with_default_shards};
+use crate::print_times;
 
 const ROUND_TRIP: Duration = Duration::from_millis(40);
 const ROUNDS: usize = 5;
@@ -16,7 +16,7 @@ const WRITERS: usize = 16;
 const PHASES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(6)];
 
 pub(crate) fn measure() -> Result<()> {
-    let mut sites = StretchedCluster::start(ROUND_TRIP, with_default_shards)?;
+    let mut sites = StretchedCluster::start(ROUND_TRIP, ServerOptions::with_production_defaults)?;
     let [mut first, mut third] = [0, 2].map(|node| sites.cluster.node(node).client());
     let router = Router::start(&[sites.cluster.node(2).port()], |options| options)?;
     let mut near = router.client();

@@ -22,7 +22,7 @@ fn start<const N: usize>(
 ) -> Result<(Cluster, [Probes; N])> {
     let ports = free_ports(N)?;
     let nodes = cluster(N, |node, options| {
-        change(node, listening(options, ports[node]).set("cluster.shards", "1"))
+        change(node, listening(options.for_failover(), ports[node]).set("cluster.shards", "1"))
     });
     let probes = probes_of(&nodes, &ports);
     Ok((nodes, probes))

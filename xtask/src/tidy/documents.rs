@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use super::{Finding, TextFile};
 
-/// How README and `.ci/run` run the tests, to the letter.
-const TEST_COMMAND: &str = "cargo test --workspace --no-fail-fast";
+/// The commands that run the tests, in the README and in `.ci/run`.
+const TEST_COMMANDS: [&str; 2] =
+    ["cargo test --workspace --no-fail-fast", "cargo xtask system-tests"];
 /// The page that names a test for each pair of a feature and a situation.
 const FEATURE_PAIRS: &str = "docs/internals/feature-pairs.md";
 
@@ -156,13 +157,15 @@ fn rfd_number(name: &str) -> Option<&str> {
 pub(super) fn check_test_command(files: &[TextFile]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for path in ["README.md", ".ci/run"] {
-        let has_command = files.iter().any(|file| {
-            let mut lines = file.text.lines().map(str::trim);
-            file.path == path && lines.any(|line| line == TEST_COMMAND)
-        });
-        if !has_command {
-            let what = format!("has no line {TEST_COMMAND:?}, the command that runs the tests");
-            findings.push(Finding::new(path, 0, what));
+        let file = files.iter().find(|file| file.path == path);
+        for command in TEST_COMMANDS {
+            // A comment may follow the command. Further arguments would select other tests.
+            let is_command = |line: &str| {
+                line.split('#').next().is_some_and(|code| code.trim_end().ends_with(command))
+            };
+            if !file.is_some_and(|file| file.text.lines().any(is_command)) {
+                findings.push(Finding::new(path, 0, format!("has no line that runs {command:?}")));
+            }
         }
     }
     findings
@@ -240,11 +243,35 @@ mod tests {
 
     #[test]
     fn readme_and_ci_run_the_same_tests() {
-        let readme = file("README.md", &format!("Run\n\n    {TEST_COMMAND}\n"));
-        let same = file(".ci/run", &format!("{TEST_COMMAND}\n"));
-        let other = file(".ci/run", &format!("{TEST_COMMAND} --release\n"));
+        let [first, second] = TEST_COMMANDS;
+        let readme = file(
+            "README.md",
+            &format!(
+                "Run
+
+    {first}  # quick
+    {second}
+"
+            ),
+        );
+        let same = file(
+            ".ci/run",
+            &format!(
+                "time {first}
+time {second}
+"
+            ),
+        );
+        let other = file(
+            ".ci/run",
+            &format!(
+                "{first} --release
+{second}
+"
+            ),
+        );
         assert!(check_test_command(&[readme.clone(), same]).is_empty());
         assert_eq!(check_test_command(&[readme, other]).len(), 1);
-        assert_eq!(check_test_command(&[]).len(), 2);
+        assert_eq!(check_test_command(&[]).len(), 4);
     }
 }

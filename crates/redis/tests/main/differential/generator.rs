@@ -7,6 +7,10 @@
 //! | `word?` | the word, or nothing |
 //! | `[ words ]` at the end | the words, several times |
 //! | `=` at the beginning | the command gets no wrong arguments |
+//!
+//! Between two jumps, only Valkey's clock advances. No deadline may therefore be close to the present or to another deadline. The clocks
+//! jump by whole *periods*, which have 1,000 s for each step of the run. A time to live ends at its own step's place within a period, and an
+//! absolute time lies halfway between two such places.
 
 use ringfort_types::random::Random;
 
@@ -100,6 +104,11 @@ pub(super) struct Generator {
     /// The start of the run, in seconds of Unix time.
     unix: u64,
     step: u64,
+    /// The periods by which the clocks have jumped so far.
+    periods: u64,
+    client: usize,
+    /// The templates with which the same client continues, last one first.
+    planned: Vec<String>,
     /// Most commands of a run concern one type.
     focus: &'static str,
     /// A long run has hundreds of members, so that its trees become deep.
@@ -109,16 +118,49 @@ pub(super) struct Generator {
 impl Generator {
     pub(super) fn new(seed: u64, unix: u64) -> Self {
         let focus = TYPES.get((seed % 7) as usize).unwrap_or(&GENERAL[0]);
-        Self { random: Random::new(seed), unix, step: 0, focus, is_long: seed.is_multiple_of(5) }
+        let is_long = seed.is_multiple_of(5);
+        Self {
+            random: Random::new(seed),
+            unix,
+            step: 0,
+            periods: 0,
+            client: 0,
+            planned: Vec::new(),
+            focus,
+            is_long,
+        }
     }
 
     pub(super) fn steps(&self) -> u64 {
         if self.is_long { 1500 } else { 300 }
     }
 
-    pub(super) fn command(&mut self) -> Vec<String> {
+    /// Chooses the second of the run to which the clocks jump first, if they do, and then a client and its command.
+    pub(super) fn step(&mut self) -> (Option<u64>, usize, Vec<String>) {
         self.step += 1;
-        let template = self.template();
+        if self.planned.is_empty() {
+            self.client = self.random.index(2);
+            if self.random.below(self.steps()) < 4 {
+                self.plan_watched_expiry();
+            }
+        }
+        let jumps = self.random.below(self.steps()) < 30
+            || !self.planned.is_empty() && self.random.percent(30);
+        self.periods += u64::from(jumps);
+        let jump = jumps.then(|| self.periods * self.steps() * 1000);
+        let template = self.planned.pop().unwrap_or_else(|| self.template().into());
+        (jump, self.client, self.command(&template))
+    }
+
+    /// Independent commands would hardly ever let a watched key expire, with no write before the `EXEC`.
+    fn plan_watched_expiry(&mut self) {
+        let key = self.word(self.focus.split([' ', ',']).nth(1).unwrap());
+        let plan =
+            format!("=EXPIRE {key} @seconds, =WATCH {key}, =MULTI, {}, =EXEC", self.template());
+        self.planned = plan.rsplit(", ").map(String::from).collect();
+    }
+
+    fn command(&mut self, template: &str) -> Vec<String> {
         let plain = template.trim_start_matches('=').trim_end_matches(" ]");
         let (once, repeated) = plain.split_once(" [").unwrap_or((plain, ""));
         let times = 1 + self.random.index(if self.is_long { 30 } else { 3 });
@@ -170,10 +212,12 @@ impl Generator {
                 let ms = (self.step / 2).saturating_sub(random.below(steps / 15));
                 format!("{ms}{}", random.pick(&["", "-0", "-1", "-18446744073709551615"]))
             }
-            // Only Valkey's clock advances, so no key may expire during a run, and no two times to live may be close.
-            "@seconds" => ((random.below(100) * steps + self.step) * 1000).to_string(),
+            "@seconds" => ((random.pick(&[0, 0, 1, 2, 99]) * steps + self.step) * 1000).to_string(),
             "@unix" if random.percent(20) => "1".into(),
-            "@unix" => (self.unix + 200_000_000 + random.below(3) * 1000).to_string(),
+            "@unix" => {
+                let period = self.periods + random.pick(&[0, 1, 1, 99]);
+                (self.unix + period * steps * 1000 + 1500).to_string()
+            }
             "@ms" => self.word("@seconds") + "000",
             "@unix_ms" => self.word("@unix") + "000",
             _ => {

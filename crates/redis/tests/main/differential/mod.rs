@@ -2,25 +2,29 @@
 //!
 //! `RINGFORT_TEST_SEEDS=100..5000` chooses other seeds. Any 70 consecutive seeds cover each type with short and long runs, and with pages of
 //! 1 KiB and of 64 bytes. A further command needs a template in [`generator`], and a line in [`agree`] if its reply has no fixed order.
+//!
+//! Now and then, the clocks of both servers jump ahead by the same time, so keys also expire while they are watched or a block is open.
 
 #![allow(clippy::unwrap_used)]
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::{TcpListener, TcpStream};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, UNIX_EPOCH};
+use std::io::{BufReader, Write};
+use std::net::TcpStream;
+use std::time::Duration;
 
 use ringfort_redis::Protocol;
 use ringfort_redis::connection::Connection;
 use ringfort_redis::testing::{Audit, Server, encode_command};
+use ringfort_types::ShardTime;
 
 use crate::replies::{self, Value};
 
 mod agreement;
 mod generator;
+mod valkey;
 
 use agreement::{agree, rounded_differently};
 use generator::Generator;
+use valkey::Valkey;
 
 /// These commands end each run, so that a wrong write cannot stay unnoticed.
 const LAST_READS: [&str; 8] = [
@@ -41,9 +45,10 @@ fn random_commands_get_the_replies_of_valkey() {
     let seeds = std::env::var("RINGFORT_TEST_SEEDS").unwrap_or_else(|_| "0..70".into());
     let (first, end) = seeds.split_once("..").expect("a range such as 0..100");
     let valkey = Valkey::start();
-    for seed in first.parse().unwrap()..end.parse().unwrap() {
-        compare(&valkey, seed);
-    }
+    let seeds = first.parse().unwrap()..end.parse().unwrap();
+    let expired: u64 = seeds.clone().map(|seed| compare(&valkey, seed)).sum();
+    println!("{expired} keys have expired");
+    assert!(expired >= (seeds.end - seeds.start) / 2, "too few keys have expired");
 }
 
 #[test]
@@ -55,18 +60,23 @@ fn valkey_gives_the_recorded_replies_to_scripts() {
     crate::scripts::check_replies(|command| client.ask_valkey(command));
 }
 
-fn compare(valkey: &Valkey, seed: u64) {
+/// Returns how many keys have expired.
+fn compare(valkey: &Valkey, seed: u64) -> u64 {
     let mut server = Server::new(seed);
-    server.epoch_ms = UNIX_EPOCH.elapsed().unwrap().as_secs() * 1000;
     server.leader.page_bytes = if seed.is_multiple_of(2) { 64 } else { 1024 };
     let mut generator = Generator::new(seed, server.epoch_ms / 1000);
     let mut clients = [Protocol::Resp2, Protocol::Resp3].map(|it| Client::connect(valkey, it));
-    clients[0].ask_valkey(b"FLUSHALL\r\n");
-    let mut commands: Vec<_> =
-        (0..generator.steps()).map(|_| (generator.random.index(2), generator.command())).collect();
-    commands.extend(LAST_READS.map(|line| (0, line.split(' ').map(String::from).collect())));
-    let mut history = String::new();
-    for (number, words) in commands {
+    let mut timekeeper = Client::connect(valkey, Protocol::Resp2);
+    timekeeper.ask_valkey(b"FLUSHALL\r\n");
+    timekeeper.set_clocks(valkey, &mut server, 0);
+    let mut commands: Vec<_> = (0..generator.steps()).map(|_| generator.step()).collect();
+    commands.extend(LAST_READS.map(|line| (None, 0, line.split(' ').map(String::from).collect())));
+    let (mut history, mut expired) = (String::new(), 0);
+    for (jump, number, words) in commands {
+        if let Some(seconds) = jump {
+            history += &format!("the clocks jump to second {seconds} of the run\n");
+            expired += timekeeper.set_clocks(valkey, &mut server, seconds);
+        }
         history += &format!("{number}: {words:?}\n");
         let input =
             if generator.random.percent(20) { inline(&words) } else { encode_command(&words) };
@@ -74,7 +84,7 @@ fn compare(valkey: &Valkey, seed: u64) {
         for (words, ours, theirs) in client.ask_both(&mut server, words, &input) {
             match rounded_differently(&words, &ours, &theirs) {
                 // The rest of the block has already run on different data.
-                Some(_) if is_exec => return,
+                Some(_) if is_exec => return expired,
                 Some(sum) => client.correct_valkey(&words, sum),
                 None => assert!(
                     agree(&words[0], &ours, &theirs),
@@ -85,6 +95,7 @@ fn compare(valkey: &Valkey, seed: u64) {
     }
     server.sweep();
     assert_eq!(server.audit(), Audit::default(), "seed {seed}");
+    expired
 }
 
 fn inline(words: &[String]) -> Vec<u8> {
@@ -153,6 +164,30 @@ impl Client {
         }
     }
 
+    /// Sets both clocks to so many seconds after the start of the run. Returns how many keys have expired in Valkey.
+    fn set_clocks(&mut self, valkey: &Valkey, server: &mut Server, seconds: u64) -> u64 {
+        let (before, unix) = (self.ask_number(b"DBSIZE\r\n"), server.epoch_ms / 1000 + seconds);
+        server.store.time = ShardTime(1000 * seconds);
+        valkey.set_clock(unix);
+        // Valkey may answer from a cached time for a moment.
+        let is_set = (0..100_000).any(|_| self.ask_number(b"TIME\r\n").abs_diff(unix) < 500);
+        assert!(is_set, "Valkey ignores the preloaded clock");
+        // Valkey's `DBSIZE` counts an expired key until something removes the key, as a scan does.
+        self.ask_valkey(b"SCAN 0 COUNT 1000\r\n");
+        before - self.ask_number(b"DBSIZE\r\n")
+    }
+
+    /// The first number in a reply of Valkey.
+    fn ask_number(&mut self, input: &[u8]) -> u64 {
+        let mut reply = self.ask_valkey(input);
+        loop {
+            match reply {
+                Value::Text(_, number) => return number.parse().unwrap(),
+                Value::Aggregate(_, mut all) => reply = all.swap_remove(0),
+            }
+        }
+    }
+
     /// Replaces the sum that `INCRBYFLOAT` or `HINCRBYFLOAT` has stored.
     fn correct_valkey(&mut self, words: &[String], sum: &str) {
         self.ask_valkey(&encode_command(&match words {
@@ -172,36 +207,5 @@ impl Client {
         std::mem::swap(&mut server.connection, &mut self.ours);
         let mut rest = &output[..];
         replies::read(&mut rest).filter(|_| rest.is_empty()).expect("exactly one reply")
-    }
-}
-
-struct Valkey {
-    process: Child,
-    port: u16,
-}
-
-impl Valkey {
-    fn start() -> Self {
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-        let mut command = Command::new("valkey-server");
-        command.args(["--bind", "127.0.0.1", "--save", "", "--port", &port.to_string()]);
-        // Valkey notices a timeout only at its next tick.
-        command.args(["--hz", "500"]);
-        // With a negative offset in `LIMIT`, only Valkey's compact sorted sets answer as Redis 7.2 does.
-        command.args(["--zset-max-listpack-entries", "1000", "--zset-max-listpack-value", "1000"]);
-        let process = command.stdout(Stdio::piped()).spawn().expect("valkey-server is on the PATH");
-        let mut valkey = Self { process, port };
-        let mut log = BufReader::new(valkey.process.stdout.as_mut().unwrap()).lines();
-        assert!(
-            log.any(|line| line.unwrap().contains("Ready to accept")),
-            "Valkey has not started"
-        );
-        valkey
-    }
-}
-
-impl Drop for Valkey {
-    fn drop(&mut self) {
-        self.process.kill().and_then(|()| self.process.wait()).expect("Valkey ends");
     }
 }

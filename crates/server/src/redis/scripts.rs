@@ -36,11 +36,15 @@ fn clock() -> Duration {
     if TICK.replace(tick) != tick {
         let [real, cpu] = [now, clock_gettime(ClockId::ThreadCPUTime)]
             .map(|time| Duration::try_from(time).unwrap_or_default());
-        total +=
-            cpu.saturating_sub(last_cpu).max(real.saturating_sub(last_real).min(STALL_MAX) / 2);
+        total += counted(cpu.saturating_sub(last_cpu), real.saturating_sub(last_real));
         TIMES.set([total, real, cpu]);
     }
     total
+}
+
+/// How far the clock advances between two readings.
+fn counted(cpu: Duration, real: Duration) -> Duration {
+    cpu.max(real.min(STALL_MAX) / 2)
 }
 
 fn log(level: u8, text: &str) {
@@ -53,4 +57,17 @@ fn log(level: u8, text: &str) {
 fn receivers(key: &[u8], work: &mut u64) -> usize {
     let node = NODE.with_borrow(Weak::upgrade);
     node.map_or(0, |node| node.redis.broker.subscribers().receivers(key, work))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_starved_script_is_charged_half_of_the_real_time_but_not_a_long_stall() {
+        let ms = Duration::from_millis;
+        assert_eq!(counted(ms(4), ms(4)), ms(4));
+        assert_eq!(counted(ms(4), ms(80)), ms(40));
+        assert_eq!(counted(ms(4), ms(5_000)), ms(50));
+    }
 }

@@ -1,12 +1,36 @@
 //! Runaway scripts on three nodes.
+//!
+//! A worker sends no heartbeat while it runs a script. On a busy machine, neither the real time nor an election says how long the script
+//! has held the worker, so the test measures the worker's CPU time.
 
-use anyhow::Result;
-use ringfort_testkit::{Cluster, RedisClient, free_ports, node_id};
+use std::fs;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use ringfort_testkit::{Cluster, RedisClient, Server, free_ports, node_id};
 
 use super::support::listening;
 
 /// In each line, a name and a script. What follows `REPEAT` is written out 2,000 times, so that it needs no loop.
 const RUNAWAYS: &str = include_str!("runaways.txt");
+/// The manual promises about 200 ms. Even with half a processor, this much ends well before the default election timeout of 1 s.
+const CPU_TIME_MAX: Duration = Duration::from_millis(300);
+
+/// The CPU time that the workers of a node have used since its start.
+fn cpu_time_of_workers(node: &Server) -> Result<Duration> {
+    let mut ticks = None;
+    for thread in fs::read_dir(format!("/proc/{}/task", node.id()?))? {
+        // A thread that has just ended is not a worker.
+        let stat = fs::read_to_string(thread?.path().join("stat")).unwrap_or_default();
+        if stat.contains("(worker-") {
+            // In proc(5), utime and stime are the fields 14 and 15, and count ticks of 10 ms.
+            for field in stat.split(' ').skip(13).take(2) {
+                *ticks.get_or_insert(0) += field.parse::<u64>()?;
+            }
+        }
+    }
+    Ok(Duration::from_millis(10 * ticks.context("no thread is named as a worker")?))
+}
 
 fn eval(client: &mut RedisClient, script: &str) -> Result<String> {
     client.send(&format!("*3\r\n$4\r\nEVAL\r\n${}\r\n{script}\r\n$1\r\n0\r\n", script.len()))?;
@@ -17,27 +41,36 @@ fn eval(client: &mut RedisClient, script: &str) -> Result<String> {
 fn runaway_scripts_change_nothing_and_cause_no_election() -> Result<()> {
     let ports = free_ports(3)?;
     let cluster = Cluster::start(3, 3, |node, options| {
-        // Luau's compiler cannot be interrupted. Here it is not optimized, and shares the processors with other tests.
+        // With this timeout, other tests on the same processors do not move the leader whose time is measured.
         listening(options, ports[node])
             .set("cluster.shards", "1")
             .set("raft.election_timeout", "3s")
     })?;
     cluster.await_feature_level()?;
     let leaders = cluster.await_agreement()?;
+    let leader = (0..3).find(|node| leaders[&0].0 == node_id(*node)).context("no leader")?;
     // A follower also has to forward the long script below.
-    let follower = usize::from(leaders[&0].0 == node_id(0));
-    let client = &mut RedisClient::connect(ports[follower], None)?;
+    let client = &mut RedisClient::connect(ports[(leader + 1) % 3], None)?;
+    // The work that follows a reply counts for the next script.
+    let mut before = cpu_time_of_workers(cluster.node(leader))?;
+    let mut run = |name: &str, script: &str| -> Result<String> {
+        let reply = eval(client, script)?;
+        let after = cpu_time_of_workers(cluster.node(leader))?;
+        let used = after - std::mem::replace(&mut before, after);
+        assert!(used <= CPU_TIME_MAX, "{name} has held the worker for {used:?}: {reply}");
+        Ok(reply)
+    };
     for (name, script) in RUNAWAYS.lines().map(|line| line.split_once(": ").unwrap()) {
         let (once, repeated) = script.split_once("REPEAT").unwrap_or((script, ""));
         let reply =
-            eval(client, &format!("redis.call('incr', 'a'); {once}{}", repeated.repeat(2_000)))?;
+            run(name, &format!("redis.call('incr', 'a'); {once}{}", repeated.repeat(2_000)))?;
         assert!(reply.contains("limit") && reply.contains("changed nothing"), "{name}: {reply}");
     }
     // The compiler needs more than the default stack of a thread for this expression.
     let chains: String = (0..190).map(|len| format!("{})", ".a".repeat(len))).collect();
-    let reply = eval(client, &format!("return {}a{chains}", "(".repeat(190)))?;
+    let reply = run("deep expression", &format!("return {}a{chains}", "(".repeat(190)))?;
     assert!(reply.contains("nonexistent global") || reply.contains("time limit"), "{reply}");
-    assert_eq!(eval(client, "return redis.call('dbsize')")?, ":0");
+    assert_eq!(run("last read", "return redis.call('dbsize')")?, ":0");
     assert_eq!(cluster.await_agreement()?, leaders);
     Ok(())
 }

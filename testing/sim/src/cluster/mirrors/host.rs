@@ -181,7 +181,12 @@ impl Host for Site<'_> {
             _ => {}
         }
         self.stall().await;
-        self.ask(self.site, shard, step).await
+        let sent = self.world.now();
+        let answer = self.ask(self.site, shard, step).await?;
+        if answer.shard.role() != ShardRole::Fenced {
+            self.world.journal.borrow_mut().end_fence(self.site, sent, self.world.now());
+        }
+        Ok(answer)
     }
 
     async fn put_accounts(&self, _: Bytes) -> Result<(), Refusal> {

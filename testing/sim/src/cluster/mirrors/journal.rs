@@ -63,6 +63,8 @@ struct Branch {
     /// The numbers of the writes that were applied to the base.
     writes: Vec<usize>,
     ended: u64,
+    /// The site that still has the last state behind its fence, and the time at which that state was read.
+    fence: Option<(usize, u64)>,
 }
 
 #[derive(Debug, Default)]
@@ -173,7 +175,22 @@ impl Journal {
     /// Notes the state in which a history ends, or has arrived so far.
     pub(super) fn add_branch(&mut self, state: &State, now: u64) {
         let writes = self.marked(state);
-        self.branches.push(Branch { base: self.base.clone(), writes, ended: now });
+        self.branches.push(Branch { base: self.base.clone(), writes, ended: now, fence: None });
+    }
+
+    /// Notes the state of a fenced site that is about to rejoin. The state lasts until [`Self::end_fence`], because faults can delay the rejoin.
+    pub(super) fn add_fenced_branch(&mut self, state: &State, site: usize, now: u64) {
+        let (base, writes) = (self.base.clone(), self.marked(state));
+        self.branches.push(Branch { base, writes, ended: u64::MAX, fence: Some((site, now)) });
+    }
+
+    /// Notes that a shard of a site was not fenced at some time between `sent` and `now`. No later cut can have the site's fenced state.
+    pub(super) fn end_fence(&mut self, site: usize, sent: u64, now: u64) {
+        for branch in &mut self.branches {
+            if branch.fence.take_if(|(fenced, read)| *fenced == site && *read <= sent).is_some() {
+                branch.ended = now;
+            }
+        }
     }
 
     /// Notes that the state of the last branch lasts until `time`.

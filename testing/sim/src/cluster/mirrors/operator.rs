@@ -85,8 +85,7 @@ async fn rejoin(world: &World, site: usize) -> Result<(), Refusal> {
     }
     // The rejoin deletes a history that restore points may belong to.
     let state = audit::items_of(world, site).await?.state;
-    // The fenced state lasts until the runner has begun to clear it, which faults can delay for any time.
-    world.journal.borrow_mut().add_branch(&state, u64::MAX);
+    world.journal.borrow_mut().add_fenced_branch(&state, site, world.now());
     command(world, site, Action::Rejoin, false).await?;
     world.note(site, "rejoins");
     Ok(())

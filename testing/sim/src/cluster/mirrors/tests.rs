@@ -1,3 +1,4 @@
+use super::journal::{Journal, State, content_of};
 use super::*;
 
 const SECONDS: u64 = 10;
@@ -47,6 +48,21 @@ fn mirrors_and_backups_keep_their_promises_under_faults() {
 #[ignore = "slow: a tiny cache takes long to simulate"]
 fn slow_a_mirror_catches_up_although_few_changes_fit_into_the_cache() {
     assert_eq!(run(102, 6, None).err(), None);
+}
+
+#[test]
+fn the_state_of_a_fenced_primary_is_a_restore_point_only_until_the_rejoin_clears_it() {
+    let (mut journal, state) = (Journal::default(), State::new());
+    let is_point =
+        |journal: &Journal, at| journal.check_moment(&content_of(&state), &(at..=u64::MAX)).is_ok();
+    journal.add_fenced_branch(&state, 0, 10);
+    // Neither the other site nor the late answer to an earlier step ends the fence.
+    journal.end_fence(1, 11, 12);
+    journal.end_fence(0, 9, 13);
+    assert!(is_point(&journal, 100));
+    journal.end_fence(0, 19, 20);
+    journal.end_fence(0, 29, 30);
+    assert!(is_point(&journal, 20) && !is_point(&journal, 21));
 }
 
 #[test]

@@ -97,7 +97,7 @@ impl Episode {
         let mut ends = Vec::new();
         for &(fault, host) in &self.faults {
             println!("  {fault:?} of {} for {:?}", NAMES[host], self.time);
-            ends.push(fault.begin(site, host, &mut self.random)?);
+            ends.push(fault.strike(site, host, &mut self.random)?);
         }
         if self.operation == Some(Fault::RollingRestart) {
             let is_struck = |host: &usize| self.faults.iter().any(|(_, struck)| struck == host);

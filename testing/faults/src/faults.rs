@@ -3,12 +3,13 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
 use ringfort_testkit::{Random, ShimFaults, Signal};
 
+use crate::closures::Strike;
 use crate::network::Loss;
 use crate::operator::{self, await_listener, eventually, insist};
 use crate::site::{BAD_DISK, ENTRIES, HOSTS, MIRROR, NAMES, NODES, Site};
@@ -82,7 +83,18 @@ impl Fault {
             || (Self::KillAll..=Self::Conversion).contains(&self)
     }
 
-    pub(crate) fn begin(self, site: &mut Site, host: usize, random: &mut Random) -> Result<End> {
+    /// Begins the fault. Its end notes the period of the fault among the excuses.
+    pub(crate) fn strike(self, site: &mut Site, host: usize, random: &mut Random) -> Result<End> {
+        let began = Instant::now();
+        let end = self.begin(site, host, random)?;
+        Ok(Box::new(move |site| {
+            end(site)?;
+            site.excuses.strikes.push(Strike { fault: self, host, period: began..Instant::now() });
+            Ok(())
+        }))
+    }
+
+    fn begin(self, site: &mut Site, host: usize, random: &mut Random) -> Result<End> {
         match self {
             Self::Kill => kill(site, host..host + 1),
             Self::Stop => {

@@ -5,6 +5,7 @@
 
 mod backup;
 mod caller;
+mod closures;
 mod contents;
 mod credentials;
 mod effects;

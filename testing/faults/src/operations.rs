@@ -8,7 +8,9 @@ use ringfort_testkit::{Process, Random, retry};
 
 use crate::Violation;
 use crate::backup::Archive;
+use crate::closures::Strike;
 use crate::contents::RESTORED;
+use crate::faults::Fault;
 use crate::operator::{self, TIMEOUT, await_health, eventually};
 use crate::site::{ENTRIES, MIRROR_NODES, NAMES, NODES, Site};
 
@@ -21,7 +23,13 @@ pub(crate) type Finish<'a> = Box<dyn FnOnce(&mut Site) -> Result<()> + 'a>;
 /// Restarts hosts one after the other.
 pub(crate) fn roll(site: &mut Site, hosts: impl Iterator<Item = usize>) -> Result<()> {
     for host in hosts {
+        let began = Instant::now();
         operator::stop(site, host).context(Violation)?;
+        site.excuses.strikes.push(Strike {
+            fault: Fault::Stop,
+            host,
+            period: began..Instant::now(),
+        });
         site.hosts[host].spawn()?;
         if retry("readiness", PATIENCE, || site.document(host, "/readyz")).is_err() {
             println!("    {} is not ready yet", NAMES[host]);

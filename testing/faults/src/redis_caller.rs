@@ -1,14 +1,16 @@
 //! A Redis client that moves between nodes, and never repeats a command by itself.
 
+use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow};
+use anyhow::{Context, Result, anyhow};
 use ringfort_check::Outcome;
 use ringfort_testkit::tls::ClientTls;
 use ringfort_testkit::{RedisClient, wait_until};
 
+use crate::closures::{Awaited, Closure};
 use crate::credentials::{CA, PASSWORD, USER};
 use crate::operator::TIMEOUT;
 use crate::site::{MIRROR, NODES, REDIS_PORT};
@@ -23,19 +25,24 @@ const REFUSALS: [&str; 4] = ["-LOADING", "-READONLY", "-OOM", "exceeded the time
 pub(crate) type Reply = Result<Vec<String>, Outcome>;
 
 pub(crate) struct RedisCaller {
-    nodes: Vec<SocketAddr>,
+    /// The connections that their nodes have ended.
+    pub(crate) closures: Vec<Closure>,
+    /// The first one is the node of the connection.
+    nodes: Vec<usize>,
     tls: ClientTls,
     database: u64,
     connection: Option<RedisClient>,
+    /// The node has not closed the connection before this time.
+    open_at: Instant,
 }
 
 impl RedisCaller {
     /// The caller knows the nodes of both clusters. `first` chooses the node of its first connection.
     pub(crate) fn new(database: u64, first: usize) -> Result<Self> {
-        let address = |node| SocketAddr::from((network::address(node), REDIS_PORT));
-        let mut nodes = Vec::from_iter(NODES.chain([MIRROR]).map(address));
+        let mut nodes = Vec::from_iter(NODES.chain([MIRROR]));
         nodes.rotate_left(first % NODES.end);
-        Ok(Self { nodes, tls: ClientTls::new(Path::new(CA), None)?, database, connection: None })
+        let (tls, open_at) = (ClientTls::new(Path::new(CA), None)?, Instant::now());
+        Ok(Self { closures: Vec::new(), nodes, tls, database, connection: None, open_at })
     }
 
     /// Sends one command, whose words are separated by single spaces.
@@ -59,15 +66,19 @@ impl RedisCaller {
 
     /// The next message of a subscription. `None` means that the subscription has ended.
     pub(crate) fn message(&mut self) -> Option<Vec<String>> {
-        let reply = self.connection.as_mut()?.reply();
-        reply.map(|reply| words_of(&reply)).map_err(|_| self.move_on()).ok()
+        match self.connection.as_mut()?.reply() {
+            Ok(reply) => return Some(words_of(&reply)),
+            Err(error) => self.note_end(Awaited::Message, &error),
+        }
+        self.move_on();
+        None
     }
 
     /// Returns the last reply. Fails for an error that no fault explains.
     fn pipeline(&mut self, commands: &[&str]) -> Result<Reply> {
-        let reply = match self.connect()? {
-            Some(connection) => exchange(connection, commands)?,
-            None => Err(Outcome::NotApplied),
+        let reply = match self.connection.is_some() || self.connect()? {
+            true => self.exchange(commands)?,
+            false => Err(Outcome::NotApplied),
         };
         if reply.is_err() {
             self.move_on();
@@ -75,36 +86,58 @@ impl RedisCaller {
         Ok(reply)
     }
 
-    fn connect(&mut self) -> Result<Option<&mut RedisClient>> {
-        if self.connection.is_none()
-            && let Ok(mut new) =
-                RedisClient::connect_to(self.nodes[0], Some(&self.tls), REPLY_TIMEOUT)
-            && exchange(&mut new, &[&format!("AUTH {USER} {PASSWORD}")])?.is_ok()
-            && exchange(&mut new, &[&format!("SELECT {}", self.database)])?.is_ok()
-        {
-            self.connection = Some(new);
-        }
-        Ok(self.connection.as_mut())
+    /// Returns whether the new connection is ready for commands.
+    fn connect(&mut self) -> Result<bool> {
+        let address = SocketAddr::from((network::address(self.nodes[0]), REDIS_PORT));
+        self.open_at = Instant::now();
+        self.connection = RedisClient::connect_to(address, Some(&self.tls), REPLY_TIMEOUT).ok();
+        Ok(self.connection.is_some()
+            && self.exchange(&[&format!("AUTH {USER} {PASSWORD}")])?.is_ok()
+            && self.exchange(&[&format!("SELECT {}", self.database)])?.is_ok())
     }
 
     fn move_on(&mut self) {
         self.connection = None;
         self.nodes.rotate_left(1);
     }
-}
 
-fn exchange(connection: &mut RedisClient, commands: &[&str]) -> Result<Reply> {
-    let text = String::from_iter(commands.iter().map(|command| RedisClient::encode(command)));
-    let replies: Result<Vec<String>> =
-        connection.send(&text).and_then(|()| commands.iter().map(|_| connection.reply()).collect());
-    let Ok(replies) = replies else { return Ok(Err(Outcome::Unknown)) };
-    let is_error = |reply: &&String| reply.starts_with('-') || reply.contains(" -");
-    let is_refusal = |reply: &str| REFUSALS.iter().any(|refusal| reply.contains(refusal));
-    match replies.iter().find(is_error) {
-        None => Ok(Ok(words_of(&replies[replies.len() - 1]))),
-        // An error inside an array would belong to a block that has run in part.
-        Some(error) if error.starts_with('-') && is_refusal(error) => Ok(Err(Outcome::NotApplied)),
-        Some(_) => Err(anyhow!("{commands:?} has got {replies:?}").context(Violation)),
+    fn exchange(&mut self, commands: &[&str]) -> Result<Reply> {
+        let (connection, sent) =
+            (self.connection.as_mut().context("no connection")?, Instant::now());
+        let awaited =
+            if commands[0].starts_with("EVAL") { Awaited::Script } else { Awaited::Commands };
+        let text = String::from_iter(commands.iter().map(|command| RedisClient::encode(command)));
+        let replies: Result<Vec<String>> = connection
+            .send(&text)
+            .and_then(|()| commands.iter().map(|_| connection.reply()).collect());
+        let Ok(replies) = replies.inspect_err(|error| self.note_end(awaited, error)) else {
+            return Ok(Err(Outcome::Unknown));
+        };
+        let is_error = |reply: &&String| reply.starts_with('-') || reply.contains(" -");
+        let is_refusal = |reply: &str| REFUSALS.iter().any(|refusal| reply.contains(refusal));
+        match replies.iter().find(is_error) {
+            None => {
+                self.open_at = sent;
+                Ok(Ok(words_of(&replies[replies.len() - 1])))
+            }
+            // An error inside an array would belong to a block that has run in part.
+            Some(error) if error.starts_with('-') && is_refusal(error) => {
+                if error.starts_with("-LOADING") {
+                    self.note_end(awaited, &anyhow!("{error}"));
+                }
+                Ok(Err(Outcome::NotApplied))
+            }
+            Some(_) => Err(anyhow!("{commands:?} has got {replies:?}").context(Violation)),
+        }
+    }
+
+    /// Notes a closure, unless the error is this client's own timeout.
+    fn note_end(&mut self, awaited: Awaited, error: &anyhow::Error) {
+        if error.downcast_ref::<io::Error>().is_none_or(|io| io.kind() != io::ErrorKind::WouldBlock)
+        {
+            let (node, period) = (self.nodes[0], self.open_at..Instant::now());
+            self.closures.push(Closure { node, awaited, period, error: error.to_string() });
+        }
     }
 }
 

@@ -44,6 +44,7 @@ struct Counts {
     jobs: usize,
     dead_jobs: usize,
     redis_edits: usize,
+    redis_closures: usize,
 }
 
 impl Campaign {
@@ -104,6 +105,9 @@ impl Campaign {
             .check(&contents.redis)
             .context("the Redis replies are wrong")
             .context(Violation)?;
+        let closures = &told.redis.closures;
+        closures.iter().try_for_each(|closure| closure.check(&site.excuses)).context(Violation)?;
+        self.counts.redis_closures += closures.len();
         self.counts.redis_edits += contents.redis.journal.len();
         let archive = backup.finish(site, prefix, contents)?;
         // A restore replays a whole round within seconds, and two restores may not fit into the history.
@@ -142,7 +146,8 @@ impl Campaign {
         prefix: &str,
         told: &mut Told,
     ) -> Result<()> {
-        let (mut watched, Excuses { has_short_history, switchovers }) = (Vec::new(), &site.excuses);
+        let (mut watched, Excuses { has_short_history, switchovers, .. }) =
+            (Vec::new(), &site.excuses);
         for mut watcher in told.watchers.drain(..) {
             watcher.await_state(caller, prefix)?;
             if let Some(gone) =
@@ -242,11 +247,11 @@ fn broken(Breach { guarantee, what }: Breach) -> anyhow::Error {
 
 impl std::fmt::Display for Campaign {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (rounds, Counts { operations, changes, jobs, dead_jobs, redis_edits }) =
+        let (rounds, Counts { operations, changes, jobs, dead_jobs, redis_edits, redis_closures }) =
             (self.rounds, &self.counts);
         write!(
             f,
-            "{rounds} rounds, {operations} checked operations, {changes} watched changes, {jobs} jobs ({dead_jobs} dead), {redis_edits} Redis edits"
+            "{rounds} rounds, {operations} checked operations, {changes} watched changes, {jobs} jobs ({dead_jobs} dead), {redis_edits} Redis edits, {redis_closures} closed Redis connections"
         )
     }
 }

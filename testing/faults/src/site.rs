@@ -13,6 +13,7 @@ use ringfort_testkit::{Random, Server, ServerOptions, ShimOptions, Tmpfs};
 use serde_json::Value;
 
 use crate::caller::Caller;
+use crate::closures::Strike;
 use crate::credentials::{self, CA, PASSWORD, PASSWORD_FILE, USER};
 use crate::effects::Effects;
 use crate::{Violation, network};
@@ -58,6 +59,8 @@ pub(crate) struct Excuses {
     pub(crate) has_short_history: bool,
     /// The periods in which the clusters may have changed roles. A change ends all watches, and the leases of all messages.
     pub(crate) switchovers: Vec<Range<Instant>>,
+    /// The faults, of which only some may cost a Redis client its connection.
+    pub(crate) strikes: Vec<Strike>,
 }
 
 pub(crate) struct Site {
@@ -137,7 +140,7 @@ impl Site {
     /// A low memory limit leaves the engine `memory` a history of only some seconds, even if no node is full.
     pub(crate) fn reset_excuses(&mut self) {
         let has_short_history = self.memory_mib < AMPLE_MEMORY_MIB;
-        self.excuses = Excuses { has_short_history, switchovers: Vec::new() };
+        self.excuses = Excuses { has_short_history, ..Excuses::default() };
     }
 
     pub(crate) fn urls(&self, hosts: Range<usize>) -> Vec<String> {

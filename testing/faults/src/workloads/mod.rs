@@ -151,20 +151,32 @@ impl Workloads {
         let database = database_of(&self.prefix);
         let script = redis::load_script(&mut RedisCaller::new(database, 0)?)?;
         for node in [0, 2] {
-            let (mut editor, script) = (RedisCaller::new(database, node)?, script.clone());
-            self.spawn(site, HOSTS, move |caller, _, told| {
-                redis::edit(caller, &mut editor, &script, &mut told.redis)
-            });
-            let mut taker = RedisCaller::new(database, node + 1)?;
-            self.spawn(site, HOSTS, move |caller, _, told| {
-                redis::take(caller, &mut taker, &mut told.redis)
-            });
+            let script = script.clone();
+            self.spawn_redis(site, node, move |caller, editor, replies| {
+                redis::edit(caller, editor, &script, replies)
+            })?;
+            self.spawn_redis(site, node + 1, |caller, taker, replies| {
+                redis::take(caller, taker, replies)
+            })?;
         }
-        let (mut subscriber, is_over) = (RedisCaller::new(database, 4)?, Arc::clone(&self.is_over));
+        let is_over = Arc::clone(&self.is_over);
+        self.spawn_redis(site, 4, move |caller, subscriber, replies| {
+            redis::subscribe(caller, subscriber, replies, || is_over.load(Ordering::Relaxed))
+        })
+    }
+
+    /// Starts a Redis client whose first connection goes to `node`.
+    fn spawn_redis(
+        &mut self,
+        site: &Site,
+        node: usize,
+        step: impl Fn(&mut Caller, &mut RedisCaller, &mut redis::Replies) -> Result<()> + Send + 'static,
+    ) -> Result<()> {
+        let mut redis = RedisCaller::new(database_of(&self.prefix), node)?;
         self.spawn(site, HOSTS, move |caller, _, told| {
-            redis::subscribe(caller, &mut subscriber, &mut told.redis, || {
-                is_over.load(Ordering::Relaxed)
-            })
+            step(caller, &mut redis, &mut told.redis)?;
+            told.redis.closures.append(&mut redis.closures);
+            Ok(())
         });
         Ok(())
     }

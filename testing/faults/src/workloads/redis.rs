@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use ringfort_check::Outcome;
 
 use crate::caller::Caller;
+use crate::closures::Closure;
 use crate::redis_caller::RedisCaller;
 
 /// Runs each argument as a command, whose words are separated by commas.
@@ -32,6 +33,7 @@ pub(crate) struct Replies {
     moved: Vec<u64>,
     /// The ids that each subscription has received.
     subscriptions: Vec<Vec<u64>>,
+    pub(crate) closures: Vec<Closure>,
 }
 
 struct Edit {
@@ -207,6 +209,7 @@ impl Replies {
         self.reads.append(&mut other.reads);
         self.moved.append(&mut other.moved);
         self.subscriptions.append(&mut other.subscriptions);
+        self.closures.append(&mut other.closures);
     }
 
     /// Checks that the journal of the final state explains every reply.
@@ -278,6 +281,7 @@ mod tests {
                 reads: vec![(34, 1), (36, 3)],
                 moved: vec![1],
                 subscriptions: vec![vec![2, 3]],
+                closures: Vec::new(),
             };
             change(&mut replies);
             replies.check(&Database { journal: journal.to_vec(), moved: 1 }).is_ok()

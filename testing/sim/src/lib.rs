@@ -3,3 +3,5 @@
 //! This crate uses every core, so no other crate depends on it. The tests of the cores use the small crates `ringfort-sim-*`.
 
 pub mod cluster;
+#[cfg(test)]
+mod tests;

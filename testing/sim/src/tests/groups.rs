@@ -55,7 +55,7 @@ fn fixed_seeds_pass_and_are_deterministic() {
 #[test]
 #[ignore = "slow: new seeds in every run"]
 fn slow_fresh_seeds() {
-    let first = crate::first_seed();
+    let first = super::first_seed();
     println!("seeds from {first} on");
     for seed in first..first + 120 {
         run_seed(seed);

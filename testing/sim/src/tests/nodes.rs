@@ -5,11 +5,11 @@
 
 use std::io::Write as _;
 
-use ringfort_sim::cluster::{
+use crate::cluster::{
     Count, Mutant, Outcome, POINTS, RunOptions, Totals, mutants, run, try_mutant,
 };
 
-use crate::first_seed;
+use super::first_seed;
 
 const SECONDS: u64 = 30;
 /// The number of fixed seeds.

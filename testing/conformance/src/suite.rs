@@ -32,7 +32,10 @@ impl Site {
         let origin = format!("http://127.0.0.1:{}", free_ports(1)?[0]);
         let allow = |options: ServerOptions| options.set("security.allowed_origins", &origin);
         let cluster = Cluster::start(3, 3, |node, it| {
-            allow(it).for_failover().with_production_sizes().set("storage.engine", engines[node])
+            allow(it)
+                .with_production_defaults()
+                .set("cluster.shards", "8")
+                .set("storage.engine", engines[node])
         })?;
         cluster.await_agreement()?;
         cluster.await_feature_level()?;

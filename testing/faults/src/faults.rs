@@ -83,7 +83,7 @@ impl Fault {
             || (Self::KillAll..=Self::Conversion).contains(&self)
     }
 
-    /// Begins the fault. Its end notes the period of the fault among the excuses.
+    /// Begins the fault. Ending the fault records its period, which can explain closed connections.
     pub(crate) fn strike(self, site: &mut Site, host: usize, random: &mut Random) -> Result<End> {
         let began = Instant::now();
         let end = self.begin(site, host, random)?;

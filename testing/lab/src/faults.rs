@@ -114,7 +114,7 @@ fn campaign(root: &Path, executable: &Path) -> Command {
 }
 
 fn mutants(root: &Path, passed: &[String]) -> anyhow::Result<()> {
-    let home = target_directory(root).join("mutants");
+    let home = target_directory(root).join("fault-mutants");
     let sources = extract(root, "HEAD", &home)?;
     for mutant in MUTANTS {
         let executable = build(&mutant, &sources)?;

@@ -16,7 +16,7 @@ pub(crate) const PATIENT: &str = "5s";
 /// The election timeout of a production cluster.
 pub(crate) const FOR_FAILOVER: &str = "1s";
 
-/// Whether a setting has to agree with [`SMALL_SIZES`]. The limits of memory and of requests in flight leave space for the largest request.
+/// Whether the valid range of a setting, or its effect, depends on the sizes of segments and requests.
 pub(crate) fn is_size(key: &str) -> bool {
     key.ends_with("_bytes") && (key.starts_with("limits.") || key.starts_with("storage."))
 }

@@ -44,7 +44,8 @@ pub struct ServerOptions {
 
 impl ServerOptions {
     /// Uses the executable of this workspace, a temporary data directory, 8 shards and one worker. Segments have 8 MiB and requests
-    /// up to 2 MiB, unless the test sets a size of `limits` or `storage` itself: these sizes depend on each other.
+    /// up to 2 MiB, unless the test sets a size of `limits` or `storage` itself: these sizes depend on each other. That is decided in
+    /// [`Self::prepare`].
     #[must_use]
     pub fn new() -> Self {
         Self { has_small_sizes: true, ..Self::default() }.set_all(&SMALL_NODE)

@@ -11,7 +11,7 @@
 //!   `RINGFORT_TRANSFER_ENGINE`: that of all nodes; default: they differ.
 //! - `RINGFORT_JOBS`: of consumers that are killed; default 1,000.
 //! - `RINGFORT_SEED`: of all choices; by default, the slow tests draw and print a new one.
-//! - `RINGFORT_TEST_BINARY`: an executable to take instead of building one.
+//! - `RINGFORT_TEST_BINARY`: the executable under test. `cargo xtask system-tests` builds one unless this variable is set.
 //! - `RINGFORT_TEST_PYTHON`: the interpreter for the gRPC example; default `python3`.
 //! - `RINGFORT_TEST_ROCKSDB`: the engine on disk is `rocksdb`, which `RINGFORT_TEST_BINARY` must have.
 

@@ -21,7 +21,8 @@ fn leader(cluster: &Cluster, key: &str) -> Result<String> {
 
 #[test]
 fn many_reads_of_a_large_value_at_once_are_all_answered() -> Result<()> {
-    let cluster = Cluster::start(3, 3, |_, options| options.with_production_sizes())?;
+    let cluster =
+        Cluster::start(3, 3, |_, options| options.with_production_sizes().for_failover())?;
     cluster.await_agreement()?;
     let leader = leader(&cluster, "large")?;
     let follower = (0..3).find(|node| node_id(*node) != leader).context("three nodes")?;
@@ -53,7 +54,8 @@ fn many_reads_of_a_large_value_at_once_are_all_answered() -> Result<()> {
 #[ignore = "slow: replicates many values of 8 MiB"]
 fn slow_many_large_writes_at_once_are_taken() -> Result<()> {
     const WRITERS: usize = 18;
-    let cluster = Cluster::start(3, 3, |_, options| options.with_production_sizes())?;
+    let cluster =
+        Cluster::start(3, 3, |_, options| options.with_production_sizes().for_failover())?;
     cluster.await_agreement()?;
     let value: Arc<[u8]> = (0..=250).cycle().take(VALUE_BYTES).collect();
     let writers = (0..WRITERS).map(|writer| {

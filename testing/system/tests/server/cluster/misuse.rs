@@ -82,7 +82,7 @@ fn a_node_of_another_cluster_that_has_this_ones_addresses_says_that_it_is_refuse
     [0, 2].into_iter().try_for_each(|node| other.node_mut(node).pause())?;
     let one = Cluster::start(3, 3, |node, options| match node {
         1 => options.for_failover().peer_port(place),
-        _ => options,
+        _ => options.for_failover(),
     })?;
     [0, 2].into_iter().try_for_each(|node| other.node_mut(node).resume())?;
     for node in [0, 2] {
@@ -118,7 +118,7 @@ fn a_wiped_disk_under_an_old_node_id_is_refused() -> Result<()> {
 
 #[test]
 fn a_second_node_of_the_same_id_is_refused() -> Result<()> {
-    let cluster = Cluster::start(3, 3, |_, options| options)?;
+    let cluster = Cluster::start(3, 3, |_, options| options.for_failover())?;
     let before = spread(&cluster)?;
     let seeds: Vec<_> =
         (0..3).map(|node| format!("127.0.0.1:{}", cluster.node(node).peer_port())).collect();

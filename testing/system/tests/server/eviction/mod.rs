@@ -223,7 +223,7 @@ fn slow_a_full_follower_has_its_leaders_evict_and_the_replicas_agree_after_a_cra
     const COUNT: u64 = 500;
     let mut cluster = Cluster::start(3, 3, |node, options| match node {
         1 => evicting(options.for_failover()).set("limits.memory_bytes", "128MiB"),
-        _ => options,
+        _ => options.for_failover(),
     })?;
     cluster.await_agreement()?;
     cluster.await_feature_level()?;

@@ -134,8 +134,9 @@ fn version_says_what_the_executable_was_built_from() -> Result<()> {
     let version = server.client().get("/version")?.json();
     ensure!(version["name"] == "ringfort", "{version}");
     ensure!(version["version"] == ringfort_server::VERSION, "{version}");
-    if std::env::var_os("RINGFORT_TEST_BINARY").is_some() {
-        // It may have been built from another revision and for another target.
+    let (target, executable) = (binary::target_dir()?, binary::ringfort()?);
+    if !["debug", "optimized"].iter().any(|name| executable.starts_with(target.join(name))) {
+        // An executable that RINGFORT_TEST_BINARY names may have been built from another revision and for another target.
         return Ok(());
     }
     ensure!(version["target"] == host_target()?, "{version}");

@@ -43,7 +43,7 @@ fn run(seed: u64, seconds: u64) -> Result<()> {
     println!("RINGFORT_SEED={seed}");
     let cluster = Cluster::start(NODES, 3, |node, options| {
         let engine = if node == 0 { crate::server::disk_engine() } else { "memory" };
-        crate::server::with_small_segments(options).set("storage.engine", engine)
+        crate::server::with_small_segments(options).for_failover().set("storage.engine", engine)
     })?;
     sessions::open(&mut cluster.node(0).client())?;
     let terms_before = terms(&cluster.await_agreement()?);

@@ -76,6 +76,7 @@ impl Waiting {
     }
 }
 
+#[derive(Default)]
 pub(super) struct Queue {
     pub(super) reads: VecDeque<Waiting>,
     /// The requests for the next round.
@@ -91,21 +92,6 @@ pub(super) struct Queue {
     pub(super) owes_round: bool,
     /// The number of ended locks when requests were last resumed for them.
     locks_ended: u64,
-}
-
-impl Default for Queue {
-    fn default() -> Self {
-        Self {
-            reads: VecDeque::new(),
-            writes: VecDeque::new(),
-            paused: Vec::new(),
-            sweeps: false,
-            rests_until: Monotonic::default(),
-            has_just_run: false,
-            owes_round: false,
-            locks_ended: 0,
-        }
-    }
 }
 
 impl Queue {

@@ -71,18 +71,12 @@ pub(crate) enum Gathered {
 }
 
 /// All partial answers of a worker. Limited by the number of requests under way, and in bytes by [`Gatherings::fits`].
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Gatherings {
     last: u64,
     by_id: BTreeMap<u64, Gathering>,
     /// Bytes of values that wait for other parts.
     bytes: usize,
-}
-
-impl Default for Gatherings {
-    fn default() -> Self {
-        Self { last: 0, by_id: BTreeMap::new(), bytes: 0 }
-    }
 }
 
 impl Gatherings {
@@ -258,7 +252,7 @@ impl Worker {
                 }
             }
             Waiter::Round(round) => {
-                crate::worker::redis::handle_result(self, round, result, stages)
+                crate::worker::redis::handle_result(self, round, result, stages);
             }
             Waiter::Catalog(id) => self.requests.to_catalog.push_back((id, result)),
             Waiter::Returned { waiter, attempts, search } => {

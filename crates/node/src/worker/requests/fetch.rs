@@ -39,17 +39,12 @@ struct Waiting {
 }
 
 /// The requests that wait for the disk, by the group that they wait for.
+#[derive(Default)]
 pub(in crate::worker) struct Fetches {
     waiting: BTreeMap<GroupId, Vec<Waiting>>,
     len: usize,
     /// The engine may have read what groups or requests wait for.
     pub(in crate::worker) due: bool,
-}
-
-impl Default for Fetches {
-    fn default() -> Self {
-        Self { waiting: BTreeMap::new(), len: 0, due: false }
-    }
 }
 
 impl Fetches {

@@ -45,6 +45,7 @@ impl Read {
     }
 }
 
+#[derive(Default)]
 pub(in crate::worker) struct Follows {
     /// The waiting reads of each group, in order of arrival.
     waiting: BTreeMap<GroupId, Vec<(Read, Waiter)>>,
@@ -54,18 +55,6 @@ pub(in crate::worker) struct Follows {
     /// Groups with waiting reads that were polled in this turn.
     polled: BTreeSet<GroupId>,
     surveyed: Monotonic,
-}
-
-impl Default for Follows {
-    fn default() -> Self {
-        Self {
-            waiting: BTreeMap::new(),
-            len: 0,
-            quiet: BTreeMap::new(),
-            polled: BTreeSet::new(),
-            surveyed: Monotonic::default(),
-        }
-    }
 }
 
 impl Follows {

@@ -86,7 +86,7 @@ impl Waiting {
 }
 
 /// The large writes of a worker, and the commands that wait for one on the same key.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(in crate::worker) struct LargeWrites {
     queue: VecDeque<Waiting>,
     /// Number of waiting commands per key.
@@ -96,18 +96,6 @@ pub(in crate::worker) struct LargeWrites {
     /// Groups that may still have a large write under way.
     groups: BTreeSet<GroupId>,
     window: LargeWindow,
-}
-
-impl Default for LargeWrites {
-    fn default() -> Self {
-        Self {
-            queue: VecDeque::new(),
-            keys: BTreeMap::new(),
-            bytes: 0,
-            groups: BTreeSet::new(),
-            window: LargeWindow::default(),
-        }
-    }
 }
 
 impl LargeWrites {

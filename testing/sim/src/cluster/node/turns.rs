@@ -121,7 +121,7 @@ impl ClusterNode {
                 }
                 Output::Job(job) => out.jobs.push((number, job)),
                 Output::Response { waiter, result, .. } => {
-                    self.answer(waiter.into_waiter(), result, out)
+                    self.answer(waiter.into_waiter(), result, out);
                 }
                 Output::ToWorker(worker, message) => {
                     self.maps_spread +=

@@ -76,7 +76,7 @@ fn a_node_answers_the_commands_about_connections_and_settings() -> Result<()> {
 
 #[test]
 fn input_that_is_too_large_or_comes_from_a_browser_ends_the_connection() -> Result<()> {
-    let (_server, port) = start(|options| options.with_production_sizes())?;
+    let (_server, port) = start(ringfort_testkit::ServerOptions::with_production_sizes)?;
     let mut client = RedisClient::connect(port, None)?;
     client.send("*3\r\n$3\r\nSET\r\n$3\r\nkey\r\n$100000000\r\n")?;
     assert_begins(&client.reply()?, "-ERR Protocol error: the command is larger than ");

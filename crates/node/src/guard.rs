@@ -77,6 +77,16 @@ pub enum NodeGuard {
     PagesAreSwept,
     /// A blocked Redis command that begins to wait finds an element that has arrived since the command ran.
     WaitsLookAtTheirKeys,
+    /// A Redis program waits while a long program has locked its database.
+    ProgramsWaitForLongOnes,
+    /// No key expires for a long program while that program runs.
+    LongProgramsStopTime,
+    /// A request that has become a long program is never refused as not applied.
+    LongProgramsAreInDoubt,
+    /// A leader finishes or drops the long programs of earlier leaders.
+    LongProgramsAreInherited,
+    /// No cut contains a part of the effects of a long program.
+    CutsHaveWholePrograms,
 }
 
 /// Which guards are in place.

@@ -195,7 +195,7 @@ pub use worker::admission::{
 };
 pub use worker::maintenance::queues::{LedQueues, StreamSpace};
 pub use worker::{
-    HistoryLimits, LifecycleError, Reach, RoundStats, ShardLead, ShardSummary, Worker,
+    HistoryLimits, LifecycleError, LongProgram, Reach, RoundStats, ShardLead, ShardSummary, Worker,
     WorkerConfig, WorkerError, WorkerStats,
 };
 

@@ -1,6 +1,8 @@
 //! Limits on the work that a worker does in one step. Production runs with the defaults. Simulations set them low, so that every run
 //! reaches them, which a small cluster otherwise never would.
 
+use ringfort_redis::ProgramLimits;
+
 /// Most workers of a node. A larger number from another node is rejected, because each worker takes memory here.
 pub const WORKERS_MAX: u16 = 256;
 
@@ -44,6 +46,7 @@ pub struct WorkerLimits {
     pub token_positions_max: usize,
     /// The size at which a page of a Redis collection is split, in bytes. Default 1 KiB; at least 64.
     pub redis_page_bytes: usize,
+    pub redis_programs: ProgramLimits,
 }
 
 impl Default for WorkerLimits {
@@ -62,6 +65,7 @@ impl Default for WorkerLimits {
             watch_page_bytes: 64 << 10,
             token_positions_max: 256,
             redis_page_bytes: 1024,
+            redis_programs: ProgramLimits::default(),
         }
     }
 }

@@ -181,7 +181,8 @@ fn refusal_of(why: Unsuitable) -> Refusal {
     refusal.with_outcome(Outcome::NotApplied)
 }
 
-const LOCKED: &str = "a transaction has kept the key locked until the request's time passed";
+const LOCKED: &str =
+    "a transaction or a long Redis program has kept the key locked until the request's time passed";
 
 /// The reply that a shard has turned into this refusal, if the state of a key was the reason.
 pub(crate) fn failure_of(refusal: &Refusal) -> Option<Reply> {

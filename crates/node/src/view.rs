@@ -30,6 +30,12 @@ impl<'a> WorkerView<'a> {
         .collect()
     }
 
+    /// The long Redis programs that hold a database in the shards that this worker leads.
+    #[must_use]
+    pub fn long_programs(&self, now: Monotonic) -> Vec<crate::LongProgram> {
+        self.0.long_programs(now)
+    }
+
     /// The range that a restore has closed in one of its replicas.
     #[must_use]
     pub fn restoring(&self) -> Option<bytes::Bytes> {

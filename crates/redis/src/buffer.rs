@@ -4,8 +4,13 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use ringfort_request::redis::{Effect, keys};
+use ringfort_request::redis::{Effect, Patch, Stored, keys};
 use ringfort_types::ShardTime;
+
+use crate::long;
+
+/// The memory of an effect besides its key and its value.
+const EFFECT_BYTES: usize = 256;
 
 /// The last state of a key in a round.
 #[derive(Clone, Debug)]
@@ -48,12 +53,29 @@ struct Savepoint {
 pub(crate) struct Buffer {
     slots: BTreeMap<Bytes, Slot>,
     messages: Vec<Effect>,
+    /// The stored values of the keys whose effects may become patches, and the memory that they do not share with slots.
+    bases: BTreeMap<Bytes, Stored>,
+    base_bytes: usize,
+    /// Whether the buffer has only one program, which then needs no savepoint.
+    is_single: bool,
     pub(crate) totals: Totals,
     program: Savepoint,
     command: Savepoint,
 }
 
 impl Buffer {
+    /// The buffer of a long program.
+    pub(crate) fn single() -> Self {
+        Self { is_single: true, ..Self::default() }
+    }
+
+    /// The approximate memory of the buffer.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.totals.bytes
+            + self.base_bytes
+            + EFFECT_BYTES * (self.totals.effects + self.bases.len())
+    }
+
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Slot> {
         self.slots.get(key)
     }
@@ -71,13 +93,19 @@ impl Buffer {
         slots.map(|(key, slot)| (key, slot.value.is_some()))
     }
 
+    /// `base` is the key's state in the store, if the write may become a patch.
     pub(crate) fn write(
         &mut self,
         key: Bytes,
-        value: Option<Bytes>,
-        due: Option<ShardTime>,
+        (value, due): (Option<Bytes>, Option<ShardTime>),
         stored_len: Option<usize>,
+        base: Option<Stored>,
     ) {
+        if let Some((base, value)) = base.zip(value.as_ref()) {
+            self.base_bytes +=
+                if base.value.as_ptr() == value.as_ptr() { 0 } else { base.value.len() };
+            self.bases.insert(key.clone(), base);
+        }
         let len = |value: &Option<Bytes>| value.as_ref().map_or(0, Bytes::len);
         self.totals.bytes += len(&value);
         let command = self.command.command;
@@ -122,6 +150,9 @@ impl Buffer {
 
     /// Keeps the writes of the current command, and begins the next command.
     pub(crate) fn keep_command(&mut self) {
+        if self.is_single {
+            self.command.earlier.drain(..).for_each(|_| long::pause_if_due());
+        }
         let first = self.program.command;
         let is_first_write = |(_, earlier): &(Bytes, Option<Slot>)| {
             earlier.as_ref().is_none_or(|earlier| earlier.command < first)
@@ -144,28 +175,38 @@ impl Buffer {
     }
 
     pub(crate) fn undo_program(&mut self) {
+        if self.is_single {
+            return long::dispose(std::mem::replace(self, Self::single()));
+        }
         self.undo_command();
         self.totals = self.program.restore(&mut self.slots, &mut self.messages);
         self.keep_program();
     }
 
     /// The last state of each key, and then the messages in their order.
-    pub(crate) fn into_effects(self) -> Vec<Effect> {
-        let effect = |(key, slot): (Bytes, Slot)| match slot.value {
-            Some(value) => Some(Effect::Put { key, value, due: slot.due }),
+    pub(crate) fn into_effects(self) -> impl Iterator<Item = Effect> {
+        let mut bases = self.bases;
+        let effect = move |(key, slot): (Bytes, Slot)| match slot.value {
+            Some(value) => {
+                Some(match bases.remove(&key).and_then(|base| Patch::between(&base, &value)) {
+                    Some(patch) => Effect::Patch { key, patch, due: slot.due },
+                    None => Effect::Put { key, value, due: slot.due },
+                })
+            }
             // `WATCH` notices a key that has come and gone, but clients cannot watch a page.
             None if slot.stored_len.is_some() || keys::is_name(&key) => {
                 Some(Effect::Delete { key })
             }
             None => None,
         };
-        self.slots.into_iter().filter_map(effect).chain(self.messages).collect()
+        self.slots.into_iter().filter_map(effect).chain(self.messages)
     }
 }
 
 impl Savepoint {
     fn restore(&mut self, slots: &mut BTreeMap<Bytes, Slot>, messages: &mut Vec<Effect>) -> Totals {
         for (key, earlier) in self.earlier.drain(..) {
+            long::pause_if_due();
             match earlier {
                 Some(slot) => slots.insert(key, slot),
                 None => slots.remove(&key),

@@ -5,27 +5,29 @@
 
 mod access;
 mod entry;
+mod limits;
 
 use bytes::Bytes;
 use ringfort_request::redis::keys::{self, Kind};
 use ringfort_request::redis::{
-    Activity, Blocked, Ending, Events, Listing, Part, RedisRequest, RedisWait, Store, Watched,
-    WatchedKeys,
+    Activity, Blocked, Ending, Events, Listing, Part, RedisRequest, RedisWait, Store, Stored,
+    Watched, WatchedKeys,
 };
-use ringfort_types::limits::{REQUEST_BYTES_MAX, TTL_MS_MAX};
+use ringfort_types::limits::TTL_MS_MAX;
 use ringfort_types::random::Random;
-use ringfort_types::{FeatureLevel, ShardTime, Version};
+use ringfort_types::{ShardTime, Version};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub use self::entry::Entry;
-use crate::ScriptHost;
+pub(crate) use self::limits::Mode;
 use crate::buffer::Buffer;
 use crate::command::{Command, Runner};
-use crate::cursors::{Cursors, Pace, Position};
+use crate::cursors::{Pace, Position};
 use crate::error::{Error, Result};
 use crate::reply::{Protocol, Reply};
+use crate::{Leader, long};
 
-/// The work that one program may do, in nanoseconds. It is far below an election timeout.
+/// The work that a program may do without a pause, in nanoseconds. It is far below an election timeout.
 pub(crate) const WORK_MAX: u64 = 200_000_000;
 /// The estimated times of a call, a read, a listed key, and a first write, which also has to be logged and applied.
 const CALL_WORK: u64 = 150;
@@ -41,57 +43,6 @@ pub struct Moment {
     pub time: ShardTime,
     /// The leader's wall clock, in milliseconds of Unix time.
     pub unix_ms: u64,
-}
-
-/// What a worker keeps between rounds. None of it is replicated.
-#[derive(Debug)]
-pub struct Leader {
-    cursors: Cursors,
-    /// Gives the ids of trees and cursors, which must never repeat.
-    pub(crate) random: Random,
-    /// Gives the choices of commands and scripts.
-    draws: Random,
-    /// The generators that choose members, by the hash of a collection's name.
-    samplers: Vec<Random>,
-    /// The last reply to `TIME`, in microseconds of Unix time.
-    last_unix_us: u64,
-    /// The size at which a page of a collection is split. Only tests change it.
-    pub page_bytes: usize,
-    /// The memory that the worker can still use, which limits that of a script.
-    pub free_bytes: u64,
-    pub script_host: Option<ScriptHost>,
-    /// The keyspace events that programs publish.
-    pub events: Events,
-    /// The active feature level.
-    pub level: FeatureLevel,
-    #[cfg(feature = "lua")]
-    pub(crate) interpreter: crate::script::Interpreter,
-}
-
-impl Leader {
-    /// `seed` must differ between workers and between starts.
-    #[must_use]
-    pub fn new(seed: u64) -> Self {
-        Self {
-            cursors: Cursors::default(),
-            random: Random::new(seed),
-            samplers: (0..=u8::MAX).map(|part| Random::new(seed).fork(part.into())).collect(),
-            draws: Random::new(!seed),
-            last_unix_us: 0,
-            page_bytes: 1024,
-            free_bytes: u64::MAX,
-            script_host: None,
-            events: Events::default(),
-            level: FeatureLevel::NEWEST,
-            #[cfg(feature = "lua")]
-            interpreter: crate::script::Interpreter::default(),
-        }
-    }
-
-    /// Begins an attempt of a request. Attempts with the same `seed` choose the same elements, so they find what the disk has read.
-    pub fn begin_attempt(&mut self, seed: &mut Option<u64>) {
-        self.draws = Random::new(*seed.get_or_insert_with(|| self.random.next()));
-    }
 }
 
 /// The state of the program that runs.
@@ -121,6 +72,10 @@ pub(crate) struct Running {
     read_bytes: usize,
     /// The bytes that the current command has copied out of pages. A command can name one element many times.
     copied_bytes: usize,
+    /// The last large value that was read from the store, with its key. A write of that key may become a patch.
+    last_read: Option<(Vec<u8>, Stored)>,
+    /// The complete pieces of a long program's reply.
+    pub(crate) reply_pieces: Vec<Bytes>,
 }
 
 /// A database, for the programs of one request.
@@ -130,6 +85,9 @@ pub struct Db<'a> {
     pub(crate) leader: &'a mut Leader,
     request: &'a RedisRequest,
     moment: Moment,
+    pub(crate) mode: Mode,
+    /// Beyond this work, [`Self::spend`] takes its slow path.
+    work_max: u64,
     pub(crate) running: Running,
     /// The Ringfort key of the current access. It always begins with the hash tag of the database.
     key: Vec<u8>,
@@ -267,7 +225,7 @@ impl Db<'_> {
         self.select(keys::INTERNAL, name);
         self.check_write(value.len())?;
         self.spend(WRITE_WORK + 2 * value.len() as u64)?;
-        self.buffer.write(Bytes::copy_from_slice(&self.key), Some(value), None, None);
+        self.buffer.write(Bytes::copy_from_slice(&self.key), (Some(value), None), None, None);
         self.running.adds_pages = true;
         self.check_size(0)
     }
@@ -288,7 +246,7 @@ impl Db<'_> {
 
     /// Copies a part of a page, within the limits of a command.
     pub(crate) fn copy(&mut self, part: &[u8]) -> Result<Bytes> {
-        self.running.copied_bytes += part.len();
+        self.running.copied_bytes += part.len() + if self.is_long() { long::ITEM_BYTES } else { 0 };
         if self.running.copied_bytes > 2 * self.program_bytes_max() {
             return Err(self.too_large());
         }
@@ -302,7 +260,7 @@ impl Db<'_> {
     }
 }
 
-/// Time, randomness and limits.
+/// Time, randomness and cursors.
 impl Db<'_> {
     /// The number of the database.
     #[must_use]
@@ -328,20 +286,9 @@ impl Db<'_> {
         self.moment.unix_ms
     }
 
-    /// The time of the program, in microseconds of Unix time. Each program gets a later time than the previous program, because rate
-    /// limiters name their entries after that time. Only a wall clock that steps back by more than a second takes the time back.
+    /// The time of the program, in microseconds of Unix time.
     pub(crate) fn unix_us(&mut self) -> u64 {
-        const STEP_MAX_US: u64 = 1_000_000;
-        let (wall, last) =
-            (self.moment.unix_ms.saturating_mul(1000), &mut self.leader.last_unix_us);
-        *self.running.unix_us.get_or_insert_with(|| {
-            *last = if (wall..wall.saturating_add(STEP_MAX_US)).contains(last) {
-                *last + 1
-            } else {
-                wall
-            };
-            *last
-        })
+        *self.running.unix_us.get_or_insert_with(|| self.leader.next_unix_us(self.moment))
     }
 
     /// The deadline of a key with this time to live, which is cut to 10,000 days.
@@ -373,53 +320,6 @@ impl Db<'_> {
         self.leader.page_bytes.min(self.value_bytes_max() / 2)
     }
 
-    /// The longest value of a key or a page.
-    #[must_use]
-    pub fn value_bytes_max(&self) -> usize {
-        clamped(self.request.value_bytes_max)
-    }
-
-    /// The most bytes that the writes of a program may have, and also its reply.
-    #[must_use]
-    pub fn program_bytes_max(&self) -> usize {
-        clamped(self.request.program_bytes_max)
-    }
-
-    /// Counts work, in estimated nanoseconds of a release build. Reads and writes count by themselves.
-    ///
-    /// # Errors
-    /// The program has used up its time.
-    pub fn spend(&mut self, nanoseconds: u64) -> Result<()> {
-        self.running.work = self.running.work.saturating_add(nanoseconds);
-        if self.running.work > WORK_MAX {
-            return Err(Error::Limit(format!(
-                "ERR the command, MULTI block or script exceeded the time limit of about {} ms, and changed nothing: do the work in smaller steps",
-                WORK_MAX / 1_000_000
-            )));
-        }
-        Ok(())
-    }
-
-    /// The work that the program has done, in estimated nanoseconds.
-    #[must_use]
-    pub fn work(&self) -> u64 {
-        self.running.work
-    }
-
-    /// Checks that the writes of the program leave space for a reply of this size.
-    pub fn check_size(&self, reply_bytes: usize) -> Result<()> {
-        let written = self.buffer.totals.bytes.saturating_sub(self.buffer.before_program().bytes);
-        let fits_entry = written.saturating_add(reply_bytes) <= clamped(u64::MAX);
-        // A program that fits without keyspace events should also fit with them.
-        let events = self.buffer.totals.event_bytes - self.buffer.before_program().event_bytes;
-        match fits_entry
-            && written.saturating_sub(events).max(reply_bytes) <= self.program_bytes_max()
-        {
-            true => Ok(()),
-            false => Err(self.too_large()),
-        }
-    }
-
     /// The position behind a cursor of a scan of the key `scope`, or of the database. `None`: the scan begins.
     #[must_use]
     pub(crate) fn cursor_position(
@@ -428,13 +328,13 @@ impl Db<'_> {
         cursor: u64,
     ) -> Option<Position> {
         let scope = self.hash_of(scope);
-        self.leader.cursors.get(cursor, scope)
+        self.leader.cursors().get(cursor, scope)
     }
 
     /// Returns a new cursor for a position.
     pub(crate) fn cursor(&mut self, scope: Option<&[u8]>, position: (&[u8], Pace)) -> u64 {
         let (random, scope) = (self.leader.random.next(), self.hash_of(scope));
-        self.leader.cursors.insert(random, scope, position)
+        self.leader.cursors().insert(random, scope, position)
     }
 }
 
@@ -535,11 +435,12 @@ impl<'a> Db<'a> {
         (store, buffer): (&'a mut dyn Store, &'a mut Buffer),
         leader: &'a mut Leader,
         request: &'a RedisRequest,
-        moment: Moment,
+        (moment, mode): (Moment, Mode),
     ) -> Self {
+        let work_max = mode.work_max(&leader.limits);
         let key = keys::tag(request.database);
         let (tag_len, running) = (key.len(), Running::default());
-        Self { store, buffer, leader, request, moment, running, key, tag_len }
+        Self { store, buffer, leader, request, moment, mode, work_max, running, key, tag_len }
     }
 
     fn count_hit(&mut self, exists: bool) {
@@ -552,17 +453,4 @@ impl<'a> Db<'a> {
         let seed = u64::from(self.number()) << 1 | u64::from(scope.is_some());
         xxh3_64_with_seed(scope.unwrap_or_default(), seed)
     }
-
-    fn too_large(&self) -> Error {
-        Error::Limit(format!(
-            "ERR the command, MULTI block or script reads, writes or returns too much, and changed nothing: its writes and its reply must not exceed {} bytes (limits.max_request_bytes) each, or 26 MiB together",
-            self.program_bytes_max()
-        ))
-    }
-}
-
-/// Another node sets the limits, but no entry may outgrow a message between nodes.
-fn clamped(limit: u64) -> usize {
-    const ENTRY_OVERHEAD: usize = 2 << 20;
-    usize::try_from(limit).unwrap_or(usize::MAX).min(REQUEST_BYTES_MAX - ENTRY_OVERHEAD)
 }

@@ -36,6 +36,12 @@ impl Error {
         Self::Failed(Cow::Borrowed(text))
     }
 
+    /// Turns an exceeded limit into [`Obstacle::Long`], if the program may become long.
+    pub(crate) fn or_long(self, allows_long: bool) -> Self {
+        let is_limit = matches!(self, Self::Limit(_) | Self::Obstacle(Obstacle::Disk));
+        if is_limit && allows_long { Obstacle::Long.into() } else { self }
+    }
+
     /// The failure of a command that has the wrong number of arguments.
     #[must_use]
     pub fn arity(command: &str) -> Self {

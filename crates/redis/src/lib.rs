@@ -10,7 +10,7 @@
 //! ```
 //!
 //! A *program* is one command, one script or one `MULTI` block. A *request* has all programs that have arrived on a connection. A *round*
-//! has the waiting requests of all connections of a shard.
+//! has the waiting requests of all connections of a shard. A program that exceeds the limits of a round runs again as a [long] program.
 //!
 //! # Invariants
 //!
@@ -18,7 +18,7 @@
 //! - A request that may write keeps its session and its sequence number across retries, so it is executed at most once.
 //! - A connection never answers a request whose outcome is unknown. It closes instead.
 //! - A command that fails changes nothing. A program that exceeds a limit changes nothing.
-//! - Work is counted, not timed, so a simulation repeats exactly. Only scripts are also timed, if there is a [`ScriptHost`].
+//! - Work is counted, not timed, so a simulation repeats exactly. Only scripts and long programs are also timed, if there is a [`ScriptHost`].
 
 mod buffer;
 mod collection;
@@ -29,6 +29,8 @@ mod cursors;
 mod db;
 mod error;
 pub mod glob;
+mod leader;
+pub mod long;
 pub mod number;
 pub mod parser;
 pub mod pubsub;
@@ -40,8 +42,9 @@ mod script_host;
 pub mod sweeper;
 pub mod testing;
 
-pub use db::{Db, Entry, Leader, Moment};
+pub use db::{Db, Entry, Moment};
 pub use error::{Error, Result};
+pub use leader::{Leader, ProgramLimits};
 pub use reply::{Protocol, Reply};
 pub use round::{Admission, Growth, Round, SLOW_WORK};
 pub use script_host::ScriptHost;

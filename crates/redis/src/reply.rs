@@ -92,16 +92,28 @@ impl Reply {
 
     /// Appends the encoding.
     pub fn encode(&self, protocol: Protocol, out: &mut Vec<u8>) {
+        self.encode_with(protocol, out, &mut |_| ());
+    }
+
+    /// Appends the encoding, and lets `drain` take from the output after each element.
+    pub(crate) fn encode_with(
+        &self,
+        protocol: Protocol,
+        out: &mut Vec<u8>,
+        drain: &mut impl FnMut(&mut Vec<u8>),
+    ) {
         let is_resp3 = protocol == Protocol::Resp3;
         let mut aggregate = |kind: u8, all: &[Self]| {
             put_length(out, if is_resp3 { kind } else { b'*' }, all.len());
-            all.iter().for_each(|each| each.encode(protocol, out));
+            all.iter().for_each(|each| each.encode_with(protocol, out, drain));
         };
         match self {
             Self::Array(all) => aggregate(b'*', all),
             Self::Set(all) => aggregate(b'~', all),
             Self::Push(all) => aggregate(b'>', all),
-            Self::Several(all) => all.iter().for_each(|each| each.encode(protocol, out)),
+            Self::Several(all) => {
+                all.iter().for_each(|each| each.encode_with(protocol, out, drain));
+            }
             Self::Status(text) => put_line(out, b'+', text.as_bytes()),
             Self::Error(text) => put_line(out, b'-', text.as_bytes()),
             Self::Integer(number) => put_number(out, b':', *number < 0, number.unsigned_abs()),
@@ -131,11 +143,12 @@ impl Reply {
                     if is_nested {
                         put_length(out, b'*', 2);
                     }
-                    first.encode(protocol, out);
-                    second.encode(protocol, out);
+                    first.encode_with(protocol, out, drain);
+                    second.encode_with(protocol, out, drain);
                 }
             }
         }
+        drain(out);
     }
 }
 

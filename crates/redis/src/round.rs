@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use prost::Message;
 use ringfort_request::redis::{
     Activity, Effect, Ending, Obstacle, Part, Program, RedisAnswer, RedisRequest, Shape, Store,
 };
 
 use crate::buffer::Buffer;
-use crate::command;
-use crate::db::{Db, Leader, Moment, Running, WORK_MAX};
+use crate::db::{Db, Mode, Moment, Running, WORK_MAX};
 use crate::error::{Error, Result};
 use crate::reply::{Reply, put_length};
+use crate::{Leader, command, long};
 
 /// A round takes no further program after this many bytes of effects and replies, or after this much work.
 const BYTES_TARGET: usize = 256 << 10;
@@ -23,7 +24,7 @@ const _: () = assert!(SLOW_WORK.as_nanos() >= WORK_TARGET.as_nanos());
 const WAIT_BYTES_MAX: usize = 30 << 10;
 
 /// What a program would add to a round.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Growth {
     /// The size and the number of the round's effects, with those of the program.
     pub bytes: usize,
@@ -59,6 +60,8 @@ pub struct Round {
     work: Duration,
     /// A program whose reply would make the answer to its request larger than this meets [`Obstacle::Answers`].
     pub answer_bytes_max: usize,
+    /// Whether a program that exceeds a limit meets [`Obstacle::Long`] instead of failing.
+    pub allows_long: bool,
 }
 
 impl Round {
@@ -70,6 +73,7 @@ impl Round {
             reply_bytes: 0,
             work: Duration::ZERO,
             answer_bytes_max: usize::MAX,
+            allows_long: false,
         }
     }
 
@@ -106,7 +110,8 @@ impl Round {
         request: &RedisRequest,
         admit: &mut dyn FnMut(Growth) -> Admission,
     ) -> std::result::Result<RedisAnswer, Obstacle> {
-        let mut db = Db::new((store, &mut self.buffer), leader, request, self.moment);
+        let mode = if self.allows_long { Mode::FirstAttempt } else { Mode::Short };
+        let mut db = Db::new((store, &mut self.buffer), leader, request, (self.moment, mode));
         let (mut replies, mut answer) = (Vec::new(), RedisAnswer::default());
         let mut activity = Activity::default();
         for (position, program) in request.programs.iter().enumerate() {
@@ -133,7 +138,7 @@ impl Round {
                 Err(error) => {
                     db.buffer.undo_program();
                     replies.truncate(start);
-                    match error {
+                    match error.or_long(self.allows_long) {
                         Error::Obstacle(obstacle) if obstacle != Obstacle::Disk || position > 0 => {
                             if obstacle == Obstacle::Fetch {
                                 prefetch(&mut db, &request.programs[position..]);
@@ -181,7 +186,8 @@ impl Round {
             program_bytes_max,
             ..RedisRequest::default()
         };
-        let mut db = Db::new((store, &mut self.buffer), leader, &request, self.moment);
+        let mut db =
+            Db::new((store, &mut self.buffer), leader, &request, (self.moment, Mode::Short));
         let result = work(&mut db);
         let result = db.unless_guessed(result);
         self.work += Duration::from_nanos(db.work().min(WORK_MAX));
@@ -195,7 +201,7 @@ impl Round {
     /// The last state of each key that the programs have written, and then their messages.
     #[must_use]
     pub fn into_effects(self) -> Vec<Effect> {
-        self.buffer.into_effects()
+        self.buffer.into_effects().collect()
     }
 }
 
@@ -204,10 +210,14 @@ fn is_full(buffer: &Buffer, reply_bytes: usize, work: Duration) -> bool {
 }
 
 /// Appends the program's reply, or returns what the program has instead of a reply. After an error, the caller undoes the program.
-fn run_program(db: &mut Db<'_>, program: &Program, out: &mut Vec<u8>) -> Result<Option<Ending>> {
+pub(crate) fn run_program(
+    db: &mut Db<'_>,
+    program: &Program,
+    out: &mut Vec<u8>,
+) -> Result<Option<Ending>> {
     db.running = Running::default();
     (db.running.is_alone, db.running.resume_after) =
-        (!program.is_block, program.resume_after.clone());
+        (!program.is_block && !program.is_whole, program.resume_after.clone());
     let start = out.len();
     for watched in &program.watched {
         if db.has_changed(watched)? {
@@ -239,16 +249,36 @@ fn run_program(db: &mut Db<'_>, program: &Program, out: &mut Vec<u8>) -> Result<
             (Err(error), _) => return Err(error),
         };
         let bytes = reply.bytes();
-        db.check_size(out.len() - start + bytes)?;
-        db.spend(bytes as u64)?;
+        if let Err(error) =
+            db.check_reply(out.len() - start + bytes).and_then(|()| db.spend(bytes as u64))
+        {
+            long::dispose_reply(reply);
+            return Err(error);
+        }
         let is_step = program.resume_after.is_some() && !matches!(reply, Reply::Error(_));
         match ending.or_else(|| is_step.then(|| Ending::Part(Part::default()))) {
             Some(Ending::Part(part)) => return Ok(Some(Ending::Part(with_reply(db, part, reply)))),
             Some(ending) if !program.is_block => return Ok(Some(ending)),
+            _ if db.is_long() => encode_in_pieces(db, reply, out),
             _ => reply.encode(db.protocol(), out),
         }
     }
     Ok(None)
+}
+
+/// Appends a reply, and moves each complete piece out of the output.
+fn encode_in_pieces(db: &mut Db<'_>, reply: Reply, out: &mut Vec<u8>) {
+    let (protocol, size) = (db.protocol(), db.leader.limits.piece_bytes);
+    reply.encode_with(protocol, out, &mut |out| {
+        if out.len() >= size {
+            for piece in out.chunks_exact(size) {
+                db.running.reply_pieces.push(Bytes::copy_from_slice(piece));
+                long::pause_if_due();
+            }
+            out.drain(..out.len() / size * size);
+        }
+    });
+    long::dispose_reply(reply);
 }
 
 fn with_reply(db: &Db<'_>, part: Part, reply: Reply) -> Part {
@@ -264,11 +294,12 @@ fn with_reply(db: &Db<'_>, part: Part, reply: Reply) -> Part {
     Part { shape: shape.into(), count, elements: elements.into(), ..part }
 }
 
-fn check_room(db: &Db<'_>, admit: &mut dyn FnMut(Growth) -> Admission) -> Result<()> {
-    let Some(removes_first) = db.running.removes_first else { return Ok(()) };
+/// `None`: the program has written nothing.
+pub(crate) fn growth_of(db: &Db<'_>) -> Option<Growth> {
+    let removes_first = db.running.removes_first?;
     let (before, after) = (db.buffer.before_program(), db.buffer.totals);
     let (added, removed) = (after.bytes + before.replaced, before.bytes + after.replaced);
-    let growth = Growth {
+    Some(Growth {
         bytes: after.bytes,
         effects: after.effects,
         net_bytes: added.saturating_sub(removed),
@@ -277,8 +308,11 @@ fn check_room(db: &Db<'_>, admit: &mut dyn FnMut(Growth) -> Admission) -> Result
             .saturating_sub(before.bytes - before.key_bytes),
         adds_pages: db.running.adds_pages,
         removes_first,
-    };
-    match admit(growth) {
+    })
+}
+
+fn check_room(db: &Db<'_>, admit: &mut dyn FnMut(Growth) -> Admission) -> Result<()> {
+    match growth_of(db).map_or(Admission::Admit, admit) {
         Admission::Admit => Ok(()),
         Admission::Wait => Err(Obstacle::Room.into()),
         Admission::Refuse(detail) => Err(format!("OOM command not allowed: {detail}").into()),
@@ -288,14 +322,19 @@ fn check_room(db: &Db<'_>, admit: &mut dyn FnMut(Growth) -> Admission) -> Result
 /// Lets the disk read the keys of all programs at once, instead of one key in each attempt.
 fn prefetch(db: &mut Db<'_>, programs: &[Program]) {
     const KEYS_MAX: usize = 1024;
-    let calls = programs.iter().flat_map(|program| &program.calls);
-    let names = calls
-        .filter_map(|call| Some(command::find(call.arguments.first()?)?.keys_in(&call.arguments)));
     let mut begun = 0;
-    for name in names.flatten() {
+    for name in names_in(programs) {
         begun += usize::from(!db.prefetch(name));
         if begun == KEYS_MAX {
             break;
         }
     }
+}
+
+/// The keys that the calls of programs name.
+pub(crate) fn names_in(programs: &[Program]) -> impl Iterator<Item = &Bytes> {
+    let calls = programs.iter().flat_map(|program| &program.calls);
+    calls
+        .filter_map(|call| Some(command::find(call.arguments.first()?)?.keys_in(&call.arguments)))
+        .flatten()
 }

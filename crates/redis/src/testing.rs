@@ -17,8 +17,8 @@ use ringfort_types::{Monotonic, ShardTime, Version};
 
 pub use crate::collection::audit::{Audit, audit, forge};
 use crate::connection::{Action, Client, Connection, Limits, Sessions};
-use crate::sweeper;
 use crate::{Admission, Db, Leader, Moment, Reply, Round};
+use crate::{long, sweeper};
 
 /// The keys of all databases.
 #[derive(Clone, Debug, Default)]
@@ -39,6 +39,12 @@ impl MemoryStore {
             let version = Version(self.revision);
             match effect {
                 Effect::Put { key, value, due } => {
+                    self.touched.insert(key.clone(), version);
+                    self.keys.insert(key, Stored { version, due, value });
+                }
+                Effect::Patch { key, patch, due } => {
+                    assert_eq!(self.keys[&key].version, patch.version);
+                    let value = patch.apply(&self.keys[&key].value).expect("the patch fits");
                     self.touched.insert(key.clone(), version);
                     self.keys.insert(key, Stored { version, due, value });
                 }
@@ -108,6 +114,12 @@ pub struct Server {
     pub connection: Connection,
     /// The wall clock at the store's time 0, in milliseconds of Unix time.
     pub epoch_ms: u64,
+    /// Whether a program that exceeds the limits of a round runs as a long program.
+    pub allows_long: bool,
+    /// The number of slices that long programs have had.
+    pub slices: u64,
+    /// The pieces of the last long reply.
+    pieces: Vec<Bytes>,
     sessions: Sessions,
     now: Monotonic,
 }
@@ -120,6 +132,9 @@ impl Server {
             leader: Leader::new(seed),
             connection: Self::connect(),
             epoch_ms: 1_800_000_000_000,
+            allows_long: false,
+            slices: 0,
+            pieces: Vec::new(),
             sessions: Sessions::new(seed),
             now: Monotonic(0),
         }
@@ -173,10 +188,38 @@ impl Server {
 
     /// Runs a request as one round, and applies its effects.
     pub fn execute(&mut self, request: &RedisRequest) -> RedisAnswer {
-        let (mut round, admit) = (self.round(), &mut |_| Admission::Admit);
+        if let Some(number) = request.piece.and_then(|piece| piece.number) {
+            return RedisAnswer {
+                replies: self.pieces[number as usize].clone(),
+                ..RedisAnswer::default()
+            };
+        }
+        let (mut round, admit) = (Round::new(self.moment()), &mut |_| Admission::Admit);
+        round.allows_long = self.allows_long;
         let answer = round.run((&mut self.store, &mut self.leader), request, admit);
         self.store.apply(round.into_effects());
-        answer.expect("a store in memory has no obstacles")
+        answer.unwrap_or_else(|obstacle| {
+            assert_eq!(obstacle, Obstacle::Long, "a store in memory has no obstacles");
+            self.execute_long(request).unwrap_or_else(|error| long::answer_with(&error.into()))
+        })
+    }
+
+    fn execute_long(&mut self, request: &RedisRequest) -> crate::Result<RedisAnswer> {
+        let (moment, free_bytes) = (self.moment(), self.leader.free_bytes);
+        let mut run = long::Run::new(&mut self.leader, request.clone().into(), moment, free_bytes)?;
+        let mut outcome = loop {
+            self.slices += 1;
+            if let Ok(result) = run.resume(&mut self.store) {
+                break result?;
+            }
+        };
+        outcome.place_reply(
+            0,
+            if request.takes_pieces { self.leader.limits.piece_bytes } else { usize::MAX },
+        );
+        self.store.apply(outcome.take_effects(usize::MAX).0);
+        self.pieces = std::mem::take(&mut outcome.reply).into();
+        Ok(std::mem::take(&mut outcome.answer))
     }
 
     /// Runs a function as a program of database 0, and applies its effects.
@@ -184,7 +227,7 @@ impl Server {
         &mut self,
         work: impl FnOnce(&mut Db<'_>) -> crate::Result<T>,
     ) -> crate::Result<T> {
-        let mut round = self.round();
+        let mut round = Round::new(self.moment());
         let result = round.run_internal((&mut self.store, &mut self.leader), 0, work);
         self.store.apply(round.into_effects());
         result
@@ -213,9 +256,9 @@ impl Server {
         audit(alive.map(|(key, stored)| (key.clone(), stored.value.clone())))
     }
 
-    fn round(&self) -> Round {
+    fn moment(&self) -> Moment {
         let time = self.store.time;
-        Round::new(Moment { time, unix_ms: self.epoch_ms + time.0 })
+        Moment { time, unix_ms: self.epoch_ms + time.0 }
     }
 }
 

@@ -13,6 +13,9 @@ const PAYLOAD_BYTES_MAX: usize = 1 << 20;
 /// may read megabytes.
 pub(crate) const READ_BYTES: usize = 16 << 20;
 
+/// A poll ends when its entries have written this many bytes that are not in their payloads, as patches and pieces do.
+pub(crate) const REWRITTEN_BYTES: usize = 256 << 10;
+
 /// The entries of the next batch; empty only if there is no entry.
 pub(crate) fn first(entries: &[Entry]) -> &[Entry] {
     let mut bytes = 0;

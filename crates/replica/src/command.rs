@@ -9,6 +9,7 @@
 //!            05 record       `Record` in protobuf(v,…), see `recording.rs`
 //!            06 trim         last position(v)  bytes of all records up to it(v)  time stamp of the next(v)
 //!            07 round of Redis programs, see `round_command.rs`
+//!            09 step of a long Redis program   `ProgramStep` in protobuf(v,…), see `program.rs`
 //! flags      bit 0: atomic
 //! identity   00 none
 //!            01 key          principal(v,…)  idempotency key(v,…)  position(2)
@@ -54,6 +55,7 @@ use ringfort_types::{FeatureLevel, Key, NamespaceId, SessionId, ShardTime, Versi
 
 use crate::layout::{DATA_PREFIX_BYTES, put_data_key};
 pub use crate::meta::Trimmed;
+pub use crate::program::{Piece, ProgramAction, ProgramOwner, ProgramStep};
 pub use crate::recording::Record;
 pub use crate::round_command::{RememberedAnswer, Round};
 use crate::varint::{put_bytes, put_varint};
@@ -253,6 +255,8 @@ pub enum Command {
     Trim(Trimmed),
     /// The effects of Redis programs.
     Round(Round),
+    /// A step of a long Redis program.
+    Program(ProgramStep),
 }
 
 /// Builds payloads, one after another.
@@ -354,6 +358,14 @@ impl PayloadBuilder {
         let out = self.begin_command();
         out.put_u8(7);
         round_command::put(out, round);
+    }
+
+    /// Adds a step of a long Redis program.
+    pub fn program(&mut self, step: &ProgramStep) {
+        let out = self.begin_command();
+        out.reserve(step.encoded_len() + 11);
+        out.put_u8(9);
+        step.encode_length_delimited(out).expect("the buffer grows");
     }
 
     fn begin_command(&mut self) -> &mut BytesMut {

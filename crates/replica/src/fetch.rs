@@ -12,12 +12,16 @@ use ringfort_request::redis::Effect;
 use ringfort_request::{Change, ChangeKind, MirrorAction, MirrorShard, MirrorStep, Operation};
 use ringfort_types::{Entry, FeatureLevel, GroupId, Key, NamespaceId, ShardTime};
 
-use crate::command::{Action, Command, CommandIdentity, PayloadReader, Round, SessionWrite};
-use crate::machine::decode_page;
+use crate::command::{
+    Action, Command, CommandIdentity, PayloadReader, ProgramAction, ProgramStep, Round,
+    SessionWrite,
+};
+use crate::machine::{Machine, decode_page};
+use crate::program::{ProgramPhase, ProgramRecord};
 use crate::queue::Context;
 use crate::read::ListQuery;
 use crate::session::Session;
-use crate::{batches, layout};
+use crate::{batches, layout, round_command};
 
 mod preview;
 
@@ -51,6 +55,8 @@ pub struct Fetcher<'a> {
     versions: u64,
     /// The streams whose preview has failed halfway. Their written records contradict each other, so they get no further preview.
     abandoned: BTreeSet<Vec<u8>>,
+    /// What the commands so far write besides their payloads, in bytes.
+    rewritten_bytes: usize,
 }
 
 impl<'a> Fetcher<'a> {
@@ -63,6 +69,7 @@ impl<'a> Fetcher<'a> {
             written: BTreeMap::new(),
             versions: 0,
             abandoned: BTreeSet::new(),
+            rewritten_bytes: 0,
         }
     }
 
@@ -163,12 +170,41 @@ impl<'a> Fetcher<'a> {
     /// Adds what a round of Redis programs replaces.
     fn round(&mut self, group: GroupId, round: Round) {
         for effect in round.effects {
-            if let Effect::Put { key, .. } | Effect::Delete { key } = effect {
-                self.key(group, key, false);
+            match effect {
+                Effect::Put { key, .. } | Effect::Delete { key } => self.key(group, key, false),
+                Effect::Patch { key, patch, .. } => {
+                    self.rewritten_bytes += patch.len;
+                    self.key(group, key, true);
+                }
+                Effect::Publish { .. } => {}
             }
         }
         for answer in round.answers {
             self.key(group, layout::redis_session_key(answer.session), true);
+        }
+    }
+
+    /// Adds what a step of a long program replaces, after the piece that has those effects.
+    fn program(&mut self, group: GroupId, step: ProgramStep, record: Option<&ProgramRecord>) {
+        let encoded = match (step.action, record) {
+            (Some(ProgramAction::Stage(piece)), _) if piece.is_last => Some(piece.content),
+            (Some(ProgramAction::Drop(round)), _) => Some(round),
+            (Some(ProgramAction::Advance(())), Some(record)) => {
+                self.rewritten_bytes += batches::REWRITTEN_BYTES;
+                let key = layout::piece_key(step.id, record.next_piece());
+                if record.phase() != ProgramPhase::Committed {
+                    return self.key(group, key, false);
+                }
+                let is_ready = self.engine.fetch(group, &key);
+                // An error is reported when the entry is applied.
+                self.note(group, is_ready)
+                    .then(|| self.engine.get(group, &key).ok()?.map(Value::into_bytes))
+                    .flatten()
+            }
+            _ => None,
+        };
+        if let Some(round) = encoded.and_then(|mut it| round_command::read(&mut it)) {
+            self.round(group, round);
         }
     }
 
@@ -274,12 +310,14 @@ pub(crate) fn fetch_entries(
     group: GroupId,
     entries: &[Entry],
     known: FeatureLevel,
-    next_forget: Option<ShardTime>,
-    mirror: &MirrorShard,
+    machine: &Machine,
 ) -> bool {
+    let (next_forget, mirror) = (machine.next_forget(), &machine.intake.mirror);
     let (mut fetcher, mut newest) = (Fetcher::new(engine), None);
     for entry in entries {
-        if entry.payload.is_empty() {
+        if fetcher.rewritten_bytes >= batches::REWRITTEN_BYTES {
+            break;
+        } else if entry.payload.is_empty() {
             continue;
         }
         let Ok(mut reader) = PayloadReader::new(entry.payload.clone(), known) else { continue };
@@ -314,6 +352,10 @@ pub(crate) fn fetch_entries(
                     fetcher.operations(group, &command.identity, keys);
                 }
                 Command::Round(round) => fetcher.round(group, round),
+                Command::Program(step) => {
+                    let record = machine.programs.by_id.get(&step.id);
+                    fetcher.program(group, step, record);
+                }
                 Command::Release(_) | Command::Record(_) | Command::Trim(_) => {}
                 Command::Expire(due) => {
                     due.into_iter().for_each(|(key, _)| fetcher.key(group, key, false));

@@ -7,6 +7,7 @@
 //!   00 03                                     the claim of a restore: `RestoreState` in protobuf
 //!   00 04                                     the shard's part in a mirror: `MirrorShard` in protobuf
 //!   00 05                                     in the first shard, that of the cluster: `StoredRecord` in protobuf
+//!   00 06                                     the history that long Redis programs have added, see `program.rs`
 //!   01 namespace(4) key…                      data: flags(1) version(8) [deadline(8)] value…
 //!   02 deadline(8) namespace(4) key…          expiry: version(8)
 //!   03 namespace(4) p(2) principal… i(1) idempotency key… position(2) key…
@@ -23,6 +24,8 @@
 //!   0d number(8)                              changes that a mirror has staged: time stamp(8), `MirrorPage` in protobuf
 //!   0e generation(8) id(8) g(1) group… name…  a message that is delayed, waiting or dead
 //!   0f generation(8) number(8)                a page of an index of a stream, see `queue/tree.rs`
+//!   10 id(8)                                  a long Redis program: `ProgramRecord` in protobuf
+//!   11 id(8) number(4)                        a piece of the reply or the effects of that program
 //! ```
 //!
 //! Numbers in keys are big endian, so that their byte order is the numeric order. Numbers in values
@@ -45,6 +48,8 @@ pub(crate) const RESTORE: &[u8] = &[0, 3];
 pub(crate) const MIRROR: &[u8] = &[0, 4];
 /// The key of the cluster's part in a mirror.
 pub(crate) const MIRROR_RECORD: &[u8] = &[0, 5];
+/// The key of the history that long programs have added.
+pub(crate) const SPARED_HISTORY: &[u8] = &[0, 6];
 /// First byte of data keys.
 pub(crate) const DATA: u8 = 1;
 const EXPIRY: u8 = 2;
@@ -68,6 +73,9 @@ const STAGED: u8 = 13;
 /// First byte of the keys of parked messages.
 pub(crate) const PARKED: u8 = 14;
 const PAGE: u8 = 15;
+/// First byte of the keys of long programs.
+pub(crate) const PROGRAM: u8 = 16;
+const PIECE: u8 = 17;
 
 /// Length of a data key before the client's key.
 pub(crate) const DATA_PREFIX_BYTES: usize = 5;
@@ -283,6 +291,16 @@ pub(crate) fn history_key(position: u64) -> Bytes {
 /// The key of a page that a mirror has staged.
 pub(crate) fn staged_key(number: u64) -> Bytes {
     [&[STAGED][..], &number.to_be_bytes()].concat().into()
+}
+
+/// The key of the record of a long program.
+pub(crate) fn program_key(id: u64) -> Bytes {
+    [&[PROGRAM][..], &id.to_be_bytes()].concat().into()
+}
+
+/// The key of a piece of a long program.
+pub(crate) fn piece_key(id: u64, number: u32) -> Bytes {
+    [&[PIECE][..], &id.to_be_bytes(), &number.to_be_bytes()].concat().into()
 }
 
 /// The key of a stream.

@@ -62,6 +62,7 @@ mod machine;
 mod messages;
 mod meta;
 mod orphans;
+mod program;
 mod queue;
 mod read;
 mod recording;
@@ -82,6 +83,7 @@ pub use machine::{
     RoleChange, Unsuitable, stored_configuration,
 };
 pub use orphans::Orphans;
+pub use program::{ProgramPhase, ProgramRecord};
 pub use read::{ListPage, ListQuery, ReadResult, first_keys};
 pub use replica::{
     Attempt, Attempted, BlockingReads, ClockMark, CommandMemory, Evictable, EvictionPlace,

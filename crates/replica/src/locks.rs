@@ -12,9 +12,11 @@ use std::ops::Bound;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ringfort_request::TxnId;
-use ringfort_types::{Monotonic, ShardTime, Version};
+use ringfort_request::redis::keys;
+use ringfort_types::{Monotonic, NamespaceId, ShardTime, Version};
 
-use crate::layout::Head;
+use crate::layout::{self, DATA_PREFIX_BYTES, Head};
+use crate::program::{ProgramPhase, ProgramRecord};
 use crate::varint::{put_bytes, put_varint, read_bytes, read_varint};
 
 /// What one attempt has prepared in a shard.
@@ -136,11 +138,18 @@ impl KeyLock {
     }
 }
 
-/// The locks, by attempt and by data key.
+/// The data keys of a Redis database: the first one, and the exclusive end.
+pub(crate) fn database_range(database: u32) -> (Bytes, Bytes) {
+    let (namespace, tag) = (NamespaceId::default(), keys::tag(database));
+    (layout::data_key(namespace, &tag), layout::data_end_of_prefix(namespace, &tag))
+}
+
+/// The locks of transactions, by attempt and by data key, and the locks of long Redis programs.
 #[derive(Debug, Default)]
 pub(crate) struct Locks {
     by_id: BTreeMap<TxnId, Lock>,
     by_key: BTreeMap<Bytes, KeyLock>,
+    by_database: BTreeMap<u32, ProgramRecord>,
     bytes: usize,
     /// Counts the locks that have ended.
     ended: u64,
@@ -148,7 +157,7 @@ pub(crate) struct Locks {
 
 impl Locks {
     pub(crate) fn is_empty(&self) -> bool {
-        self.by_id.is_empty()
+        self.by_id.is_empty() && self.by_database.is_empty()
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -168,7 +177,54 @@ impl Locks {
         self.by_key.get(data_key).copied()
     }
 
-    /// The locks on the keys of a range.
+    /// The long programs that hold a lock, by their database.
+    pub(crate) fn databases(&self) -> &BTreeMap<u32, ProgramRecord> {
+        &self.by_database
+    }
+
+    /// The long program that has locked the database of a key.
+    #[inline]
+    pub(crate) fn program_of(&self, data_key: &[u8]) -> Option<&ProgramRecord> {
+        if self.by_database.is_empty() || layout::namespace_of(data_key) != NamespaceId::default() {
+            return None;
+        }
+        self.by_database.get(&keys::split(&data_key[DATA_PREFIX_BYTES..])?.0)
+    }
+
+    /// Whether a transaction or a long program keeps a key from being removed.
+    pub(crate) fn holds(&self, data_key: &[u8]) -> bool {
+        self.of_key(data_key).is_some() || self.program_of(data_key).is_some()
+    }
+
+    /// Whether a committed program is being applied to the database of a key.
+    #[inline]
+    pub(crate) fn is_half_applied(&self, data_key: &[u8]) -> bool {
+        self.program_of(data_key).is_some_and(|it| it.phase() == ProgramPhase::Committed)
+    }
+
+    /// The long programs that have locked a part of a range.
+    pub(crate) fn programs_within(
+        &self,
+        start: &[u8],
+        end: &[u8],
+    ) -> impl Iterator<Item = &ProgramRecord> {
+        self.by_database.values().filter(move |program| {
+            let (first, after) = database_range(program.owner.database);
+            first[..] < *end && *start < after[..]
+        })
+    }
+
+    /// Takes the new state of a program that holds a lock, or has just ended its lock.
+    pub(crate) fn set_program(&mut self, program: ProgramRecord) {
+        if program.holds_lock() {
+            self.by_database.insert(program.owner.database, program);
+        } else {
+            self.by_database.remove(&program.owner.database);
+            self.ended += 1;
+        }
+    }
+
+    /// The locks of transactions on the keys of a range.
     pub(crate) fn within<'a>(
         &'a self,
         start: &[u8],

@@ -39,6 +39,13 @@ impl Orphans {
         self.bytes
     }
 
+    /// The part of [`Self::bytes`] that belongs to one database.
+    pub(crate) fn bytes_in(&self, database: u32) -> u64 {
+        let trees =
+            self.trees.range(TreeId { database, id: 0 }..=TreeId { database, id: u64::MAX });
+        trees.map(|(_, bytes)| bytes).sum()
+    }
+
     /// The deletions that the sweeper is behind. While there is garbage, it owes two for each new page, so the garbage shrinks.
     #[must_use]
     pub fn owed_pages(&self) -> usize {

@@ -18,7 +18,7 @@ use crate::machine::MachineError;
 pub enum ReadResult {
     /// The value, or `None` if the key does not exist.
     Found(Option<Found>),
-    /// The deadline has passed only by this replica's clock, a transaction may have changed the
+    /// The deadline has passed only by this replica's clock, a transaction or a long program may have changed the
     /// key, a restore has closed it, or the shard is not that of a primary. A linearizable read has to go through the log.
     Due,
 }
@@ -36,8 +36,11 @@ pub(crate) struct Times<'a> {
 
 impl Times<'_> {
     /// Whether a key with this deadline has expired.
-    fn is_expired(self, data_key: &[u8], due: Option<ShardTime>) -> bool {
-        due.is_some_and(|due| due <= self.applied) && self.locks.of_key(data_key).is_none()
+    pub(crate) fn is_expired(self, data_key: &[u8], due: Option<ShardTime>) -> bool {
+        let had_passed =
+            |due: ShardTime| self.locks.program_of(data_key).is_none_or(|it| due.0 <= it.time_ms);
+        due.is_some_and(|due| due <= self.applied && had_passed(due))
+            && self.locks.of_key(data_key).is_none()
     }
 }
 
@@ -50,7 +53,9 @@ pub(crate) fn get(
     times: Times<'_>,
 ) -> Result<ReadResult, MachineError> {
     let data_key = short_data_key(namespace, key.as_bytes());
-    if times.locks.of_key(data_key.as_slice()).is_some_and(|lock| lock.is_write) {
+    if times.locks.of_key(data_key.as_slice()).is_some_and(|lock| lock.is_write)
+        || times.locks.is_half_applied(data_key.as_slice())
+    {
         return Ok(ReadResult::Due);
     }
     let Some(stored) = engine.get(group, data_key.as_slice())? else {

@@ -5,18 +5,20 @@
 //! effect   01 put       data key(v,…)  deadline(v), 0: none  value(v,…)
 //!          02 delete    data key(v,…)
 //!          03 publish   data key(v,…)  message(v,…)
+//!          04 patch     data key(v,…)  deadline(v)  version(v)  new length(v)  count(v)  { offset(v)  bytes(v,…) }…
 //! answer   session(8)  sequence(v)  `RedisAnswer` in protobuf(v,…)
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ringfort_request::Operation;
-use ringfort_request::redis::Effect;
-use ringfort_types::{NamespaceId, SessionId, ShardTime, Term};
+use ringfort_request::redis::{Effect, Patch};
+use ringfort_types::limits::REQUEST_BYTES_MAX;
+use ringfort_types::{NamespaceId, SessionId, ShardTime, Term, Version};
 
 use crate::layout::{self, DATA_PREFIX_BYTES};
 use crate::varint::{put_bytes, put_varint, read_bytes, read_count, read_data_key, read_varint};
 
-/// The effects of programs that the leader has run on its applied state. They have no conditions.
+/// The effects of programs that the leader has run on its applied state. Only a patch has a condition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Round {
     /// The term in which the programs ran. In an entry of another term, the round has no effect.
@@ -37,6 +39,11 @@ pub struct RememberedAnswer {
     pub answer: Bytes,
 }
 
+impl RememberedAnswer {
+    /// Replaces an answer. It is no protobuf message, so every version takes the answer for forgotten.
+    pub const DISCARDED: Bytes = Bytes::from_static(&[0xff]);
+}
+
 pub(crate) fn put(out: &mut BytesMut, round: &Round) {
     let put_key = |out: &mut BytesMut, kind: u8, namespace: NamespaceId, key: &[u8]| {
         out.put_u8(kind);
@@ -52,6 +59,21 @@ pub(crate) fn put(out: &mut BytesMut, round: &Round) {
                 put_key(out, 1, NamespaceId::default(), key);
                 put_varint(out, due.map_or(0, |due| due.0.max(1)));
                 put_bytes(out, value);
+            }
+            Effect::Patch { key, patch: Patch { version, len, splices }, due } => {
+                put_key(out, 4, NamespaceId::default(), key);
+                for number in [
+                    due.map_or(0, |due| due.0.max(1)),
+                    version.0,
+                    *len as u64,
+                    splices.len() as u64,
+                ] {
+                    put_varint(out, number);
+                }
+                for (offset, bytes) in splices {
+                    put_varint(out, *offset as u64);
+                    put_bytes(out, bytes);
+                }
             }
             Effect::Delete { key } => put_key(out, 2, NamespaceId::default(), key),
             Effect::Publish { channel, message } => {
@@ -81,14 +103,28 @@ pub(crate) fn read(rest: &mut Bytes) -> Option<Round> {
 fn read_effect(rest: &mut Bytes) -> Option<Effect> {
     let (kind, key) = (rest.try_get_u8().ok()?, read_data_key(rest)?);
     Some(match kind {
-        1 => {
+        1 | 4 => {
             let due = Some(ShardTime(read_varint(rest)?)).filter(|due| due.0 > 0);
-            Effect::Put { key, due, value: read_bytes(rest)? }
+            match kind {
+                1 => Effect::Put { key, due, value: read_bytes(rest)? },
+                _ => Effect::Patch { key, due, patch: read_patch(rest)? },
+            }
         }
         2 => Effect::Delete { key },
         3 => Effect::Publish { channel: key, message: read_bytes(rest)? },
         _ => return None,
     })
+}
+
+fn read_patch(rest: &mut Bytes) -> Option<Patch> {
+    let size = |rest: &mut Bytes| {
+        usize::try_from(read_varint(rest)?).ok().filter(|it| *it <= REQUEST_BYTES_MAX)
+    };
+    let (version, len, count) = (Version(read_varint(rest)?), size(rest)?, read_count(rest, 2)?);
+    let splices = (0..count).map(|_| {
+        Some((size(rest)?, read_bytes(rest)?)).filter(|(offset, bytes)| offset + bytes.len() <= len)
+    });
+    Some(Patch { version, len, splices: splices.collect::<Option<_>>()? })
 }
 
 fn read_answer(rest: &mut Bytes) -> Option<RememberedAnswer> {

@@ -34,11 +34,13 @@ pub enum Cause {
     MirrorReplaced,
     /// The other cluster of a mirror does not accept this cluster's credentials.
     PeerDenied,
+    /// A long Redis program holds the database.
+    DatabaseBusy,
 }
 
 impl Cause {
     /// Every cause, without an address.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::NoLeader,
         Self::Restoring,
         Self::NotPrimary { address: None },
@@ -51,6 +53,7 @@ impl Cause {
         Self::SourceRolledBack,
         Self::MirrorReplaced,
         Self::PeerDenied,
+        Self::DatabaseBusy,
     ];
 
     /// The cause of a cluster that is not the primary. An empty address means that none is known.
@@ -103,6 +106,7 @@ impl Cause {
             Self::SourceRolledBack => ("source_rolled_back", Code::HistoryGone),
             Self::MirrorReplaced => ("mirror_replaced", Code::Conflict),
             Self::PeerDenied => ("peer_denied", Code::Conflict),
+            Self::DatabaseBusy => ("database_busy", Code::Timeout),
         }
     }
 }

@@ -62,6 +62,9 @@ pub struct ShardState {
     /// The keys that these transactions would write in this shard, up to [`UNDECIDED_KEYS_MAX`].
     #[prost(bytes = "bytes", repeated, tag = 10)]
     pub undecided_keys: Vec<Bytes>,
+    /// A Redis database that may have only a part of the effects of a long program. No cut may contain this state.
+    #[prost(uint32, optional, tag = 11)]
+    pub half_applied: Option<u32>,
 }
 
 /// What a backup notes of a shard at its cut.

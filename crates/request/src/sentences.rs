@@ -53,6 +53,7 @@ pub fn of(cause: &Cause) -> Cow<'static, str> {
         Cause::MirrorReplaced => {
             "another cluster answers at the address of the mirror: run `ringfort mirror stop` here, and start the mirror again"
         }
+        Cause::DatabaseBusy => "a long command, MULTI block or script holds the Redis database",
         Cause::PeerDenied => {
             "set mirror.user and mirror.password_file to a user that has `backup` there"
         }
@@ -92,6 +93,7 @@ pub fn names(text: &str, cause: &Cause) -> bool {
         | Cause::OutOfBounds
         | Cause::SourceReplaced
         | Cause::MirrorReplaced
+        | Cause::DatabaseBusy
         | Cause::PeerDenied => text.contains(sentence),
     }
 }

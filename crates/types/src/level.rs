@@ -46,6 +46,10 @@ impl FeatureLevel {
     pub const REDIS_COUNTS: Self = Self(7);
     /// Each user's Redis scripts have limits of their own.
     pub const SCRIPT_OWNERS: Self = Self(7);
+    /// A long Redis program locks its database, and commits its effects in pieces.
+    pub const LONG_PROGRAMS: Self = Self(7);
+    /// A round logs only the changed parts of a large value.
+    pub const PATCHES: Self = Self(7);
     /// The highest level that this version supports. It increases with every change that an earlier version could not apply.
     pub const NEWEST: Self = Self(7);
 }

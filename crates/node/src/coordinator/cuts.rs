@@ -254,6 +254,14 @@ impl Open {
 
     fn handle_state(&mut self, shard: ShardId, state: ShardState) {
         let ShardState { index, position, time_ms, fingerprint, .. } = state;
+        // To wait within the hold would keep the program from finishing.
+        if let (Some(database), Round::Probe | Round::Hold) = (state.half_applied, self.round)
+            && self.guards.has(NodeGuard::CutsHaveWholePrograms)
+        {
+            self.failure.get_or_insert(format!(
+                "the effects of a long program are being applied to Redis database {database}"
+            ));
+        }
         let own = &mut self.cut.shards[shard.0 as usize];
         match self.round {
             Round::Probe => {

@@ -9,7 +9,7 @@
 //! | --- | --- |
 //! | [`requests`] | the requests of clients, from their arrival to their answers |
 //! | [`admission`] | whether there is memory and disk space for a write |
-//! | [`redis`] | the rounds of Redis programs |
+//! | [`redis`] | the rounds of Redis programs, and long programs |
 //! | [`replicas`] | the replicas, and their creation, repair and removal |
 //! | [`leadership`] | announcements and transfers of leaderships |
 //! | [`peers`] | frames, heartbeats and requests between nodes |
@@ -34,8 +34,8 @@ pub use maintenance::retention::HistoryLimits;
 pub(crate) use maintenance::retention::trims;
 pub(crate) use peers::access::PeerAccess;
 use peers::forwarding::Forwarding;
-pub use redis::RoundStats;
 use redis::Rounds;
+pub use redis::{LongProgram, RoundStats};
 pub(crate) use replicas::closed::{ClosedGroup, RESTORE, RESTORE_LOG, has_others, reason_of};
 pub use replicas::lifecycle::LifecycleError;
 pub(crate) use replicas::lifecycle::{ReopenedReplica, ReplicaSettings};
@@ -234,7 +234,7 @@ impl Worker {
         Self {
             config,
             forwarder: Forwarder::new(now, forward_config(&config, &settings)),
-            redis: Rounds::new(redis_seed, config.limits.redis_page_bytes),
+            redis: Rounds::new(redis_seed, &config.limits),
             replicas: Replicas::new(config.shards, settings, engine, clocks),
             requests: RequestTable::new(),
             large: LargeWrites::default(),

@@ -71,7 +71,7 @@ impl Worker {
     fn tick_group(&mut self, now: Monotonic, group: GroupId) -> bool {
         let Ok(open) = self.replicas.get(group) else { return true };
         // Overwrites make the log much longer than the data.
-        if self.disk.memory.is_long(open.replica.applied_log_bytes()) {
+        if self.disk.memory.is_long(open.replica.replay_bytes()) {
             self.flushes.checkpoints.want([group]);
         }
         if open.replica.has_transactions() && open.replica.serves() {

@@ -234,6 +234,9 @@ impl Worker {
             if open.replica.lacks_memory_for_answers(self.config.retry_bytes_max) {
                 self.redis.short_of_answers.entry(group).or_insert(now);
             }
+            if !open.replica.programs().is_empty() && open.replica.leads() {
+                self.redis.handle_programs(group);
+            }
             if open.replica.has_to_sweep() {
                 self.redis.unswept.insert(group);
             }

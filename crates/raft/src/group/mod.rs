@@ -304,6 +304,11 @@ impl Group {
         self.trim_log();
     }
 
+    /// Takes back the entries that were returned for applying, but that the host has not applied. A later poll returns them again.
+    pub fn handle_unapplied(&mut self) {
+        self.apply_returned = self.applied;
+    }
+
     /// The host has a durable state up to `base`, so earlier entries may be removed from memory.
     /// Some are kept for slow followers.
     ///

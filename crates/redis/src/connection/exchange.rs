@@ -1,16 +1,19 @@
 //! One request on its way to the leader, and the policy for its retries.
 //!
-//! An election is only a pause: the request is sent again, with the same session and sequence number, for up to [`PATIENCE`].
+//! An election is only a pause: the request is sent again, with the same session and sequence number, for up to [`PATIENCE`]. That time
+//! begins again whenever the leader reports that the request is running.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use ringfort_request::redis::RedisRequest;
-use ringfort_request::{Code, Refusal};
+use ringfort_request::{Cause, Code, Refusal};
 use ringfort_types::{Monotonic, Outcome};
 
 /// How long a request is retried.
 pub const PATIENCE: Duration = Duration::from_secs(30);
+/// How long a request in doubt waits for a busy database. A shard recognises the request for much longer.
+const DOUBT_MAX: Duration = Duration::from_secs(600);
 const ATTEMPT_TIME: Duration = Duration::from_secs(5);
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
@@ -33,6 +36,8 @@ pub(super) enum Verdict {
 pub(super) struct Exchange {
     pub(super) request: Arc<RedisRequest>,
     since: Monotonic,
+    /// When the leader last refused the request because the database was busy.
+    busy: Option<Monotonic>,
     /// The next attempt is not sent before this time.
     pub(super) next_attempt: Monotonic,
     pause: Duration,
@@ -44,12 +49,34 @@ pub(super) struct Exchange {
 impl Exchange {
     pub(super) fn new(now: Monotonic, request: RedisRequest) -> Self {
         let (request, pause) = (Arc::new(request), FIRST_PAUSE);
-        Self { request, since: now, next_attempt: now, pause, is_in_doubt: false, lost_leaders: 0 }
+        Self {
+            request,
+            since: now,
+            busy: None,
+            next_attempt: now,
+            pause,
+            is_in_doubt: false,
+            lost_leaders: 0,
+        }
     }
 
     /// The deadline of an attempt that is sent now.
     pub(super) fn deadline(&self, now: Monotonic) -> Monotonic {
-        (now + ATTEMPT_TIME).min(self.since + PATIENCE).max(now + LONGEST_PAUSE)
+        // A very short attempt could end before the leader has said that the database is still busy.
+        let shortest = if self.busy.is_some() { ATTEMPT_TIME / 5 } else { LONGEST_PAUSE };
+        (now + ATTEMPT_TIME).min(self.end()).max(now + shortest)
+    }
+
+    /// The leader runs the request as a long program. From now on, no refusal can prove that the request has had no effect.
+    pub(super) fn handle_progress(&mut self, now: Monotonic) {
+        (self.since, self.next_attempt, self.busy) = (now, now, None);
+        self.is_in_doubt |= self.request.is_write();
+    }
+
+    /// When the retries end. A request in doubt cannot get `BUSY`, so it goes on waiting for the database.
+    fn end(&self) -> Monotonic {
+        let busy = self.busy.filter(|_| self.is_in_doubt);
+        busy.map_or(self.since, |busy| busy.min(self.since + DOUBT_MAX)) + PATIENCE
     }
 
     pub(super) fn handle_refusal(&mut self, now: Monotonic, refusal: &Refusal) -> Verdict {
@@ -59,12 +86,14 @@ impl Exchange {
         let is_lost = may_have_run || refusal.outcome == Some(Outcome::Unknown);
         self.lost_leaders += u32::from(is_lost && refusal.code == Code::Unavailable);
         let is_suspect = self.request.has_script && self.lost_leaders >= LOST_LEADERS_MAX;
-        if is_temporary(refusal) && !is_suspect && now.since(self.since) < PATIENCE {
+        let is_busy = refusal.has_cause(&Cause::DatabaseBusy);
+        self.busy = is_busy.then_some(now).or(self.busy);
+        if is_temporary(refusal) && !is_suspect && now < self.end() {
             self.next_attempt = now + self.pause;
             self.pause = LONGEST_PAUSE.min(2 * self.pause);
             return Verdict::Retry;
         }
-        match (self.is_in_doubt, is_temporary(refusal)) {
+        match (self.is_in_doubt, is_temporary(refusal) && !is_busy) {
             (true, _) => Verdict::Abandon,
             (false, true) => Verdict::GiveUp(error_of(refusal)),
             (false, false) => Verdict::Fail(error_of(refusal)),
@@ -83,6 +112,9 @@ pub fn is_temporary(refusal: &Refusal) -> bool {
 pub fn error_of(refusal: &Refusal) -> String {
     let detail = &refusal.detail;
     match refusal.code {
+        _ if refusal.has_cause(&Cause::DatabaseBusy) => {
+            format!("BUSY {detail}: wait for it to finish, or stop it with SCRIPT KILL")
+        }
         // Job queues survive this code, and stop at most others.
         _ if is_temporary(refusal) => format!("LOADING the database is not available: {detail}"),
         // The refusal's own text offers stale reads, which Redis clients cannot ask for.

@@ -34,7 +34,7 @@ pub use intake::Client;
 use intake::{Intake, Taken};
 pub use pipeline::Finished;
 use pipeline::Pipeline;
-use progress::{Blocking, Steps};
+use progress::{Blocking, Download, Steps};
 use sessions::Session;
 pub use sessions::Sessions;
 pub use status::Status;
@@ -56,7 +56,7 @@ const PUBLIC_BYTES_MAX: usize = 32 << 10;
 pub struct Limits {
     /// The longest string, element or message.
     pub value_bytes_max: usize,
-    /// The largest command or `MULTI` block. The same limit holds for its writes, and for its reply.
+    /// The largest command or `MULTI` block. A program with larger writes or a larger reply becomes long.
     pub request_bytes_max: usize,
 }
 
@@ -95,6 +95,7 @@ pub struct Connection {
     exchange: Option<Exchange>,
     blocking: Option<Blocking>,
     steps: Steps,
+    download: Option<Download>,
     /// The database that `FLUSHALL` has reached.
     flushing: u32,
     /// The client has closed its side. The commands that have arrived still run, up to the first blocking one.
@@ -119,6 +120,7 @@ impl Connection {
             exchange: None,
             blocking: None,
             steps: Steps::default(),
+            download: None,
             flushing: 0,
             has_input_ended: false,
             is_stopping: false,
@@ -160,7 +162,7 @@ impl Connection {
         receivers: &dyn Fn(&[u8]) -> usize,
     ) -> Action {
         loop {
-            if self.has_input_ended || self.is_stopping {
+            if (self.has_input_ended || self.is_stopping) && self.download.is_none() {
                 self.drop_blocking_commands(now, sessions);
             }
             if let Some(exchange) = &self.exchange {
@@ -205,6 +207,13 @@ impl Connection {
     ) {
         let Some(exchange) = &mut self.exchange else { return };
         let programs = exchange.request.programs.len();
+        match &result {
+            Ok(RedisAnswer { ending: Some(Ending::Running(())), .. }) => {
+                return exchange.handle_progress(now);
+            }
+            _ if self.download.is_some() => return self.handle_piece(now, sessions, result),
+            _ => {}
+        }
         let result = result.and_then(|answer| checked(answer, programs));
         let verdict = result.as_ref().err().map(|refusal| exchange.handle_refusal(now, refusal));
         if verdict == Some(Verdict::Retry) {
@@ -253,6 +262,33 @@ impl Connection {
             reply.encode(protocol, &mut encoded);
             self.transaction.handle_reply(encoded.into(), self.limits.request_bytes_max);
         }
+    }
+
+    fn handle_piece(
+        &mut self,
+        now: Monotonic,
+        sessions: &mut Sessions,
+        result: Result<RedisAnswer, Refusal>,
+    ) {
+        let (Some(exchange), Some(download)) = (&mut self.exchange, &mut self.download) else {
+            return;
+        };
+        match result {
+            Ok(piece) => {
+                self.pipeline.output.extend_from_slice(&piece.replies);
+                download.received += 1;
+                if !download.is_complete() {
+                    *exchange = Exchange::new(now, download.request());
+                    return;
+                }
+                sessions.release_later(download.request());
+                self.finish_first(b"");
+            }
+            Err(refusal) if exchange.handle_refusal(now, &refusal) == Verdict::Retry => return,
+            // The program has had its effects, and an error cannot follow a part of a reply.
+            Err(_) => self.close_after(0),
+        }
+        (self.exchange, self.download) = (None, None);
     }
 
     /// Returns whether anything has changed.
@@ -361,15 +397,20 @@ impl Connection {
         self.pipeline.queue.front().is_some_and(|first| first.command.name == "flushall")
     }
 
+    /// The database of the first program.
+    fn database(&self) -> u32 {
+        if self.is_flushing_all() { self.flushing } else { self.client.database }
+    }
+
     fn send(&mut self, now: Monotonic, sessions: &mut Sessions) {
         let queue = &self.pipeline.queue;
-        let database = if self.is_flushing_all() { self.flushing } else { self.client.database };
+        let database = self.database();
         let session = queue.iter().any(|queued| queued.writes).then(|| sessions.borrow(database));
         let has_script = queue.iter().any(|queued| queued.has_script);
         let request = RedisRequest {
             database,
             is_resp3: self.client.protocol == Protocol::Resp3,
-            session: session.map_or(0, |session| session.id),
+            session: session.map_or_else(|| sessions.name_read(), |session| session.id),
             sequence: session.map_or(0, |session| session.sequence),
             programs: std::mem::take(&mut self.pipeline.programs),
             grants: self.client.grants.clone(),
@@ -378,6 +419,10 @@ impl Connection {
             woken_for: self.blocking.as_ref().and_then(|blocking| blocking.woken_for.clone()),
             has_script,
             user: if has_script { self.client.user.clone() } else { Bytes::new() },
+            may_be_long: true,
+            // A message for a subscriber could get between two pieces.
+            takes_pieces: self.client.subscriptions == 0,
+            piece: None,
         };
         self.exchange = Some(Exchange::new(now, request));
     }
@@ -410,6 +455,18 @@ impl Connection {
                     call.arguments = std::mem::take(&mut blocked.arguments);
                 }
                 self.blocking = Some(Blocking::new(now, blocked, self.blocking.as_ref()));
+            }
+            (Some(Ending::Pieces(pieces)), _) => {
+                let download = Download { database: self.database(), pieces, received: 0 };
+                (self.download, self.blocking) = (Some(download), None);
+                self.exchange = Some(Exchange::new(now, download.request()));
+            }
+            // Only the leader can keep such a large reply, so the command begins again.
+            (Some(Ending::Part(part)), Some(first))
+                if !first.is_whole
+                    && self.steps.elements.len() + part.elements.len() > bytes_max =>
+            {
+                (first.is_whole, first.resume_after, self.steps) = (true, None, Steps::default());
             }
             (Some(Ending::Part(part)), Some(first)) => match self.steps.add(&part, bytes_max) {
                 Some(reply) => self.finish_first(&reply),

@@ -1,9 +1,11 @@
-//! A first program that takes more than one request: it waits for an element, or works in steps.
+//! A first program that takes more than one request: it waits for an element, works in steps, or has a reply in pieces.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_request::redis::{Blocked, Part, RedisWait, RedisWoken, Shape};
+use ringfort_request::redis::{
+    Blocked, Part, PieceRequest, RedisRequest, RedisWait, RedisWoken, ReplyPieces, Shape,
+};
 use ringfort_types::Monotonic;
 
 use crate::reply::{Protocol, Reply, put_number};
@@ -105,5 +107,29 @@ impl Steps {
             }
         }
         Some(reply)
+    }
+}
+
+/// A reply whose pieces are fetched as the client reads them.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Download {
+    pub(super) database: u32,
+    pub(super) pieces: ReplyPieces,
+    /// The number of pieces that have arrived.
+    pub(super) received: u32,
+}
+
+impl Download {
+    pub(super) fn is_complete(self) -> bool {
+        self.received >= self.pieces.count
+    }
+
+    /// The request for the next piece, or the release of a complete reply.
+    pub(super) fn request(self) -> RedisRequest {
+        let piece = PieceRequest {
+            id: self.pieces.id,
+            number: (!self.is_complete()).then_some(self.received),
+        };
+        RedisRequest { database: self.database, piece: Some(piece), ..RedisRequest::default() }
     }
 }

@@ -33,6 +33,8 @@ pub struct Sessions {
     /// The releases of large answers whose sessions have been borrowed again, by the session's id. The borrower's request would replace
     /// the answer, but a connection whose client has stalled may never send its request.
     lent: BTreeMap<u64, (RedisRequest, Monotonic)>,
+    /// The releases of replies whose pieces have all arrived.
+    downloaded: Vec<RedisRequest>,
 }
 
 impl Sessions {
@@ -44,12 +46,16 @@ impl Sessions {
             idle: BTreeMap::new(),
             large: BTreeMap::new(),
             lent: BTreeMap::new(),
+            downloaded: Vec::new(),
         }
     }
 
     /// The next request that makes a shard forget the large answer of an idle session. The host asks twice a second, sends each request
     /// once, and ignores the result: a shard forgets every answer after a minute.
     pub fn poll_release(&mut self, now: Monotonic) -> Option<RedisRequest> {
+        if let Some(release) = self.downloaded.pop() {
+            return Some(release);
+        }
         let mut overdue = self.lent.extract_if(.., |_, (_, since)| now.since(*since) >= IDLE_MAX);
         if let Some((_, (release, _))) = overdue.next() {
             return Some(release);
@@ -59,6 +65,17 @@ impl Sessions {
         })?;
         self.idle.entry(database).or_default().push(session.next());
         Some(session.next().release(database))
+    }
+
+    /// A number by which the leader recognises the retries of a request that only reads.
+    pub fn name_read(&mut self) -> u64 {
+        self.random.next()
+    }
+
+    /// Has [`Self::poll_release`] return a request that frees a reply. A leader also frees a reply by itself after a minute.
+    pub(super) fn release_later(&mut self, release: RedisRequest) {
+        const RELEASES_MAX: usize = 4096;
+        self.downloaded.extend((self.downloaded.len() < RELEASES_MAX).then_some(release));
     }
 
     /// Takes a session for one request.

@@ -130,7 +130,7 @@ impl Transaction {
         }
         let watched = watched.into_values().collect();
         Ok((
-            Program { calls: block.calls, is_block: true, watched, resume_after: None },
+            Program { calls: block.calls, is_block: true, watched, ..Program::default() },
             block.flags,
         ))
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use ringfort_request::redis::{Listing, Obstacle, keys};
-use ringfort_types::Version;
+use ringfort_types::{FeatureLevel, Version};
 
 use super::{Db, Entry, GUESSES_MAX, LIST_WORK, READ_WORK, WRITE_WORK};
 use crate::error::{Error, Result, shown};
@@ -48,6 +48,13 @@ impl Db<'_> {
         if self.running.read_bytes > 2 * self.program_bytes_max() {
             return Err(self.too_large());
         }
+        if stored.value.len() >= self.leader.limits.patched_bytes_min
+            && self.key[self.tag_len] == keys::NAMES
+            && self.request.is_write()
+            && self.leader.level >= FeatureLevel::PATCHES
+        {
+            self.running.last_read = Some((self.key.clone(), stored.clone()));
+        }
         Ok(Some(Entry { stored: stored.value, due: stored.due }))
     }
 
@@ -86,6 +93,8 @@ impl Db<'_> {
     pub(super) fn write(&mut self, entry: Option<Entry>) -> Result<Option<usize>> {
         let len = entry.as_ref().map_or(0, |entry| entry.stored.len());
         self.check_write(len)?;
+        let base =
+            self.running.last_read.take_if(|(key, _)| *key == self.key).map(|(_, base)| base);
         let (earlier, stored_len, work) = match self.buffer.get(&self.key) {
             Some(slot) => {
                 (slot.value.as_ref().map(Bytes::len), slot.stored_len, READ_WORK + len as u64 / 4)
@@ -93,13 +102,17 @@ impl Db<'_> {
             None => {
                 let stored_len = self.store.replaces(&self.key);
                 let stored_len = self.guess_if_fetching(stored_len)?;
-                (stored_len, stored_len, WRITE_WORK + 2 * len as u64)
+                (
+                    stored_len,
+                    stored_len,
+                    WRITE_WORK + if base.is_some() { len } else { 2 * len } as u64,
+                )
             }
         };
         self.spend(work)?;
         if earlier.is_some() || entry.is_some() {
-            let (value, due) = entry.map_or((None, None), |entry| (Some(entry.stored), entry.due));
-            self.buffer.write(Bytes::copy_from_slice(&self.key), value, due, stored_len);
+            let state = entry.map_or((None, None), |entry| (Some(entry.stored), entry.due));
+            self.buffer.write(Bytes::copy_from_slice(&self.key), state, stored_len, base);
         }
         self.check_size(0).map(|()| earlier)
     }

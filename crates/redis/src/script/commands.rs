@@ -15,7 +15,7 @@ const HELP: [&str; 5] = [
     "SCRIPT LOAD <script>: stores a script in this database, and returns its SHA-1.",
     "SCRIPT EXISTS <sha1> [<sha1> ...]: tells which scripts this database has.",
     "SCRIPT FLUSH [ASYNC|SYNC]: removes the scripts of this database.",
-    "SCRIPT KILL: answers NOTBUSY, because the time limit ends every script.",
+    "SCRIPT KILL: stops the long program that holds this database. That program changes nothing.",
     "SCRIPT HELP: prints this text.",
 ];
 

@@ -4,6 +4,7 @@ use mlua::{Lua, LuaString, Value};
 
 use super::{meter, values};
 use crate::error::Error;
+use crate::long;
 
 /// The name of every script in errors.
 pub(super) const CHUNK_NAME: &str = "@user_script";
@@ -29,6 +30,9 @@ pub(super) fn exceeded(limit: &str) -> mlua::Error {
 }
 
 pub(super) fn out_of_memory() -> mlua::Error {
+    if long::is_running() {
+        return meter::stop(meter::out_of_memory());
+    }
     exceeded(&format!("memory limit of {} MiB", meter::memory_bytes() >> 20))
 }
 

@@ -17,6 +17,7 @@ use mlua::{Function, Lua, ffi, lua_State};
 
 use super::numbers::{self, Integer};
 use super::{failure, meter};
+use crate::long;
 
 /// The estimated times of an instruction, and of a call or a step of a pattern, in nanoseconds.
 const INSTRUCTION_WORK: u64 = 20;
@@ -220,7 +221,7 @@ unsafe extern "C-unwind" fn handle_instruction(state: *mut lua_State, _: *mut ff
 }
 
 unsafe extern "C-unwind" fn handle_interrupt(state: *mut lua_State, collector_phase: c_int) {
-    // The garbage collector does not survive an error.
+    // The garbage collector survives neither an error nor a pause.
     if collector_phase >= 0 {
         return;
     }
@@ -228,6 +229,9 @@ unsafe extern "C-unwind" fn handle_interrupt(state: *mut lua_State, collector_ph
     unsafe {
         if ffi::lua_gettop(state) > VALUES_MAX {
             failure::exceeded(&format!("limit of {VALUES_MAX} values in a call"));
+        }
+        if long::is_running() {
+            long::note_script_bytes(ffi::lua_totalbytes(state, -1));
         }
         stop_unless(state, meter::step(CALL_WORK));
     }

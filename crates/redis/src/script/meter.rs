@@ -1,13 +1,14 @@
 //! Counts the work of the script that runs on this thread, and remembers why that script has to stop.
 //!
-//! The state belongs to the thread, because Luau's hooks have no argument for it. [`measure`] resets the state.
+//! The state belongs to the thread, because Luau's hooks have no argument for it. [`measure`] resets the state, and a long program
+//! saves it while the program pauses.
 
 use std::cell::Cell;
 use std::time::Duration;
 
-use crate::ScriptHost;
 use crate::db::{Db, WORK_MAX};
 use crate::error::{Error, Result};
+use crate::{ScriptHost, long};
 
 /// The most time that one instruction takes for each byte of the largest string or table, in nanoseconds.
 const BYTE_WORK_MAX: u64 = 4;
@@ -15,7 +16,9 @@ const BYTE_WORK_MAX: u64 = 4;
 const SMALL_STEP_WORK: u64 = BYTE_WORK_MAX * (64 << 10);
 /// Reading the clock takes longer than an instruction, so up to this many steps go without it.
 const UNTIMED_STEPS_MAX: u64 = 15;
-/// The least and the most memory that a script gets.
+/// In a long program, the steps without the clock may take this long together, in nanoseconds.
+const UNTIMED_WORK_MAX: u64 = 10_000_000;
+/// The least and the most memory that a script gets in a round.
 const MEMORY_BYTES_MIN: usize = 4 << 20;
 const MEMORY_BYTES_MAX: usize = 64 << 20;
 
@@ -26,9 +29,14 @@ struct Start {
     work: u64,
 }
 
+#[derive(Default)]
 struct Meter {
     /// The work of the whole program, in nanoseconds.
     work: Cell<u64>,
+    /// The work at which the script leaves its round.
+    work_max: Cell<u64>,
+    /// The memory that the script may use, and the limit of long programs.
+    memory_bytes: Cell<(usize, usize)>,
     /// The time that is set aside for the next instruction, which cannot be interrupted.
     reserve: Cell<u64>,
     /// How many further steps fit into the remaining time, even if each takes as long as a step can.
@@ -41,29 +49,65 @@ thread_local! {
     static METER: Meter = const {
         Meter {
             work: Cell::new(0),
+work_max: Cell::new(WORK_MAX),
+memory_bytes: Cell::new((0, 0)),
             reserve: Cell::new(0),
             untimed_steps: Cell::new(0),
             start: Cell::new(None),
             is_stopped: Cell::new(false),
         }
     };
-    static MEMORY_BYTES: Cell<usize> = const { Cell::new(0) };
     static CAUSE: Cell<Option<Error>> = const { Cell::new(None) };
+}
+
+/// The meter of a script that pauses. It returns to the thread when it is dropped.
+#[derive(Default)]
+pub(crate) struct SavedMeter(Meter, Cell<Option<Error>>);
+
+impl SavedMeter {
+    pub(crate) fn take() -> Self {
+        let saved = Self::default();
+        saved.swap();
+        saved
+    }
+
+    fn swap(&self) {
+        METER.with(
+            |Meter { work, work_max, memory_bytes, reserve, untimed_steps, start, is_stopped }| {
+                work.swap(&self.0.work);
+                work_max.swap(&self.0.work_max);
+                memory_bytes.swap(&self.0.memory_bytes);
+                reserve.swap(&self.0.reserve);
+                untimed_steps.swap(&self.0.untimed_steps);
+                start.swap(&self.0.start);
+                is_stopped.swap(&self.0.is_stopped);
+            },
+        );
+        CAUSE.with(|cause| cause.swap(&self.1));
+    }
+}
+
+impl Drop for SavedMeter {
+    fn drop(&mut self) {
+        self.swap();
+    }
 }
 
 /// Adds the work of `run` to the program. If the script was stopped, the cause replaces the result.
 pub(super) fn measure<T>(db: &mut Db<'_>, run: impl FnOnce(&mut Db<'_>) -> Result<T>) -> Result<T> {
     let (host, work) = (db.leader.script_host, db.work());
+    // The other half is for strings and replies outside the interpreter.
+    let free = usize::try_from(db.leader.free_bytes / 2).unwrap_or(usize::MAX);
+    let limit = if db.is_long() { db.program_bytes_max() } else { MEMORY_BYTES_MAX };
     METER.with(|meter| {
         meter.work.set(work);
+        meter.work_max.set(db.mode.work_max(&db.leader.limits));
+        meter.memory_bytes.set((free.max(MEMORY_BYTES_MIN).min(limit), db.leader.limits.bytes));
         meter.reserve.set(0);
         meter.untimed_steps.set(0);
         meter.start.set(host.map(|host| Start { host, time: (host.clock)(), work }));
         meter.is_stopped.set(false);
     });
-    // The other half is for strings and replies outside the interpreter.
-    let memory_bytes = usize::try_from(db.leader.free_bytes / 2).unwrap_or(usize::MAX);
-    MEMORY_BYTES.set(memory_bytes.clamp(MEMORY_BYTES_MIN, MEMORY_BYTES_MAX));
     let result = run(db);
     advance(0, 0);
     let settled = with_db(db, |_| Ok(()));
@@ -93,8 +137,12 @@ pub(super) fn step(work: u64) -> bool {
             return true;
         }
         let fits = advance(work, 0);
-        let steps =
-            WORK_MAX.saturating_sub(meter.work.get()) / meter.reserve.get().max(SMALL_STEP_WORK);
+        let left = if long::is_running() {
+            UNTIMED_WORK_MAX
+        } else {
+            meter.work_max.get().saturating_sub(meter.work.get())
+        };
+        let steps = left / meter.reserve.get().max(SMALL_STEP_WORK);
         meter.untimed_steps.set(steps.saturating_sub(1).min(UNTIMED_STEPS_MAX));
         fits
     })
@@ -109,17 +157,31 @@ pub(super) fn advance(work: u64, worst_case: u64) -> bool {
         }
         meter.untimed_steps.set(0);
         let mut work = meter.work.get() + work;
+        let worst_case = worst_case.max(meter.reserve.get());
+        if long::is_running() {
+            meter.work.set(work);
+            return advance_long(work, worst_case);
+        }
         if let Some(start) = meter.start.get() {
             let elapsed = (start.host.clock)().saturating_sub(start.time);
             let elapsed = u64::try_from(elapsed.as_nanos()).unwrap_or(WORK_MAX);
             // The additional eighth leaves time to free the script's memory.
             work = work.max(start.work + elapsed + elapsed / 8);
         }
-        let fits = work + worst_case.max(meter.reserve.get()) <= WORK_MAX;
-        meter.work.set(if fits { work } else { WORK_MAX + 1 });
+        let fits = work <= meter.work_max.get() && work + worst_case <= WORK_MAX;
+        meter.work.set(if fits { work } else { work.max(meter.work_max.get() + 1) });
         meter.is_stopped.set(!fits);
         fits
     })
+}
+
+/// A long program pauses instead of running out of time, but cannot pause within a step.
+fn advance_long(work: u64, worst_case: u64) -> bool {
+    if worst_case > WORK_MAX {
+        super::failure::exceeded("time limit of 200 ms for one operation on a string or a table");
+        return false;
+    }
+    long::pace(work).map_err(stop).is_ok()
 }
 
 /// Counts work in nanoseconds, and fails if the script has to stop.
@@ -130,7 +192,8 @@ pub(super) fn spend(work: usize) -> mlua::Result<()> {
 /// Counts the creation of a string or a table.
 pub(super) fn add_object(bytes: usize) {
     METER.with(|meter| meter.work.set(meter.work.get() + bytes as u64 / 2));
-    reserve(BYTE_WORK_MAX * bytes as u64);
+    // A long program may have a table with millions of elements, which the bound for the slowest machines would refuse.
+    reserve(BYTE_WORK_MAX * bytes as u64 / if long::is_running() { 2 } else { 1 });
 }
 
 /// Sets time aside, for the rest of the script, for a step that cannot be interrupted and lasts up to `worst_case` nanoseconds.
@@ -143,7 +206,13 @@ pub(super) fn reserve(worst_case: u64) {
 
 /// The memory that the script may use.
 pub(super) fn memory_bytes() -> usize {
-    MEMORY_BYTES.get()
+    METER.with(|meter| meter.memory_bytes.get().0)
+}
+
+/// The error of a script in a long program that needs more memory.
+pub(super) fn out_of_memory() -> Error {
+    let (bytes_max, configured) = METER.with(|meter| meter.memory_bytes.get());
+    long::out_of_memory(bytes_max, configured)
 }
 
 /// Stops the script. The first cause counts.
@@ -173,7 +242,7 @@ mod tests {
             READINGS.set(READINGS.get() + 1);
             NOW.get()
         };
-        let host = ScriptHost { clock, log: |_, _| (), receivers: |_, _| 0 };
+        let host = ScriptHost::with_clock(clock);
         METER.with(|meter| meter.start.set(Some(Start { host, time: Duration::ZERO, work: 0 })));
         assert!((0..1600).all(|_| step(20)) && READINGS.get() == 100);
         reserve(30_000_000);

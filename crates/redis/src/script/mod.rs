@@ -24,3 +24,4 @@ mod values;
 
 pub(crate) use commands::{eval, eval_ro, evalsha, evalsha_ro, script};
 pub(crate) use interpreter::Interpreter;
+pub(crate) use meter::SavedMeter;

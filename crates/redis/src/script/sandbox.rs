@@ -8,9 +8,9 @@ use mlua::{Function, Lua, LuaOptions, LuaString, StdLib, Table, Value, Variadic}
 
 use super::random::Generator;
 use super::{calls, failure, hooks, json, meter, msgpack, source, survey, values};
-use crate::ScriptHost;
 use crate::db::Db;
 use crate::reply::Reply;
+use crate::{ScriptHost, long};
 
 /// The most memory that a sandbox keeps between runs.
 const IDLE_BYTES_MAX: usize = 8 << 20;
@@ -113,7 +113,11 @@ impl Sandbox {
                     let db = &mut db.borrow_mut();
                     match calls::call(db, &arguments, may_write)? {
                         Reply::Error(text) if raises => Err(failure::reply(text)),
-                        reply => values::from_reply(lua, &reply, db.protocol()),
+                        reply => {
+                            let value = values::from_reply(lua, &reply, db.protocol());
+                            long::dispose_reply(reply);
+                            value
+                        }
                     }
                 })?;
                 replace(&self.redis, name, Value::Function(call))?;
@@ -133,8 +137,10 @@ impl Sandbox {
             replace(&self.globals, "ARGV", Value::Nil)?;
             self.lua.gc_collect()
         };
-        // A sandbox that stayed almost full would need a collection after every run.
-        self.lua.used_memory() <= IDLE_BYTES_MAX
+        // A sandbox that stayed almost full would need a collection after every run. A collection cannot pause, and the sandbox of a
+        // long program ends with that program.
+        long::is_running()
+            || self.lua.used_memory() <= IDLE_BYTES_MAX
             || collect().is_ok() && self.lua.used_memory() <= IDLE_BYTES_MAX * 3 / 4
     }
 

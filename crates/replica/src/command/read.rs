@@ -9,7 +9,7 @@ use ringfort_types::{FeatureLevel, SessionId, ShardTime, Version};
 
 use super::{
     Action, Command, CommandIdentity, CommandOperation, EVENTS, FORMAT, HEADER_BYTES, Listed,
-    MessageAction, Operations, Record, SessionWrite, Trimmed,
+    MessageAction, Operations, ProgramStep, Record, SessionWrite, Trimmed,
 };
 use crate::layout::DATA_PREFIX_BYTES;
 use crate::varint::{read_bytes, read_count, read_data_key, read_varint};
@@ -114,6 +114,7 @@ fn read_command(rest: &mut Bytes) -> Option<Command> {
             oldest: ShardTime(read_varint(rest)?),
         })),
         7 => round_command::read(rest).map(Command::Round),
+        9 => ProgramStep::decode(read_bytes(rest)?).ok().map(Command::Program),
         _ => None,
     }
 }

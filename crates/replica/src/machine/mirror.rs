@@ -157,6 +157,7 @@ impl Machine {
             generation_min,
             ..MirrorShard::default()
         };
+        self.interrupt_programs();
     }
 
     fn raise_revision(&mut self, floor: u64) {

@@ -44,6 +44,7 @@ mod large_answers;
 mod messages;
 mod mirror;
 mod operate;
+mod programs;
 mod records;
 mod recovery;
 mod restore;
@@ -219,6 +220,9 @@ pub struct Machine {
     due_floor: Bytes,
     removed: Removed,
     pub(crate) locks: Locks,
+    pub(crate) programs: programs::Programs,
+    /// Bytes that the last call of [`Machine::apply`] has written besides those of its payloads.
+    pub(crate) rewritten_bytes: usize,
     /// The attempts that this shard has committed, each with its locks in other shards, until those have ended.
     pub(crate) commits: BTreeMap<TxnId, Vec<(ShardId, u64)>>,
     /// No transaction that the next entries prepare had committed at this time. It is not a part of the state.
@@ -309,6 +313,8 @@ impl Machine {
             due_floor: Bytes::from_static(layout::EXPIRY_ALL.0),
             removed: Removed::default(),
             locks: Locks::default(),
+            programs: programs::Programs::default(),
+            rewritten_bytes: 0,
             commits: BTreeMap::new(),
             prepared_since: None,
             last_removal: Version(meta.revision),
@@ -326,6 +332,7 @@ impl Machine {
         machine.load_restore(engine)?;
         machine.load_mirror(engine)?;
         machine.load_transactions(engine)?;
+        machine.load_programs(engine)?;
         if meta.session_bytes > 0 {
             machine.large_answers.load(engine, group, meta.time)?;
         }
@@ -411,6 +418,7 @@ impl Machine {
         out: &mut ApplyOutput,
     ) -> Result<usize, MachineError> {
         let (mut applied, mut read_bytes) = (0, 0);
+        self.rewritten_bytes = 0;
         for entry in entries {
             self.read_bytes = 0;
             let position = Applied { index: entry.index, term: entry.term };
@@ -426,7 +434,8 @@ impl Machine {
             out.entries.push((position, out.answers.len() - answered));
             applied += 1;
             read_bytes += self.read_bytes;
-            if read_bytes >= batches::READ_BYTES {
+            if read_bytes >= batches::READ_BYTES || self.rewritten_bytes >= batches::REWRITTEN_BYTES
+            {
                 break;
             }
         }
@@ -517,13 +526,8 @@ impl Machine {
             }
             Command::Record(record) => self.record(at.stamp, &record),
             Command::Trim(trimmed) => self.trim(trimmed),
-            Command::Round(round) => {
-                // The round has the events of its own commands.
-                let all = self.events;
-                self.events = all.only(Events::EXPIRED);
-                reply = self.round(engine, at, round)?;
-                self.events = all;
-            }
+            Command::Round(round) => reply = self.round(engine, at, round)?,
+            Command::Program(step) => self.program_step(engine, at, step)?,
         }
         Ok(Answer { reply, replayed: false })
     }

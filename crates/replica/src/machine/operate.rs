@@ -322,7 +322,7 @@ impl Machine {
         data_key: &Bytes,
         version: Version,
     ) -> Result<(), MachineError> {
-        if self.locks.of_key(data_key).is_some() {
+        if self.locks.holds(data_key) {
             return Ok(());
         }
         let is_meant = |head: Head| {

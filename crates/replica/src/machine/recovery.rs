@@ -11,7 +11,6 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine};
 use ringfort_raft::Configuration;
-use ringfort_request::redis::Effect;
 use ringfort_request::{
     BETWEEN_CUTS, Change, MirrorAnswer, MirrorShard, NewRole, ShardRole, StoredRecord,
 };
@@ -71,13 +70,15 @@ impl Machine {
         history: NewHistory,
     ) -> Result<(), MachineError> {
         let confirmed = self.revision();
+        self.programs.written = Some(self.keys_written(unconfirmed)?);
         self.apply_all(engine, unconfirmed)?;
         self.meta.revision = self.meta.revision.max(history.revision.0);
-        for data_key in self.keys_written(unconfirmed)? {
+        for data_key in self.programs.written.take().unwrap_or_default() {
             self.renew_version(engine, data_key, confirmed)?;
         }
         self.renew_locks();
         self.change_role(history.role);
+        self.interrupt_programs();
         self.renew_generations();
         self.configuration = history.configuration;
         self.configuration_stored = false;
@@ -151,7 +152,7 @@ impl Machine {
         result
     }
 
-    /// The data keys of all writes in these entries.
+    /// The data keys of all writes in these entries, except those of Redis programs.
     fn keys_written(&self, entries: &[Entry]) -> Result<BTreeSet<Bytes>, MachineError> {
         let mut keys = BTreeSet::new();
         for entry in entries {
@@ -162,12 +163,6 @@ impl Machine {
             let mut reader =
                 PayloadReader::new(entry.payload.clone(), self.known).map_err(malformed)?;
             while let Some(command) = reader.command().map_err(malformed)? {
-                if let Command::Round(round) = &command {
-                    keys.extend(round.effects.iter().filter_map(|effect| match effect {
-                        Effect::Put { key, .. } => Some(key.clone()),
-                        Effect::Delete { .. } | Effect::Publish { .. } => None,
-                    }));
-                }
                 let Command::Operations(command) = command else { continue };
                 for operation in &command.operations {
                     let Action::Restore(step) = &operation.action else { continue };

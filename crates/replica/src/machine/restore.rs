@@ -52,12 +52,14 @@ impl Machine {
             })
     }
 
-    /// Whether a transaction from before the claim still has a lock in the closed range.
+    /// Whether a transaction or a long program from before the claim still has a lock in the closed range.
     pub(crate) fn has_lock_in_claim(&self) -> bool {
         self.restore_claim().is_some_and(|RestoreClaim { prefix, .. }| {
             [NamespaceId::default(), Operation::STREAMS].into_iter().any(|namespace| {
                 let end = layout::data_end_of_prefix(namespace, prefix);
-                self.locks.within(&layout::data_key(namespace, prefix), &end).next().is_some()
+                let start = layout::data_key(namespace, prefix);
+                self.locks.within(&start, &end).next().is_some()
+                    || self.locks.programs_within(&start, &end).next().is_some()
             })
         })
     }
@@ -113,6 +115,7 @@ impl Machine {
             if plan.is_some() { self.intake.restore.clone() } else { RestoreState::default() };
         let claim = plan.map(|plan| RestoreClaim { prefix, plan });
         self.intake.restore = RestoreState { serial: step.serial + 1, claim, ..kept };
+        self.interrupt_programs();
     }
 
     /// A node has checked the change. One that is out of bounds nevertheless is left out.

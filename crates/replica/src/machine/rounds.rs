@@ -1,9 +1,9 @@
-//! Applies the effects of Redis programs. The machine knows no Redis command: a round only puts, deletes and publishes.
+//! Applies the effects of Redis programs. The machine knows no Redis command: a round only puts, patches, deletes and publishes.
 
 use bytes::Bytes;
 use ringfort_engine::StorageEngine;
 use ringfort_request::ChangeKind;
-use ringfort_request::redis::Effect;
+use ringfort_request::redis::{Effect, Events};
 use ringfort_types::ShardTime;
 
 use super::operate::OldValue;
@@ -22,8 +22,43 @@ impl Machine {
         if round.term != at.term {
             return Ok(Reply::Undecided);
         }
+        for effect in &round.effects {
+            if let Effect::Patch { key, patch, .. } = effect
+                && self
+                    .before(engine, key, false)?
+                    .is_none_or(|old| old.head.version != patch.version)
+            {
+                return Ok(Reply::Undecided);
+            }
+        }
+        self.apply_round(engine, at, round).map(|()| Reply::All(Vec::new()))
+    }
+
+    /// Applies a round whose keys are still as its programs saw them.
+    pub(super) fn apply_round(
+        &mut self,
+        engine: &dyn StorageEngine,
+        at: EntryContext,
+        round: Round,
+    ) -> Result<(), MachineError> {
+        // The round has the events of its own commands.
+        let events = self.events;
+        self.events = events.only(Events::EXPIRED);
         for effect in round.effects {
+            if let (Some(keys), Effect::Put { key, .. } | Effect::Patch { key, .. }) =
+                (&mut self.programs.written, &effect)
+            {
+                keys.insert(key.clone());
+            }
             match effect {
+                Effect::Patch { key, patch, due } => {
+                    let before = self.before(engine, &key, true)?;
+                    let value = before.as_ref().and_then(|old| patch.apply(&old.value));
+                    let value = value.ok_or(MachineError::Malformed("patch"))?;
+                    self.rewritten_bytes += value.len();
+                    let head = Head { version: self.next_version(), due };
+                    self.store(key, head, value, before.as_ref());
+                }
                 Effect::Put { key, value, due } => {
                     let before = self.before_round(engine, &key, round.time)?;
                     let head = Head { version: self.next_version(), due };
@@ -44,10 +79,8 @@ impl Machine {
                 }
             }
         }
-        for answer in round.answers {
-            self.remember_for_redis(engine, at, answer)?;
-        }
-        Ok(Reply::All(Vec::new()))
+        self.events = events;
+        round.answers.into_iter().try_for_each(|answer| self.remember_for_redis(engine, at, answer))
     }
 
     /// The value that the programs saw. A key that had expired for them is removed first, so that watchers see its expiry.

@@ -15,7 +15,7 @@
 use bytes::{Bytes, BytesMut};
 use ringfort_engine::StorageEngine;
 use ringfort_types::limits::{RETRY_MEMORY_MS, SESSION_CLOSED_MS, SESSION_OPEN_MAX};
-use ringfort_types::{SessionId, ShardTime};
+use ringfort_types::{FeatureLevel, SessionId, ShardTime};
 
 use super::records::{record_bytes, replay, retry_due};
 use super::{Answer, EntryContext, Machine, MachineError, Reply};
@@ -115,6 +115,10 @@ impl Machine {
         let due = ShardTime(at.stamp.0.saturating_add(REDIS_MEMORY_MS + 1));
         let session = stored.as_deref().map_or(Some(Session::new(due)), Session::decode);
         let mut session = session.ok_or(MALFORMED)?;
+        // The steps of a long program take no turns with rounds, so the session may have moved on.
+        if sequence < session.lowest_open && at.level >= FeatureLevel::LONG_PROGRAMS {
+            return Ok(());
+        }
         self.reopen(&key, stored.is_some(), session, due);
         (session.lowest_open, session.due) = (sequence, due);
         let added = OpenRequest::new(sequence, &answer);

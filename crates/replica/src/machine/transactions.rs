@@ -49,6 +49,7 @@ impl Machine {
             let only_reads = matches!(operation.action, Action::Get | Action::Check);
             let forbids = |key: &Bytes| {
                 self.locks.of_key(key).is_some_and(|lock| lock.is_write || !only_reads)
+                    || self.locks.program_of(key).is_some()
             };
             match &operation.action {
                 Action::DeleteListed(listed) => listed.data_keys.iter().any(forbids),

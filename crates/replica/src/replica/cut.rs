@@ -26,6 +26,7 @@ impl Replica {
             time_ms: self.machine.time().0,
             fingerprint: self.machine.history().fingerprint,
             wait_us: u64::try_from(self.wait_for_cut(now).as_micros()).ok(),
+            half_applied: self.committed_programs().next().map(|it| it.owner.database),
             ..ShardState::default()
         };
         let locked = || self.machine.locks.all().keys().map(ToString::to_string);

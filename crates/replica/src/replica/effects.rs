@@ -55,10 +55,16 @@ impl Replica {
         for effect in snapshots {
             self.execute_snapshot(engine, effect, out);
         }
-        let mut apply = &apply[..];
+        let (mut apply, mut rewritten) = (&apply[..], 0);
         while !apply.is_empty() {
+            // Raft limits only the payloads of a poll, and thousands of tiny entries could each rewrite a megabyte.
+            if rewritten >= batches::REWRITTEN_BYTES {
+                self.raft.handle_unapplied();
+                break;
+            }
             let applied = self.apply(engine, batches::first(apply), out)?;
             apply = &apply[applied..];
+            rewritten += self.machine.rewritten_bytes;
         }
         self.confirm_reads(&reads, out);
         self.fail_reads(&reads_lost, out);
@@ -98,7 +104,8 @@ impl Replica {
         self.machine.prepared_since = self.prepared_since();
         let applied = self.machine.apply(engine, entries, &mut applying)?;
         self.count_removed(self.raft.has_applied_to_current_term());
-        out.applied_bytes += self.log_size.apply(&entries[..applied]);
+        out.applied_bytes +=
+            self.log_size.apply(&entries[..applied], self.machine.rewritten_bytes as u64);
         debug_assert!(
             self.clock.now(self.now) >= self.machine.time(),
             "stamps come before they are applied"

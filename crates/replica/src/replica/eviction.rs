@@ -48,7 +48,7 @@ impl EvictionPlace {
 /// Keys with a deadline, in the order in which they are evicted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Evictable {
-    /// The keys. There may be none although more follow, if many were deleted.
+    /// The keys. There may be none although more follow, if many were deleted or are in a locked database.
     pub places: Vec<EvictionPlace>,
     /// If there may be more keys, the point after which the search continues.
     pub behind: Option<EvictionPlace>,
@@ -91,11 +91,14 @@ impl Replica {
                 places.push(parse(record));
                 if places.len() < count_max { ScanControl::Continue } else { ScanControl::Stop }
             })?;
-        let places = places.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let mut places = places.into_iter().collect::<Result<Vec<_>, _>>()?;
         let behind = match places.len() == count_max {
             true => places.last().cloned(),
             false => cut.as_deref().map(parse).transpose()?,
         };
+        if !self.locked_databases().is_empty() {
+            places.retain(|place| self.machine.locks.program_of(&place.data_key()).is_none());
+        }
         Ok(Evictable { places, behind })
     }
 

@@ -49,6 +49,8 @@ pub(super) const STAMP_INTERVAL: Duration = Duration::from_millis(500);
 /// Finished fetches after which the next deadlines are read even if they do not count as cached. Other
 /// reads may push them out again and again, and keys have to expire nevertheless.
 const FETCHES_MAX: u32 = 4;
+/// A locked database may have millions of overdue keys. A round passes this many batches of them for each tick.
+const SKIPPED_MAX: u32 = 8;
 
 /// The Expire commands of this replica as leader.
 #[derive(Debug, Default)]
@@ -69,6 +71,8 @@ pub(super) struct ExpiryState {
     fetches: u32,
     /// Raft refused a command. The next tick tries again, so that turns do not repeat it at once.
     refused: bool,
+    /// How many batches since the last tick have had only locked keys.
+    skipped: u32,
     pub(super) deadlines: PendingDeadlines,
 }
 
@@ -91,7 +95,7 @@ impl ExpiryState {
     fn can_continue(&self) -> bool {
         let may =
             !self.queued && !self.refused && !self.waits && self.pending.len() < Self::PENDING_MAX;
-        may && self.round.is_some()
+        may && self.skipped < SKIPPED_MAX && self.round.is_some()
     }
 
     /// Extends the next round to a key.
@@ -185,8 +189,11 @@ impl Replica {
             self.machine.find_next_due(engine)?;
         }
         let at = self.machine.expiry_time(self.clock.now(now));
-        let evict = self.expiry.evict.take_if(|_| is_idle);
-        if is_idle && (evict.is_some() || self.machine.next_due().is_some_and(|due| due <= at)) {
+        self.expiry.skipped = 0;
+        // A round that began again would never get past the keys of a locked database.
+        let begins = is_idle && (self.expiry.round.is_none() || self.locked_databases().is_empty());
+        let evict = self.expiry.evict.take_if(|_| begins);
+        if begins && (evict.is_some() || self.machine.next_due().is_some_and(|due| due <= at)) {
             // A round that waits for the disk begins again.
             let evict = evict.max(self.expiry.round.take().and_then(|round| round.evict));
             let evict = evict.filter(|last| last.due > at);
@@ -236,7 +243,8 @@ impl Replica {
         let is_redis = |(key, _): &(Bytes, Version)| keys::is_name(&key[DATA_PREFIX_BYTES..]);
         let evicts_redis = evict.is_some() && keys.iter().any(is_redis);
         self.expiry.round = behind.map(|behind| ExpiryRound { at, evict, after: Some(behind) });
-        keys.retain(|(data_key, _)| self.machine.locks.of_key(data_key).is_none());
+        keys.retain(|(data_key, _)| !self.machine.locks.holds(data_key));
+        self.expiry.skipped += u32::from(keys.is_empty() && !self.locked_databases().is_empty());
         if !keys.is_empty() {
             self.rounds.is_queued |= evicts_redis;
             self.enqueue_expire(&keys);

@@ -47,17 +47,10 @@ impl Replica {
         if !entries.is_empty() && !engine.has_room(self.group) {
             return self.raft.set_holds_applying(true);
         }
-        let (known, next_forget) = (self.levels.known, self.machine.next_forget());
         // The cache may be too small for all of it. Then applying waits for the disk.
         let begun = engine.reads_begun();
-        let fetched = fetch::fetch_entries(
-            engine,
-            self.group,
-            &entries,
-            known,
-            next_forget,
-            &self.machine.intake.mirror,
-        );
+        let fetched =
+            fetch::fetch_entries(engine, self.group, &entries, self.levels.known, &self.machine);
         self.fetches += u32::from(engine.reads_begun() > begun);
         let ready = fetched || self.fetches > FETCHES_MAX;
         if ready {

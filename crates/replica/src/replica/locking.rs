@@ -20,6 +20,7 @@ use super::{CommandMemory, Replica};
 use crate::interface::Ticket;
 use crate::layout::{self, DATA_PREFIX_BYTES};
 use crate::machine::{MachineError, Reply};
+use crate::program::ProgramPhase;
 use crate::read::{self, ListQuery};
 
 /// Further prepares are refused when a shard has this many locks, or this many bytes in them.
@@ -161,16 +162,22 @@ impl Replica {
         now: Monotonic,
         command: Submitted<'_>,
     ) -> Result<(), MachineError> {
-        if command.step.is_none() && self.locking.is_idle() && self.machine.locks.is_empty() {
+        if command.step.is_none()
+            && self.locking.is_idle()
+            && self.machine.locks.is_empty()
+            && !self.programs.has_claims()
+        {
             return self.queue_command(engine, now, command);
         }
         let Some(position) = self.first_locked(engine, now, command)? else {
             return self.queue_unlocked(engine, now, command);
         };
+        // The commands of a locked database leave half of the space to other commands.
+        let share = 1 + usize::from(command.operations.iter().any(|it| self.awaits_program(it)));
         if matches!(command.step, Some(TxnStep::Prepare { waits: false, .. })) {
             self.locking.refuse(command, position);
-        } else if self.locking.waiting.len() >= WAITING_MAX
-            || self.locking.bytes() >= WAITING_BYTES_MAX
+        } else if self.locking.waiting.len() >= WAITING_MAX / share
+            || self.locking.bytes() >= WAITING_BYTES_MAX / share
         {
             self.locking.answers.push((command.ticket, Reply::TooManyLocks));
         } else {
@@ -218,6 +225,9 @@ impl Replica {
             return Ok(Some(0));
         }
         for (position, operation) in command.operations.iter().enumerate() {
+            if self.awaits_program(operation) {
+                return Ok(Some(position));
+            }
             let namespace = operation.namespace();
             for key in operation.keys() {
                 let pending = self.locking.pending.get(key).map(|(_, is_write)| *is_write);
@@ -244,7 +254,7 @@ impl Replica {
     /// Whether a command or a Redis program waits for a lock.
     #[must_use]
     pub fn awaits_lock(&self) -> bool {
-        !self.locking.waiting.is_empty() || self.rounds.wait.for_locks
+        !self.locking.waiting.is_empty() || self.rounds.wait.for_locks || self.programs.has_claims()
     }
 
     /// Whether commands wait, and a lock may have ended since they were tried.
@@ -298,7 +308,7 @@ impl Replica {
     /// Whether the shard has locks, or commits whose locks may not have ended.
     #[must_use]
     pub fn has_transactions(&self) -> bool {
-        !self.machine.locks.is_empty() || !self.machine.commits.is_empty()
+        !self.machine.locks.all().is_empty() || !self.machine.commits.is_empty()
     }
 
     /// The attempts that this shard has committed, each with its locks in other shards.
@@ -322,7 +332,12 @@ impl Replica {
     pub fn is_range_locked(&self, now: Monotonic, asked: Monotonic, query: &ListQuery) -> bool {
         let ((start, end), then) = (read::bounds(query), self.shard_time_at(now, asked));
         let mut locks = self.machine.locks.within(&start, &end);
-        locks.any(|lock| lock.is_overdue(then) || (lock.is_write && lock.since < Some(asked)))
+        // The keys of a locked database do not expire, and any of them may be the overdue key.
+        let has_overdue = self.machine.next_due().is_some_and(|due| due <= then);
+        let mut programs = self.machine.locks.programs_within(&start, &end);
+        programs.any(|it| has_overdue || it.phase() == ProgramPhase::Committed)
+            || locks
+                .any(|lock| lock.is_overdue(then) || (lock.is_write && lock.since < Some(asked)))
     }
 
     /// The largest possible age of what a stale read shows of a key. A locked key may be outdated since its prepare.
@@ -350,6 +365,14 @@ impl Replica {
             return Some(bound);
         }
         let (start, end) = bounds();
+        // An overdue key of a locked database is shown as it was when the lock began.
+        let time = self.clock.now(now);
+        let programs = self.machine.locks.programs_within(&start, &end);
+        let frozen = programs.filter(|_| self.machine.next_due().is_some_and(|due| due <= time));
+        let bound = bound
+            + Duration::from_millis(
+                frozen.map(|it| time.0.saturating_sub(it.time_ms)).max().unwrap_or(0),
+            );
         let locks = self.machine.locks.within(&start, &end);
         let mut in_doubt = locks.filter(|lock| lock.is_in_doubt(self.clock.now(now)));
         in_doubt.try_fold(bound, |bound, lock| Some(bound.max(now.since(lock.since?))))

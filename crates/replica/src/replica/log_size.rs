@@ -20,6 +20,8 @@ use super::Replica;
 #[derive(Debug, Default)]
 pub(super) struct LogSize {
     applied: u64,
+    /// Bytes that applied entries have written besides their payloads, since the last flush has ended.
+    rewritten: u64,
     /// Bytes of entries in the log that are not applied.
     pending: u64,
     /// The last index written to the log.
@@ -32,7 +34,7 @@ impl LogSize {
         let last = entries.last().map_or(base, |entry| entry.index);
         let (done, pending) =
             entries.split_at(entries.partition_point(|entry| entry.index <= applied));
-        Self { applied: bytes_of(done), pending: bytes_of(pending), last }
+        Self { applied: bytes_of(done), rewritten: 0, pending: bytes_of(pending), last }
     }
 
     pub(super) fn total(&self) -> u64 {
@@ -56,18 +58,20 @@ impl LogSize {
         self.last = last.index;
     }
 
-    /// Counts `entries` as applied, and returns their size in bytes.
-    pub(super) fn apply(&mut self, entries: &[Entry]) -> u64 {
+    /// Counts `entries` as applied, and returns their size in bytes together with what they have `rewritten`.
+    pub(super) fn apply(&mut self, entries: &[Entry], rewritten: u64) -> u64 {
         let in_log = entries.iter().filter(|entry| entry.index <= self.last);
         self.pending = self.pending.saturating_sub(in_log.map(entry_bytes).sum());
         let bytes = bytes_of(entries);
         self.applied += bytes;
-        bytes
+        self.rewritten += rewritten;
+        bytes + rewritten
     }
 
     /// The log was compacted, which removed entries with `dropped` bytes.
     pub(super) fn compact(&mut self, dropped: u64) {
         self.applied = self.applied.saturating_sub(dropped);
+        self.rewritten = 0;
     }
 }
 
@@ -87,6 +91,12 @@ impl Replica {
     #[must_use]
     pub fn applied_log_bytes(&self) -> u64 {
         self.log_size.applied()
+    }
+
+    /// About the bytes that a start would write to replay the applied entries.
+    #[must_use]
+    pub fn replay_bytes(&self) -> u64 {
+        self.log_size.applied + self.log_size.rewritten
     }
 
     /// Counts payloads of applied entries that the replica was opened without.

@@ -72,6 +72,7 @@ mod milestones;
 mod mirror;
 mod overwrites;
 mod pending_deadlines;
+mod programs;
 mod proposals;
 mod quiesce;
 mod reads;
@@ -129,6 +130,7 @@ pub struct Replica {
     deferred: DeferredCommands,
     locking: Locking,
     rounds: RoundOrder,
+    programs: programs::OwnPrograms,
     queued: Queued,
     keyed: PendingIdempotencyKeys,
     /// Tickets of all proposed commands, followed by those of the queued ones. `None` for the
@@ -209,6 +211,7 @@ impl Replica {
             deferred: DeferredCommands::default(),
             locking: Locking::default(),
             rounds: RoundOrder::default(),
+            programs: programs::OwnPrograms::default(),
             queued: Queued::default(),
             keyed: PendingIdempotencyKeys::default(),
             tickets: VecDeque::new(),

@@ -122,6 +122,7 @@ impl Replica {
     pub(super) fn step_down(&mut self, out: &mut Output) {
         self.expiry = ExpiryState::default();
         self.rounds.step_down();
+        self.programs = super::programs::OwnPrograms::default();
         out.lost.extend(self.reads.give_up());
         let queued = if self.queue.is_empty() { 0 } else { self.queue.commands() };
         let proposed = self.tickets.len() - queued;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_engine::StorageEngine;
+use ringfort_engine::{StorageEngine, Value};
 use ringfort_request::redis::{Listing, Obstacle, Store, Stored};
 use ringfort_types::{Key, Monotonic, NamespaceId, ShardTime, Version};
 
@@ -23,7 +23,7 @@ pub struct Reading {
     pub is_round: bool,
     /// Which reads may wait for the disk. With `None`, every read that misses the cache is an [`Obstacle::Fetch`].
     pub blocking_reads: Option<BlockingReads>,
-    /// Only tests set this to false.
+    /// Whether a locked key is an [`Obstacle::Lock`].
     pub sees_locks: bool,
     /// Only tests set this to false.
     pub sees_removals: bool,
@@ -79,9 +79,34 @@ impl<'a> RedisReader<'a> {
         }
     }
 
-    /// Makes a key the current one, unless a transaction has locked it against this use.
+    /// Shows the keys as they were at the time of a long program's lock.
+    pub fn freeze(&mut self, time: ShardTime) {
+        self.now = time;
+    }
+
+    /// Reads a piece of the reply of a long program. `None`: the shard has no such piece.
+    ///
+    /// # Errors
+    /// The engine reads from the disk first, or has failed.
+    pub fn reply_piece(&mut self, id: u64, number: u32) -> Result<Option<Bytes>, Obstacle> {
+        if self.replica.programs().get(&id).is_none_or(|it| number >= it.reply_pieces) {
+            return Ok(None);
+        }
+        let (group, key) = (self.replica.group, layout::piece_key(id, number));
+        let is_in_memory = self.engine.fetch(group, &key);
+        self.may_read(is_in_memory)?;
+        let piece = self.engine.get(group, &key).map(|piece| piece.map(Value::into_bytes));
+        self.checked(piece.map_err(MachineError::from))
+    }
+
+    /// Makes a key the current one, unless it is locked against this use.
     fn select(&mut self, key: &[u8], is_write: bool) -> Result<(), Obstacle> {
         self.set_data_key(key);
+        if self.reading.sees_locks
+            && self.replica.machine.locks.program_of(&self.data_key).is_some()
+        {
+            return Err(Obstacle::Lock);
+        }
         match self.replica.machine.locks.of_key(&self.data_key) {
             Some(lock) if self.reading.sees_locks && (is_write || lock.is_in_doubt(self.now)) => {
                 Err(Obstacle::Lock)

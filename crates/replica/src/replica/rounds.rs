@@ -97,10 +97,7 @@ impl Replica {
     /// Whether a restore has closed any key of a database.
     #[must_use]
     pub fn is_database_restoring(&self, database: u32) -> bool {
-        self.restoring().is_some_and(|closed| {
-            let tag = keys::tag(database);
-            closed.starts_with(&tag) || tag.starts_with(closed)
-        })
+        self.machine.is_database_restoring(database)
     }
 
     /// Whether this replica leads a primary shard that may have pages without a key.
@@ -130,7 +127,9 @@ impl Replica {
     /// The size of the pages that the sweeper is about to delete.
     #[must_use]
     pub fn unswept_bytes(&self) -> u64 {
-        self.machine.orphans.bytes().min(self.size().bytes)
+        let orphans = &self.machine.orphans;
+        let locked = self.locked_databases().keys().map(|database| orphans.bytes_in(*database));
+        (orphans.bytes() - locked.sum::<u64>()).min(self.size().bytes)
     }
 
     /// Whether the history records any key, so that a write may be stored twice.
@@ -192,7 +191,9 @@ impl Replica {
         // The node of the connection has seen this level, even if this node's copy of the catalog is older.
         self.raise_level(FeatureLevel::REDIS);
         for effect in &round.effects {
-            if let Effect::Put { due: Some(due), .. } = effect {
+            if let Effect::Put { due: Some(due), .. } | Effect::Patch { due: Some(due), .. } =
+                effect
+            {
                 self.expiry.deadlines.handle_queued_deadline(*due);
             }
         }

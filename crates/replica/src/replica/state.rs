@@ -58,7 +58,7 @@ impl Replica {
             return Ok(Reply::Restoring);
         }
         let (mut results, mut removal) = (Vec::new(), self.machine.last_removal());
-        let Times { applied, now: shard_now, locks } = self.times(now);
+        let times @ Times { now: shard_now, locks, .. } = self.times(now);
         for (position, each) in operations.iter().enumerate() {
             let (key, operation) = (each.key(), Some(position));
             let data_key = layout::data_key(NamespaceId::default(), key.as_bytes());
@@ -67,11 +67,13 @@ impl Replica {
                 .map(|stored| Head::of_stored(stored).ok_or(MachineError::Malformed("value")));
             let (head, mut current) = (head.transpose()?.map(|(head, _)| head), Version::ABSENT);
             match head {
-                _ if locks.of_key(&data_key).is_some_and(|lock| lock.is_in_doubt(shard_now)) => {
+                _ if locks.of_key(&data_key).is_some_and(|lock| lock.is_in_doubt(shard_now))
+                    || locks.is_half_applied(&data_key) =>
+                {
                     return Ok(Reply::Locked { operation });
                 }
                 // It may have been written since an earlier read.
-                Some(Head { version, due: Some(due) }) if due <= applied => {
+                Some(Head { version, due }) if times.is_expired(&data_key, due) => {
                     removal = removal.max(version);
                 }
                 Some(Head { due: Some(due), .. }) if due <= shard_now => {

@@ -10,7 +10,7 @@ pub struct RedisRequest {
     /// Whether the replies are encoded in RESP3 instead of RESP2.
     #[prost(bool, tag = 2)]
     pub is_resp3: bool,
-    /// The session under which the shard remembers the answer.
+    /// The session under which the shard remembers the answer. A read has a random number here, by which the leader recognises a retry.
     #[prost(fixed64, tag = 3)]
     pub session: u64,
     /// The number of the request in its session. 0: the request only reads, and has no session.
@@ -25,7 +25,7 @@ pub struct RedisRequest {
     /// The longest value that a program may store.
     #[prost(uint64, tag = 7)]
     pub value_bytes_max: u64,
-    /// The most bytes that the writes of one program may have, and also its reply.
+    /// The most bytes that the writes of a short program may have, and also its reply.
     #[prost(uint64, tag = 8)]
     pub program_bytes_max: u64,
     /// The name for which a [`RedisWait`] has woken the first program.
@@ -37,6 +37,15 @@ pub struct RedisRequest {
     /// In a request with a script: the user for whom scripts are stored. Empty: the anonymous user.
     #[prost(bytes = "bytes", tag = 11)]
     pub user: Bytes,
+    /// Whether the sender understands [`Ending::Running`]. Otherwise no program of the request becomes long.
+    #[prost(bool, tag = 12)]
+    pub may_be_long: bool,
+    /// Whether the sender takes [`Ending::Pieces`]. Otherwise `program_bytes_max` also limits the reply of a long program.
+    #[prost(bool, tag = 13)]
+    pub takes_pieces: bool,
+    /// A request with this field has no programs.
+    #[prost(message, optional, tag = 14)]
+    pub piece: Option<PieceRequest>,
 }
 
 impl RedisRequest {
@@ -68,6 +77,9 @@ pub struct Program {
     /// For a command that works in steps: the name after which this step begins.
     #[prost(bytes = "bytes", optional, tag = 4)]
     pub resume_after: Option<Bytes>,
+    /// Whether the command must not work in steps, because the connection cannot hold the sum of their replies.
+    #[prost(bool, tag = 5)]
+    pub is_whole: bool,
 }
 
 impl Program {
@@ -134,7 +146,7 @@ pub struct RedisAnswer {
     #[prost(uint32, repeated, tag = 2)]
     pub lengths: Vec<u32>,
     /// What the next program has returned instead of a reply.
-    #[prost(oneof = "Ending", tags = "3, 4, 5")]
+    #[prost(oneof = "Ending", tags = "3, 4, 5, 7, 8")]
     pub ending: Option<Ending>,
     /// `None`: there is nothing to report, or the leader has version 0.3.0.
     #[prost(message, optional, tag = 6)]
@@ -166,6 +178,30 @@ pub enum Ending {
     Part(Part),
     #[prost(message, tag = 5)]
     Watched(WatchedKeys),
+    /// The program is long, and has not finished. The connection sends the same request again.
+    #[prost(message, tag = 7)]
+    Running(()),
+    #[prost(message, tag = 8)]
+    Pieces(ReplyPieces),
+}
+
+/// A large reply, which the connection fetches piece by piece.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct ReplyPieces {
+    #[prost(fixed64, tag = 1)]
+    pub id: u64,
+    #[prost(uint32, tag = 2)]
+    pub count: u32,
+}
+
+/// Asks for one of the [`ReplyPieces`], which returns in [`RedisAnswer::replies`].
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct PieceRequest {
+    #[prost(fixed64, tag = 1)]
+    pub id: u64,
+    /// The number of the piece, from 0. `None`: the connection has all pieces, so the leader frees them.
+    #[prost(uint32, optional, tag = 2)]
+    pub number: Option<u32>,
 }
 
 /// A blocking command has found nothing.

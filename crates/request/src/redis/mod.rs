@@ -4,14 +4,16 @@
 mod events;
 pub mod keys;
 mod messages;
+mod patch;
 mod store;
 mod subscribers;
 
 pub use events::{Event, Events};
 pub use messages::{
-    Activity, Blocked, Call, Ending, Grants, Part, Program, RedisAnswer, RedisRequest, RedisWait,
-    RedisWoken, Shape, Watched, WatchedKeys,
+    Activity, Blocked, Call, Ending, Grants, Part, PieceRequest, Program, RedisAnswer,
+    RedisRequest, RedisWait, RedisWoken, ReplyPieces, Shape, Watched, WatchedKeys,
 };
+pub use patch::Patch;
 pub use store::{Effect, Listing, Obstacle, Store, Stored};
 pub use subscribers::{
     LeaseGrant, SubscriberCount, SubscriberNote, SubscriberReceipt, SubscriberReport, Subscription,

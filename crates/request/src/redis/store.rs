@@ -3,6 +3,8 @@
 use bytes::Bytes;
 use ringfort_types::{ShardTime, Version};
 
+use super::Patch;
+
 /// The applied state of a shard at one time. All keys are whole Ringfort keys, and an expired key is absent.
 ///
 /// Every method may meet an [`Obstacle`]. The program is then undone, and runs again later.
@@ -56,7 +58,7 @@ pub struct Listing {
 pub enum Obstacle {
     /// The engine reads something from the disk.
     Fetch,
-    /// A transaction has locked a key.
+    /// A transaction or a long program has locked a key.
     Lock,
     /// A key has expired by the leader's clock, but the log does not say so yet. The read has to join a round.
     Expiry,
@@ -66,6 +68,8 @@ pub enum Obstacle {
     Answers,
     /// The program has waited for the disk too often, because the engine's cache cannot hold what the program reads.
     Disk,
+    /// The program exceeds the limits of a round, and has to run as a long program.
+    Long,
     /// The engine has failed, and the replica must stop.
     Failure,
 }
@@ -75,8 +79,24 @@ pub enum Obstacle {
 pub enum Effect {
     /// Sets a key, and its deadline.
     Put { key: Bytes, value: Bytes, due: Option<ShardTime> },
+    /// Changes parts of a value, and sets its deadline.
+    Patch { key: Bytes, patch: Patch, due: Option<ShardTime> },
     /// Removes a key.
     Delete { key: Bytes },
     /// Publishes a message to a channel.
     Publish { channel: Bytes, message: Bytes },
+}
+
+impl Effect {
+    /// The size of the key and the value that a replica stores or publishes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        match self {
+            Self::Put { key, value, .. } | Self::Publish { channel: key, message: value } => {
+                key.len() + value.len()
+            }
+            Self::Patch { key, patch, .. } => key.len() + patch.len,
+            Self::Delete { key } => key.len(),
+        }
+    }
 }

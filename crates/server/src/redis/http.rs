@@ -14,7 +14,7 @@ use ringfort_redis::Error;
 use ringfort_redis::command::{self, Command, Runner};
 use ringfort_redis::connection::Sessions;
 use ringfort_redis::parser::{Parser, ProtocolError};
-use ringfort_request::redis::{Call, Program, RedisRequest, keys};
+use ringfort_request::redis::{Call, Program, RedisAnswer, RedisRequest, keys};
 use ringfort_request::{Code, Context, Refusal, RequestResult, ShardRequest};
 
 use super::activity;
@@ -28,7 +28,7 @@ const RELEASE_TIME: Duration = Duration::from_secs(5);
 /// What the requests of one worker share.
 #[derive(Default)]
 pub(crate) struct HttpBlocks {
-    /// They are created by the first request that writes.
+    /// They are created by the first request.
     sessions: RefCell<Option<Sessions>>,
 }
 
@@ -59,12 +59,14 @@ impl HttpBlocks {
         let session = writes.then(|| self.with_sessions(|it| it.borrow(database))).transpose()?;
         let request = Arc::new(RedisRequest {
             database,
-            session: session.map_or(0, |session| session.id),
+            session: session
+                .map_or_else(|| self.with_sessions(Sessions::name_read), |it| Ok(it.id))?,
             sequence: session.map_or(0, |session| session.sequence),
             programs: vec![Program { calls, is_block: true, ..Program::default() }],
             grants: grants_of(caller),
             value_bytes_max: limits.value_bytes_max as u64,
             program_bytes_max: limits.request_bytes_max as u64,
+            may_be_long: true,
             ..RedisRequest::default()
         });
         // Short words need much more memory than they have taken in the body.
@@ -75,12 +77,13 @@ impl HttpBlocks {
         let result = execute(worker, context, KeyRequest::Redis(shard, sent)).await;
         let actor =
             || Actor { user: context.principal.as_str().to_owned(), address: None, router: None };
-        let result = expected.answer(result).map(|answer| {
-            activity::record(host, &request, &answer, || {
-                (actor(), ["0.0.0.0:0".into(), "http".into()])
+        let result =
+            expected.answer(result).and_then(|answer| finished(answer, writes)).map(|answer| {
+                activity::record(host, &request, &answer, || {
+                    (actor(), ["0.0.0.0:0".into(), "http".into()])
+                });
+                answer.replies
             });
-            answer.replies
-        });
         if let Some(session) = session {
             let bytes = result.as_ref().map_or(0, Bytes::len);
             self.with_sessions(|it| it.give_back(clock::now(), (database, session), bytes))?;
@@ -139,6 +142,17 @@ fn resolve(words: &[Bytes]) -> Result<&'static Command, Refusal> {
     Ok(command)
 }
 
+/// The leader reports a block that is still running only when the request's time has passed.
+fn finished(answer: RedisAnswer, writes: bool) -> Result<RedisAnswer, Refusal> {
+    let detail =
+        "the commands are still running as a long program: give such requests a longer timeout";
+    match answer.ending {
+        None => Ok(answer),
+        Some(_) if writes => Err(Refusal::unknown(Code::Timeout, detail)),
+        Some(_) => Err(Refusal::new(Code::Timeout, detail)),
+    }
+}
+
 /// An error in place of the array of replies means that the whole block has changed nothing.
 fn checked(reply: Bytes) -> Result<Bytes, Refusal> {
     let Some(error) = reply.strip_prefix(b"-") else { return Ok(reply) };
@@ -147,6 +161,7 @@ fn checked(reply: Bytes) -> Result<Bytes, Refusal> {
     let code = match code {
         "NOPERM" => Code::PermissionDenied,
         "OOM" => Code::StorageFull,
+        "LOADING" => Code::Timeout,
         _ => Code::TooLarge,
     };
     Err(Refusal::not_applied(code, detail.to_owned()))

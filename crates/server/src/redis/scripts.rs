@@ -1,7 +1,8 @@
-//! The clock, the log and the subscribers of scripts.
+//! What scripts and long programs need from the process: clocks, the log, subscribers, and a thread that frees memory.
 
 use std::cell::{Cell, RefCell};
-use std::sync::{Arc, Weak};
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
 
 use ringfort_redis::ScriptHost;
@@ -16,13 +17,13 @@ thread_local! {
 /// The host for the scripts that run on the current thread.
 pub(crate) fn host(node: &Arc<Shared>) -> ScriptHost {
     NODE.set(Arc::downgrade(node));
-    ScriptHost { clock, log, receivers }
+    ScriptHost { clock, cpu_time, dispose, log, receivers }
 }
 
 /// A longer stall of the process counts only this much, so a single stall makes no short script fail.
 const STALL_MAX: Duration = Duration::from_millis(100);
 
-/// Advances by the thread's CPU time, but at least by half of the real time. A node that gets little CPU time thus also stops a script
+/// Advances by the thread's CPU time, but at least by half of the real time. A node that gets little CPU time thus also interrupts a script
 /// before an election.
 fn clock() -> Duration {
     thread_local! {
@@ -45,6 +46,24 @@ fn clock() -> Duration {
 /// How far the clock advances between two readings.
 fn counted(cpu: Duration, real: Duration) -> Duration {
     cpu.max(real.min(STALL_MAX) / 2)
+}
+
+fn cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
+}
+
+fn dispose(value: Box<dyn Send>) {
+    const WAITING_MAX: usize = 64;
+    static THREAD: LazyLock<SyncSender<Box<dyn Send>>> = LazyLock::new(|| {
+        let (sender, values) = sync_channel(WAITING_MAX);
+        let work = move || crate::fatal::guard(|| values.into_iter().for_each(drop));
+        if let Err(error) = std::thread::Builder::new().name("dispose".into()).spawn(work) {
+            tracing::warn!(%error, "workers have to free the memory of long Redis programs themselves, which delays other requests");
+        }
+        sender
+    });
+    // A value that the thread does not take returns in the error, and is freed here.
+    drop(THREAD.try_send(value));
 }
 
 fn log(level: u8, text: &str) {

@@ -7,13 +7,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_raft::{Body, Configuration, Message};
-use ringfort_replica::command::{Action, Command, CommandOperation, MessageAction, PayloadReader};
+use ringfort_replica::command::{
+    Action, Command, CommandOperation, MessageAction, PayloadReader, ProgramAction, ProgramStep,
+};
 use ringfort_request::Code;
 use ringfort_types::{Entry, FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId};
 
 use super::memory_budget::{Memory, MemoryReport, MemoryShare, memory_remedy};
 use super::peer_budgets::PeerDiskSpace;
-use crate::worker::Worker;
+use crate::worker::{Worker, open_shards};
 
 /// The log of one group may need this fraction of the memory at a start.
 const LOG_SHARE: u64 = 16;
@@ -73,6 +75,13 @@ impl MemoryAdmission {
     pub(in crate::worker) fn limit(&self) -> u64 {
         let limit = self.share.memory.limit;
         if limit == u64::MAX { 0 } else { limit }
+    }
+
+    /// The reserve of the node that has the least memory.
+    pub(in crate::worker) fn smallest_reserve(&self) -> u64 {
+        let limits = self.limits.values().copied().filter(|limit| *limit > 0);
+        Memory { limit: limits.fold(self.share.memory.limit, u64::min), ..self.share.memory }
+            .reserve()
     }
 
     /// Notes how much another node may use. 0: unknown.
@@ -214,10 +223,10 @@ impl MemoryAdmission {
         entry: &Entry,
         is_overwrite: impl Fn(&CommandOperation) -> bool,
     ) -> bool {
-        let MemoryShare { growth_max, intake_max, .. } = &mut self.share;
+        let MemoryShare { growth_max, intake_max, memory, .. } = &mut self.share;
         let mut bytes = entry.payload.len() as u64;
         if bytes > *intake_max {
-            bytes = put_bytes(entry, is_overwrite);
+            bytes = put_bytes(entry, memory.holds_data, is_overwrite);
         }
         let is_accepted = take(intake_max, bytes);
         if is_accepted {
@@ -235,12 +244,24 @@ fn take(left: &mut u64, bytes: u64) -> bool {
 }
 
 /// Bytes of keys and values that an entry writes, without overwrites. 0 if it cannot be read: the replica finds that out and closes.
-fn put_bytes(entry: &Entry, is_overwrite: impl Fn(&CommandOperation) -> bool) -> u64 {
+fn put_bytes(
+    entry: &Entry,
+    holds_data: bool,
+    is_overwrite: impl Fn(&CommandOperation) -> bool,
+) -> u64 {
     let Ok(mut payload) = PayloadReader::new(entry.payload.clone(), FeatureLevel::NEWEST) else {
         return 0;
     };
     let mut bytes = 0;
     while let Ok(Some(command)) = payload.command() {
+        // A full node that holds its data in memory has to take pieces, because they may be what frees that memory.
+        if let (
+            Command::Program(ProgramStep { action: Some(ProgramAction::Stage(piece)), .. }),
+            false,
+        ) = (&command, holds_data)
+        {
+            bytes += piece.content.len() as u64;
+        }
         let Command::Operations(of) = command else { continue };
         let growing = of.operations.iter().filter(|operation| !is_overwrite(operation));
         for CommandOperation { data_key, action, .. } in growing {
@@ -271,7 +292,10 @@ fn put_bytes(entry: &Entry, is_overwrite: impl Fn(&CommandOperation) -> bool) ->
 impl Worker {
     /// Sets the memory that this worker may use until the next call. Returns what was refused since the last one.
     pub fn set_memory(&mut self, share: MemoryShare) -> MemoryReport {
-        self.disk.change_memory(|memory| memory.measure(share));
+        let promised = open_shards(self).map(|(_, replica)| replica.promised_bytes()).sum();
+        let promised = if share.memory.holds_data { promised } else { 0 };
+        let growth_max = share.growth_max.saturating_sub(promised);
+        self.disk.change_memory(|memory| memory.measure(MemoryShare { growth_max, ..share }));
         self.redis.set_free_bytes(share.intake_max);
         let MemoryReport { refused, is_full } = std::mem::take(&mut self.disk.memory.report);
         // Whether this node has almost no memory for growth, or less than a recently refused put needed.

@@ -77,7 +77,7 @@ impl Worker {
         if transfers.is_empty() {
             self.leaders.spread.settled = Some(known);
         } else if let Some((group, transferee)) =
-            transfers.into_iter().find(|due| self.follows(*due))
+            transfers.into_iter().find(|due| self.follows(*due) && !self.redis.pins(due.0))
         {
             self.transfer(now, group, transferee);
         }

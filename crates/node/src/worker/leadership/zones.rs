@@ -90,6 +90,7 @@ pub(in crate::worker) fn tick(worker: &mut Worker, now: Monotonic) {
         open.replica.set_priority(if is_witness { Priority::Low } else { Priority::Normal });
         if has_better
             && open.replica.leads()
+            && !worker.redis.pins(group)
             && received.values().sum::<usize>() < TRANSFERS_PER_LOOK
             && let Some(voter) = better_leader(worker, now, &map, group, &received)
             && worker.transfer(now, group, voter)

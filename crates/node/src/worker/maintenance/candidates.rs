@@ -133,7 +133,8 @@ impl Merge<'_> {
             }
             after = behind;
         }
-        self.is_fetching = true;
+        // The keys of a locked database must not keep the other shards from evicting.
+        self.is_fetching |= open.replica.locked_databases().is_empty();
         Ok(())
     }
 

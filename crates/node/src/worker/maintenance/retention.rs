@@ -1,11 +1,13 @@
 //! Decides how much history each shard keeps, and has leaders trim it.
 //!
 //! The replicas of a worker share one budget: the largest histories are cut to the same size. While a node of a shard lacks room for as much
-//! again, the budget is halved each second. So history goes before keys are evicted or refused.
+//! again, the budget is halved each second. So history goes before keys are evicted or refused. Otherwise, what long Redis programs have
+//! added lately does not count.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ringfort_replica::Replica;
 use ringfort_types::{GroupId, Monotonic};
 
 use crate::worker::Worker;
@@ -64,9 +66,14 @@ fn survey(retention: &mut Retention, worker: &mut Worker, now: Monotonic) {
             .filter(|(bytes, _)| *bytes > 0)
     };
     let mut sizes: Vec<_> = worker.replicas.groups().iter().filter_map(size_of).collect();
+    let budget = budget(retention, worker, now, &sizes);
+    let has_room = retention.halvings == 0;
+    let spared = |replica: &Replica| if has_room { replica.spared_history_bytes(now) } else { 0 };
+    for (bytes, group) in &mut sizes {
+        *bytes -= worker.replicas.get(*group).map_or(0, |open| spared(&open.replica));
+    }
     sizes.sort_unstable();
-    let bytes_max =
-        level(sizes.iter().map(|(bytes, _)| *bytes), budget(retention, worker, now, &sizes));
+    let bytes_max = level(sizes.iter().map(|(bytes, _)| *bytes), budget);
     // A shard that is far too large needs several commands.
     let is_urgent =
         sizes.last().is_some_and(|(bytes, _)| *bytes > bytes_max.saturating_add(bytes_max / 4));
@@ -83,6 +90,8 @@ fn survey(retention: &mut Retention, worker: &mut Worker, now: Monotonic) {
             let is_under_way = asked.get(&group).is_some_and(|(before, _)| *before == floor)
                 && !open.replica.is_trim_refused();
             (!is_under_way).then(|| {
+                // A trim goes an eighth below its limit.
+                let bytes_max = bytes_max.saturating_add(spared(&open.replica) * 8 / 7);
                 (floor, open.replica.trim_history(engine, now, bytes_max, age_max, fetches))
             })
         });

@@ -8,8 +8,11 @@
 //! ```
 //!
 //! A shard has one round in flight, and the requests that arrive meanwhile form the next round. A request that waits here has had no
-//! effect. A round is never forwarded or proposed again: the connections repeat their requests, and the shard remembers their answers.
+//! effect, unless it has become a [long] program.
+//!
+//! A round is never forwarded or proposed again: the connections repeat their requests, and the shard remembers their answers.
 
+mod long;
 mod progress;
 mod queue;
 mod room;
@@ -23,17 +26,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfort_redis::long::is_kill;
 use ringfort_redis::{Leader, ScriptHost};
 use ringfort_replica::Replica;
-use ringfort_request::redis::{RedisAnswer, RedisRequest, RedisWait};
+use ringfort_request::redis::{Ending, RedisAnswer, RedisRequest, RedisWait};
 use ringfort_request::{Cause, Code, Context, Refusal, RequestResult, Stage, Stages};
-use ringfort_types::{GroupId, Monotonic, SessionId, ShardId, ShardTime};
+use ringfort_types::{GroupId, Monotonic, Outcome, SessionId, ShardId, ShardTime};
 
 use super::{Waiter, Worker};
 use crate::guard::NodeGuard;
+use crate::limits::WorkerLimits;
 use crate::pending::Kind;
+pub use long::LongProgram;
+use long::LongPrograms;
 use queue::{Pause, Queue, Waiting};
-use room::Exemptions;
+use room::{Exemptions, Shortage};
 use run::Ran;
 use turn::{Event, Turn};
 use waits::Waits;
@@ -45,6 +52,8 @@ const LONG_WORK: Duration = Duration::from_millis(20);
 /// A shard that has lacked memory for answers this long discards the large answers that are as old. A connection that still runs has got
 /// its answer by then, even after an election. If it has not, it is closed.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3);
+/// The requests that wait for one locked database may take this fraction of the worker's limits.
+const LOCKED_SHARE: usize = 16;
 
 /// Counters of a worker's rounds since its start.
 #[derive(Clone, Copy, Debug, Default)]
@@ -62,6 +71,12 @@ pub struct RoundStats {
     pub answers_discarded: u64,
     /// Redis keys that have expired while this worker led their shard.
     pub expired: u64,
+    /// Long programs that have locked their database. A program that runs again counts again.
+    pub long_runs: u64,
+    /// Long programs that have changed nothing because of a limit, a lack of room, or `SCRIPT KILL`.
+    pub long_failures: u64,
+    /// Pieces that long programs have staged.
+    pub pieces: u64,
 }
 
 /// A round that is in the log.
@@ -83,22 +98,25 @@ pub(super) struct Rounds {
     /// The groups that lack memory for answers, and since when.
     pub(super) short_of_answers: BTreeMap<GroupId, Monotonic>,
     leader: Leader,
+    long: LongPrograms,
     exemptions: Exemptions,
     /// The work since the last turn began.
     work: Duration,
-    /// The work of long programs since the last tick.
+    /// The work of slow rounds since the last tick.
     long_work: Duration,
     /// Whether a turn has work to do.
     pub(super) due: bool,
     /// The number and the size of the requests that are not answered.
     len: usize,
     bytes: usize,
+    /// The same for each database.
+    by_database: BTreeMap<u32, (usize, usize)>,
 }
 
 impl Rounds {
-    pub(super) fn new(seed: u64, page_bytes: usize) -> Self {
+    pub(super) fn new(seed: u64, limits: &WorkerLimits) -> Self {
         let mut leader = Leader::new(seed);
-        leader.page_bytes = page_bytes;
+        (leader.page_bytes, leader.limits) = (limits.redis_page_bytes, limits.redis_programs);
         Self {
             queues: BTreeMap::new(),
             first: GroupId::CATALOG,
@@ -107,12 +125,14 @@ impl Rounds {
             unswept: BTreeSet::new(),
             short_of_answers: BTreeMap::new(),
             leader,
+            long: LongPrograms::default(),
             exemptions: Exemptions::default(),
             work: Duration::ZERO,
             long_work: Duration::ZERO,
             due: false,
             len: 0,
             bytes: 0,
+            by_database: BTreeMap::new(),
         }
     }
 
@@ -121,9 +141,20 @@ impl Rounds {
         self.len
     }
 
-    /// Sets the memory that the worker can still use, which limits that of a script.
+    /// Sets the memory that the worker can still use, which limits that of scripts and long programs.
     pub(super) fn set_free_bytes(&mut self, bytes: u64) {
         self.leader.free_bytes = bytes;
+        self.long.set_free_bytes(bytes);
+    }
+
+    /// A group that this worker leads has long programs in its applied state.
+    pub(super) fn handle_programs(&mut self, group: GroupId) {
+        self.due |= self.long.add_group(group);
+    }
+
+    /// Whether a transfer of a group's leadership would restart a long program, or cut off a reply.
+    pub(super) fn pins(&self, group: GroupId) -> bool {
+        self.long.pins(group)
     }
 
     /// The engine has read something for a group.
@@ -143,7 +174,11 @@ impl Worker {
         self.redis.leader.script_host = Some(host);
     }
 
-    /// How long the long Redis programs since the last call may have taken. On a busy machine, that is a multiple of their work.
+    pub(crate) fn long_programs(&self, now: Monotonic) -> Vec<LongProgram> {
+        self.redis.long.describe(now, &self.replicas)
+    }
+
+    /// How long the slow rounds since the last call may have taken. On a busy machine, that is a multiple of their work.
     pub(crate) fn take_redis_pause(&mut self) -> Duration {
         3 * std::mem::take(&mut self.redis.long_work)
     }
@@ -157,11 +192,12 @@ pub(super) fn serve(
     (shard, request): (ShardId, Arc<RedisRequest>),
     waiter: impl FnOnce() -> Waiter,
 ) -> Option<RequestResult> {
-    let (group, rounds, config) = (GroupId::of_shard(shard), &worker.redis, &worker.config);
+    let group = GroupId::of_shard(shard);
     let mut waiting = Waiting::new(request, now, context.deadline);
-    if rounds.len >= config.requests_max || rounds.bytes > config.unapplied_bytes_max {
-        return Some(Err(worker.overloaded(waiting.request.is_write())));
+    if let Some(refusal) = admit(worker, group, &waiting.request) {
+        return Some(Err(refusal));
     }
+    let (rounds, config) = (&worker.redis, &worker.config);
     let may_run = rounds.work < TURN_WORK
         && rounds
             .queues
@@ -188,8 +224,33 @@ pub(super) fn serve(
     waiting.waiter = waiter();
     let rounds = &mut worker.redis;
     (rounds.len, rounds.bytes, rounds.due) = (rounds.len + 1, rounds.bytes + waiting.bytes, true);
+    let own = rounds.by_database.entry(waiting.request.database).or_default();
+    *own = (own.0 + 1, own.1 + waiting.bytes);
     rounds.queues.entry(group).or_default().push(waiting, pause);
     None
+}
+
+/// Refuses a request if too many requests wait already.
+fn admit(worker: &mut Worker, group: GroupId, request: &RedisRequest) -> Option<Refusal> {
+    let (rounds, config) = (&worker.redis, &worker.config);
+    let exceeds = |(len, bytes): (usize, usize), share: usize| {
+        len * share >= config.requests_max || bytes * share > config.unapplied_bytes_max
+    };
+    let replica = &worker.replicas.get(group).ok()?.replica;
+    let mut load = (rounds.len, rounds.bytes);
+    if let Some(lock) = replica.locked_databases().get(&request.database) {
+        let own = rounds.by_database.get(&request.database).copied().unwrap_or_default();
+        if lock.owner == long::owner_of(request) || is_kill(request) {
+            // These requests end the wait of all others, so they get twice the limits.
+            load = (load.0 / 2, load.1 / 2);
+        } else if request.piece.is_none() && exceeds(own, LOCKED_SHARE) {
+            return Some(Refusal {
+                outcome: request.is_write().then_some(Outcome::NotApplied),
+                ..Refusal::of(Cause::DatabaseBusy)
+            });
+        }
+    }
+    exceeds(load, 1).then(|| worker.overloaded(request.is_write()))
 }
 
 /// Lets a blocked command wait at a shard that this node leads.
@@ -216,6 +277,12 @@ pub(super) fn wait(
 pub(super) fn poll(worker: &mut Worker, now: Monotonic) -> bool {
     (worker.redis.due, worker.redis.work) = (false, Duration::ZERO);
     let mut needs_poll = false;
+    for group in worker.redis.long.begin_turn(now) {
+        if with_turn(worker, now, group, long::poll) {
+            worker.replicas.mark_dirty(group);
+            needs_poll = true;
+        }
+    }
     let (queues, first) = (&worker.redis.queues, worker.redis.first);
     let groups = queues.range(first..).chain(queues.range(..first)).map(|(group, _)| *group);
     for group in Vec::from_iter(groups) {
@@ -230,6 +297,7 @@ pub(super) fn poll(worker: &mut Worker, now: Monotonic) -> bool {
             }
         });
     }
+    worker.redis.due |= worker.redis.long.is_due;
     needs_poll
 }
 
@@ -257,14 +325,30 @@ pub(super) fn tick(worker: &mut Worker, now: Monotonic) {
         }
         open.replica.lacks_memory_for_answers(worker.config.retry_bytes_max)
     });
-    rounds.due |= !rounds.queues.is_empty();
+    rounds.due |= rounds.long.handle_tick(now) || !rounds.queues.is_empty();
     for waiting in late {
-        let detail = "the request's time passed while it waited for a lock, the disk, or its turn";
-        finish(worker, waiting, Err(Refusal::not_applied(Code::Timeout, detail)), None);
+        let result = late_result(worker, now, &waiting);
+        finish(worker, waiting, result, None);
     }
     let ended = worker.redis.waits.handle_tick(now, &worker.replicas);
     worker.answer_all(ended);
     wake(worker, now);
+}
+
+/// The result of a request whose time has passed.
+fn late_result(worker: &Worker, now: Monotonic, waiting: &Waiting) -> RequestResult {
+    if waiting.is_running && worker.config.guards.has(NodeGuard::LongProgramsAreInDoubt) {
+        return Ok(
+            RedisAnswer { ending: Some(Ending::Running(())), ..RedisAnswer::default() }.into()
+        );
+    }
+    let holder =
+        worker.long_programs(now).into_iter().find(|it| it.database == waiting.request.database);
+    let detail = "the request's time passed while it waited for a lock, the disk, or its turn";
+    let refusal = holder.map_or(Refusal::new(Code::Timeout, detail), |holder| {
+        Refusal::of(Cause::DatabaseBusy).with_detail(holder.to_string())
+    });
+    Err(refusal.with_outcome(Outcome::NotApplied))
 }
 
 /// The requests whose answers a shard discards, because it has lacked memory for answers `since` a time.
@@ -291,7 +375,7 @@ pub(super) fn handle_result(
     let Some(Proposed { group, requests, keys }) = worker.redis.proposed.remove(&round) else {
         return;
     };
-    // The state machine refuses a round only if another term has begun.
+    // The state machine refuses a round only if another term has begun, or a patched key has changed.
     let refusal = result.err().map(|refusal| match refusal.code {
         Code::Conflict => Refusal { outcome: refusal.outcome, ..Refusal::of(Cause::NoLeader) },
         _ => refusal,
@@ -333,9 +417,17 @@ fn with_turn<T>(
                 finish(worker, waiting, Err(refusal), None);
             }
             Event::LacksRoom(mut waiting, growth) => {
-                let pause = room::after_pause(worker, now, group, &mut waiting, growth);
+                // If the lack stays, the request runs again at once, and fails.
+                if let Shortage::Lasting(detail) = room::shortage(worker, now, group, growth) {
+                    waiting.lacks_room = Some(detail);
+                }
+                let pause = waiting.lacks_room.is_none().then_some(Pause::Room(growth));
                 worker.redis.due |= pause.is_none();
                 worker.redis.queues.entry(group).or_default().push(waiting, pause);
+            }
+            Event::ProgramLacksRoom(database, growth) => {
+                let shortage = room::shortage(worker, now, group, growth);
+                worker.redis.long.handle_shortage(now, database, (shortage, growth));
             }
             Event::RoundIsRefused(ticket, refusal) => worker.respond(ticket, Err(refusal)),
             Event::Failed(error) => drop(worker.close(group, &error)),
@@ -348,7 +440,19 @@ fn with_turn<T>(
 fn finish(worker: &mut Worker, waiting: Waiting, result: RequestResult, stages: Option<Stages>) {
     worker.redis.len -= 1;
     worker.redis.bytes -= waiting.bytes;
+    let own = worker.redis.by_database.entry(waiting.request.database).or_default();
+    *own = (own.0 - 1, own.1 - waiting.bytes);
     let is_write = waiting.request.is_write();
+    let result = match result {
+        // The connection asks again. This code does not make it suspect its script of having crashed a leader.
+        Err(refusal)
+            if waiting.is_running
+                && worker.config.guards.has(NodeGuard::LongProgramsAreInDoubt) =>
+        {
+            Err(Refusal::unknown(Code::Timeout, refusal.detail))
+        }
+        result => result,
+    };
     let result = result.map_err(|it| Refusal { outcome: it.outcome.filter(|_| is_write), ..it });
     let queued = waiting.ran.unwrap_or(worker.now).since(waiting.since);
     let stages = stages.unwrap_or_default().with(Stage::Queue, queued);

@@ -26,6 +26,11 @@ impl Progress {
         (self.runs, self.hits) = (self.runs + 1, self.hits.max(hits));
     }
 
+    /// Whether a long program, which is never undone for the disk, would be quicker than further runs.
+    pub(super) fn is_slow(self) -> bool {
+        self.runs >= 3 * FETCHES_MAX
+    }
+
     /// The reads of the next run that may wait. The host's clock ends them early on a slow disk.
     pub(super) fn blocking_reads(self, clock: Option<fn() -> Duration>) -> Option<BlockingReads> {
         let (count, ms, then) = match self {

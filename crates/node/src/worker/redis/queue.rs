@@ -25,6 +25,8 @@ pub(super) enum Pause {
     /// Another run would be costly, so the request waits until the engine has finished this many reads since its start.
     Fetches(u64),
     Lock,
+    /// The request waits for a long program, which may be its own.
+    Program,
     /// The request would let the round grow by this much, and a node has no room for that.
     Room(u64),
     /// The request waits for the next tick.
@@ -45,6 +47,10 @@ pub(super) struct Waiting {
     /// The request only reads, but has to join a round.
     joins_round: bool,
     has_met_lock: bool,
+    /// The first program has exceeded the limits of a round.
+    pub(super) is_long: bool,
+    /// A long program has been running for the request, and may have effects whatever becomes of this attempt.
+    pub(super) is_running: bool,
     pub(super) progress: Progress,
     /// Decides the random choices of all runs.
     pub(super) seed: Option<u64>,
@@ -67,6 +73,8 @@ impl Waiting {
             ran: None,
             joins_round: false,
             has_met_lock: false,
+            is_long: false,
+            is_running: false,
             progress: Progress::default(),
             seed: None,
             has_large_answer: false,
@@ -98,6 +106,7 @@ impl Queue {
     pub(super) fn push(&mut self, mut waiting: Waiting, pause: Option<Pause>) {
         // A read that has met a lock needs the turn of a round, because new locks are held back only for rounds.
         waiting.has_met_lock |= pause == Some(Pause::Lock);
+        waiting.has_met_lock &= pause != Some(Pause::Program);
         waiting.joins_round |= matches!(pause, Some(Pause::Round | Pause::Lock));
         match pause.filter(|pause| *pause != Pause::Round) {
             Some(pause) => self.paused.push((pause, waiting)),
@@ -115,7 +124,7 @@ impl Queue {
 
     pub(super) fn handle_locks_ended(&mut self, ended: u64) {
         if std::mem::replace(&mut self.locks_ended, ended) != ended {
-            self.resume(|pause| pause == Pause::Lock);
+            self.resume(|pause| matches!(pause, Pause::Lock | Pause::Program));
         }
     }
 

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 use ringfort_engine::StorageEngine;
 use ringfort_raft::Configuration;
+use ringfort_redis::long::Outcome;
 use ringfort_redis::{Admission, Growth};
 use ringfort_replica::Replica;
 use ringfort_request::Code;
 use ringfort_types::{FeatureLevel, GroupId, Monotonic, NodeNumber};
 
-use super::queue::{Pause, Waiting};
 use crate::worker::admission::{DiskAdmission, Full, growth};
 use crate::worker::maintenance::compactions::backlog_refusal;
 use crate::worker::replicas::table::Replicas;
@@ -42,6 +42,26 @@ impl Exemptions {
                 || backlog_refusal(replicas.engine.as_ref(), *group, 1).is_some()
         });
     }
+}
+
+/// Whether a long program may stage its next piece.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Staging {
+    Admitted,
+    /// The program may put all its pieces into the reserve of a full node.
+    Exempt,
+    /// A node has no room for this growth.
+    Lacks(u64),
+}
+
+/// What becomes of a lack of room.
+pub(super) enum Shortage {
+    /// Eviction is making the room.
+    Evicting,
+    /// The lack ends by itself.
+    Passing,
+    /// The lack stays, for this reason.
+    Lasting(String),
 }
 
 /// The room of one shard during one round.
@@ -102,6 +122,46 @@ impl<'a> Room<'a> {
         self.excluded += self.growth_of(size);
     }
 
+    /// Whether a node cannot grow this much until something is removed.
+    pub(super) fn lacks(&self, growth: u64) -> bool {
+        self.shard.as_ref().is_some_and(|it| {
+            it.disk.lacks_room(it.node, it.group, || Some(it.configuration), growth)
+        })
+    }
+
+    /// Decides about the next piece of a long program. All its remaining pieces have to fit, and also the history of the `staged` bytes.
+    pub(super) fn admit_piece(
+        &mut self,
+        outcome: &Outcome,
+        staged: u64,
+        piece_bytes: usize,
+    ) -> Staging {
+        let Some(Shard { disk, node, group, configuration, copies, has_backlog, .. }) = self.shard
+        else {
+            return Staging::Admitted;
+        };
+        let (rest, reply_bytes) = (outcome.growth, outcome.reply_bytes() as u64);
+        let all = self.growth_of((rest.bytes, rest.effects))
+            + growth(reply_bytes)
+            + (copies - 1) * staged;
+        let (next, lacks) = (all.min(growth(piece_bytes as u64)), self.lacks(all));
+        if !lacks && !has_backlog {
+            let is_full = disk.full_for(node, group, || Some(configuration), next).is_some();
+            return if is_full || disk.awaits_segment(group, next) {
+                Staging::Lacks(next)
+            } else {
+                Staging::Admitted
+            };
+        }
+        let reserve =
+            (disk.memory.smallest_reserve() / 2).min(disk.free / 4).max(2 * EXEMPT_BYTES_MAX);
+        let fits = staged + rest.bytes as u64 + reply_bytes <= reserve;
+        match fits && (rest.effects == 0 || self.admit(rest, None) == Admission::Admit) {
+            true => Staging::Exempt,
+            false => Staging::Lacks(if lacks { all } else { next }),
+        }
+    }
+
     /// `lacks_room` explains why an earlier run of the program found no room, if that will not change by itself.
     pub(super) fn admit(&mut self, program: Growth, lacks_room: Option<&str>) -> Admission {
         let growth = self.growth_of((program.bytes, program.effects));
@@ -131,28 +191,27 @@ impl<'a> Room<'a> {
     }
 }
 
-/// Finds out whether room will be made for a request that has found none. If not, the request runs again at once, and fails.
-pub(super) fn after_pause(
+/// Finds out whether room will be made for a program that has found none.
+pub(super) fn shortage(
     worker: &mut Worker,
     now: Monotonic,
     group: GroupId,
-    waiting: &mut Waiting,
     growth: u64,
-) -> Option<Pause> {
-    let pause = Pause::Room(growth);
+) -> Shortage {
     if worker.holds_for_room(now, group, growth) {
-        return Some(pause);
+        return Shortage::Evicting;
     }
-    let open = worker.replicas.get(group).ok()?;
+    let Ok(open) = worker.replicas.get(group) else { return Shortage::Passing };
     let (node, configuration) = (worker.config.node, || Some(open.replica.configuration()));
     let full = worker.disk.full_for(node, group, configuration, growth);
     let backlog = backlog_refusal(worker.replicas.engine.as_ref(), group, growth);
     if let Some(full) = full.filter(|_| worker.disk.lacks_room(node, group, configuration, growth))
     {
         worker.disk.refuse(now, growth, full);
-        waiting.lacks_room = Some(worker.full_detail(full, group, growth));
+        Shortage::Lasting(worker.full_detail(full, group, growth))
     } else if let Some((Code::StorageFull, detail)) = backlog {
-        waiting.lacks_room = Some(detail.into_owned());
+        Shortage::Lasting(detail.into_owned())
+    } else {
+        Shortage::Passing
     }
-    waiting.lacks_room.is_none().then_some(pause)
 }

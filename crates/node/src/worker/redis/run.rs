@@ -6,15 +6,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use ringfort_engine::StorageEngine;
-use ringfort_redis::{Admission, Growth, Leader, Moment};
+use ringfort_redis::{Admission, Growth, Leader, Moment, long};
 use ringfort_replica::command::{RememberedAnswer, Round};
 use ringfort_replica::{
     BlockingReads, MachineError, Orphans, Reading, Recalled, RedisReader, Replica,
 };
-use ringfort_request::redis::{Obstacle, RedisAnswer, RedisRequest};
+use ringfort_request::redis::{Obstacle, PieceRequest, RedisAnswer, RedisRequest};
 use ringfort_request::{Cause, Code, Refusal};
-use ringfort_types::{Monotonic, Outcome, SessionId};
+use ringfort_types::{FeatureLevel, Monotonic, Outcome, SessionId};
 
+use super::long::{LongPrograms, owner_of};
 use super::progress::FETCHES_MAX;
 use super::queue::{Pause, Waiting};
 use super::room::Room;
@@ -30,9 +31,7 @@ const BLOCKING_TIME_MAX: Duration = Duration::from_millis(200);
 /// A run with this much work is repeated only when all its reads have ended.
 const COSTLY_WORK: Duration = Duration::from_micros(100);
 /// An answer of this size is remembered even if the memory for answers is full. The number of connections bounds such answers.
-const SMALL_ANSWER_BYTES: usize = 2048;
-/// Replaces a discarded answer. It is no protobuf message, so every version takes the answer for forgotten.
-const DISCARDED: Bytes = Bytes::from_static(&[0xff]);
+pub(super) const SMALL_ANSWER_BYTES: usize = 2048;
 
 /// The result of running a request.
 pub(super) enum Ran {
@@ -49,6 +48,9 @@ pub(super) struct Runner<'a> {
     replica: &'a Replica,
     engine: &'a mut dyn StorageEngine,
     leader: &'a mut Leader,
+    long: &'a mut LongPrograms,
+    /// Whether the log has space for the steps of a long program.
+    pub(super) has_log: bool,
     config: &'a WorkerConfig,
     now: Monotonic,
     is_round: bool,
@@ -64,7 +66,7 @@ pub(super) struct Runner<'a> {
 impl<'a> Runner<'a> {
     pub(super) fn new(
         (replica, engine): (&'a Replica, &'a mut dyn StorageEngine),
-        leader: &'a mut Leader,
+        (leader, long): (&'a mut Leader, &'a mut LongPrograms),
         config: &'a WorkerConfig,
         (now, moment): (Monotonic, Moment),
         is_round: bool,
@@ -76,6 +78,8 @@ impl<'a> Runner<'a> {
             replica,
             engine,
             leader,
+            long,
+            has_log: true,
             config,
             now,
             is_round,
@@ -127,7 +131,11 @@ impl<'a> Runner<'a> {
     /// Frees the answer to a request. A retry of that request is then refused, and never executed again.
     pub(super) fn discard_answer(&mut self, (session, sequence): (SessionId, u64)) {
         self.sessions.insert(session.0);
-        self.round.answers.push(RememberedAnswer { session, sequence, answer: DISCARDED });
+        self.round.answers.push(RememberedAnswer {
+            session,
+            sequence,
+            answer: RememberedAnswer::DISCARDED,
+        });
     }
 
     pub(super) fn run(&mut self, waiting: &mut Waiting, room: &mut Room<'_>) -> Ran {
@@ -135,8 +143,14 @@ impl<'a> Runner<'a> {
         let blocking =
             waiting.progress.blocking_reads(self.leader.script_host.map(|host| host.clock));
         let (request, work, begun) = (&*waiting.request, self.work(), self.engine.reads_begun());
-        let ran =
-            self.recall(request, blocking.is_some()).or_else(|| self.check(request, waiting.since));
+        let ran = match request.piece {
+            Some(piece) => Some(self.piece(piece, blocking)),
+            None => self.recall(request, blocking.is_some()),
+        };
+        let ran = ran
+            .or_else(|| self.await_own(waiting))
+            .or_else(|| self.check(&waiting.request, waiting.since));
+        let ran = ran.or_else(|| self.await_other(&waiting.request));
         let (ran, hits) = ran.map_or_else(|| self.execute(waiting, blocking, room), |ran| (ran, 0));
         if !matches!(ran, Ran::Paused(Pause::Fetch)) {
             return ran;
@@ -162,7 +176,9 @@ impl<'a> Runner<'a> {
 
     /// Looks for an earlier attempt of the request. `None`: the request has not run before.
     fn recall(&mut self, request: &RedisRequest, may_block: bool) -> Option<Ran> {
-        if !request.is_write() || !self.config.guards.has(NodeGuard::RoundsRememberAnswers) {
+        if !request.is_write() {
+            return self.long.replies.answer(self.now, request.session).map(Ran::Replayed);
+        } else if !self.config.guards.has(NodeGuard::RoundsRememberAnswers) {
             return None;
         }
         if self.sessions.contains(&request.session) {
@@ -184,6 +200,65 @@ impl<'a> Runner<'a> {
             Ran::Refused(Refusal::unknown(Code::SessionExpired, detail))
         };
         Some(answer.map_or_else(forgotten, Ran::Replayed))
+    }
+
+    /// Returns a piece of a large reply, or frees the reply.
+    fn piece(
+        &mut self,
+        PieceRequest { id, number }: PieceRequest,
+        blocking_reads: Option<BlockingReads>,
+    ) -> Ran {
+        let Some(number) = number else {
+            self.long.replies.release(id);
+            return Ran::Answered(RedisAnswer::default());
+        };
+        let reading =
+            Reading { is_round: false, blocking_reads, sees_locks: true, sees_removals: true };
+        let mut store = RedisReader::new((self.replica, self.engine), self.now, reading);
+        let held = self.long.replies.piece(self.now, id, number);
+        let piece = if held.is_some() { Ok(held) } else { store.reply_piece(id, number) };
+        self.failure = store.failure;
+        match piece {
+            Ok(Some(replies)) => Ran::Answered(RedisAnswer { replies, ..RedisAnswer::default() }),
+            Ok(None) => Ran::Refused(Refusal::new(
+                Code::SessionExpired,
+                "the leader no longer has the rest of the reply",
+            )),
+            Err(_) => Ran::Paused(Pause::Fetch),
+        }
+    }
+
+    /// Pauses a request for which a long program runs, or has run under an earlier leader.
+    fn await_own(&self, waiting: &mut Waiting) -> Option<Ran> {
+        let is_own = self
+            .long
+            .owners(self.replica, waiting.request.database)
+            .any(|it| it == owner_of(&waiting.request));
+        waiting.is_running |= is_own;
+        is_own.then_some(Ran::Paused(Pause::Program))
+    }
+
+    /// Pauses a request whose database is locked, or lets it kill the program.
+    fn await_other(&mut self, request: &RedisRequest) -> Option<Ran> {
+        self.long.owners(self.replica, request.database).next()?;
+        if long::is_kill(request) {
+            let reply = self.long.kill(request);
+            return Some(self.remember(request, long::answer_with(&reply)));
+        }
+        let is_locked = self.replica.locked_databases().contains_key(&request.database)
+            && self.config.guards.has(NodeGuard::ProgramsWaitForLongOnes);
+        (is_locked && !request.programs.is_empty()).then_some(Ran::Paused(Pause::Program))
+    }
+
+    /// Lets the first program of a request run as a long program. A read joins a round for that, so that long reads cannot starve writes.
+    fn begin_long(&mut self, waiting: &mut Waiting) -> Pause {
+        waiting.is_long = true;
+        if !self.is_round {
+            return Pause::Round;
+        }
+        let run = (self.leader.next_id(), self.round.term);
+        waiting.is_running |= self.long.begin(self.now, self.config.shards, &waiting.request, run);
+        Pause::Program
     }
 
     /// Why the shard does not run the request now, if there is a reason.
@@ -221,6 +296,12 @@ impl<'a> Runner<'a> {
         blocking_reads: Option<BlockingReads>,
         room: &mut Room<'_>,
     ) -> (Ran, u64) {
+        self.programs.allows_long = waiting.request.may_be_long
+            && self.has_log
+            && self.leader.level >= FeatureLevel::LONG_PROGRAMS;
+        if self.programs.allows_long && (waiting.is_long || waiting.progress.is_slow()) {
+            return (Ran::Paused(self.begin_long(waiting)), 0);
+        }
         let (request, lacks_room) = (&*waiting.request, waiting.lacks_room.as_deref());
         let fits =
             !request.is_write() || self.replica.can_remember_round(self.config.retry_bytes_max);
@@ -237,7 +318,8 @@ impl<'a> Runner<'a> {
         let reading = Reading {
             is_round: self.is_round || !guards.has(NodeGuard::RedisExpiryIsLogged),
             blocking_reads,
-            sees_locks: guards.has(NodeGuard::RoundsWaitForLocks),
+            sees_locks: guards.has(NodeGuard::RoundsWaitForLocks)
+                && !self.replica.locked_databases().contains_key(&request.database),
             sees_removals: guards.has(NodeGuard::WatchSeesRemovals),
         };
         let mut store = RedisReader::new((self.replica, self.engine), self.now, reading);
@@ -253,6 +335,7 @@ impl<'a> Runner<'a> {
         let pause = match result {
             Ok(answer) => return (self.remember(request, answer), hits),
             Err(Obstacle::Fetch) => Pause::Fetch,
+            Err(Obstacle::Long) => self.begin_long(waiting),
             Err(Obstacle::Lock) => Pause::Lock,
             Err(Obstacle::Expiry) => Pause::Round,
             Err(Obstacle::Room) if waiting.awaits_sweeper => Pause::Tick,

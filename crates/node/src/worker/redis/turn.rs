@@ -24,6 +24,8 @@ pub(super) enum Event {
     DiskIsExhausted(Waiting),
     /// A node has no room for this growth.
     LacksRoom(Waiting, u64),
+    /// A node has no room for this growth of the long program of this database.
+    ProgramLacksRoom(u32, u64),
     RoundIsRefused(Ticket, Refusal),
     /// The engine has failed, and the replica must stop.
     Failed(MachineError),
@@ -127,7 +129,7 @@ impl Turn<'_> {
     pub(super) fn read(&mut self, waiting: &mut Waiting) -> Ran {
         let ran = self.with_runner(false, |runner, _| runner.run(waiting, &mut Room::none()));
         let Some((ran, _)) = ran else { return Ran::Refused(Refusal::of(Cause::NoLeader)) };
-        self.stats.paused += u64::from(matches!(ran, Ran::Paused(_)));
+        self.stats.paused += u64::from(matches!(ran, Ran::Paused(why) if why != Pause::Program));
         ran
     }
 
@@ -161,12 +163,15 @@ impl Turn<'_> {
         for (waiting, ran) in others {
             match ran {
                 Ran::Answered(answer) | Ran::Replayed(answer) => {
-                    self.stats.replayed += 1;
+                    self.stats.replayed += u64::from(!waiting.is_running);
+                    if waiting.is_running {
+                        self.rounds.waits.handle_returned(&waiting.request);
+                    }
                     self.events.push(Event::Finished(waiting, Ok(answer.into())));
                 }
                 Ran::Refused(refusal) => self.events.push(Event::Finished(waiting, Err(refusal))),
                 Ran::Paused(pause) => {
-                    self.stats.paused += 1;
+                    self.stats.paused += u64::from(pause != Pause::Program);
                     match pause {
                         Pause::Room(growth) => self.events.push(Event::LacksRoom(waiting, growth)),
                         pause => queue.push(waiting, Some(pause)),
@@ -215,11 +220,12 @@ impl Turn<'_> {
         };
         let mut runner = Runner::new(
             (replica, engine),
-            &mut rounds.leader,
+            (&mut rounds.leader, &mut rounds.long),
             self.config,
             (now, moment),
             is_round,
         );
+        runner.has_log = !self.disk.is_exhausted();
         if let Some(orphans) = &mut orphans {
             self.stats.swept += runner.sweep(orphans) as u64;
             room.exclude(runner.size());
@@ -259,6 +265,7 @@ impl Turn<'_> {
         let id = stats.rounds;
         let keys = Vec::from_iter(round.effects.iter().filter_map(|effect| match effect {
             Effect::Put { key, value, .. } => CollectionHead::decode(value).map(|_| key.clone()),
+            Effect::Patch { key, .. } => Some(key.clone()),
             _ => None,
         }));
         let deadline = requests.iter().map(|(waiting, _)| waiting.deadline).min();

@@ -109,6 +109,13 @@ impl Waits {
         self.changed.extend(keys.into_iter().filter(|key| self.lines.contains_key(key)));
     }
 
+    /// Has the next poll read all keys of a database for which commands wait.
+    pub(super) fn handle_unlocked(&mut self, database: u32) {
+        let prefix = keys::key(database, b"");
+        let keys = self.lines.range(prefix.clone()..).map(|(key, _)| key);
+        self.changed.extend(keys.take_while(|key| key.starts_with(&prefix)).cloned());
+    }
+
     /// The round of a request has ended. Until now, the applied state still had the element for which its connection was woken.
     pub(super) fn handle_returned(&mut self, request: &RedisRequest) {
         if let Some(key) = request.woken_for.as_ref().map(|name| keys::key(request.database, name))

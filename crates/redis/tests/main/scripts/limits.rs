@@ -68,7 +68,7 @@ fn the_clock_stops_a_script_without_loops_and_calls() {
     assert_eq!(eval(server, &script), "_$");
     // One reading stands for up to 16 instructions.
     let clock = || TIME.replace(TIME.get() + Duration::from_millis(8));
-    server.leader.script_host = Some(ScriptHost { clock, log: |_, _| (), receivers: |_, _| 0 });
+    server.leader.script_host = Some(ScriptHost::with_clock(clock));
     assert_has(&eval(server, &script), "time limit");
     assert!(TIME.get() < Duration::from_millis(200));
 }

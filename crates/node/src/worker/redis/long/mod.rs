@@ -1,0 +1,211 @@
+//! The long Redis programs of the shards that this worker leads (`docs/rfd/0046-long-redis-programs.md`).
+//!
+//! A program does not own its request's attempts. They wait in the shard's queue like all other requests, and find their answer when the
+//! program has ended: a write finds it in its session, and a read in [`Replies`]. A program therefore outlives the timeouts of its client.
+//!
+//! One program works in each turn of the worker, for one slice or one piece.
+
+mod program;
+mod replies;
+mod status;
+mod turn;
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringfort_redis::long::{Run, shared_bytes};
+use ringfort_redis::{Error, Reply};
+use ringfort_replica::Replica;
+use ringfort_replica::command::ProgramOwner;
+use ringfort_request::redis::{RedisRequest, keys};
+use ringfort_types::{GroupId, Monotonic, Term};
+
+use super::ABANDONED_AFTER;
+use super::room::Shortage;
+use program::{Need, Phase, Program};
+use replies::Replies;
+pub use status::LongProgram;
+pub(super) use turn::poll;
+
+/// The most steps of one program that are in the log and not applied. Other writes of the shard wait behind these steps.
+const STEPS_MAX: usize = 4;
+
+/// A shard that has long programs, in memory or in its applied state.
+#[derive(Debug, Default)]
+struct Shard {
+    /// The databases that were locked in the last turn.
+    locked: BTreeSet<u32>,
+    /// Raft has refused a step. The next tick tries again.
+    is_refused: bool,
+    /// The database whose program has worked last.
+    last_served: u32,
+}
+
+#[derive(Default)]
+pub(super) struct LongPrograms {
+    /// By database.
+    programs: BTreeMap<u32, Program>,
+    groups: BTreeMap<GroupId, Shard>,
+    pub(super) replies: Replies,
+    /// Runs that were interrupted, and still free their memory. No program works until they have ended.
+    stopping: Vec<Run>,
+    /// The memory that the worker could use without any long program. `None`: there has been no measurement.
+    free_bytes: Option<u64>,
+    /// The group whose program has worked last, and whether that was in this turn.
+    last_served: Option<GroupId>,
+    has_worked: bool,
+    /// Whether another turn has work to do.
+    pub(super) is_due: bool,
+}
+
+pub(super) fn owner_of(request: &RedisRequest) -> ProgramOwner {
+    ProgramOwner {
+        database: request.database,
+        session: request.session,
+        sequence: request.sequence,
+    }
+}
+
+impl LongPrograms {
+    /// Takes a measurement of the worker's free memory.
+    pub(super) fn set_free_bytes(&mut self, bytes: u64) {
+        self.free_bytes = Some(bytes.saturating_add(self.bytes() as u64));
+    }
+
+    /// Gives a group turns until it has no long programs. Returns whether the group is new.
+    pub(super) fn add_group(&mut self, group: GroupId) -> bool {
+        !self.groups.contains_key(&group) && self.groups.insert(group, Shard::default()).is_none()
+    }
+
+    /// Whether this worker has something of a group in memory that another leader would lack.
+    pub(super) fn pins(&self, group: GroupId) -> bool {
+        self.of_group(group).next().is_some() || self.replies.has_held(group)
+    }
+
+    /// The requests whose programs hold a database or are about to.
+    #[inline]
+    pub(super) fn owners(
+        &self,
+        replica: &Replica,
+        database: u32,
+    ) -> impl Iterator<Item = ProgramOwner> + use<> {
+        let own = self.programs.get(&database).map(|program| owner_of(&program.request));
+        own.into_iter().chain(replica.locked_databases().get(&database).map(|lock| lock.owner))
+    }
+
+    /// Begins a run with an id in a term, for a request that has not been executed. Returns false if the database has another program.
+    pub(super) fn begin(
+        &mut self,
+        now: Monotonic,
+        shards: u32,
+        request: &Arc<RedisRequest>,
+        run: (u64, Term),
+    ) -> bool {
+        let Entry::Vacant(entry) = self.programs.entry(request.database) else { return false };
+        let group = GroupId::of_shard(keys::shard_of(request.database, shards));
+        entry.insert(Program::new(now, group, Arc::clone(request), run));
+        self.add_group(group);
+        self.is_due = true;
+        true
+    }
+
+    /// Executes `SCRIPT KILL` in a database that has a long program.
+    pub(super) fn kill(&mut self, request: &RedisRequest) -> Reply {
+        let all = keys::key(request.database, b"");
+        if request
+            .grants
+            .as_ref()
+            .is_some_and(|it| !it.write.iter().any(|prefix| all.starts_with(prefix)))
+        {
+            return Reply::error(
+                "NOPERM SCRIPT KILL needs the permission write on the whole database",
+            );
+        }
+        if self.programs.get(&request.database).is_none_or(|it| matches!(it.phase, Phase::Ending)) {
+            return Reply::error(
+                "UNKILLABLE the program has already ended, and the database is about to be unlocked",
+            );
+        }
+        let error = Error::of(
+            "ERR Script killed by user with SCRIPT KILL. The program has changed nothing.",
+        );
+        self.interrupt(request.database, Phase::Failing(error));
+        Reply::OK
+    }
+
+    pub(super) fn handle_shortage(
+        &mut self,
+        now: Monotonic,
+        database: u32,
+        shortage: (Shortage, u64),
+    ) {
+        self.programs.entry(database).and_modify(|program| program.handle_shortage(now, shortage));
+    }
+
+    /// Returns whether a turn may have work to do.
+    pub(super) fn handle_tick(&mut self, now: Monotonic) -> bool {
+        self.replies.expire(now, Duration::MAX);
+        self.groups.values_mut().for_each(|shard| shard.is_refused = false);
+        !self.groups.is_empty()
+    }
+
+    /// Returns the groups to [poll], beginning after the group whose program has worked last.
+    pub(super) fn begin_turn(&mut self, now: Monotonic) -> Vec<GroupId> {
+        self.has_worked = !self.stopping.is_empty();
+        self.is_due = self.has_worked;
+        self.stopping.pop_if(Run::wind_down);
+        if self.groups.is_empty() {
+            return Vec::new();
+        }
+        self.share_memory(now);
+        let mut groups = Vec::from_iter(self.groups.keys().copied());
+        groups.sort_by_key(|group| Some(*group) <= self.last_served);
+        groups
+    }
+
+    /// Undoes the youngest program if all together need too much memory, and lets the oldest such program run again when it may fit.
+    fn share_memory(&mut self, now: Monotonic) {
+        let (used, shared) = (self.bytes(), shared_bytes(self.free_bytes.unwrap_or(u64::MAX)));
+        let waiting = self.programs.values_mut().filter_map(|program| match program.phase {
+            Phase::Waiting(Need::Memory(bytes)) => Some((program, bytes)),
+            _ => None,
+        });
+        if let Some((oldest, bytes)) = waiting.min_by_key(|(program, _)| program.since) {
+            self.replies.expire(now, ABANDONED_AFTER);
+            if used + bytes <= shared {
+                oldest.phase = Phase::Waiting(Need::Nothing);
+            }
+        }
+        // A program that is almost alone fails at its own limit instead, and a tiny program would free nothing.
+        let tiny = shared / keys::DATABASES as usize;
+        let large = self.programs.values().filter(|it| {
+            used > shared
+                && matches!(it.phase, Phase::Running { .. })
+                && it.bytes().min(used - it.bytes()) > tiny
+        });
+        if let Some(youngest) = large.max_by_key(|program| program.since) {
+            let need = Need::Memory((2 * youngest.bytes()).max(shared / 2).min(shared - tiny));
+            self.interrupt(youngest.request.database, Phase::Waiting(need));
+        }
+    }
+
+    /// Gives up the results of a database's program.
+    fn interrupt(&mut self, database: u32, next: Phase) {
+        let before =
+            self.programs.get_mut(&database).map(|it| std::mem::replace(&mut it.phase, next));
+        if let Some(Phase::Running { run, .. }) = before {
+            self.stopping.push(*run);
+        }
+        self.is_due = true;
+    }
+
+    fn of_group(&self, group: GroupId) -> impl Iterator<Item = &Program> {
+        self.programs.values().filter(move |program| program.group == group)
+    }
+
+    fn bytes(&self) -> usize {
+        self.programs.values().map(Program::bytes).sum::<usize>() + self.replies.bytes()
+    }
+}

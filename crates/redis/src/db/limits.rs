@@ -1,0 +1,124 @@
+//! The limits of a program's work and size.
+
+use ringfort_types::limits::REQUEST_BYTES_MAX;
+
+use super::{Db, WORK_MAX};
+use crate::error::{Error, Result};
+use crate::{ProgramLimits, long};
+
+/// How a program runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// The program runs in a round and cannot become long, so it fails at a limit.
+    Short,
+    /// The program runs in a round, and becomes long at a limit.
+    FirstAttempt,
+    Long,
+}
+
+impl Mode {
+    /// The work that the program may do in a round, in nanoseconds.
+    pub(crate) fn work_max(self, limits: &ProgramLimits) -> u64 {
+        match self {
+            Self::Short => WORK_MAX,
+            Self::FirstAttempt => long::nanos(limits.first_attempt.min(limits.time)).min(WORK_MAX),
+            Self::Long => 0,
+        }
+    }
+}
+
+impl Db<'_> {
+    /// Whether the program pauses now and then. Such a program waits for the disk instead of meeting an obstacle.
+    #[must_use]
+    pub fn is_long(&self) -> bool {
+        self.mode == Mode::Long
+    }
+
+    /// The longest value of a key or a page.
+    #[must_use]
+    pub fn value_bytes_max(&self) -> usize {
+        clamped(self.request.value_bytes_max)
+    }
+
+    /// The most bytes that the writes of a program may have, and also its reply.
+    #[must_use]
+    pub fn program_bytes_max(&self) -> usize {
+        if self.is_long() {
+            self.leader.long_bytes_max()
+        } else {
+            clamped(self.request.program_bytes_max)
+        }
+    }
+
+    /// Counts work, in estimated nanoseconds of a release build. Reads and writes count by themselves. A long program may pause here.
+    ///
+    /// # Errors
+    /// The program has used up its time, or has been stopped.
+    #[inline]
+    pub fn spend(&mut self, nanoseconds: u64) -> Result<()> {
+        self.running.work = self.running.work.saturating_add(nanoseconds);
+        if self.running.work > self.work_max { self.pause_or_fail() } else { Ok(()) }
+    }
+
+    /// The work that the program has done, in estimated nanoseconds.
+    #[must_use]
+    pub fn work(&self) -> u64 {
+        self.running.work
+    }
+
+    /// Checks that the writes of the program leave space for a reply of this size.
+    pub fn check_size(&self, reply_bytes: usize) -> Result<()> {
+        let written = self.buffer.totals.bytes.saturating_sub(self.buffer.before_program().bytes);
+        let total_max = if self.is_long() { self.program_bytes_max() } else { clamped(u64::MAX) };
+        // A program that fits without keyspace events should also fit with them.
+        let events = self.buffer.totals.event_bytes - self.buffer.before_program().event_bytes;
+        let fits = written.saturating_add(reply_bytes) <= total_max
+            && written.saturating_sub(events).max(reply_bytes) <= self.program_bytes_max();
+        if fits { Ok(()) } else { Err(self.too_large()) }
+    }
+
+    /// Like [`Self::check_size`], for the reply that goes to the client. `bytes` does not include the complete pieces.
+    pub(crate) fn check_reply(&self, bytes: usize) -> Result<()> {
+        let (bytes, limit) = (bytes + self.piece_bytes(), clamped(self.request.program_bytes_max));
+        if self.is_long() && !self.request.takes_pieces && bytes > limit {
+            return Err(Error::Limit(format!(
+                "ERR the reply exceeds {limit} bytes (limits.max_request_bytes), and nothing was changed: only a connection to listen.redis without subscriptions can receive more"
+            )));
+        }
+        self.check_size(bytes)
+    }
+
+    pub(super) fn too_large(&self) -> Error {
+        if self.is_long() {
+            return self.leader.out_of_memory();
+        }
+        Error::Limit(format!(
+            "ERR the command, MULTI block or script reads, writes or returns too much, and changed nothing: its writes and its reply must not exceed {} bytes (limits.max_request_bytes) each, or 26 MiB together{}",
+            self.program_bytes_max(),
+            long::UNAVAILABLE
+        ))
+    }
+
+    fn piece_bytes(&self) -> usize {
+        self.running.reply_pieces.len() * self.leader.limits.piece_bytes
+    }
+
+    fn pause_or_fail(&self) -> Result<()> {
+        if !self.is_long() {
+            return Err(Error::Limit(format!(
+                "ERR the command, MULTI block or script exceeded the time limit of about {} ms, and changed nothing: do the work in smaller steps{}",
+                WORK_MAX / 1_000_000,
+                long::UNAVAILABLE
+            )));
+        }
+        let of_command = self.running.read_bytes + self.running.copied_bytes;
+        long::note_bytes(self.buffer.memory_bytes() + of_command + self.piece_bytes());
+        long::pace(self.running.work)
+    }
+}
+
+/// Another node sets the limits, but no entry may outgrow a message between nodes.
+fn clamped(limit: u64) -> usize {
+    const ENTRY_OVERHEAD: usize = 2 << 20;
+    usize::try_from(limit).unwrap_or(usize::MAX).min(REQUEST_BYTES_MAX - ENTRY_OVERHEAD)
+}

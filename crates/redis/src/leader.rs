@@ -1,0 +1,145 @@
+//! What a worker keeps for Redis programs, and the limits that it gives them.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use ringfort_request::redis::Events;
+use ringfort_types::FeatureLevel;
+use ringfort_types::random::Random;
+
+use crate::cursors::Cursors;
+use crate::{Error, Moment, ScriptHost, long};
+
+/// The limits of programs. Operators set `time` and `bytes`, and only tests change the other limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProgramLimits {
+    /// The work or CPU time of a long program.
+    pub time: Duration,
+    /// The memory of a long program: its effects, its reply, what its current command has read, and the values of its script.
+    pub bytes: usize,
+    /// A program with more work than this becomes long.
+    pub first_attempt: Duration,
+    /// A long program pauses after this much work.
+    pub slice: Duration,
+    /// The size of the pieces into which a long program's effects and reply are divided. At least 1.
+    pub piece_bytes: usize,
+    /// A shorter value is always logged whole.
+    pub patched_bytes_min: usize,
+}
+
+impl Default for ProgramLimits {
+    fn default() -> Self {
+        Self {
+            time: Duration::from_secs(60),
+            bytes: 1 << 30,
+            first_attempt: Duration::from_millis(20),
+            slice: Duration::from_millis(1),
+            piece_bytes: 256 << 10,
+            patched_bytes_min: 512,
+        }
+    }
+}
+
+/// What a worker keeps between rounds. None of it is replicated.
+#[derive(Debug)]
+pub struct Leader {
+    /// Long programs share the cursors.
+    cursors: Arc<Mutex<Cursors>>,
+    /// Gives the ids of trees and cursors, which must never repeat.
+    pub(crate) random: Random,
+    /// Gives the choices of commands and scripts.
+    pub(crate) draws: Random,
+    /// The generators that choose members, by the hash of a collection's name.
+    pub(crate) samplers: Vec<Random>,
+    /// The last reply to `TIME`, in microseconds of Unix time.
+    last_unix_us: u64,
+    /// The size at which a page of a collection is split. Only tests change it.
+    pub page_bytes: usize,
+    pub limits: ProgramLimits,
+    /// The memory that the worker can still use, which limits that of a script or a long program.
+    pub free_bytes: u64,
+    pub script_host: Option<ScriptHost>,
+    /// The keyspace events that programs publish.
+    pub events: Events,
+    /// The active feature level.
+    pub level: FeatureLevel,
+    #[cfg(feature = "lua")]
+    pub(crate) interpreter: crate::script::Interpreter,
+}
+
+impl Leader {
+    /// `seed` must differ between workers and between starts.
+    #[must_use]
+    pub fn new(seed: u64) -> Self {
+        Self {
+            cursors: Arc::default(),
+            random: Random::new(seed),
+            samplers: (0..=u8::MAX).map(|part| Random::new(seed).fork(part.into())).collect(),
+            draws: Random::new(!seed),
+            last_unix_us: 0,
+            page_bytes: 1024,
+            limits: ProgramLimits::default(),
+            free_bytes: u64::MAX,
+            script_host: None,
+            events: Events::default(),
+            level: FeatureLevel::NEWEST,
+            #[cfg(feature = "lua")]
+            interpreter: crate::script::Interpreter::default(),
+        }
+    }
+
+    /// Begins an attempt of a request. Attempts with the same `seed` choose the same elements, so they find what the disk has read.
+    pub fn begin_attempt(&mut self, seed: &mut Option<u64>) {
+        self.draws = Random::new(*seed.get_or_insert_with(|| self.random.next()));
+    }
+
+    pub(crate) fn cursors(&self) -> MutexGuard<'_, Cursors> {
+        // Only one thread uses the cursors, and a panic ends the process.
+        self.cursors.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A random number that names a long program.
+    pub fn next_id(&mut self) -> u64 {
+        self.random.next()
+    }
+
+    /// The leader for a long program, which has its own sandbox and its own random numbers.
+    pub(crate) fn fork(&mut self, moment: Moment) -> Self {
+        let Self {
+            last_unix_us, page_bytes, limits, free_bytes, script_host, events, level, ..
+        } = *self;
+        self.next_unix_us(moment);
+        let (cursors, new) = (Arc::clone(&self.cursors), Self::new(self.random.next()));
+        Self {
+            cursors,
+            last_unix_us,
+            page_bytes,
+            limits,
+            free_bytes,
+            script_host,
+            events,
+            level,
+            ..new
+        }
+    }
+
+    /// The time of a program, in microseconds of Unix time. Each program gets a later time than the previous program, because rate
+    /// limiters name their entries after that time. Only a wall clock that steps back by more than a second takes the time back.
+    pub(crate) fn next_unix_us(&mut self, moment: Moment) -> u64 {
+        const STEP_MAX_US: u64 = 1_000_000;
+        let (wall, last) = (moment.unix_ms.saturating_mul(1000), self.last_unix_us);
+        let is_ahead = (wall..wall.saturating_add(STEP_MAX_US)).contains(&last);
+        self.last_unix_us = if is_ahead { last + 1 } else { wall };
+        self.last_unix_us
+    }
+
+    /// The memory of a long program.
+    pub(crate) fn long_bytes_max(&self) -> usize {
+        self.limits.bytes.min(long::shared_bytes(self.free_bytes))
+    }
+
+    /// The error of a long program that needs more memory.
+    pub(crate) fn out_of_memory(&self) -> Error {
+        long::out_of_memory(self.long_bytes_max(), self.limits.bytes)
+    }
+}

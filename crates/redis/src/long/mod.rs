@@ -1,0 +1,218 @@
+//! Runs a program that exceeds the limits of a round, in slices (`docs/rfd/0046-long-redis-programs.md`).
+//!
+//! The caller has locked the database, so every slice sees the same keys. The program runs the same code as in a round, but in a
+//! coroutine, which pauses when a slice has had its work or a read needs the disk. Time and memory are checked between slices.
+
+mod fiber;
+mod outcome;
+mod store;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringfort_request::redis::{Activity, Program, RedisAnswer, RedisRequest, Store, keys};
+
+use crate::buffer::Buffer;
+use crate::command::{self, Command};
+use crate::db::{Db, Mode, WORK_MAX};
+use crate::error::{Error, Result};
+use crate::round::{growth_of, names_in, run_program};
+use crate::{Leader, Moment, ProgramLimits, Protocol, Reply, SLOW_WORK};
+use fiber::Fiber;
+#[cfg(feature = "lua")]
+pub(crate) use fiber::note_script_bytes;
+pub(crate) use fiber::{dispose, is_running, note_bytes, pace, pause_if_due};
+pub use outcome::Outcome;
+use store::PausingStore;
+
+/// The memory of an element that a command has copied, besides its bytes.
+pub(crate) const ITEM_BYTES: usize = 48;
+/// Ends the error of a program that could not become long.
+pub(crate) const UNAVAILABLE: &str =
+    ". The limit is lifted when the cluster has feature level 7, and its log has disk space";
+/// A full node still gives long programs this much memory, which a program in a round could take too.
+const SHARED_BYTES_MIN: usize = 48 << 20;
+
+/// Why a slice has ended before its program.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pause {
+    /// The slice has had its work.
+    Turn,
+    /// The engine reads from the disk. The program's current read has missed the cache so many times.
+    Fetch { misses: u32 },
+}
+
+/// The first program of a request, while it runs as a long program.
+pub struct Run {
+    fiber: Fiber<Result<Outcome>>,
+    limits: ProgramLimits,
+    bytes_max: usize,
+    /// Whether the program is a script of a user who may write nothing in the database.
+    is_of_reader: bool,
+    cpu_time: Duration,
+    /// Why the program has to stop.
+    stop: Option<Error>,
+}
+
+impl Run {
+    /// `free_bytes` is the memory that the worker could use without any long program.
+    ///
+    /// # Errors
+    /// The process has no memory for a stack.
+    pub fn new(
+        leader: &mut Leader,
+        request: Arc<RedisRequest>,
+        moment: Moment,
+        free_bytes: u64,
+    ) -> Result<Self> {
+        let mut leader = leader.fork(moment);
+        leader.free_bytes = free_bytes;
+        let (limits, bytes_max) = (leader.limits, leader.long_bytes_max());
+        let is_of_reader = is_script_of_reader(&request);
+        let fiber = Fiber::new(leader.script_host, move || execute(leader, &request, moment))
+            .map_err(|error| {
+                format!("OOM the program got no stack, and changed nothing: {error}")
+            })?;
+        Ok(Self { fiber, limits, bytes_max, is_of_reader, cpu_time: Duration::ZERO, stop: None })
+    }
+
+    /// Runs one slice. A program that ends with an error has changed nothing.
+    ///
+    /// # Errors
+    /// The program needs another slice.
+    ///
+    /// # Panics
+    /// An earlier slice has ended the program.
+    pub fn resume(&mut self, store: &mut dyn Store) -> std::result::Result<Result<Outcome>, Pause> {
+        let host = self.fiber.host;
+        let cpu_time = || host.map_or(Duration::ZERO, |host| (host.cpu_time)());
+        let began = cpu_time();
+        let result = self.fiber.resume(self.stop.is_none().then_some(store), self.limits.slice);
+        self.cpu_time += cpu_time().saturating_sub(began);
+        let time = self.cpu_time.max(Duration::from_nanos(self.fiber.usage.work));
+        let result = result.inspect_err(|_| self.check_limits(time))?;
+        Ok(self.stop.take().map_or(result, Err).map(|mut outcome| {
+            let slow_us = u64::try_from(time.as_micros()).ok().filter(|_| time >= SLOW_WORK);
+            outcome.answer.activity.get_or_insert_default().slow_us = slow_us;
+            outcome
+        }))
+    }
+
+    /// Gives a program whose result is not needed one slice to free its memory. Returns whether the program has ended.
+    pub fn wind_down(&mut self) -> bool {
+        self.fiber.resume(None, self.limits.slice).is_ok()
+    }
+
+    /// The approximate memory of the program.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.fiber.usage.bytes + self.fiber.usage.script_bytes
+    }
+
+    fn check_limits(&mut self, time: Duration) {
+        let late = |limit: Duration, remedy: &str| {
+            Error::Limit(format!(
+                "ERR the command, MULTI block or script exceeded the time limit of {limit:?}, and changed nothing: {remedy}"
+            ))
+        };
+        let error = if time > self.limits.time {
+            late(
+                self.limits.time,
+                "raise limits.redis_program_time, or do the work in smaller steps",
+            )
+        } else if self.is_of_reader && nanos(time) > WORK_MAX {
+            late(
+                Duration::from_nanos(WORK_MAX),
+                "a longer script needs a user with a write grant in the database",
+            )
+        } else if self.bytes() > self.bytes_max {
+            out_of_memory(self.bytes_max, self.limits.bytes)
+        } else {
+            return;
+        };
+        self.stop.get_or_insert(error);
+    }
+}
+
+/// The memory that the long programs of a worker share, if the worker has `free_bytes` without them.
+#[must_use]
+pub fn shared_bytes(free_bytes: u64) -> usize {
+    usize::try_from(free_bytes / 2).unwrap_or(usize::MAX).max(SHARED_BYTES_MIN)
+}
+
+/// The answer that gives the first program of a request a status or an error.
+#[must_use]
+pub fn answer_with(reply: &Reply) -> RedisAnswer {
+    let mut encoded = Vec::new();
+    reply.encode(Protocol::Resp2, &mut encoded);
+    let lengths = vec![u32::try_from(encoded.len()).unwrap_or(u32::MAX)];
+    RedisAnswer { replies: encoded.into(), lengths, ..RedisAnswer::default() }
+}
+
+/// Whether the first program of a request is `SCRIPT KILL`.
+#[must_use]
+pub fn is_kill(request: &RedisRequest) -> bool {
+    let call = request.programs.first().filter(|it| !it.is_block).and_then(|it| it.calls.first());
+    call.is_some_and(|call| {
+        matches!(&call.arguments[..], [name, action] if name.eq_ignore_ascii_case(b"script") && action.eq_ignore_ascii_case(b"kill"))
+    })
+}
+
+/// The error of a program that may use `bytes_max`, while the setting allows `configured`.
+pub(crate) fn out_of_memory(bytes_max: usize, configured: usize) -> Error {
+    let remedy = match bytes_max < configured {
+        true => {
+            "the node has too little free memory for limits.redis_program_bytes, so give the node more memory"
+        }
+        false => "raise limits.redis_program_bytes",
+    };
+    Error::Limit(format!(
+        "ERR the command, MULTI block or script exceeded the memory limit of {} MiB, and changed nothing: {remedy}, or do the work in smaller steps",
+        bytes_max >> 20
+    ))
+}
+
+/// Drops a reply. A long program can pause between its elements.
+pub(crate) fn dispose_reply(reply: Reply) {
+    match reply {
+        _ if !is_running() => {}
+        Reply::Array(all) | Reply::Set(all) => all.into_iter().for_each(dispose_reply),
+        Reply::Map(all) | Reply::Pairs(all) => {
+            all.into_iter().for_each(|(_, it)| dispose_reply(it));
+        }
+        _ => pause_if_due(),
+    }
+}
+
+pub(crate) fn nanos(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
+}
+
+fn is_script_of_reader(request: &RedisRequest) -> bool {
+    let all = keys::key(request.database, b"");
+    let overlaps = |prefix: &Bytes| prefix.starts_with(&all) || all.starts_with(prefix);
+    let calls = request.programs.iter().take(1).flat_map(|program| &program.calls);
+    let mut commands = calls.filter_map(|call| command::find(call.arguments.first()?));
+    request.grants.as_ref().is_some_and(|grants| !grants.write.iter().any(overlaps))
+        && commands.any(|command| command.has(Command::IS_SCRIPT))
+}
+
+/// The function of the coroutine.
+fn execute(mut leader: Leader, request: &RedisRequest, moment: Moment) -> Result<Outcome> {
+    let program: &Program = request.programs.first().ok_or(Error::SYNTAX)?;
+    let names =
+        names_in(std::slice::from_ref(program)).filter(|it| it.len() <= keys::NAME_BYTES_MAX);
+    let mut store = PausingStore { upcoming: names.map(|name| keys::key(request.database, name)) };
+    let (mut buffer, mut rest) = (Buffer::single(), Vec::new());
+    let mut db = Db::new((&mut store, &mut buffer), &mut leader, request, (moment, Mode::Long));
+    let result = run_program(&mut db, program, &mut rest).inspect_err(|_| db.buffer.undo_program());
+    let growth = result.as_ref().ok().and_then(|_| growth_of(&db)).unwrap_or_default();
+    let (mut reply, activity): (_, Activity) = (db.running.reply_pieces, db.running.activity);
+    reply.extend((!rest.is_empty()).then(|| rest.into()));
+    #[cfg(feature = "lua")]
+    dispose(leader.interpreter);
+    let answer =
+        RedisAnswer { ending: result?, activity: Some(activity), ..RedisAnswer::default() };
+    Ok(Outcome::new((answer, reply), (buffer, growth), leader.script_host))
+}

@@ -1,0 +1,76 @@
+//! The store of a long program. A read that misses the engine's cache pauses the program, instead of undoing it.
+
+use bytes::Bytes;
+use ringfort_request::redis::{Listing, Obstacle, Store, Stored};
+use ringfort_types::Version;
+
+use super::Pause;
+use super::fiber::{pause, with_store};
+
+/// With each miss of a name, the disk also reads up to this many of the keys that the program has named.
+const READS_AHEAD: usize = 256;
+/// The most keys that one miss looks at.
+const LOOKS_MAX: usize = 2048;
+
+pub(super) struct PausingStore<K> {
+    /// The keys that the program has named, and that have not been prefetched.
+    pub(super) upcoming: K,
+}
+
+impl<K: Iterator<Item = Bytes>> PausingStore<K> {
+    fn read<T>(
+        &mut self,
+        key: &[u8],
+        read: impl Fn(&mut dyn Store) -> Result<T, Obstacle>,
+    ) -> Result<T, Obstacle> {
+        let mut misses = 0;
+        loop {
+            match with_store(&read).ok_or(Obstacle::Failure)? {
+                Err(Obstacle::Fetch) => misses += 1,
+                result => return result,
+            }
+            if misses == 1 && ringfort_request::redis::keys::is_name(key) {
+                let keys = self.upcoming.by_ref().take(LOOKS_MAX);
+                with_store(|store| {
+                    keys.filter(|key| !store.prefetch(key)).take(READS_AHEAD).count()
+                });
+            }
+            pause(Pause::Fetch { misses });
+        }
+    }
+}
+
+impl<K: Iterator<Item = Bytes>> Store for PausingStore<K> {
+    fn get(&mut self, key: &[u8]) -> Result<Option<Stored>, Obstacle> {
+        self.read(key, |store| store.get(key))
+    }
+
+    fn replaces(&mut self, key: &[u8]) -> Result<Option<usize>, Obstacle> {
+        self.read(key, |store| store.replaces(key))
+    }
+
+    fn list(
+        &mut self,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Listing, Obstacle> {
+        self.read(b"", |store| store.list(prefix, after, limit))
+    }
+
+    fn prefetch(&mut self, key: &[u8]) -> bool {
+        with_store(|store| store.prefetch(key)).unwrap_or(true)
+    }
+
+    fn key_count(&self) -> u64 {
+        with_store(|store| store.key_count()).unwrap_or_default()
+    }
+
+    fn revision(&self) -> Version {
+        with_store(|store| store.revision()).unwrap_or_default()
+    }
+
+    fn has_existed_since(&mut self, key: &[u8], revision: Version) -> Result<bool, Obstacle> {
+        self.read(key, |store| store.has_existed_since(key, revision))
+    }
+}

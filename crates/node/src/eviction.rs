@@ -163,6 +163,8 @@ pub(crate) struct Candidates {
     pub(crate) keys: Vec<Candidate>,
     /// Whether the worker may have more candidates. Those expire no earlier than the last key in `keys`.
     pub(crate) is_cut: bool,
+    /// Whether more keys can be evicted when a long Redis program has ended.
+    pub(crate) has_locked: bool,
 }
 
 /// Decides how much one node evicts.
@@ -229,6 +231,7 @@ impl Evictor {
         // A key that a worker has not listed may expire before any later one.
         let cut = all.iter().filter(|of| of.is_cut);
         let horizon = cut.map(|of| of.keys.last().map_or(i128::MIN, |last| last.ms_left)).min();
+        let has_locked = all.iter().any(|of| of.has_locked);
         let mut keys: Vec<_> = all.into_iter().flat_map(|of| of.keys).collect();
         keys.sort_by_key(|key| key.ms_left);
         let (mut chosen, mut bytes) = (BTreeMap::new(), 0);
@@ -245,7 +248,7 @@ impl Evictor {
         let shows_after =
             if survey.unswept >= need { SHOWS_AFTER_MAX } else { shows_after(survey) };
         let may_show = self.evicted_at.is_some_and(|at| now.since(at) < shows_after);
-        let helps = need == 0 || horizon.is_some() || may_show;
+        let helps = need == 0 || horizon.is_some() || has_locked || may_show;
         (chosen, if helps { EvictionState::On } else { EvictionState::NoKeys })
     }
 }
@@ -365,7 +368,7 @@ mod tests {
             group: GroupId(*group),
             place: place(*ms),
         };
-        Candidates { keys: keys.iter().map(key).collect(), is_cut }
+        Candidates { keys: keys.iter().map(key).collect(), is_cut, has_locked: false }
     }
 
     #[test]

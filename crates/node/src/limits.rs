@@ -1,6 +1,8 @@
 //! Limits on the work that a worker does in one step. Production runs with the defaults. Simulations set them low, so that every run
 //! reaches them, which a small cluster otherwise never would.
 
+use std::time::Duration;
+
 use ringfort_redis::ProgramLimits;
 
 /// Most workers of a node. A larger number from another node is rejected, because each worker takes memory here.
@@ -47,6 +49,9 @@ pub struct WorkerLimits {
     /// The size at which a page of a Redis collection is split, in bytes. Default 1 KiB; at least 64.
     pub redis_page_bytes: usize,
     pub redis_programs: ProgramLimits,
+    /// The reply of a long Redis program is freed when no piece has been fetched for this long. Default 60 s, which exceeds the time for
+    /// which a connection retries.
+    pub redis_reply_idle_max: Duration,
 }
 
 impl Default for WorkerLimits {
@@ -66,6 +71,7 @@ impl Default for WorkerLimits {
             token_positions_max: 256,
             redis_page_bytes: 1024,
             redis_programs: ProgramLimits::default(),
+            redis_reply_idle_max: Duration::from_secs(60),
         }
     }
 }

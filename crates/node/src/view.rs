@@ -36,6 +36,12 @@ impl<'a> WorkerView<'a> {
         self.0.long_programs(now)
     }
 
+    /// The records of long Redis programs in all its replicas.
+    #[must_use]
+    pub fn program_records(&self) -> Vec<crate::ProgramRecord> {
+        open_shards(self.0).flat_map(|(_, replica)| replica.programs().values().copied()).collect()
+    }
+
     /// The range that a restore has closed in one of its replicas.
     #[must_use]
     pub fn restoring(&self) -> Option<bytes::Bytes> {

@@ -259,7 +259,11 @@ mod tests {
         let (group, place) = (GroupId::of_shard(ShardId(3)), [2, 0, 0, 0, 0, 0, 0, 0, 1]);
         let place = EvictionPlace::parse(&place).unwrap();
         let keys = vec![Candidate { ms_left: 1, bytes: 10, group, place: place.clone() }];
-        assert!(passes.handle_candidates(NOW, Candidates { keys, is_cut: true }).is_none());
+        assert!(
+            passes
+                .handle_candidates(NOW, Candidates { keys, is_cut: true, has_locked: false })
+                .is_none()
+        );
         let orders = orders(passes.handle_candidates(NOW, Candidates::default()));
         assert_eq!([&orders[0].last_keys[..], &orders[1].last_keys], [&[][..], &[(group, place)]]);
         assert!(orders.iter().all(|of| of.is_short && of.reclaim == Some(false)));

@@ -197,6 +197,7 @@ impl Machine {
             self.programs.by_id.insert(id, program);
             self.save(layout::program_key(id), &program);
         } else {
+            debug_assert_eq!(program.bytes, 0, "a piece outlasts its record");
             self.staged.delete(layout::program_key(id));
         }
     }

@@ -48,10 +48,12 @@ impl EvictionPlace {
 /// Keys with a deadline, in the order in which they are evicted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Evictable {
-    /// The keys. There may be none although more follow, if many were deleted or are in a locked database.
+    /// The keys. There may be none although more follow, if many were deleted.
     pub places: Vec<EvictionPlace>,
     /// If there may be more keys, the point after which the search continues.
     pub behind: Option<EvictionPlace>,
+    /// The search has ended at a key of a locked database. An eviction of later keys would take that key too, if its lock ended first.
+    pub has_locked: bool,
 }
 
 impl Replica {
@@ -96,10 +98,15 @@ impl Replica {
             true => places.last().cloned(),
             false => cut.as_deref().map(parse).transpose()?,
         };
-        if !self.locked_databases().is_empty() {
-            places.retain(|place| self.machine.locks.program_of(&place.data_key()).is_none());
-        }
-        Ok(Evictable { places, behind })
+        let locked = places.iter().position(|place| {
+            self.has_locks() && self.machine.locks.program_of(&place.data_key()).is_some()
+        });
+        places.truncate(locked.unwrap_or(usize::MAX));
+        Ok(Evictable {
+            places,
+            behind: behind.filter(|_| locked.is_none()),
+            has_locked: locked.is_some(),
+        })
     }
 
     /// Milliseconds until a key expires; negative if it has. Unlike deadlines, they can be compared between shards.

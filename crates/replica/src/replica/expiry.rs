@@ -188,18 +188,9 @@ impl Replica {
             }
             self.machine.find_next_due(engine)?;
         }
-        let at = self.machine.expiry_time(self.clock.now(now));
-        self.expiry.skipped = 0;
         // A round that began again would never get past the keys of a locked database.
         let begins = is_idle && (self.expiry.round.is_none() || self.locked_databases().is_empty());
-        let evict = self.expiry.evict.take_if(|_| begins);
-        if begins && (evict.is_some() || self.machine.next_due().is_some_and(|due| due <= at)) {
-            // A round that waits for the disk begins again.
-            let evict = evict.max(self.expiry.round.take().and_then(|round| round.evict));
-            let evict = evict.filter(|last| last.due > at);
-            self.expiry.round = Some(ExpiryRound { at, evict, after: None });
-        }
-        self.continue_expiry(engine)?;
+        self.run_expiry(engine, now, begins)?;
         let stamp = stamp_due && self.machine.awaits_time();
         let forget = self.machine.next_forget().is_some_and(|due| due <= self.clock.now(now));
         if is_idle && !self.expiry.queued && (stamp || forget) {
@@ -207,6 +198,38 @@ impl Replica {
             self.expiry.queued = true;
         }
         Ok(())
+    }
+
+    /// Gives expiry a turn before a database is locked. Otherwise long programs that follow each other would keep expired keys for ever.
+    ///
+    /// # Errors
+    /// The engine failed. The replica must stop.
+    pub fn expire_before_lock(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        now: Monotonic,
+    ) -> Result<(), MachineError> {
+        let now = self.advance(now);
+        self.run_expiry(engine, now, self.expiry.round.is_none())
+    }
+
+    /// Continues the round of expiry, or `begins` a round if a key is due.
+    fn run_expiry(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        now: Monotonic,
+        begins: bool,
+    ) -> Result<(), MachineError> {
+        let at = self.machine.expiry_time(self.clock.now(now));
+        self.expiry.skipped = 0;
+        let evict = self.expiry.evict.take_if(|_| begins);
+        if begins && (evict.is_some() || self.machine.next_due().is_some_and(|due| due <= at)) {
+            // A round that waits for the disk begins again.
+            let evict = evict.max(self.expiry.round.take().and_then(|round| round.evict));
+            let evict = evict.filter(|last| last.due > at);
+            self.expiry.round = Some(ExpiryRound { at, evict, after: None });
+        }
+        self.continue_expiry(engine)
     }
 
     /// Whether the next Expire command may be queued. An eviction takes turns with [Redis programs](super::rounds).

@@ -305,7 +305,13 @@ impl Replica {
         self.locking.running.remove(&id);
     }
 
-    /// Whether the shard has locks, or commits whose locks may not have ended.
+    /// Whether a transaction or a long program has a lock in the shard.
+    #[must_use]
+    pub fn has_locks(&self) -> bool {
+        !self.machine.locks.is_empty()
+    }
+
+    /// Whether the shard has locks of transactions, or commits whose locks may not have ended.
     #[must_use]
     pub fn has_transactions(&self) -> bool {
         !self.machine.locks.all().is_empty() || !self.machine.commits.is_empty()

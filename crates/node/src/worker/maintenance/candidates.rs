@@ -39,6 +39,7 @@ struct Merge<'a> {
     firsts: BinaryHeap<Reverse<(i128, GroupId)>>,
     /// The engine has to read from the disk before the merge can go on.
     is_fetching: bool,
+    has_locked: bool,
 }
 
 impl Worker {
@@ -63,10 +64,11 @@ impl Worker {
             pages: BTreeMap::new(),
             firsts: BinaryHeap::new(),
             is_fetching: false,
+            has_locked: false,
         };
         let found = merge.run(&groups, need).unwrap_or_else(|(group, error)| {
             self.close(group, &error);
-            Candidates { keys: Vec::new(), is_cut: true }
+            Candidates { is_cut: true, ..Candidates::default() }
         });
         let fetches = &mut self.disk.eviction.fetches;
         *fetches = if found.is_cut && found.keys.is_empty() { *fetches + 1 } else { 0 };
@@ -98,7 +100,8 @@ impl Merge<'_> {
             keys.push(Candidate { ms_left, bytes: size.unwrap_or(0), group, place });
         }
         keys.truncate(keys.iter().take_while(|key| key.bytes > 0).count());
-        Ok(Candidates { keys, is_cut: self.is_fetching || !is_sampled || !self.firsts.is_empty() })
+        let is_cut = self.is_fetching || !is_sampled || !self.firsts.is_empty();
+        Ok(Candidates { keys, is_cut, has_locked: self.has_locked })
     }
 
     /// The key that expires next. `None` if there is none, or if it is not known yet.
@@ -125,7 +128,8 @@ impl Merge<'_> {
                 break;
             }
             let page = open.replica.evictable(engine, after.as_ref(), self.page_keys);
-            let Evictable { places, behind } = page.map_err(|error| (group, error))?;
+            let Evictable { places, behind, has_locked } = page.map_err(|error| (group, error))?;
+            self.has_locked |= has_locked;
             if !places.is_empty() || behind.is_none() {
                 self.pages.insert(group, (places.into(), behind.is_some()));
                 self.note_first(group);
@@ -133,8 +137,7 @@ impl Merge<'_> {
             }
             after = behind;
         }
-        // The keys of a locked database must not keep the other shards from evicting.
-        self.is_fetching |= open.replica.locked_databases().is_empty();
+        self.is_fetching = true;
         Ok(())
     }
 

@@ -29,7 +29,7 @@ use bytes::Bytes;
 use ringfort_redis::long::is_kill;
 use ringfort_redis::{Leader, ScriptHost};
 use ringfort_replica::Replica;
-use ringfort_request::redis::{Ending, RedisAnswer, RedisRequest, RedisWait};
+use ringfort_request::redis::{Effect, Ending, RedisAnswer, RedisRequest, RedisWait};
 use ringfort_request::{Cause, Code, Context, Refusal, RequestResult, Stage, Stages};
 use ringfort_types::{GroupId, Monotonic, Outcome, SessionId, ShardId, ShardTime};
 
@@ -77,6 +77,15 @@ pub struct RoundStats {
     pub long_failures: u64,
     /// Pieces that long programs have staged.
     pub pieces: u64,
+    /// Values of which a round or a piece has logged only the changes.
+    pub patches: u64,
+}
+
+impl RoundStats {
+    fn count_patches(&mut self, effects: &[Effect]) {
+        self.patches +=
+            effects.iter().filter(|it| matches!(it, Effect::Patch { .. })).count() as u64;
+    }
 }
 
 /// A round that is in the log.
@@ -125,7 +134,7 @@ impl Rounds {
             unswept: BTreeSet::new(),
             short_of_answers: BTreeMap::new(),
             leader,
-            long: LongPrograms::default(),
+            long: LongPrograms::new(limits.redis_reply_idle_max),
             exemptions: Exemptions::default(),
             work: Duration::ZERO,
             long_work: Duration::ZERO,
@@ -142,9 +151,9 @@ impl Rounds {
     }
 
     /// Sets the memory that the worker can still use, which limits that of scripts and long programs.
-    pub(super) fn set_free_bytes(&mut self, bytes: u64) {
+    pub(super) fn set_free_bytes(&mut self, bytes: u64, workers: u64) {
         self.leader.free_bytes = bytes;
-        self.long.set_free_bytes(bytes);
+        self.long.set_free_bytes(bytes, workers);
     }
 
     /// A group that this worker leads has long programs in its applied state.

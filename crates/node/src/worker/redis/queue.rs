@@ -47,6 +47,8 @@ pub(super) struct Waiting {
     /// The request only reads, but has to join a round.
     joins_round: bool,
     has_met_lock: bool,
+    /// The last pause was for a long program.
+    awaits_program: bool,
     /// The first program has exceeded the limits of a round.
     pub(super) is_long: bool,
     /// A long program has been running for the request, and may have effects whatever becomes of this attempt.
@@ -73,6 +75,7 @@ impl Waiting {
             ran: None,
             joins_round: false,
             has_met_lock: false,
+            awaits_program: false,
             is_long: false,
             is_running: false,
             progress: Progress::default(),
@@ -81,6 +84,12 @@ impl Waiting {
             awaits_sweeper: false,
             lacks_room: None,
         }
+    }
+
+    /// A request that waits for a long program is answered after half of its time, so that the answer reaches even a distant node.
+    fn is_late(&self, now: Monotonic) -> bool {
+        let half = self.deadline.since(self.since) / 2;
+        self.deadline <= now + if self.awaits_program { half.max(ANSWER_TIME) } else { ANSWER_TIME }
     }
 }
 
@@ -107,6 +116,7 @@ impl Queue {
         // A read that has met a lock needs the turn of a round, because new locks are held back only for rounds.
         waiting.has_met_lock |= pause == Some(Pause::Lock);
         waiting.has_met_lock &= pause != Some(Pause::Program);
+        waiting.awaits_program = pause.map_or(waiting.awaits_program, |it| it == Pause::Program);
         waiting.joins_round |= matches!(pause, Some(Pause::Round | Pause::Lock));
         match pause.filter(|pause| *pause != Pause::Round) {
             Some(pause) => self.paused.push((pause, waiting)),
@@ -130,7 +140,7 @@ impl Queue {
 
     /// Ends pauses, and removes the requests whose time has passed.
     pub(super) fn handle_tick(&mut self, now: Monotonic) -> Vec<Waiting> {
-        let is_late = |waiting: &Waiting| waiting.deadline <= now + ANSWER_TIME;
+        let is_late = |waiting: &Waiting| waiting.is_late(now);
         let goes_on = |(pause, waiting): &mut (Pause, Waiting)| {
             matches!(pause, Pause::Fetches(_)) && !is_late(waiting)
         };

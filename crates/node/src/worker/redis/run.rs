@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use ringfort_engine::StorageEngine;
-use ringfort_redis::{Admission, Growth, Leader, Moment, long};
+use ringfort_redis::{Admission, Growth, Leader, Moment, Reply, long};
 use ringfort_replica::command::{RememberedAnswer, Round};
 use ringfort_replica::{
     BlockingReads, MachineError, Orphans, Reading, Recalled, RedisReader, Replica,
@@ -15,7 +15,7 @@ use ringfort_request::redis::{Obstacle, PieceRequest, RedisAnswer, RedisRequest}
 use ringfort_request::{Cause, Code, Refusal};
 use ringfort_types::{FeatureLevel, Monotonic, Outcome, SessionId};
 
-use super::long::{LongPrograms, owner_of};
+use super::long::{KILLED, LongPrograms, owner_of};
 use super::progress::FETCHES_MAX;
 use super::queue::{Pause, Waiting};
 use super::room::Room;
@@ -242,7 +242,11 @@ impl<'a> Runner<'a> {
     fn await_other(&mut self, request: &RedisRequest) -> Option<Ran> {
         self.long.owners(self.replica, request.database).next()?;
         if long::is_kill(request) {
-            let reply = self.long.kill(request);
+            let reply = self.long.kill(request).map_or_else(Reply::from, |victim| {
+                // The entry that confirms the kill has to keep the next leader from running the program again.
+                self.remember(&victim, long::answer_with(&KILLED.into()));
+                Reply::OK
+            });
             return Some(self.remember(request, long::answer_with(&reply)));
         }
         let is_locked = self.replica.locked_databases().contains_key(&request.database)

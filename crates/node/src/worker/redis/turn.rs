@@ -262,6 +262,7 @@ impl Turn<'_> {
         let (group, now) = (self.group, self.now);
         let stats = &mut *self.stats;
         (stats.rounds, stats.requests) = (stats.rounds + 1, stats.requests + requests.len() as u64);
+        stats.count_patches(&round.effects);
         let id = stats.rounds;
         let keys = Vec::from_iter(round.effects.iter().filter_map(|effect| match effect {
             Effect::Put { key, value, .. } => CollectionHead::decode(value).map(|_| key.clone()),

@@ -373,7 +373,7 @@ impl Worker {
                 false => {
                     replica.is_current(now, listing.asked())
                         && (replica.leads() || !listing.stamps())
-                        && !(replica.has_transactions() && is_locked(replica))
+                        && !(replica.has_locks() && is_locked(replica))
                 }
             };
             if readable {

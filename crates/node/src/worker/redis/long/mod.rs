@@ -15,8 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringfort_redis::Error;
 use ringfort_redis::long::{Run, shared_bytes};
-use ringfort_redis::{Error, Reply};
 use ringfort_replica::Replica;
 use ringfort_replica::command::ProgramOwner;
 use ringfort_request::redis::{RedisRequest, keys};
@@ -31,6 +31,9 @@ pub(super) use turn::poll;
 
 /// The most steps of one program that are in the log and not applied. Other writes of the shard wait behind these steps.
 const STEPS_MAX: usize = 4;
+
+pub(super) const KILLED: Error =
+    Error::of("ERR Script killed by user with SCRIPT KILL. The program has changed nothing.");
 
 /// A shard that has long programs, in memory or in its applied state.
 #[derive(Debug, Default)]
@@ -69,9 +72,15 @@ pub(super) fn owner_of(request: &RedisRequest) -> ProgramOwner {
 }
 
 impl LongPrograms {
-    /// Takes a measurement of the worker's free memory.
-    pub(super) fn set_free_bytes(&mut self, bytes: u64) {
-        self.free_bytes = Some(bytes.saturating_add(self.bytes() as u64));
+    pub(super) fn new(reply_idle_max: Duration) -> Self {
+        let mut long = Self::default();
+        long.replies.idle_max = reply_idle_max;
+        long
+    }
+
+    /// Takes a measurement of the worker's free memory, which is its share of what the programs have left to all `workers`.
+    pub(super) fn set_free_bytes(&mut self, bytes: u64, workers: u64) {
+        self.free_bytes = Some(bytes.saturating_add(self.bytes() as u64 / workers.max(1)));
     }
 
     /// Gives a group turns until it has no long programs. Returns whether the group is new.
@@ -111,28 +120,25 @@ impl LongPrograms {
         true
     }
 
-    /// Executes `SCRIPT KILL` in a database that has a long program.
-    pub(super) fn kill(&mut self, request: &RedisRequest) -> Reply {
+    /// Executes `SCRIPT KILL` in a database that has a long program. Returns the request of that program.
+    pub(super) fn kill(&mut self, request: &RedisRequest) -> Result<Arc<RedisRequest>, Error> {
         let all = keys::key(request.database, b"");
         if request
             .grants
             .as_ref()
             .is_some_and(|it| !it.write.iter().any(|prefix| all.starts_with(prefix)))
         {
-            return Reply::error(
+            return Err(Error::of(
                 "NOPERM SCRIPT KILL needs the permission write on the whole database",
-            );
+            ));
         }
-        if self.programs.get(&request.database).is_none_or(|it| matches!(it.phase, Phase::Ending)) {
-            return Reply::error(
-                "UNKILLABLE the program has already ended, and the database is about to be unlocked",
-            );
-        }
-        let error = Error::of(
-            "ERR Script killed by user with SCRIPT KILL. The program has changed nothing.",
-        );
-        self.interrupt(request.database, Phase::Failing(error));
-        Reply::OK
+        let program =
+            self.programs.get(&request.database).filter(|it| !matches!(it.phase, Phase::Ending));
+        let victim = program.map(|it| Arc::clone(&it.request)).ok_or(Error::of(
+            "UNKILLABLE the program has already ended, and the database is about to be unlocked",
+        ))?;
+        self.interrupt(request.database, Phase::Failing(KILLED));
+        Ok(victim)
     }
 
     pub(super) fn handle_shortage(
@@ -168,25 +174,26 @@ impl LongPrograms {
     /// Undoes the youngest program if all together need too much memory, and lets the oldest such program run again when it may fit.
     fn share_memory(&mut self, now: Monotonic) {
         let (used, shared) = (self.bytes(), shared_bytes(self.free_bytes.unwrap_or(u64::MAX)));
+        let tiny = shared / keys::DATABASES as usize;
         let waiting = self.programs.values_mut().filter_map(|program| match program.phase {
             Phase::Waiting(Need::Memory(bytes)) => Some((program, bytes)),
             _ => None,
         });
         if let Some((oldest, bytes)) = waiting.min_by_key(|(program, _)| program.since) {
             self.replies.expire(now, ABANDONED_AFTER);
-            if used + bytes <= shared {
+            // The shared memory may have shrunk since the program gave way.
+            if used + bytes.min(shared - tiny) <= shared {
                 oldest.phase = Phase::Waiting(Need::Nothing);
             }
         }
         // A program that is almost alone fails at its own limit instead, and a tiny program would free nothing.
-        let tiny = shared / keys::DATABASES as usize;
         let large = self.programs.values().filter(|it| {
             used > shared
                 && matches!(it.phase, Phase::Running { .. })
                 && it.bytes().min(used - it.bytes()) > tiny
         });
         if let Some(youngest) = large.max_by_key(|program| program.since) {
-            let need = Need::Memory((2 * youngest.bytes()).max(shared / 2).min(shared - tiny));
+            let need = Need::Memory((2 * youngest.bytes()).max(shared / 2));
             self.interrupt(youngest.request.database, Phase::Waiting(need));
         }
     }

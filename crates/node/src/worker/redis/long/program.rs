@@ -216,7 +216,10 @@ impl Program {
             (Phase::Staging { .. }, _) if now.since(self.progressed) >= STALL_MAX => full(
                 "the nodes have not made room for the effects of the long program in time: see `ringfort doctor`",
             ),
-            (Phase::Waiting(_), Shortage::Lasting(_)) => Phase::Waiting(Need::Nothing),
+            // Eviction may still make room for the effects without the memory of the run.
+            (Phase::Waiting(_), Shortage::Lasting(_)) => Phase::Waiting(
+                self.reserved.filter(|it| *it < growth).map_or(Need::Nothing, Need::Room),
+            ),
             _ => return,
         };
     }
@@ -315,6 +318,7 @@ impl Program {
         piece.content = outcome.reply.pop_front().unwrap_or_else(|| {
             let effects;
             (effects, piece.is_last) = outcome.take_effects(piece_bytes);
+            parts.stats.count_patches(&effects);
             let answers =
                 Vec::from_iter(piece.is_last.then(|| receipt(&self.request, &outcome.answer)));
             Round { effects, answers, ..Round::default() }.to_bytes()

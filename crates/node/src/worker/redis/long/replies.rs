@@ -9,8 +9,7 @@ use bytes::Bytes;
 use ringfort_request::redis::RedisAnswer;
 use ringfort_types::{GroupId, Monotonic};
 
-/// A reply is freed when no piece has been fetched for this long, which exceeds the time for which a connection retries.
-const IDLE_MAX: Duration = Duration::from_secs(60);
+/// A reply is freed after this time, even if its connection still fetches pieces.
 const AGE_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy, Debug)]
@@ -25,8 +24,8 @@ impl Use {
         Self { first: now, last: now, is_released: false }
     }
 
-    fn is_over(self, now: Monotonic) -> bool {
-        self.is_released || now.since(self.last) >= IDLE_MAX || now.since(self.first) >= AGE_MAX
+    fn is_over(self, now: Monotonic, idle_max: Duration) -> bool {
+        self.is_released || now.since(self.last) >= idle_max || now.since(self.first) >= AGE_MAX
     }
 }
 
@@ -53,6 +52,8 @@ pub(in crate::worker::redis) struct Replies {
     held: BTreeMap<u64, Held>,
     /// By the id of the program.
     stored: BTreeMap<u64, (GroupId, Use)>,
+    /// A reply is freed when no piece has been fetched for this long.
+    pub(super) idle_max: Duration,
 }
 
 impl Replies {
@@ -104,7 +105,7 @@ impl Replies {
 
     /// Whether a reply that a shard has stored is to be freed. A new leader counts from the moment at which it first asks.
     pub(super) fn is_over(&mut self, now: Monotonic, group: GroupId, id: u64) -> bool {
-        self.stored.entry(id).or_insert((group, Use::new(now))).1.is_over(now)
+        self.stored.entry(id).or_insert((group, Use::new(now))).1.is_over(now, self.idle_max)
     }
 
     /// Forgets the stored replies of a group that no longer exist.
@@ -114,7 +115,7 @@ impl Replies {
 
     /// Frees the replies in memory whose time is over, or that have not been used for `idle_max`.
     pub(super) fn expire(&mut self, now: Monotonic, idle_max: Duration) {
-        self.held.retain(|_, held| !held.used.is_over(now) && now.since(held.used.last) < idle_max);
+        self.held.retain(|_, held| !held.used.is_over(now, idle_max.min(self.idle_max)));
     }
 
     pub(super) fn has_held(&self, group: GroupId) -> bool {

@@ -10,7 +10,7 @@ use super::program::{Parts, Phase};
 use super::{LongPrograms, STEPS_MAX};
 use crate::guard::NodeGuard;
 use crate::worker::redis::queue::Pause;
-use crate::worker::redis::turn::Turn;
+use crate::worker::redis::turn::{Event, Turn};
 
 /// Lets one program work, and proposes the steps that are due. Returns whether the replica has to be polled.
 pub(in crate::worker::redis) fn poll(turn: &mut Turn<'_>) -> bool {
@@ -26,7 +26,16 @@ pub(in crate::worker::redis) fn poll(turn: &mut Turn<'_>) -> bool {
     }
     let long = &mut turn.rounds.long;
     let inherits = turn.config.guards.has(NodeGuard::LongProgramsAreInherited);
-    let needs_poll = turn.replicas.update(group, |open, _| {
+    let needs_poll = turn.replicas.update(group, |open, engine| {
+        let locks =
+            long.of_group(group).any(|it| matches!(it.phase, Phase::Locking) && it.step.is_some());
+        if may_propose
+            && locks
+            && let Err(error) = open.replica.expire_before_lock(engine, now)
+        {
+            turn.events.push(Event::Failed(error));
+            return false;
+        }
         let locking = long.of_group(group).filter(|it| matches!(it.phase, Phase::Locking));
         let has_released =
             open.replica.claim_databases(locking.map(|it| it.request.database).collect());

@@ -6,6 +6,7 @@ mod cold;
 mod differential;
 mod general;
 mod keys;
+mod long;
 mod manual;
 mod pages;
 mod parser;

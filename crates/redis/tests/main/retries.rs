@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringfort_redis::connection::{Action, PATIENCE, Sessions};
 use ringfort_redis::testing::Server;
-use ringfort_request::redis::RedisRequest;
+use ringfort_request::redis::{Ending, RedisAnswer, RedisRequest};
 use ringfort_request::{Cause, Code, Refusal};
 use ringfort_types::{Monotonic, Outcome};
 
@@ -185,4 +185,54 @@ fn a_blocked_command_looks_for_its_element_itself_while_the_leader_has_no_room_f
     host.server.connection.handle_woken(host.now, Err(Refusal::new(Code::Overloaded, "no room")));
     assert_eq!(host.request("").unwrap().programs, request.programs);
     assert!(host.now <= Monotonic(0) + Duration::from_millis(200));
+}
+
+fn busy() -> Refusal {
+    Refusal::of(Cause::DatabaseBusy).with_outcome(Outcome::NotApplied)
+}
+
+#[test]
+fn a_busy_database_gives_an_error_on_an_open_connection() {
+    let mut host = Host::new();
+    host.request("INCR a\n");
+    while host.server.connection.output().is_empty() {
+        host.request("").unwrap();
+        host.refuse(busy());
+    }
+    assert_eq!(host.now.since(Monotonic(0)).as_secs(), PATIENCE.as_secs());
+    assert!(host.output().starts_with("-BUSY "));
+    assert!(host.request("GET a\n").is_some());
+}
+
+#[test]
+fn a_running_write_is_repeated_without_a_limit_and_never_gets_an_error() {
+    let mut host = Host::new();
+    let first = host.request("INCR a\n");
+    for _ in 0..100 {
+        host.now = host.now + PATIENCE / 2;
+        host.refuse(Refusal::not_applied(Code::Overloaded, "full"));
+        assert_eq!(host.request(""), first);
+        let running = RedisAnswer { ending: Some(Ending::Running(())), ..RedisAnswer::default() };
+        host.server.connection.handle_answer(host.now, &mut host.sessions, Ok(running));
+    }
+    let last_report = host.now;
+    while host.request("").is_some() {
+        host.refuse(busy());
+    }
+    assert_eq!((host.now.since(last_report).as_secs(), &*host.output()), (630, ""));
+}
+
+#[test]
+fn a_piece_is_asked_for_again_and_a_lost_piece_closes_the_connection() {
+    let mut host = Host::new();
+    host.server.run("SET a abcdefghijklmnopqrstuvwxyz");
+    crate::long::force(&mut host.server);
+    for input in ["GETDEL a\nPING\n", ""] {
+        let request = host.request(input).unwrap();
+        host.refuse(Refusal::not_applied(Code::Unavailable, "no leader"));
+        assert_eq!(host.request("").unwrap(), request);
+        host.answer(&request);
+    }
+    host.refuse(Refusal::not_applied(Code::Internal, "no such piece"));
+    assert_eq!((host.request(""), &*host.output()), (None, "$26\r\nabcdefghijk"));
 }

@@ -3,6 +3,8 @@
 //! `RINGFORT_TEST_SEEDS=100..5000` chooses other seeds. Any 70 consecutive seeds cover each type with short and long runs, and with pages of
 //! 1 KiB and of 64 bytes. A further command needs a template in [`generator`], and a line in [`agree`] if its reply has no fixed order.
 //!
+//! With every third seed, all programs are long, and changes of values become patches wherever they can.
+//!
 //! Now and then, the clocks of both servers jump ahead by the same time, so keys also expire while they are watched or a block is open.
 
 #![allow(clippy::unwrap_used)]
@@ -66,10 +68,12 @@ fn valkey_gives_the_recorded_replies_to_scripts() {
 fn random_scripts_get_the_replies_of_valkey() {
     let (valkey, mut server) = (Valkey::start(), Server::new(1));
     let mut client = Client::connect(&valkey, Protocol::Resp2);
+    crate::long::force(&mut server);
     let mut differences = String::new();
     for (seed, script) in
         crate::seeds(0..70).flat_map(|seed| scripts::generate(seed).map(move |it| (seed, it)))
     {
+        server.allows_long = seed.is_multiple_of(3);
         let input = encode_command(&["EVAL", &script, "0"]);
         let (ours, theirs) = (client.ask_ringfort(&mut server, &input), client.ask_valkey(&input));
         if ours != theirs {
@@ -84,6 +88,9 @@ fn random_scripts_get_the_replies_of_valkey() {
 fn compare(valkey: &Valkey, seed: u64) -> u64 {
     let mut server = Server::new(seed);
     server.leader.page_bytes = if seed.is_multiple_of(2) { 64 } else { 1024 };
+    if seed.is_multiple_of(3) {
+        crate::long::force(&mut server);
+    }
     let mut generator = Generator::new(seed, server.epoch_ms / 1000);
     let mut clients = [Protocol::Resp2, Protocol::Resp3].map(|it| Client::connect(valkey, it));
     let mut timekeeper = Client::connect(valkey, Protocol::Resp2);

@@ -17,6 +17,13 @@ fn scripts_get_the_recorded_replies() {
 }
 
 #[test]
+fn long_scripts_get_the_recorded_replies() {
+    let mut server = Server::new(1);
+    crate::long::force(&mut server);
+    check_replies(|command| replies::read(&mut &server.feed(command)[..]).unwrap());
+}
+
+#[test]
 fn a_script_reaches_no_file_and_leaves_nothing_behind() {
     let server = &mut Server::new(1);
     for name in

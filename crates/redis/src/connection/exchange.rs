@@ -80,6 +80,10 @@ impl Exchange {
     }
 
     pub(super) fn handle_refusal(&mut self, now: Monotonic, refusal: &Refusal) -> Verdict {
+        // The first attempt for a piece waits until the client has read the previous piece, which can take any time.
+        if self.request.piece.is_some() && self.pause == FIRST_PAUSE {
+            self.since = now;
+        }
         let may_have_run = self.request.is_write() && refusal.outcome != Some(Outcome::NotApplied);
         self.is_in_doubt |= may_have_run;
         // The refusal of a read has this outcome only if the read has a script, and its leader was lost before the answer.

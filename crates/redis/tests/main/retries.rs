@@ -232,6 +232,8 @@ fn a_piece_is_asked_for_again_and_a_lost_piece_closes_the_connection() {
         host.refuse(Refusal::not_applied(Code::Unavailable, "no leader"));
         assert_eq!(host.request("").unwrap(), request);
         host.answer(&request);
+        // The client is slow to read the output.
+        host.now = host.now + 2 * PATIENCE;
     }
     host.refuse(Refusal::not_applied(Code::Internal, "no such piece"));
     assert_eq!((host.request(""), &*host.output()), (None, "$26\r\nabcdefghijk"));

@@ -72,6 +72,10 @@ pub(crate) struct Running {
     read_bytes: usize,
     /// The bytes that the current command has copied out of pages. A command can name one element many times.
     copied_bytes: usize,
+    /// The further memory of the current command, such as its decoded pages. Only a long program counts it towards its limit.
+    pub(crate) held_bytes: usize,
+    /// Whether a long program meets an obstacle at a page on the disk, instead of pausing.
+    pub(crate) is_probing: bool,
     /// The last large value that was read from the store, with its key. A write of that key may become a patch.
     last_read: Option<(Vec<u8>, Stored)>,
     /// The complete pieces of a long program's reply.
@@ -205,7 +209,7 @@ impl Db<'_> {
 /// Pages and scripts.
 impl Db<'_> {
     pub fn get_internal(&mut self, name: &[u8]) -> Result<Option<Bytes>> {
-        self.select(keys::INTERNAL, name);
+        self.select_internal(name)?;
         Ok(self.read()?.map(|entry| entry.stored))
     }
 
@@ -216,7 +220,7 @@ impl Db<'_> {
 
     /// Sets or removes an internal key, and returns the length of its earlier value.
     pub fn replace_internal(&mut self, name: &[u8], value: Option<Bytes>) -> Result<Option<usize>> {
-        self.select(keys::INTERNAL, name);
+        self.select_internal(name)?;
         self.write(value.map(|stored| Entry { stored, due: None }))
     }
 
@@ -241,7 +245,7 @@ impl Db<'_> {
 
     pub fn prefetch_internal(&mut self, name: &[u8]) -> bool {
         self.select(keys::INTERNAL, name);
-        self.store.prefetch(&self.key)
+        self.buffer.get(&self.key).is_some() || self.store.prefetch(&self.key)
     }
 
     /// Copies a part of a page, within the limits of a command.
@@ -345,9 +349,9 @@ impl Db<'_> {
         let (Runner::Leader(function), [_, arguments @ ..]) = (command.runner, words) else {
             return Err(format!("ERR '{}' does not run in a database", command.name).into());
         };
+        self.release_all();
         self.spend(CALL_WORK + 20 * words.len() as u64)?;
         self.buffer.keep_command();
-        (self.running.read_bytes, self.running.copied_bytes) = (0, 0);
         self.running.counts_hits = command.counts_hits();
         let result = function(self, arguments);
         if result.is_err() {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use ringfort_request::redis::Obstacle;
 
 use crate::error::Error;
+use crate::long::paced;
 use crate::number::format_float;
 
 /// The version of the protocol that a connection speaks.
@@ -80,10 +81,10 @@ impl Reply {
             Self::Status(text) | Self::Error(text) => text.len(),
             Self::Bulk(value) | Self::Verbatim(value) | Self::BigNumber(value) => value.len(),
             Self::Array(all) | Self::Set(all) | Self::Push(all) | Self::Several(all) => {
-                all.iter().map(Self::bytes).sum()
+                paced(all).map(Self::bytes).sum()
             }
             Self::Map(all) | Self::Pairs(all) => {
-                all.iter().map(|(first, second)| first.bytes() + second.bytes()).sum()
+                paced(all).map(|(first, second)| first.bytes() + second.bytes()).sum()
             }
             Self::Integer(_) | Self::Double(_) => 16,
             Self::Null | Self::NullArray | Self::Boolean(_) => 0,
@@ -92,28 +93,64 @@ impl Reply {
 
     /// Appends the encoding.
     pub fn encode(&self, protocol: Protocol, out: &mut Vec<u8>) {
-        self.encode_with(protocol, out, &mut |_| ());
+        self.encode_head(protocol, out);
+        match self {
+            Self::Array(all) | Self::Set(all) | Self::Push(all) | Self::Several(all) => {
+                all.iter().for_each(|each| each.encode(protocol, out));
+            }
+            Self::Map(all) | Self::Pairs(all) => {
+                for (first, second) in all {
+                    out.extend_from_slice(self.pair_head(protocol));
+                    first.encode(protocol, out);
+                    second.encode(protocol, out);
+                }
+            }
+            _ => {}
+        }
     }
 
-    /// Appends the encoding, and lets `drain` take from the output after each element.
+    /// Appends the encoding, and lets `drain` take from the output after each element. Each element is freed at once, so a large reply
+    /// is never in memory twice.
     pub(crate) fn encode_with(
-        &self,
+        self,
         protocol: Protocol,
         out: &mut Vec<u8>,
         drain: &mut impl FnMut(&mut Vec<u8>),
     ) {
-        let is_resp3 = protocol == Protocol::Resp3;
-        let mut aggregate = |kind: u8, all: &[Self]| {
-            put_length(out, if is_resp3 { kind } else { b'*' }, all.len());
-            all.iter().for_each(|each| each.encode_with(protocol, out, drain));
-        };
+        self.encode_head(protocol, out);
+        let pair_head = self.pair_head(protocol);
         match self {
-            Self::Array(all) => aggregate(b'*', all),
-            Self::Set(all) => aggregate(b'~', all),
-            Self::Push(all) => aggregate(b'>', all),
-            Self::Several(all) => {
-                all.iter().for_each(|each| each.encode_with(protocol, out, drain));
+            Self::Array(all) | Self::Set(all) | Self::Push(all) | Self::Several(all) => {
+                paced(all).for_each(|each| each.encode_with(protocol, out, drain));
             }
+            Self::Map(all) | Self::Pairs(all) => {
+                for (first, second) in paced(all) {
+                    out.extend_from_slice(pair_head);
+                    first.encode_with(protocol, out, drain);
+                    second.encode_with(protocol, out, drain);
+                }
+            }
+            _ => {}
+        }
+        drain(out);
+    }
+
+    /// What precedes each pair of this reply.
+    fn pair_head(&self, protocol: Protocol) -> &'static [u8] {
+        if matches!((self, protocol), (Self::Pairs(_), Protocol::Resp3)) { b"*2\r\n" } else { b"" }
+    }
+
+    /// Appends the encoding without the elements of an aggregate.
+    fn encode_head(&self, protocol: Protocol, out: &mut Vec<u8>) {
+        let is_resp3 = protocol == Protocol::Resp3;
+        match self {
+            Self::Set(all) if is_resp3 => put_length(out, b'~', all.len()),
+            Self::Push(all) if is_resp3 => put_length(out, b'>', all.len()),
+            Self::Array(all) | Self::Set(all) | Self::Push(all) => put_length(out, b'*', all.len()),
+            Self::Map(all) if is_resp3 => put_length(out, b'%', all.len()),
+            Self::Pairs(all) if is_resp3 => put_length(out, b'*', all.len()),
+            Self::Map(all) | Self::Pairs(all) => put_length(out, b'*', 2 * all.len()),
+            Self::Several(_) => {}
             Self::Status(text) => put_line(out, b'+', text.as_bytes()),
             Self::Error(text) => put_line(out, b'-', text.as_bytes()),
             Self::Integer(number) => put_number(out, b':', *number < 0, number.unsigned_abs()),
@@ -133,22 +170,7 @@ impl Reply {
             Self::Bulk(value) | Self::Verbatim(value) | Self::BigNumber(value) => {
                 put_bulk(out, b'$', value);
             }
-            Self::Map(all) | Self::Pairs(all) => {
-                let is_nested = is_resp3 && matches!(self, Self::Pairs(_));
-                match is_resp3 {
-                    true => put_length(out, if is_nested { b'*' } else { b'%' }, all.len()),
-                    false => put_length(out, b'*', 2 * all.len()),
-                }
-                for (first, second) in all {
-                    if is_nested {
-                        put_length(out, b'*', 2);
-                    }
-                    first.encode_with(protocol, out, drain);
-                    second.encode_with(protocol, out, drain);
-                }
-            }
         }
-        drain(out);
     }
 }
 

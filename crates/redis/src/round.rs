@@ -278,7 +278,7 @@ fn encode_in_pieces(db: &mut Db<'_>, reply: Reply, out: &mut Vec<u8>) {
             out.drain(..out.len() / size * size);
         }
     });
-    long::dispose_reply(reply);
+    db.release_all();
 }
 
 fn with_reply(db: &Db<'_>, part: Part, reply: Reply) -> Part {

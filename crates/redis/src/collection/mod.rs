@@ -26,10 +26,11 @@ use ringfort_types::ShardTime;
 
 use crate::db::{Db, Entry};
 use crate::error::{Error, Result};
+use crate::long::Large;
 use page::Page;
 use pager::Pager;
 pub(crate) use pager::Root;
-pub(crate) use pager::fetching_together;
+pub(crate) use pager::{fetching_in_any_order, fetching_together};
 use tree::{Path, Target, Tree};
 
 /// A key and a value.
@@ -100,8 +101,52 @@ impl Collection {
     }
 
     /// The elements at these positions, as far as they exist.
-    pub(crate) fn range(&mut self, db: &mut Db<'_>, positions: Range<u64>) -> Result<Vec<Element>> {
-        if positions.is_empty() { Ok(Vec::new()) } else { self.tree.range(db, positions) }
+    pub(crate) fn range(
+        &mut self,
+        db: &mut Db<'_>,
+        positions: Range<u64>,
+    ) -> Result<Large<Vec<Element>>> {
+        let count = positions.end.min(self.tree.elements).saturating_sub(positions.start);
+        // A vector that grows would copy millions of elements without a pause. A forged page can have any count.
+        let count_max = db.program_bytes_max().min(1 << 28) / size_of::<Element>();
+        let mut elements =
+            Large(Vec::with_capacity(usize::try_from(count).unwrap_or(0).min(count_max)));
+        if !positions.is_empty() {
+            self.tree.visit(db, positions, |db, _, entry| {
+                elements.push((db.copy(entry.key)?, db.copy(entry.value)?));
+                Ok(())
+            })?;
+        }
+        Ok(elements)
+    }
+
+    /// Those of the positions whose elements have this value.
+    pub(crate) fn positions_of(
+        &mut self,
+        db: &mut Db<'_>,
+        positions: Range<u64>,
+        value: &[u8],
+    ) -> Result<Vec<u64>> {
+        let mut found = Vec::new();
+        self.tree.visit(db, positions, |_, position, entry| {
+            found.extend((entry.value == value).then_some(position));
+            Ok(())
+        })?;
+        Ok(found)
+    }
+
+    /// Lets the disk read the pages of several positions at once for a long program, which [`fetching_together`] does not help.
+    pub(crate) fn prefetch_positions(
+        &mut self,
+        db: &mut Db<'_>,
+        positions: impl Iterator<Item = u64>,
+    ) -> Result<()> {
+        if !db.is_long() {
+            return Ok(());
+        }
+        fetching_in_any_order(db, positions, |db, it| {
+            self.tree.find(db, Target::Position(*it)).map(drop)
+        })
     }
 
     /// Lets the disk read the pages of several keys at once.
@@ -114,7 +159,7 @@ impl Collection {
         if keys.size_hint().1.is_some_and(|count| count <= 2) {
             return Ok(());
         }
-        fetching_together(keys, |key| self.rank(db, key.as_ref()).map(drop))
+        fetching_in_any_order(db, keys, |db, key| self.rank(db, key.as_ref()).map(drop))
     }
 
     /// Sets an element, and returns its earlier value.
@@ -158,10 +203,7 @@ impl Collection {
     /// Removes the elements at these positions, as far as they exist.
     pub(crate) fn remove_range(&mut self, db: &mut Db<'_>, positions: Range<u64>) -> Result<()> {
         let (start, mut end) = (positions.start, positions.end.min(self.tree.elements));
-        let removed = end.saturating_sub(start);
-        if removed / REBUILD_RATIO > self.tree.elements - removed
-            && self.tree.pager.stored_bytes() > REBUILD_PAGES_MIN * db.page_bytes() as u64
-        {
+        if self.is_rebuilt_without(db, end.saturating_sub(start)) {
             let mut kept = self.range(db, 0..start)?;
             kept.extend(self.range(db, end..u64::MAX)?);
             return self.rebuild(db, &kept);
@@ -170,6 +212,17 @@ impl Collection {
             end -= self.tree.remove_some(db, start..end)?;
         }
         Ok(())
+    }
+
+    /// Whether a new tree for the other elements is much cheaper than the removal of so many elements.
+    pub(crate) fn is_rebuilt_without(&self, db: &Db<'_>, removed: u64) -> bool {
+        removed / REBUILD_RATIO > self.tree.elements.saturating_sub(removed)
+            && self.tree.pager.stored_bytes() > REBUILD_PAGES_MIN * db.page_bytes() as u64
+    }
+
+    /// Removes all elements, and leaves their pages to the sweeper. The key keeps its deadline.
+    pub(crate) fn clear(&mut self) {
+        self.tree = Tree { is_changed: true, ..Tree::empty() };
     }
 
     /// Makes the collection count as changed, which `WATCH` notices.
@@ -218,7 +271,7 @@ impl Collection {
     }
 
     fn rebuild(&mut self, db: &mut Db<'_>, elements: &[Element]) -> Result<()> {
-        self.tree = Tree { is_changed: true, ..Tree::empty() };
+        self.clear();
         elements.iter().try_for_each(|(key, value)| self.splice_at(db, u64::MAX, 0, (key, value)))
     }
 

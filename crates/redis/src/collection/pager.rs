@@ -17,6 +17,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::page::{Child, Page, read_len};
 use crate::db::Db;
 use crate::error::{Error, Result};
+use crate::long::{self, Large};
 
 /// The number of the root page.
 pub(super) const ROOT: u64 = 0;
@@ -24,6 +25,8 @@ pub(super) const ROOT: u64 = 0;
 const FETCHES_MAX: usize = 256;
 /// The estimated time for a search in a page, in nanoseconds, besides that for its bytes.
 const VISIT_WORK: u64 = 100;
+/// The memory of a decoded page, besides its entries.
+const SLOT_BYTES: usize = 256;
 
 #[derive(Debug, Default)]
 struct Slot {
@@ -41,7 +44,9 @@ pub(super) struct Pager {
     last_number: u64,
     /// The pages from this number on are not in the database.
     first_new: u64,
-    slots: BTreeMap<u64, Slot>,
+    slots: Large<BTreeMap<u64, Slot>>,
+    /// The memory that has been counted for the pages, besides their values in the database.
+    held_bytes: usize,
     freed: Vec<u64>,
 }
 
@@ -67,8 +72,15 @@ impl<'a> Root<'a> {
 impl Pager {
     /// The pager of a tree that has only this page.
     pub(super) fn of_root(page: Page) -> Self {
-        let slots = BTreeMap::from([(ROOT, Slot { page, ..Slot::default() })]);
-        Self { stored: None, last_number: ROOT, first_new: ROOT, slots, freed: Vec::new() }
+        let slots = Large(BTreeMap::from([(ROOT, Slot { page, ..Slot::default() })]));
+        Self {
+            stored: None,
+            last_number: ROOT,
+            first_new: ROOT,
+            slots,
+            held_bytes: 0,
+            freed: Vec::new(),
+        }
     }
 
     /// Reads the root page, and also returns the number of elements.
@@ -77,9 +89,12 @@ impl Pager {
         let root = Root::decode(&stored).filter(|it| it.owner == owner).ok_or(Error::DAMAGED)?;
         let last_number = root.last_number;
         let (page, elements) = Page::decode(root.level, root.entries, last_number)?;
-        let slots = BTreeMap::from([(ROOT, Slot { page, stored, is_dirty: false })]);
+        let slots = Large(BTreeMap::from([(ROOT, Slot { page, stored, is_dirty: false })]));
         let (first_new, freed) = (last_number + 1, Vec::new());
-        Ok((Self { stored: Some(pages), last_number, first_new, slots, freed }, elements))
+        Ok((
+            Self { stored: Some(pages), last_number, first_new, slots, held_bytes: 0, freed },
+            elements,
+        ))
     }
 
     /// The size of the pages in the database.
@@ -100,11 +115,48 @@ impl Pager {
                 if elements != child.elements {
                     return Err(Error::DAMAGED);
                 }
+                self.held_bytes += SLOT_BYTES + stored.len();
+                db.running.held_bytes += SLOT_BYTES + stored.len();
                 vacant.insert(Slot { page, stored, is_dirty: false })
             }
         };
         db.spend(VISIT_WORK + slot.page.bytes.len() as u64 / 8)?;
         Some(&slot.page).filter(|page| page.level == level).ok_or(Error::DAMAGED)
+    }
+
+    /// Drops a page from memory, unless the page is the root or has changed.
+    pub(super) fn unload(&mut self, db: &mut Db<'_>, number: u64) {
+        if let Entry::Occupied(slot) = self.slots.entry(number)
+            && number != ROOT
+            && !slot.get().is_dirty
+        {
+            let len = slot.remove().stored.len();
+            db.release_read(len);
+            self.release(db, SLOT_BYTES + len);
+        }
+    }
+
+    /// Counts the memory of an inserted element.
+    pub(super) fn hold(&mut self, db: &mut Db<'_>, bytes: usize) {
+        self.held_bytes += bytes;
+        db.running.held_bytes += bytes;
+    }
+
+    fn release(&mut self, db: &mut Db<'_>, bytes: usize) {
+        let bytes = bytes.min(self.held_bytes);
+        self.held_bytes -= bytes;
+        db.running.held_bytes = db.running.held_bytes.saturating_sub(bytes);
+    }
+
+    /// If the first of these pages is on the disk, lets the disk also read the next pages.
+    pub(super) fn read_ahead(&self, db: &mut Db<'_>, numbers: impl Iterator<Item = u64>) {
+        let Some(Pages { id, .. }) = self.stored else { return };
+        let mut in_memory = numbers.take(FETCHES_MAX).map(|number| {
+            self.slots.contains_key(&number) || db.prefetch_internal(&keys::page_name(id, number))
+        });
+        if in_memory.next() == Some(false) {
+            in_memory.for_each(drop);
+        }
     }
 
     /// A page that is in memory.
@@ -154,7 +206,8 @@ impl Pager {
         if only.is_none() {
             pages.checksum = self.encode(ROOT, owner, &mut writes)?;
         }
-        fetching_together(writes, |(number, value): (u64, Option<Bytes>)| {
+        fetching_in_any_order(db, long::paced(writes), |db, write| {
+            let (number, value) = write.clone();
             let name = keys::page_name(pages.id, number);
             let key_bytes = db.internal_key_bytes(&name);
             let size = |len: Option<usize>| len.map_or(0, |len| (key_bytes + len) as u64);
@@ -165,6 +218,8 @@ impl Pager {
                 }
                 value => size(db.replace_internal(&name, value)?),
             };
+            // The buffer counts the page from now on.
+            self.release(db, usize::try_from(2 * added).unwrap_or_default());
             pages.bytes = pages.bytes.saturating_add(added).saturating_sub(removed);
             Ok(())
         })?;
@@ -178,6 +233,7 @@ impl Pager {
         owner: &[u8],
         writes: &mut Vec<(u64, Option<Bytes>)>,
     ) -> Result<u32> {
+        long::pause_if_due();
         let Slot { mut page, stored, .. } = self.slots.remove(&number).ok_or(Error::DAMAGED)?;
         let (mut offset, level) = (0, page.level);
         while level > 0
@@ -223,6 +279,38 @@ pub(crate) fn fetching_together<T>(
         }
     }
     if fetches == 0 { Ok(()) } else { Err(Obstacle::Fetch.into()) }
+}
+
+/// Like [`fetching_together`], but the disk also reads many pages at once for a long program. Such a program has no further attempt, so it
+/// repeats the visits that have missed a page.
+pub(crate) fn fetching_in_any_order<T>(
+    db: &mut Db<'_>,
+    items: impl IntoIterator<Item = T>,
+    mut visit: impl FnMut(&mut Db<'_>, &T) -> Result<()>,
+) -> Result<()> {
+    /// After so many misses of one item, the cache is probably too small for the pages of all waiting items.
+    const MISSES_MAX: u32 = 16;
+    if !db.is_long() {
+        return fetching_together(items, |item| visit(db, &item));
+    }
+    let (mut items, mut waiting) = (items.into_iter().map(|item| (item, 0)).fuse(), Vec::new());
+    loop {
+        for (item, misses) in std::mem::take(&mut waiting).into_iter().chain(&mut items) {
+            db.running.is_probing = misses < MISSES_MAX;
+            let result = visit(db, &item);
+            db.running.is_probing = false;
+            match result {
+                Err(Error::Obstacle(Obstacle::Fetch)) => waiting.push((item, misses + 1)),
+                result => result?,
+            }
+            if waiting.len() == FETCHES_MAX {
+                break;
+            }
+        }
+        // This visit pauses the program while the disk reads.
+        let Some((last, _)) = waiting.pop() else { return Ok(()) };
+        visit(db, &last)?;
+    }
 }
 
 pub(super) fn checksum(value: &[u8]) -> u32 {

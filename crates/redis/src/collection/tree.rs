@@ -8,7 +8,6 @@
 
 use std::ops::Range;
 
-use super::Element;
 use super::page::{Child, Entry, Page, Place};
 use super::pager::{Pager, ROOT, fetching_together};
 use crate::db::Db;
@@ -84,6 +83,8 @@ impl Tree {
         }
         let has_shrunk = page.bytes.len() < len_before;
         db.spend(ELEMENT_WORK * (1 + leaves.len() as u64) + page.bytes.len() as u64 / 8)?;
+        // A page that grows has about as much unused capacity as content.
+        self.pager.hold(db, inserted.map_or(0, |(key, value)| 2 * (2 + key.len() + value.len())));
         leaves.into_iter().for_each(|leaf| drop(self.pager.free(leaf)));
         let place = match path.position {
             0 => Place::Front,
@@ -120,11 +121,22 @@ impl Tree {
         self.splice(db, &path, count, None)
     }
 
-    /// The elements at some positions. The pages are read level by level, so that the disk reads those of one level at once.
-    pub(super) fn range(&mut self, db: &mut Db<'_>, range: Range<u64>) -> Result<Vec<Element>> {
-        let (mut pages, mut elements) = (vec![(Child::default(), 0)], Vec::new());
+    /// Visits the elements at some positions, and drops the leaves that it has passed. The pages are read level by level, so that the disk
+    /// reads those of one level at once.
+    pub(super) fn visit(
+        &mut self,
+        db: &mut Db<'_>,
+        range: Range<u64>,
+        mut visit: impl FnMut(&mut Db<'_>, u64, Entry<'_>) -> Result<()>,
+    ) -> Result<()> {
+        let mut pages = vec![(Child::default(), 0)];
         for level in (0..=self.pager.get(ROOT)?.level).rev() {
-            fetching_together(std::mem::take(&mut pages), |(child, mut position)| {
+            let current = std::mem::take(&mut pages);
+            fetching_together(current.iter().enumerate(), |(index, &(child, start))| {
+                if db.is_long() && current.len() > 1 {
+                    self.pager.read_ahead(db, current[index..].iter().map(|(it, _)| it.number));
+                }
+                let mut position = start;
                 let page = self.pager.load(db, child, level)?;
                 for entry in page.entries() {
                     let first = position;
@@ -134,15 +146,20 @@ impl Tree {
                     } else if position > range.start {
                         db.spend(ELEMENT_WORK)?;
                         match level {
-                            0 => elements.push((db.copy(entry.key)?, db.copy(entry.value)?)),
+                            0 => visit(db, first, entry)?,
                             _ => pages.push((entry.child(), first)),
                         }
                     }
                 }
+                // A command often goes on to change the only leaf of its range, or a leaf that it has read in part.
+                if level == 0 && current.len() > 1 && range.start <= start && position <= range.end
+                {
+                    self.pager.unload(db, child.number);
+                }
                 Ok(())
             })?;
         }
-        Ok(elements)
+        Ok(())
     }
 
     /// Follows a target down to a level.

@@ -14,6 +14,7 @@ use super::sorted_sets::{Scored, decode_member, decode_score, member_key};
 use crate::collection::Collection;
 use crate::db::Db;
 use crate::error::{Error, Result};
+use crate::long::Large;
 
 /// The estimated times for keeping a source open, and for merging and sorting one member, in nanoseconds.
 const SOURCE_WORK: u64 = 2_000;
@@ -48,7 +49,7 @@ impl Operation {
         db: &mut Db<'_>,
         mut sources: Vec<Source>,
         aggregate: Aggregate,
-    ) -> Result<Vec<Scored>> {
+    ) -> Result<Large<Vec<Scored>>> {
         // Redis also adds the scores in this order, which decides how a sum is rounded.
         if self != Self::Difference {
             sources.sort_by_key(|source| source.collection.len());
@@ -56,7 +57,7 @@ impl Operation {
         if self != Self::Union {
             return self.filter(db, &mut sources, aggregate, u64::MAX);
         }
-        let mut union = BTreeMap::new();
+        let mut union = Large(BTreeMap::new());
         for mut source in sources {
             for (member, score) in source.read(db, 0..source.collection.len())? {
                 let combine = |total: &mut f64| *total = aggregate.of(*total, score);
@@ -73,9 +74,9 @@ impl Operation {
         sources: &mut [Source],
         aggregate: Aggregate,
         enough: u64,
-    ) -> Result<Vec<Scored>> {
+    ) -> Result<Large<Vec<Scored>>> {
         let (first, others) = sources.split_first_mut().ok_or(Error::SYNTAX)?;
-        let mut result = Vec::new();
+        let mut result = Large(Vec::new());
         for chunk in End::Front.chunks(0..first.collection.len()) {
             let mut members = first.read(db, chunk)?;
             for other in &mut *others {
@@ -136,9 +137,9 @@ impl Source {
         names.iter().map(open).collect()
     }
 
-    fn read(&mut self, db: &mut Db<'_>, positions: Range<u64>) -> Result<Vec<Scored>> {
+    fn read(&mut self, db: &mut Db<'_>, positions: Range<u64>) -> Result<Large<Vec<Scored>>> {
         db.spend((positions.end - positions.start).saturating_mul(MEMBER_WORK))?;
-        let mut members = Vec::new();
+        let mut members = Large(Vec::new());
         for element in self.collection.range(db, positions)? {
             let (member, score) =
                 if self.has_scores { decode_member(element)? } else { (element.0, 1.0) };

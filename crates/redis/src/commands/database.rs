@@ -8,6 +8,7 @@ use crate::cursors::Pace;
 use crate::db::Db;
 use crate::error::{Error, Result};
 use crate::glob;
+use crate::long::{ITEM_BYTES, Large};
 use crate::number::integer;
 use crate::reply::Reply;
 
@@ -101,18 +102,19 @@ fn scan(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
 }
 
 fn keys(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
-    let (pattern, mut found, mut bytes) = (&arguments[0], Vec::new(), 0);
+    let (pattern, mut found, mut bytes) = (&arguments[0], Large(Vec::new()), 0);
     let prefix = prefix_of(db, pattern)?;
     walk(db, &prefix, LISTING_KEYS_MAX, |db, names| {
         for name in names {
             if glob::matches(pattern, &name, |work| db.spend(work))? {
                 bytes += name.len();
+                db.running.held_bytes += 2 * ITEM_BYTES + name.len();
                 found.push(Reply::Bulk(name));
             }
         }
         db.check_size(bytes)
     })?;
-    Ok(Reply::Array(found))
+    Ok(Reply::Array(found.into_inner()))
 }
 
 fn dbsize(db: &mut Db<'_>, _: &[Bytes]) -> Result<Reply> {

@@ -16,6 +16,7 @@ use crate::collection::Collection;
 use crate::command::Command;
 use crate::db::Db;
 use crate::error::{Error, Result};
+use crate::long::{Large, paced};
 use crate::number::integer;
 use crate::reply::Reply;
 
@@ -60,9 +61,9 @@ pub(super) fn pop(
         return Ok(None);
     }
     let positions = end.take(0..list.len(), 0, count);
-    let popped = end.arrange(read(db, &mut list, positions.clone())?);
+    let popped = Large(end.arrange(read(db, &mut list, positions.clone())?));
     list.remove_range(db, positions)?;
-    list.save(db, pop_event(end)).map(|()| Some(popped))
+    list.save(db, pop_event(end)).map(|()| Some(popped.into_inner()))
 }
 
 fn pop_event(end: End) -> &'static str {
@@ -201,6 +202,10 @@ fn lrem(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let mut list = Collection::open(db, &arguments[0], List)?;
     let mut found = search.run(db, &mut list, &arguments[2])?;
     found.sort_unstable();
+    list.prefetch_positions(
+        db,
+        found.chunk_by(|left, right| left + 1 == *right).map(|run| run[0]),
+    )?;
     // Removing from the back keeps the other positions valid.
     for run in found.chunk_by(|left, right| left + 1 == *right).rev() {
         list.remove_range(db, run[0]..run[0] + run.len() as u64)?;
@@ -227,7 +232,7 @@ fn lpos(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let (skipped, wanted) = (rank.unsigned_abs() - 1, count.unwrap_or(1));
     let search = Search { skipped, wanted, examined_max, ..Search::new(rank) };
     let mut list = Collection::open(db, &arguments[0], List)?;
-    let mut found = search.run(db, &mut list, &arguments[1])?.into_iter().map(Reply::count);
+    let mut found = paced(search.run(db, &mut list, &arguments[1])?).map(Reply::count);
     Ok(match count {
         Some(_) => Reply::Array(found.collect()),
         None => found.next().unwrap_or(Reply::Null),
@@ -256,10 +261,7 @@ impl Search {
         let examined = if self.examined_max == 0 { list.len() } else { self.examined_max };
         let mut found = Vec::new();
         for chunk in self.from.chunks(self.from.take(0..list.len(), 0, examined)) {
-            let elements = chunk.clone().zip(list.range(db, chunk)?);
-            let matches =
-                elements.filter_map(|(position, (_, it))| (it == value).then_some(position));
-            for position in self.from.arrange(matches.collect()) {
+            for position in self.from.arrange(list.positions_of(db, chunk, value)?) {
                 if self.skipped > 0 {
                     self.skipped -= 1;
                     continue;

@@ -13,6 +13,7 @@ use crate::collection::{Collection, Element, fetching_together};
 use crate::cursors::Pace;
 use crate::db::Db;
 use crate::error::{Error, Result};
+use crate::long::Large;
 use crate::number::format_float;
 use crate::reply::Reply;
 
@@ -62,7 +63,7 @@ pub(super) fn get_many(
         bytes += found.bytes();
         db.check_size(bytes).map(|()| found)
     };
-    keys.iter().map(get).collect::<Result<_>>().map(Reply::Array)
+    keys.iter().map(get).collect::<Result<_>>().map(Large::into_inner).map(Reply::Array)
 }
 
 /// `HDEL` and `SREM`.
@@ -89,6 +90,7 @@ pub(super) fn scan(db: &mut Db<'_>, arguments: &[Bytes], kind: Kind) -> Result<R
     let counted_end = len.min(start.saturating_add(pace.count(scan.count) as u64));
     let mut end = if len <= WHOLE_SCAN_LEN { len } else { counted_end };
     let (mut found, mut bytes, mut cursor) = (Vec::new(), 0, 0);
+    collection.prefetch_positions(db, (start..end).take(scan.count))?;
     fetching_together(start..end, |position| {
         if cursor != 0 {
             return Ok(());
@@ -148,7 +150,7 @@ pub(super) fn random(db: &mut Db<'_>, arguments: &[Bytes], kind: Kind) -> Result
         _ => return Err(Error::SYNTAX),
     }
     let mut collection = Collection::open(db, &arguments[0], kind)?;
-    let mut pairs = Vec::new();
+    let mut pairs = Large(Vec::new());
     for element in sample(db, &arguments[0], &mut collection, count.unsigned_abs(), count < 0)? {
         let (member, value) = decode(element, kind)?;
         pairs.push((Reply::Bulk(member), value));
@@ -156,7 +158,7 @@ pub(super) fn random(db: &mut Db<'_>, arguments: &[Bytes], kind: Kind) -> Result
     Ok(match arguments {
         [_] => pairs.pop().map_or(Reply::Null, |(member, _)| member),
         [_, _] => Reply::Array(pairs.into_iter().map(|(member, _)| member).collect()),
-        _ => Reply::Pairs(pairs),
+        _ => Reply::Pairs(pairs.into_inner()),
     })
 }
 
@@ -167,17 +169,19 @@ pub(super) fn sample(
     collection: &mut Collection,
     count: u64,
     may_repeat: bool,
-) -> Result<Vec<Element>> {
+) -> Result<Large<Vec<Element>>> {
     let len = collection.len();
     if len == 0 || count >= len && !may_repeat {
         return collection.range(db, 0..len);
     }
     db.spend(count.saturating_mul(DRAW_WORK))?;
-    let (mut taken, mut elements, mut bytes) = (BTreeSet::new(), Vec::new(), 0);
+    let (mut taken, mut elements, mut bytes) = (Large(BTreeSet::new()), Large(Vec::new()), 0);
     // An attempt that waits for the disk must not advance the generator. Otherwise the next attempt would need other pages.
     let mut random = db.sampler(name).clone();
-    let drawn = fetching_together((0..count).rev(), |left| {
-        let end = if may_repeat { len } else { len - left };
+    let ends = (0..count).rev().map(|left| if may_repeat { len } else { len - left });
+    let mut ahead = random.clone();
+    collection.prefetch_positions(db, ends.clone().map(|end| ahead.below(end)))?;
+    let drawn = fetching_together(ends, |end| {
         let mut position = random.below(end);
         if !may_repeat && !taken.insert(position) {
             position = end - 1;

@@ -6,6 +6,7 @@ use ringfort_request::redis::keys::Kind;
 
 use super::lowered;
 use crate::error::{Error, Result};
+use crate::long::{self, paced};
 
 /// The end at which a command begins. The front has the left element, the lowest score, or the oldest entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +47,10 @@ impl End {
 
     /// Arranges ascending items so that they begin at this end.
     pub(super) fn arrange<T>(self, mut items: Vec<T>) -> Vec<T> {
-        if self == Self::Back {
+        if self == Self::Back && long::is_running() {
+            paced((0..items.len() / 2).zip((0..items.len()).rev()))
+                .for_each(|(a, b)| items.swap(a, b));
+        } else if self == Self::Back {
             items.reverse();
         }
         items

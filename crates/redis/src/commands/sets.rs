@@ -11,6 +11,7 @@ use crate::collection::Collection;
 use crate::command::Command;
 use crate::db::Db;
 use crate::error::{Error, Result};
+use crate::long::Large;
 use crate::reply::Reply;
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -65,7 +66,8 @@ fn spop(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let count = optional_count(&arguments[1..])?;
     let mut set = Collection::open(db, &arguments[0], Set)?;
     let mut popped = members::sample(db, &arguments[0], &mut set, count.unwrap_or(1), false)?;
-    for (member, _) in &popped {
+    set.prefetch(db, popped.iter().map(|(member, _)| member))?;
+    for (member, _) in popped.iter() {
         set.remove(db, member)?;
     }
     set.save(db, "spop")?;
@@ -86,7 +88,7 @@ fn sintercard(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
 fn store(db: &mut Db<'_>, names: &[Bytes], operation: Operation) -> Result<Reply> {
     let members = combine(db, &names[1..], operation)?;
     let mut set = Collection::new(&names[0], Set);
-    for (member, _) in &members {
+    for (member, _) in members.iter() {
         set.put(db, member, b"")?;
     }
     let event = match operation {
@@ -97,7 +99,11 @@ fn store(db: &mut Db<'_>, names: &[Bytes], operation: Operation) -> Result<Reply
     set.save_result(db, event).map(|()| Reply::count(members.len()))
 }
 
-fn combine(db: &mut Db<'_>, names: &[Bytes], operation: Operation) -> Result<Vec<(Bytes, f64)>> {
+fn combine(
+    db: &mut Db<'_>,
+    names: &[Bytes],
+    operation: Operation,
+) -> Result<Large<Vec<(Bytes, f64)>>> {
     let sources = Source::open_all(db, names, Set)?;
     operation.apply(db, sources, Aggregate::Sum)
 }

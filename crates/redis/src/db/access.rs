@@ -29,6 +29,14 @@ impl Db<'_> {
         Err(Error::Denied(format!("NOPERM this user lacks the permission {verb} on '{key}'")))
     }
 
+    pub(super) fn select_internal(&mut self, name: &[u8]) -> Result<()> {
+        if self.running.is_probing && !self.prefetch_internal(name) {
+            return Err(Obstacle::Fetch.into());
+        }
+        self.select(keys::INTERNAL, name);
+        Ok(())
+    }
+
     pub(super) fn is_granted(&self, is_write: bool) -> bool {
         self.request.grants.as_ref().is_none_or(|grants| {
             let prefixes = if is_write { &grants.write } else { &grants.read };
@@ -144,12 +152,17 @@ impl Db<'_> {
         let after = after.map(|after| [&self.key[..self.tag_len], &[separator], after].concat());
         self.select(separator, prefix);
         let listing = self.store.list(&self.key, after.as_deref(), limit)?;
-        let (end, mut examined) = (listing.resume_after, listing.keys.len());
+        let (mut end, mut examined) = (listing.resume_after, listing.keys.len());
         let mut found = BTreeSet::from_iter(listing.keys);
-        let written = self.buffer.keys(&self.key, after.as_deref());
-        for (key, exists) in
-            written.take_while(|(key, _)| end.as_ref().is_none_or(|end| *key <= end))
-        {
+        for (passed, (key, exists)) in self.buffer.keys(&self.key, after.as_deref()).enumerate() {
+            if end.as_ref().is_some_and(|end| key > end) {
+                break;
+            }
+            // A long program may have written millions of keys.
+            if passed == limit.max(1024) {
+                found.retain(|it| it <= key);
+                end = Some(key.clone());
+            }
             examined += 1;
             if exists {
                 found.insert(key.clone());

@@ -66,6 +66,19 @@ impl Db<'_> {
         self.running.work
     }
 
+    /// Says that the command has dropped a value that it has read.
+    pub(crate) fn release_read(&mut self, bytes: usize) {
+        self.running.read_bytes = self.running.read_bytes.saturating_sub(bytes);
+    }
+
+    /// Says that the memory of the last command is free, including its reply.
+    pub(crate) fn release_all(&mut self) {
+        (self.running.read_bytes, self.running.copied_bytes, self.running.held_bytes) = (0, 0, 0);
+        if self.is_long() {
+            self.note_bytes();
+        }
+    }
+
     /// Checks that the writes of the program leave space for a reply of this size.
     pub fn check_size(&self, reply_bytes: usize) -> Result<()> {
         let written = self.buffer.totals.bytes.saturating_sub(self.buffer.before_program().bytes);
@@ -111,9 +124,14 @@ impl Db<'_> {
                 long::UNAVAILABLE
             )));
         }
-        let of_command = self.running.read_bytes + self.running.copied_bytes;
-        long::note_bytes(self.buffer.memory_bytes() + of_command + self.piece_bytes());
+        self.note_bytes();
         long::pace(self.running.work)
+    }
+
+    fn note_bytes(&self) {
+        let of_command =
+            self.running.read_bytes + self.running.copied_bytes + self.running.held_bytes;
+        long::note_bytes(self.buffer.memory_bytes() + of_command + self.piece_bytes());
     }
 }
 

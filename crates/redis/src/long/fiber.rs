@@ -30,6 +30,8 @@ pub(super) struct Usage {
     /// The memory outside the interpreter, and inside it.
     pub(super) bytes: usize,
     pub(super) script_bytes: usize,
+    /// The string or the reply that is being built from the values of a script.
+    pub(super) output_bytes: usize,
 }
 
 /// The slice that runs on this thread.
@@ -50,7 +52,7 @@ thread_local! {
             store: Cell::new(None),
             host: Cell::new(None),
             end: Cell::new((0, Duration::ZERO)),
-            usage: Cell::new(Usage { work: 0, bytes: 0, script_bytes: 0 }),
+            usage: Cell::new(Usage { work: 0, bytes: 0, script_bytes: 0, output_bytes: 0 }),
         }
     };
 }
@@ -161,7 +163,14 @@ pub(crate) fn note_bytes(bytes: usize) {
 /// Notes the memory of the program's interpreter.
 #[cfg(feature = "lua")]
 pub(crate) fn note_script_bytes(script_bytes: usize) {
-    SLICE.with(|slice| slice.usage.update(|usage| Usage { script_bytes, ..usage }));
+    SLICE
+        .with(|slice| slice.usage.update(|usage| Usage { script_bytes, output_bytes: 0, ..usage }));
+}
+
+/// Notes the memory of a script's output, which counts until the interpreter runs again.
+#[cfg(feature = "lua")]
+pub(crate) fn note_output_bytes(output_bytes: usize) {
+    SLICE.with(|slice| slice.usage.update(|usage| Usage { output_bytes, ..usage }));
 }
 
 /// Drops a value. A long program leaves that to another thread, because millions of parts take longer than a slice.

@@ -5,6 +5,7 @@
 
 mod fiber;
 mod outcome;
+mod pacing;
 mod store;
 
 use std::sync::Arc;
@@ -20,10 +21,11 @@ use crate::error::{Error, Result};
 use crate::round::{growth_of, names_in, run_program};
 use crate::{Leader, Moment, ProgramLimits, Protocol, Reply, SLOW_WORK};
 use fiber::Fiber;
-#[cfg(feature = "lua")]
-pub(crate) use fiber::note_script_bytes;
 pub(crate) use fiber::{dispose, is_running, note_bytes, pace, pause_if_due};
+#[cfg(feature = "lua")]
+pub(crate) use fiber::{note_output_bytes, note_script_bytes};
 pub use outcome::Outcome;
+pub(crate) use pacing::{Large, paced};
 use store::PausingStore;
 
 /// The memory of an element that a command has copied, besides its bytes.
@@ -107,7 +109,7 @@ impl Run {
     /// The approximate memory of the program.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.fiber.usage.bytes + self.fiber.usage.script_bytes
+        self.fiber.usage.bytes + self.fiber.usage.script_bytes + self.fiber.usage.output_bytes
     }
 
     fn check_limits(&mut self, time: Duration) {

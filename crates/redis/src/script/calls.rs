@@ -9,15 +9,25 @@ use crate::ScriptHost;
 use crate::command::{self, Command};
 use crate::db::Db;
 use crate::error::{Error, Result};
+use crate::long::paced;
 use crate::number::format_float;
 use crate::reply::{Protocol, Reply};
+
+/// Libraries pass no more keys in one call, because Redis cannot unpack more values.
+const PREFETCHED_KEYS_MAX: usize = 8000;
 
 /// Runs a command. Its failure becomes an error reply, but a limit or an obstacle stops the script.
 pub(super) fn call(db: &mut Db<'_>, arguments: &[Value], may_write: bool) -> mlua::Result<Reply> {
     meter::spend(2 * VALUE_WORK + VALUE_WORK * arguments.len())?;
     let result = meter::with_db(db, |db| {
         let words = words(db, arguments)?;
-        db.call(resolve(&words, may_write)?, &words)
+        let command = resolve(&words, may_write)?;
+        // The request does not name the keys that a script computes, and a long program would wait for each key separately.
+        if db.is_long() && command.keys_in(&words).nth(1).is_some() {
+            paced(command.keys_in(&words).take(PREFETCHED_KEYS_MAX))
+                .for_each(|name| _ = db.prefetch(name));
+        }
+        db.call(command, &words)
     });
     match result {
         Err(error @ (Error::Limit(_) | Error::Obstacle(_))) => Err(meter::stop(error)),

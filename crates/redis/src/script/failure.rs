@@ -38,6 +38,7 @@ pub(super) fn out_of_memory() -> mlua::Error {
 
 /// Checks the size of a string or a reply that is being built outside the interpreter.
 pub(super) fn check_buffer(bytes: usize) -> mlua::Result<()> {
+    long::note_output_bytes(bytes);
     if bytes > meter::memory_bytes() / 2 { Err(out_of_memory()) } else { Ok(()) }
 }
 

@@ -221,6 +221,10 @@ unsafe extern "C-unwind" fn handle_instruction(state: *mut lua_State, _: *mut ff
 }
 
 unsafe extern "C-unwind" fn handle_interrupt(state: *mut lua_State, collector_phase: c_int) {
+    if long::is_running() {
+        // SAFETY: The call only reads a counter.
+        long::note_script_bytes(unsafe { ffi::lua_totalbytes(state, -1) });
+    }
     // The garbage collector survives neither an error nor a pause.
     if collector_phase >= 0 {
         return;
@@ -229,9 +233,6 @@ unsafe extern "C-unwind" fn handle_interrupt(state: *mut lua_State, collector_ph
     unsafe {
         if ffi::lua_gettop(state) > VALUES_MAX {
             failure::exceeded(&format!("limit of {VALUES_MAX} values in a call"));
-        }
-        if long::is_running() {
-            long::note_script_bytes(ffi::lua_totalbytes(state, -1));
         }
         stop_unless(state, meter::step(CALL_WORK));
     }

@@ -49,8 +49,8 @@ thread_local! {
     static METER: Meter = const {
         Meter {
             work: Cell::new(0),
-work_max: Cell::new(WORK_MAX),
-memory_bytes: Cell::new((0, 0)),
+            work_max: Cell::new(WORK_MAX),
+            memory_bytes: Cell::new((0, 0)),
             reserve: Cell::new(0),
             untimed_steps: Cell::new(0),
             start: Cell::new(None),

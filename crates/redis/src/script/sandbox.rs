@@ -116,6 +116,7 @@ impl Sandbox {
                         reply => {
                             let value = values::from_reply(lua, &reply, db.protocol());
                             long::dispose_reply(reply);
+                            db.release_all();
                             value
                         }
                     }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use mlua::{IntoLua, Lua, Table, Value};
 
 use super::{failure, meter};
+use crate::long::Large;
 use crate::number::format_float;
 use crate::reply::{Protocol, Reply};
 
@@ -151,14 +152,14 @@ impl Replier {
         if let Value::Table(map) = field("map")? {
             let pairs =
                 map.pairs().map(|pair| pair.and_then(|it| Ok((convert(it.0)?, convert(it.1)?))));
-            return pairs.collect::<mlua::Result<_>>().map(Reply::Map);
+            return pairs.collect::<mlua::Result<_>>().map(Large::into_inner).map(Reply::Map);
         }
         if let Value::Table(set) = field("set")? {
             let members = set.pairs::<Value, bool>().map(|pair| convert(pair?.0));
-            return members.collect::<mlua::Result<_>>().map(Reply::Set);
+            return members.collect::<mlua::Result<_>>().map(Large::into_inner).map(Reply::Set);
         }
         let elements = table.sequence_values().map(|element| convert(element?));
-        elements.collect::<mlua::Result<_>>().map(Reply::Array)
+        elements.collect::<mlua::Result<_>>().map(Large::into_inner).map(Reply::Array)
     }
 
     fn copy(&mut self, bytes: &[u8]) -> mlua::Result<Bytes> {

@@ -2,22 +2,26 @@
 
 use std::collections::BTreeSet;
 
-use ringfort_redis::testing::MemoryStore;
+use ringfort_redis::long::Pause;
+use ringfort_redis::testing::{MemoryStore, Server};
 use ringfort_redis::{Admission, Leader, Moment, Round, command};
 use ringfort_request::redis::{
     Call, Listing, Obstacle, Program, RedisRequest, Store, Stored, keys,
 };
 use ringfort_types::Version;
 
+use crate::long::{reply_of, request, start};
 use crate::types::{filled, words};
 
-/// A store in which a page is readable from the attempt after the one that first asked for it.
+/// A store in which a page is readable from the attempt after the one that first asked for it. So is a key that ends with `cold`.
 struct ColdStore {
     store: MemoryStore,
     cached: BTreeSet<Vec<u8>>,
     requested: BTreeSet<Vec<u8>>,
     /// What the read of any other page meets.
     obstacle: Obstacle,
+    /// Whether a write needs the disk too.
+    has_cold_heads: bool,
 }
 
 impl Store for ColdStore {
@@ -26,6 +30,9 @@ impl Store for ColdStore {
     }
 
     fn replaces(&mut self, key: &[u8]) -> Result<Option<usize>, Obstacle> {
+        if self.has_cold_heads {
+            self.get(key)?;
+        }
         self.store.replaces(key)
     }
 
@@ -40,7 +47,7 @@ impl Store for ColdStore {
 
     fn prefetch(&mut self, key: &[u8]) -> bool {
         self.requested.insert(key.into());
-        keys::page_of(key).is_none() || self.cached.contains(key)
+        keys::page_of(key).is_none() && !key.ends_with(b"cold") || self.cached.contains(key)
     }
 
     fn key_count(&self) -> u64 {
@@ -63,8 +70,13 @@ fn a_command_on_many_pages_needs_few_attempts() {
     let (zadd, zrem) = (format!("ZADD z{pairs}"), format!("ZREM z{pairs}"));
     for line in ["ZRANDMEMBER z 10", "SPOP s 3", "ZSCAN z 0 COUNT 1000", &zadd, &zrem] {
         let (cached, requested) = (BTreeSet::new(), BTreeSet::new());
-        let mut cold =
-            ColdStore { store: store.clone(), cached, requested, obstacle: Obstacle::Fetch };
+        let mut cold = ColdStore {
+            store: store.clone(),
+            cached,
+            requested,
+            obstacle: Obstacle::Fetch,
+            has_cold_heads: false,
+        };
         let (mut leader, call) = (Leader::new(2), words(line));
         let attempts = (1..100).find(|_| {
             cold.cached.append(&mut cold.requested);
@@ -83,7 +95,8 @@ fn a_command_on_many_pages_needs_few_attempts() {
 fn a_command_does_not_fail_because_earlier_commands_have_used_the_time_for_the_disk() {
     let (store, (cached, requested)) = (filled(4000).store, Default::default());
     let moment = Moment { time: store.time, unix_ms: 0 };
-    let mut cold = ColdStore { store, cached, requested, obstacle: Obstacle::Disk };
+    let mut cold =
+        ColdStore { store, cached, requested, obstacle: Obstacle::Disk, has_cold_heads: false };
     let mut replies = |lines: &[&str]| {
         let program = |line: &&str| Program {
             calls: vec![Call { arguments: words(line), ..Call::default() }],
@@ -100,4 +113,56 @@ fn a_command_does_not_fail_because_earlier_commands_have_used_the_time_for_the_d
     // The connection sends the second command again, and the command then has the whole time.
     assert_eq!(replies(&["EXISTS z", "ZSCORE z 1"]), ":1\r\n");
     assert!(replies(&["ZSCORE z 1"]).starts_with(b"-ERR"));
+}
+
+#[test]
+fn a_long_program_waits_for_many_pages_or_keys_at_once() {
+    let mut server = Server::new(1);
+    server.leader.page_bytes = 256;
+    let numbers =
+        |step| String::from_iter((0..1000).step_by(step).map(|n| format!(" {n} {n:020}cold")));
+    let (all, some) = (numbers(1), numbers(9));
+    server.run(&format!("RPUSH l{all}\nSADD s{all}\nZADD z{all}\nMSET{all}"));
+    let mut lines = vec![format!("ZREM z{some}"), format!("SREM s{some}"), format!("MGET{some}")];
+    lines.extend(
+        ["LRANGE l 0 -1", "LTRIM l 0 99", "ZPOPMIN z 900", "SPOP s 99", "SSCAN s 0 COUNT 999"]
+            .map(String::from),
+    );
+    #[cfg(feature = "lua")]
+    lines.push(format!("EVAL return(redis.call('del',unpack(ARGV))) 0{some}"));
+    for line in lines {
+        let mut run_with = |cached: BTreeSet<Vec<u8>>| {
+            let (store, requested) = (server.store.clone(), BTreeSet::new());
+            let mut cold = ColdStore {
+                store,
+                cached,
+                requested,
+                obstacle: Obstacle::Fetch,
+                has_cold_heads: true,
+            };
+            server.leader = Leader::new(2);
+            server.leader.page_bytes = 256;
+            let (mut run, mut waits) = (start(&mut server, request(words(&line))), 0);
+            loop {
+                match run.resume(&mut cold) {
+                    Ok(Ok(mut it)) => {
+                        break (
+                            (it.take_effects(usize::MAX), reply_of(Ok(it))),
+                            waits,
+                            cold.cached,
+                        );
+                    }
+                    Ok(Err(error)) => panic!("{line:.20}: {error:?}"),
+                    Err(Pause::Turn) => {}
+                    Err(Pause::Fetch { .. }) => {
+                        cold.cached.append(&mut cold.requested);
+                        waits += 1;
+                    }
+                }
+            }
+        };
+        let (result, waits, cached) = run_with(BTreeSet::new());
+        assert!((1..=cached.len() / 4).contains(&waits), "{line:.20}: {waits} of {}", cached.len());
+        assert_eq!(result, run_with(cached).0, "{line:.20}");
+    }
 }

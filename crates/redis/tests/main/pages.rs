@@ -7,6 +7,8 @@ use ringfort_redis::testing::{Audit, Server};
 use ringfort_request::redis::Effect;
 
 use crate::any_pages::use_forged;
+use crate::keys::limit;
+use crate::types::check;
 
 const FIXTURE: &str = include_str!("../../fixtures/collections-level6.txt");
 const READS: &str =
@@ -77,6 +79,31 @@ fn a_trim_that_keeps_little_leaves_the_rest_to_the_sweeper() {
     put(&mut server, &foreign, b"no page".to_vec());
     server.sweep();
     assert_eq!(Vec::from_iter(server.store.keys.keys()), ["{redis0}/l", &foreign]);
+}
+
+#[test]
+fn a_trim_of_a_sorted_set_reads_only_the_few_members_that_remain() {
+    let mut server = Server::new(1);
+    server.leader.page_bytes = 64;
+    server.run(&format!("ZADD z{}", String::from_iter((0..1500).map(|n| format!(" {n} {n}")))));
+    limit(&mut server, 1024, 4096);
+    let script = "EXPIRE z 9 -> 1
+        ZREMRANGEBYSCORE z 1 1497 -> 1497
+        ZRANGE z 0 -1 -> 0 1498 1499
+        ZSCORE z 1498 -> 1498
+        TTL z -> 9";
+    check(&mut server, script);
+    server.sweep();
+    assert_eq!(server.audit(), Audit::default());
+}
+
+#[test]
+fn a_search_in_a_list_does_not_hold_the_pages_that_it_has_passed() {
+    let mut server = Server::new(1);
+    (0..300).for_each(|n| drop(server.call(&["RPUSH", "l", &format!("{n:0400}")])));
+    limit(&mut server, 2048, 16 << 10);
+    let reply = server.run("RPUSH l a\nLPOS l a\nLINSERT l BEFORE a a\nLREM l -9 a");
+    assert_eq!((&*reply, server.audit()), (":301\r\n:300\r\n:302\r\n:2\r\n", Audit::default()));
 }
 
 proptest! {

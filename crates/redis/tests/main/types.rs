@@ -10,7 +10,7 @@ use ringfort_request::redis::{Call, Ending, Grants, Program, RedisRequest};
 use crate::keys::{limit, texts};
 
 /// Runs lines of the form `COMMAND -> the strings of the reply`. A null string is `$`, and a null array is `*`.
-fn check(server: &mut Server, script: &str) {
+pub(crate) fn check(server: &mut Server, script: &str) {
     for line in script.lines() {
         let (command, expected) = line.split_once(" ->").expect("an arrow");
         assert_eq!(texts(&server.run(command)).join(" "), expected.trim(), "{command}");

@@ -1,5 +1,7 @@
 //! The arguments and replies of `ZUNION`, `ZINTER`, `ZDIFF` and their variants.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use ringfort_request::redis::keys::Kind;
 
@@ -10,6 +12,7 @@ use crate::commands::arguments::counted_keys;
 use crate::commands::lowered;
 use crate::db::Db;
 use crate::error::{Error, Result};
+use crate::long::Large;
 use crate::number::{integer, parse_float};
 use crate::reply::Reply;
 
@@ -20,10 +23,13 @@ pub(super) fn combine(
     command: &str,
 ) -> Result<Reply> {
     let input = open(db, arguments, command)?;
-    let (mut members, with_scores) = evaluate(db, input, operation, true)?;
-    // The sort is stable, so members with equal scores stay in the order of their bytes.
-    members.sort_by_key(|(_, score)| ordered(*score));
-    Ok(reply(members, with_scores))
+    let (members, with_scores) = evaluate(db, input, operation, true)?;
+    // A sort could not pause. Members with equal scores stay in the order of their bytes.
+    let mut sorted = Large(BTreeMap::new());
+    for (index, scored) in members.into_iter().enumerate() {
+        sorted.insert((ordered(scored.1), index), scored);
+    }
+    Ok(reply(sorted.into_iter().map(|(_, scored)| scored).collect(), with_scores))
 }
 
 pub(super) fn store(
@@ -61,7 +67,7 @@ fn evaluate(
     (mut sources, mut options): (Vec<Source>, &[Bytes]),
     operation: Operation,
     allows_scores: bool,
-) -> Result<(Vec<Scored>, bool)> {
+) -> Result<(Large<Vec<Scored>>, bool)> {
     let (mut aggregate, mut with_scores) = (Aggregate::Sum, false);
     while let Some(option) = options.split_off_first() {
         match &lowered(option)[..] {

@@ -14,9 +14,10 @@ use std::ops::Range;
 use bytes::Bytes;
 use ringfort_request::redis::keys::Kind;
 
-use crate::collection::{Collection, Element, fetching_together};
+use crate::collection::{Collection, Element, fetching_in_any_order};
 use crate::db::Db;
 use crate::error::{Error, Result};
+use crate::long::Large;
 
 const SIGN: u64 = 1 << 63;
 
@@ -72,7 +73,7 @@ impl SortedSet {
         if changes.len() <= 2 {
             return Ok(());
         }
-        fetching_together(changes, |(member, new)| {
+        fetching_in_any_order(db, changes, |db, &(member, new)| {
             let mut scores = self.score(db, member)?.into_iter().chain(new);
             scores.try_for_each(|score| self.rank(db, member, score).map(drop))
         })
@@ -118,7 +119,11 @@ impl SortedSet {
         self.0.rank(db, &key)
     }
 
-    pub(super) fn range(&mut self, db: &mut Db<'_>, ranks: Range<u64>) -> Result<Vec<Scored>> {
+    pub(super) fn range(
+        &mut self,
+        db: &mut Db<'_>,
+        ranks: Range<u64>,
+    ) -> Result<Large<Vec<Scored>>> {
         let decode = |(key, _): Element| {
             let score = decode_score(key.get(1..9).ok_or(Error::DAMAGED)?)?;
             Ok((key.slice(9..), score))
@@ -127,14 +132,28 @@ impl SortedSet {
     }
 
     /// Removes and returns the members with these ranks.
-    pub(super) fn take(&mut self, db: &mut Db<'_>, ranks: Range<u64>) -> Result<Vec<Scored>> {
+    pub(super) fn take(
+        &mut self,
+        db: &mut Db<'_>,
+        ranks: Range<u64>,
+    ) -> Result<Large<Vec<Scored>>> {
         let taken = self.range(db, ranks.clone())?;
         self.prefetch(db, taken.iter().map(|(member, _)| member))?;
         self.0.remove_range(db, self.positions(ranks))?;
-        for (member, _) in &taken {
+        for (member, _) in taken.iter() {
             self.0.remove(db, &member_key(member))?;
         }
         Ok(taken)
+    }
+
+    /// Removes the members with these ranks. If few members remain, the others are not even read.
+    pub(super) fn remove_range(&mut self, db: &mut Db<'_>, ranks: Range<u64>) -> Result<()> {
+        if !self.0.is_rebuilt_without(db, 2 * (ranks.end - ranks.start)) {
+            return self.take(db, ranks).map(drop);
+        }
+        let kept = [self.range(db, 0..ranks.start)?, self.range(db, ranks.end..self.len())?];
+        self.0.clear();
+        kept.into_iter().flatten().try_for_each(|(member, score)| self.put(db, &member, score))
     }
 
     fn positions(&self, ranks: Range<u64>) -> Range<u64> {

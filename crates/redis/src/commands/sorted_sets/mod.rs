@@ -7,6 +7,7 @@ use super::members;
 use super::pops::{blocking, bpop, mpop};
 use super::positions::End::{Back, Front};
 use crate::command::{Command, Function};
+use crate::long::Large;
 use crate::reply::Reply;
 
 mod combinations;
@@ -68,7 +69,7 @@ pub(super) fn pair((member, score): Scored) -> Reply {
     Reply::Array(vec![Reply::Bulk(member), Reply::Double(score)])
 }
 
-fn reply(members: Vec<Scored>, with_scores: bool) -> Reply {
+fn reply(members: Large<Vec<Scored>>, with_scores: bool) -> Reply {
     let pairs = members.into_iter().map(|(member, it)| (Reply::Bulk(member), Reply::Double(it)));
     match with_scores {
         true => Reply::Pairs(pairs.collect()),

@@ -13,6 +13,7 @@ use crate::commands::lowered;
 use crate::commands::positions::End;
 use crate::db::Db;
 use crate::error::{Error, Result};
+use crate::long::Large;
 use crate::number::{integer, parse_float};
 use crate::reply::Reply;
 
@@ -61,7 +62,7 @@ pub(super) fn zremrange(db: &mut Db<'_>, arguments: &[Bytes], by: By) -> Result<
         // Removing the key works for a sorted set of any size.
         db.delete(&arguments[0])?;
     } else {
-        set.take(db, ranks)?;
+        set.remove_range(db, ranks)?;
         set.save(db, event)?;
     }
     Ok(Reply::count(count))
@@ -82,11 +83,11 @@ pub(in crate::commands) fn pop(
     name: &Bytes,
     end: End,
     count: u64,
-) -> Result<Vec<Scored>> {
+) -> Result<Large<Vec<Scored>>> {
     let mut set = SortedSet::open(db, name)?;
     let popped = set.take(db, end.take(0..set.len(), 0, count))?;
     set.save(db, if end == End::Front { "zpopmin" } else { "zpopmax" })
-        .map(|()| end.arrange(popped))
+        .map(|()| Large(end.arrange(popped.into_inner())))
 }
 
 /// The arguments of `ZRANGE` after the key.
@@ -131,9 +132,10 @@ impl<'a> Query<'a> {
         Ok(Self { bounds: Bounds::parse(words, by, from)?, from, offset, count, with_scores })
     }
 
-    fn run(&self, db: &mut Db<'_>, name: &Bytes) -> Result<Vec<Scored>> {
+    fn run(&self, db: &mut Db<'_>, name: &Bytes) -> Result<Large<Vec<Scored>>> {
         let (mut set, ranks) = self.bounds.open(db, name)?;
-        Ok(self.from.arrange(set.range(db, self.from.take(ranks, self.offset, self.count))?))
+        let members = set.range(db, self.from.take(ranks, self.offset, self.count))?;
+        Ok(Large(self.from.arrange(members.into_inner())))
     }
 }
 

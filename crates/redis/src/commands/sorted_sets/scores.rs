@@ -7,6 +7,7 @@ use crate::commands::lowered;
 use crate::commands::positions::End;
 use crate::db::Db;
 use crate::error::{Error, Result};
+use crate::long::paced;
 use crate::number::float;
 use crate::reply::Reply;
 
@@ -71,7 +72,7 @@ pub(super) fn zrank(
 
 fn add(db: &mut Db<'_>, arguments: &[Bytes], mut options: Options) -> Result<Reply> {
     let pairs = options.parse(&arguments[1..])?;
-    let scores = pairs.iter().map(|[score, _]| float(score)).collect::<Result<Vec<_>>>()?;
+    let scores = paced(pairs).map(|[score, _]| float(score)).collect::<Result<Vec<_>>>()?;
     let mut set = SortedSet::open(db, &arguments[0])?;
     set.prefetch_changes(
         db,

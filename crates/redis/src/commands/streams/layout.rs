@@ -19,6 +19,7 @@ use crate::collection::{Collection, Element};
 use crate::commands::members;
 use crate::db::Db;
 use crate::error::{Error, Result};
+use crate::long::{ITEM_BYTES, Large};
 use crate::reply::Reply;
 
 const METADATA_BYTES: usize = 40;
@@ -122,7 +123,11 @@ impl Stream {
 
     pub(super) fn entries(&mut self, db: &mut Db<'_>, indexes: Range<u64>) -> Result<Vec<Reply>> {
         let elements = self.collection.range(db, indexes.start + 1..indexes.end + 1)?;
-        elements.into_iter().map(|element| decode(db, element)).collect()
+        elements
+            .into_iter()
+            .map(|element| decode(db, element))
+            .collect::<Result<_>>()
+            .map(Large::into_inner)
     }
 
     fn put_metadata(&mut self, db: &mut Db<'_>) -> Result<()> {
@@ -140,5 +145,6 @@ fn decode(db: &mut Db<'_>, (key, mut value): Element) -> Result<Reply> {
         let len = prost::decode_length_delimiter(&mut value).ok().filter(|len| *len <= value.len());
         words.push(Reply::Bulk(value.split_to(len.ok_or(Error::DAMAGED)?)));
     }
+    db.running.held_bytes += ITEM_BYTES * (2 + words.capacity());
     Ok(Reply::Array(vec![Reply::bulk(Id::of_key(&key)?), Reply::Array(words)]))
 }

@@ -2,8 +2,10 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod heap;
 #[cfg(feature = "lua")]
 mod scripts;
+mod sizes;
 
 use std::cell::Cell;
 use std::time::Duration;

@@ -11,6 +11,7 @@ use ringfort_api::diagnostics::Diagnostics;
 pub use ringfort_listener::options::{AuthOptions, ClientTlsOptions};
 pub use ringfort_node::HistoryLimits;
 use ringfort_node::WORKERS_MAX;
+use ringfort_redis::ProgramLimits;
 use ringfort_types::{NodeId, limits};
 
 use crate::peers::PeerTlsFiles;
@@ -308,6 +309,10 @@ pub struct LimitOptions {
     pub max_request_bytes: usize,
     /// Memory of one shard for remembered answers, in bytes. When it is full, writes with an idempotency key get 429.
     pub idempotency_bytes: usize,
+    /// The CPU time of one Redis command, block or script.
+    pub redis_program_time: Duration,
+    /// The memory of one Redis command, block or script, in bytes.
+    pub redis_program_bytes: usize,
     /// Memory that the process may use, in bytes, besides the limits of its control group and of the machine. Puts are refused before it
     /// is reached. 0: only those limits.
     pub memory_bytes: u64,
@@ -332,6 +337,8 @@ impl Default for LimitOptions {
             max_value_bytes: limits::VALUE_BYTES_MAX_DEFAULT,
             max_request_bytes: limits::REQUEST_BYTES_MAX_DEFAULT,
             idempotency_bytes: limits::IDEMPOTENCY_BYTES_DEFAULT,
+            redis_program_time: ProgramLimits::default().time,
+            redis_program_bytes: ProgramLimits::default().bytes,
             memory_bytes: 0,
             inflight_bytes: 256 << 20,
             inflight_requests: 4096,

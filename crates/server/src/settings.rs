@@ -8,6 +8,7 @@ use ringfort_node::host::{
 };
 use ringfort_node::{NodeGuards, WorkerConfig, WorkerLimits};
 use ringfort_proto::FRAME_BYTES_MAX;
+use ringfort_redis::ProgramLimits;
 use ringfort_request::Limits;
 use ringfort_types::{BootId, FeatureLevel, NodeNumber, limits};
 
@@ -164,7 +165,14 @@ pub(crate) fn worker_config(
             .snapshot_bytes_per_second
             .div_ceil(u64::from(workers)),
         history: options.history,
-        limits: WorkerLimits::default(),
+        limits: WorkerLimits {
+            redis_programs: ProgramLimits {
+                time: options.limits.redis_program_time,
+                bytes: options.limits.redis_program_bytes,
+                ..ProgramLimits::default()
+            },
+            ..WorkerLimits::default()
+        },
         guards: NodeGuards::default(),
     }
 }

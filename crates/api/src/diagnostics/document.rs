@@ -54,6 +54,7 @@ impl DiagnosticsReport {
         let requests = self.requests.slowest.iter_mut().chain(&mut self.requests.failed);
         let of_traffic = self.traffic.keys.iter_mut().map(|traffic| &mut traffic.name);
         let locked = self.locks.oldest.iter_mut().flat_map(|lock| &mut lock.keys);
+        let locked = locked.chain(self.locks.redis_programs.iter_mut().map(|it| &mut it.name));
         for name in requests.map(|request| &mut request.name).chain(of_traffic).chain(locked) {
             if !name.bytes().is_some_and(|key| may_show(&key)) {
                 *name = KeyName::default();
@@ -84,14 +85,17 @@ impl RequestsView {
     }
 }
 
-/// Locks of transactions. Each is that of one transaction in one shard.
+/// Locks of transactions, each that of one transaction in one shard, and of long Redis programs.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct LocksView {
-    /// Their number.
+    /// The number of locks of transactions.
     pub count: u64,
     /// At most 100, the oldest first.
     pub oldest: Vec<LockView>,
+    /// At most one for each database.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub redis_programs: Vec<ProgramView>,
 }
 
 impl LocksView {
@@ -101,7 +105,27 @@ impl LocksView {
         self.oldest.extend(other.oldest);
         self.oldest.sort_by_key(|lock| std::cmp::Reverse(lock.age_ms));
         self.oldest.truncate(100);
+        self.redis_programs.extend(other.redis_programs);
     }
+}
+
+/// A long Redis program that holds its database.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct ProgramView {
+    pub database: u32,
+    /// The time since the database was locked.
+    pub age_ms: u64,
+    /// Whether the program's writes are being applied.
+    pub committed: bool,
+    /// The name of the command, `exec` for a block, or `unknown` after an election.
+    pub command: String,
+    /// The SHA-1 that `EVALSHA` names.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub script: Option<String>,
+    /// The first key that the program names.
+    #[serde(flatten)]
+    pub name: KeyName,
 }
 
 /// The keys that a transaction has locked in a shard.

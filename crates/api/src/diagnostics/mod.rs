@@ -28,7 +28,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use ringfort_types::Monotonic;
 
-pub use document::{DiagnosticsReport, KeyName, LockView, LocksView, RequestsView};
+pub use document::{DiagnosticsReport, KeyName, LockView, LocksView, ProgramView, RequestsView};
 pub(crate) use inquiry::INQUIRED_REQUESTS;
 pub use inquiry::{Inquiry, InquiryAnswers};
 pub use queue::{TraceQueue, TraceStatus, TracedRequest};

@@ -228,6 +228,17 @@ pub(crate) static SETTINGS: &[Setting] = &[
         show: |s| json!(format_size(s.limits.idempotency_bytes as u64)),
     },
     Setting {
+        key: "limits.redis_program_time",
+        set: set!(limits.redis_program_time, |value| value
+            .duration(Duration::from_millis(100)..=Duration::from_secs(60 * 60))?),
+        show: |s| json!(format_duration(s.limits.redis_program_time)),
+    },
+    Setting {
+        key: "limits.redis_program_bytes",
+        set: set!(limits.redis_program_bytes, |value| value.size(64 * MIB..=64 * GIB)?),
+        show: |s| json!(format_size(s.limits.redis_program_bytes as u64)),
+    },
+    Setting {
         key: "limits.memory_bytes",
         set: set!(limits.memory_bytes, |value| value.size_or_zero(64 * MIB..=1024 * 1024 * GIB)?),
         show: |s| json!(format_size(s.limits.memory_bytes)),

@@ -74,6 +74,11 @@ impl Collector for NodeMetrics {
             &mut encoder,
         )?;
         self.queues.encode(&mut encoder)?;
+        super::redis::encode_programs(
+            &self.workers,
+            &self.coordinators.locks.redis_programs,
+            &mut encoder,
+        )?;
         self.redis.encode(&self.workers, &mut encoder)?;
         self.encode_shards(&mut encoder)?;
         self.engine.encode(&mut encoder)?;

@@ -6,6 +6,8 @@ use std::time::Duration;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use ringfort_api::diagnostics::ProgramView;
 use ringfort_listener::metrics::encoding::{Encoded, counter, gauge};
 use ringfort_node::WorkerStats;
 
@@ -184,4 +186,40 @@ impl RedisMetrics {
         }
         Ok(())
     }
+}
+
+/// Encodes the metrics of long programs. The programs in `running` hold a database now.
+pub(super) fn encode_programs(
+    workers: &[WorkerStats],
+    running: &[ProgramView],
+    encoder: &mut DescriptorEncoder<'_>,
+) -> Encoded {
+    let sum = |of: fn(&WorkerStats) -> u64| workers.iter().map(of).sum();
+    let help =
+        "Runs of Redis commands, blocks and scripts that locked their database on this leader";
+    counter(encoder, "ringfort_redis_long_programs", help, sum(|of| of.rounds.long_runs))?;
+    let help =
+        "Long Redis programs that changed nothing because of a limit, a full node or SCRIPT KILL";
+    counter(
+        encoder,
+        "ringfort_redis_long_program_failures",
+        help,
+        sum(|of| of.rounds.long_failures),
+    )?;
+    let help =
+        "Pieces of about 256 KiB in which long Redis programs have logged their writes and replies";
+    counter(encoder, "ringfort_redis_long_program_pieces", help, sum(|of| of.rounds.pieces))?;
+    let help = "For how long a long Redis program has held its database on this leader, by `database` and `command`";
+    let mut metric = encoder.encode_descriptor(
+        "ringfort_redis_database_held_seconds",
+        help,
+        None,
+        MetricType::Gauge,
+    )?;
+    for program in running {
+        let labels =
+            [("database", program.database.to_string()), ("command", program.command.clone())];
+        ConstGauge::new(program.age_ms as f64 / 1000.0).encode(metric.encode_family(&labels)?)?;
+    }
+    Ok(())
 }

@@ -46,10 +46,12 @@ pub(super) async fn run(host: Rc<Host>, leaders: Rc<Leaders>) {
     }
 }
 
-/// Also returns whether every database could be read. The other databases are left out.
+/// Also returns whether every database could be read. The other databases, such as a locked one, keep their earlier counts.
 async fn count_all(host: &Host, leaders: &Leaders) -> (Counts, bool) {
     let counting = stream::iter(0..DATABASES).map(|database| count(leaders, database));
     let results: Vec<_> = counting.buffer_unordered(CONCURRENT_DATABASES).collect().await;
+    let mut earlier = host.shared.redis.census.latest.borrow().0.clone();
+    earlier.retain(|database, _| results.iter().flatten().all(|(read, _)| read != database));
     let is_whole = results.iter().all(Result::is_ok);
     let mut counts: Counts = results.into_iter().flatten().filter(|(_, it)| it.keys > 0).collect();
     // Only a server that stops has no view of the cluster.
@@ -61,6 +63,7 @@ async fn count_all(host: &Host, leaders: &Leaders) -> (Counts, bool) {
             cluster.shards.iter().map(|it| it.keys.unwrap_or_default()).collect(),
         );
     }
+    counts.append(&mut earlier);
     (counts, is_whole)
 }
 

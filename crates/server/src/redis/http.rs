@@ -16,6 +16,7 @@ use ringfort_redis::connection::Sessions;
 use ringfort_redis::parser::{Parser, ProtocolError};
 use ringfort_request::redis::{Call, Program, RedisAnswer, RedisRequest, keys};
 use ringfort_request::{Code, Context, Refusal, RequestResult, ShardRequest};
+use ringfort_types::Outcome;
 
 use super::activity;
 use super::login::grants_of;
@@ -24,6 +25,9 @@ use crate::worker::unavailable::explained;
 
 /// The time for the request that makes a shard forget a large answer.
 const RELEASE_TIME: Duration = Duration::from_secs(5);
+/// A shorter attempt could end before the leader has said that the request has had no effect.
+const ATTEMPT_TIME_MIN: Duration = Duration::from_millis(400);
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(20);
 
 /// What the requests of one worker share.
 #[derive(Default)]
@@ -71,19 +75,20 @@ impl HttpBlocks {
         });
         // Short words need much more memory than they have taken in the body.
         let _parsed = host.inflight.admit(request.bytes().saturating_sub(commands.len()))?;
-        let ((shard, sent), expected) =
-            Arc::clone(&request).to_shard(keys::shard_of(database, host.shared.shards));
+        let shard = keys::shard_of(database, host.shared.shards);
         let worker = host.shared.layout().worker_of(shard);
-        let result = execute(worker, context, KeyRequest::Redis(shard, sent)).await;
+        let attempt = async || {
+            let (sent, expected) = Arc::clone(&request).to_shard(shard);
+            expected.answer(execute(worker, context, sent.into()).await)
+        };
         let actor =
             || Actor { user: context.principal.as_str().to_owned(), address: None, router: None };
-        let result =
-            expected.answer(result).and_then(|answer| finished(answer, writes)).map(|answer| {
-                activity::record(host, &request, &answer, || {
-                    (actor(), ["0.0.0.0:0".into(), "http".into()])
-                });
-                answer.replies
+        let result = until_finished(attempt, context, writes).await.map(|answer| {
+            activity::record(host, &request, &answer, || {
+                (actor(), ["0.0.0.0:0".into(), "http".into()])
             });
+            answer.replies
+        });
         if let Some(session) = session {
             let bytes = result.as_ref().map_or(0, Bytes::len);
             self.with_sessions(|it| it.give_back(clock::now(), (database, session), bytes))?;
@@ -142,14 +147,32 @@ fn resolve(words: &[Bytes]) -> Result<&'static Command, Refusal> {
     Ok(command)
 }
 
-/// The leader reports a block that is still running only when the request's time has passed.
-fn finished(answer: RedisAnswer, writes: bool) -> Result<RedisAnswer, Refusal> {
-    let detail =
+/// Repeats an attempt while the leader reports a long program, which may be that of the request itself.
+async fn until_finished(
+    attempt: impl AsyncFn() -> Result<RedisAnswer, Refusal>,
+    context: &Context,
+    writes: bool,
+) -> Result<RedisAnswer, Refusal> {
+    const RUNNING: &str =
         "the commands are still running as a long program: give such requests a longer timeout";
-    match answer.ending {
-        None => Ok(answer),
-        Some(_) if writes => Err(Refusal::unknown(Code::Timeout, detail)),
-        Some(_) => Err(Refusal::new(Code::Timeout, detail)),
+    let mut is_in_doubt = false;
+    loop {
+        let refusal = match attempt().await {
+            Ok(answer) if answer.ending.is_none() => return Ok(answer),
+            Ok(_) if writes => Refusal::unknown(Code::Timeout, RUNNING),
+            Ok(_) => Refusal::new(Code::Timeout, RUNNING),
+            Err(refusal) => refusal,
+        };
+        if refusal.code != Code::Timeout || context.deadline.since(clock::now()) < ATTEMPT_TIME_MIN
+        {
+            return Err(if is_in_doubt {
+                Refusal::unknown(Code::Timeout, refusal.detail)
+            } else {
+                refusal
+            });
+        }
+        is_in_doubt |= writes && refusal.outcome != Some(Outcome::NotApplied);
+        tokio::time::sleep(ATTEMPT_PAUSE).await;
     }
 }
 

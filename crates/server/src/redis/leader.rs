@@ -118,17 +118,23 @@ pub(super) fn context(principal: Principal, time: Duration) -> Context {
     Context { arrived, deadline: arrived + time, principal, trace: Trace::default() }
 }
 
+/// The Ringfort key of the first key that the first command of a request names.
+pub(crate) fn first_key(request: &RedisRequest) -> Option<bytes::Bytes> {
+    let words = &request.programs.first()?.calls.first()?.arguments;
+    let name = command::find(words.first()?)?.keys_in(words).next()?;
+    (name.len() <= keys::NAME_BYTES_MAX).then(|| keys::key(request.database, name))
+}
+
 /// A request is named after its first command.
 fn details(request: &RedisRequest, login: &Login, shard: ShardId) -> RedisDetails {
     let calls = || request.programs.iter().flat_map(|program| &program.calls);
     let words = calls().next().map(|call| &call.arguments[..]).unwrap_or_default();
     let command = words.first().and_then(|name| command::find(name));
-    let name = command.and_then(|command| command.keys_in(words).next());
-    let name = name.filter(|name| name.len() <= keys::NAME_BYTES_MAX);
     RedisDetails {
-        command: command.map_or("exec", |command| command.name),
+        command: command
+            .map_or(if request.piece.is_some() { "reply" } else { "exec" }, |command| command.name),
         commands: calls().count(),
-        key: name.map(|name| keys::key(request.database, name)).unwrap_or_default(),
+        key: first_key(request).unwrap_or_default(),
         shard,
         actor: login.actor(),
     }

@@ -1,8 +1,10 @@
-//! The locks of transactions, as operators see them.
+//! The locks of transactions and of long Redis programs, as operators see them.
 
-use ringfort_api::diagnostics::{KeyName, LockView, LocksView};
+use ringfort_api::diagnostics::{KeyName, LockView, LocksView, ProgramView};
 use ringfort_listener::clock;
+use ringfort_node::LongProgram;
 
+use crate::redis::first_key;
 use crate::worker::host::Host;
 
 /// The most locks of a worker that are described, and the most keys of each.
@@ -29,5 +31,21 @@ fn of_worker(host: &Host) -> LocksView {
         key_count: lock.keys.len() as u64,
         keys: lock.keys.iter().take(KEYS_MAX).map(|key| KeyName::of(key)).collect(),
     });
-    LocksView { count: locks.len() as u64, oldest: oldest.collect() }
+    let programs = host.with_worker(|worker| worker.long_programs(clock::now()));
+    let redis_programs = programs.iter().map(of_program).collect();
+    LocksView { count: locks.len() as u64, oldest: oldest.collect(), redis_programs }
+}
+
+fn of_program(program: &LongProgram) -> ProgramView {
+    let (request, command) = (program.request.as_deref(), program.command().unwrap_or("unknown"));
+    let argument = request.and_then(|it| it.programs.first()?.calls.first()?.arguments.get(1));
+    let digest = argument.filter(|it| command.starts_with("evalsha") && it.len() == 40);
+    ProgramView {
+        database: program.database,
+        age_ms: program.age.as_millis().try_into().unwrap_or(u64::MAX),
+        committed: program.is_committed,
+        command: command.to_owned(),
+        script: digest.map(|digest| digest.escape_ascii().to_string()),
+        name: request.and_then(first_key).map(|key| KeyName::of(&key)).unwrap_or_default(),
+    }
 }

@@ -37,6 +37,7 @@ pub fn all(survey: &Survey) -> Vec<Finding> {
         findings.extend(uniformity::versions(cluster, survey));
     }
     findings.extend(locks::old(survey));
+    findings.extend(redis::long_programs(survey));
     findings.extend(queues::findings(survey));
     findings.extend(uniformity::settings(survey));
     findings.sort_by_key(|finding| finding.severity);

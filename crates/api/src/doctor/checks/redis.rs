@@ -1,4 +1,4 @@
-//! Redis databases that have outgrown their shard.
+//! Redis databases that have outgrown their shard, or that a long program holds.
 
 use ringfort_request::redis::keys::{DATABASES, shard_of};
 
@@ -6,9 +6,29 @@ use crate::ClusterReport;
 use crate::doctor::finding::Finding;
 use crate::doctor::finding::Severity::Warning;
 use crate::doctor::survey::Survey;
+use crate::text::span;
 
 /// A larger shard takes long to move and to repair.
 const DATABASE_BYTES_MAX: u64 = 4 << 30;
+/// After this time, the clients of a locked database begin to run into their timeouts.
+const HELD_MS_MAX: u64 = 1_000;
+
+pub(super) fn long_programs(survey: &Survey) -> impl Iterator<Item = Finding> + use<> {
+    let old = survey.locks().redis_programs.into_iter().filter(|it| it.age_ms >= HELD_MS_MAX);
+    old.map(|program| {
+        let (database, age) = (program.database, span(program.age_ms));
+        let title = format!("a long program has held Redis database {database} for {age}, and its other clients wait");
+        let script = program.script.map(|sha| format!(" {sha}")).unwrap_or_default();
+let key = program.name.bytes().map(|key| format!(", and its first key is {}", key.escape_ascii()));
+let key = key.unwrap_or_default();
+        let remedy = match program.committed {
+            true => "wait: the program has finished, and its writes are being applied".into(),
+            false => format!("wait, or stop the program with `valkey-cli -n {database} script kill`; the program then changes nothing"),
+        };
+        let evidence = format!("the command is {}{script}{key}", program.command);
+        Finding::new(Warning, "long_redis_program", title).evidence(evidence).remedy(remedy)
+    })
+}
 
 /// Only the sizes of shards are known. Other keys spread evenly, so what a shard has beyond the smallest one counts as its database.
 pub(super) fn large_databases(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding> {

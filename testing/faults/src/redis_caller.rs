@@ -19,7 +19,7 @@ use crate::{Violation, network};
 /// Longer than an election, so that a node also has to repeat commands.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The errors that a fault explains. Each of them promises that nothing has changed.
-const REFUSALS: [&str; 4] = ["-LOADING", "-READONLY", "-OOM", "exceeded the time limit"];
+const REFUSALS: [&str; 5] = ["-LOADING", "-BUSY", "-READONLY", "-OOM", "exceeded the time limit"];
 
 /// The strings and numbers of a reply, or what a fault leaves: [`Outcome::NotApplied`] or [`Outcome::Unknown`].
 pub(crate) type Reply = Result<Vec<String>, Outcome>;

@@ -89,7 +89,7 @@ impl RedisClient {
             }
             (kind @ (b'*' | b'~' | b'>' | b'%'), Ok(len)) => {
                 for _ in 0..if kind == b'%' { 2 * len } else { len } {
-                    text = format!("{text} {}", self.reply()?);
+                    text.extend([" ", &self.reply()?]);
                 }
             }
             _ => {}

@@ -36,7 +36,7 @@ async function empty(queue, count) {
     await queue.addBulk(Array(Math.min(left, 1000)).fill({ name: "job", data: {} }));
   }
   assert.equal(await queue.count(), count);
-  await queue.obliterate();
+  await queue.drain();
   assert.equal(await queue.count(), 0);
 }
 

@@ -6,8 +6,6 @@ from redis import Redis, Sentinel
 from redis.backoff import ConstantBackoff
 from redis.retry import Retry
 from rq import Queue, SimpleWorker
-from rq.job import Job
-from rq.utils import as_text
 
 from . import HOST, PORT, SENTINEL_PORTS, TIMEOUT_SECONDS, produce, record
 
@@ -31,7 +29,5 @@ match sys.argv[1:]:
             numbers = range(first, min(first + 500, int(count)))
             queue.enqueue_many([Queue.prepare_data(record, ("done", n)) for n in numbers])
         assert len(queue) == int(count)
-        while ids := connection.lpop(queue.key, 1000):
-            assert isinstance(ids, list)
-            connection.delete(*[Job.key_for(as_text(job_id)) for job_id in ids])
+        queue.empty()
         assert queue.is_empty()

@@ -17,7 +17,10 @@ const SCRIPTS: [(&str, &str); 5] = [
     ("return redis.call('incrby', 'answer', 6 * 7)", ":42"),
     ("error('on purpose')", "-ERR user_script:1: on purpose"),
     ("return pcall(redis.call, 'nothing') and 1 or 2", ":2"),
-    ("redis.call('del', 'answer') while true do end", "exceeded the time limit"),
+    (
+        "redis.call('del', 'answer') for i = 1, 1e7 do end local function f() f() end f()",
+        "changed nothing",
+    ),
     ("return redis.call('incr', 'answer')", ":43"),
 ];
 /// Ends a connection whose reply never comes. It is longer than any step.
@@ -35,7 +38,7 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn check_scripts(&self) -> anyhow::Result<()> {
-        step("run Redis scripts, also one that fails and one that never ends");
+        step("run Redis scripts, also one that fails and a long one that is stopped");
         let mut connection = self.connect(&mut 0)?;
         for (script, expected) in SCRIPTS {
             let reply = connection.call(&["EVAL", script, "0"]).context(script)?;

@@ -9,6 +9,7 @@ mod failover;
 mod features;
 mod http;
 mod import;
+mod long;
 mod memory;
 mod pubsub;
 mod scripts;

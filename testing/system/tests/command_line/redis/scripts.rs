@@ -1,7 +1,7 @@
 //! Runaway scripts on three nodes.
 //!
-//! A worker sends no heartbeat while it runs a script. On a busy machine, neither the real time nor an election says how long the script
-//! has held the worker, so the test measures the worker's CPU time.
+//! A worker sends no heartbeat until a script pauses. On a busy machine, neither the real time nor an election says how long the script
+//! has held the worker, so the test measures the worker's CPU time between two replies to `PING`.
 
 use std::fs;
 use std::time::Duration;
@@ -9,11 +9,11 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use ringfort_testkit::{Cluster, RedisClient, Server, free_ports, node_id};
 
-use super::support::listening;
+use super::support::{listening, send_script};
 
 /// In each line, a name and a script. What follows `REPEAT` is written out 2,000 times, so that it needs no loop.
 const RUNAWAYS: &str = include_str!("runaways.txt");
-/// The manual promises about 200 ms. Even with half a processor, this much ends well before the default election timeout of 1 s.
+/// The manual allows one operation 200 ms. Even with half a processor, this much ends well before the default election timeout of 1 s.
 const CPU_TIME_MAX: Duration = Duration::from_millis(300);
 
 /// The CPU time that the workers of a node have used since its start.
@@ -32,11 +32,6 @@ fn cpu_time_of_workers(node: &Server) -> Result<Duration> {
     Ok(Duration::from_millis(10 * ticks.context("no thread is named as a worker")?))
 }
 
-fn eval(client: &mut RedisClient, script: &str) -> Result<String> {
-    client.send(&format!("*3\r\n$4\r\nEVAL\r\n${}\r\n{script}\r\n$1\r\n0\r\n", script.len()))?;
-    client.reply()
-}
-
 #[test]
 fn runaway_scripts_change_nothing_and_cause_no_election() -> Result<()> {
     let ports = free_ports(3)?;
@@ -44,6 +39,8 @@ fn runaway_scripts_change_nothing_and_cause_no_election() -> Result<()> {
         // With this timeout, other tests on the same processors do not move the leader whose time is measured.
         listening(options, ports[node])
             .set("cluster.shards", "1")
+            .set("server.workers", "1")
+            .set("limits.redis_program_time", "500ms")
             .set("raft.election_timeout", "3s")
     })?;
     cluster.await_feature_level()?;
@@ -51,14 +48,21 @@ fn runaway_scripts_change_nothing_and_cause_no_election() -> Result<()> {
     let leader = (0..3).find(|node| leaders[&0].0 == node_id(*node)).context("no leader")?;
     // A follower also has to forward the long script below.
     let client = &mut RedisClient::connect(ports[(leader + 1) % 3], None)?;
+    let probe = &mut RedisClient::connect(ports[leader], None)?;
     // The work that follows a reply counts for the next script.
     let mut before = cpu_time_of_workers(cluster.node(leader))?;
     let mut run = |name: &str, script: &str| -> Result<String> {
-        let reply = eval(client, script)?;
-        let after = cpu_time_of_workers(cluster.node(leader))?;
-        let used = after - std::mem::replace(&mut before, after);
-        assert!(used <= CPU_TIME_MAX, "{name} has held the worker for {used:?}: {reply}");
-        Ok(reply)
+        send_script(client, script)?;
+        std::thread::scope(|scope| {
+            let reply = scope.spawn(|| client.reply());
+            while !reply.is_finished() {
+                probe.call("PING")?;
+                let after = cpu_time_of_workers(cluster.node(leader))?;
+                let used = after - std::mem::replace(&mut before, after);
+                assert!(used <= CPU_TIME_MAX, "{name} has held the worker for {used:?}");
+            }
+            reply.join().unwrap()
+        })
     };
     for (name, script) in RUNAWAYS.lines().map(|line| line.split_once(": ").unwrap()) {
         let (once, repeated) = script.split_once("REPEAT").unwrap_or((script, ""));

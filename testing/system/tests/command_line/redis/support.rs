@@ -44,6 +44,11 @@ pub(super) fn expect(client: &mut RedisClient, cases: &[(&str, &str)]) -> Result
     Ok(())
 }
 
+/// Sends a script without keys, and does not wait for its reply.
+pub(super) fn send_script(client: &mut RedisClient, script: &str) -> Result<()> {
+    client.send(&format!("*3\r\n$4\r\nEVAL\r\n${}\r\n{script}\r\n$1\r\n0\r\n", script.len()))
+}
+
 /// Sends inline commands at once, and reads so many replies.
 pub(super) fn pipeline(
     client: &mut RedisClient,

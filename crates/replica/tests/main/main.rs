@@ -15,6 +15,7 @@ mod machine;
 mod mirror;
 mod on_disk;
 mod opened;
+mod programs;
 mod queues;
 mod recovery;
 mod replica;

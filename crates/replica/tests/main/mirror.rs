@@ -14,12 +14,12 @@ use ringfort_types::{Entry, FeatureLevel, Index, NamespaceId, Term, Version};
 use crate::sessions::{hex, records};
 use crate::support::{Bench, GROUP, done_put, idempotent, key, put};
 
-fn step(serial: u64, epoch: u64, action: MirrorAction) -> Operation {
+pub(crate) fn step(serial: u64, epoch: u64, action: MirrorAction) -> Operation {
     let step = ShardStep::Mirror(MirrorStep { serial, epoch, action: Some(action) }.into());
     Operation::OnShard { key: key("0"), step }
 }
 
-fn role(role: ShardRole) -> MirrorAction {
+pub(crate) fn role(role: ShardRole) -> MirrorAction {
     MirrorAction::Role(NewRole {
         role: role.into(),
         primary: "http://a:1".into(),

@@ -243,6 +243,9 @@ impl Run {
         let mut sizes = Sizes::choose(&options);
         if options.redis {
             redis::prepare(options.seed, &mut mix);
+            if options.seed % 5 == 4 && !sizes.fills {
+                sizes = Sizes::always_evicting();
+            }
             // The last phase assumes that only its own keys can be evicted.
             sizes.fills = false;
         }

@@ -127,7 +127,7 @@ impl Mutant {
 #[must_use]
 pub fn mutants() -> Vec<(&'static str, Mutant)> {
     use Guard as G;
-    vec![
+    let others = [
         ("a sync is skipped", Mutant::SkipSync),
         ("a failed sync is tried again", Mutant::SyncAgain),
         ("the sync of a flush is skipped", Mutant::SkipFlushSync),
@@ -194,17 +194,29 @@ pub fn mutants() -> Vec<(&'static str, Mutant)> {
         ("a job ignores its backoff", Mutant::Queue(QueueDefect::BackoffIgnored)),
         ("a job is missed and not counted", Mutant::Queue(QueueDefect::MissedNotCounted)),
         ("a job is removed while it is dead", Mutant::Queue(QueueDefect::DeadRemoved)),
-        ("a Redis round overtakes writes", Mutant::WithoutNode(NodeGuard::RoundsWaitForWrites)),
-        ("a Redis round starves", Mutant::WithoutNode(NodeGuard::RoundsGetTheirTurn)),
-        ("a Redis round ignores locks", Mutant::WithoutNode(NodeGuard::RoundsWaitForLocks)),
-        ("a Redis retry runs again", Mutant::WithoutNode(NodeGuard::RoundsRememberAnswers)),
-        ("a Redis read is not confirmed", Mutant::WithoutNode(NodeGuard::RedisReadsAreConfirmed)),
-        ("a Redis expiry is not logged", Mutant::WithoutNode(NodeGuard::RedisExpiryIsLogged)),
-        ("a Redis page is never swept", Mutant::WithoutNode(NodeGuard::PagesAreSwept)),
-        ("a Redis wait misses a push", Mutant::WithoutNode(NodeGuard::WaitsLookAtTheirKeys)),
-        ("a Redis watch misses removals", Mutant::WithoutNode(NodeGuard::WatchSeesRemovals)),
-    ]
+    ];
+    others
+        .into_iter()
+        .chain(REDIS.map(|(name, guard)| (name, Mutant::WithoutNode(guard))))
+        .collect()
 }
+
+const REDIS: [(&str, NodeGuard); 14] = [
+    ("a Redis round overtakes writes", NodeGuard::RoundsWaitForWrites),
+    ("a Redis round starves", NodeGuard::RoundsGetTheirTurn),
+    ("a Redis round ignores locks", NodeGuard::RoundsWaitForLocks),
+    ("a Redis retry runs again", NodeGuard::RoundsRememberAnswers),
+    ("a Redis read is not confirmed", NodeGuard::RedisReadsAreConfirmed),
+    ("a Redis expiry is not logged", NodeGuard::RedisExpiryIsLogged),
+    ("a Redis page is never swept", NodeGuard::PagesAreSwept),
+    ("a Redis wait misses a push", NodeGuard::WaitsLookAtTheirKeys),
+    ("a Redis watch misses removals", NodeGuard::WatchSeesRemovals),
+    ("a long Redis program is overtaken", NodeGuard::ProgramsWaitForLongOnes),
+    ("a long Redis program sees a key expire", NodeGuard::LongProgramsStopTime),
+    ("a long Redis program is refused while it runs", NodeGuard::LongProgramsAreInDoubt),
+    ("a long Redis program ends with its leader", NodeGuard::LongProgramsAreInherited),
+    ("a long Redis program is divided by a cut", NodeGuard::CutsHaveWholePrograms),
+];
 
 /// The fault that a mutant gives to each engine.
 pub(super) fn engine_fault(mutant: Option<Mutant>) -> Option<EngineFault> {

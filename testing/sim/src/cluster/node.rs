@@ -372,6 +372,10 @@ impl ClusterNode {
         self.drivers.iter().any(|driver| driver.view().has_transactions())
     }
 
+    pub(super) fn program_records(&self) -> Vec<ringfort_node::ProgramRecord> {
+        self.workers().flat_map(|worker| worker.program_records()).collect()
+    }
+
     /// The number of locks in the shards that it leads.
     #[cfg(test)]
     pub(super) fn locks(&self, now: Monotonic) -> usize {

@@ -154,6 +154,20 @@ counts! {
     RedisHangUps = "redis_hang_ups",
     /// Keyspace events that the subscriber has got.
     RedisEvents = "redis_events",
+    /// Runs of long Redis programs.
+    LongRuns = "redis_long_runs",
+    /// Long programs that were killed, or found no room.
+    LongFailures = "redis_long_failures",
+    /// Pieces that long programs have staged.
+    LongPieces = "redis_long_pieces",
+    /// Pieces of replies for which connections have asked.
+    ReplyPieces = "redis_reply_pieces",
+    /// Processes that ended while a long program was half applied.
+    LongInterrupted = "redis_long_interrupted",
+    /// Redis values that were logged as patches.
+    RedisPatches = "redis_patches",
+    /// Requests with a Lua script.
+    RedisScripts = "redis_scripts",
     /// Cuts that were taken and compared.
     CutsTaken = "cuts_taken",
     /// Their holds.

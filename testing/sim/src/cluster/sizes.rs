@@ -115,6 +115,12 @@ impl Sizes {
         Self { machines: (0..MACHINES).map(size).collect(), ..Self::default() }
     }
 
+    /// Every machine has room for all writes, but less than the margin of eviction. It evicts each key that has a time to live.
+    pub(super) fn always_evicting() -> Self {
+        let machines = vec![Size::Memory(MEMORY_SPARE * 3 / 2); MACHINES];
+        Self { machines, evicts: true, ..Self::default() }
+    }
+
     /// The lowest limit of any machine's memory. `None`: all machines have ample memory and disks.
     pub(super) fn least_memory(&self) -> Option<u64> {
         let sizes = self.machines.iter().copied().chain(self.filled.map(|(_, size)| size));

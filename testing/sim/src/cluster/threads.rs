@@ -173,6 +173,7 @@ impl Run {
         self.totals.count_shards(&process.shards());
         self.totals.count_process(&process.log_stats(), &process.worker_stats());
         self.totals.count_member(process);
+        self.totals.count_programs(process);
         let gossip = process.member().gossip_stats();
         self.totals.add(Count::Suspicions, gossip.suspicions);
         self.totals.add(Count::DeclaredDown, gossip.failures);

@@ -17,6 +17,7 @@ use super::world::World;
 use super::{collections, jobs, operator, reader};
 use crate::cluster::calls::shard_of;
 use crate::cluster::mix::{MILLI, SECOND};
+use crate::cluster::redis::Seen;
 use crate::cluster::report::Violation;
 
 /// How long a reader may take to reach the probes. Then the audit begins again, because the reader may have skipped them.
@@ -73,6 +74,8 @@ pub(super) async fn check_primary(
     while world.journal.borrow().writes.iter().any(|write| write.acknowledged.is_none()) {
         world.pause(PAUSE).await;
     }
+    // The late part of an acknowledged transaction may follow the first probes, but precedes the cut after them.
+    let mut has_late_parts = world.with_run(site, |run| run.no_lock_is_left().is_err());
     loop {
         let Some(probes) = probe(world, site).await else { return Ok(None) };
         let owed = collections::owed(&world.journal.borrow())?;
@@ -89,6 +92,9 @@ pub(super) async fn check_primary(
         let mut keys = lasting(state.clone());
         keys.retain(|key, _| !key.starts_with(STREAM));
         if let Some(what) = difference(&lasting(watched), &keys) {
+            if std::mem::take(&mut has_late_parts) {
+                continue;
+            }
             return Err(violation("a_token_leads_to_the_true_state", what));
         }
         world.count("watchers compared");
@@ -154,8 +160,16 @@ pub(super) async fn settled_items_of(world: &World, site: usize) -> Items {
         world.ask(site, KeyRequest::Cut).await?.into_other()?;
         items_of(world, site).await
     };
+    let mut before = None;
     loop {
         match read().await {
+            // An earlier edit may still be applied in pieces. But keys that are equal before and after a cut are those of that cut.
+            Ok(items)
+                if before.as_ref() != Some(&items.redis)
+                    && items.redis.check_edits(&Seen::default()).is_err() =>
+            {
+                before = Some(items.redis);
+            }
             Ok(items) => return items,
             Err(refusal) => _ = world.stage.replace(format!("site {site} answers {refusal:?}")),
         }

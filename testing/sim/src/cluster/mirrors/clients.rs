@@ -155,7 +155,8 @@ async fn read(world: &World) {
     let (number, site, sent) =
         (count - 1 - world.index(count.min(16)), world.index(2), world.now());
     let consistency = [Consistency::Stale, Consistency::Linearizable][world.index(2)];
-    let is_lease = number % 7 == 0;
+    // A lease may be evicted at any time.
+    let is_lease = number % 7 == 0 && !world.with_run(site, |run| run.sizes.evicts);
     let key = key(format!("{}/{number}", if is_lease { "lease" } else { "mark" }));
     let Ok(reply) =
         world.ask(site, KeyRequest::Get(Get { key, consistency, max_staleness: None })).await

@@ -71,6 +71,8 @@ struct Branch {
 pub(super) struct Journal {
     pub(super) writes: Vec<Written>,
     pub(super) edits: Vec<Edit>,
+    /// The ids of the Redis edits that have got an error.
+    pub(super) failed_edits: Vec<u64>,
     pub(super) reader: Reader,
     pub(super) absences: Vec<Absence>,
     pub(super) disasters: Vec<Disaster>,

@@ -46,7 +46,8 @@ use super::mix::{MILLI, Mix, SECOND};
 use super::operator::Operator;
 use super::queue::Event;
 use super::report::{self, Count, Violation};
-use super::{Run, RunOptions};
+use super::sizes::Sizes;
+use super::{Run, RunOptions, redis};
 
 /// The number of all callers among the clients of a run.
 const CLIENT: usize = (1 << 16) + 2;
@@ -136,7 +137,7 @@ fn site(seed: u64, shards: u32) -> Run {
     formed.record.settings.feature_level = FeatureLevel::NEWEST;
     mix.formed = Arc::new(formed);
     (mix.shards, mix.retry_bytes_max) = (shards, 16 << 20);
-    mix.limits.redis_page_bytes = 64 << (seed % 3);
+    redis::shrink_limits(seed, &mut mix.limits);
     // Ticks are the largest part of the work of an idle node.
     mix.tick *= if random.one_in(8) { 1 } else { 2 };
     // Two clusters with all their faults would hardly ever complete a cut.
@@ -176,7 +177,10 @@ impl Sites {
     fn new(seed: u64, mutant: Option<Mutant>) -> Self {
         let mut random = Random::new(seed);
         let shards = if random.one_in(32) { 8 } else { [1, 2, 2, 3, 4][random.index(5)] };
-        let runs = [(); 2].map(|()| site(random.next_u64(), shards));
+        let mut runs = [(); 2].map(|()| site(random.next_u64(), shards));
+        if seed % 4 == 3 {
+            runs.iter_mut().for_each(|run| run.sizes = Sizes::always_evicting());
+        }
         Self { world: Rc::new(World::new(random, runs, mutant)) }
     }
 
@@ -213,8 +217,25 @@ impl Sites {
     fn counts(&self) -> Counts {
         let mut counts = self.world.counts.take();
         counts.add("simulated seconds", self.world.now() / SECOND);
-        for run in &*self.world.runs.borrow() {
+        for run in &mut *self.world.runs.borrow_mut() {
+            let processes =
+                Vec::from_iter(run.machines.iter_mut().filter_map(|it| it.process.take()));
+            processes.iter().for_each(|process| run.collect_counts(process));
+            let has_tables = (0..run.machines.len()).any(|node| run.disk_engines.has(node));
+            for (what, applies) in [
+                ("long programs: beside eviction", run.totals.of(Count::KeysEvicted) > 0),
+                ("long programs: with an engine on disk", has_tables),
+            ] {
+                counts.add(what, u64::from(applies) * run.totals.of(Count::LongRuns));
+            }
             for (what, count) in [
+                ("long programs", Count::LongRuns),
+                ("long programs: pieces staged", Count::LongPieces),
+                ("long programs: pieces of replies fetched", Count::ReplyPieces),
+                ("long programs: half applied when a process ended", Count::LongInterrupted),
+                ("Redis scripts sent", Count::RedisScripts),
+                ("Redis patches", Count::RedisPatches),
+                ("keys evicted", Count::KeysEvicted),
                 ("simulated events", Count::Events),
                 ("trims of the history checked", Count::TrimsByAge),
                 ("faults: crashes", Count::Crashes),

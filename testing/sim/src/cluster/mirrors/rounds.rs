@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use ringfort_mirror::Action;
+use ringfort_node::ProgramRecord;
 
 use super::host::Site;
 use super::journal::{content_of, difference, violation};
@@ -89,6 +90,7 @@ impl Round<'_> {
                 self.watchers[primary].read_until(world, primary, &never),
             )
             .await;
+        collections::await_pieces(world, primary).await;
         operator::give_commands(world, primary).await;
         // A failback brings the old primary's tokens and sessions back into use.
         if operator::settle(world).await != primary && world.below(2) == 0 {
@@ -100,6 +102,7 @@ impl Round<'_> {
     async fn roll_back_primary(&mut self) -> Result<(), Violation> {
         let (world, primary) = (self.world, self.primary);
         self.work(SECOND).await;
+        collections::await_pieces(world, primary).await;
         let (image, taken) = (world.with_run(primary, |run| run.image()), world.now());
         // Readers that have seen nothing since the image may go on after the rollback.
         world.hidden.set((world.below(4) == 0).then_some(primary));
@@ -149,6 +152,7 @@ impl Round<'_> {
         // A cluster whose survivors have all missed that it became a mirror cannot know its role.
         let commits = world.with_run(site, |run| run.commits());
         self.work(SECOND).await;
+        collections::await_pieces(world, site).await;
         let nodes = world.with_run(site, |run| run.nodes_with(&commits));
         if nodes.len() < 2 {
             return Ok(());
@@ -156,9 +160,14 @@ impl Round<'_> {
         let mut survivors =
             Vec::from_iter((0..=world.below(2)).map(|_| nodes[world.index(nodes.len())]));
         survivors.dedup();
-        let was_primary = site == self.primary;
+        let (was_primary, mut has_lock) = (site == self.primary, false);
         if world.below(4) > 0 && world.with_run(site, |run| run.may_lose(survivors[0])) {
-            world.with_run(site, |run| run.power_off(survivors[0]));
+            world.with_run(site, |run| {
+                let process = run.machines[survivors[0]].process.as_ref();
+                has_lock = process
+                    .is_some_and(|it| it.program_records().iter().any(ProgramRecord::holds_lock));
+                run.power_off(survivors[0]);
+            });
             if !was_primary && world.below(2) == 0 {
                 operator::promote(world, site).await;
                 self.primary = operator::settle(world).await;
@@ -172,6 +181,9 @@ impl Round<'_> {
         let is_recovered = recovered
             .map_err(|error| violation("survivors_can_be_recovered", error.to_string()))?;
         self.note_setback(site);
+        if is_recovered && has_lock {
+            world.note(site, "long programs: unfinished on the survivor of a recovery");
+        }
         match (is_recovered, site == self.primary) {
             (false, _) => Ok(()),
             (true, true) => self.check_recovered_primary(was_primary).await,

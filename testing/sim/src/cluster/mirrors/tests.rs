@@ -18,6 +18,8 @@ fn mirrors_and_backups_keep_their_promises_under_faults() {
         "switchovers completed",
         "rejoins",
         "Redis edits acknowledged",
+        "long programs: beside eviction",
+        "long programs: half applied when a cut began",
         "rollbacks of a primary",
         "rollbacks of a mirror",
         "recoveries of a primary",
@@ -38,7 +40,7 @@ fn mirrors_and_backups_keep_their_promises_under_faults() {
     let mut counts = Counts::default();
     let has_seen_all = (0..100).any(|seed| {
         counts.merge(passed(seed));
-        situations.iter().all(|situation| counts.0.contains_key(situation))
+        situations.iter().all(|situation| counts.0.get(situation) > Some(&0))
     });
     assert!(has_seen_all, "{counts}");
 }

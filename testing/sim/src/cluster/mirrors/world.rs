@@ -195,6 +195,7 @@ impl World {
     /// Sends a request to some node of a site.
     pub(super) async fn ask(&self, site: usize, body: KeyRequest) -> Result<Reply, Refusal> {
         let (request, timeout) = (self.next_number(), Duration::from_nanos(TIMEOUT));
+        super::collections::count_overlap(self, site, &body);
         let inbound = ClientRequest { client: CLIENT, request, timeout, body, stream: None };
         let (node, boot) = self.with_run(site, |run| {
             let node = self.any_node(run);

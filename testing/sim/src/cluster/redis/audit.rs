@@ -62,7 +62,10 @@ impl Run {
         Err(Violation { name: "liveness", what })
     }
 
-    fn list_redis_page(&mut self, after: Option<Key>) -> Result<Option<Page>, Violation> {
+    pub(super) fn list_redis_page(
+        &mut self,
+        after: Option<Key>,
+    ) -> Result<Option<Page>, Violation> {
         let body = KeyRequest::List(List {
             prefix: keys::PREFIX.into(),
             start: Bytes::new(),

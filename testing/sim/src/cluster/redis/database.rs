@@ -21,6 +21,18 @@ pub(in crate::cluster) struct Seen {
     pub(in crate::cluster) edits: BTreeMap<u64, String>,
     /// By the length of the order, each with its id.
     pub(super) looks: BTreeMap<u64, Vec<(u64, String)>>,
+    /// The ids of the tasks that have got an error.
+    pub(in crate::cluster) failed: BTreeSet<u64>,
+}
+
+impl Seen {
+    pub(super) fn check_failures(
+        &self,
+        applied: impl IntoIterator<Item = u64>,
+    ) -> Result<(), Violation> {
+        let wrong = Vec::from_iter(applied.into_iter().filter(|id| self.failed.contains(id)));
+        require(wrong.is_empty(), "redis_errors_have_no_effect", &format!("{wrong:?} are applied"))
+    }
 }
 
 impl Database {
@@ -39,6 +51,7 @@ impl Database {
         require(ids.len() == order.len(), "redis_applies_once", "the order has an edit twice")?;
         let lost = Vec::from_iter(seen.edits.keys().filter(|id| !ids.contains(id)));
         require(lost.is_empty(), "redis_applies_once", &format!("the edits {lost:?} are lost"))?;
+        seen.check_failures(order.iter().copied())?;
         let mut replay = |commands: &str, found: Option<&String>| {
             let expected = run(&mut model, commands);
             found.filter(|found| **found != expected).map_or(Ok(()), |found| {

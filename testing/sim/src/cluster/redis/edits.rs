@@ -1,7 +1,8 @@
-//! Random blocks that change or read ten collections, two of each type.
+//! Random blocks that change or read ten collections, two of each type, and one string.
 //!
 //! An *edit* follows from its id, and appends that id to the list `order`. The list therefore says what the collections must contain.
-//! A *look* reads the length of the list and one collection. No command of either can fail.
+//! A *look* reads the length of the list, the bits of the string, and one collection. No command of either can fail.
+//! Clients send some of these blocks as Lua scripts, which have to give the same replies.
 
 use ringfort_sim_random::Random;
 
@@ -11,7 +12,22 @@ pub(super) const COLLECTIONS: u64 = 10;
 /// The number of different fields and members.
 const MEMBERS: u64 = 40;
 
-pub(in crate::cluster) fn edit(id: u64) -> String {
+/// Runs each argument as a command.
+const SCRIPT: &str = "local replies = {} for i, line in ipairs(ARGV) do local words = {} \
+    for word in string.gmatch(line, '%S+') do words[#words + 1] = word end \
+    replies[i] = redis.call(unpack(words)) end return replies";
+
+/// An edit as a client sends it.
+pub(in crate::cluster) fn sent_edit(id: u64) -> String {
+    if id.is_multiple_of(3) { script("EVAL", &edit(id)) } else { edit(id) }
+}
+
+/// A look as a client sends it.
+pub(super) fn sent_look(id: u64) -> String {
+    if id.is_multiple_of(7) { script("EVAL_RO", &look(id)) } else { look(id) }
+}
+
+pub(super) fn edit(id: u64) -> String {
     let random = &mut Random::new(id);
     let (kind, number) = (KINDS[random.index(KINDS.len())], random.below(2));
     let (key, other) = (format!("{kind}{number}"), format!("{kind}{}", 1 - number));
@@ -25,20 +41,36 @@ pub(in crate::cluster) fn edit(id: u64) -> String {
         4 => format!("RENAME {key} v{key};PEXPIRE v{key} {}", random.between(1, 900)),
         _ => remove(random, kind, &key, &other),
     };
+    // This change is logged as a patch.
+    let then = if random.one_in(2) {
+        format!("SETRANGE text {} {id};{then}", random.below(400))
+    } else {
+        then
+    };
+    // A large reply is staged with the effects.
+    let then = if random.one_in(3) { format!("{};{then}", read(kind, &key, id)) } else { then };
     format!("MULTI;RPUSH order {id};{};{then};EXEC", additions.join(";"))
 }
 
 pub(super) fn look(id: u64) -> String {
     let kind = KINDS[(id % 5) as usize];
     let key = format!("{kind}{}", id % 2);
-    let read = match kind {
+    format!("MULTI;LLEN order;BITCOUNT text;{};EXEC", read(kind, &key, id))
+}
+
+fn script(command: &str, block: &str) -> String {
+    let calls = block.trim_start_matches("MULTI;").trim_end_matches(";EXEC").replace(';', "' '");
+    format!("{command} \"{SCRIPT}\" 0 '{calls}'")
+}
+
+fn read(kind: char, key: &str, id: u64) -> String {
+    match kind {
         'h' => format!("HLEN {key};HGETALL {key}"),
         'l' => format!("LLEN {key};LRANGE {key} 0 -1"),
         's' => format!("SCARD {key};SMEMBERS {key}"),
         'z' => format!("ZRANK {key} member-{};ZRANGE {key} 0 -1 WITHSCORES", id % MEMBERS),
         _ => format!("XLEN {key};XRANGE {key} - +"),
-    };
-    format!("MULTI;LLEN order;{read};EXEC")
+    }
 }
 
 fn add(random: &mut Random, kind: char, key: &str, id: u64) -> String {

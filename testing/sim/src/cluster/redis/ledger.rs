@@ -88,18 +88,27 @@ impl Ledger {
         is_closed: bool,
     ) -> Result<usize, Violation> {
         let (mut lines, mut checked) = (output.lines(), 0);
+        let has_script =
+            pipeline.tasks.iter().any(|(id, task)| task.commands(*id).starts_with("EVAL"));
         for &(id, task) in &pipeline.tasks {
             let count = task.commands(id).split(';').count();
             let replies = Vec::from_iter((0..count).map_while(|_| Value::decode(&mut lines)));
             let explain = |Violation { name, what }| {
                 broken(name, format!("{what}: task {id}, {task:?}, got {replies:?}"))
             };
+            if let Some(Value::Error(_)) = replies.get(count - 2) {
+                self.handle_failure(id, task);
+            }
             match (replies.iter().find_map(Value::error_code), replies.split_last()) {
                 // Disks and memories run full.
                 (Some("OOM"), _) => {}
                 // A native client has overwritten the list.
                 (Some("WRONGTYPE"), _) if matches!(task, Task::Cache(..)) => {}
-                (Some("LOADING"), _) if now - pipeline.sent >= PATIENCE_MIN => {}
+                (Some("ERR"), _) if replies.iter().any(Value::is_killed) => {}
+                (Some("NOTBUSY" | "UNKILLABLE"), _) if matches!(task, Task::Kill) => checked += 1,
+                (Some("LOADING" | "BUSY"), _) if now - pipeline.sent >= PATIENCE_MIN => {}
+                // A connection gives up on a script that may have crashed several leaders.
+                (Some("LOADING"), _) if has_script && is_closed => {}
                 (None, _) if is_closed && replies.len() < count => {}
                 (None, Some((echo, replies))) if echo.number() == Some(id) => {
                     let times = (pipeline.sent, now);
@@ -117,13 +126,23 @@ impl Ledger {
     pub(super) fn check(self, database: &Database) -> Result<(), Violation> {
         self.check_log()?;
         database.check_edits(&self.seen)?;
+        self.seen.check_failures(database.ids("jobs"))?;
         self.deliveries.check(&database.ids("jobs"))
+    }
+
+    /// The last program of a task has got an error, so that program must never have an effect.
+    fn handle_failure(&mut self, id: u64, task: Task) {
+        self.seen.failed.insert(id);
+        if let Some(counter) = task.counter() {
+            *self.ceilings.entry(counter).or_default() -= 1;
+        }
     }
 
     /// Checks that the log has no id twice, and each acknowledged id in its place.
     fn check_log(&self) -> Result<(), Violation> {
         let ids = self.log.as_bytes().chunks(ID_BYTES).map(String::from_utf8_lossy);
         let ids = Vec::from_iter(ids.map(|id| id.parse::<u64>().ok()));
+        self.seen.check_failures(ids.iter().flatten().copied())?;
         let is_unique = BTreeSet::from_iter(&ids).len() == ids.len();
         require(is_unique, "redis_applies_once", "the log has an id twice")?;
         let ids = BTreeMap::from_iter((1_u64..).zip(ids));
@@ -215,6 +234,7 @@ impl Ledger {
                     && list.last().and_then(Value::number) == Some(id);
                 require(is_whole, "redis_collections_are_whole", "a group is incomplete")?;
             }
+            (Task::Kill, [Value::Text("OK")]) => {}
             (Task::Push, [_]) => _ = self.deliveries.pushed.insert(id),
             (Task::Pop, [Value::Null]) => self.deliveries.pops_in_doubt -= 1,
             (Task::Pop, [Value::Text("jobs"), job]) => {

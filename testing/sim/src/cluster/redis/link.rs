@@ -30,6 +30,16 @@ pub(in crate::cluster) struct Link {
     pub(super) is_waiting: bool,
 }
 
+/// The next request that frees an answer or a reply. Its result does not matter.
+pub(in crate::cluster) fn release(
+    now: Monotonic,
+    sessions: &mut Sessions,
+    shards: u32,
+) -> Option<KeyRequest> {
+    let request = sessions.poll_release(now)?;
+    Some(KeyRequest::Redis(keys::shard_of(request.database, shards), request.into()))
+}
+
 impl Link {
     pub(in crate::cluster) fn new(database: u32) -> Self {
         let mut connection = Server::connect();

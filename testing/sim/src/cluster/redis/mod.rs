@@ -2,7 +2,7 @@
 //!
 //! A connection dies with its process. A client sends a pipeline of [`Task`]s, and the [`Ledger`] checks the replies. After the faults, every
 //! Redis client has to complete one more pipeline, and the [`audit`] reads the stored keys. A [`subscriber`] checks the keyspace events.
-//! The [`scripts`] produce rare situations on purpose.
+//! The [`scripts`] produce rare situations on purpose. In most seeds, most programs are [`long`].
 
 mod audit;
 mod database;
@@ -10,6 +10,7 @@ mod deliveries;
 mod edits;
 mod ledger;
 mod link;
+mod long;
 #[cfg(test)]
 mod on_disk_tests;
 mod replies;
@@ -32,9 +33,10 @@ use ringfort_sim_random::Random;
 use ringfort_types::FeatureLevel;
 
 pub(super) use self::database::{Database, Seen};
-pub(super) use self::edits::edit;
+pub(super) use self::edits::sent_edit;
 use self::ledger::{Floors, Ledger};
-pub(super) use self::link::{Link, Next};
+pub(super) use self::link::{Link, Next, release};
+pub(super) use self::long::shrink_limits;
 pub(super) use self::replies::Value;
 pub(super) use self::scripts::play;
 use self::subscriber::Subscriber;
@@ -99,7 +101,7 @@ pub(super) struct Redis {
     subscriber: Subscriber,
 }
 
-/// Gives a cluster tiny pages, usually keyspace events, and what Redis commands need from the start.
+/// Gives a cluster tiny limits, usually keyspace events, and what Redis commands need from the start.
 pub(super) fn prepare(seed: u64, mix: &mut Mix) {
     let formed = Arc::get_mut(&mut mix.formed).expect("no node has started");
     formed.record.settings.feature_level = FeatureLevel::NEWEST;
@@ -107,7 +109,7 @@ pub(super) fn prepare(seed: u64, mix: &mut Mix) {
         formed.record.settings.keyspace_events =
             Events::parse(b"KAn").expect("the letters are known").0;
     }
-    mix.limits.redis_page_bytes = 64 << (seed % 3);
+    shrink_limits(seed, &mut mix.limits);
     // No node forwards a request that exceeds this limit.
     mix.unapplied_bytes_max = mix.unapplied_bytes_max.max(16 << 10);
 }
@@ -171,6 +173,7 @@ impl Run {
         self.totals.add(Count::RedisPages, pages.count() as u64);
         self.totals.add(Count::RedisEdits, ledger.seen.edits.len() as u64);
         ledger.check(&database)?;
+        self.run_until(self.now + 30 * SECOND, Self::no_program_is_left)?;
         self.check_subscriber(subscriber, &database)
     }
 
@@ -319,6 +322,13 @@ impl Run {
             true => Next::Sleep(now + Duration::from_nanos(PAUSE)),
             false => socket.link.poll(now, sessions, self.mix.shards),
         };
+        if let Some(body) = release(now, sessions, self.mix.shards) {
+            let (request, timeout) = (u64::MAX, Duration::from_secs(1));
+            self.arrive_request(
+                node,
+                ClientRequest { client, request, timeout, body, stream: None },
+            );
+        }
         let member = &mut redis.members[client - FIRST];
         match next {
             Next::Sleep(until) => {
@@ -326,6 +336,7 @@ impl Run {
             }
             Next::Ask(body, timeout) => {
                 let (request, body) = (member.request, *body);
+                self.totals.count_redis_request(&body);
                 let inbound = ClientRequest { client, request, timeout, body, stream: None };
                 self.arrive_request(node, inbound);
                 let wake = Wake::GiveUp(request);

@@ -51,6 +51,10 @@ impl<'a> Value<'a> {
         }
     }
 
+    pub(super) fn is_killed(&self) -> bool {
+        matches!(self, Self::Error(text) if text.starts_with("ERR Script killed"))
+    }
+
     /// The value of a counter. A missing counter is 0.
     pub(super) fn number(&self) -> Option<u64> {
         match self {

@@ -119,6 +119,13 @@ impl Scene {
         self.ask(self.leader, body, Duration::from_secs(5))
     }
 
+    /// Sends a native request to the leader, and waits for the reply.
+    pub(super) fn answer(&mut self, body: KeyRequest) -> Reply {
+        let request = self.native(body);
+        self.until(|scene| scene.replies.contains_key(&request));
+        self.replies.remove(&request).expect("the reply has come")
+    }
+
     /// Delays all frames between the nodes.
     pub(super) fn slow(&mut self, by: u64) {
         let nodes = self.run.machines.len();

@@ -5,16 +5,16 @@ use ringfort_request::{Condition, Operation};
 
 use super::scene::{SHARDS, Scene, database_in};
 use super::task::{count, delete_range, key, put, txn, write};
-use super::{edits, require};
+use super::{edits, long, require};
 use crate::cluster::Mutant;
 use crate::cluster::mix::{MILLI, SECOND};
 use crate::cluster::report::Violation;
 use crate::cluster::script::TIMEOUT;
 
-type Script = fn(&mut Scene) -> Result<(), Violation>;
+pub(super) type Script = fn(&mut Scene) -> Result<(), Violation>;
 
 /// Each script with its guard and its number of nodes.
-pub(super) const SCRIPTS: [(NodeGuard, usize, Script); 11] = [
+const SCRIPTS: [(NodeGuard, usize, Script); 11] = [
     (NodeGuard::RoundsWaitForWrites, 3, increment_after_a_pending_write),
     (NodeGuard::RoundsWaitForWrites, 3, push_during_a_range_delete),
     (NodeGuard::RoundsGetTheirTurn, 3, write_among_endless_writes),
@@ -33,9 +33,25 @@ const SLOW: u64 = 100 * MILLI;
 
 /// Plays the first script that needs the guard which a mutant lacks. `None`: there is no such script.
 pub(in crate::cluster) fn play(mutant: Mutant, seed: u64) -> Option<Result<(), Violation>> {
-    let (_, nodes, script) =
-        SCRIPTS.into_iter().find(|(guard, ..)| mutant == Mutant::WithoutNode(*guard))?;
-    Some(script(&mut Scene::new(seed, nodes, Some(mutant))))
+    let (_, play) = all().find(|(guard, _)| mutant == Mutant::WithoutNode(*guard))?;
+    Some(play(seed, Some(mutant)))
+}
+
+/// The guard of each script, and a function that plays the script with a seed and a mutant.
+pub(super) fn all()
+-> impl Iterator<Item = (NodeGuard, impl Fn(u64, Option<Mutant>) -> Result<(), Violation>)> {
+    let long = long::scripts::SCRIPTS.map(|it| (it, true));
+    SCRIPTS.map(|it| (it, false)).into_iter().chain(long).map(
+        |((guard, nodes, script), is_long)| {
+            let play = move |seed, mutant| {
+                script(&mut match is_long {
+                    true => Scene::long(seed, nodes, |run| run.options.mutant = mutant),
+                    false => Scene::new(seed, nodes, mutant),
+                })
+            };
+            (guard, play)
+        },
+    )
 }
 
 fn increment_after_a_pending_write(scene: &mut Scene) -> Result<(), Violation> {

@@ -30,12 +30,13 @@ pub(super) enum Role {
     Consumer,
     /// Blocks without a timeout for a push that comes only once, so a lost wake-up stops this client for ever.
     Sleeper,
+    Killer,
     /// Sends native requests instead of Redis commands.
     Native,
 }
 
 impl Role {
-    pub(super) const CLIENTS: [Self; 17] = [
+    pub(super) const CLIENTS: [Self; 18] = [
         Self::Writer,
         Self::Writer,
         Self::Writer,
@@ -50,6 +51,7 @@ impl Role {
         Self::Consumer,
         Self::Consumer,
         Self::Sleeper,
+        Self::Killer,
         Self::Native,
         Self::Native,
         Self::Native,
@@ -78,6 +80,7 @@ impl Role {
             Self::Producer => return vec![T::Push],
             Self::Consumer => return vec![T::Pop],
             Self::Sleeper => return vec![T::Sleep],
+            Self::Killer => return vec![T::Kill],
             Self::Native if random.one_in(16) => &[T::Overwrite(list), T::DeleteRange],
             Self::Native => &[T::Count, T::CountPair, moving],
         };
@@ -121,6 +124,8 @@ pub(super) enum Task {
     Sleep,
     /// Adds the element for the [`Self::Sleep`] with this id.
     Wake(u64),
+    /// Stops whichever long program holds the database.
+    Kill,
 }
 
 impl Task {
@@ -144,8 +149,9 @@ impl Task {
                 format!("MULTI;DEL {};SET {} 1;INCR moves;EXEC", PLACES[1 - to], PLACES[to])
             }
             Self::ReadSize => "MULTI;DBSIZE;GET moves;EXEC".into(),
-            Self::Edit => edits::edit(id),
-            Self::Look => edits::look(id),
+            Self::Edit => edits::sent_edit(id),
+            Self::Look => edits::sent_look(id),
+            Self::Kill => "SCRIPT KILL".into(),
             Self::Cache(list, ms) => {
                 let (key, group) = (format!("v{list}"), format!(" {id:020}").repeat(GROUP));
                 let push = format!("RPUSH {key}{group};LTRIM {key} -{} -1", 6 * GROUP);

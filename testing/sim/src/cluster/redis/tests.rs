@@ -8,7 +8,7 @@ use ringfort_request::{
 use ringfort_types::ShardId;
 
 use super::scene::{SHARDS, Scene, database_in};
-use super::scripts::SCRIPTS;
+use super::scripts;
 use crate::cluster::mix::{MILLI, SECOND};
 use crate::cluster::report::Count;
 use crate::cluster::script::TIMEOUT;
@@ -38,6 +38,12 @@ fn redis_commands_keep_their_promises_under_faults() {
         Count::RedisWaits,
         Count::RedisHangUps,
         Count::RedisEvents,
+        Count::RedisScripts,
+        Count::RedisPatches,
+        Count::LongFailures,
+        Count::LongPieces,
+        Count::LongInterrupted,
+        Count::ReplyPieces,
     ];
     let mut totals = Totals::default();
     let has_seen_all = (0..20).any(|seed| {
@@ -62,11 +68,10 @@ fn random_runs_notice_overtaken_writes_and_leaked_pages() {
 
 fn play_scripts(seed: u64) {
     let mut wrong = Vec::new();
-    for (number, (guard, nodes, script)) in SCRIPTS.into_iter().enumerate() {
+    for (number, (guard, play)) in scripts::all().enumerate() {
         let mutant = Mutant::WithoutNode(guard);
         assert!(mutants().iter().any(|(_, listed)| *listed == mutant), "{guard:?} is not listed");
-        let results =
-            [None, Some(mutant)].map(|mutant| script(&mut Scene::new(seed, nodes, mutant)));
+        let results = [None, Some(mutant)].map(|mutant| play(seed, mutant));
         if !matches!(results, [Ok(()), Err(_)]) {
             wrong.push((number, guard, results));
         }

@@ -88,7 +88,7 @@ fn entry(index: u64, steps: &[ProgramStep]) -> Entry {
 fn values(bench: &Bench) -> String {
     let mut all = Vec::new();
     let note = |_: &[u8], version: Version, value: &[u8]| {
-        all.push(format!("{}@{version}", value.escape_ascii()))
+        all.push(format!("{}@{version}", value.escape_ascii()));
     };
     bench.machine.read_all(&bench.engine, note).unwrap();
     all.join(" ")

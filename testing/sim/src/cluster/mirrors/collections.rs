@@ -106,7 +106,7 @@ pub(super) fn count_overlap(world: &World, site: usize, request: &KeyRequest) {
     let has = |phase| world.with_run(site, |run| run.has_program(phase));
     match request {
         KeyRequest::Cut if has(ProgramPhase::Committed) => {
-            world.count("long programs: half applied when a cut began")
+            world.count("long programs: half applied when a cut began");
         }
         KeyRequest::ShardWrite(_) if has(ProgramPhase::Running) || has(ProgramPhase::Committed) => {
             world.count("long programs: locked at a step of a mirror or a restore");

@@ -11,7 +11,7 @@ use crate::cluster::script::usual_cluster;
 
 #[test]
 fn clusters_with_100_ms_between_their_sites_follow_each_other_and_switch_over() {
-    // The operator chooses its commands at random, so a run may have no switchover.
+    // The switchover may be refused while the link is cut.
     let has_switched_over = (1..33).any(|seed| {
         let runs = [seed, seed + 100].map(|seed| {
             let mut run = usual_cluster(seed, 3, 3, Formed::in_sites);
@@ -20,6 +20,7 @@ fn clusters_with_100_ms_between_their_sites_follow_each_other_and_switch_over() 
             run
         });
         let world = Rc::new(World::new(Random::new(seed), runs, None));
+        world.switches_next.set(true);
         let counts = Sites { world }.run(60 * SECOND);
         let counts = counts.unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
         assert!(counts.0["transactions acknowledged"] > 20, "seed {seed}:\n{counts}");

@@ -181,7 +181,9 @@ impl Sites {
         if seed % 4 == 3 {
             runs.iter_mut().for_each(|run| run.sizes = Sizes::always_evicting());
         }
-        Self { world: Rc::new(World::new(random, runs, mutant)) }
+        let world = Rc::new(World::new(random, runs, mutant));
+        world.switches_next.set(seed % 7 == 6);
+        Self { world }
     }
 
     fn run(&self, faults_for: u64) -> Result<Counts, Violation> {

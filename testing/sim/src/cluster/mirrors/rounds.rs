@@ -33,6 +33,11 @@ pub(super) async fn run(world: &Rc<World>, until: u64) -> Result<(), Violation> 
         let disasters = world.journal.borrow().disasters.len();
         let mut round = Round { world, watchers: &mut watchers, primary };
         match world.below(13) {
+            _ if world.switches_next.take() => {
+                round.work(SECOND).await;
+                collections::await_pieces(world, primary).await;
+                operator::switch_over(world, primary).await;
+            }
             0..4 => round.change_roles().await,
             4..7 => round.roll_back_primary().await?,
             7 => round.roll_back_mirror().await,

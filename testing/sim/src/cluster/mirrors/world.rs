@@ -44,6 +44,8 @@ pub(super) struct World {
     pub(super) hidden: Cell<Option<usize>>,
     /// While this is set, clients begin no write.
     pub(super) is_paused: Cell<bool>,
+    /// Makes the next round a plain switchover, which random commands rarely complete.
+    pub(super) switches_next: Cell<bool>,
     pub(super) counts: RefCell<Counts>,
     /// The rare events of the run with their times, for the report of a violation.
     pub(super) timeline: RefCell<String>,
@@ -73,6 +75,7 @@ impl World {
             setbacks,
             hidden,
             is_paused,
+            switches_next: Cell::new(false),
             counts,
             timeline,
             random: RefCell::new(random),

@@ -14,8 +14,6 @@ pub(super) struct Copy {
     next: Option<Counts>,
     /// The position of the copy, and the last report.
     receipt: SubscriberReceipt,
-    /// The other node's process before the present one.
-    earlier_boot: Option<u64>,
 }
 
 impl Copy {
@@ -23,16 +21,14 @@ impl Copy {
         self.receipt
     }
 
-    /// Whether a later report has arrived already.
+    /// Whether a later report of the same process has arrived already.
     pub(super) fn is_outdated(&self, report: &SubscriberReport) -> bool {
-        self.earlier_boot == Some(report.boot)
-            || self.receipt.boot == report.boot && self.receipt.serial >= report.serial
+        self.receipt.boot == report.boot && self.receipt.serial >= report.serial
     }
 
     /// Takes the changes of a report that is not outdated. Returns whether the copy is now complete.
     pub(super) fn apply(&mut self, report: &mut SubscriberReport) -> bool {
         if self.receipt.boot != report.boot {
-            self.earlier_boot = Some(self.receipt.boot);
             self.clear();
         }
         (self.receipt.boot, self.receipt.serial) = (report.boot, report.serial);

@@ -44,6 +44,8 @@ struct Peer {
     heard: Monotonic,
     /// The latest time at which this node may have granted a lease to the other node. `None`: that node has given the lease up.
     granted: Option<Monotonic>,
+    /// The same for other processes of that node. A late report of one process cannot give up the lease of another process.
+    granted_to_others: Option<Monotonic>,
     /// The last question of this node that is settled for the other node.
     settled: u64,
 }
@@ -315,7 +317,8 @@ impl Peers {
 impl Peers {
     fn grants(&self, now: Monotonic) -> Vec<LeaseGrant> {
         let grant = |(node, peer): (&NodeNumber, &Peer)| {
-            let age = Some(now.since(peer.granted?)).filter(|age| *age < GRANT_AGE_MAX)?;
+            let age = Some(now.since(peer.granted.max(peer.granted_to_others)?))
+                .filter(|age| *age < GRANT_AGE_MAX)?;
             Some(LeaseGrant { node: node.0.into(), age_ms: age.as_millis().try_into().ok()? })
         };
         self.others.iter().filter_map(grant).collect()
@@ -326,6 +329,10 @@ impl Peers {
         else {
             return;
         };
+        // Processes have no order, so this report may be the late one. The next report of the present process then corrects the copy.
+        if ![0, report.boot].contains(&peer.copy.receipt().boot) {
+            (peer.settled, peer.granted_to_others) = (0, peer.granted_to_others.max(peer.granted));
+        }
         (peer.heard, peer.granted) = (now, report.lease_ns.map(|_| now));
         let is_complete = peer.copy.apply(&mut report);
         let lease_ns = report.lease_ns.filter(|_| self.voters.contains(&self.me));

@@ -255,6 +255,21 @@ fn a_question_waits_for_a_silent_node_only_while_that_node_may_have_a_lease() {
 }
 
 #[test]
+fn a_late_report_of_an_earlier_process_does_not_hide_the_present_process() {
+    let mut world = World::new(1, 2);
+    world.subscribe(1);
+    let (_, late) = world.nodes[1].peers.poll(world.now).0.remove(0);
+    world.nodes[1] = world.start(1, 2);
+    let channel = world.await_subscription(1);
+    let question = world.nodes[0].peers.ask(world.now);
+    world.pass(10 * STEP);
+    world.nodes[0].peers.handle_note(world.now, number(1), late);
+    assert_eq!(world.nodes[0].peers.unsettled(question).count(), 1);
+    world.pass(2 * LEASE);
+    assert_eq!((world.count(0, channel), world.lapsed), (1, 0));
+}
+
+#[test]
 fn a_node_behind_one_broken_link_keeps_its_subscribers_and_is_never_counted_as_empty() {
     let mut world = World::new(1, 3);
     world.await_subscription(2);

@@ -36,6 +36,15 @@ pub(super) fn out_of_memory() -> mlua::Error {
     exceeded(&format!("memory limit of {} MiB", meter::memory_bytes() >> 20))
 }
 
+/// Stops a script whose interpreter has been refused memory.
+fn allocation_failed() -> mlua::Error {
+    if meter::limits_step() {
+        exceeded("memory limit of about 64 MiB for one string or table")
+    } else {
+        out_of_memory()
+    }
+}
+
 /// Checks the size of a string or a reply that is being built outside the interpreter.
 pub(super) fn check_buffer(bytes: usize) -> mlua::Result<()> {
     long::note_output_bytes(bytes);
@@ -49,7 +58,7 @@ pub(super) fn caught(lua: &Lua, error: Value) -> mlua::Result<Value> {
     match &error {
         // `pcall` reveals nothing but these texts about Luau's own limits.
         Value::String(text) => match &*text.as_bytes() {
-            b"not enough memory" => Err(out_of_memory()),
+            b"not enough memory" => Err(allocation_failed()),
             text if text.ends_with(b"stack overflow") => Err(exceeded("limit of nested calls")),
             _ => Ok(error.clone()),
         },
@@ -86,7 +95,7 @@ pub(super) fn describe(error: &mlua::Error) -> String {
         mlua::Error::BadArgument { pos, cause, .. } => {
             format!("bad argument #{pos} ({})", describe(cause))
         }
-        mlua::Error::MemoryError(_) | mlua::Error::StackError => out_of_memory().to_string(),
+        mlua::Error::MemoryError(_) | mlua::Error::StackError => allocation_failed().to_string(),
         mlua::Error::RuntimeError(text) => text.clone(),
         mlua::Error::SyntaxError { message, .. } => {
             format!("Error compiling script (new function): user_script:{message}")

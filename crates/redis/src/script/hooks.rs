@@ -222,8 +222,13 @@ unsafe extern "C-unwind" fn handle_instruction(state: *mut lua_State, _: *mut ff
 
 unsafe extern "C-unwind" fn handle_interrupt(state: *mut lua_State, collector_phase: c_int) {
     if long::is_running() {
-        // SAFETY: The call only reads a counter.
-        long::note_script_bytes(unsafe { ffi::lua_totalbytes(state, -1) });
+        // SAFETY: mlua has created the state, and these calls only read and set its counters.
+        let lua = unsafe { Lua::get_or_init_from_ptr(state) };
+        if let Some(Err(error)) =
+            meter::follow_memory(lua.used_memory()).map(|it| lua.set_memory_limit(it))
+        {
+            meter::stop(error.into());
+        }
     }
     // The garbage collector survives neither an error nor a pause.
     if collector_phase >= 0 {

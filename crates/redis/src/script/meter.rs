@@ -21,6 +21,10 @@ const UNTIMED_WORK_MAX: u64 = 10_000_000;
 /// The least and the most memory that a script gets in a round.
 const MEMORY_BYTES_MIN: usize = 4 << 20;
 const MEMORY_BYTES_MAX: usize = 64 << 20;
+/// One step of a long program may allocate this much, because filling more memory would take too long without a pause.
+const STEP_BYTES_MAX: usize = 72 << 20;
+/// That limit follows the interpreter's memory in steps of this size.
+const USED_BYTES_STEP: usize = 1 << 20;
 
 #[derive(Clone, Copy)]
 struct Start {
@@ -37,6 +41,8 @@ struct Meter {
     work_max: Cell<u64>,
     /// The memory that the script may use, and the limit of long programs.
     memory_bytes: Cell<(usize, usize)>,
+    /// The interpreter's memory when its limit was last set in a long program.
+    used_bytes: Cell<usize>,
     /// The time that is set aside for the next instruction, which cannot be interrupted.
     reserve: Cell<u64>,
     /// How many further steps fit into the remaining time, even if each takes as long as a step can.
@@ -51,6 +57,7 @@ thread_local! {
             work: Cell::new(0),
             work_max: Cell::new(WORK_MAX),
             memory_bytes: Cell::new((0, 0)),
+            used_bytes: Cell::new(0),
             reserve: Cell::new(0),
             untimed_steps: Cell::new(0),
             start: Cell::new(None),
@@ -73,10 +80,20 @@ impl SavedMeter {
 
     fn swap(&self) {
         METER.with(
-            |Meter { work, work_max, memory_bytes, reserve, untimed_steps, start, is_stopped }| {
+            |Meter {
+                 work,
+                 work_max,
+                 memory_bytes,
+                 used_bytes,
+                 reserve,
+                 untimed_steps,
+                 start,
+                 is_stopped,
+             }| {
                 work.swap(&self.0.work);
                 work_max.swap(&self.0.work_max);
                 memory_bytes.swap(&self.0.memory_bytes);
+                used_bytes.swap(&self.0.used_bytes);
                 reserve.swap(&self.0.reserve);
                 untimed_steps.swap(&self.0.untimed_steps);
                 start.swap(&self.0.start);
@@ -207,6 +224,30 @@ pub(super) fn reserve(worst_case: u64) {
 /// The memory that the script may use.
 pub(super) fn memory_bytes() -> usize {
     METER.with(|meter| meter.memory_bytes.get().0)
+}
+
+/// The next limit of an interpreter that has this much memory.
+pub(super) fn memory_limit(used: usize) -> usize {
+    METER.with(|meter| meter.used_bytes.set(used));
+    // In a round, the cache and the garbage of other scripts do not count.
+    if long::is_running() {
+        memory_bytes().min(used + STEP_BYTES_MAX)
+    } else {
+        used + memory_bytes()
+    }
+}
+
+/// Notes the memory of a long program's interpreter. Returns its next limit, if that has changed.
+pub(super) fn follow_memory(used: usize) -> Option<usize> {
+    long::note_script_bytes(used);
+    let has_moved = METER.with(|meter| meter.used_bytes.get().abs_diff(used) >= USED_BYTES_STEP);
+    has_moved.then(|| memory_limit(used))
+}
+
+/// Whether the interpreter's present limit is that of one step, and not that of the program.
+pub(super) fn limits_step() -> bool {
+    long::is_running()
+        && METER.with(|meter| meter.used_bytes.get()) + STEP_BYTES_MAX < memory_bytes()
 }
 
 /// The error of a script in a long program that needs more memory.

@@ -145,9 +145,8 @@ impl Sandbox {
             || collect().is_ok() && self.lua.used_memory() <= IDLE_BYTES_MAX * 3 / 4
     }
 
-    /// The cache and the garbage of other scripts do not count.
     fn limit_memory(&self) -> mlua::Result<()> {
-        self.lua.set_memory_limit(self.lua.used_memory() + meter::memory_bytes()).map(drop)
+        self.lua.set_memory_limit(meter::memory_limit(self.lua.used_memory())).map(drop)
     }
 }
 

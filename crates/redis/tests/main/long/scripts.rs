@@ -95,3 +95,15 @@ fn only_a_user_with_a_write_grant_gets_more_than_200_ms() {
         assert!(server.run(script).contains(expected), "{prefix}");
     }
 }
+
+#[test]
+fn one_step_allocates_a_limited_amount_but_many_steps_may_allocate_more() {
+    let mut server = Server::new(1);
+    force(&mut server);
+    let mut eval = |script: &str| String::from_utf8(server.call(&["EVAL", script, "0"])).unwrap();
+    let joined = eval(&format!("local a = ('a'):rep(4e6) return #(a{})", "..a".repeat(20)));
+    assert!(joined.contains("for one string or table"), "{joined}");
+    // No instruction runs while the reply of `MGET` is converted.
+    let many = "local keys = {} for i = 1, 24 do keys[i] = i redis.call('setrange', i, 4e6, i) end return #redis.call('mget', unpack(keys))";
+    assert_eq!(eval(many), ":24\r\n");
+}

@@ -114,6 +114,10 @@ const SLEEPS: &[(&str, &str)] = &[
     ("crates/server/src/redis/login.rs", "the pause before credentials are checked again"),
     ("crates/server/src/redis/outbox.rs", "the pause before credentials are checked again"),
     (
+        "crates/server/src/redis/pubsub/barrier.rs",
+        "pauses between rounds, and before a failed read is repeated",
+    ),
+    (
         "crates/server/src/redis/pubsub/relay.rs",
         "the pause before a retry, and for slow subscribers",
     ),

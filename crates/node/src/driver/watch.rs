@@ -32,6 +32,11 @@ impl Driver {
         self.coordinator.hub.pull(now, id)
     }
 
+    /// For each shard of a watch that has sent its first line, the position up to which the host has pulled every change.
+    pub fn watch_positions(&mut self, id: WatchId) -> Vec<u64> {
+        self.coordinator.hub.positions(id)
+    }
+
     pub fn close_watch(&mut self, id: WatchId) {
         self.coordinator.hub.close(id);
     }

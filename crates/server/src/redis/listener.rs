@@ -126,7 +126,7 @@ impl Service {
         connections::prepare(&stream);
         let addresses = (stream.peer_addr()?, stream.local_addr()?);
         let Some((reader, mut writer, peer)) = self.open(stream).await else { return Ok(()) };
-        let host = &*self.host;
+        let host = &self.host;
         if slot == Slot::Refused {
             host.redis.counters.borrow_mut().refused += 1;
             if let Some(suppressed) = FULL.due(Instant::now()) {

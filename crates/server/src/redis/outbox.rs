@@ -49,14 +49,17 @@ pub(super) fn post(host: &Host, client: &Client, replies: &mut Vec<u8>) -> io::R
     }
     subscribers.post_replies(client.id, std::mem::take(replies), &host.inflight);
     Ok(subscribers.queued_bytes() <= queued_bytes_max(host)
-        || subscribers.backlog(client.id).0 == 0)
+        || subscribers.backlog(client.id).1 == 0)
 }
 
 /// A connection without subscriptions gives up its mailbox when the mailbox is empty.
 fn next_piece(host: &Host, client: &Client) -> Option<Vec<u8>> {
     let mut subscribers = host.shared.redis.broker.subscribers();
     let piece = subscribers.take(client.id)?;
-    if piece.is_empty() && subscribers.counts(client.id) == [0, 0] {
+    if piece.is_empty()
+        && subscribers.counts(client.id) == [0, 0]
+        && !subscribers.is_held(client.id)
+    {
         subscribers.leave(client.id);
         client.has_mailbox.set(false);
     }

@@ -28,7 +28,7 @@ const MAILBOX_TIME: Duration = Duration::from_secs(5);
 const LATENESS_MAX: Duration = Duration::from_millis(30);
 
 pub(super) struct Session<'a> {
-    pub(super) host: &'a Host,
+    pub(super) host: &'a Rc<Host>,
     pub(super) leaders: &'a Leaders,
     pub(super) sessions: &'a RefCell<Sessions>,
     pub(super) client: &'a Client,
@@ -73,6 +73,7 @@ impl Session<'_> {
                 Action::Close => {
                     return timeout(MAILBOX_TIME, self.empty_mailbox(connection)).await?;
                 }
+                _ if self.is_held(&action) => Box::pin(broker.until_released(self.client.id)).await,
                 Action::Continue => {}
                 // Input may have arrived while the output was sent.
                 Action::Read if has_output && !connection.input().is_empty() => {}
@@ -89,6 +90,14 @@ impl Session<'_> {
                 }
                 Action::Wait(read, time) => {
                     Box::pin(self.wait(socket, connection, (read, time))).await?;
+                }
+                // After `RESET`, the client may no longer read the messages in its mailbox.
+                Action::Run(command, _)
+                    if command.name == "reset" && self.client.has_mailbox.get() =>
+                {
+                    broker.subscribers().add_barrier(self.client.id);
+                    Box::pin(broker.until_released(self.client.id)).await;
+                    timeout(MAILBOX_TIME, self.empty_mailbox(connection)).await??;
                 }
                 Action::Run(command, words) => {
                     let state = &mut connection.client;
@@ -126,6 +135,16 @@ impl Session<'_> {
     /// At any other moment, a command could be on its way. Some clients, such as Celery, do not send such a command again.
     fn should_stop(&self, connection: &Connection) -> bool {
         self.client.must_close.get() || self.has_last_reply.get() && !connection.has_untaken_input()
+    }
+
+    /// Only changes of subscriptions pass a subscriber's barrier. Other commands could publish, or change the protocol or the user.
+    fn is_held(&self, action: &Action) -> bool {
+        self.client.has_mailbox.get()
+            && match action {
+                Action::Run(command, _) => !command.name.ends_with("subscribe"),
+                _ => matches!(action, Action::Send { .. }),
+            }
+            && self.host.shared.redis.broker.subscribers().is_held(self.client.id)
     }
 
     /// Makes one attempt of a request, and returns its duration.
@@ -289,6 +308,9 @@ impl Session<'_> {
             let name = command.map_or("unknown", |command| command.name);
             (description.command, description.active) = (name, now);
             counters.count(name, error.is_some(), time);
+            if self.client.has_mailbox.get() && matches!(name, "ping" | "quit") {
+                self.host.shared.redis.broker.subscribers().add_barrier(self.client.id);
+            }
             let Some(error) = error else { continue };
             let code = match error.split(|byte| *byte == b' ').next() {
                 Some(b"NOPERM") => Code::PermissionDenied,

@@ -102,6 +102,16 @@ impl NodeBackend {
         result
     }
 
+    pub(crate) async fn open_watch(
+        &self,
+        context: &Context,
+        watch: &Watch,
+    ) -> Result<NodeWatch, Refusal> {
+        let host = self.host()?;
+        self.execute_many(host, context, KeyRequest::AwaitHistory).await?;
+        NodeWatch::open(host, watch)
+    }
+
     /// Executes a request that may span shards.
     async fn execute_many(
         &self,
@@ -190,9 +200,7 @@ impl Keys for NodeBackend {
     }
 
     async fn watch(&self, context: &Context, watch: &Watch) -> Result<Box<dyn Watching>, Refusal> {
-        let host = self.host()?;
-        self.execute_many(host, context, KeyRequest::AwaitHistory).await?;
-        Ok(Box::new(NodeWatch::open(host, watch)?))
+        Ok(Box::new(self.open_watch(context, watch).await?))
     }
 
     async fn read_stream(

@@ -24,5 +24,5 @@ pub(crate) mod streams;
 pub(crate) mod turns;
 pub(crate) mod unavailable;
 pub(crate) mod unsynced;
-mod watches;
+pub(crate) mod watches;
 pub(crate) mod worker_thread;

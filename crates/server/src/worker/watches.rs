@@ -13,7 +13,7 @@ use crate::mirror::state::refusal_of;
 use crate::worker::host::Host;
 
 /// A watch that the driver knows, until this is dropped.
-pub(super) struct NodeWatch {
+pub(crate) struct NodeWatch {
     host: Rc<Host>,
     id: WatchId,
 }
@@ -33,6 +33,11 @@ impl NodeWatch {
                 _ => refusal,
             })?;
         Ok(Self { host: Rc::clone(host), id })
+    }
+
+    /// For each shard, the position up to which the batches so far have every change.
+    pub(crate) fn positions(&self) -> Vec<u64> {
+        self.host.with_driver(|driver| driver.watch_positions(self.id))
     }
 }
 

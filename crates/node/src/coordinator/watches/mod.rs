@@ -320,6 +320,11 @@ impl Hub {
         batch
     }
 
+    pub(crate) fn positions(&mut self, id: WatchId) -> Vec<u64> {
+        let all = self.watchers.get_mut(&id).map(|it| it.positions(&self.feeds, self.guards));
+        all.into_iter().flatten().map(|seen| seen.position).collect()
+    }
+
     fn next_batch(&mut self, now: Monotonic, id: WatchId) -> Option<WatchBatch> {
         let watcher = self.watchers.get_mut(&id).filter(|watcher| watcher.has_lines())?;
         if let Some(end) = &watcher.end {

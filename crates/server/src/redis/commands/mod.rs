@@ -58,7 +58,6 @@ pub(super) async fn run(
             Ok(pubsub::unsubscribe(host, (client, state), (name, Kind::Pattern), arguments))
         }
         "reset" => {
-            host.shared.redis.broker.subscribers().unsubscribe_all(client.id);
             state.subscriptions = 0;
             Ok(hello::reset(client))
         }

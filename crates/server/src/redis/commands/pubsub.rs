@@ -67,7 +67,7 @@ fn warn_if_silent(host: &Host, client: &Client, names: &[Bytes]) {
     }
 }
 
-/// `UNSUBSCRIBE` and `PUNSUBSCRIBE`.
+/// `UNSUBSCRIBE` and `PUNSUBSCRIBE`. The subscriptions stop counting at once, but still get the messages that are on their way.
 pub(super) fn unsubscribe(
     host: &Host,
     (client, state): (&Client, &mut connection::Client),
@@ -75,6 +75,7 @@ pub(super) fn unsubscribe(
     names: &[Bytes],
 ) -> Reply {
     let mut subscribers = host.shared.redis.broker.subscribers();
+    subscribers.add_barrier(client.id);
     let names = if names.is_empty() { subscribers.names(client.id, kind) } else { names.to_vec() };
     if names.is_empty() {
         return confirmation(command, None, state);

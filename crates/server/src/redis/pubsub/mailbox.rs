@@ -8,6 +8,8 @@ use bytes::{Buf, Bytes};
 use ringfort_api::{Budget, Reservation};
 use ringfort_redis::{Protocol, Reply, connection};
 
+use super::held::{Held, Kind, Name};
+
 /// A connection copies at most so many bytes out of its mailbox at a time.
 const PIECE_BYTES: usize = 16 << 10;
 
@@ -50,6 +52,14 @@ pub(super) struct Letter {
 }
 
 impl Letter {
+    /// The subscription for which a message is sent. `None`: the letter has replies.
+    fn subscription(&self) -> Option<Name> {
+        Some(match &self.pattern {
+            Some(pattern) => (Kind::Pattern, pattern.clone()),
+            None => (Kind::Channel, self.content.origin.as_ref()?.channel.clone()),
+        })
+    }
+
     /// The bytes before and after the payload.
     fn envelope(&self) -> (Vec<u8>, &'static [u8]) {
         let Some(origin) = &self.content.origin else { return (Vec::new(), b"") };
@@ -84,10 +94,12 @@ impl Total {
 #[derive(Default)]
 pub(super) struct Mailbox {
     letters: VecDeque<Letter>,
+    pub(super) held: Held<Letter>,
     /// How many bytes of the first letter have been taken.
     taken: usize,
     /// Since when letters have waited without any bytes being taken.
     waits_since: Option<Instant>,
+    /// The size of all letters, including the held ones.
     pub(super) bytes: usize,
 }
 
@@ -104,8 +116,20 @@ impl Mailbox {
     pub(super) fn push(&mut self, letter: Letter, total: &mut Total) {
         self.bytes += letter.content.bytes();
         total.0 += size_of::<Letter>();
-        self.waits_since.get_or_insert_with(Instant::now);
-        self.letters.push_back(letter);
+        match self.held.section_of(|| letter.subscription()) {
+            Some(section) => section.letters.push(letter),
+            None => self.push_ready(letter),
+        }
+    }
+
+    /// Removes the barriers up to a round. Returns the subscriptions whose start or end is now confirmed.
+    pub(super) fn release(&mut self, round: u64) -> Vec<Name> {
+        let mut changed = Vec::new();
+        while let Some(section) = self.held.pop(round) {
+            section.letters.into_iter().for_each(|letter| self.push_ready(letter));
+            changed.extend(section.changed);
+        }
+        changed
     }
 
     /// Takes the next bytes, and omits the messages that the client may not read now. Empty: the mailbox is empty.
@@ -134,6 +158,11 @@ impl Mailbox {
 
     pub(super) fn discard(mut self, total: &mut Total) {
         (0..self.len()).for_each(|_| self.pop(total));
+    }
+
+    fn push_ready(&mut self, letter: Letter) {
+        self.waits_since.get_or_insert_with(Instant::now);
+        self.letters.push_back(letter);
     }
 
     fn pop(&mut self, total: &mut Total) {

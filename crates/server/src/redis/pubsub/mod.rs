@@ -14,7 +14,10 @@
 //! - There are subscribers only while the watch is open, so a subscriber gets every message that is published after its confirmation.
 //! - There are subscribers only while the node has the lease of [`ringfort_redis::pubsub`].
 //! - A subscriber never skips a message that it may read. Its connection is closed instead.
+//! - The replies to `UNSUBSCRIBE`, `PING`, `RESET` and `QUIT` follow every message that was committed before the command.
 
+mod barrier;
+mod held;
 mod mailbox;
 pub(crate) mod notes;
 pub(super) mod relay;
@@ -31,13 +34,17 @@ use ringfort_types::{NodeId, join_names};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
-pub(super) use subscribers::{Kind, Signals, Subscribers};
+pub(super) use held::Kind;
+pub(super) use subscribers::{Signals, Subscribers};
 
 /// What the workers of a node share for pub/sub.
 pub(crate) struct Broker {
     subscribers: Mutex<Subscribers>,
-    /// Asks the relay to open the watch.
+    /// Asks the relay to open the watch, or to update `relayed`.
     wanted: Notify,
+    /// For each shard, the position up to which all messages are in the mailboxes. Empty while the watch is not open. Also changes when
+    /// barriers are removed.
+    relayed: watch::Sender<Vec<u64>>,
     /// Changes when the watch has opened or failed. The receivers are the connections that wait for the watch.
     failure: watch::Sender<Option<Refusal>>,
     /// Wakes the task that sends notes.
@@ -52,6 +59,7 @@ impl Broker {
         Self {
             subscribers: Mutex::new(Subscribers::new(peers, Arc::clone(&has_news))),
             wanted: Notify::new(),
+            relayed: watch::Sender::default(),
             failure: watch::Sender::default(),
             has_news,
             progress: watch::Sender::default(),
@@ -89,6 +97,15 @@ impl Broker {
                 failure.borrow().clone().map_or(Ok(()), Err)?;
                 has_asked = false;
             }
+        }
+    }
+
+    /// Waits until a subscriber has no barrier. Each round of barriers ends within [`PATIENCE`].
+    pub(super) async fn until_released(&self, id: u64) {
+        let mut relayed = self.relayed.subscribe();
+        while self.subscribers().is_held(id) {
+            // The sender is a part of this broker, so the wait cannot fail.
+            drop(relayed.changed().await);
         }
     }
 

@@ -5,21 +5,20 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_api::{Keys, Watching};
+use ringfort_api::Watching;
 use ringfort_redis::connection::{PATIENCE, is_temporary};
 use ringfort_redis::pubsub::channel_of;
 use ringfort_request::redis::{Event, keys};
-use ringfort_request::{
-    Change, Code, Note, Principal, Refusal, Selector, Watch, WatchBatch, WatchFrom,
-};
+use ringfort_request::{Change, Code, Note, Principal, Refusal, Watch, WatchBatch, WatchFrom};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Broker;
 use super::mailbox::Origin;
+use super::{Broker, barrier};
 use crate::redis::leader::context;
 use crate::worker::backend::NodeBackend;
 use crate::worker::host::Host;
+use crate::worker::watches::NodeWatch;
 
 /// The watch outlasts the last subscriber by this time, because some clients subscribe again for each job.
 const IDLE_TIME: Duration = Duration::from_secs(10);
@@ -49,8 +48,15 @@ pub(crate) async fn run(host: Rc<Host>) {
         let (from, positions, turn) = (WatchFrom::Now, BTreeMap::new(), Instant::now());
         let refusals = host.inflight.refusals();
         let relay = Relay { host: &host, broker, from, positions, turn, refusals };
-        if let Err(refusal) = relay.run().await {
+        let result = tokio::select! {
+            result = relay.run() => result,
+            never = barrier::run(&host) => match never {},
+        };
+        if let Err(refusal) = &result {
             broker.subscribers().close(&format!("it would miss messages ({})", refusal.detail));
+        }
+        broker.relayed.send_modify(Vec::clear);
+        if let Err(refusal) = result {
             broker.failure.send_replace(Some(refusal));
             sleep(RETRY_PAUSE).await;
         }
@@ -80,19 +86,37 @@ impl Relay<'_> {
             for change in batch.changes.drain(..) {
                 self.deliver(&change).await;
             }
+            self.report(&watch.positions());
             // The replies to subscribers fill their mailboxes too.
             self.pace().await;
             self.from = batch.token.map_or(self.from, WatchFrom::Token);
             match batch.note {
                 Some(Note::End(why)) if is_temporary(&why) => {
                     drop(watch);
+                    self.broker.relayed.send_modify(Vec::clear);
                     (watch, batch) = self.open().await?;
                 }
                 Some(Note::End(why)) => return Err(why),
-                _ => batch = watch.next().await,
+                _ => batch = self.next(&mut watch).await,
             }
         }
         Ok(())
+    }
+
+    /// The next batch, or an empty batch if the positions are wanted.
+    async fn next(&self, watch: &mut NodeWatch) -> WatchBatch {
+        tokio::select! {
+            biased;
+            batch = watch.next() => batch,
+            () = self.broker.wanted.notified() => WatchBatch::default(),
+        }
+    }
+
+    fn report(&self, positions: &[u64]) {
+        self.broker.relayed.send_modify(|all| {
+            all.resize(positions.len(), 0);
+            all.iter_mut().zip(positions).for_each(|(known, new)| *known = *new.max(known));
+        });
     }
 
     fn stays_open(&self, used: &mut Instant) -> bool {
@@ -106,7 +130,7 @@ impl Relay<'_> {
     }
 
     /// Opens or resumes the watch, and waits for its first lines.
-    async fn open(&self) -> Result<(Box<dyn Watching>, WatchBatch), Refusal> {
+    async fn open(&self) -> Result<(NodeWatch, WatchBatch), Refusal> {
         let attempts = async {
             loop {
                 match self.try_open().await {
@@ -119,12 +143,12 @@ impl Relay<'_> {
         timeout(PATIENCE, attempts).await.map_err(late)?
     }
 
-    async fn try_open(&self) -> Result<(Box<dyn Watching>, WatchBatch), Refusal> {
-        let prefix = Bytes::from_static(keys::PREFIX);
-        let selector = Selector { is_channel: true, prefix, ..Selector::default() };
-        let watch = Watch { selector, from: self.from.clone(), keys_only: false };
+    async fn try_open(&self) -> Result<(NodeWatch, WatchBatch), Refusal> {
+        let watch =
+            Watch { selector: barrier::channels(), from: self.from.clone(), keys_only: false };
         let backend = NodeBackend::new(Rc::clone(self.host));
-        let mut watch = backend.watch(&context(Principal::default(), PATIENCE), &watch).await?;
+        let mut watch =
+            backend.open_watch(&context(Principal::default(), PATIENCE), &watch).await?;
         match watch.next().await {
             WatchBatch { note: Some(Note::End(why)), .. } => Err(why),
             first => Ok((watch, first)),

@@ -12,6 +12,7 @@ use ringfort_redis::{Error, Result, connection, glob};
 use ringfort_request::redis::keys;
 use tokio::sync::Notify;
 
+use super::held::{Kind, Name};
 use super::mailbox::{Content, Letter, Mailbox, Origin, Total};
 use crate::metrics::redis::PubSubMetrics;
 
@@ -22,12 +23,6 @@ const PATTERNS_MAX: usize = 4096;
 const CHEAP_WORK: u64 = MATCH_WORK_MAX / PATTERNS_MAX as u64;
 
 static DROPPED: LogThrottle = LogThrottle::new();
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
-    Channel = 0,
-    Pattern = 1,
-}
 
 /// The ways in which other tasks and threads wake a connection.
 #[derive(Default)]
@@ -66,6 +61,13 @@ pub(super) struct Delivery {
     work: BTreeMap<u64, u64>,
 }
 
+/// The subscribers whose barriers wait for the same questions to the leaders.
+#[derive(Default)]
+pub(super) struct Round {
+    number: u64,
+    ids: BTreeSet<u64>,
+}
+
 pub(crate) struct Subscribers {
     /// Whether the relay has a position in the history of every shard.
     pub(super) is_open: bool,
@@ -75,8 +77,13 @@ pub(crate) struct Subscribers {
     has_news: Arc<Notify>,
     pub(super) turns: u64,
     all: BTreeMap<u64, Subscriber>,
-    /// The subscribers of each name, by [`Kind`].
+    /// The subscribers of each name, by [`Kind`]. A subscription that has ended stays here while the confirmation of its end is held.
     by_name: [BTreeMap<Bytes, BTreeSet<u64>>; 2],
+    /// The patterns among those ended subscriptions, which `peers` no longer has.
+    ending_patterns: BTreeSet<(Bytes, u64)>,
+    /// The next round of barriers, and the signal that asks for that round.
+    round: Round,
+    pub(super) has_barrier: Arc<Notify>,
     name_bytes: usize,
     queued: Total,
     messages: u64,
@@ -93,6 +100,9 @@ impl Subscribers {
             turns: 0,
             all: BTreeMap::new(),
             by_name: Default::default(),
+            ending_patterns: BTreeSet::new(),
+            round: Round::default(),
+            has_barrier: Arc::default(),
             name_bytes: 0,
             queued: Total::default(),
             messages: 0,
@@ -106,6 +116,8 @@ impl Subscribers {
     }
 
     pub(crate) fn leave(&mut self, id: u64) {
+        self.round.ids.remove(&id);
+        self.release(id, u64::MAX);
         self.unsubscribe_all(id);
         if let Some(left) = self.all.remove(&id) {
             left.mailbox.discard(&mut self.queued);
@@ -165,9 +177,11 @@ impl Subscribers {
         // A slice would keep the whole input buffer alive.
         let (name, bytes) = (Bytes::copy_from_slice(name), SUBSCRIPTION_BYTES + name.len());
         if self.by_name[kind as usize].entry(name.clone()).or_default().insert(id) {
-            own.names[kind as usize].insert(name.clone());
             own.name_bytes += bytes;
             self.name_bytes += bytes;
+        }
+        if own.names[kind as usize].insert(name.clone()) {
+            own.mailbox.held.add_change((kind, name.clone()), true);
             self.peers.add(subscription(&own.client, kind == Kind::Pattern, name), 1);
             self.has_news.notify_one();
         }
@@ -176,14 +190,11 @@ impl Subscribers {
     pub(crate) fn unsubscribe(&mut self, id: u64, kind: Kind, name: &[u8]) {
         let Some(own) = self.all.get_mut(&id) else { return };
         let Some(taken) = own.names[kind as usize].take(name) else { return };
-        own.name_bytes -= SUBSCRIPTION_BYTES + name.len();
-        self.name_bytes -= SUBSCRIPTION_BYTES + name.len();
-        let by_name = &mut self.by_name[kind as usize];
-        if by_name.get_mut(name).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
-            by_name.remove(name);
-        }
-        self.peers.add(subscription(&own.client, kind == Kind::Pattern, taken), -1);
+        own.mailbox.held.add_change((kind, taken.clone()), false);
+        self.ending_patterns.extend((kind == Kind::Pattern).then(|| (taken.clone(), id)));
+        self.peers.add(subscription(&own.client, kind == Kind::Pattern, taken.clone()), -1);
         self.has_news.notify_one();
+        self.finish_change(id, &(kind, taken));
     }
 
     pub(crate) fn unsubscribe_all(&mut self, id: u64) {
@@ -206,6 +217,67 @@ impl Subscribers {
     }
 }
 
+/// Barriers.
+impl Subscribers {
+    /// Holds a subscriber's further replies until the messages that are committed now are in its mailbox.
+    pub(crate) fn add_barrier(&mut self, id: u64) {
+        if self.counts(id) != [0, 0]
+            && let Some(own) = self.all.get_mut(&id)
+        {
+            own.mailbox.held.add_barrier(self.round.number);
+            self.round.ids.insert(id);
+            self.has_barrier.notify_one();
+        }
+    }
+
+    pub(crate) fn is_held(&self, id: u64) -> bool {
+        self.all.get(&id).is_some_and(|own| !own.mailbox.held.is_empty())
+    }
+
+    pub(super) fn begin_round(&mut self) -> Round {
+        let next = Round { number: self.round.number + 1, ids: BTreeSet::new() };
+        std::mem::replace(&mut self.round, next)
+    }
+
+    pub(super) fn end_round(&mut self, round: Round, has_caught_up: bool) {
+        for id in round.ids {
+            if has_caught_up {
+                self.release(id, round.number);
+            } else if self.contains(id) {
+                self.drop_one(
+                    id,
+                    "its reply has waited 30 seconds for the earlier messages of a shard",
+                );
+            }
+        }
+    }
+
+    fn release(&mut self, id: u64, round: u64) {
+        let Some(own) = self.all.get_mut(&id) else { return };
+        own.signals.mail.notify_one();
+        own.mailbox.release(round).iter().for_each(|name| self.finish_change(id, name));
+    }
+
+    /// Stops the messages of a subscription that has ended, once none of its confirmations is held.
+    fn finish_change(&mut self, id: u64, changed @ (kind, name): &Name) {
+        let own = self.all.get_mut(&id).filter(|own| !own.mailbox.held.has_change(changed));
+        let (Some(own), by_name) = (own, &mut self.by_name[*kind as usize]) else { return };
+        if *kind == Kind::Pattern {
+            self.ending_patterns.remove(&(name.clone(), id));
+        }
+        if !own.names[*kind as usize].contains(name)
+            && let Some(ids) = by_name.get_mut(name)
+            && ids.remove(&id)
+        {
+            own.name_bytes -= SUBSCRIPTION_BYTES + name.len();
+            self.name_bytes -= SUBSCRIPTION_BYTES + name.len();
+            if ids.is_empty() {
+                by_name.remove(name);
+            }
+        }
+    }
+}
+
 /// Figures.
 impl Subscribers {
     pub(crate) fn names(&self, id: u64, kind: Kind) -> Vec<Bytes> {
@@ -214,7 +286,8 @@ impl Subscribers {
 
     /// The connections that subscribe to a channel.
     pub(crate) fn of_channel(&self, channel: &[u8]) -> BTreeSet<u64> {
-        self.by_name[Kind::Channel as usize].get(channel).cloned().unwrap_or_default()
+        let ids = self.by_name[Kind::Channel as usize].get(channel).into_iter().flatten().copied();
+        ids.filter(|id| self.all[id].names[Kind::Channel as usize].contains(channel)).collect()
     }
 
     /// The numbers of a connection's channels and patterns.
@@ -263,10 +336,12 @@ impl Subscribers {
         let channel = origin.channel.clone();
         let ids = self.by_name[Kind::Channel as usize].get(&channel);
         let mut patterns = self.peers.own().candidates(&channel);
+        patterns.extend(self.ending_patterns.iter().map(|(pattern, _)| pattern.clone()));
         if ids.is_none() && patterns.is_empty() {
             return None;
         }
         patterns.sort_unstable_by(|one, other| other.cmp(one));
+        patterns.dedup();
         let content = Content::new(Some(origin), Bytes::copy_from_slice(payload), budget);
         self.queued.hold(&content);
         for id in ids.into_iter().flatten() {

@@ -11,6 +11,7 @@ mod http;
 mod import;
 mod long;
 mod memory;
+mod order;
 mod pubsub;
 mod scripts;
 mod security;

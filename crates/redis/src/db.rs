@@ -447,6 +447,11 @@ impl<'a> Db<'a> {
         Self { store, buffer, leader, request, moment, mode, work_max, running, key, tag_len }
     }
 
+    /// Decides whether the further reads of the current command count as hits and misses.
+    pub(crate) fn set_counts_hits(&mut self, counts_hits: bool) {
+        self.running.counts_hits = counts_hits;
+    }
+
     fn count_hit(&mut self, exists: bool) {
         let Running { activity, counts_hits, .. } = &mut self.running;
         *(if exists { &mut activity.hits } else { &mut activity.misses }) +=

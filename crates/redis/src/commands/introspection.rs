@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ringfort_request::redis::keys::{CollectionHead, Kind};
 
-use super::lowered;
+use super::{lowered, members};
 use crate::db::{Db, Entry};
 use crate::error::{Error, Result, shown};
 use crate::number::{integer, parse_integer};
@@ -14,6 +14,9 @@ const KEY_OVERHEAD_BYTES: u64 = 64;
 /// Redis keeps a string or a collection up to these sizes in a compact form.
 const EMBEDDED_BYTES_MAX: usize = 44;
 const COMPACT_ELEMENTS_MAX: u64 = 128;
+const INTEGERS_MAX: u64 = 512;
+/// A set of so many integers is much smaller than this, so a larger set is not read.
+const INTEGERS_BYTES_MAX: u64 = 128 << 10;
 
 pub(super) fn memory(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     match (&lowered(&arguments[0])[..], &arguments[1..]) {
@@ -23,6 +26,7 @@ pub(super) fn memory(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
         (b"usage", _) => return Err(Error::SYNTAX),
         _ => return Err(unsupported(&arguments[0], "MEMORY USAGE")),
     }
+    db.set_counts_hits(false);
     let Some(Entry { stored, .. }) = db.get(&arguments[1])? else { return Ok(Reply::Null) };
     let pages = CollectionHead::decode(&stored).and_then(|(head, _)| head.pages);
     let bytes = KEY_OVERHEAD_BYTES + (arguments[1].len() + stored.len()) as u64;
@@ -48,7 +52,23 @@ pub(super) fn object(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let [_, name] = arguments else {
         return Err(Error::arity(&format!("object|{}", shown(&subcommand))));
     };
-    db.get(name)?.as_ref().map_or(Ok(Reply::Null), describe)
+    let Some(entry) = db.get(name)? else { return Ok(Reply::Null) };
+    if &subcommand[..] == b"encoding" && is_intset(db, name, &entry)? {
+        return Ok(Reply::bulk("intset"));
+    }
+    describe(&entry)
+}
+
+/// Whether a key is a small set of integers.
+fn is_intset(db: &mut Db<'_>, name: &Bytes, entry: &Entry) -> Result<bool> {
+    let is_small = CollectionHead::decode(&entry.stored).is_some_and(|(head, _)| {
+        head.elements <= INTEGERS_MAX && head.pages.is_none_or(|it| it.bytes <= INTEGERS_BYTES_MAX)
+    });
+    // The key has been counted already.
+    db.set_counts_hits(false);
+    Ok(is_small
+        && entry.kind()? == Kind::Set
+        && members::all(db, name, Kind::Set)?.all(|(member, _)| parse_integer(&member).is_some()))
 }
 
 /// The encoding that Redis would probably choose.

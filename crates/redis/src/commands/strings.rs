@@ -80,7 +80,9 @@ fn set(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let expiry = options.expiry(db, "set")?;
     // A plain `SET` reads nothing, so it needs no permission to read.
     let reads = options.returns_old || options.has_ttl_flag || options.must_exist.is_some();
+    db.set_counts_hits(options.returns_old);
     let old = if reads { db.get(name)? } else { None };
+    db.set_counts_hits(false);
     let is_set = options.must_exist.is_none_or(|must_exist| must_exist == old.is_some());
     let reply = match options.returns_old {
         true => Reply::optional(old.as_ref().map(Entry::string).transpose()?),

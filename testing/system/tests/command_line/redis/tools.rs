@@ -31,6 +31,24 @@ fn a_node_counts_hits_and_traffic_and_logs_slow_programs_and_flushes() -> Result
     expect(&mut client, &[("MGET key other other", "*3"), ("SET other 1", "+OK")])?;
     await_info(port, &format!("keyspace_hits:{}", hits + 1))?;
     await_info(port, &format!("keyspace_misses:{}", misses + 2))?;
+    let integers = String::from_iter((0..512).map(|member| format!(" {}", i64::MIN + member)));
+    for (command, reply, counted) in [
+        ("SET new 1 GET", "$-1", [0, 1]),
+        ("SET new 2 GET EXAT 1", "$1 1", [1, 0]),
+        ("SET key 2 NX", "$-1", [0, 0]),
+        ("MEMORY USAGE key", ":", [0, 0]),
+        (&format!("SADD set{integers}"), ":512", [0, 0]),
+        ("OBJECT ENCODING set", "$6 intset", [1, 0]),
+        ("SADD set 0", ":1", [0, 0]),
+        ("OBJECT ENCODING set", "$9 hashtable", [1, 0]),
+        ("SADD texts 1 01", ":2", [0, 0]),
+        ("OBJECT ENCODING texts", "$8 listpack", [1, 0]),
+    ] {
+        let [hits, misses] = [figure("keyspace_hits")?, figure("keyspace_misses")?];
+        expect(&mut client, &[(command, reply)])?;
+        let added = [figure("keyspace_hits")? - hits, figure("keyspace_misses")? - misses];
+        assert_eq!(added, counted, "{command:.40}");
+    }
 
     let pairs = String::from_iter((0..8000).map(|key| format!(" key{key} secret")));
     expect(&mut client, &[(&format!("MSET{pairs}"), "+OK"), ("SLOWLOG LEN", ":1")])?;

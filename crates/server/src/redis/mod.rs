@@ -12,7 +12,7 @@
 //! | `activity`, `slow_log` | what its requests have done, for figures and logs |
 //! | `census`, `keyspace` | the estimated numbers of keys |
 //! | `clients` | the open connections of a worker |
-//! | `master`, `turns` | what `SENTINEL` and `CLIENT` keep for the whole node |
+//! | `master`, `turns`, `denied_events` | what `SENTINEL`, `CLIENT` and `CONFIG` keep for the whole node |
 //! | `http` | the commands of `POST /v1/redis` |
 //! | `commands` | the commands that a node answers by itself |
 
@@ -20,6 +20,7 @@ mod activity;
 mod census;
 pub(crate) mod clients;
 pub(crate) mod commands;
+mod denied_events;
 pub(crate) mod http;
 mod keyspace;
 mod leader;
@@ -49,6 +50,7 @@ pub(crate) struct Shared {
     slow_log: slow_log::SlowLog,
     master: master::Master,
     turns: turns::Turns,
+    denied_events: denied_events::DeniedEvents,
 }
 
 impl Shared {
@@ -61,6 +63,7 @@ impl Shared {
             slow_log: slow_log::SlowLog::default(),
             master: master::Master::new(options),
             turns: turns::Turns::default(),
+            denied_events: denied_events::DeniedEvents::default(),
         }
     }
 }

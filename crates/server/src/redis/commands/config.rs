@@ -11,8 +11,10 @@ use ringfort_redis::connection::error_of;
 use ringfort_redis::{Error, Reply, Result, SLOW_WORK, glob};
 use ringfort_request::redis::Events;
 use ringfort_request::redis::keys::DATABASES;
+use ringfort_types::FeatureLevel;
 
 use super::arguments::{forbidden, lower, unsupported};
+use super::other_nodes;
 use crate::cluster::catalog_waits::wait;
 use crate::cluster::cluster_changes::execute_visibly;
 use crate::redis::clients::Client;
@@ -45,6 +47,11 @@ pub(super) async fn run(host: &Host, client: &Client, arguments: &[Bytes]) -> Re
     }
 }
 
+pub(super) fn can_set_events(host: &Host, client: &Client) -> bool {
+    client.login.may(Verb::Cluster)
+        && host.shared.map().settings().feature_level >= FeatureLevel::REDIS_COUNTS
+}
+
 /// Changes the setting for the whole cluster. Many programs set it at each start, so setting the present value needs no permission.
 async fn set_events(host: &Host, client: &Client, letters: &[u8]) -> Result<Reply> {
     let events = Events::parse(letters).map_err(|letter| {
@@ -58,7 +65,12 @@ async fn set_events(host: &Host, client: &Client, letters: &[u8]) -> Result<Repl
     wait(host, Wait::Visible, context.deadline).await.map_err(failed)?;
     if host.shared.map().settings().keyspace_events == events.0 {
         return Ok(Reply::OK);
-    } else if !client.login.may(Verb::Cluster) {
+    }
+    if events.is_on() && !can_set_events(host, client) {
+        let user = client.description.borrow().user().to_owned();
+        other_nodes::deny_events(host, user).await.map_err(failed)?;
+    }
+    if !client.login.may(Verb::Cluster) {
         return Err(forbidden(client.description.borrow().user(), "config|set"));
     }
     let change = SettingsChange { keyspace_events: Some(events.0), ..SettingsChange::default() };

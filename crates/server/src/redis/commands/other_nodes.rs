@@ -1,4 +1,4 @@
-//! Passes `CLIENT LIST` and `CLIENT KILL` to the other nodes, and answers those of the other nodes.
+//! Passes `CLIENT LIST`, `CLIENT KILL` and the refusals of keyspace events to the other nodes, and answers those of the other nodes.
 
 use bytes::Bytes;
 use prost::Message;
@@ -16,6 +16,7 @@ use crate::worker::host::Host;
 
 /// An answer has about this many bytes at most, so that it fits into a message.
 const PAGE_BYTES: usize = 512 << 10;
+const DENY_EVENTS: &str = "deny-events";
 
 /// The lines of `CLIENT LIST` on the other nodes. A node that does not answer is left out, because a dead node has no connections.
 pub(super) async fn list(
@@ -72,6 +73,19 @@ pub(super) async fn kill(
     }
 }
 
+/// Tells all nodes that a user could not turn on keyspace events.
+pub(super) async fn deny_events(host: &Host, user: String) -> Result<(), Refusal> {
+    host.shared.redis.denied_events.insert(&user);
+    let question = ClientsQuestion { words: vec![DENY_EVENTS.into()], user: Some(user), after: 0 };
+    let tell = async |node| ask::<ClientsAnswer>(host, node, &question).await;
+    for (node, result) in with_all(host, None, tell).await? {
+        if let Err(refusal) = result {
+            tracing::debug!(node, %refusal, "a node does not learn of a refused CONFIG SET");
+        }
+    }
+    Ok(())
+}
+
 /// Before the feature level allows these questions, the commands concern only this node.
 async fn with_all<T>(
     host: &Host,
@@ -96,6 +110,7 @@ pub(crate) async fn answer(host: &Host, question: ClientsQuestion) -> Option<Byt
     let (subcommand, filters) = question.words.split_first()?;
     let (user, mut answer) = (question.user.as_deref(), ClientsAnswer::default());
     match lower(subcommand).as_str() {
+        DENY_EVENTS => host.shared.redis.denied_events.insert(user?),
         "kill" => answer.closed = this_node::kill_here(host, user, None, filters).await.ok()?,
         "list" => {
             let all = this_node::listed(host, user, filters).await.ok()?;

@@ -14,6 +14,7 @@ use ringfort_request::redis::Events;
 use ringfort_types::FeatureLevel;
 
 use super::arguments::{lower, unsupported};
+use super::config::can_set_events;
 use crate::cluster::catalog_waits::wait;
 use crate::redis::clients::Client;
 use crate::redis::pubsub::Kind;
@@ -36,12 +37,12 @@ pub(super) async fn subscribe(
         () = client.until_closed() => return Err(CLOSING),
     };
     subscribers.check(client.id, kind, names, host.shared.inflight_bytes / 2)?;
+    check_events(host, client, names)?;
     // A subscriber that has been dropped must not get a new mailbox, which would hide its lost messages.
     if !client.has_mailbox.replace(true) {
         subscribers.join(client.id, &client.signals);
         subscribers.update(client.id, state);
     }
-    warn_if_silent(host, client, names);
     let mut replies = Vec::new();
     for name in names {
         subscribers.subscribe(client.id, kind, name);
@@ -52,19 +53,37 @@ pub(super) async fn subscribe(
     Ok(Reply::Several(Vec::new()))
 }
 
-/// As in Redis, a client may subscribe to keyspace events while they are off. But some programs ignore a refused `CONFIG SET`.
-fn warn_if_silent(host: &Host, client: &Client, names: &[Bytes]) {
+/// As in Redis, a client may subscribe to keyspace events before it turns them on, or without needing them. But a user who has asked for
+/// events and cannot get them is refused.
+fn check_events(host: &Host, client: &Client, names: &[Bytes]) -> Result<()> {
     static SILENT: LogThrottle = LogThrottle::new();
-    if names.iter().any(|name| name.starts_with(b"__key"))
-        && !Events(host.shared.map().settings().keyspace_events).is_on()
-        && let Some(suppressed) = SILENT.due(Instant::now())
-    {
+    let is_silent = |name: &Bytes| {
+        let channels = match name.strip_prefix(b"__key") {
+            Some(rest) if rest.starts_with(b"space") => Events::KEYSPACE.0,
+            Some(rest) if rest.starts_with(b"event") => Events::KEYEVENT.0,
+            Some([b'*', ..]) => Events::KEYSPACE.0 | Events::KEYEVENT.0,
+            _ => return false,
+        };
+        let events = Events(host.shared.map().settings().keyspace_events);
+        !events.is_on() || events.0 & channels == 0
+    };
+    if !names.iter().any(is_silent) {
+        return Ok(());
+    }
+    if let Some(suppressed) = SILENT.due(Instant::now()) {
         tracing::warn!(
             suppressed,
             address = %client.description.borrow().address,
             "a Redis client subscribes to keyspace events, which are off: as a user with the permission cluster, send CONFIG SET notify-keyspace-events KEA"
         );
     }
+    let was_denied = host.shared.redis.denied_events.contains(client.description.borrow().user());
+    if was_denied && !can_set_events(host, client) {
+        return Err(Error::of(
+            "ERR these keyspace events are off, and this user's CONFIG SET was refused: as a user with the permission cluster, send CONFIG SET notify-keyspace-events KEA",
+        ));
+    }
+    Ok(())
 }
 
 /// `UNSUBSCRIBE` and `PUNSUBSCRIBE`. The subscriptions stop counting at once, but still get the messages that are on their way.

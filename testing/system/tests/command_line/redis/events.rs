@@ -3,6 +3,7 @@
 use anyhow::Result;
 
 use super::support::{connect, expect, start_three};
+use crate::command_line::backup::support::Shell;
 
 #[test]
 fn a_subscriber_of_one_node_gets_the_events_of_all_nodes_also_after_a_restart() -> Result<()> {
@@ -43,4 +44,35 @@ fn a_subscriber_of_one_node_gets_the_events_of_all_nodes_also_after_a_restart() 
     }
     assert_eq!(connect([ports[0]])?[0].call("DEL native")?, ":1");
     expect_event("native", "del")
+}
+
+#[test]
+fn a_user_who_was_denied_events_cannot_subscribe_to_them_on_any_node() -> Result<()> {
+    let (cluster, ports) = start_three()?;
+    let shell = Shell::new(cluster.node(0).home(), cluster.ports());
+    std::fs::write(cluster.node(0).home().join("password"), "the-password")?;
+    shell.ok("auth role add all --read-write {redis0}/");
+    shell.ok("auth user add ada --role all --new-password-file password");
+    shell.ok("auth enable --password-file password");
+    let [mut setting, mut ada, mut root] = connect([ports[0], ports[1], ports[2]])?;
+    for (client, user) in [(&mut setting, "ada"), (&mut ada, "ada"), (&mut root, "root")] {
+        expect(client, &[(&format!("AUTH {user} the-password"), "+OK")])?;
+    }
+    let (of_keys, of_events) = ("PSUBSCRIBE __keyspace@0__:*", "SUBSCRIBE __keyevent@0__:expired");
+    for client in [&mut setting, &mut ada] {
+        expect(client, &[(of_keys, "*3 "), ("PUNSUBSCRIBE", "*3 ")])?;
+    }
+
+    expect(
+        &mut setting,
+        &[("CONFIG SET notify-keyspace-events KEA", "-NOPERM "), (of_keys, "-ERR ")],
+    )?;
+    expect(&mut ada, &[(of_keys, "-ERR "), (of_events, "-ERR "), ("SUBSCRIBE __keys", "*3 ")])?;
+    expect(&mut root, &[("CONFIG SET notify-keyspace-events Ex", "+OK")])?;
+    expect(&mut ada, &[(of_keys, "-ERR "), (of_events, "*3 ")])?;
+    expect(&mut root, &[("CONFIG SET notify-keyspace-events KEA", "+OK")])?;
+    expect(&mut ada, &[(of_keys, "*3 ")])?;
+    expect(&mut setting, &[("SET route 1", "+OK")])?;
+    assert!(ada.reply()?.ends_with(":route $3 set"));
+    Ok(())
 }

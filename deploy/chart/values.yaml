@@ -72,6 +72,8 @@ service:
 # The Redis protocol, with the same TLS and users. The Service NAME-redis leads to all nodes.
 redis:
   enabled: false
+  # The address that SENTINEL gives for each pod, such as "$(POD_NAME).redis.example.org:6379". By default, the pod's name in Kubernetes' DNS.
+  advertise: ""
   service:
     type: ClusterIP
     port: 6379

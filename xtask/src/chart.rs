@@ -55,8 +55,10 @@ const RENDERED: [(&str, &str); 29] = [
 ];
 
 /// Flags of Helm, and a text in the error.
-const REFUSED: [(&str, &str); 13] = [
+const REFUSED: [(&str, &str); 15] = [
     ("--set redis.service.port=0", "port"),
+    ("--set redis.advertise=example.org:6379", "POD_NAME"),
+    ("--set nodes.config.listen.advertise_redis=example.org:6379", "advertise_redis"),
     ("--set nodes.replicas=2", "less available than one"),
     ("--set nodes.replica=5", "replica"),
     ("--set nodes.config.cluster.replace=ringfort-0", "replace"),
@@ -143,6 +145,10 @@ fn check_redis(shell: &Shell) -> anyhow::Result<()> {
         ("nodes.yaml", "redis = \"0.0.0.0:6379\"\n"),
         ("nodes.yaml", "containerPort: 6379\n"),
         ("nodes.yaml", "- --host=ringfort-redis.ringfort.svc.cluster.local\n"),
+        (
+            "nodes.yaml --set 'redis.advertise=$(POD_NAME).example.org:16379' | grep -A1 ADVERTISE_REDIS",
+            "value: $(POD_NAME).example.org:16379",
+        ),
         (issued, "- ringfort-redis\n"),
         ("redis.yaml", "app.kubernetes.io/component: node\n"),
         ("network-policy.yaml --set networkPolicy.enabled=true", "port: 6379\n"),

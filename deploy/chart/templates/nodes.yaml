@@ -46,6 +46,9 @@ automountServiceAccountToken: false
   valueFrom: {configMapKeyRef: {name: {{ $name }}-formation, key: bootstrap_expect}}
 - {name: RINGFORT_LISTEN__ADVERTISE_CLIENT, value: "{{ $address }}:7400"}
 - {name: RINGFORT_LISTEN__ADVERTISE_PEER, value: "{{ $address }}:7401"}
+{{- if and (.Values.redis).enabled (.Values.redis).advertise }}
+- {name: RINGFORT_LISTEN__ADVERTISE_REDIS, value: {{ quote .Values.redis.advertise }}}
+{{- end }}
 {{- if ne .Values.tls.mode "none" }}
 {{- $files := ternary (list "$(POD_NAME).pem" "$(POD_NAME).key") (list "tls.crt" "tls.key") (eq .Values.tls.mode "authority") }}
 {{- range list "PEER" "CLIENT" }}

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 
-use super::support::{connect, expect, start_three};
+use super::support::{EventSubscriber, connect, expect, start, start_three};
 use crate::command_line::backup::support::Shell;
 
 #[test]
@@ -75,4 +75,31 @@ fn a_user_who_was_denied_events_cannot_subscribe_to_them_on_any_node() -> Result
     expect(&mut setting, &[("SET route 1", "+OK")])?;
     assert!(ada.reply()?.ends_with(":route $3 set"));
     Ok(())
+}
+
+#[test]
+fn large_values_have_their_events_with_lsm() -> Result<()> {
+    let (_server, port) =
+        start(|options| options.set("storage.engine", "lsm").set("storage.cache_bytes", "16MiB"))?;
+    let ([mut client], value) = (connect([port])?, "v".repeat(1 << 20));
+    let mut events = EventSubscriber::turn_on(port, "large")?;
+    for _ in 0..10 {
+        client.call(&format!("RPUSH large {value}"))?;
+        client.call(&format!("SET large {value} PX 1"))?;
+        events.expect(&["rpush", "set", "expire", "expired"])?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_full_node_publishes_the_eviction_of_a_large_value() -> Result<()> {
+    let (_server, port) = start(|options| {
+        options.set("limits.memory_bytes", "96MiB").set("storage.when_full", "evict")
+    })?;
+    let ([mut client], value) = (connect([port])?, "v".repeat(1 << 20));
+    let mut events = EventSubscriber::turn_on(port, "0")?;
+    for key in 0..100 {
+        client.call(&format!("SET {key} {value} EX {}", 1000 + key))?;
+    }
+    events.expect(&["set", "expire", "evicted"])
 }

@@ -59,6 +59,39 @@ pub(super) fn pipeline(
     (0..count).map(|_| client.reply()).collect()
 }
 
+/// A subscriber to the keyspace events of one key in database 0.
+pub(super) struct EventSubscriber(RedisClient);
+
+impl EventSubscriber {
+    /// Turns all events on, and subscribes.
+    pub(super) fn turn_on(port: u16, key: &str) -> Result<Self> {
+        turn_on_events(port)?;
+        Self::new(port, key)
+    }
+
+    pub(super) fn new(port: u16, key: &str) -> Result<Self> {
+        let [mut client] = connect([port])?;
+        expect(&mut client, &[(&format!("SUBSCRIBE __keyspace@0__:{key}"), "*3 $9 subscribe")])?;
+        Ok(Self(client))
+    }
+
+    /// Checks that exactly these events have happened since the last call.
+    pub(super) fn expect(&mut self, events: &[&str]) -> Result<()> {
+        for event in events {
+            assert_eq!(self.0.reply()?.rsplit(' ').next(), Some(*event), "of {events:?}");
+        }
+        expect(&mut self.0, &[("PING", "*2 $4 pong")])
+    }
+}
+
+/// A new cluster refuses the setting until its feature level has risen.
+pub(super) fn turn_on_events(port: u16) -> Result<()> {
+    let [mut client] = connect([port])?;
+    wait_until("keyspace events", TIMEOUT, || {
+        Ok((client.call("CONFIG SET notify-keyspace-events KEA")? == "+OK").then_some(()))
+    })
+}
+
 /// Waits until `INFO` has a line.
 pub(super) fn await_info(port: u16, line: &str) -> Result<()> {
     let [mut client] = connect([port])?;

@@ -10,7 +10,7 @@ use super::probes::Probes;
 use super::{roles, start};
 use crate::command_line::backup::support::until;
 use crate::command_line::redis::database::STEPS;
-use crate::command_line::redis::support::expect;
+use crate::command_line::redis::support::{EventSubscriber, expect};
 
 #[test]
 fn full_memory_refuses_growth_and_a_new_leader_lets_workers_go_on() -> Result<()> {
@@ -61,6 +61,8 @@ fn run(
     probes.store()?;
     expect(&mut client, &[("RPUSH delayed job", ":1")])?;
     let waiting = probes.wait()?;
+    let mut removed = EventSubscriber::turn_on(probes.redis_port, "count")?;
+    let mut refused = EventSubscriber::new(probes.redis_port, "list")?;
     fill(&mut client)?;
     expect(
         &mut client,
@@ -90,5 +92,7 @@ fn run(
             (&format!("EVAL {promote} 0"), "$-1"),
         ],
     )?;
+    removed.expect(&["del"])?;
+    refused.expect(&[])?;
     waiting.receive()
 }

@@ -12,7 +12,7 @@ use ringfort_testkit::{Cluster, ServerOptions, StretchedCluster, free_ports, nod
 
 use self::probes::{Probes, STORED_SCRIPT};
 use super::database::STEPS;
-use super::support::{expect, listening};
+use super::support::{EventSubscriber, expect, listening, turn_on_events};
 use crate::command_line::backup::support::{Shell, cluster, until};
 use crate::command_line::mirror::support::Pair;
 
@@ -52,8 +52,12 @@ fn a_restore_in_place_aborts_blocks_and_serves_the_clients_that_wait() -> Result
     expect(&mut client, &[("FLUSHDB", "+OK"), ("SCRIPT FLUSH", "+OK"), ("SET later 1", "+OK")])?;
     expect(&mut client, &[(STORED_SCRIPT, "-NOSCRIPT "), ("WATCH later", "+OK")])?;
     let waiting = probes.wait()?;
+    turn_on_events(probes.redis_port)?;
+    let events = [("later", "del"), ("count", "set"), ("list", "restore")]
+        .map(|(key, event)| (EventSubscriber::new(probes.redis_port, key), event));
 
     shell.ok("backup restore b.rfb --prefix {redis0} --replace --yes");
+    events.into_iter().try_for_each(|(subscriber, event)| subscriber?.expect(&[event]))?;
     expect(&mut client, &[("MULTI", "+OK"), ("INCR count", "+QUEUED"), ("EXEC", "*-1")])?;
     expect(&mut client, &[("EXISTS later", ":0"), ("PUBLISH news sent", ":1")])?;
     probes.check()?;
@@ -65,6 +69,8 @@ fn a_switchover_carries_scripts_and_a_block_notices_the_writes_of_the_other_site
     let (east_nodes, [east]) = start(|_, options| options)?;
     let (west_nodes, [west]) = start(|_, options| options)?;
     let pair = Pair::start(east_nodes.node(0).home(), &east_nodes, &west_nodes);
+    [east, west].iter().try_for_each(|site| turn_on_events(site.redis_port))?;
+    east.check_events()?;
     east.store()?;
     let mut client = east.client()?;
     expect(&mut client, &[("WATCH passing", "+OK")])?;
@@ -72,13 +78,21 @@ fn a_switchover_carries_scripts_and_a_block_notices_the_writes_of_the_other_site
 
     pair.east.ok("mirror switchover --yes");
     west.check()?;
+    west.check_events()?;
     west.wait()?.serve(west)?;
     expect(&mut west.client()?, &[("SET passing 1", "+OK"), ("DEL passing", ":1")])?;
     pair.east.becomes("following");
     pair.east.catches_up();
     pair.east.ok("mirror switchover --yes");
     expect(&mut client, &[("MULTI", "+OK"), ("INCR count", "+QUEUED"), ("EXEC", "*-1")])?;
-    east.check()
+    east.check()?;
+    east.check_events()?;
+
+    pair.west.becomes("following");
+    pair.west.catches_up();
+    pair.cut();
+    pair.west.ok("mirror promote --accept-loss");
+    west.check_events()
 }
 
 /// The survivor begins early elections that it cannot win, and may not know that its last entries are committed.
@@ -86,6 +100,7 @@ fn a_switchover_carries_scripts_and_a_block_notices_the_writes_of_the_other_site
 fn a_follower_that_outlives_the_majority_is_recovered_with_all_features() -> Result<()> {
     let (mut nodes, probes) = start::<3>(|_, options| options)?;
     let [leader, survivor, other] = roles(&nodes)?;
+    turn_on_events(probes[survivor].redis_port)?;
     // Without the third node, each acknowledged write is on the survivor's disk.
     nodes.kill(other)?;
     let probes = probes[survivor];
@@ -100,6 +115,7 @@ fn a_follower_that_outlives_the_majority_is_recovered_with_all_features() -> Res
     let command = format!("cluster recover --yes --data-dir {}", node.data_dir().display());
     Shell::new(node.home(), vec![node.port()]).ok(&command);
     nodes.start_node(survivor)?;
+    probes.check_events()?;
     probes.check()?;
     probes.wait()?.serve(probes)
 }
@@ -114,9 +130,11 @@ fn clients_in_a_distant_site_keep_waiting_while_the_leading_site_fails() -> Resu
     })?;
     let [_, second, third] = probes_of(&sites.cluster, &ports);
     third.store()?;
+    turn_on_events(third.redis_port)?;
     let waiting = third.wait()?;
     sites.cluster.kill(0)?;
     third.check()?;
+    third.check_events()?;
     waiting.serve(second)
 }
 
@@ -138,8 +156,12 @@ fn a_cluster_at_level_5_keeps_restored_data_until_its_upgrade_is_finished() -> R
         let reply = client.call(command)?;
         assert!(reply.starts_with("-ERR ") && reply.contains("cluster upgrade finish"), "{reply}");
     }
+    let events = ["CONFIG SET notify-keyspace-events KEA", "PSUBSCRIBE __keyspace@0__:*"];
+    expect(&mut client, &events.map(|command| (command, "-ERR ")))?;
     shell.ok("cluster upgrade finish --yes");
     until("the new level", || client.call("GET count").unwrap() == "$1 7");
+    turn_on_events(redis_port)?;
+    probes.check_events()?;
     probes.check()?;
     probes.wait()?.serve(probes)
 }

@@ -4,7 +4,9 @@ use anyhow::Result;
 use ringfort_testkit::RedisClient;
 
 use crate::command_line::redis::database::{Database, STEPS};
-use crate::command_line::redis::support::{assert_begins, await_info, connect, expect};
+use crate::command_line::redis::support::{
+    EventSubscriber, assert_begins, await_info, connect, expect,
+};
 
 /// The test client separates words by spaces, so scripts have none.
 const DECREMENT: &str = "return(redis.call('decr','count'))";
@@ -46,6 +48,13 @@ impl Probes {
                 ("EXEC", &format!("*5 :8 :7 :{} $4 last :9", STEPS + 1)),
             ],
         )
+    }
+
+    /// Checks the keyspace events of a command and of an expiry. Events must be on.
+    pub(super) fn check_events(self) -> Result<()> {
+        let mut events = EventSubscriber::new(self.redis_port, "brief")?;
+        expect(&mut self.client()?, &[("SET brief 1 PX 1", "+OK")])?;
+        events.expect(&["set", "expire", "expired"])
     }
 
     /// Lets one client block on the list `jobs`, and another one subscribe to the channel `news`.

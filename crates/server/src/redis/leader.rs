@@ -88,7 +88,7 @@ impl Leaders {
         &self,
         request: Arc<RedisRequest>,
     ) -> Result<RedisAnswer, Refusal> {
-        self.execute(&context(Principal::default(), REQUEST_TIME), request).await
+        self.execute(&context(own_principal(), REQUEST_TIME), request).await
     }
 
     async fn execute(
@@ -111,6 +111,11 @@ impl Leaders {
         let result = self.backend.execute(&self.host, worker, context, request).await;
         result.map_err(|refusal| explained(&self.host, shard, refusal))
     }
+}
+
+/// The sender of this node's own requests. A leader with authentication refuses anonymous requests, and no user can have this name.
+pub(super) fn own_principal() -> Principal {
+    Principal(Some("(redis)".into()))
 }
 
 pub(super) fn context(principal: Principal, time: Duration) -> Context {

@@ -80,6 +80,12 @@ impl Session<'_> {
                 Action::Read if self.should_stop(connection) => {}
                 Action::Read => self.read(socket, connection).await?,
                 Action::Sleep(until) => sleep(until.since(now)).await,
+                // A mailbox would take the pieces of a large reply faster than the client reads them.
+                Action::Send { request, .. }
+                    if request.piece.is_some() && self.client.has_mailbox.get() =>
+                {
+                    timeout(connection::PATIENCE, self.empty_mailbox(connection)).await??;
+                }
                 Action::Send { request, .. } if request.is_write() && socket.is_overdrawn() => {
                     sleep(MEMORY_PAUSE).await;
                 }

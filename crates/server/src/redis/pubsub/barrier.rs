@@ -2,25 +2,26 @@
 //!
 //! The leader of a shard names the messages after the relay's position. The subscribers that wait share one round of such questions.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use ringfort_redis::connection::PATIENCE;
 use ringfort_request::redis::keys;
-use ringfort_request::{
-    ChangeKind, HistoryPage, HistoryRead, Principal, Refusal, Selector, ShardRequest,
-};
+use ringfort_request::{ChangeKind, HistoryPage, HistoryRead, Refusal, Selector, ShardRequest};
 use ringfort_types::ShardId;
 use tokio::time::{sleep, timeout};
 
-use crate::redis::leader::context;
+use crate::redis::leader::{context, own_principal};
 use crate::worker::backend::NodeBackend;
 use crate::worker::host::Host;
 
+/// How long replies wait for a shard, which covers an election, and for a shard that was late in the previous round. An unavailable
+/// shard must not stop the subscribers of other databases.
+const WAIT_MAX: Duration = Duration::from_secs(3);
+const LATE_WAIT_MAX: Duration = Duration::from_millis(500);
 /// Bounds the work for a client that unsubscribes after each job.
 const ROUND_PAUSE: Duration = Duration::from_millis(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -36,14 +37,20 @@ pub(super) fn channels() -> Selector {
 pub(super) async fn run(host: &Rc<Host>) -> Infallible {
     let broker = &host.shared.redis.broker;
     let shard_of = |database| keys::shard_of(database, host.shared.shards);
-    let shards: BTreeSet<_> = (0..keys::DATABASES).map(shard_of).collect();
+    let mut waits = BTreeMap::from_iter((0..keys::DATABASES).map(|it| (shard_of(it), WAIT_MAX)));
     let has_barrier = broker.subscribers().has_barrier.clone();
     loop {
         has_barrier.notified().await;
         let round = broker.subscribers().begin_round();
-        let all = join_all(shards.iter().map(|shard| catch_up(host, *shard)));
-        let has_caught_up = timeout(PATIENCE, all).await.is_ok();
-        broker.subscribers().end_round(round, has_caught_up);
+        let all = waits.iter_mut().map(|(shard, wait)| async move {
+let is_late = timeout(*wait, catch_up(host, *shard)).await.is_err();
+if is_late && *wait == WAIT_MAX {
+tracing::warn!(%shard, "the messages of a shard are late, so the replies to Redis subscribers do not wait for them");
+}
+*wait = if is_late { LATE_WAIT_MAX } else { WAIT_MAX };
+});
+        join_all(all).await;
+        broker.subscribers().end_round(round);
         broker.relayed.send_modify(|_| {});
         sleep(ROUND_PAUSE).await;
     }
@@ -98,8 +105,7 @@ async fn read(host: &Rc<Host>, shard: ShardId, after: u64) -> Result<HistoryPage
     };
     let ((follow, expected), worker) =
         (read.to_shard(shard), host.shared.layout().worker_of(shard));
-    // A leader with authentication refuses anonymous requests of other nodes. No user can have this name.
-    let context = context(Principal(Some("(subscribers)".into())), READ_TIME);
+    let context = context(own_principal(), READ_TIME);
     let backend = NodeBackend::new(Rc::clone(host));
     expected.answer(backend.execute(host, worker, &context, follow.into()).await)
 }

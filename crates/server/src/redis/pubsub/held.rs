@@ -5,7 +5,8 @@
 //!   letters    messages of a │ unsubscribe a, subscribe b, messages of b │ pong
 //! ```
 //!
-//! A reply follows the last barrier. A message passes every barrier after the confirmation of its subscription.
+//! A reply follows the last barrier. A message passes every barrier after the confirmation of its subscription, but passes an earlier
+//! message only if its subscription ends before that message.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -33,13 +34,15 @@ pub(super) struct Held<Letter> {
     sections: VecDeque<Section<Letter>>,
     /// The number of the first section.
     first: usize,
-    /// The held confirmations of each name, in their order: the section's number for a start, and `None` for an end.
-    changes: BTreeMap<Name, VecDeque<Option<usize>>>,
+    /// The held confirmations of each name, in their order: the section's number, and whether the subscription starts.
+    changes: BTreeMap<Name, VecDeque<(usize, bool)>>,
+    /// The number of the last section that has got a message.
+    last_message: usize,
 }
 
 impl<Letter> Default for Held<Letter> {
     fn default() -> Self {
-        Self { sections: VecDeque::new(), first: 0, changes: BTreeMap::new() }
+        Self { sections: VecDeque::new(), first: 1, changes: BTreeMap::new(), last_message: 0 }
     }
 }
 
@@ -61,7 +64,7 @@ impl<Letter> Held<Letter> {
         let Some(last) = self.sections.back_mut() else { return };
         last.changed.push(name.clone());
         let number = self.first + self.sections.len() - 1;
-        self.changes.entry(name).or_default().push_back(is_start.then_some(number));
+        self.changes.entry(name).or_default().push_back((number, is_start));
     }
 
     /// The section in which a letter has to wait, if any. A reply has no subscription.
@@ -70,11 +73,13 @@ impl<Letter> Held<Letter> {
         subscription: impl FnOnce() -> Option<Name>,
     ) -> Option<&mut Section<Letter>> {
         let last = self.sections.len().checked_sub(1)?;
-        let index = match subscription() {
-            Some(name) => (*self.changes.get(&name)?.front()?)? - self.first,
-            None => last,
-        };
-        self.sections.get_mut(index)
+        let Some(name) = subscription() else { return self.sections.get_mut(last) };
+        let mut changes = self.changes.get(&name).into_iter().flatten().peekable();
+        let start = changes.next_if(|(_, is_start)| *is_start).map_or(0, |(number, _)| *number);
+        let before_end = changes.next().map_or(usize::MAX, |(number, _)| number - 1);
+        let number = self.last_message.min(before_end).max(start);
+        self.last_message = self.last_message.max(number);
+        self.sections.get_mut(number.checked_sub(self.first)?)
     }
 
     /// Removes the first barrier, unless it needs a later round.
@@ -94,5 +99,23 @@ impl<Letter> Held<Letter> {
             self.sections.shrink_to(1);
         }
         Some(section)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_stays_behind_earlier_messages_and_before_the_end_of_its_subscription() {
+        let (mut held, name) =
+            (Held::<()>::default(), |name: &'static str| (Kind::Channel, name.into()));
+        for (round, ended, started) in [(1, "x", "b"), (2, "y", "c")] {
+            held.add_barrier(round);
+            held.add_change(name(ended), false);
+            held.add_change(name(started), true);
+        }
+        let round_of = |it| held.section_of(|| Some(name(it))).map_or(0, |section| section.round);
+        assert_eq!(["a", "b", "a", "x", "c", "b", "y"].map(round_of), [0, 1, 1, 0, 2, 2, 1]);
     }
 }

@@ -14,7 +14,8 @@
 //! - There are subscribers only while the watch is open, so a subscriber gets every message that is published after its confirmation.
 //! - There are subscribers only while the node has the lease of [`ringfort_redis::pubsub`].
 //! - A subscriber never skips a message that it may read. Its connection is closed instead.
-//! - The replies to `UNSUBSCRIBE`, `PING`, `RESET` and `QUIT` follow every message that was committed before the command.
+//! - The replies to `UNSUBSCRIBE`, `PING`, `RESET` and `QUIT` follow every message that was committed before the command, unless its
+//!   shard is late.
 
 mod barrier;
 mod held;
@@ -100,7 +101,7 @@ impl Broker {
         }
     }
 
-    /// Waits until a subscriber has no barrier. Each round of barriers ends within [`PATIENCE`].
+    /// Waits until a subscriber has no barrier. Each round of barriers ends within a few seconds.
     pub(super) async fn until_released(&self, id: u64) {
         let mut relayed = self.relayed.subscribe();
         while self.subscribers().is_held(id) {

@@ -239,17 +239,8 @@ impl Subscribers {
         std::mem::replace(&mut self.round, next)
     }
 
-    pub(super) fn end_round(&mut self, round: Round, has_caught_up: bool) {
-        for id in round.ids {
-            if has_caught_up {
-                self.release(id, round.number);
-            } else if self.contains(id) {
-                self.drop_one(
-                    id,
-                    "its reply has waited 30 seconds for the earlier messages of a shard",
-                );
-            }
-        }
+    pub(super) fn end_round(&mut self, round: Round) {
+        round.ids.into_iter().for_each(|id| self.release(id, round.number));
     }
 
     fn release(&mut self, id: u64, round: u64) {

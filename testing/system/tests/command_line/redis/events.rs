@@ -1,8 +1,9 @@
 //! Keyspace events. The comparison with Valkey has the events of each command, and the simulator has their order under faults.
 
 use anyhow::Result;
+use ringfort_testkit::wait_until;
 
-use super::support::{EventSubscriber, connect, expect, start, start_three};
+use super::support::{EventSubscriber, TIMEOUT, connect, expect, start, start_three};
 use crate::command_line::backup::support::Shell;
 
 #[test]
@@ -74,6 +75,12 @@ fn a_user_who_was_denied_events_cannot_subscribe_to_them_on_any_node() -> Result
     expect(&mut ada, &[(of_keys, "*3 ")])?;
     expect(&mut setting, &[("SET route 1", "+OK")])?;
     assert!(ada.reply()?.ends_with(":route $3 set"));
+    // One of these nodes asks a leader on another node for the number of keys.
+    for client in [&mut setting, &mut root] {
+        wait_until("the census", TIMEOUT, || {
+            Ok(client.call("INFO keyspace")?.contains("db0:keys=1,").then_some(()))
+        })?;
+    }
     Ok(())
 }
 

@@ -1,9 +1,9 @@
 //! The order of a subscriber's messages and replies.
 
 use anyhow::Result;
-use ringfort_testkit::{Cluster, RedisClient, free_ports};
+use ringfort_testkit::{Cluster, RedisClient, free_ports, wait_until};
 
-use super::support::{await_info, connect, expect, listening, metric, pipeline};
+use super::support::{TIMEOUT, await_info, connect, expect, listening, metric, pipeline};
 
 /// So many messages are still on their way when their block is answered.
 const BURST: usize = 600;
@@ -19,6 +19,7 @@ fn replies_keep_their_place_among_messages_and_delay_no_subscription() -> Result
         replies_follow_earlier_messages([ports[node], ports[(node + 1) % 3]], node)?;
     }
     subscriptions_pass_a_reply_that_waits(&mut cluster, ports[0])?;
+    an_unavailable_shard_delays_a_reply_only_briefly(&mut cluster, ports[0])?;
     await_info(ports[0], "pubsub_clients:0")?;
     await_info(ports[0], "pubsub_channels:0")?;
     assert_eq!(metric(cluster.node(0), "ringfort_redis_subscriber_queued_bytes")?, 0);
@@ -77,4 +78,20 @@ fn subscriptions_pass_a_reply_that_waits(cluster: &mut Cluster, port: u16) -> Re
     let replies = pipeline(&mut subscriber, "PUNSUBSCRIBE\nUNSUBSCRIBE\nPUBLISH a 3\n", 4)?;
     assert_eq!(replies[3], ":0");
     Ok(())
+}
+
+fn an_unavailable_shard_delays_a_reply_only_briefly(
+    cluster: &mut Cluster,
+    port: u16,
+) -> Result<()> {
+    let [mut subscriber] = connect([port])?;
+    subscriber.call("SUBSCRIBE a")?;
+    (1..3).try_for_each(|node| cluster.node_mut(node).pause())?;
+    // A leader on this node answers until its lease has ended.
+    let is_late = || cluster.node(0).log_text().contains("the messages of a shard are late");
+    wait_until("a late shard", TIMEOUT, || {
+        assert_eq!(subscriber.call("PING")?, "*2 $4 pong $0 ");
+        Ok(is_late().then_some(()))
+    })?;
+    (1..3).try_for_each(|node| cluster.node_mut(node).resume())
 }

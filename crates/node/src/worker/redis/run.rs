@@ -157,7 +157,7 @@ impl<'a> Runner<'a> {
         }
         let last = self.engine.reads_begun();
         if last > begun {
-            waiting.progress.handle_miss(hits);
+            waiting.progress.handle_miss(hits, self.work() - work);
         }
         let is_costly = self.work() - work >= COSTLY_WORK && self.engine.reads_under_way() > 0;
         Ran::Paused(if is_costly { Pause::Fetches(last) } else { Pause::Fetch })
@@ -303,7 +303,9 @@ impl<'a> Runner<'a> {
         self.programs.allows_long = waiting.request.may_be_long
             && self.has_log
             && self.leader.level >= FeatureLevel::LONG_PROGRAMS;
-        if self.programs.allows_long && (waiting.is_long || waiting.progress.is_slow()) {
+        if self.programs.allows_long
+            && (waiting.is_long || waiting.progress.is_slow(self.leader.limits.first_attempt))
+        {
             return (Ran::Paused(self.begin_long(waiting)), 0);
         }
         let (request, lacks_room) = (&*waiting.request, waiting.lacks_room.as_deref());

@@ -1,6 +1,7 @@
 //! What is known about a command before it runs: its number of arguments, its keys, and who runs it.
 
 use bytes::Bytes;
+use ringfort_request::redis::{RedisRequest, keys};
 
 pub use crate::commands::{UNSUPPORTED, all, find, resolve};
 use crate::db::Db;
@@ -184,4 +185,12 @@ impl Command {
         let movable = self.movable_keys.and_then(|keys| keys.find(words));
         fixed.step_by(step.max(1).into()).chain(movable.unwrap_or_default())
     }
+}
+
+/// The Ringfort key of the first key that the first command of a request names.
+#[must_use]
+pub fn first_key(request: &RedisRequest) -> Option<Bytes> {
+    let words = &request.programs.first()?.calls.first()?.arguments;
+    let name = find(words.first()?)?.keys_in(words).next()?;
+    (name.len() <= keys::NAME_BYTES_MAX).then(|| keys::key(request.database, name))
 }

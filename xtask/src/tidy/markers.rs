@@ -121,6 +121,7 @@ const SLEEPS: &[(&str, &str)] = &[
         "crates/server/src/redis/pubsub/relay.rs",
         "the pause before a retry, and for slow subscribers",
     ),
+    ("crates/server/src/redis/http.rs", "the pause before a retry"),
     ("crates/server/src/redis/session.rs", "the pause before a retry"),
     ("crates/server/src/redis/socket.rs", "the pause before memory is asked for again"),
     ("testing/system/tests/server/crash/cycles.rs", "a crash comes at a random moment"),

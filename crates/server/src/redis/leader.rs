@@ -123,13 +123,6 @@ pub(super) fn context(principal: Principal, time: Duration) -> Context {
     Context { arrived, deadline: arrived + time, principal, trace: Trace::default() }
 }
 
-/// The Ringfort key of the first key that the first command of a request names.
-pub(crate) fn first_key(request: &RedisRequest) -> Option<bytes::Bytes> {
-    let words = &request.programs.first()?.calls.first()?.arguments;
-    let name = command::find(words.first()?)?.keys_in(words).next()?;
-    (name.len() <= keys::NAME_BYTES_MAX).then(|| keys::key(request.database, name))
-}
-
 /// A request is named after its first command.
 fn details(request: &RedisRequest, login: &Login, shard: ShardId) -> RedisDetails {
     let calls = || request.programs.iter().flat_map(|program| &program.calls);
@@ -139,7 +132,7 @@ fn details(request: &RedisRequest, login: &Login, shard: ShardId) -> RedisDetail
         command: command
             .map_or(if request.piece.is_some() { "reply" } else { "exec" }, |command| command.name),
         commands: calls().count(),
-        key: first_key(request).unwrap_or_default(),
+        key: command::first_key(request).unwrap_or_default(),
         shard,
         actor: login.actor(),
     }

@@ -40,7 +40,6 @@ use ringfort_redis::pubsub::Peers;
 use ringfort_types::{BootId, NodeNumber};
 
 use crate::options::ServerOptions;
-pub(crate) use leader::first_key;
 
 /// What the Redis listeners of all workers share.
 pub(crate) struct Shared {

@@ -3,8 +3,8 @@
 use ringfort_api::diagnostics::{KeyName, LockView, LocksView, ProgramView};
 use ringfort_listener::clock;
 use ringfort_node::LongProgram;
+use ringfort_redis::command::first_key;
 
-use crate::redis::first_key;
 use crate::worker::host::Host;
 
 /// The most locks of a worker that are described, and the most keys of each.

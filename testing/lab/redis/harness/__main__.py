@@ -4,7 +4,7 @@ import os
 from argparse import ArgumentDefaultsHelpFormatter, ArgumentParser, Namespace
 from collections.abc import Callable
 
-from . import clients, failover, faults, large, queues, speed, suites
+from . import clients, failover, faults, large, long, queues, speed, suites
 
 HELP = {
     "basic": "run Celery without the manual's settings for rolling upgrades",
@@ -13,6 +13,7 @@ HELP = {
     "follower": "connect to a follower of the three nodes, and not to the leader",
     "jobs": "the number of jobs for each queue",
     "kills": "how often a server fails",
+    "megabytes": "the size of the writes of the script",
     "prefork": "run Celery with its default pool, and with tasks of 100 ms",
     "queues": "the job queues",
     "requests": "the requests of one measurement",
@@ -60,6 +61,8 @@ add(speed.strings, tests=speed.STRINGS, rounds=3, seconds=1, follower=False)
 add(speed.commands, tests=speed.OTHERS, rounds=3, requests=25_000)
 add(large.large, elements=10_000_000)
 add(large.churn, elements=100_000, seconds=600)
+add(long.scaling, elements=1_000_000)
+add(long.neighbours, megabytes=300)
 
 options = parser.parse_args()
 options.run(options)

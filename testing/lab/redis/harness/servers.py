@@ -74,9 +74,9 @@ class Node(Server):
             return False
         return True
 
-    def route(self) -> Any:
-        """The leader and the replicas of database 0."""
-        return json.loads(self.get("/v1/cluster/route?key=%7Bredis0%7D/"))
+    def route(self, key: str = "%7Bredis0%7D/") -> Any:
+        """The leader and the replicas of a percent-encoded key, by default of database 0."""
+        return json.loads(self.get(f"/v1/cluster/route?key={key}"))
 
 
 def leader(nodes: Sequence[Node]) -> Node:

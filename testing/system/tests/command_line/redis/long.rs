@@ -84,7 +84,7 @@ fn a_script_commits_once_through_a_kill_and_is_whole_in_a_mirror_and_a_backup() 
 }
 
 #[test]
-#[ignore = "writes several gigabytes"]
+#[ignore = "slow: writes several gigabytes"]
 fn slow_a_script_commits_300_mb_through_a_kill() -> Result<()> {
     ["memory", "lsm"]
         .into_iter()

@@ -85,7 +85,7 @@ fn an_unavailable_shard_delays_a_reply_only_briefly(
     port: u16,
 ) -> Result<()> {
     let [mut subscriber] = connect([port])?;
-    subscriber.call("SUBSCRIBE a")?;
+    subscriber.call("SUBSCRIBE quiet")?;
     (1..3).try_for_each(|node| cluster.node_mut(node).pause())?;
     // A leader on this node answers until its lease has ended.
     let is_late = || cluster.node(0).log_text().contains("the messages of a shard are late");

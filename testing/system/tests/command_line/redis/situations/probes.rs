@@ -12,6 +12,9 @@ use crate::command_line::redis::support::{
 const DECREMENT: &str = "return(redis.call('decr','count'))";
 /// Runs [`DECREMENT`] by its SHA-1.
 pub(super) const STORED_SCRIPT: &str = "EVALSHA c54df3738928967e33c0c325d9b601483c6a8c0b 0";
+/// Exceeds the work of a round, and has a reply in pieces.
+const LONG_SCRIPT: &str =
+    "EVAL redis.call('incrby','count',0)for\ti=1,1e6\tdo\tend\treturn(('v'):rep(9999)) 0";
 
 /// Database 0 through one node.
 #[derive(Clone, Copy)]
@@ -32,12 +35,13 @@ impl Probes {
         expect(&mut self.client()?, &[("SET count 7 EX 9999", "+OK"), (&load, "$40 ")])
     }
 
-    /// Reads everything that [`Self::store`] has stored, and writes in a block that leaves all values as they are.
+    /// Reads everything that [`Self::store`] has stored, and writes in a long script and a block that leave all values as they are.
     pub(super) fn check(self) -> Result<()> {
         assert_eq!(self.database().audit(), STEPS);
         expect(
             &mut self.client()?,
             &[
+                (LONG_SCRIPT, "$9999 v"),
                 ("WATCH count list", "+OK"),
                 ("MULTI", "+OK"),
                 ("INCR count", "+QUEUED"),

@@ -224,9 +224,7 @@ unsafe extern "C-unwind" fn handle_interrupt(state: *mut lua_State, collector_ph
     if long::is_running() {
         // SAFETY: mlua has created the state, and these calls only read and set its counters.
         let lua = unsafe { Lua::get_or_init_from_ptr(state) };
-        if let Some(Err(error)) =
-            meter::follow_memory(lua.used_memory()).map(|it| lua.set_memory_limit(it))
-        {
+        if let Err(error) = meter::follow_memory(lua) {
             meter::stop(error.into());
         }
     }

@@ -237,11 +237,16 @@ pub(super) fn memory_limit(used: usize) -> usize {
     }
 }
 
-/// Notes the memory of a long program's interpreter. Returns its next limit, if that has changed.
-pub(super) fn follow_memory(used: usize) -> Option<usize> {
-    long::note_script_bytes(used);
-    let has_moved = METER.with(|meter| meter.used_bytes.get().abs_diff(used) >= USED_BYTES_STEP);
-    has_moved.then(|| memory_limit(used))
+/// Notes the memory of a long program's interpreter, and moves its limit along. No hook does that while Rust creates many values.
+pub(super) fn follow_memory(lua: &mlua::Lua) -> mlua::Result<()> {
+    if long::is_running() {
+        let used = lua.used_memory();
+        long::note_script_bytes(used);
+        if METER.with(|meter| meter.used_bytes.get().abs_diff(used) >= USED_BYTES_STEP) {
+            lua.set_memory_limit(memory_limit(used))?;
+        }
+    }
+    Ok(())
 }
 
 /// Whether the interpreter's present limit is that of one step, and not that of the program.

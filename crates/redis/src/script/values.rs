@@ -16,11 +16,13 @@ pub(super) fn string(lua: &Lua, bytes: &[u8]) -> mlua::Result<Value> {
     // Luau allocates nothing if it still has an equal string.
     meter::add_object(bytes.len());
     meter::spend(VALUE_WORK)?;
+    meter::follow_memory(lua)?;
     lua.create_string(bytes).map(Value::String)
 }
 
 /// A table with one field.
 pub(super) fn tagged(lua: &Lua, field: &str, value: impl IntoLua) -> mlua::Result<Value> {
+    meter::follow_memory(lua)?;
     lua.create_table_from([(field, value)]).map(Value::Table)
 }
 
@@ -28,6 +30,7 @@ pub(super) fn list(
     lua: &Lua,
     elements: impl Iterator<Item = mlua::Result<Value>>,
 ) -> mlua::Result<Value> {
+    meter::follow_memory(lua)?;
     let table = lua.create_table_with_capacity(elements.size_hint().0, 0)?;
     for (index, element) in elements.enumerate() {
         table.raw_seti(index + 1, element?)?;
@@ -39,6 +42,7 @@ pub(super) fn map(
     lua: &Lua,
     mut pairs: impl Iterator<Item = mlua::Result<(Value, Value)>>,
 ) -> mlua::Result<Value> {
+    meter::follow_memory(lua)?;
     let table = lua.create_table()?;
     pairs.try_for_each(|pair| pair.and_then(|(key, value)| table.raw_set(key, value)))?;
     Ok(Value::Table(table))

@@ -52,6 +52,7 @@ impl Decoder<'_> {
             let text = format!("Found too many nested data structures ({depth}) at character {at}");
             return Err(failure::message(self.lua, &text));
         }
+        meter::follow_memory(self.lua)?;
         let (table, mut count) = (self.lua.create_table()?, 0);
         while !self.take(close) {
             if count > 0 {

@@ -103,7 +103,7 @@ fn one_step_allocates_a_limited_amount_but_many_steps_may_allocate_more() {
     let mut eval = |script: &str| String::from_utf8(server.call(&["EVAL", script, "0"])).unwrap();
     let joined = eval(&format!("local a = ('a'):rep(4e6) return #(a{})", "..a".repeat(20)));
     assert!(joined.contains("for one string or table"), "{joined}");
-    // No instruction runs while the reply of `MGET` is converted.
-    let many = "local keys = {} for i = 1, 24 do keys[i] = i redis.call('setrange', i, 4e6, i) end return #redis.call('mget', unpack(keys))";
-    assert_eq!(eval(many), ":24\r\n");
+    // No instruction runs while the reply of `MGET` is converted, and the collector rests until the memory has doubled.
+    let many = "local keys = {} for i = 1, 80 do keys[i] = i redis.call('setrange', i, 4e6, i) end return #redis.call('mget', unpack(keys))";
+    assert_eq!(eval(many), ":80\r\n");
 }

@@ -32,6 +32,8 @@ server.sentinel_names: list
 limits.max_value_bytes: size
 limits.max_request_bytes: size
 limits.idempotency_bytes: size
+limits.redis_program_time: text
+limits.redis_program_bytes: size
 limits.memory_bytes: size
 limits.inflight_bytes: size
 limits.inflight_requests: integer

@@ -1,6 +1,7 @@
 """Measures long programs, and what they cost the other shards."""
 
 import http.client
+import json
 import time
 from argparse import Namespace
 from concurrent.futures import ThreadPoolExecutor
@@ -27,7 +28,7 @@ def scaling(options: Namespace) -> None:
     """Compare the time of long scripts with that for a tenth of the elements."""
     seconds: dict[str, list[float]] = {name: [] for name in SCRIPTS}
     for elements in (options.elements // 10, options.elements):
-        with ringfort(options.executable) as [node]:
+        with ringfort(options.executable, settings=["limits.redis_program_time=10m"]) as [node]:
             for name, script in SCRIPTS.items():
                 seconds[name].append(timed(node, script, elements))
     table.header("script", "a tenth, s", "all, s", "ratio")
@@ -45,7 +46,8 @@ def neighbours(options: Namespace) -> None:
 
 
 def measure_puts(engine: str, nodes: list[Node], megabytes: int) -> None:
-    wait_until("the nodes", lambda: all(node.is_caught_up() for node in nodes))
+    # A new cluster transfers leaderships, which would count as elections.
+    wait_until("balanced leaders", lambda: sorted(leaders(nodes[0])) == list("001122"))
     node, times = leader(nodes), []
     routes = {key: node.route(key) for key in map(str, range(100))}
     others = [key for key, route in routes.items() if route["shard"] != node.route()["shard"]]
@@ -65,11 +67,16 @@ def measure_puts(engine: str, nodes: list[Node], megabytes: int) -> None:
     table.row(engine, f"{script.result():.1f}", len(times), *figures, elections(nodes) - before)
 
 
+def leaders(node: Node) -> list[str]:
+    return [str(shard.get("leader")) for shard in json.loads(node.get("/v1/cluster"))["shards"]]
+
+
 def elections(nodes: list[Node]) -> int:
     return int(sum(node.metric("ringfort_raft_elections_total") for node in nodes))
 
 
 def timed(node: Node, script: str, argument: int) -> float:
     began = time.monotonic()
-    node.call("EVAL", script, 0, argument)
+    with node.client(timeout=600) as client:
+        client.eval(script, 0, argument)
     return time.monotonic() - began

@@ -31,10 +31,12 @@ class Server:
     def url(self) -> str:
         return f"redis://{HOST}:{self.port}/0"
 
-    def client(self) -> redis.Redis:
+    def client(self, timeout: float = 60) -> redis.Redis:
         """A client without retries, so that no error goes unnoticed."""
         retry = Retry(NoBackoff(), 0)
-        return redis.Redis(HOST, self.port, decode_responses=True, retry=retry, socket_timeout=60)
+        return redis.Redis(
+            HOST, self.port, decode_responses=True, retry=retry, socket_timeout=timeout
+        )
 
     def call(self, *command: str | int) -> Any:
         with self.client() as client:

@@ -29,7 +29,11 @@ fn a_client_cannot_create_garbage_faster_than_the_sweeper_reads_it() {
 
 #[test]
 fn reads_that_wait_for_the_disk_make_their_shard_rest() {
-    let mut scene = on_disk(4 << 10);
+    let mut scene = Scene::with(0, 1, |run| {
+        run.disk_engines = DiskEngines::everywhere(4 << 10);
+        // The command must not become long, because a long program pauses instead of waiting.
+        run.mix.limits.redis_programs.first_attempt = std::time::Duration::from_secs(1);
+    });
     let names = Vec::from_iter((0..600).map(|name| name.to_string()));
     scene.call(0, &String::from_iter(names.iter().map(|name| format!("SET {name} {:0200};", 1))));
     scene.pass(5 * SECOND);

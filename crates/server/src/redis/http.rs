@@ -184,6 +184,7 @@ fn checked(reply: Bytes) -> Result<Bytes, Refusal> {
     let code = match code {
         "NOPERM" => Code::PermissionDenied,
         "OOM" => Code::StorageFull,
+        "EXECABORT" => Code::Conflict,
         "LOADING" => Code::Timeout,
         _ => Code::TooLarge,
     };

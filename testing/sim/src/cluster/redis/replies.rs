@@ -52,7 +52,7 @@ impl<'a> Value<'a> {
     }
 
     pub(super) fn is_killed(&self) -> bool {
-        matches!(self, Self::Error(text) if text.starts_with("ERR Script killed"))
+        matches!(self, Self::Error(text) if ["ERR Script killed", "EXECABORT Transaction killed"].iter().any(|it| text.starts_with(it)))
     }
 
     /// The value of a counter. A missing counter is 0.

@@ -58,6 +58,17 @@ fn an_endless_script_holds_only_its_database_until_an_operator_kills_it() -> Res
 }
 
 #[test]
+fn a_block_over_http_that_is_killed_gets_a_conflict() -> Result<()> {
+    let (server, port) = start(|options| options)?;
+    let ([mut client], database) = (connect([port])?, Database { port: server.port(), number: 0 });
+    expect(&mut client, &[("SETBIT bits 8000000 1", ":0")])?;
+    let block = std::thread::spawn(move || database.send(&"BITCOUNT bits\n".repeat(20_000)));
+    until("the kill", || client.call("SCRIPT KILL").unwrap() == "+OK");
+    assert_eq!(block.join().unwrap().json()["code"], "conflict");
+    Ok(())
+}
+
+#[test]
 fn each_error_of_a_limit_names_its_setting() -> Result<()> {
     for (setting, value, script) in [
         ("limits.redis_program_time", "100ms", "redis.call('set', 0, 0) while true do end"),

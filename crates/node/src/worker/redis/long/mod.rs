@@ -32,8 +32,14 @@ pub(super) use turn::poll;
 /// The most steps of one program that are in the log and not applied. Other writes of the shard wait behind these steps.
 const STEPS_MAX: usize = 4;
 
-pub(super) const KILLED: Error =
-    Error::of("ERR Script killed by user with SCRIPT KILL. The program has changed nothing.");
+pub(super) fn killed(victim: &RedisRequest) -> Error {
+    Error::of(match victim.programs.first().is_some_and(|it| it.is_block && !victim.has_script) {
+        true => {
+            "EXECABORT Transaction killed by user with SCRIPT KILL. The block has changed nothing."
+        }
+        false => "ERR Script killed by user with SCRIPT KILL. The program has changed nothing.",
+    })
+}
 
 /// A shard that has long programs, in memory or in its applied state.
 #[derive(Debug, Default)]
@@ -137,7 +143,7 @@ impl LongPrograms {
         let victim = program.map(|it| Arc::clone(&it.request)).ok_or(Error::of(
             "UNKILLABLE the program has already ended, and the database is about to be unlocked",
         ))?;
-        self.interrupt(request.database, Phase::Failing(KILLED));
+        self.interrupt(request.database, Phase::Failing(killed(&victim)));
         Ok(victim)
     }
 

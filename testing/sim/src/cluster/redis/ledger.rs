@@ -104,7 +104,7 @@ impl Ledger {
                 (Some("OOM"), _) => {}
                 // A native client has overwritten the list.
                 (Some("WRONGTYPE"), _) if matches!(task, Task::Cache(..)) => {}
-                (Some("ERR"), _) if replies.iter().any(Value::is_killed) => {}
+                (Some("ERR" | "EXECABORT"), _) if replies.iter().any(Value::is_killed) => {}
                 (Some("NOTBUSY" | "UNKILLABLE"), _) if matches!(task, Task::Kill) => checked += 1,
                 (Some("LOADING" | "BUSY"), _) if now - pipeline.sent >= PATIENCE_MIN => {}
                 // A connection gives up on a script that may have crashed several leaders.

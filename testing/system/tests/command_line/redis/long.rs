@@ -148,11 +148,10 @@ fn commit_through_a_kill(engine: &str, megabytes: u64, history: &str) -> Result<
     assert_eq!(pair.east.backups("b").len(), 1, "the chain of the backup is not broken");
     pair.west.ok("mirror promote --accept-loss");
     pair.west.ok("backup restore b --prefix {redis0} --into {redis1}");
-    for copy in [0, 1] {
-        assert_eq!(
-            Database::of(&pair.west, copy).call("DBSIZE\nGET runs"),
-            format!(":{keys} $1 1")
-        );
+    for copy in ["{redis0}/", "{redis1}/"] {
+        let count = pair.west.ok(&format!("kv count --prefix {copy}"));
+        assert_eq!(count.text().trim(), keys.to_string());
+        assert_eq!(pair.west.ok(&format!("kv get {copy}runs")).text().trim(), "1");
     }
     Ok(())
 }

@@ -111,7 +111,7 @@ pub(super) struct Rounds {
     exemptions: Exemptions,
     /// The work since the last turn began.
     work: Duration,
-    /// The work of slow rounds since the last tick.
+    /// The work of slow rounds and slices since the last tick.
     long_work: Duration,
     /// Whether a turn has work to do.
     pub(super) due: bool,
@@ -187,7 +187,7 @@ impl Worker {
         self.redis.long.describe(now, &self.replicas)
     }
 
-    /// How long the slow rounds since the last call may have taken. On a busy machine, that is a multiple of their work.
+    /// How long the slow rounds and slices since the last call may have taken. On a busy machine, that is a multiple of their work.
     pub(crate) fn take_redis_pause(&mut self) -> Duration {
         3 * std::mem::take(&mut self.redis.long_work)
     }
@@ -285,13 +285,7 @@ pub(super) fn wait(
 /// Runs the requests that can run. Returns whether a replica has to be polled again.
 pub(super) fn poll(worker: &mut Worker, now: Monotonic) -> bool {
     (worker.redis.due, worker.redis.work) = (false, Duration::ZERO);
-    let mut needs_poll = false;
-    for group in worker.redis.long.begin_turn(now) {
-        if with_turn(worker, now, group, long::poll) {
-            worker.replicas.mark_dirty(group);
-            needs_poll = true;
-        }
-    }
+    let mut needs_poll = poll_long(worker, now);
     let (queues, first) = (&worker.redis.queues, worker.redis.first);
     let groups = queues.range(first..).chain(queues.range(..first)).map(|(group, _)| *group);
     for group in Vec::from_iter(groups) {
@@ -307,6 +301,25 @@ pub(super) fn poll(worker: &mut Worker, now: Monotonic) -> bool {
         });
     }
     worker.redis.due |= worker.redis.long.is_due;
+    needs_poll
+}
+
+/// Gives the long programs their turn. Returns whether a replica has to be polled again.
+fn poll_long(worker: &mut Worker, now: Monotonic) -> bool {
+    let host = worker.redis.leader.script_host.filter(|_| worker.redis.long.is_due);
+    let clock = || host.map_or(Duration::ZERO, |host| (host.clock)());
+    let (began, mut needs_poll) = (clock(), false);
+    for group in worker.redis.long.begin_turn(now) {
+        if with_turn(worker, now, group, long::poll) {
+            worker.replicas.mark_dirty(group);
+            needs_poll = true;
+        }
+    }
+    // A step that cannot pause delays the next tick. If the node counted as slow for that, each new leader would start the program again.
+    let time = clock().saturating_sub(began);
+    if time >= TURN_WORK {
+        worker.redis.long_work += time;
+    }
     needs_poll
 }
 

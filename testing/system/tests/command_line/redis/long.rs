@@ -31,7 +31,6 @@ fn an_endless_script_holds_only_its_database_until_an_operator_kills_it() -> Res
     until("the metric", || {
         (0..3).any(|it| nodes.node(it).client().get("/metrics").unwrap().text().contains(held))
     });
-    waiter.send("INCR counter\r\n")?;
     shell.ok("kv put other value");
     expect(
         &mut operator,
@@ -49,6 +48,7 @@ fn an_endless_script_holds_only_its_database_until_an_operator_kills_it() -> Res
     )?;
     assert_eq!(operator.reply()?, ":20001");
 
+    waiter.send("INCR counter\r\n")?;
     expect(&mut operator, &[("SELECT 0", "+OK"), ("SCRIPT KILL", "+OK")])?;
     assert_begins(&runner.reply()?, "-ERR Script killed");
     assert_eq!(waiter.reply()?, ":1");
@@ -59,11 +59,11 @@ fn an_endless_script_holds_only_its_database_until_an_operator_kills_it() -> Res
 
 #[test]
 fn a_block_over_http_that_is_killed_gets_a_conflict() -> Result<()> {
-    let (server, port) = start(|options| options)?;
+    let (server, port) = start(ringfort_testkit::ServerOptions::with_production_sizes)?;
     let ([mut client], database) = (connect([port])?, Database { port: server.port(), number: 0 });
     expect(&mut client, &[("SETBIT bits 8000000 1", ":0")])?;
     let block = std::thread::spawn(move || database.send(&"BITCOUNT bits\n".repeat(20_000)));
-    until("the kill", || client.call("SCRIPT KILL").unwrap() == "+OK");
+    until("the kill", || block.is_finished() || client.call("SCRIPT KILL").unwrap() == "+OK");
     assert_eq!(block.join().unwrap().json()["code"], "conflict");
     Ok(())
 }

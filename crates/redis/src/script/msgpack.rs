@@ -37,6 +37,7 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     reason = "the memory limit bounds lengths, and floats are compared"
 )]
 fn pack(value: &Value, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
+    failure::check_buffer(out.len())?;
     meter::spend(VALUE_WORK)?;
     match value {
         Value::Boolean(value) => encode::write_bool(out, *value).into_lua_err(),

@@ -95,6 +95,7 @@ impl Encoder<'_> {
 
     fn put(&mut self, text: &str) -> mlua::Result<()> {
         self.out.extend_from_slice(text.as_bytes());
+        failure::check_buffer(self.out.len())?;
         meter::spend(VALUE_WORK)
     }
 

@@ -107,3 +107,16 @@ fn one_step_allocates_a_limited_amount_but_many_steps_may_allocate_more() {
     let many = "local keys = {} for i = 1, 80 do keys[i] = i redis.call('setrange', i, 4e6, i) end return #redis.call('mget', unpack(keys))";
     assert_eq!(eval(many), ":80\r\n");
 }
+
+#[test]
+fn the_output_of_an_encoder_counts_as_memory_even_without_strings() {
+    let server = &mut Server::new(1);
+    force(server);
+    server.leader.limits.slice = Duration::from_micros(100);
+    (server.leader.limits.time, server.leader.limits.bytes) = (Duration::from_millis(200), 1 << 20);
+    for encoder in ["cjson.encode", "cmsgpack.pack"] {
+        let script = format!("local t = 1/3 for i = 1, 15 do t = {{t, t, t, t}} end {encoder}(t)");
+        let reply = server.run(&format!("EVAL '{script}' 0"));
+        assert!(reply.contains("raise limits.redis_program_bytes"), "{encoder}: {reply}");
+    }
+}

@@ -26,6 +26,8 @@ pub enum Runner {
 /// Keys whose positions depend on the arguments.
 #[derive(Clone, Copy, Debug)]
 pub enum MovableKeys {
+    /// The key follows the last `STORE` or `STOREDIST` among the options, which begin at this position.
+    Stored(u8),
     /// The word at this position is the number of keys that follow it.
     Counted(u8),
     /// The keys are the first half of the words after `STREAMS`.
@@ -36,6 +38,18 @@ impl MovableKeys {
     /// `None`: the call is malformed.
     fn find(self, words: &[Bytes]) -> Option<&[Bytes]> {
         match self {
+            Self::Stored(position) => {
+                let (mut options, mut key) = (words.get(position.into()..)?, None);
+                while let Some(option) = options.split_off_first() {
+                    let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
+                    if is("store") || is("storedist") {
+                        key = options.split_off(..1);
+                    } else if is("by") || is("get") {
+                        options.split_off_first();
+                    }
+                }
+                key
+            }
             Self::Counted(position) => {
                 let (count, rest) = words.get(position.into()..)?.split_first()?;
                 rest.get(..usize::try_from(parse_integer(count)?).ok()?)
@@ -132,6 +146,12 @@ impl Command {
     #[must_use]
     pub const fn without_keys(self) -> Self {
         self.with_keys(0, 0, 0)
+    }
+
+    /// Adds the key of the option `STORE`. The options begin at this position.
+    #[must_use]
+    pub const fn with_store_option(self, position: u8) -> Self {
+        Self { movable_keys: Some(MovableKeys::Stored(position)), ..self }
     }
 
     /// Adds the keys that follow the argument `numkeys` at this position.

@@ -162,6 +162,20 @@ impl Db<'_> {
         Ok(listing)
     }
 
+    /// The prefixes of the names that the caller may read. No name has two of them.
+    pub(crate) fn readable_prefixes(&mut self) -> Vec<Bytes> {
+        self.select(keys::NAMES, b"");
+        if self.is_granted(false) {
+            return vec![Bytes::new()];
+        }
+        let grants = self.request.grants.iter().flat_map(|grants| &grants.read);
+        let within = grants.filter(|prefix| prefix.starts_with(&self.key));
+        let mut prefixes = Vec::from_iter(within.map(|prefix| prefix.slice(self.key.len()..)));
+        prefixes.sort();
+        prefixes.dedup_by(|later, earlier| later.starts_with(earlier));
+        prefixes
+    }
+
     /// Checks that the caller may read and write every key of the database.
     pub fn check_whole_database(&mut self) -> Result<()> {
         self.select_name(b"", false).and_then(|()| self.select_name(b"", true))

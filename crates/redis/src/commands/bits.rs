@@ -4,10 +4,12 @@ use bytes::Bytes;
 use ringfort_request::redis::Events;
 use ringfort_request::redis::keys::Kind;
 
+use super::bitmaps::{bitcount, bitop, bitpos};
 use super::lowered;
 use crate::command::Command;
 use crate::db::{Db, Entry};
 use crate::error::{Error, Result};
+use crate::long::paced;
 use crate::number::{integer, parse_integer};
 use crate::reply::Reply;
 
@@ -15,12 +17,14 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::read("bitcount", -2, bitcount),
     Command::write("bitfield", -2, |db, it| bitfield(db, it, true)),
     Command::read("bitfield_ro", -2, |db, it| bitfield(db, it, false)),
+    Command::write("bitop", -4, bitop).with_keys(2, -1, 1).with(Command::LOOKS_UP),
+    Command::read("bitpos", -3, bitpos),
     Command::read("getbit", 3, |db, it| access_bit(db, it, None)),
     Command::write("setbit", 4, |db, it| access_bit(db, it, Some(&it[2]))),
 ];
 
-/// The estimated time for each word of `BITFIELD`, in nanoseconds.
-const WORD_WORK: u64 = 100;
+/// The estimated time for each operation of `BITFIELD`, in nanoseconds.
+const OPERATION_WORK: u64 = 250;
 
 #[derive(Clone, Copy)]
 struct Field {
@@ -89,9 +93,10 @@ impl Field {
 }
 
 fn bitfield(db: &mut Db<'_>, arguments: &[Bytes], may_write: bool) -> Result<Reply> {
-    db.spend(WORD_WORK * arguments.len() as u64)?;
     let (mut words, mut overflow, mut operations) = (&arguments[1..], Overflow::Wrap, Vec::new());
     while let [name, rest @ ..] = words {
+        db.spend(OPERATION_WORK)?;
+        db.hold(size_of::<(Field, Operation, Reply)>())?;
         words = match (&lowered(name)[..], rest) {
             (b"get", [kind, offset, rest @ ..]) => {
                 operations.push((Field::parse(kind, offset)?, Operation::Get));
@@ -135,9 +140,9 @@ fn access_bit(db: &mut Db<'_>, arguments: &[Bytes], new: Option<&[u8]>) -> Resul
 fn apply(db: &mut Db<'_>, name: &[u8], operations: &[(Field, Operation)]) -> Result<Vec<Reply>> {
     let entry = db.get(name)?;
     let old = entry.as_ref().map(Entry::string).transpose()?.unwrap_or_default();
-    let writes = operations.iter().filter(|(_, operation)| !matches!(operation, Operation::Get));
+    let writes = paced(operations).filter(|(_, operation)| !matches!(operation, Operation::Get));
     let Some(len) = writes.map(|(field, _)| (field.offset + field.bits).div_ceil(8)).max() else {
-        return Ok(operations.iter().map(|(field, _)| Reply::count(field.get(&old))).collect());
+        return Ok(paced(operations).map(|(field, _)| Reply::count(field.get(&old))).collect());
     };
     let (len, limit) = (len.max(old.len()), db.value_bytes_max());
     if len > limit {
@@ -147,7 +152,7 @@ fn apply(db: &mut Db<'_>, name: &[u8], operations: &[(Field, Operation)]) -> Res
     db.spend(len as u64 / 2)?;
     let mut value = old.to_vec();
     value.resize(len, 0);
-    let replies = operations.iter().map(|&(field, operation)| {
+    let replies = paced(operations).map(|&(field, operation)| {
         let before = field.get(&value);
         let result = match operation {
             Operation::Get => Some(before),
@@ -168,31 +173,6 @@ fn apply(db: &mut Db<'_>, name: &[u8], operations: &[(Field, Operation)]) -> Res
         db.notify(Events::of(Kind::String), "setbit", name)?;
     }
     Ok(replies)
-}
-
-fn bitcount(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
-    let index = |at: usize, default: i64| arguments.get(at).map_or(Ok(default), |it| integer(it));
-    let (first, last) = (index(1, 0)?, index(2, -1)?);
-    let unit = match (arguments.get(3).map(|word| lowered(word)).as_deref(), arguments.len()) {
-        (None | Some(b"byte"), ..=4) => 8,
-        (Some(b"bit"), 4) => 1,
-        _ => return Err(Error::SYNTAX),
-    };
-    let value = db.get(&arguments[0])?.as_ref().map(Entry::string).transpose()?.unwrap_or_default();
-    let len = 8 * value.len() / unit;
-    let position = |index: i64| {
-        let distance = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);
-        if index < 0 { len.saturating_sub(distance) } else { distance.min(len) }
-    };
-    let (start, end) = (unit * position(first), unit * (position(last) + 1).min(len));
-    if start >= end || first < 0 && first > last {
-        return Ok(Reply::Integer(0));
-    }
-    db.spend((end - start) as u64 / 8)?;
-    let whole: u32 = value[start / 8..end / 8].iter().map(|byte| byte.count_ones()).sum();
-    let leading =
-        |at: usize| value.get(at / 8).map_or(0, |it| (it & !(0xff >> (at % 8))).count_ones());
-    Ok(Reply::count(whole + leading(end) - leading(start)))
 }
 
 /// An offset in bits. As in Redis, it is below 2^32.

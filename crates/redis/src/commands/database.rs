@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::lowered;
+use super::random_key::randomkey;
 use crate::command::Command;
 use crate::cursors::Pace;
 use crate::db::Db;
@@ -16,6 +17,7 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::read("dbsize", 1, dbsize).without_keys(),
     Command::remove("flushdb", -1, flushdb).without_keys(),
     Command::read("keys", 2, keys).without_keys(),
+    Command::read("randomkey", 1, randomkey).without_keys(),
     Command::read("scan", -2, scan).without_keys(),
 ];
 

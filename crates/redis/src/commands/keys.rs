@@ -4,6 +4,7 @@ use bytes::Bytes;
 use ringfort_request::redis::Events;
 use ringfort_request::redis::keys::{CollectionHead, Kind};
 
+use super::sort::sort;
 use super::{introspection, lowered};
 use crate::collection::Collection;
 use crate::command::Command;
@@ -22,6 +23,10 @@ pub(super) const COMMANDS: &[Command] = &[
         .with_keys(1, 2, 1),
     Command::remove("renamenx", 3, |db, it| rename(db, it, false).map(Reply::count))
         .with_keys(1, 2, 1),
+    Command::write("sort", -2, |db, it| sort(db, it, true))
+        .with_store_option(2)
+        .with(Command::LOOKS_UP),
+    Command::read("sort_ro", -2, |db, it| sort(db, it, false)),
     Command::read("touch", -2, exists).with_keys(1, -1, 1),
     Command::read("type", 2, kind),
     Command::remove("unlink", -2, del).with_keys(1, -1, 1),

@@ -10,20 +10,27 @@ use crate::error::{Error, Result, shown};
 
 mod algebra;
 mod arguments;
+mod bitmaps;
 mod bits;
 mod database;
 mod expiry;
 mod general;
+mod geo;
 mod hashes;
+mod hyperloglog;
 mod introspection;
 mod keys;
+mod lcs;
 mod lists;
 mod members;
 mod pops;
 mod positions;
 mod pubsub;
+mod random_key;
+mod ranking;
 mod scripts;
 mod sets;
+mod sort;
 mod sorted_sets;
 mod streams;
 mod strings;
@@ -31,14 +38,16 @@ mod strings;
 pub(crate) use general::ping;
 
 /// The groups, under the names that the manual uses.
-const GROUPS: [(&str, &[Command]); 14] = [
+const GROUPS: [(&str, &[Command]); 16] = [
     ("Connection and server", general::CONNECTION),
     ("Strings", strings::COMMANDS),
     ("Bits", bits::COMMANDS),
+    ("HyperLogLog", hyperloglog::COMMANDS),
     ("Hashes", hashes::COMMANDS),
     ("Lists", lists::COMMANDS),
     ("Sets", sets::COMMANDS),
     ("Sorted sets", sorted_sets::COMMANDS),
+    ("Geospatial indexes", geo::COMMANDS),
     ("Streams", streams::COMMANDS),
     ("Keys", keys::COMMANDS),
     ("Expiry", expiry::COMMANDS),
@@ -49,17 +58,9 @@ const GROUPS: [(&str, &[Command]); 14] = [
 ];
 
 /// Features of Redis that Ringfort lacks, each with the names of its commands.
-pub const UNSUPPORTED: [(&str, &str); 13] = [
+pub const UNSUPPORTED: [(&str, &str); 8] = [
     ("consumer groups", "xack xautoclaim xclaim xgroup xpending xreadgroup"),
     ("functions", "fcall fcall_ro function"),
-    ("longest common subsequences", "lcs"),
-    ("random keys", "randomkey"),
-    ("SORT", "sort sort_ro"),
-    (
-        "geospatial indexes",
-        "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro geosearch geosearchstore",
-    ),
-    ("HyperLogLog", "pfadd pfcount pfmerge"),
     ("commands that span databases", "move swapdb"),
     ("Redis's dump format", "dump migrate restore"),
     ("sharded pub/sub", "spublish ssubscribe sunsubscribe"),

@@ -36,10 +36,19 @@ impl End {
 
     /// Divides a range for a search that begins at this end. The chunks grow, so a search that ends early reads little.
     pub(super) fn chunks(self, range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+        self.chunks_from(1, range)
+    }
+
+    /// Like [`Self::chunks`], for a search that will read at least `first_len` positions.
+    pub(super) fn chunks_from(
+        self,
+        first_len: u64,
+        range: Range<u64>,
+    ) -> impl Iterator<Item = Range<u64>> {
         const CHUNK_MAX: u64 = 4096;
         let mut offset = 0;
         std::iter::from_fn(move || {
-            let chunk = self.take(range.clone(), offset, offset.clamp(1, CHUNK_MAX));
+            let chunk = self.take(range.clone(), offset, offset.max(first_len).min(CHUNK_MAX));
             offset += chunk.end - chunk.start;
             (!chunk.is_empty()).then_some(chunk)
         })

@@ -6,6 +6,7 @@ use ringfort_request::redis::keys::Kind;
 use ringfort_types::ShardTime;
 
 use super::expiry::{Expiry, Unit};
+use super::lcs::lcs;
 use super::lowered;
 use crate::command::Command;
 use crate::db::{Db, Entry};
@@ -25,6 +26,7 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::write("incr", 2, |db, it| increment(db, &it[0], 1)),
     Command::write("incrby", 3, |db, it| increment(db, &it[0], integer(&it[1])?)),
     Command::write("incrbyfloat", 3, incrbyfloat),
+    Command::read("lcs", -3, lcs).with_keys(1, 2, 1),
     Command::read("mget", -2, mget).with_keys(1, -1, 1),
     Command::write("mset", -3, mset).with_keys(1, -1, 2),
     Command::write("msetnx", -3, msetnx).with_keys(1, -1, 2),
@@ -225,7 +227,7 @@ fn checked_len(db: &Db<'_>, offset: usize, tail: &[u8]) -> Result<usize> {
 }
 
 /// The string of a key and its deadline.
-fn read(db: &mut Db<'_>, name: &[u8]) -> Result<(Option<Bytes>, Option<ShardTime>)> {
+pub(super) fn read(db: &mut Db<'_>, name: &[u8]) -> Result<(Option<Bytes>, Option<ShardTime>)> {
     db.get(name)?.map_or(Ok((None, None)), |entry| Ok((Some(entry.string()?), entry.due)))
 }
 

@@ -2,7 +2,7 @@
 
 use ringfort_types::limits::REQUEST_BYTES_MAX;
 
-use super::{Db, WORK_MAX};
+use super::{Db, Running, WORK_MAX};
 use crate::error::{Error, Result};
 use crate::{ProgramLimits, long};
 
@@ -69,6 +69,31 @@ impl Db<'_> {
     /// Says that the command has dropped a value that it has read.
     pub(crate) fn release_read(&mut self, bytes: usize) {
         self.running.read_bytes = self.running.read_bytes.saturating_sub(bytes);
+    }
+
+    /// Counts memory that the command keeps, and the work of filling that memory. In a round, only the work has a limit.
+    pub(crate) fn hold(&mut self, bytes: usize) -> Result<()> {
+        self.running.held_bytes += bytes;
+        self.spend(bytes as u64)
+    }
+
+    /// Says that the command has dropped memory that [`Self::hold`] has counted.
+    pub(crate) fn release_held(&mut self, bytes: usize) {
+        self.running.held_bytes = self.running.held_bytes.saturating_sub(bytes);
+    }
+
+    /// Says that the command has dropped the elements that it has read, or has counted them with [`Self::hold`].
+    pub(crate) fn release_copies(&mut self) {
+        self.running.copied_bytes = 0;
+    }
+
+    /// Runs a read whose memory does not count afterwards, because the command drops the result before its next read.
+    pub(crate) fn transiently<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
+        let Running { read_bytes, copied_bytes, held_bytes, .. } = self.running;
+        let result = read(self);
+        (self.running.read_bytes, self.running.copied_bytes, self.running.held_bytes) =
+            (read_bytes, copied_bytes, held_bytes);
+        result
     }
 
     /// Says that the memory of the last command is free, including its reply.

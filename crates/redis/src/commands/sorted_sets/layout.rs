@@ -24,15 +24,15 @@ const SIGN: u64 = 1 << 63;
 /// A member with its score.
 pub(crate) type Scored = (Bytes, f64);
 
-pub(super) struct SortedSet(Collection);
+pub(crate) struct SortedSet(Collection);
 
 impl SortedSet {
-    pub(super) fn open(db: &mut Db<'_>, name: &Bytes) -> Result<Self> {
+    pub(crate) fn open(db: &mut Db<'_>, name: &Bytes) -> Result<Self> {
         Collection::open(db, name, Kind::SortedSet).map(Self)
     }
 
     /// Replaces a key of any type with a sorted set of these members.
-    pub(super) fn store(
+    pub(crate) fn store(
         db: &mut Db<'_>,
         name: &Bytes,
         members: &[Scored],
@@ -47,16 +47,16 @@ impl SortedSet {
         self.0.save(db, event)
     }
 
-    pub(super) fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.0.len()
     }
 
-    pub(super) fn score(&mut self, db: &mut Db<'_>, member: &[u8]) -> Result<Option<f64>> {
+    pub(crate) fn score(&mut self, db: &mut Db<'_>, member: &[u8]) -> Result<Option<f64>> {
         self.0.get(db, &member_key(member))?.as_deref().map(decode_score).transpose()
     }
 
     /// Lets the disk read the scores of these members at once.
-    pub(super) fn prefetch<'a>(
+    pub(crate) fn prefetch<'a>(
         &mut self,
         db: &mut Db<'_>,
         members: impl IntoIterator<Item = &'a Bytes>,
@@ -98,7 +98,7 @@ impl SortedSet {
     }
 
     /// The number of members with a lower score, or with at most this score.
-    pub(super) fn below_score(
+    pub(crate) fn below_score(
         &mut self,
         db: &mut Db<'_>,
         score: f64,
@@ -119,7 +119,7 @@ impl SortedSet {
         self.0.rank(db, &key)
     }
 
-    pub(super) fn range(
+    pub(crate) fn range(
         &mut self,
         db: &mut Db<'_>,
         ranks: Range<u64>,

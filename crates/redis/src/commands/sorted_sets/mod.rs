@@ -1,6 +1,6 @@
 //! Sorted sets.
 
-use ringfort_request::redis::keys::Kind::SortedSet;
+use ringfort_request::redis::keys::Kind;
 
 use super::algebra::Operation::{Difference, Intersection, Union};
 use super::members;
@@ -16,20 +16,21 @@ mod ranges;
 mod scores;
 
 use combinations::{combine, store, zintercard};
-pub(super) use layout::{Scored, decode_member, decode_score, member_key, ordered};
+pub(super) use layout::{Scored, SortedSet, decode_member, decode_score, member_key, ordered};
 use ranges::By::{Lex, Rank, Score};
 pub(super) use ranges::pop;
 use ranges::{zcount, zpop, zrange, zrangestore, zremrange};
-use scores::{zadd, zincrby, zmscore, zrank, zrem, zscore};
+pub(super) use scores::zadd;
+use scores::{zincrby, zmscore, zrank, zrem, zscore};
 
 pub(super) const COMMANDS: &[Command] = &[
-    blocking("bzmpop", -5, |db, it| mpop(db, &it[1..], SortedSet, it.first()))
+    blocking("bzmpop", -5, |db, it| mpop(db, &it[1..], Kind::SortedSet, it.first()))
         .without_keys()
         .with_counted_keys(2),
-    blocking("bzpopmax", -3, |db, it| bpop(db, it, SortedSet, Back)),
-    blocking("bzpopmin", -3, |db, it| bpop(db, it, SortedSet, Front)),
+    blocking("bzpopmax", -3, |db, it| bpop(db, it, Kind::SortedSet, Back)),
+    blocking("bzpopmin", -3, |db, it| bpop(db, it, Kind::SortedSet, Front)),
     Command::write("zadd", -4, zadd),
-    Command::read("zcard", 2, |db, it| members::len(db, &it[0], SortedSet)),
+    Command::read("zcard", 2, |db, it| members::len(db, &it[0], Kind::SortedSet)),
     Command::read("zcount", 4, |db, it| zcount(db, it, Score)),
     combining("zdiff", |db, it| combine(db, it, Difference, "zdiff")),
     storing("zdiffstore", |db, it| store(db, it, Difference, "zdiffstore")),
@@ -38,13 +39,13 @@ pub(super) const COMMANDS: &[Command] = &[
     combining("zintercard", zintercard),
     storing("zinterstore", |db, it| store(db, it, Intersection, "zinterstore")),
     Command::read("zlexcount", 4, |db, it| zcount(db, it, Lex)),
-    Command::remove("zmpop", -4, |db, it| mpop(db, it, SortedSet, None))
+    Command::remove("zmpop", -4, |db, it| mpop(db, it, Kind::SortedSet, None))
         .without_keys()
         .with_counted_keys(1),
     Command::read("zmscore", -3, zmscore),
     Command::remove("zpopmax", -2, |db, it| zpop(db, it, Back)),
     Command::remove("zpopmin", -2, |db, it| zpop(db, it, Front)),
-    Command::read("zrandmember", -2, |db, it| members::random(db, it, SortedSet)),
+    Command::read("zrandmember", -2, |db, it| members::random(db, it, Kind::SortedSet)),
     Command::read("zrange", -4, |db, it| zrange(db, it, None)),
     Command::read("zrangebylex", -4, |db, it| zrange(db, it, Some((Lex, Front)))),
     Command::read("zrangebyscore", -4, |db, it| zrange(db, it, Some((Score, Front)))),
@@ -58,7 +59,7 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::read("zrevrangebylex", -4, |db, it| zrange(db, it, Some((Lex, Back)))),
     Command::read("zrevrangebyscore", -4, |db, it| zrange(db, it, Some((Score, Back)))),
     Command::read("zrevrank", -3, |db, it| zrank(db, it, Back, "zrevrank")),
-    Command::read("zscan", -3, |db, it| members::scan(db, it, SortedSet)),
+    Command::read("zscan", -3, |db, it| members::scan(db, it, Kind::SortedSet)),
     Command::read("zscore", 3, zscore),
     combining("zunion", |db, it| combine(db, it, Union, "zunion")),
     storing("zunionstore", |db, it| store(db, it, Union, "zunionstore")),

@@ -22,7 +22,7 @@ struct Options {
     incr: bool,
 }
 
-pub(super) fn zadd(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
+pub(crate) fn zadd(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     add(db, arguments, Options::default())
 }
 

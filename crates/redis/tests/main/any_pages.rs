@@ -7,9 +7,15 @@ use ringfort_redis::testing::{MemoryStore, Server, forge};
 /// For each type: the command that adds the element `#`, and commands that use the collection.
 const TYPES: [(&str, &str); 5] = [
     ("HSET k f# value#", "HGETALL k\nHDEL k f1 f2 f3 f4\nHINCRBY k a 1\nHSCAN k 0\nHRANDFIELD k 5"),
-    ("RPUSH k element#", "LRANGE k 0 -1\nLREM k 0 element7\nLSET k 9 x\nLPOP k 9\nLTRIM k 9 12"),
+    (
+        "RPUSH k element#",
+        "LRANGE k 0 -1\nSORT k ALPHA\nLREM k 0 element7\nLSET k 9 x\nLPOP k 9\nLTRIM k 9 12",
+    ),
     ("SADD k member#", "SMEMBERS k\nSPOP k 20\nSRANDMEMBER k -3\nSINTERSTORE d k k\nSSCAN k 0"),
-    ("ZADD k # m#", "ZRANGE k 0 -1\nZRANK k m7\nZPOPMAX k 9\nZREMRANGEBYSCORE k 3 9\nZSCAN k 0"),
+    (
+        "ZADD k # m#",
+        "ZRANGE k 0 -1\nSORT k ALPHA\nGEORADIUSBYMEMBER k m7 9 m\nZRANK k m7\nZPOPMAX k 9\nZREMRANGEBYSCORE k 3 9\nZSCAN k 0",
+    ),
     ("XADD k 1-# f v#", "XRANGE k - +\nXDEL k 1-7\nXADD k * f v\nXTRIM k MAXLEN 9\nXINFO STREAM k"),
 ];
 

@@ -68,7 +68,9 @@ fn a_command_on_many_pages_needs_few_attempts() {
     let store = filled(4000).store;
     let pairs: String = (1..40).map(|n| format!(" {} {}", n * 97, 4000 - n * 101)).collect();
     let (zadd, zrem) = (format!("ZADD z{pairs}"), format!("ZREM z{pairs}"));
-    for line in ["ZRANDMEMBER z 10", "SPOP s 3", "ZSCAN z 0 COUNT 1000", &zadd, &zrem] {
+    let (sort, search) = ("SORT l LIMIT 0 200 GET *cold", "GEORADIUSBYMEMBER z 9 1 km");
+    for line in [sort, search, "ZRANDMEMBER z 10", "SPOP s 3", "ZSCAN z 0 COUNT 1000", &zadd, &zrem]
+    {
         let (cached, requested) = (BTreeSet::new(), BTreeSet::new());
         let mut cold = ColdStore {
             store: store.clone(),
@@ -127,6 +129,12 @@ fn a_long_program_waits_for_many_pages_or_keys_at_once() {
     lines.extend(
         ["LRANGE l 0 -1", "LTRIM l 0 99", "ZPOPMIN z 900", "SPOP s 99", "SSCAN s 0 COUNT 999"]
             .map(String::from),
+    );
+    for n in 0..40 {
+        server.run(&format!("RPUSH ids {n}\nHSET {n}cold a {n:0200} b {n:0200} c {n}"));
+    }
+    lines.extend(
+        ["SORT l BY *cold", "SORT ids GET *cold->c", "GEORADIUS z -180 -85 9 km"].map(String::from),
     );
     #[cfg(feature = "lua")]
     lines.push(format!("EVAL return(redis.call('del',unpack(ARGV))) 0{some}"));

@@ -37,3 +37,11 @@ fn keyspace_events_do_not_count_against_the_size_of_a_command() {
     let pairs = (0..50).flat_map(|key| [format!("{key:04000}"), "1".into()]);
     assert_eq!(server.call(&Vec::from_iter(["MSET".into()].into_iter().chain(pairs))), b"+OK\r\n");
 }
+
+#[test]
+fn the_error_of_an_unsupported_command_names_the_command_and_its_feature() {
+    for name in "FUNCTION FCALL MODULE MONITOR DUMP RESTORE PSYNC SYNC REPLICAOF".split(' ') {
+        let expected = format!("-ERR unknown command '{name}': Ringfort does not support ");
+        assert!(Server::new(1).run(name).starts_with(&expected), "{name}");
+    }
+}

@@ -9,7 +9,7 @@ use ringfort_request::redis::keys::{self, CollectionHead, Kind, MARKER, Pages};
 
 use crate::replies::{self, Value};
 
-fn server_with_keys(count: usize) -> Server {
+pub(crate) fn server_with_keys(count: usize) -> Server {
     let mut server = Server::new(1);
     server.run(&(0..count).map(|number| format!("SET key:{number} x\n")).collect::<String>());
     server

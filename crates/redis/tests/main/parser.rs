@@ -56,9 +56,9 @@ fn the_body_of_a_web_request_does_not_run() {
 
 /// Any command, with arguments at the edges of their ranges.
 fn command() -> impl Strategy<Value = Vec<u8>> {
-    const ARGUMENTS: &str = "a a a b 0 1 -1 1e308 inf 9223372036854775807 -9223372036854775808 9223372036854775 EX PXAT NX GT GET MATCH COUNT *[ \\ \r\n ";
+    const ARGUMENTS: &str = "a a a b 0 1 -1 1e308 inf 9223372036854775807 -9223372036854775808 9223372036854775 EX PXAT NX GT GET MATCH COUNT BY LIMIT STORE NOT BIT km *[ \\ \r\n ";
     let names: Vec<_> = ringfort_redis::command::all().map(|(_, command)| command.name).collect();
-    let arguments = vec(select(ARGUMENTS.split(' ').collect::<Vec<_>>()), 0..5);
+    let arguments = vec(select(ARGUMENTS.split(' ').collect::<Vec<_>>()), 0..7);
     (select(names), arguments).prop_map(|(name, rest)| encode_command(&[vec![name], rest].concat()))
 }
 

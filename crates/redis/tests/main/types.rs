@@ -214,6 +214,9 @@ fn every_key_of_a_command_needs_its_permission() {
 #[test]
 fn keys_are_found_at_positions_that_depend_on_the_arguments() {
     for (line, keys) in [
+        ("SORT a STORE b LIMIT 0 1 STORE c GET store BY store ALPHA", "a c"),
+        ("GEORADIUSBYMEMBER a store 1 m STOREDIST b", "a b"),
+        ("BITOP AND a b c", "a b c"),
         ("BLPOP a b 0", "a b"),
         ("BLMPOP 0 2 a b LEFT", "a b"),
         ("ZUNIONSTORE a 2 b c WEIGHTS 1 2", "a b c"),

@@ -16,7 +16,9 @@ pub(super) fn agree(command: &str, ours: &Value, theirs: &Value) -> bool {
             ..,
         ) => sorted(ours, 1) == sorted(theirs, 1),
         ("HGETALL" | "HSCAN", ..) => sorted(ours, 2) == sorted(theirs, 2),
-        ("HRANDFIELD" | "SRANDMEMBER" | "ZRANDMEMBER", ..) => shape(ours) == shape(theirs),
+        ("RANDOMKEY" | "HRANDFIELD" | "SRANDMEMBER" | "ZRANDMEMBER", ..) => {
+            shape(ours) == shape(theirs)
+        }
         ("XINFO", _, Value::Aggregate(kind, all)) => {
             let is_public = |pair: &&[Value]| !matches!(&pair[0], Value::Text(_, name) if name.starts_with("radix-tree"));
             *ours
@@ -34,6 +36,20 @@ pub(super) fn agree(command: &str, ours: &Value, theirs: &Value) -> bool {
             a == b
                 || a.min(b) > 0
                     && (a - b).abs() < if command.starts_with('P') { 500_000 } else { 500 }
+        }
+        // Redis 7.2 has other texts.
+        (_, Value::Text('-', a), Value::Text('-', b)) if command.starts_with("GEO") => {
+            *a == b.replace(", BYBOX and BYPOLYGON", " and BYBOX")
+                || a.ends_with("requested zset member") && b.ends_with("does not exist")
+        }
+        (_, Value::Aggregate(kind, a), Value::Aggregate(other, b))
+            if command.starts_with("GEO") =>
+        {
+            (kind, a.len()) == (other, b.len())
+                && a.iter().zip(b).all(|(a, b)| agree(command, a, b))
+        }
+        (_, Value::Text(',', a), Value::Text(',', b)) if command.starts_with("GEO") => {
+            a.parse::<f64>() == b.parse()
         }
         // The limits differ.
         ("SETRANGE", Value::Text('-', a), Value::Text('-', b)) if a != b => {

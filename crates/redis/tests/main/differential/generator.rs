@@ -24,7 +24,7 @@ const GENERAL: [&str; 5] = [
     "INCR @key, DECR @key, INCRBY @key @value, DECRBY @key @value, SET @key @float, INCRBYFLOAT @key @float, \
      =SET @key 9223372036854775807",
     "DEL @key @key, UNLINK @key, EXISTS @key @key, TOUCH @key @key, TYPE @key, RENAME @key @key, RENAMENX @key @key, KEYS @pattern, \
-     DBSIZE, SCAN 0 MATCH @pattern COUNT 1000, =SCAN 0 COUNT 1000 TYPE string|STRING|hash|zset, FLUSHDB ASYNC|sync, PING, ECHO @value, \
+     RANDOMKEY, DBSIZE, SCAN 0 MATCH @pattern COUNT 1000, =SCAN 0 COUNT 1000 TYPE string|STRING|hash|zset, FLUSHDB ASYNC|sync, PING, ECHO @value, \
      NOTHING @value, COPY @key @key REPLACE?",
     "EXPIRE @key @seconds, EXPIRE @key @seconds @if, PEXPIRE @key @ms @if @if, EXPIREAT @key @unix @if, PEXPIREAT @key @unix_ms, \
      EXPIRE @key -1 @if, EXPIRE @key 9223372036854775807, PEXPIRE @key 9223372036854775807, TTL @key, PTTL @key, EXPIRETIME @key, \
@@ -74,6 +74,30 @@ const TYPES: [&str; 6] = [
      =XINFO STREAM @stream FULL COUNT @index",
 ];
 
+/// Commands that compute something from strings or collections. The first command of each group adds data.
+const QUERIES: [&str; 4] = [
+    "SETBIT @bitmap @offset 0|1|1, =SET @bitmap @value, GETBIT @bitmap @offset, GET @bitmap, BITCOUNT @bitmap @index @index BIT|byte?, \
+     BITPOS @bitmap 0|1 @index?, BITPOS @bitmap 0|1 @index @index BIT|byte?, BITOP and|OR|XOR|NOT @bitmap @bitmap @bitmap? @key?, \
+     BITOP NOT @bitmap @bitmap, =BITFIELD @bitmap OVERFLOW WRAP|SAT|FAIL SET|INCRBY u8|i5 @offset @index GET i64 @offset, \
+     APPEND @bitmap @item, LCS @bitmap @bitmap|@key LEN?, LCS @bitmap @bitmap IDX WITHMATCHLEN? MINMATCHLEN @index",
+    // Valkey's `PFCOUNT` writes into the string, so other commands must not read or watch these keys.
+    "=PFADD @sketch [ @longitude @member ], =PFADD @sketch @element?, PFCOUNT @sketch @sketch?, PFCOUNT @sketch? @key, \
+     =PFMERGE @sketch @sketch? @sketch|@key?, =DEL p2|p3, =EXPIRE p2 @seconds, TTL p2",
+    // Ties of `BY` with `ALPHA` have no fixed order. `SORT` changes the encoding of Valkey's sorted sets, so it has keys of its own.
+    "=RPUSH sl [ @index ], =RPUSH sl2 @item, =SADD ss @item, =ZADD sz @score @item, =DEL @sorted, =SET w@item @item, \
+     =HSET o@item f @item, SORT|SORT_RO @sorted ALPHA? asc|DESC?, SORT|SORT_RO @sorted ALPHA? DESC? LIMIT @index @index, \
+     =SORT @sorted|h BY w*|o*->f DESC? LIMIT @index @index [ GET @lookup ], SORT sl|sz BY nosort DESC? LIMIT @index @index, \
+     =SORT @sorted BY w* ALPHA DESC? GET w*, =SORT|SORT_RO @sorted BY nosort|w* DESC? GET @lookup STORE l, SORT sl STORE @key|sl",
+    "=GEOADD @geo [ @longitude @latitude @member ], GEOADD @geo nx? XX? CH? @longitude @latitude @member, \
+     GEOPOS|GEOHASH @geo [ @member ], GEODIST @geo @member @member @unit?, ZRANGE @geo|g3 0 -1 WITHSCORES, \
+     GEORADIUS|GEORADIUS_RO @geo @longitude @latitude @length @unit @with? @with? asc|DESC, \
+     =GEORADIUS @geo @longitude @latitude @length @unit @with? STORE|STOREDIST g3, \
+     GEORADIUSBYMEMBER|GEORADIUSBYMEMBER_RO @geo @member @length @unit COUNT @index @with?, \
+     GEOSEARCH @geo FROMLONLAT @longitude @latitude BYBOX @length @length @unit ASC|DESC @with?, \
+     GEOSEARCH @geo FROMMEMBER @member BYRADIUS 30|90 km COUNT @index ANY DESC?, \
+     =GEOSEARCHSTORE g3 @geo FROMMEMBER @member BYRADIUS @length @unit COUNT @index DESC? STOREDIST|WITHDIST?",
+];
+
 /// The values of words with `@`, separated by spaces.
 const CHOICES: &[(&str, &str)] = &[
     ("@key", "a a b b ab c-] @hash|@list|@set|@zset|x @hash|@list|@set|@zset|x"),
@@ -82,6 +106,17 @@ const CHOICES: &[(&str, &str)] = &[
     ("@set", "s s s s s2 s2 a"),
     ("@zset", "z z z z z2 z2 a"),
     ("@stream", "x x x x x2 x2 a"),
+    ("@bitmap", "m m m2 m3"),
+    ("@offset", "0 1 2 7 8 9 23 40 100"),
+    ("@sketch", "p p p2 p3"),
+    ("@sorted", "sl sl2 ss sz"),
+    // Redis 7.2 sorts an empty string as 0, and Valkey refuses it.
+    ("@item", "@index @index @index @index @index @index 1.0 1e1 -inf B|a"),
+    ("@lookup", "# w* o*->f o*->g o*-> o* w*->f w1"),
+    ("@geo", "g g g g2 h"),
+    ("@length", "0 1 30 90.5 400 2000"),
+    ("@unit", "m km KM mi ft"),
+    ("@with", "WITHDIST withcoord WITHHASH"),
     ("@member", " a b ab a\0 1 10 -2 \u{e4}"),
     ("@element", "@member @member @member @member @value @long"),
     ("@float", "0 1 -3 0.5 -2.25 1e2 .125 5. +4 0.1 3.14159265358979323 inf nan x"),
@@ -117,7 +152,8 @@ pub(super) struct Generator {
 
 impl Generator {
     pub(super) fn new(seed: u64, unix: u64) -> Self {
-        let focus = TYPES.get((seed % 7) as usize).unwrap_or(&GENERAL[0]);
+        let groups = TYPES.iter().chain(&QUERIES).chain(&GENERAL[..1]);
+        let focus = groups.clone().nth(usize::try_from(seed).unwrap() % groups.count()).unwrap();
         let is_long = seed.is_multiple_of(5);
         Self {
             random: Random::new(seed),
@@ -206,6 +242,11 @@ impl Generator {
                 format!("{}{number}", "m".repeat(if number < 20 { 100 } else { number % 4 }))
             }
             "@index" | "@score" if is_wide => (random.below(400).cast_signed() - 150).to_string(),
+            "@longitude" | "@latitude" => {
+                let whole =
+                    if name == "@latitude" { [48, 48, 49, -1, 66] } else { [13, 13, 0, 179, -179] };
+                format!("{}.{:06}", random.pick(&whole), random.below(1_000_000))
+            }
             "@long" => "long".repeat(random.pick(&[5, 10, 20, 300])),
             "@next" => format!("{}{}", self.step / 2, random.pick(&["", "-1", "-*", "-*"])),
             "@id" => {

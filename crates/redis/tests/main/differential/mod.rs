@@ -1,6 +1,6 @@
 //! Sends random commands to Valkey and to Ringfort, and compares the replies and the keyspace events. One client speaks RESP2, and one RESP3.
 //!
-//! `RINGFORT_TEST_SEEDS=100..5000` chooses other seeds. Any 70 consecutive seeds cover each type with short and long runs, and with pages of
+//! `RINGFORT_TEST_SEEDS=100..5000` chooses other seeds. Any 110 consecutive seeds cover each type with short and long runs, and with pages of
 //! 1 KiB and of 64 bytes. A further command needs a template in [`generator`], and a line in [`agree`] if its reply has no fixed order.
 //!
 //! With every third seed, all programs are long, and changes of values become patches wherever they can.
@@ -47,7 +47,7 @@ const LAST_READS: [&str; 8] = [
 #[test]
 #[ignore = "needs valkey-server"]
 fn random_commands_get_the_replies_of_valkey() {
-    let (valkey, seeds) = (Valkey::start(), crate::seeds(0..70));
+    let (valkey, seeds) = (Valkey::start(), crate::seeds(0..110));
     let expired: u64 = seeds.clone().map(|seed| compare(&valkey, seed)).sum();
     println!("{expired} keys have expired");
     assert!(expired >= (seeds.end - seeds.start) / 2, "too few keys have expired");
@@ -82,6 +82,26 @@ fn random_scripts_get_the_replies_of_valkey() {
         }
     }
     assert!(differences.is_empty(), "{differences}");
+}
+
+#[test]
+#[ignore = "needs valkey-server"]
+fn a_hyperloglog_continues_to_count_in_the_other_server() {
+    let (valkey, server) = (Valkey::start(), &mut Server::new(1));
+    let mut client = Client::connect(&valkey, Protocol::Resp2);
+    for count in [0, 1, 30, 1000, 1600, 1800, 50_000, 60_000] {
+        for words in [crate::hyperloglog::pfadd("p", count), vec!["PFCOUNT".into(), "p".into()]] {
+            let input = encode_command(&words);
+            assert_eq!(client.ask_ringfort(server, &input), client.ask_valkey(&input), "{count}");
+        }
+        let values = [client.ask_ringfort(server, b"GET p\r\n"), client.ask_valkey(b"GET p\r\n")];
+        let [Value::Text(_, ours), Value::Text(_, theirs)] = values else { panic!("{values:?}") };
+        let swap = |value| format!("SET p \"{value}\"\r\n").into_bytes();
+        assert_eq!(server.feed(&swap(theirs)), b"+OK\r\n");
+        assert_eq!(client.ask_valkey(&swap(ours)), Value::Text('+', "OK".into()));
+        let input = b"PFCOUNT p\r\n";
+        assert_eq!(client.ask_ringfort(server, input), client.ask_valkey(input), "{count}");
+    }
 }
 
 /// Returns how many keys have expired.

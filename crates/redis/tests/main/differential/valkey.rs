@@ -30,6 +30,8 @@ impl Valkey {
         let mut command = Command::new("valkey-server");
         command.env("LD_PRELOAD", library).stdin(ahead.try_clone().unwrap());
         command.args(["--bind", "127.0.0.1", "--save", "", "--port", &port.to_string()]);
+        // The locale decides the order of `SORT ALPHA`.
+        command.env("LC_ALL", "C");
         // Valkey notices a timeout only at its next tick.
         command.args(["--hz", "500"]);
         // With a negative offset in `LIMIT`, only Valkey's compact sorted sets answer as Redis 7.2 does.

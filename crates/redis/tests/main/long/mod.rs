@@ -116,11 +116,19 @@ fn short_and_long_programs_share_cursors_and_the_time() {
 
 #[test]
 fn a_small_change_of_a_large_value_is_a_patch_from_level_7_on() {
-    for line in ["EXPIRE a 9", "GETEX a EX 9", "SETBIT a 800 1", "SETRANGE a 70 b", "APPEND a b"] {
+    for line in [
+        "PFADD p new",
+        "EXPIRE a 9",
+        "GETEX a EX 9",
+        "SETBIT a 800 1",
+        "SETRANGE a 70 b",
+        "APPEND a b",
+    ] {
         let [whole, patched] = [FeatureLevel::REDIS, FeatureLevel::PATCHES].map(|level| {
             let mut server = Server::new(1);
             server.leader.level = level;
             server.call(&["SET", "a", &"a".repeat(1000)]);
+            server.call(&crate::hyperloglog::pfadd("p", 2000));
             let (mut round, admit) = (Round::new(moment(&server)), &mut |_| Admission::Admit);
             round
                 .run((&mut server.store, &mut server.leader), &request(words(line)), admit)

@@ -11,7 +11,12 @@ use crate::keys::texts;
 use crate::types::words;
 
 const ELEMENTS: u64 = 1500;
-const COMMANDS: [&str; 12] = [
+const COMMANDS: [&str; 17] = [
+    "SORT l DESC",
+    "SORT s BY w* GET # GET w*->f STORE m",
+    "SORT_RO z ALPHA LIMIT 0 9",
+    "GEORADIUS z -180 -85 9 km DESC WITHCOORD WITHDIST",
+    "GEORADIUS z -180 -85 9 km STOREDIST y",
     "LRANGE l 0 -1",
     "RPOP l 1400",
     "COPY l m",
@@ -103,4 +108,16 @@ fn a_listing_examines_only_a_part_of_the_keys_that_its_program_has_written() {
     server.run(&format!("MULTI\nMSET{pairs}\nSCAN 0\nDBSIZE"));
     let reply = server.run("EXEC");
     assert!(texts(&reply).len() < 1100 && reply.ends_with(":3002\r\n"));
+}
+
+#[test]
+fn a_pass_over_a_large_string_takes_many_slices() {
+    let server = &mut Server::new(1);
+    server.leader.limits.slice = Duration::from_micros(3);
+    server.run("SETRANGE a 400000 x\nSETRANGE b 200 x");
+    let fields = format!("BITFIELD b{}", " INCRBY u8 0 1".repeat(200));
+    let elements = format!("PFADD p{}", " a".repeat(1000));
+    for line in ["BITCOUNT a", "BITPOS a 1", "BITOP NOT c a", "LCS b b", &fields, &elements] {
+        assert!(measure(server, line, u64::MAX).slices > 10, "{line:.20}");
+    }
 }

@@ -76,9 +76,10 @@ const TYPES: [&str; 6] = [
 
 /// Commands that compute something from strings or collections. The first command of each group adds data.
 const QUERIES: [&str; 4] = [
+    // Valkey has no event for a `BITFIELD` that only lengthens its string, so the first operation always changes a bit.
     "SETBIT @bitmap @offset 0|1|1, =SET @bitmap @value, GETBIT @bitmap @offset, GET @bitmap, BITCOUNT @bitmap @index @index BIT|byte?, \
      BITPOS @bitmap 0|1 @index?, BITPOS @bitmap 0|1 @index @index BIT|byte?, BITOP and|OR|XOR|NOT @bitmap @bitmap @bitmap? @key?, \
-     BITOP NOT @bitmap @bitmap, =BITFIELD @bitmap OVERFLOW WRAP|SAT|FAIL SET|INCRBY u8|i5 @offset @index GET i64 @offset, \
+     BITOP NOT @bitmap @bitmap, =BITFIELD @bitmap INCRBY u2 110 1 OVERFLOW WRAP|SAT|FAIL SET|INCRBY u8|i5 @offset @index GET i64 @offset, \
      APPEND @bitmap @item, LCS @bitmap @bitmap|@key LEN?, LCS @bitmap @bitmap IDX WITHMATCHLEN? MINMATCHLEN @index",
     // Valkey's `PFCOUNT` writes into the string, so other commands must not read or watch these keys.
     "=PFADD @sketch [ @longitude @member ], =PFADD @sketch @element?, PFCOUNT @sketch @sketch?, PFCOUNT @sketch? @key, \
@@ -88,13 +89,14 @@ const QUERIES: [&str; 4] = [
      =HSET o@item f @item, SORT|SORT_RO @sorted ALPHA? asc|DESC?, SORT|SORT_RO @sorted ALPHA? DESC? LIMIT @index @index, \
      =SORT @sorted|h BY w*|o*->f DESC? LIMIT @index @index [ GET @lookup ], SORT sl|sz BY nosort DESC? LIMIT @index @index, \
      =SORT @sorted BY w* ALPHA DESC? GET w*, =SORT|SORT_RO @sorted BY nosort|w* DESC? GET @lookup STORE l, SORT sl STORE @key|sl",
+    // Near the 180th meridian, Valkey uses larger cells, and therefore returns unsorted members in another order.
     "=GEOADD @geo [ @longitude @latitude @member ], GEOADD @geo nx? XX? CH? @longitude @latitude @member, \
      GEOPOS|GEOHASH @geo [ @member ], GEODIST @geo @member @member @unit?, ZRANGE @geo|g3 0 -1 WITHSCORES, \
      GEORADIUS|GEORADIUS_RO @geo @longitude @latitude @length @unit @with? @with? asc|DESC, \
      =GEORADIUS @geo @longitude @latitude @length @unit @with? STORE|STOREDIST g3, \
      GEORADIUSBYMEMBER|GEORADIUSBYMEMBER_RO @geo @member @length @unit COUNT @index @with?, \
      GEOSEARCH @geo FROMLONLAT @longitude @latitude BYBOX @length @length @unit ASC|DESC @with?, \
-     GEOSEARCH @geo FROMMEMBER @member BYRADIUS 30|90 km COUNT @index ANY DESC?, \
+     =GEOSEARCH @geo FROMLONLAT 13.5 48.7|66.5 BYRADIUS 30|90 km COUNT @index ANY DESC?, \
      =GEOSEARCHSTORE g3 @geo FROMMEMBER @member BYRADIUS @length @unit COUNT @index DESC? STOREDIST|WITHDIST?",
 ];
 

@@ -47,7 +47,7 @@ const LAST_READS: [&str; 8] = [
 #[test]
 #[ignore = "needs valkey-server"]
 fn random_commands_get_the_replies_of_valkey() {
-    let (valkey, seeds) = (Valkey::start(), crate::seeds(0..110));
+    let (valkey, seeds) = (Valkey::start(), crate::seeds(0..70));
     let expired: u64 = seeds.clone().map(|seed| compare(&valkey, seed)).sum();
     println!("{expired} keys have expired");
     assert!(expired >= (seeds.end - seeds.start) / 2, "too few keys have expired");

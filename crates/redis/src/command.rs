@@ -62,7 +62,7 @@ impl MovableKeys {
     }
 }
 
-/// A command. A new command needs a function and one line in the table of its module.
+/// A command. A new command needs a function, one line in the table of its module, and one line in `help/commands.txt`.
 #[derive(Clone, Copy, Debug)]
 pub struct Command {
     /// The name in lower case.

@@ -29,6 +29,7 @@ mod cursors;
 mod db;
 mod error;
 pub mod glob;
+mod help;
 mod leader;
 pub mod long;
 pub mod number;
@@ -44,6 +45,7 @@ pub mod testing;
 
 pub use db::{Db, Entry, Moment};
 pub use error::{Error, Result};
+pub use help::command_docs;
 pub use leader::{Leader, ProgramLimits};
 pub use reply::{Protocol, Reply};
 pub use round::{Admission, Growth, Round, SLOW_WORK};

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use ringfort_redis::command::{self, Command, Runner};
-use ringfort_redis::{Error, Reply, Result};
+use ringfort_redis::{Error, Reply, Result, command_docs};
 
 use super::arguments::{lower, unsupported};
 
-/// The most names in one `COMMAND INFO`. Each reply is much larger than its name.
+/// The most names in one `COMMAND INFO` or `COMMAND DOCS`. Each reply is much larger than its name.
 const NAMES_MAX: usize = 1024;
 
 pub(super) fn run(arguments: &[Bytes]) -> Result<Reply> {
@@ -16,14 +16,16 @@ pub(super) fn run(arguments: &[Bytes]) -> Result<Reply> {
         ("count", []) => Ok(Reply::count(all().count())),
         ("list", []) => Ok(Reply::Array(all().map(|it| Reply::bulk(it.name)).collect())),
         ("list", _) => Err(Error::of("ERR Ringfort does not support COMMAND LIST FILTERBY")),
-        ("docs", _) => Ok(Reply::Map(Vec::new())),
+        ("docs", names) if names.len() <= NAMES_MAX => Ok(command_docs(names)),
         ("info", []) => Ok(Reply::Array(all().map(describe).collect())),
         ("info", names) if names.len() <= NAMES_MAX => {
             let find = |name: &Bytes| command::find(name).map_or(Reply::Null, describe);
             Ok(Reply::Array(names.iter().map(find).collect()))
         }
         ("getkeys", words @ [name, ..]) => keys(name, words),
-        (name @ ("count" | "getkeys" | "info"), _) => Err(Error::arity(&format!("command|{name}"))),
+        (name @ ("count" | "docs" | "getkeys" | "info"), _) => {
+            Err(Error::arity(&format!("command|{name}")))
+        }
         (name, _) => Err(unsupported("COMMAND", name, "COUNT, DOCS, GETKEYS, INFO and LIST")),
     }
 }

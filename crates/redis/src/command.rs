@@ -55,7 +55,15 @@ impl MovableKeys {
                 rest.get(..usize::try_from(parse_integer(count)?).ok()?)
             }
             Self::Streams => {
-                let rest = words.splitn(2, |word| word.eq_ignore_ascii_case(b"streams")).nth(1)?;
+                let mut rest = words;
+                while let Some(word) =
+                    rest.split_off_first().filter(|it| !it.eq_ignore_ascii_case(b"streams"))
+                {
+                    // A group or a consumer can have the name `streams`.
+                    if word.eq_ignore_ascii_case(b"group") {
+                        rest = rest.get(2..)?;
+                    }
+                }
                 rest.get(..rest.len() / 2)
             }
         }

@@ -15,7 +15,7 @@ use ringfort_request::redis::{
 };
 use ringfort_types::limits::TTL_MS_MAX;
 use ringfort_types::random::Random;
-use ringfort_types::{ShardTime, Version};
+use ringfort_types::{FeatureLevel, ShardTime, Version};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub use self::entry::Entry;
@@ -25,7 +25,7 @@ use crate::command::{Command, Runner};
 use crate::cursors::{Pace, Position};
 use crate::error::{Error, Result};
 use crate::reply::{Protocol, Reply};
-use crate::{Leader, long};
+use crate::{Leader, long, stream_changes};
 
 /// The work that a program may do without a pause, in nanoseconds. It is far below an election timeout.
 pub(crate) const WORK_MAX: u64 = 200_000_000;
@@ -332,6 +332,11 @@ impl Db<'_> {
         &mut self.leader.samplers[usize::from(index)]
     }
 
+    /// Refuses a feature whose data an earlier version could not read.
+    pub(crate) fn check_level(&self, needed: FeatureLevel, feature: &str) -> Result<()> {
+        Error::unless_level(self.leader.level, needed, feature)
+    }
+
     /// The size at which a page is split.
     #[must_use]
     pub fn page_bytes(&self) -> usize {
@@ -400,9 +405,18 @@ impl Db<'_> {
                 kind: kind as u32,
                 after_revision: changed_words.as_ref().map(|_| self.store.revision().0),
                 waited_ms: 0,
+                group: None,
             };
             let arguments = changed_words.unwrap_or_default();
             self.running.ending = Some(Ending::Blocked(Blocked { wait, timeout_ms, arguments }));
+        }
+    }
+
+    /// Like [`Self::block`], for the entries of streams that a consumer group has not delivered.
+    pub(crate) fn block_group(&mut self, names: &[Bytes], group: &Bytes, timeout_ms: u64) {
+        self.block((names, Kind::Stream), timeout_ms, None);
+        if let Some(Ending::Blocked(blocked)) = &mut self.running.ending {
+            blocked.wait.group = Some(group.clone());
         }
     }
 
@@ -429,7 +443,10 @@ impl Db<'_> {
         let revision = self.store.revision().0;
         let watched = |name: &Bytes| {
             self.select_name(name, false)?;
-            Ok(Watched { name: name.clone(), version: self.stored_version()?.0, revision })
+            let (version, is_stream) = self.stored_version()?;
+            let fingerprint =
+                if is_stream { stream_changes::of_entries(self, name)? } else { None };
+            Ok(Watched { name: name.clone(), version: version.0, revision, fingerprint })
         };
         let keys = names.iter().map(watched).collect::<Result<_>>()?;
         self.running.ending = Some(Ending::Watched(WatchedKeys { keys }));
@@ -438,11 +455,14 @@ impl Db<'_> {
 
     /// Whether a key has been written, removed or has expired since its `WATCH`.
     pub(crate) fn has_changed(&mut self, watched: &Watched) -> Result<bool> {
+        if watched.fingerprint.is_some() {
+            return Ok(stream_changes::of_entries(self, &watched.name)? != watched.fingerprint);
+        }
         self.select_name(&watched.name, false)?;
         if self.buffer.get(&self.key).is_some() {
             return Ok(true);
         }
-        let (version, revision) = (self.stored_version()?, Version(watched.revision));
+        let (version, revision) = (self.stored_version()?.0, Version(watched.revision));
         Ok(version.0 != watched.version
             || version == Version::ABSENT && self.store.has_existed_since(&self.key, revision)?)
     }

@@ -43,6 +43,7 @@ mod script_host;
 pub mod sweeper;
 pub mod testing;
 
+pub use commands::streams::changes as stream_changes;
 pub use db::{Db, Entry, Moment};
 pub use error::{Error, Result};
 pub use help::command_docs;

@@ -50,6 +50,10 @@ impl FeatureLevel {
     pub const LONG_PROGRAMS: Self = Self(7);
     /// A round logs only the changed parts of a large value.
     pub const PATCHES: Self = Self(7);
+    /// Redis streams have consumer groups.
+    pub const CONSUMER_GROUPS: Self = Self(7);
+    /// Redis clients have shard channels.
+    pub const SHARD_CHANNELS: Self = Self(7);
     /// The highest level that this version supports. It increases with every change that an earlier version could not apply.
     pub const NEWEST: Self = Self(7);
 }

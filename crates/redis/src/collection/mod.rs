@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A tree has *elements*, each with a key and a value, in the order of their keys. A list has empty keys, and uses only positions. A
-//! sorted set has two elements for each member, and a stream has one more element for its metadata.
+//! sorted set has two elements for each member, and a stream has further elements for its metadata and its consumer groups.
 //!
 //! Other APIs can write any page. So every page is checked against the checksum in its parent, and no page can cause a panic.
 
@@ -46,8 +46,10 @@ const REBUILD_PAGES_MIN: u64 = 1024;
 pub(crate) struct Collection {
     name: Bytes,
     kind: Kind,
-    due: Option<ShardTime>,
+    pub(crate) due: Option<ShardTime>,
     tree: Tree,
+    /// The number of entries, if the collection is a stream. The stream keeps this number current.
+    pub(crate) stream_len: u64,
 }
 
 impl Collection {
@@ -58,7 +60,7 @@ impl Collection {
     pub(crate) fn open(db: &mut Db<'_>, name: &Bytes, kind: Kind) -> Result<Self> {
         let name = name.clone();
         let Some(entry) = db.get(&name)? else {
-            return Ok(Self { name, kind, due: None, tree: Tree::empty() });
+            return Ok(Self { name, kind, due: None, tree: Tree::empty(), stream_len: 0 });
         };
         if entry.kind()? != kind {
             return Err(Error::WRONG_TYPE);
@@ -68,31 +70,46 @@ impl Collection {
             Some(pages) => Pager::open(db, &name, pages)?,
             None => Page::decode(0, entries, 0).map(|(page, len)| (Pager::of_root(page), len))?,
         });
-        let collection = Self { name, kind, due: entry.due, tree };
+        let collection = Self { name, kind, due: entry.due, tree, stream_len: head.elements };
         (collection.len() == head.elements).then_some(collection).ok_or(Error::DAMAGED)
     }
 
     /// An empty collection without a deadline, which replaces the key when it is saved.
     pub(crate) fn new(name: &Bytes, kind: Kind) -> Self {
         let tree = Tree { is_changed: true, ..Tree::empty() };
-        Self { name: name.clone(), kind, due: None, tree }
+        Self { name: name.clone(), kind, due: None, tree, stream_len: 0 }
     }
 
     pub(crate) fn exists(&self) -> bool {
         self.tree.elements > 0
     }
 
+    pub(crate) fn elements(&self) -> u64 {
+        self.tree.elements
+    }
+
     /// The number of fields, members or entries, as clients count them.
     pub(crate) fn len(&self) -> u64 {
         match self.kind {
             Kind::SortedSet => self.tree.elements / 2,
-            Kind::Stream => self.tree.elements.saturating_sub(1),
+            Kind::Stream => self.stream_len.min(self.tree.elements.saturating_sub(1)),
             _ => self.tree.elements,
         }
     }
 
     pub(crate) fn get(&mut self, db: &mut Db<'_>, key: &[u8]) -> Result<Option<Bytes>> {
         Ok(self.find(db, key)?.1)
+    }
+
+    /// Whether an element exists. A large element does not stay in memory.
+    pub(crate) fn probe(&mut self, db: &mut Db<'_>, key: &[u8]) -> Result<bool> {
+        let path = self.tree.find(db, Target::Key(key))?;
+        let entry = self.tree.entry(&path)?;
+        let exists = entry.as_ref().is_some_and(|entry| entry.key == key);
+        if entry.is_some_and(|entry| entry.value.len() > db.page_bytes()) {
+            self.tree.pager.unload(db, path.page);
+        }
+        Ok(exists)
     }
 
     /// The number of elements with a smaller key.
@@ -244,6 +261,11 @@ impl Collection {
     /// Saves a [new](Self::new) collection as the result of a command such as `SUNIONSTORE`. An empty result only deletes the key.
     pub(crate) fn save_result(self, db: &mut Db<'_>, event: &str) -> Result<()> {
         if self.exists() { self.save(db, event) } else { db.delete(&self.name).map(drop) }
+    }
+
+    /// Stores the changes without a keyspace event.
+    pub(crate) fn save_quietly(self, db: &mut Db<'_>) -> Result<()> {
+        if self.tree.is_changed { self.store(db) } else { Ok(()) }
     }
 
     fn store(self, db: &mut Db<'_>) -> Result<()> {

@@ -35,7 +35,7 @@ pub(super) enum Target<'a> {
 pub(super) struct Path {
     /// The number of each page above, and the offset of the entry that leads down.
     above: Vec<(u64, usize)>,
-    page: u64,
+    pub(super) page: u64,
     offset: usize,
     /// The number of elements before the entry.
     pub(super) position: u64,

@@ -32,8 +32,9 @@ mod scripts;
 mod sets;
 mod sort;
 mod sorted_sets;
-mod streams;
+pub(crate) mod streams;
 mod strings;
+mod subcommands;
 
 pub(crate) use general::ping;
 
@@ -58,12 +59,10 @@ const GROUPS: [(&str, &[Command]); 16] = [
 ];
 
 /// Features of Redis that Ringfort lacks, each with the names of its commands.
-pub const UNSUPPORTED: [(&str, &str); 8] = [
-    ("consumer groups", "xack xautoclaim xclaim xgroup xpending xreadgroup"),
+pub const UNSUPPORTED: [(&str, &str); 6] = [
     ("functions", "fcall fcall_ro function"),
     ("commands that span databases", "move swapdb"),
     ("Redis's dump format", "dump migrate restore"),
-    ("sharded pub/sub", "spublish ssubscribe sunsubscribe"),
     ("Redis's replication", "failover psync replconf replicaof slaveof sync waitaof"),
     ("Redis's persistence", "bgrewriteaof bgsave save"),
     ("Redis's diagnostics and administration", "debug latency module monitor shutdown"),

@@ -417,6 +417,7 @@ impl Connection {
             value_bytes_max: self.limits.value_bytes_max as u64,
             program_bytes_max: self.limits.request_bytes_max as u64,
             woken_for: self.blocking.as_ref().and_then(|blocking| blocking.woken_for.clone()),
+            woken_group: self.blocking.as_ref().and_then(|blocking| blocking.wait.group.clone()),
             has_script,
             user: if has_script { self.client.user.clone() } else { Bytes::new() },
             may_be_long: true,

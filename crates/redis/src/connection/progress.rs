@@ -20,7 +20,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(200);
 /// A blocking command that has found nothing.
 #[derive(Debug)]
 pub(super) struct Blocking {
-    wait: RedisWait,
+    pub(super) wait: RedisWait,
     since: Monotonic,
     /// `None`: the command waits without a limit.
     pub(super) until: Option<Monotonic>,

@@ -91,10 +91,13 @@ impl Db<'_> {
         if self.running.guesses == 0 || has_failed { result } else { Err(Obstacle::Fetch.into()) }
     }
 
-    pub(super) fn stored_version(&mut self) -> Result<Version> {
+    /// Also returns whether the key is a stream.
+    pub(super) fn stored_version(&mut self) -> Result<(Version, bool)> {
         let stored = self.store.get(&self.key)?;
         self.spend(READ_WORK + stored.as_ref().map_or(0, |stored| stored.value.len() as u64 / 4))?;
-        Ok(stored.map_or(Version::ABSENT, |stored| stored.version))
+        let head = stored.as_ref().and_then(|stored| keys::CollectionHead::decode(&stored.value));
+        let is_stream = head.is_some_and(|(head, _)| head.kind == keys::Kind::Stream);
+        Ok((stored.map_or(Version::ABSENT, |stored| stored.version), is_stream))
     }
 
     /// Returns the length of the earlier value.

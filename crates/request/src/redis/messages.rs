@@ -31,6 +31,9 @@ pub struct RedisRequest {
     /// The name for which a [`RedisWait`] has woken the first program.
     #[prost(bytes = "bytes", optional, tag = 9)]
     pub woken_for: Option<Bytes>,
+    /// The consumer group of that wait.
+    #[prost(bytes = "bytes", optional, tag = 15)]
+    pub woken_group: Option<Bytes>,
     /// Whether a program runs a script. Only the connection repeats such a request, because a script might crash each leader.
     #[prost(bool, tag = 10)]
     pub has_script: bool,
@@ -125,6 +128,9 @@ pub struct Watched {
     /// The revision of the shard.
     #[prost(uint64, tag = 3)]
     pub revision: u64,
+    /// Stands for the entries of a stream with consumer groups, whose version also changes with each delivery.
+    #[prost(fixed64, optional, tag = 4)]
+    pub fingerprint: Option<u64>,
 }
 
 /// The prefixes of Ringfort keys that a caller may use.
@@ -264,6 +270,9 @@ pub struct RedisWait {
     /// How long the command has already waited. The command that has waited longest is woken first.
     #[prost(uint64, tag = 5)]
     pub waited_ms: u64,
+    /// With a consumer group, only the entries that the group has not delivered count as elements, and the loss of the group ends the wait.
+    #[prost(bytes = "bytes", optional, tag = 6)]
+    pub group: Option<Bytes>,
 }
 
 /// The answer to a [`RedisWait`].

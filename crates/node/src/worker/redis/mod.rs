@@ -17,6 +17,7 @@ mod progress;
 mod queue;
 mod room;
 mod run;
+mod sight;
 mod sweep;
 mod turn;
 mod waits;
@@ -325,7 +326,7 @@ fn poll_long(worker: &mut Worker, now: Monotonic) -> bool {
 
 /// Ends the waits for which an element has arrived.
 pub(super) fn wake(worker: &mut Worker, now: Monotonic) {
-    let woken = worker.redis.waits.poll(now, &mut worker.replicas);
+    let woken = worker.redis.waits.poll(now, &mut worker.replicas, &mut worker.redis.leader);
     worker.answer_all(woken);
 }
 

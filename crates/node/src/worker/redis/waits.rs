@@ -3,17 +3,20 @@
 //! A wait takes nothing. It ends when its key has an element, and the connection then sends its command again. One wait ends for each
 //! element, the oldest first. If the elements are still there after [`RETURN_TIME`], because a woken client has gone, as many further
 //! waits end as have ended so far.
+//!
+//! The consumers of each consumer group wait in a line of their own, whose elements are the entries that the group has not delivered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_replica::{Reading, RedisReader};
+use ringfort_redis::Leader;
 use ringfort_request::redis::keys::{self, CollectionHead};
-use ringfort_request::redis::{RedisRequest, RedisWait, RedisWoken, Store};
+use ringfort_request::redis::{RedisRequest, RedisWait, RedisWoken};
 use ringfort_request::{Cause, Refusal, RequestResult};
 use ringfort_types::{GroupId, Monotonic, Version};
 
+use super::sight::{Lookout, Sight};
 use crate::worker::Waiter;
 use crate::worker::replicas::table::Replicas;
 
@@ -28,15 +31,26 @@ const RETURN_TIME: Duration = Duration::from_millis(100);
 
 /// When the command began to wait, and a number. Older waits sort first.
 type WaitId = (Monotonic, u64);
+/// A Ringfort key, and the name of a consumer group.
+type LineId = (Bytes, Option<Bytes>);
 type Answers = Vec<(Waiter, RequestResult)>;
 
 struct Wait {
     group: GroupId,
     keys: Vec<Bytes>,
+    consumer_group: Option<Bytes>,
     kind: u32,
     after_revision: Option<Version>,
     until: Monotonic,
     waiter: Waiter,
+}
+
+impl Wait {
+    fn bytes(&self) -> usize {
+        WAIT_BYTES
+            + PLACE_BYTES * self.keys.len()
+            + self.consumer_group.as_ref().map_or(0, Bytes::len)
+    }
 }
 
 /// The waits for one key.
@@ -46,11 +60,13 @@ struct Line {
     /// The number of connections that were woken and have not come back, and when the last one was woken.
     woken: u64,
     woken_at: Monotonic,
+    /// The stream's fingerprint when the consumer group last had nothing to deliver.
+    drained: Option<u64>,
 }
 
 pub(super) struct Waits {
     waits: BTreeMap<WaitId, Wait>,
-    lines: BTreeMap<Bytes, Line>,
+    lines: BTreeMap<LineId, Line>,
     deadlines: BTreeSet<(Monotonic, WaitId)>,
     /// The number of waits of each group.
     groups: BTreeMap<GroupId, usize>,
@@ -86,40 +102,50 @@ impl Waits {
         let id = (Monotonic(now.0.saturating_sub(waited)), self.last);
         let names = wait.names.iter().filter(|name| name.len() <= keys::NAME_BYTES_MAX);
         let mut keys = Vec::with_capacity(wait.names.len());
+        // A slice would keep a whole buffer alive.
+        let consumer_group = wait.group.as_deref().map(Bytes::copy_from_slice);
         for name in names {
-            let entry = self.lines.entry(keys::key(wait.database, name));
-            keys.push(entry.key().clone());
-            let line = entry.or_insert_with_key(|key| {
+            let entry = self.lines.entry((keys::key(wait.database, name), consumer_group.clone()));
+            keys.push(entry.key().0.clone());
+            let line = entry.or_insert_with_key(|(key, _)| {
                 self.bytes += LINE_BYTES + key.len();
-                Line { group, waits: BTreeSet::new(), woken: 0, woken_at: now }
+                Line { group, waits: BTreeSet::new(), woken: 0, woken_at: now, drained: None }
             });
             line.waits.insert(id);
         }
-        self.bytes += WAIT_BYTES + PLACE_BYTES * keys.len();
         self.deadlines.insert((until, id));
         *self.groups.entry(group).or_default() += 1;
         let (kind, after_revision) = (wait.kind, wait.after_revision.map(Version));
-        self.waits
-            .insert(id, Wait { group, keys: keys.clone(), kind, after_revision, until, waiter });
+        let wait =
+            Wait { group, keys: keys.clone(), consumer_group, kind, after_revision, until, waiter };
+        self.bytes += wait.bytes();
+        self.waits.insert(id, wait);
         keys
     }
 
     /// Has the next poll read these keys.
     pub(super) fn handle_changed(&mut self, keys: Vec<Bytes>) {
-        self.changed.extend(keys.into_iter().filter(|key| self.lines.contains_key(key)));
+        if self.lines.is_empty() {
+            return;
+        }
+        for first in keys.into_iter().map(|key| (key, None)) {
+            if self.lines.range(&first..).next().is_some_and(|((key, _), _)| *key == first.0) {
+                self.changed.insert(first.0);
+            }
+        }
     }
 
     /// Has the next poll read all keys of a database for which commands wait.
     pub(super) fn handle_unlocked(&mut self, database: u32) {
         let prefix = keys::key(database, b"");
-        let keys = self.lines.range(prefix.clone()..).map(|(key, _)| key);
+        let keys = self.lines.range((prefix.clone(), None)..).map(|((key, _), _)| key);
         self.changed.extend(keys.take_while(|key| key.starts_with(&prefix)).cloned());
     }
 
     /// The round of a request has ended. Until now, the applied state still had the element for which its connection was woken.
     pub(super) fn handle_returned(&mut self, request: &RedisRequest) {
         if let Some(key) = request.woken_for.as_ref().map(|name| keys::key(request.database, name))
-            && let Some(line) = self.lines.get_mut(&key)
+            && let Some(line) = self.lines.get_mut(&(key.clone(), request.woken_group.clone()))
         {
             line.woken = line.woken.saturating_sub(1);
             self.changed.insert(key);
@@ -145,24 +171,31 @@ impl Waits {
     }
 
     /// Ends the waits for which a changed key has elements.
-    pub(super) fn poll(&mut self, now: Monotonic, replicas: &mut Replicas) -> Answers {
-        let mut ended = Vec::new();
+    pub(super) fn poll(
+        &mut self,
+        now: Monotonic,
+        replicas: &mut Replicas,
+        leader: &mut Leader,
+    ) -> Answers {
+        let (mut ended, mut lookout) = (Vec::new(), Lookout::new(now, replicas, leader));
         while let Some(key) = self.changed.pop_first() {
-            let Some(line) = self.lines.get_mut(&key) else { continue };
-            let woken = match look(now, replicas, line.group, &key) {
-                Sight::Unknown => {
-                    self.postponed.insert(key);
-                    continue;
+            let (lines, mut woken) = (self.lines.range_mut((key.clone(), None)..), Vec::new());
+            for ((_, consumer_group), line) in lines.take_while(|((it, _), _)| *it == key) {
+                let sight = match consumer_group {
+                    Some(name) => lookout.at_group((line.group, &key), name, &mut line.drained),
+                    None => lookout.at_key(line.group, &key),
+                };
+                match sight {
+                    Sight::Unknown => {}
+                    Sight::Nothing => line.woken = 0,
+                    Sight::Closed => woken.extend(&line.waits),
+                    Sight::Collection(head, version) => {
+                        woken.extend(line.choose(now, &self.waits, head, version))
+                    }
                 }
-                Sight::Nothing => {
-                    line.woken = 0;
-                    continue;
+                if line.woken > 0 || matches!(sight, Sight::Unknown) {
+                    self.postponed.insert(key.clone());
                 }
-                Sight::Closed => Vec::from_iter(line.waits.iter().copied()),
-                Sight::Collection(head, version) => line.choose(now, &self.waits, head, version),
-            };
-            if line.woken > 0 {
-                self.postponed.insert(key.clone());
             }
             let name = keys::split(&key).map(|(_, name)| key.slice_ref(&name[1..]));
             for id in woken {
@@ -179,14 +212,15 @@ impl Waits {
         if let Some(count) = self.groups.remove(&wait.group).filter(|count| *count > 1) {
             self.groups.insert(wait.group, count - 1);
         }
-        self.bytes -= WAIT_BYTES + PLACE_BYTES * wait.keys.len();
+        self.bytes -= wait.bytes();
         for key in &wait.keys {
+            let line_id = (key.clone(), wait.consumer_group.clone());
             if self
                 .lines
-                .get_mut(key)
+                .get_mut(&line_id)
                 .is_some_and(|line| line.waits.remove(&id) && line.waits.is_empty())
             {
-                self.lines.remove(key);
+                self.lines.remove(&line_id);
                 self.bytes -= LINE_BYTES + key.len();
             }
         }
@@ -218,36 +252,5 @@ impl Line {
             }
         }
         chosen
-    }
-}
-
-/// What a key shows to the commands that wait for it.
-enum Sight {
-    Collection(CollectionHead, Version),
-    Nothing,
-    /// The key cannot be read at the moment.
-    Unknown,
-    /// The shard is no primary. The commands have to learn that.
-    Closed,
-}
-
-fn look(now: Monotonic, replicas: &mut Replicas, group: GroupId, key: &[u8]) -> Sight {
-    let Ok((open, engine)) = replicas.with_engine(group) else { return Sight::Unknown };
-    if open.replica.not_primary().is_some() {
-        return Sight::Closed;
-    }
-    if !open.replica.has_applied_to_current_term() {
-        return Sight::Unknown;
-    }
-    let reading =
-        Reading { is_round: true, blocking_reads: None, sees_locks: false, sees_removals: true };
-    // If the engine has failed, the next request or entry closes the replica.
-    match RedisReader::new((&open.replica, engine), now, reading).get(key) {
-        Ok(stored) => stored
-            .and_then(|it| {
-                Some(Sight::Collection(CollectionHead::decode(&it.value)?.0, it.version))
-            })
-            .unwrap_or(Sight::Nothing),
-        Err(_) => Sight::Unknown,
     }
 }

@@ -1,9 +1,10 @@
 //! How a stream is kept in a collection. Numbers of a fixed size are big-endian.
 //!
 //! ```text
-//!   positions    key             value
-//!   0            empty           last id (16 bytes), greatest deleted id (16), number of entries ever added (8)
-//!   1 ..= len    id (16 bytes)   fields and values in turn, each after its length as a varint
+//!   key                    value
+//!   empty                  last id (16 bytes), greatest deleted id (16), number of entries ever added (8)
+//!   the id 0-0, and more   the elements of the consumer groups
+//!   id (16 bytes)          fields and values in turn, each after its length as a varint
 //! ```
 //!
 //! The first element keeps a stream without entries in existence.
@@ -15,7 +16,7 @@ use prost::encoding::encode_varint;
 use ringfort_request::redis::keys::Kind;
 
 use super::id::Id;
-use crate::collection::{Collection, Element};
+use crate::collection::{Collection, Element, fetching_in_any_order};
 use crate::commands::members;
 use crate::db::Db;
 use crate::error::{Error, Result};
@@ -29,7 +30,7 @@ const WORD_WORK: u64 = 100;
 
 /// A stream. The *index* of its oldest entry is 0.
 pub(super) struct Stream {
-    collection: Collection,
+    pub(super) collection: Collection,
     pub(super) last_id: Id,
     /// The greatest id that `XDEL` has removed.
     pub(super) deleted_id_max: Id,
@@ -73,11 +74,19 @@ impl Stream {
         self.collection.len()
     }
 
+    pub(super) fn has_had_groups(&self) -> bool {
+        self.first_position() > 1
+    }
+
+    /// Lets an absent stream exist.
+    pub(super) fn create(&mut self, db: &mut Db<'_>) -> Result<()> {
+        if self.exists() { Ok(()) } else { self.put_metadata(db) }
+    }
+
     /// Appends an entry, whose id must be greater than the last id.
     pub(super) fn add(&mut self, db: &mut Db<'_>, id: Id, words: &[Bytes]) -> Result<()> {
-        if !self.exists() {
-            self.put_metadata(db)?;
-        }
+        self.create(db)?;
+        self.collection.stream_len += 1;
         (self.last_id, self.entries_added) = (id, self.entries_added.saturating_add(1));
         let mut value = Vec::new();
         for word in words {
@@ -93,6 +102,7 @@ impl Stream {
         self.collection.prefetch(db, ids.iter().map(|id| id.key()))?;
         for id in ids {
             if self.collection.remove(db, &id.key())?.is_some() {
+                self.collection.stream_len = self.collection.stream_len.saturating_sub(1);
                 self.deleted_id_max = self.deleted_id_max.max(*id);
             }
         }
@@ -100,12 +110,14 @@ impl Stream {
     }
 
     pub(super) fn remove_oldest(&mut self, db: &mut Db<'_>, count: u64) -> Result<()> {
-        self.collection.remove_range(db, 1..1 + count)
+        let first = self.first_position();
+        self.collection.stream_len = self.len().saturating_sub(count);
+        self.collection.remove_range(db, first..first + count)
     }
 
     /// The number of entries with a smaller id.
     pub(super) fn before(&mut self, db: &mut Db<'_>, id: Id) -> Result<u64> {
-        Ok(self.collection.rank(db, &id.key())?.saturating_sub(1))
+        Ok(self.collection.rank(db, &id.key())?.saturating_sub(self.first_position()))
     }
 
     /// The number of entries with at most this id.
@@ -115,19 +127,49 @@ impl Stream {
 
     /// The id of the oldest entry, or `0-0`.
     pub(super) fn first_id(&mut self, db: &mut Db<'_>) -> Result<Id> {
+        let first = self.first_position();
         match self.len() {
             0 => Ok(Id::MIN),
-            _ => Id::of_key(&members::at(db, &mut self.collection, 1)?.0),
+            _ => Id::of_key(&members::at(db, &mut self.collection, first)?.0),
         }
     }
 
     pub(super) fn entries(&mut self, db: &mut Db<'_>, indexes: Range<u64>) -> Result<Vec<Reply>> {
-        let elements = self.collection.range(db, indexes.start + 1..indexes.end + 1)?;
-        elements
+        self.elements(db, indexes)?
             .into_iter()
             .map(|element| decode(db, element))
             .collect::<Result<_>>()
             .map(Large::into_inner)
+    }
+
+    /// The entries before [`decode`].
+    pub(super) fn elements(
+        &mut self,
+        db: &mut Db<'_>,
+        indexes: Range<u64>,
+    ) -> Result<Large<Vec<Element>>> {
+        let first = self.first_position();
+        self.collection.range(db, first + indexes.start..first + indexes.end)
+    }
+
+    pub(super) fn element(&mut self, db: &mut Db<'_>, id: Id) -> Result<Option<Element>> {
+        Ok(self
+            .collection
+            .get(db, &id.key())?
+            .map(|value| (Bytes::copy_from_slice(&id.key()), value)))
+    }
+
+    /// Lets the disk read several entries at once.
+    pub(super) fn prefetch(
+        &mut self,
+        db: &mut Db<'_>,
+        ids: impl Iterator<Item = Id>,
+    ) -> Result<()> {
+        fetching_in_any_order(db, ids, |db, id| self.collection.probe(db, &id.key()).map(drop))
+    }
+
+    fn first_position(&self) -> u64 {
+        self.collection.elements() - self.len()
     }
 
     fn put_metadata(&mut self, db: &mut Db<'_>) -> Result<()> {
@@ -137,7 +179,8 @@ impl Stream {
     }
 }
 
-fn decode(db: &mut Db<'_>, (key, mut value): Element) -> Result<Reply> {
+/// The reply for an entry.
+pub(super) fn decode(db: &mut Db<'_>, (key, mut value): Element) -> Result<Reply> {
     db.spend(ENTRY_WORK)?;
     let mut words = Vec::new();
     while !value.is_empty() {

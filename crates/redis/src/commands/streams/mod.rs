@@ -1,4 +1,4 @@
-//! Redis's streams, without consumer groups. They are unrelated to the streams of Ringfort's own API.
+//! Redis's streams. They are unrelated to the streams of Ringfort's own API.
 
 use ringfort_request::redis::keys::Kind;
 
@@ -6,18 +6,35 @@ use super::members;
 use super::positions::End;
 use crate::command::Command;
 
+pub mod changes;
+mod claims;
+mod deliveries;
+mod groups;
 mod id;
+mod info;
+mod lag;
 mod layout;
+mod management;
+mod pending;
 mod reads;
 mod writes;
 
+/// The commands of consumer groups count as removals, so that consumers can still empty a stream on a full node.
 pub(super) const COMMANDS: &[Command] = &[
+    Command::remove("xack", -4, deliveries::xack).with(Command::LOOKS_UP),
     Command::write("xadd", -5, writes::xadd),
+    Command::remove("xautoclaim", -6, claims::xautoclaim).with(Command::LOOKS_UP),
+    Command::remove("xclaim", -6, claims::xclaim).with(Command::LOOKS_UP),
     Command::remove("xdel", -3, writes::xdel),
-    Command::read("xinfo", -2, reads::xinfo).with_keys(2, 2, 1),
+    Command::remove("xgroup", -2, management::xgroup).with_keys(2, 2, 1),
+    Command::read("xinfo", -2, info::xinfo).with_keys(2, 2, 1),
     Command::read("xlen", 2, |db, it| members::len(db, &it[0], Kind::Stream)),
+    Command::read("xpending", -3, pending::xpending),
     Command::read("xrange", -4, |db, it| reads::xrange(db, it, End::Front)),
     Command::read("xread", -4, reads::xread).with(Command::BLOCKS).with_stream_keys(),
+    Command::remove("xreadgroup", -7, deliveries::xreadgroup)
+        .with(Command::BLOCKS | Command::LOOKS_UP)
+        .with_stream_keys(),
     Command::read("xrevrange", -4, |db, it| reads::xrange(db, it, End::Back)),
     Command::write("xsetid", -3, writes::xsetid),
     Command::remove("xtrim", -4, writes::xtrim),

@@ -9,7 +9,7 @@ use crate::commands::arguments::checked_timeout;
 use crate::commands::lowered;
 use crate::commands::positions::End;
 use crate::db::Db;
-use crate::error::{Error, Result, shown};
+use crate::error::{Error, Result};
 use crate::number::{integer, parse_integer};
 use crate::reply::{Protocol, Reply};
 
@@ -30,11 +30,19 @@ pub(super) fn xrange(db: &mut Db<'_>, arguments: &[Bytes], from: End) -> Result<
 }
 
 pub(super) fn xread(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
-    let Read { count, timeout_ms, names, ids } = Read::parse(db, arguments)?;
+    let Read { count, timeout_ms, names, ids, .. } = Read::parse(db, arguments, false)?;
     let (mut found, mut resolved, mut bytes) = (Vec::new(), Vec::new(), 0);
     for (name, id) in names.iter().zip(ids) {
         let mut stream = Stream::open(db, name)?;
-        let after = if id == "$" { stream.last_id } else { Id::parse(id)? };
+        let after = match &id[..] {
+            b"$" => stream.last_id,
+            b">" => {
+                return Err(Error::of(
+                    "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
+                ));
+            }
+            _ => Id::parse(id)?,
+        };
         resolved.push(after);
         let indexes = End::Front.take(stream.up_to(db, after)?..stream.len(), 0, count);
         if !indexes.is_empty() {
@@ -51,93 +59,65 @@ pub(super) fn xread(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
         words.extend(resolved.into_iter().map(Bytes::from));
         db.block((names, Kind::Stream), timeout_ms, Some(words));
     }
+    Ok(by_stream(db, found))
+}
+
+/// The reply with the entries of several streams.
+pub(super) fn by_stream(db: &Db<'_>, found: Vec<(Reply, Reply)>) -> Reply {
     let pair = |(name, entries): (Reply, Reply)| Reply::Array(vec![name, entries]);
-    Ok(match db.protocol() {
+    match db.protocol() {
         _ if found.is_empty() => Reply::NullArray,
         Protocol::Resp2 => Reply::Array(found.into_iter().map(pair).collect()),
         Protocol::Resp3 => Reply::Map(found),
-    })
-}
-
-/// The reply lacks the two fields that describe Redis's radix tree.
-pub(super) fn xinfo(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
-    if !arguments[0].eq_ignore_ascii_case(b"stream") {
-        let name = shown(&arguments[0]);
-        return Err(format!(
-            "ERR unknown subcommand '{name}'. Ringfort supports only XINFO STREAM."
-        )
-        .into());
-    }
-    let [_, name, options @ ..] = arguments else { return Err(Error::arity("xinfo|stream")) };
-    let mut stream = Stream::open_existing(db, name)?;
-    let mut fields = vec![
-        ("length", Reply::count(stream.len())),
-        ("last-generated-id", Reply::bulk(stream.last_id)),
-        ("max-deleted-entry-id", Reply::bulk(stream.deleted_id_max)),
-        ("entries-added", Reply::count(stream.entries_added)),
-        ("recorded-first-entry-id", Reply::bulk(stream.first_id(db)?)),
-    ];
-    let mut entries =
-        |end: End, count: u64| stream.entries(db, end.take(0..stream.len(), 0, count));
-    if options.is_empty() {
-        fields.push(("groups", Reply::Integer(0)));
-        fields.push(("first-entry", entries(End::Front, 1)?.pop().unwrap_or(Reply::Null)));
-        fields.push(("last-entry", entries(End::Back, 1)?.pop().unwrap_or(Reply::Null)));
-    } else {
-        fields.push(("entries", Reply::Array(entries(End::Front, parse_full(options)?)?)));
-        fields.push(("groups", Reply::Array(Vec::new())));
-    }
-    Ok(Reply::Map(fields.into_iter().map(|(name, value)| (Reply::bulk(name), value)).collect()))
-}
-
-/// Parses `FULL [COUNT count]`, and returns the number of entries to show.
-fn parse_full(options: &[Bytes]) -> Result<u64> {
-    const COUNT_DEFAULT: u64 = 10;
-    match options {
-        [full] if lowered(full) == b"full" => Ok(COUNT_DEFAULT),
-        [full, name, count] if lowered(full) == b"full" && lowered(name) == b"count" => {
-            let count = u64::try_from(integer(count)?).unwrap_or(COUNT_DEFAULT);
-            Ok(if count == 0 { u64::MAX } else { count })
-        }
-        _ => Err(Error::SYNTAX),
     }
 }
 
-/// The arguments of `XREAD`.
-struct Read<'a> {
-    count: u64,
-    timeout_ms: Option<u64>,
-    names: &'a [Bytes],
-    ids: &'a [Bytes],
+/// The arguments of `XREAD` and `XREADGROUP`.
+#[derive(Default)]
+pub(super) struct Read<'a> {
+    pub(super) count: u64,
+    pub(super) timeout_ms: Option<u64>,
+    /// The names of the group and of the consumer.
+    pub(super) reader: Option<(&'a Bytes, &'a Bytes)>,
+    pub(super) is_noack: bool,
+    pub(super) names: &'a [Bytes],
+    pub(super) ids: &'a [Bytes],
 }
 
 impl<'a> Read<'a> {
-    fn parse(db: &Db<'_>, mut words: &'a [Bytes]) -> Result<Self> {
-        let (mut count, mut timeout_ms) = (0, None);
+    pub(super) fn parse(db: &Db<'_>, mut words: &'a [Bytes], has_group: bool) -> Result<Self> {
+        let mut read = Self::default();
         loop {
-            let [option, value, rest @ ..] = words else { return Err(Error::SYNTAX) };
-            match &lowered(option)[..] {
-                b"count" => count = parse_count(value)?,
-                b"block" => {
+            let option = lowered(words.split_off_first().ok_or(Error::SYNTAX)?);
+            match (&option[..], words) {
+                (b"count", [count, rest @ ..]) => (read.count, words) = (parse_count(count)?, rest),
+                (b"block", [ms, rest @ ..]) => {
                     let error = Error::of("ERR timeout is not an integer or out of range");
-                    timeout_ms = Some(checked_timeout(db, parse_integer(value).ok_or(error)?)?);
+                    read.timeout_ms = Some(checked_timeout(db, parse_integer(ms).ok_or(error)?)?);
+                    words = rest;
                 }
-                b"streams" => break,
+                (b"group", [_, _, ..]) | (b"noack", _) if !has_group => {
+                    let option = String::from_utf8_lossy(&option).to_uppercase();
+                    return Err(format!("ERR The {option} option is only supported by XREADGROUP. You called XREAD instead.").into());
+                }
+                (b"group", [group, consumer, rest @ ..]) => {
+                    (read.reader, words) = (Some((group, consumer)), rest)
+                }
+                (b"noack", _) => read.is_noack = true,
+                (b"streams", [_, ..]) => break,
                 _ => return Err(Error::SYNTAX),
             }
-            words = rest;
         }
-        let (names, ids) = words[1..].split_at(words.len() / 2);
+        let (names, ids) = words.split_at(words.len() / 2);
         if names.len() != ids.len() {
-            return Err(Error::of(
-                "ERR Unbalanced 'xread' list of streams: for each stream key an ID or '$' must be specified.",
-            ));
+            let (command, symbol) = if has_group { ("xreadgroup", '>') } else { ("xread", '$') };
+            return Err(format!("ERR Unbalanced '{command}' list of streams: for each stream key an ID or '{symbol}' must be specified.").into());
         }
-        Ok(Self { count: if count == 0 { u64::MAX } else { count }, timeout_ms, names, ids })
+        Ok(Self { count: if read.count == 0 { u64::MAX } else { read.count }, names, ids, ..read })
     }
 }
 
 /// A negative count is read as 0.
-fn parse_count(text: &[u8]) -> Result<u64> {
+pub(super) fn parse_count(text: &[u8]) -> Result<u64> {
     Ok(integer(text)?.max(0).unsigned_abs())
 }

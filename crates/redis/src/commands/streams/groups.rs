@@ -1,0 +1,453 @@
+//! How consumer groups are kept in the tree of their stream (`docs/formats/redis.md`).
+//!
+//! Every key begins with the id `0-0`, which no entry has, so these elements lie between the metadata and the entries. Groups and
+//! consumers have numbers (`G`, `C`), which keep the keys short. A pending entry has three elements, one for each order in which
+//! commands look for it.
+//!
+//! ```text
+//!   key              value
+//!   g name           G, entries read, last delivered id
+//!   i                the counter
+//!   n G c name       C, time of the last attempt, time of the last delivery
+//!   n G o C id       empty
+//!   n G p id         delivery time, deliveries, C, name of the consumer
+//!   n G t time id    empty
+//! ```
+
+use std::ops::{Range, RangeInclusive};
+
+use bytes::{Buf, Bytes};
+use prost::encoding::encode_varint;
+use ringfort_request::redis::Events;
+use ringfort_request::redis::keys::{GROUPS_COUNTER, Kind};
+
+use super::id::Id;
+use super::layout::Stream;
+use crate::collection::Element;
+use crate::commands::positions::End;
+use crate::db::Db;
+use crate::error::{Error, Result, shown};
+use crate::long::Large;
+
+/// Is stored in place of a number that is unknown.
+const UNKNOWN: u64 = u64::MAX;
+pub(super) const ALL_IDS: RangeInclusive<Id> = Id::MIN..=Id::MAX;
+
+/// The counter of a stream that has had a group.
+#[derive(Clone, Copy)]
+pub(super) struct Counter {
+    /// A random number, which tells the stream from earlier streams of the same name.
+    pub(super) origin: u64,
+    /// Gives groups and consumers their numbers, and also rises when a group is rewound or destroyed.
+    pub(super) last: u64,
+}
+
+pub(super) struct Group {
+    pub(super) name: Bytes,
+    number: u64,
+    pub(super) last_id: Id,
+    /// How many of the entries ever added the group has passed.
+    pub(super) entries_read: Option<u64>,
+}
+
+/// Times are milliseconds of Unix time.
+pub(super) struct Consumer {
+    pub(super) name: Bytes,
+    number: u64,
+    pub(super) seen_at: u64,
+    pub(super) active_at: Option<u64>,
+}
+
+/// An entry that was delivered, and has not been acknowledged.
+pub(super) struct Pending {
+    pub(super) id: Id,
+    pub(super) delivered_at: u64,
+    pub(super) deliveries: u64,
+    pub(super) owner: Bytes,
+    owner_number: u64,
+}
+
+/// Groups.
+impl Stream {
+    /// Opens a stream that has to have this group.
+    pub(super) fn open_group(
+        db: &mut Db<'_>,
+        name: &Bytes,
+        group: &Bytes,
+        context: &str,
+    ) -> Result<(Self, Group)> {
+        let mut stream = Self::open(db, name)?;
+        let missing = || {
+            format!(
+                "NOGROUP No such key '{}' or consumer group '{}'{context}",
+                shown(name),
+                shown(group)
+            )
+        };
+        let group = stream.group(db, group)?.ok_or_else(missing)?;
+        Ok((stream, group))
+    }
+
+    pub(super) fn counter(&mut self, db: &mut Db<'_>) -> Result<Option<Counter>> {
+        let value = self.collection.get(db, GROUPS_COUNTER)?;
+        let decode = |mut value| numbers(&mut value).map(|[origin, last]| Counter { origin, last });
+        value.map(decode).transpose()
+    }
+
+    pub(super) fn raise_counter(&mut self, db: &mut Db<'_>) -> Result<u64> {
+        let Counter { origin, last } = self
+            .counter(db)?
+            .unwrap_or_else(|| Counter { origin: db.leader.random.next(), last: 0 });
+        let next = last.wrapping_add(1);
+        self.collection.put(db, GROUPS_COUNTER, &encode([origin, next], b"")).map(|_| next)
+    }
+
+    pub(super) fn group(&mut self, db: &mut Db<'_>, name: &Bytes) -> Result<Option<Group>> {
+        let value = self.collection.get(db, &group_key(name))?;
+        value.map(|value| Group::decode((name.clone(), value))).transpose()
+    }
+
+    pub(super) fn groups(&mut self, db: &mut Db<'_>) -> Result<Large<Vec<Group>>> {
+        self.named(db, &group_key(b""), Group::decode)
+    }
+
+    pub(super) fn group_count(&mut self, db: &mut Db<'_>) -> Result<u64> {
+        self.span(db, &group_key(b"")).map(len)
+    }
+
+    /// Returns a group that [`Self::put_group`] has yet to store.
+    pub(super) fn new_group(&mut self, db: &mut Db<'_>, name: &Bytes) -> Result<Group> {
+        self.create(db)?;
+        let number = self.raise_counter(db)?;
+        Ok(Group { name: name.clone(), number, last_id: Id::MIN, entries_read: None })
+    }
+
+    pub(super) fn put_group(&mut self, db: &mut Db<'_>, group: &Group) -> Result<()> {
+        let value =
+            encode([group.number, group.entries_read.unwrap_or(UNKNOWN)], &group.last_id.key());
+        self.collection.put(db, &group_key(&group.name), &value).map(drop)
+    }
+
+    pub(super) fn remove_group(&mut self, db: &mut Db<'_>, group: &Group) -> Result<()> {
+        self.raise_counter(db)?;
+        self.collection.remove(db, &group_key(&group.name))?;
+        self.remove_between(db, group, *b"ct")
+    }
+}
+
+/// Consumers.
+impl Stream {
+    pub(super) fn consumer(
+        &mut self,
+        db: &mut Db<'_>,
+        group: &Group,
+        name: &Bytes,
+    ) -> Result<Option<Consumer>> {
+        let value = self.collection.get(db, &group.key(b'c', name))?;
+        value.map(|value| Consumer::decode((name.clone(), value))).transpose()
+    }
+
+    pub(super) fn consumers(
+        &mut self,
+        db: &mut Db<'_>,
+        group: &Group,
+    ) -> Result<Large<Vec<Consumer>>> {
+        self.named(db, &group.key(b'c', b""), Consumer::decode)
+    }
+
+    pub(super) fn consumer_count(&mut self, db: &mut Db<'_>, group: &Group) -> Result<u64> {
+        self.span(db, &group.key(b'c', b"")).map(len)
+    }
+
+    /// Returns a new or an existing consumer as seen now. [`Self::save_consumer`] has yet to store the consumer.
+    pub(super) fn see_consumer(
+        &mut self,
+        db: &mut Db<'_>,
+        (key, group): (&Bytes, &Group),
+        name: &Bytes,
+    ) -> Result<Consumer> {
+        let seen_at = db.unix_ms();
+        if let Some(consumer) = self.consumer(db, group, name)? {
+            return Ok(Consumer { seen_at, ..consumer });
+        }
+        db.notify(Events::of(Kind::Stream), "xgroup-createconsumer", key)?;
+        Ok(Consumer {
+            name: name.clone(),
+            number: self.raise_counter(db)?,
+            seen_at,
+            active_at: None,
+        })
+    }
+
+    /// Stores a consumer, its group, and the other changes of the stream.
+    pub(super) fn save_consumer(
+        mut self,
+        db: &mut Db<'_>,
+        group: &Group,
+        consumer: &Consumer,
+    ) -> Result<()> {
+        let value =
+            encode([consumer.number, consumer.seen_at, consumer.active_at.unwrap_or(UNKNOWN)], b"");
+        self.collection.put(db, &group.key(b'c', &consumer.name), &value)?;
+        self.put_group(db, group)?;
+        self.collection.save_quietly(db)
+    }
+
+    /// Returns how many pending entries the consumer had.
+    pub(super) fn remove_consumer(
+        &mut self,
+        db: &mut Db<'_>,
+        group: &Group,
+        consumer: &Consumer,
+    ) -> Result<u64> {
+        self.collection.remove(db, &group.key(b'c', &consumer.name))?;
+        let owned = self.pending_span(db, (group, Some(consumer)), &ALL_IDS)?;
+        if len(owned.clone()) == self.pending_count(db, (group, None))? {
+            return self.remove_between(db, group, *b"ot").map(|()| len(owned));
+        }
+        // The other orders lie behind the consumer's, whose positions therefore stay valid.
+        for chunk in End::Front.chunks(owned.clone()) {
+            for pending in self.pending_at(db, group, chunk)? {
+                self.collection.remove(db, &group.key(b'p', &pending.id.key()))?;
+                self.collection.remove(db, &group.time_key(pending.delivered_at, pending.id))?;
+            }
+            db.release_copies();
+        }
+        self.collection.remove_range(db, owned.clone()).map(|()| len(owned))
+    }
+}
+
+/// A group, or one of its consumers.
+pub(super) type Holder<'a> = (&'a Group, Option<&'a Consumer>);
+
+/// Pending entries.
+impl Stream {
+    pub(super) fn pending(
+        &mut self,
+        db: &mut Db<'_>,
+        group: &Group,
+        id: Id,
+    ) -> Result<Option<Pending>> {
+        let value = self.collection.get(db, &group.key(b'p', &id.key()))?;
+        value.map(|value| Pending::decode(id, value)).transpose()
+    }
+
+    pub(super) fn prefetch_pending(
+        &mut self,
+        db: &mut Db<'_>,
+        group: &Group,
+        ids: &[Id],
+    ) -> Result<()> {
+        self.collection.prefetch(db, ids.iter().map(|id| group.key(b'p', &id.key())))
+    }
+
+    pub(super) fn pending_count(&mut self, db: &mut Db<'_>, holder: Holder<'_>) -> Result<u64> {
+        self.pending_span(db, holder, &ALL_IDS).map(len)
+    }
+
+    /// The positions of the pending entries with these ids, in the order of the ids.
+    pub(super) fn pending_span(
+        &mut self,
+        db: &mut Db<'_>,
+        (group, consumer): Holder<'_>,
+        ids: &RangeInclusive<Id>,
+    ) -> Result<Range<u64>> {
+        let [first, last] = [ids.start(), ids.end()].map(|id| match consumer {
+            Some(consumer) => group.owner_key(consumer.number, *id),
+            None => group.key(b'p', &id.key()),
+        });
+        self.between(db, &first, &[&last[..], &[0]].concat())
+    }
+
+    /// The positions of the pending entries that were delivered before a time, in the order of their times.
+    pub(super) fn idle_span(
+        &mut self,
+        db: &mut Db<'_>,
+        group: &Group,
+        before: u64,
+    ) -> Result<Range<u64>> {
+        self.between(db, &group.key(b't', b""), &group.time_key(before, Id::MIN))
+    }
+
+    /// The pending entries at positions of any of the three orders.
+    pub(super) fn pending_at(
+        &mut self,
+        db: &mut Db<'_>,
+        group: &Group,
+        positions: Range<u64>,
+    ) -> Result<Large<Vec<Pending>>> {
+        let elements = self.collection.range(db, positions)?;
+        let id_in = |key: &Bytes| key.slice(key.len().saturating_sub(size_of::<Id>())..);
+        if elements.first().is_some_and(|(_, value)| value.is_empty()) {
+            self.collection
+                .prefetch(db, elements.iter().map(|(key, _)| group.key(b'p', &id_in(key))))?;
+        }
+        let decode = |(key, value): Element| match Id::of_key(&id_in(&key))? {
+            id if value.is_empty() => self.pending(db, group, id)?.ok_or(Error::DAMAGED),
+            id => Pending::decode(id, value),
+        };
+        elements.into_iter().map(decode).collect()
+    }
+
+    /// Adds a pending entry, or replaces the one with the same id.
+    pub(super) fn put_pending(
+        &mut self,
+        db: &mut Db<'_>,
+        group: &Group,
+        new: &Pending,
+    ) -> Result<()> {
+        let value = encode([new.delivered_at, new.deliveries, new.owner_number], &new.owner);
+        let old = self.collection.put(db, &group.key(b'p', &new.id.key()), &value)?;
+        self.unindex(db, (group, new.id), old)?;
+        group.index_keys(new).iter().try_for_each(|key| self.collection.put(db, key, b"").map(drop))
+    }
+
+    /// Returns whether the entry was pending.
+    pub(super) fn remove_pending(
+        &mut self,
+        db: &mut Db<'_>,
+        group: &Group,
+        id: Id,
+    ) -> Result<bool> {
+        let old = self.collection.remove(db, &group.key(b'p', &id.key()))?;
+        self.unindex(db, (group, id), old)
+    }
+
+    fn unindex(
+        &mut self,
+        db: &mut Db<'_>,
+        (group, id): (&Group, Id),
+        old: Option<Bytes>,
+    ) -> Result<bool> {
+        let Some(old) = old else { return Ok(false) };
+        for key in group.index_keys(&Pending::decode(id, old)?) {
+            self.collection.remove(db, &key)?;
+        }
+        Ok(true)
+    }
+}
+
+/// Ranges of elements.
+impl Stream {
+    fn between(&mut self, db: &mut Db<'_>, first: &[u8], end: &[u8]) -> Result<Range<u64>> {
+        let start = self.collection.rank(db, first)?;
+        Ok(start..self.collection.rank(db, end)?.max(start))
+    }
+
+    /// The positions of the keys with a prefix, which ends in a letter.
+    fn span(&mut self, db: &mut Db<'_>, prefix: &[u8]) -> Result<Range<u64>> {
+        let mut end = prefix.to_vec();
+        end[prefix.len() - 1] += 1;
+        self.between(db, prefix, &end)
+    }
+
+    /// Decodes the elements with a prefix, which their keys lose.
+    fn named<T>(
+        &mut self,
+        db: &mut Db<'_>,
+        prefix: &[u8],
+        decode: fn(Element) -> Result<T>,
+    ) -> Result<Large<Vec<T>>> {
+        let positions = self.span(db, prefix)?;
+        let elements = self.collection.range(db, positions)?.into_iter();
+        elements
+            .map(|(key, value)| decode((key.slice(prefix.len().min(key.len())..), value)))
+            .collect()
+    }
+
+    /// Removes the elements of a group from the first letter to the last.
+    fn remove_between(
+        &mut self,
+        db: &mut Db<'_>,
+        group: &Group,
+        [first, last]: [u8; 2],
+    ) -> Result<()> {
+        let positions = self.between(db, &group.key(first, b""), &group.key(last + 1, b""))?;
+        self.collection.remove_range(db, positions)
+    }
+}
+
+impl Group {
+    fn decode((name, mut value): Element) -> Result<Self> {
+        let [number, read] = numbers(&mut value)?;
+        Ok(Self { name, number, last_id: Id::of_key(&value)?, entries_read: known(read) })
+    }
+
+    fn key(&self, letter: u8, rest: &[u8]) -> Vec<u8> {
+        let mut key = Vec::with_capacity(64);
+        key.extend_from_slice(&Id::MIN.key());
+        key.push(b'n');
+        encode_varint(self.number, &mut key);
+        key.push(letter);
+        key.extend_from_slice(rest);
+        key
+    }
+
+    fn owner_key(&self, consumer: u64, id: Id) -> Vec<u8> {
+        let mut key = self.key(b'o', b"");
+        encode_varint(consumer, &mut key);
+        key.extend_from_slice(&id.key());
+        key
+    }
+
+    fn time_key(&self, time: u64, id: Id) -> Vec<u8> {
+        self.key(b't', &encode([time], &id.key()))
+    }
+
+    fn index_keys(&self, pending: &Pending) -> [Vec<u8>; 2] {
+        [
+            self.owner_key(pending.owner_number, pending.id),
+            self.time_key(pending.delivered_at, pending.id),
+        ]
+    }
+}
+
+impl Consumer {
+    /// An entry that is pending for this consumer.
+    pub(super) fn owning(&self, id: Id, delivered_at: u64, deliveries: u64) -> Pending {
+        Pending {
+            id,
+            delivered_at,
+            deliveries,
+            owner: self.name.clone(),
+            owner_number: self.number,
+        }
+    }
+
+    fn decode((name, mut value): Element) -> Result<Self> {
+        let [number, seen_at, active_at] = numbers(&mut value)?;
+        Ok(Self { name, number, seen_at, active_at: known(active_at) })
+    }
+}
+
+impl Pending {
+    pub(super) fn idle_ms(&self, db: &Db<'_>) -> u64 {
+        db.unix_ms().saturating_sub(self.delivered_at)
+    }
+
+    fn decode(id: Id, mut value: Bytes) -> Result<Self> {
+        let [delivered_at, deliveries, owner_number] = numbers(&mut value)?;
+        Ok(Self { id, delivered_at, deliveries, owner: value, owner_number })
+    }
+}
+
+pub(super) fn len(positions: Range<u64>) -> u64 {
+    positions.end.saturating_sub(positions.start)
+}
+
+fn group_key(name: &[u8]) -> Vec<u8> {
+    [&Id::MIN.key()[..], b"g", name].concat()
+}
+
+fn known(number: u64) -> Option<u64> {
+    (number != UNKNOWN).then_some(number)
+}
+
+fn encode<const N: usize>(numbers: [u64; N], rest: &[u8]) -> Vec<u8> {
+    [numbers.map(u64::to_be_bytes).as_flattened(), rest].concat()
+}
+
+/// Takes the numbers from the beginning of a value.
+fn numbers<const N: usize>(value: &mut Bytes) -> Result<[u64; N]> {
+    (value.len() >= 8 * N).then(|| std::array::from_fn(|_| value.get_u64())).ok_or(Error::DAMAGED)
+}

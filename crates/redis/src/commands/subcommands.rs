@@ -1,0 +1,45 @@
+//! Commands whose first argument chooses what they do.
+
+use bytes::Bytes;
+
+use crate::command::{Command, Function};
+use crate::db::Db;
+use crate::error::{Error, Result, shown};
+use crate::reply::Reply;
+
+/// The syntax, which begins with the name, the arity of the whole command, and a function that also gets the subcommand's name.
+pub(super) type Subcommand = (&'static str, i32, Function);
+
+/// Runs a subcommand, or `HELP`.
+pub(super) fn dispatch(
+    db: &mut Db<'_>,
+    (command, all): (&str, &[Subcommand]),
+    arguments: &[Bytes],
+) -> Result<Reply> {
+    let name = shown(&arguments[0]);
+    let is_named =
+        |syntax: &str| syntax.split(' ').next().is_some_and(|it| it.eq_ignore_ascii_case(&name));
+    match all.iter().find(|(syntax, ..)| is_named(syntax)) {
+        Some(&(syntax, arity, run))
+            if Command::read(syntax, arity, run).accepts(1 + arguments.len()) =>
+        {
+            run(db, arguments)
+        }
+        None if !is_named("HELP") => {
+            Err(format!("ERR unknown subcommand '{name}'. Try {command} HELP.").into())
+        }
+        None if arguments.len() == 1 => {
+            let lines =
+                all.iter().map(|(syntax, ..)| Reply::Status(format!("{command} {syntax}").into()));
+            Ok(Reply::Array(lines.collect()))
+        }
+        _ => Err(Error::arity(&format!("{command}|{name}").to_lowercase())),
+    }
+}
+
+/// The error for a subcommand's wrong options.
+pub(super) fn misused(command: &str, subcommand: &[u8]) -> Error {
+    let name = shown(subcommand);
+    format!("ERR unknown subcommand or wrong number of arguments for '{name}'. Try {command} HELP.")
+        .into()
+}

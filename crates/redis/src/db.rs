@@ -205,8 +205,12 @@ impl Db<'_> {
 
     /// Publishes a message when the round is applied. Returns the number of subscribers, as the caller's node has counted them. A
     /// script computes its channels here, so this node counts for the script.
-    pub fn publish(&mut self, channel: &[u8], message: Bytes) -> Result<u32> {
+    pub fn publish(&mut self, channel: &[u8], is_sharded: bool, message: Bytes) -> Result<u32> {
         self.select_name(channel, true)?;
+        if is_sharded {
+            self.check_level(FeatureLevel::SHARD_CHANNELS, "shard channels")?;
+            self.key = keys::shard_channel(self.number(), channel).into();
+        }
         self.check_write(message.len())?;
         self.spend(WRITE_WORK + message.len() as u64)?;
         if let (Some(_), Some(host)) = (self.running.script_protocol, self.leader.script_host) {

@@ -10,13 +10,16 @@ use crate::reply::Reply;
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::local("psubscribe", -2, Host).with(Command::NOT_IN_BLOCKS),
-    Command::write("publish", 3, publish).without_keys(),
+    Command::write("publish", 3, |db, it| publish(db, it, false)).without_keys(),
     Command::local("pubsub", -2, Host),
     Command::local("punsubscribe", -1, Host).with(Command::NOT_IN_BLOCKS),
+    Command::write("spublish", 3, |db, it| publish(db, it, true)).without_keys(),
+    Command::local("ssubscribe", -2, Host).with(Command::NOT_IN_BLOCKS),
     Command::local("subscribe", -2, Host).with(Command::NOT_IN_BLOCKS),
+    Command::local("sunsubscribe", -1, Host).with(Command::NOT_IN_BLOCKS),
     Command::local("unsubscribe", -1, Host).with(Command::NOT_IN_BLOCKS),
 ];
 
-fn publish(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
-    db.publish(&arguments[0], arguments[1].clone()).map(Reply::count)
+fn publish(db: &mut Db<'_>, arguments: &[Bytes], is_sharded: bool) -> Result<Reply> {
+    db.publish(&arguments[0], is_sharded, arguments[1].clone()).map(Reply::count)
 }

@@ -10,6 +10,7 @@ use crate::command::{self, Command, Runner};
 use crate::commands::ping;
 use crate::error::{Error, Result};
 use crate::number::integer;
+use crate::pubsub::published_channel;
 use crate::reply::{Protocol, Reply};
 
 const SHORT_WORD_BYTES: usize = 16 << 10;
@@ -104,8 +105,7 @@ impl Intake<'_> {
                 return Taken::Exclusive(command, words);
             }
             _ => {
-                let program =
-                    Program { calls: vec![self.call(command, words)], ..Program::default() };
+                let program = Program { calls: vec![self.call(words)], ..Program::default() };
                 self.pipeline.push(command, program, command.flags());
                 return Taken::Done;
             }
@@ -132,11 +132,9 @@ impl Intake<'_> {
         Ok(())
     }
 
-    fn call(&self, command: &Command, arguments: Vec<Bytes>) -> Call {
-        let receivers = match command.name {
-            "publish" => (self.receivers)(&keys::key(self.client.database, &arguments[1])),
-            _ => 0,
-        };
+    fn call(&self, arguments: Vec<Bytes>) -> Call {
+        let receivers = published_channel(self.client.database, &arguments)
+            .map_or(0, |it| (self.receivers)(&it));
         Call { arguments, reply: None, receivers: u32::try_from(receivers).unwrap_or(u32::MAX) }
     }
 
@@ -148,7 +146,7 @@ impl Intake<'_> {
         if command.name == "select" && database(&words[1])? != self.client.database {
             return Err(Error::of("ERR a MULTI block cannot SELECT another database"));
         }
-        let mut call = self.call(command, words);
+        let mut call = self.call(words);
         // A short word would keep a whole input buffer alive until `EXEC`.
         for word in call.arguments.iter_mut().filter(|word| word.len() < SHORT_WORD_BYTES) {
             *word = Bytes::copy_from_slice(word);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringfort_request::redis::{Subscription, keys};
 
+use super::Kind;
 use super::patterns::Patterns;
 use crate::connection::Client;
 use crate::{Error, glob};
@@ -14,19 +15,39 @@ use crate::{Error, glob};
 pub const MATCH_WORK_MAX: u64 = 5_000_000;
 const PATTERN_WORK: u64 = 100;
 
-/// The name that Redis clients have for a Ringfort channel. `None`: the channel belongs to no database.
+/// The database of a Ringfort channel, its kind, and the name that Redis clients have for it. `None`: they have no such channel.
 #[must_use]
-pub fn channel_of(key: &[u8]) -> Option<&[u8]> {
-    keys::split(key)?.1.strip_prefix(&[keys::NAMES])
+pub fn channel_of(key: &[u8]) -> Option<(u32, Kind, &[u8])> {
+    match keys::split(key)? {
+        (database, [keys::NAMES, name @ ..]) => Some((database, Kind::Channel, name)),
+        (database, [keys::INTERNAL, keys::SHARD_CHANNELS, name @ ..]) => {
+            Some((database, Kind::ShardChannel, name))
+        }
+        _ => None,
+    }
+}
+
+/// The Ringfort channel to which the words of a call publish.
+#[must_use]
+pub fn published_channel(database: u32, words: &[Bytes]) -> Option<Bytes> {
+    match words {
+        [_, name, _] if name.len() > keys::NAME_BYTES_MAX => None,
+        [verb, name, _] if verb.eq_ignore_ascii_case(b"publish") => Some(keys::key(database, name)),
+        [verb, name, _] if verb.eq_ignore_ascii_case(b"spublish") => {
+            Some(keys::shard_channel(database, name))
+        }
+        _ => None,
+    }
 }
 
 /// The subscription of a client. Of the client's grants, it keeps only those that can cover one of its channels.
 #[must_use]
-pub fn subscription(client: &Client, is_pattern: bool, name: Bytes) -> Subscription {
+pub fn subscription(client: &Client, kind: Kind, name: Bytes) -> Subscription {
+    let is_pattern = kind == Kind::Pattern;
     let readable = client.grants.as_ref().map(|grants| {
         let start = if is_pattern { glob::literal_prefix(&name) } else { name.to_vec() };
         let may_cover = |prefix: &&Bytes| match channel_of(prefix) {
-            Some(granted) => {
+            Some((_, _, granted)) => {
                 start.starts_with(granted) || is_pattern && granted.starts_with(&start)
             }
             None => prefix.starts_with(keys::PREFIX) || keys::PREFIX.starts_with(prefix),
@@ -34,7 +55,13 @@ pub fn subscription(client: &Client, is_pattern: bool, name: Bytes) -> Subscript
         grants.read.iter().filter(may_cover).cloned().collect()
     });
     let (database, is_limited) = (client.database, readable.is_some());
-    Subscription { is_pattern, name, database, is_limited, readable: readable.unwrap_or_default() }
+    Subscription {
+        kind: kind.into(),
+        name,
+        database,
+        is_limited,
+        readable: readable.unwrap_or_default(),
+    }
 }
 
 #[derive(Debug, Default)]
@@ -57,37 +84,39 @@ impl Counts {
 
     /// Counts the deliveries of a message to a Ringfort channel. Once `work` is large, each candidate counts without a match.
     pub fn receivers(&self, key: &[u8], work: &mut u64) -> u64 {
-        let Some(channel) = channel_of(key).filter(|_| !self.is_empty()) else { return 0 };
-        let count = |is_pattern: bool, name: Bytes| {
-            self.count(is_pattern, &name, |it| {
+        let Some((database, kind, channel)) = channel_of(key).filter(|_| !self.is_empty()) else {
+            return 0;
+        };
+        let key = keys::key(database, channel);
+        let count = |kind: Kind, name: Bytes| {
+            self.count(kind, &name, |it| {
                 !it.is_limited || it.readable.iter().any(|prefix| key.starts_with(prefix))
             })
         };
-        let mut sum = count(false, Bytes::copy_from_slice(channel));
+        let mut sum = count(kind, Bytes::copy_from_slice(channel));
+        if kind == Kind::ShardChannel {
+            return sum;
+        }
         for pattern in self.candidates(channel) {
             *work += PATTERN_WORK;
             let is_match = glob::matches(&pattern, channel, |more| {
                 *work += more;
                 if *work <= MATCH_WORK_MAX { Ok(()) } else { Err(Error::Limit(String::new())) }
             });
-            sum += if is_match == Ok(false) { 0 } else { count(true, pattern) };
+            sum += if is_match == Ok(false) { 0 } else { count(Kind::Pattern, pattern) };
         }
         sum
     }
 
     /// Counts the subscribers of a channel that the caller can see.
     #[must_use]
-    pub fn subscribers(&self, channel: &Bytes, caller: &Client) -> u64 {
-        self.count(false, channel, |it| sees(caller, it))
+    pub fn subscribers(&self, kind: Kind, channel: &Bytes, caller: &Client) -> u64 {
+        self.count(kind, channel, |it| sees(caller, it))
     }
 
     /// The channels or patterns that have a subscriber which the caller can see. A name can appear several times.
-    pub fn names<'a>(
-        &'a self,
-        is_pattern: bool,
-        caller: &'a Client,
-    ) -> impl Iterator<Item = &'a Bytes> {
-        let all = self.from(is_pattern, Bytes::new()).map(|(subscription, _)| subscription);
+    pub fn names<'a>(&'a self, kind: Kind, caller: &'a Client) -> impl Iterator<Item = &'a Bytes> {
+        let all = self.from(kind, Bytes::new()).map(|(subscription, _)| subscription);
         all.filter(|it| sees(caller, it)).map(|it| &it.name)
     }
 
@@ -100,30 +129,30 @@ impl Counts {
     }
 
     pub(super) fn set(&mut self, subscription: &Arc<Subscription>, count: u64) {
-        let Subscription { is_pattern, name, .. } = &**subscription;
+        let (is_pattern, name) = (subscription.kind() == Kind::Pattern, &subscription.name);
         match count {
             0 => self.all.remove(subscription),
             _ => self.all.insert(Arc::clone(subscription), count),
         };
         match (is_pattern, count) {
             (true, 1..) => self.patterns.insert(name),
-            (true, 0) if self.count(true, name, |_| true) == 0 => {
+            (true, 0) if self.count(Kind::Pattern, name, |_| true) == 0 => {
                 self.patterns.remove(name);
             }
             _ => {}
         }
     }
 
-    fn count(&self, is_pattern: bool, name: &Bytes, counts: impl Fn(&Subscription) -> bool) -> u64 {
-        let all = self.from(is_pattern, name.clone()).take_while(|(it, _)| it.name == *name);
+    fn count(&self, kind: Kind, name: &Bytes, counts: impl Fn(&Subscription) -> bool) -> u64 {
+        let all = self.from(kind, name.clone()).take_while(|(it, _)| it.name == *name);
         all.filter(|(it, _)| counts(it)).fold(0, |sum, (_, count)| sum.saturating_add(count))
     }
 
     /// The channels or the patterns from a name on.
-    fn from(&self, is_pattern: bool, name: Bytes) -> impl Iterator<Item = (&Subscription, u64)> {
-        let first = Subscription { is_pattern, name, ..Subscription::default() };
+    fn from(&self, kind: Kind, name: Bytes) -> impl Iterator<Item = (&Subscription, u64)> {
+        let first = Subscription { kind: kind.into(), name, ..Subscription::default() };
         let all = self.all.range::<Subscription, _>(first..).map(|(it, count)| (&**it, *count));
-        all.take_while(move |(it, _)| it.is_pattern == is_pattern)
+        all.take_while(move |(it, _)| it.kind() == kind)
     }
 }
 

@@ -22,5 +22,6 @@ mod journal;
 mod patterns;
 mod peers;
 
-pub use counts::{Counts, MATCH_WORK_MAX, channel_of, subscription};
+pub use counts::{Counts, MATCH_WORK_MAX, channel_of, published_channel, subscription};
 pub use peers::{LEASE, Peers};
+pub use ringfort_request::redis::SubscriptionKind as Kind;

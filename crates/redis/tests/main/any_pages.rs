@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use ringfort_redis::testing::{MemoryStore, Server, forge};
 
 /// For each type: the command that adds the element `#`, and commands that use the collection.
-const TYPES: [(&str, &str); 5] = [
+const TYPES: [(&str, &str); 6] = [
     ("HSET k f# value#", "HGETALL k\nHDEL k f1 f2 f3 f4\nHINCRBY k a 1\nHSCAN k 0\nHRANDFIELD k 5"),
     (
         "RPUSH k element#",
@@ -17,6 +17,11 @@ const TYPES: [(&str, &str); 5] = [
         "ZRANGE k 0 -1\nSORT k ALPHA\nGEORADIUSBYMEMBER k m7 9 m\nZRANK k m7\nZPOPMAX k 9\nZREMRANGEBYSCORE k 3 9\nZSCAN k 0",
     ),
     ("XADD k 1-# f v#", "XRANGE k - +\nXDEL k 1-7\nXADD k * f v\nXTRIM k MAXLEN 9\nXINFO STREAM k"),
+    (
+        "XADD k 1-# f v#\nXGROUP CREATE k g 0\nXREADGROUP GROUP g c# STREAMS k >",
+        "XINFO STREAM k FULL\nXPENDING k g\nXPENDING k g IDLE 1 - + 9\nXAUTOCLAIM k g c1 0 - COUNT 9\nXACK k g 1-7\n\
+         XREADGROUP GROUP g c1 STREAMS k 0\nXGROUP DELCONSUMER k g c1\nXTRIM k MAXLEN 9\nXGROUP DESTROY k g",
+    ),
 ];
 
 /// The seed decides the ids of new trees.
@@ -26,7 +31,7 @@ fn server(seed: u64, store: MemoryStore) -> Server {
     server
 }
 
-static STORES: LazyLock<[MemoryStore; 5]> = LazyLock::new(|| {
+static STORES: LazyLock<[MemoryStore; 6]> = LazyLock::new(|| {
     TYPES.map(|(add, _)| {
         let mut server = server(1, MemoryStore::default());
         (0..40).for_each(|number| drop(server.run(&add.replace('#', &number.to_string()))));

@@ -6,6 +6,7 @@ mod cold;
 mod differential;
 mod general;
 mod hyperloglog;
+mod groups;
 mod keys;
 mod long;
 mod manual;

@@ -45,14 +45,30 @@ fn the_collections_of_the_fixture_are_read_and_written() {
     let mut written = with_long_list(50);
     written.run("HSET h a 1 b 2\nSADD s a b\nZADD z -1.5 a 0 b 2 c inf d");
     written.run("XADD x 1-1 f v\nXADD x 2-0 f v\nXADD x 3-7 f v g w\nXDEL x 2-0");
+    compare_fixture(written, FIXTURE, READS);
+}
+
+#[test]
+fn the_consumer_groups_of_the_fixture_are_read_and_written() {
+    let mut written = Server::new(1);
+    written.run("XGROUP CREATE x g 0 MKSTREAM\nXADD x 1 f v\nXADD x 2 f v\nXGROUP CREATE x h $");
+    written.run("XREADGROUP GROUP g a COUNT 1 STREAMS x >\nXGROUP CREATECONSUMER x g b");
+    compare_fixture(
+        written,
+        include_str!("../../fixtures/groups-level7.txt"),
+        "XINFO STREAM x FULL",
+    );
+}
+
+fn compare_fixture(mut written: Server, fixture: &str, reads: &str) {
     let found = dump(&written);
-    assert!(found == FIXTURE, "\n{found}");
+    assert!(found == fixture, "\n{found}");
     let mut read = Server::new(2);
-    for (key, value) in FIXTURE.lines().filter_map(|line| line.split_once(' ')) {
-        let byte = |at| u8::from_str_radix(&value[at..at + 2], 16).unwrap();
+    for (key, value) in fixture.lines().filter_map(|line| line.split_once(' ')) {
+        let byte = |at| u8::from_str_radix(&value[at..at + 2], 16).expect("hexadecimal digits");
         put(&mut read, key, (0..value.len()).step_by(2).map(byte).collect());
     }
-    assert_eq!((read.run(READS), read.audit()), (written.run(READS), Audit::default()));
+    assert_eq!((read.run(reads), read.audit()), (written.run(reads), Audit::default()));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_redis::connection::Client;
-use ringfort_redis::pubsub::{LEASE, Peers, subscription};
+use ringfort_redis::pubsub::{Kind, LEASE, Peers, subscription};
 use ringfort_request::redis::{Grants, SubscriberNote};
 use ringfort_types::random::Random;
 use ringfort_types::{Monotonic, NodeNumber};
@@ -74,7 +74,7 @@ impl World {
         let (own, channel) = (&mut self.nodes[node], self.last_number);
         own.peers.request_lease(self.now).then(|| {
             own.channels.insert(channel);
-            own.peers.add(subscription(&Client::default(), false, name(channel)), 1);
+            own.peers.add(subscription(&Client::default(), Kind::Channel, name(channel)), 1);
             channel
         })
     }
@@ -82,7 +82,7 @@ impl World {
     fn unsubscribe(&mut self, node: usize, count: usize) {
         let own = &mut self.nodes[node];
         for channel in std::iter::from_fn(|| own.channels.pop_last()).take(count) {
-            own.peers.add(subscription(&Client::default(), false, name(channel)), -1);
+            own.peers.add(subscription(&Client::default(), Kind::Channel, name(channel)), -1);
         }
     }
 
@@ -96,7 +96,7 @@ impl World {
         self.nodes[node]
             .peers
             .all()
-            .map(|it| it.subscribers(&name(channel), &Client::default()))
+            .map(|it| it.subscribers(Kind::Channel, &name(channel), &Client::default()))
             .sum()
     }
 
@@ -224,8 +224,11 @@ fn a_settled_question_misses_no_subscriber_and_the_counts_become_exact() {
         );
         for node in 0..world.nodes.len() {
             let caller = Client::default();
-            let known =
-                world.nodes[node].peers.all().flat_map(|it| it.names(false, &caller)).cloned();
+            let known = world.nodes[node]
+                .peers
+                .all()
+                .flat_map(|it| it.names(Kind::Channel, &caller))
+                .cloned();
             assert_eq!(BTreeSet::from_iter(known), all, "node {node}");
             assert!(world.await_answer(node).is_some_and(|time| time < 10 * STEP));
         }
@@ -329,7 +332,8 @@ fn a_copy_that_has_missed_many_ended_subscriptions_begins_again() {
     world.unsubscribe(1, 3000);
     world.await_answer(0).unwrap();
     let caller = Client::default();
-    let known = Vec::from_iter(world.nodes[0].peers.all().flat_map(|it| it.names(false, &caller)));
+    let known =
+        Vec::from_iter(world.nodes[0].peers.all().flat_map(|it| it.names(Kind::Channel, &caller)));
     assert_eq!(known, [&name(kept)]);
 }
 
@@ -351,7 +355,9 @@ fn another_node_counts_only_the_receivers_that_may_read_the_channel() {
     for (client, is_pattern, name) in
         [(&limited, true, "news:*"), (&limited, false, "news:b"), (&Client::default(), true, "*:b")]
     {
-        world.nodes[1].peers.add(subscription(client, is_pattern, name.into()), 1);
+        world.nodes[1]
+            .peers
+            .add(subscription(client, Kind::ALL[usize::from(is_pattern)], name.into()), 1);
     }
     world.await_answer(0).unwrap();
     let receivers = |key: &str| {

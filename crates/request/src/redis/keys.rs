@@ -33,6 +33,8 @@ pub const PAGES: u8 = b'p';
 pub const SCRIPTS: u8 = b's';
 /// Follows [`INTERNAL`] in the channel of a keyspace event.
 pub const EVENTS: u8 = b'e';
+/// Follows [`INTERNAL`] in a shard channel.
+pub const SHARD_CHANNELS: u8 = b'c';
 /// Every value that is not a plain string begins with these bytes. No UTF-8 text does.
 pub const MARKER: &[u8; 4] = b"\xf5RF\x00";
 /// Follows the marker in a string that begins with the marker.
@@ -61,6 +63,12 @@ pub fn tag(database: u32) -> Vec<u8> {
 #[must_use]
 pub fn key(database: u32, name: &[u8]) -> Bytes {
     [&tag(database)[..], &[NAMES], name].concat().into()
+}
+
+/// The Ringfort channel of a shard channel. Its permissions are those of the [`key`] with the same name.
+#[must_use]
+pub fn shard_channel(database: u32, name: &[u8]) -> Bytes {
+    [&tag(database)[..], &[INTERNAL, SHARD_CHANNELS], name].concat().into()
 }
 
 /// The shard of a database, in a cluster with this many shards.

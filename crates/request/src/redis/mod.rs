@@ -17,4 +17,5 @@ pub use patch::Patch;
 pub use store::{Effect, Listing, Obstacle, Store, Stored};
 pub use subscribers::{
     LeaseGrant, SubscriberCount, SubscriberNote, SubscriberReceipt, SubscriberReport, Subscription,
+    SubscriptionKind,
 };

@@ -2,11 +2,25 @@
 
 use bytes::Bytes;
 
+/// Each kind of subscription has names of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
+pub enum SubscriptionKind {
+    Channel = 0,
+    Pattern = 1,
+    /// A channel of `SPUBLISH`, which no pattern matches.
+    ShardChannel = 2,
+}
+
+impl SubscriptionKind {
+    /// Every kind, in the order of their numbers.
+    pub const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::ShardChannel];
+}
+
 /// What a node subscribes to for some of its connections.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
 pub struct Subscription {
-    #[prost(bool, tag = 1)]
-    pub is_pattern: bool,
+    #[prost(enumeration = "SubscriptionKind", tag = 1)]
+    pub kind: i32,
     #[prost(bytes = "bytes", tag = 2)]
     pub name: Bytes,
     /// The database that the connections have selected.

@@ -25,6 +25,7 @@ pub(crate) struct PubSubMetrics {
     pub(crate) subscribers: u64,
     pub(crate) channels: u64,
     pub(crate) patterns: u64,
+    pub(crate) shard_channels: u64,
     pub(crate) queued_bytes: u64,
     pub(crate) messages: u64,
     pub(crate) dropped: u64,

@@ -14,6 +14,7 @@ use ringfort_redis::Error;
 use ringfort_redis::command::{self, Command, Runner};
 use ringfort_redis::connection::Sessions;
 use ringfort_redis::parser::{Parser, ProtocolError};
+use ringfort_redis::pubsub::published_channel;
 use ringfort_request::redis::{Call, Program, RedisAnswer, RedisRequest, keys};
 use ringfort_request::{Code, Context, Refusal, RequestResult, ShardRequest};
 use ringfort_types::Outcome;
@@ -51,11 +52,7 @@ impl HttpBlocks {
         let (mut calls, writes) = parse(commands, limits.request_bytes_max)?;
         let mut work = 0;
         for call in &mut calls {
-            if let [name, channel, _] = &call.arguments[..]
-                && name.eq_ignore_ascii_case(b"publish")
-                && channel.len() <= keys::NAME_BYTES_MAX
-            {
-                let key = keys::key(database, channel);
+            if let Some(key) = published_channel(database, &call.arguments) {
                 let receivers = host.shared.redis.broker.subscribers().receivers(&key, &mut work);
                 call.receivers = receivers.try_into().unwrap_or(u32::MAX);
             }

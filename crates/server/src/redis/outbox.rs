@@ -57,7 +57,7 @@ fn next_piece(host: &Host, client: &Client) -> Option<Vec<u8>> {
     let mut subscribers = host.shared.redis.broker.subscribers();
     let piece = subscribers.take(client.id)?;
     if piece.is_empty()
-        && subscribers.counts(client.id) == [0, 0]
+        && subscribers.counts(client.id) == [0; 3]
         && !subscribers.is_held(client.id)
     {
         subscribers.leave(client.id);

@@ -152,6 +152,8 @@ counts! {
     RedisWaits = "redis_waits",
     /// Redis connections that were closed while a pop was blocked.
     RedisHangUps = "redis_hang_ups",
+    /// Entries that a Redis consumer group has delivered.
+    RedisDeliveries = "redis_deliveries",
     /// Keyspace events that the subscriber has got.
     RedisEvents = "redis_events",
     /// Runs of long Redis programs.

@@ -19,14 +19,7 @@ pub(super) fn agree(command: &str, ours: &Value, theirs: &Value) -> bool {
         ("RANDOMKEY" | "HRANDFIELD" | "SRANDMEMBER" | "ZRANDMEMBER", ..) => {
             shape(ours) == shape(theirs)
         }
-        ("XINFO", _, Value::Aggregate(kind, all)) => {
-            let is_public = |pair: &&[Value]| !matches!(&pair[0], Value::Text(_, name) if name.starts_with("radix-tree"));
-            *ours
-                == Value::Aggregate(
-                    *kind,
-                    all.chunks(2).filter(is_public).flatten().cloned().collect(),
-                )
-        }
+        ("XINFO" | "XPENDING", ..) => roughly(ours) == roughly(theirs),
         (
             "TTL" | "PTTL" | "EXPIRETIME" | "PEXPIRETIME",
             Value::Text(':', a),
@@ -84,6 +77,25 @@ fn shortest(value: &Value) -> Value {
         }
         Value::Text(..) => value.clone(),
     }
+}
+
+/// A reply about a stream without the estimates of the radix tree, and without the real time that has passed between two jumps.
+fn roughly(value: &Value) -> Value {
+    let Value::Aggregate(kind, all) = value else { return value.clone() };
+    let rough = |(index, each): (usize, &Value)| match (&all[..index], each) {
+        ([.., Value::Text(_, name)], _) if name.starts_with("radix-tree") => {
+            Value::Text(':', String::new())
+        }
+        ([.., Value::Text('$', name)], Value::Text(':', ms))
+            if ["idle", "inactive"].contains(&&name[..])
+                || name.ends_with("-time")
+                || all.len() <= 4 =>
+        {
+            Value::Text(':', ms.parse::<i64>().unwrap().div_euclid(500_000).to_string())
+        }
+        _ => roughly(each),
+    };
+    Value::Aggregate(*kind, all.iter().enumerate().map(rough).collect())
 }
 
 /// Sorts groups of `width` neighbours.

@@ -121,13 +121,14 @@ fn stats(metrics: &RedisMetrics, evicted: u64, expired: u64) -> String {
     let RedisMetrics {
         accepted, refused, commands, hits, misses, input_bytes, output_bytes, ..
     } = metrics;
-    let PubSubMetrics { channels, patterns, .. } = metrics.pubsub;
+    let PubSubMetrics { channels, patterns, shard_channels, .. } = metrics.pubsub;
     let calls: u64 = commands.values().map(|counts| counts.calls).sum();
     let errors: u64 = commands.values().map(|counts| counts.errors).sum();
     format!(
         "total_connections_received:{accepted}\ntotal_commands_processed:{calls}\nrejected_connections:{refused}\n\
          total_net_input_bytes:{input_bytes}\ntotal_net_output_bytes:{output_bytes}\nexpired_keys:{expired}\nevicted_keys:{evicted}\n\
-         keyspace_hits:{hits}\nkeyspace_misses:{misses}\npubsub_channels:{channels}\npubsub_patterns:{patterns}\ntotal_error_replies:{errors}\n"
+         keyspace_hits:{hits}\nkeyspace_misses:{misses}\npubsub_channels:{channels}\npubsub_patterns:{patterns}\n\
+         pubsubshard_channels:{shard_channels}\ntotal_error_replies:{errors}\n"
     )
 }
 

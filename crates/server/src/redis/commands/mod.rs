@@ -64,8 +64,14 @@ pub(super) async fn run(
         "role" => Ok(sentinel::role(host)),
         "sentinel" => sentinel::sentinel(host, client, arguments).await,
         "slowlog" => slowlog(host, client, arguments),
+        name @ "ssubscribe" => {
+            pubsub::subscribe(host, (client, state), (name, Kind::ShardChannel), arguments).await
+        }
         name @ "subscribe" => {
             pubsub::subscribe(host, (client, state), (name, Kind::Channel), arguments).await
+        }
+        name @ "sunsubscribe" => {
+            Ok(pubsub::unsubscribe(host, (client, state), (name, Kind::ShardChannel), arguments))
         }
         name @ "unsubscribe" => {
             Ok(pubsub::unsubscribe(host, (client, state), (name, Kind::Channel), arguments))

@@ -24,7 +24,7 @@ use crate::worker::host::Host;
 const LIST_WORK_MAX: u64 = 50_000_000;
 const CLOSING: Error = Error::of("LOADING the connection is being closed");
 
-/// `SUBSCRIBE` and `PSUBSCRIBE`. The confirmations enter the mailbox together with the subscriptions, so no message overtakes them.
+/// `SUBSCRIBE` and its variants. The confirmations enter the mailbox together with the subscriptions, so no message overtakes them.
 pub(super) async fn subscribe(
     host: &Host,
     (client, state): (&Client, &mut connection::Client),
@@ -37,7 +37,12 @@ pub(super) async fn subscribe(
         () = client.until_closed() => return Err(CLOSING),
     };
     subscribers.check(client.id, kind, names, host.shared.inflight_bytes / 2)?;
-    check_events(host, client, names)?;
+    if kind == Kind::ShardChannel {
+        let level = host.shared.map().settings().feature_level;
+        Error::unless_level(level, FeatureLevel::SHARD_CHANNELS, "shard channels")?;
+    } else {
+        check_events(host, client, names)?;
+    }
     // A subscriber that has been dropped must not get a new mailbox, which would hide its lost messages.
     if !client.has_mailbox.replace(true) {
         subscribers.join(client.id, &client.signals);
@@ -46,8 +51,8 @@ pub(super) async fn subscribe(
     let mut replies = Vec::new();
     for name in names {
         subscribers.subscribe(client.id, kind, name);
-        state.subscriptions = subscribers.counts(client.id).iter().sum();
-        confirmation(command, Some(name.clone()), state).encode(state.protocol, &mut replies);
+        confirm((command, kind), Some(name.clone()), subscribers.counts(client.id), state)
+            .encode(state.protocol, &mut replies);
     }
     subscribers.post_replies(client.id, replies, &host.inflight);
     Ok(Reply::Several(Vec::new()))
@@ -86,7 +91,7 @@ fn check_events(host: &Host, client: &Client, names: &[Bytes]) -> Result<()> {
     Ok(())
 }
 
-/// `UNSUBSCRIBE` and `PUNSUBSCRIBE`. The subscriptions stop counting at once, but still get the messages that are on their way.
+/// `UNSUBSCRIBE` and its variants. The subscriptions stop counting at once, but still get the messages that are on their way.
 pub(super) fn unsubscribe(
     host: &Host,
     (client, state): (&Client, &mut connection::Client),
@@ -97,12 +102,11 @@ pub(super) fn unsubscribe(
     subscribers.add_barrier(client.id);
     let names = if names.is_empty() { subscribers.names(client.id, kind) } else { names.to_vec() };
     if names.is_empty() {
-        return confirmation(command, None, state);
+        return confirm((command, kind), None, subscribers.counts(client.id), state);
     }
     let replies = names.into_iter().map(|name| {
         subscribers.unsubscribe(client.id, kind, &name);
-        state.subscriptions = subscribers.counts(client.id).iter().sum();
-        confirmation(command, Some(name), state)
+        confirm((command, kind), Some(name), subscribers.counts(client.id), state)
     });
     Reply::Several(replies.collect())
 }
@@ -112,23 +116,25 @@ pub(super) async fn pubsub(
     (client, caller): (&Client, &connection::Client),
     arguments: &[Bytes],
 ) -> Result<Reply> {
-    let names = async |is_pattern| {
+    let names = async |kind| {
         let read = |peers: &Peers| {
-            let all = peers.all().flat_map(|counts| counts.names(is_pattern, caller));
+            let all = peers.all().flat_map(|counts| counts.names(kind, caller));
             all.cloned().collect::<BTreeSet<_>>()
         };
         count(host, client, read).await
     };
-    match (lower(&arguments[0]).as_str(), &arguments[1..]) {
-        ("channels", []) => matching(names(false).await?, b"*"),
-        ("channels", [pattern]) => matching(names(false).await?, pattern),
-        ("numpat", []) => Ok(Reply::count(names(true).await?.len())),
-        ("numsub", names) => {
+    let subcommand = lower(&arguments[0]);
+    let kind = if subcommand.starts_with("shard") { Kind::ShardChannel } else { Kind::Channel };
+    match (subcommand.as_str(), &arguments[1..]) {
+        ("channels" | "shardchannels", []) => matching(names(kind).await?, b"*"),
+        ("channels" | "shardchannels", [pattern]) => matching(names(kind).await?, pattern),
+        ("numpat", []) => Ok(Reply::count(names(Kind::Pattern).await?.len())),
+        ("numsub" | "shardnumsub", names) => {
             let read = |peers: &Peers| {
                 // Each channel is counted once, however often the command names the channel.
                 let mut sums = BTreeMap::new();
                 let pairs = names.iter().flat_map(|name| {
-                    let counts = peers.all().map(|counts| counts.subscribers(name, caller));
+                    let counts = peers.all().map(|counts| counts.subscribers(kind, name, caller));
                     let sum =
                         sums.entry(name).or_insert_with(|| counts.fold(0, u64::saturating_add));
                     [Reply::Bulk(name.clone()), Reply::count(*sum)]
@@ -137,8 +143,14 @@ pub(super) async fn pubsub(
             };
             count(host, client, read).await
         }
-        (name @ ("channels" | "numpat"), _) => Err(Error::arity(&format!("pubsub|{name}"))),
-        (name, _) => Err(unsupported("PUBSUB", name, "CHANNELS, NUMPAT and NUMSUB")),
+        (name @ ("channels" | "numpat" | "shardchannels"), _) => {
+            Err(Error::arity(&format!("pubsub|{name}")))
+        }
+        (name, _) => Err(unsupported(
+            "PUBSUB",
+            name,
+            "CHANNELS, NUMPAT, NUMSUB, SHARDCHANNELS and SHARDNUMSUB",
+        )),
     }
 }
 
@@ -174,10 +186,14 @@ fn matching(channels: BTreeSet<Bytes>, pattern: &[u8]) -> Result<Reply> {
     Ok(Reply::Array(found))
 }
 
-fn confirmation(command: &'static str, name: Option<Bytes>, state: &connection::Client) -> Reply {
-    Reply::Push(vec![
-        Reply::bulk(command),
-        Reply::optional(name),
-        Reply::count(state.subscriptions),
-    ])
+/// Notes the connection's new numbers of subscriptions. As in Redis, the confirmations of shard channels count only shard channels.
+fn confirm(
+    (command, kind): (&'static str, Kind),
+    name: Option<Bytes>,
+    [channels, patterns, sharded]: [usize; 3],
+    state: &mut connection::Client,
+) -> Reply {
+    state.subscriptions = channels + patterns + sharded;
+    let count = if kind == Kind::ShardChannel { sharded } else { channels + patterns };
+    Reply::Push(vec![Reply::bulk(command), Reply::optional(name), Reply::count(count)])
 }

@@ -101,7 +101,7 @@ async fn visible(host: &Host, user: Option<&str>) -> Result<Vec<Description>> {
 
 fn keep_type(host: &Host, all: &mut Vec<Description>, kind: &[u8]) -> Result<()> {
     let is_subscriber =
-        |one: &Description| host.shared.redis.broker.subscribers().counts(one.id) != [0, 0];
+        |one: &Description| host.shared.redis.broker.subscribers().counts(one.id) != [0; 3];
     match lower(kind).as_str() {
         "normal" => all.retain(|one| !is_subscriber(one)),
         "pubsub" => all.retain(is_subscriber),
@@ -128,19 +128,20 @@ pub(super) fn line(host: &Host, of: &Description) -> String {
     // The name of a provider's user can have any characters.
     let user = of.user().replace(|it: char| it.is_whitespace() || it.is_control(), "_");
     let subscribers = host.shared.redis.broker.subscribers();
-    let ([channels, patterns], (letters, mailbox_bytes)) =
+    let ([channels, patterns, sharded], (letters, mailbox_bytes)) =
         (subscribers.counts(*id), subscribers.backlog(*id));
     drop(subscribers);
     let Status { is_blocked, queued, watched, input_bytes, free_input_bytes, .. } = of.status;
     let Status { command_bytes, output_bytes, bytes, .. } = of.status;
-    let flags = [('P', channels + patterns > 0), ('x', queued.is_some()), ('b', is_blocked)];
+    let flags =
+        [('P', channels + patterns + sharded > 0), ('x', queued.is_some()), ('b', is_blocked)];
     let flags: String = flags.iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect();
     let flags = if flags.is_empty() { "N" } else { &flags };
     let (queued, total_bytes) =
         (queued.map_or(-1, usize::cast_signed), bytes + free_input_bytes + mailbox_bytes);
     format!(
         "id={id} addr={address} laddr={local_address} name={name} age={age} idle={idle} flags={flags} db={database} sub={channels} \
-         psub={patterns} ssub=0 multi={queued} watch={watched} qbuf={input_bytes} qbuf-free={free_input_bytes} argv-mem={command_bytes} \
+         psub={patterns} ssub={sharded} multi={queued} watch={watched} qbuf={input_bytes} qbuf-free={free_input_bytes} argv-mem={command_bytes} \
          obl={output_bytes} oll={letters} omem={mailbox_bytes} tot-mem={total_bytes} \
          cmd={command} user={user} redir=-1 resp={protocol} lib-name={library_name} lib-ver={library_version}\n"
     )

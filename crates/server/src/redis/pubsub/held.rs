@@ -11,12 +11,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Kind {
-    Channel = 0,
-    Pattern = 1,
-}
+use ringfort_redis::pubsub::Kind;
 
 /// A channel or a pattern.
 pub(super) type Name = (Kind, Bytes);

@@ -8,7 +8,8 @@ use bytes::{Buf, Bytes};
 use ringfort_api::{Budget, Reservation};
 use ringfort_redis::{Protocol, Reply, connection};
 
-use super::held::{Held, Kind, Name};
+use super::Kind;
+use super::held::{Held, Name};
 
 /// A connection copies at most so many bytes out of its mailbox at a time.
 const PIECE_BYTES: usize = 16 << 10;
@@ -16,6 +17,7 @@ const PIECE_BYTES: usize = 16 << 10;
 /// Where a message was published.
 #[derive(Clone)]
 pub(super) struct Origin {
+    pub(super) kind: Kind,
     /// The name that Redis clients have for the channel.
     pub(super) channel: Bytes,
     /// What a subscriber must be allowed to read: the Ringfort channel, or the key of a keyspace event.
@@ -56,7 +58,7 @@ impl Letter {
     fn subscription(&self) -> Option<Name> {
         Some(match &self.pattern {
             Some(pattern) => (Kind::Pattern, pattern.clone()),
-            None => (Kind::Channel, self.content.origin.as_ref()?.channel.clone()),
+            None => self.content.origin.as_ref().map(|it| (it.kind, it.channel.clone()))?,
         })
     }
 
@@ -66,6 +68,7 @@ impl Letter {
         let channel = origin.channel.clone();
         let words = match self.pattern.clone() {
             Some(pattern) => vec!["pmessage".into(), pattern, channel],
+            None if origin.kind == Kind::ShardChannel => vec!["smessage".into(), channel],
             None => vec!["message".into(), channel],
         };
         let kind = if self.protocol == Protocol::Resp3 { '>' } else { '*' };

@@ -35,7 +35,7 @@ use ringfort_types::{NodeId, join_names};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
-pub(super) use held::Kind;
+pub(super) use ringfort_redis::pubsub::Kind;
 pub(super) use subscribers::{Signals, Subscribers};
 
 /// What the workers of a node share for pub/sub.

@@ -14,7 +14,7 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::mailbox::Origin;
-use super::{Broker, barrier};
+use super::{Broker, Kind, barrier};
 use crate::redis::leader::context;
 use crate::worker::backend::NodeBackend;
 use crate::worker::host::Host;
@@ -164,12 +164,16 @@ impl Relay<'_> {
         *last = change.position;
         if let Some(event) = Event::decode(&change.key, &change.value) {
             for (channel, message) in event.messages() {
-                self.post(Origin { channel, key: keys::key(database, event.name) }, message).await;
+                self.post(
+                    Origin { kind: Kind::Channel, channel, key: keys::key(database, event.name) },
+                    message,
+                )
+                .await;
             }
-        } else if let Some(channel) = channel_of(&change.key) {
+        } else if let Some((_, kind, name)) = channel_of(&change.key) {
             // Slices would keep the whole batch alive.
-            let [channel, key] = [channel, &change.key].map(Bytes::copy_from_slice);
-            self.post(Origin { channel, key }, &change.value).await;
+            let (channel, key) = (Bytes::copy_from_slice(name), keys::key(database, name));
+            self.post(Origin { kind, channel, key }, &change.value).await;
         }
     }
 

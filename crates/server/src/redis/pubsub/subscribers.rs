@@ -12,7 +12,8 @@ use ringfort_redis::{Error, Result, connection, glob};
 use ringfort_request::redis::keys;
 use tokio::sync::Notify;
 
-use super::held::{Kind, Name};
+use super::Kind;
+use super::held::Name;
 use super::mailbox::{Content, Letter, Mailbox, Origin, Total};
 use crate::metrics::redis::PubSubMetrics;
 
@@ -38,7 +39,7 @@ struct Subscriber {
     client: connection::Client,
     signals: Arc<Signals>,
     /// By [`Kind`].
-    names: [BTreeSet<Bytes>; 2],
+    names: [BTreeSet<Bytes>; 3],
     name_bytes: usize,
     mailbox: Mailbox,
 }
@@ -78,7 +79,7 @@ pub(crate) struct Subscribers {
     pub(super) turns: u64,
     all: BTreeMap<u64, Subscriber>,
     /// The subscribers of each name, by [`Kind`]. A subscription that has ended stays here while the confirmation of its end is held.
-    by_name: [BTreeMap<Bytes, BTreeSet<u64>>; 2],
+    by_name: [BTreeMap<Bytes, BTreeSet<u64>>; 3],
     /// The patterns among those ended subscriptions, which `peers` no longer has.
     ending_patterns: BTreeSet<(Bytes, u64)>,
     /// The next round of barriers, and the signal that asks for that round.
@@ -133,10 +134,10 @@ impl Subscribers {
         let Some(own) = self.all.get_mut(&id) else { return };
         let before = std::mem::replace(&mut own.client, client.clone());
         if (before.database, &before.grants) != (client.database, &client.grants) {
-            for (is_pattern, names) in [false, true].into_iter().zip(&own.names) {
+            for (kind, names) in Kind::ALL.into_iter().zip(&own.names) {
                 for name in names {
-                    self.peers.add(subscription(client, is_pattern, name.clone()), 1);
-                    self.peers.add(subscription(&before, is_pattern, name.clone()), -1);
+                    self.peers.add(subscription(client, kind, name.clone()), 1);
+                    self.peers.add(subscription(&before, kind, name.clone()), -1);
                 }
             }
             self.has_news.notify_one();
@@ -182,7 +183,7 @@ impl Subscribers {
         }
         if own.names[kind as usize].insert(name.clone()) {
             own.mailbox.held.add_change((kind, name.clone()), true);
-            self.peers.add(subscription(&own.client, kind == Kind::Pattern, name), 1);
+            self.peers.add(subscription(&own.client, kind, name), 1);
             self.has_news.notify_one();
         }
     }
@@ -192,13 +193,13 @@ impl Subscribers {
         let Some(taken) = own.names[kind as usize].take(name) else { return };
         own.mailbox.held.add_change((kind, taken.clone()), false);
         self.ending_patterns.extend((kind == Kind::Pattern).then(|| (taken.clone(), id)));
-        self.peers.add(subscription(&own.client, kind == Kind::Pattern, taken.clone()), -1);
+        self.peers.add(subscription(&own.client, kind, taken.clone()), -1);
         self.has_news.notify_one();
         self.finish_change(id, &(kind, taken));
     }
 
     pub(crate) fn unsubscribe_all(&mut self, id: u64) {
-        for kind in [Kind::Channel, Kind::Pattern] {
+        for kind in Kind::ALL {
             self.names(id, kind).iter().for_each(|name| self.unsubscribe(id, kind, name));
         }
     }
@@ -221,7 +222,7 @@ impl Subscribers {
 impl Subscribers {
     /// Holds a subscriber's further replies until the messages that are committed now are in its mailbox.
     pub(crate) fn add_barrier(&mut self, id: u64) {
-        if self.counts(id) != [0, 0]
+        if self.counts(id) != [0; 3]
             && let Some(own) = self.all.get_mut(&id)
         {
             own.mailbox.held.add_barrier(self.round.number);
@@ -281,9 +282,9 @@ impl Subscribers {
         ids.filter(|id| self.all[id].names[Kind::Channel as usize].contains(channel)).collect()
     }
 
-    /// The numbers of a connection's channels and patterns.
-    pub(crate) fn counts(&self, id: u64) -> [usize; 2] {
-        self.all.get(&id).map_or([0; 2], |own| own.names.each_ref().map(BTreeSet::len))
+    /// The numbers of a connection's subscriptions, by [`Kind`].
+    pub(crate) fn counts(&self, id: u64) -> [usize; 3] {
+        self.all.get(&id).map_or([0; 3], |own| own.names.each_ref().map(BTreeSet::len))
     }
 
     /// The number and the size of the messages and replies that wait for a connection.
@@ -298,11 +299,13 @@ impl Subscribers {
     }
 
     pub(crate) fn metrics(&self) -> PubSubMetrics {
-        let [channels, patterns] = self.by_name.each_ref().map(|names| names.len() as u64);
+        let [channels, patterns, shard_channels] =
+            self.by_name.each_ref().map(|names| names.len() as u64);
         PubSubMetrics {
             subscribers: self.all.len() as u64,
             channels,
             patterns,
+            shard_channels,
             queued_bytes: self.queued.0 as u64,
             messages: self.messages,
             dropped: self.dropped,
@@ -325,9 +328,11 @@ impl Subscribers {
         budget: &Budget,
     ) -> Option<Delivery> {
         let channel = origin.channel.clone();
-        let ids = self.by_name[Kind::Channel as usize].get(&channel);
-        let mut patterns = self.peers.own().candidates(&channel);
-        patterns.extend(self.ending_patterns.iter().map(|(pattern, _)| pattern.clone()));
+        let (ids, mut patterns) = (self.by_name[origin.kind as usize].get(&channel), Vec::new());
+        if origin.kind == Kind::Channel {
+            patterns = self.peers.own().candidates(&channel);
+            patterns.extend(self.ending_patterns.iter().map(|(pattern, _)| pattern.clone()));
+        }
         if ids.is_none() && patterns.is_empty() {
             return None;
         }

@@ -6,7 +6,9 @@ use bytes::Bytes;
 use ringfort_redis::testing::{Server, audit};
 use ringfort_request::redis::Effect;
 
+use super::deliveries::jobs_in;
 use super::replies::Value;
+use super::task::CREATE_GROUP;
 use super::{edits, require};
 use crate::cluster::report::Violation;
 
@@ -73,6 +75,17 @@ impl Database {
     pub(in crate::cluster) fn ids(&self, list: &str) -> Vec<u64> {
         let ids = run(&mut self.server(), &format!("LRANGE {list} 0 -1"));
         ids.split(' ').filter_map(|id| id.parse().ok()).collect()
+    }
+
+    /// The jobs of the stream `work` that are pending, and those that have not been delivered.
+    pub(super) fn work(&self) -> [Vec<u64>; 2] {
+        let read = |consumer, id| {
+            jobs_in(&run(
+                &mut self.server(),
+                &format!("{CREATE_GROUP};XREADGROUP GROUP g {consumer} STREAMS work {id}"),
+            ))
+        };
+        [[read("c0", "0"), read("c1", "0")].concat(), read("c0", ">")]
     }
 
     /// The pages without a collection. Fails if a collection is damaged.

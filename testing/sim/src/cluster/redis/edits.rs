@@ -95,7 +95,11 @@ fn remove(random: &mut Random, kind: char, key: &str, other: &str) -> String {
         ('s', false) => format!("SDIFFSTORE {other} {other} {key}"),
         ('z', true) => format!("ZPOPMIN {key} {count}"),
         ('z', false) => format!("ZREMRANGEBYRANK {key} {count} {}", 2 * count),
-        (_, true) => format!("XDEL {key} 1-{count}"),
-        (_, false) => format!("XTRIM {key} MAXLEN {member}"),
+        _ if random.one_in(3) => format!(
+            "XGROUP DESTROY {key} g;XGROUP CREATE {key} g 0;XREADGROUP GROUP g a COUNT {member} STREAMS {key} >;\
+             XAUTOCLAIM {key} g b 0 1-{count} COUNT 2 JUSTID;XPENDING {key} g"
+        ),
+        (_, true) => format!("XDEL {key} 1-{count};XACK {key} g 1-{count} 1-{member}"),
+        (_, false) => format!("XTRIM {key} MAXLEN {member};XINFO GROUPS {key}"),
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringfort_request::{Code, Done};
 use ringfort_types::Outcome;
 
-use super::deliveries::Deliveries;
+use super::deliveries::{Deliveries, jobs_in};
 use super::replies::Value;
 use super::task::{GROUP, ID_BYTES, Task};
 use super::{Database, Pipeline, Seen, require};
@@ -35,6 +35,7 @@ pub(super) struct Ledger {
     leases: BTreeMap<u64, (u64, Option<u64>)>,
     pub(super) seen: Seen,
     pub(super) deliveries: Deliveries,
+    pub(super) work: Deliveries,
     /// The id of the last [`Task::Sleep`], until its [`Task::Wake`] is acknowledged.
     pub(super) sleeping: Option<u64>,
 }
@@ -127,6 +128,9 @@ impl Ledger {
         self.check_log()?;
         database.check_edits(&self.seen)?;
         self.seen.check_failures(database.ids("jobs"))?;
+        let [pending, left] = database.work();
+        self.seen.check_failures(pending.iter().chain(&left).copied())?;
+        self.work.check_group(&pending, &left)?;
         self.deliveries.check(&database.ids("jobs"))
     }
 
@@ -217,7 +221,14 @@ impl Ledger {
                 self.seen.looks.entry(number(length)?).or_default().push((id, last.words()));
                 self.handle_read("order", number(length)?, floors)
             }
-            (Task::Sleep, _) if replies[0].words().starts_with(&format!("w{id} ")) => Ok(()),
+            (Task::Sleep, _)
+                if replies.iter().any(|it| it.words().starts_with(&format!("w{id} "))) =>
+            {
+                Ok(())
+            }
+            (Task::Take, _) => {
+                jobs_in(&last.words()).into_iter().try_for_each(|id| self.work.handle_popped(id))
+            }
             _ => self.handle_elements((id, task), results),
         }
     }
@@ -236,6 +247,7 @@ impl Ledger {
             }
             (Task::Kill, [Value::Text("OK")]) => {}
             (Task::Push, [_]) => _ = self.deliveries.pushed.insert(id),
+            (Task::Enqueue, [_]) => _ = self.work.pushed.insert(id),
             (Task::Pop, [Value::Null]) => self.deliveries.pops_in_doubt -= 1,
             (Task::Pop, [Value::Text("jobs"), job]) => {
                 self.deliveries.pops_in_doubt -= 1;

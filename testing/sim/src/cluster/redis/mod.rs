@@ -172,6 +172,7 @@ impl Run {
         let pages = database.0.keys().filter(|key| keys::page_of(key).is_some());
         self.totals.add(Count::RedisPages, pages.count() as u64);
         self.totals.add(Count::RedisEdits, ledger.seen.edits.len() as u64);
+        self.totals.add(Count::RedisDeliveries, ledger.work.popped.len() as u64);
         ledger.check(&database)?;
         self.run_until(self.now + 30 * SECOND, Self::no_program_is_left)?;
         self.check_subscriber(subscriber, &database)

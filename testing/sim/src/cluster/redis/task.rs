@@ -15,6 +15,9 @@ use super::edits;
 pub(super) const ID_BYTES: usize = 6;
 /// How many equal elements a [`Task::Cache`] pushes.
 pub(super) const GROUP: usize = 4;
+/// Creates the consumer group of the stream `work`, unless the group exists.
+pub(super) const CREATE_GROUP: &str =
+    r#"EVAL "redis.pcall('xgroup', 'create', 'work', 'g', 0, 'mkstream')" 0"#;
 /// The two names of the key that moves.
 const PLACES: [&str; 2] = ["here", "there"];
 
@@ -28,6 +31,8 @@ pub(super) enum Role {
     Editor,
     Producer,
     Consumer,
+    /// A consumer of a consumer group.
+    Worker,
     /// Blocks without a timeout for a push that comes only once, so a lost wake-up stops this client for ever.
     Sleeper,
     Killer,
@@ -36,7 +41,7 @@ pub(super) enum Role {
 }
 
 impl Role {
-    pub(super) const CLIENTS: [Self; 18] = [
+    pub(super) const CLIENTS: [Self; 20] = [
         Self::Writer,
         Self::Writer,
         Self::Writer,
@@ -50,6 +55,8 @@ impl Role {
         Self::Producer,
         Self::Consumer,
         Self::Consumer,
+        Self::Worker,
+        Self::Worker,
         Self::Sleeper,
         Self::Killer,
         Self::Native,
@@ -77,8 +84,9 @@ impl Role {
             Self::Mover => &[moving, T::ReadSize],
             Self::MovesReader => &[T::ReadSize],
             Self::Editor => &[T::Edit, T::Edit, T::Look, cache],
-            Self::Producer => return vec![T::Push],
+            Self::Producer => return vec![T::Push, T::Enqueue],
             Self::Consumer => return vec![T::Pop],
+            Self::Worker => return vec![T::Take],
             Self::Sleeper => return vec![T::Sleep],
             Self::Killer => return vec![T::Kill],
             Self::Native if random.one_in(16) => &[T::Overwrite(list), T::DeleteRange],
@@ -120,6 +128,9 @@ pub(super) enum Task {
     DeleteRange,
     Push,
     Pop,
+    /// Adds an entry to the stream `work`, and reads one through its consumer group.
+    Enqueue,
+    Take,
     /// Waits for an element of a new key.
     Sleep,
     /// Adds the element for the [`Self::Sleep`] with this id.
@@ -159,12 +170,21 @@ impl Task {
             }
             Self::Push => format!("RPUSH jobs {id}"),
             Self::Pop => format!("BLPOP nothing jobs 0.{}", 1 + id % 9),
-            Self::Sleep => match id % 3 {
+            Self::Enqueue => format!("XADD work * job {id}"),
+            Self::Take => format!(
+                "{CREATE_GROUP};XREADGROUP GROUP g c{} COUNT 2 BLOCK {}00 STREAMS work >",
+                id % 2,
+                1 + id % 9
+            ),
+            Self::Sleep => match id % 4 {
                 0 => format!("BRPOP w{id} 0"),
                 1 => format!("BZPOPMIN w{id} 0"),
+                2 => format!(
+                    "XGROUP CREATE w{id} g 0 MKSTREAM;XREADGROUP GROUP g c BLOCK 0 STREAMS w{id} >;DEL w{id}"
+                ),
                 _ => format!("XREAD BLOCK 0 STREAMS w{id} 0;DEL w{id}"),
             },
-            Self::Wake(id) => match id % 3 {
+            Self::Wake(id) => match id % 4 {
                 0 => format!("RPUSH w{id} 1"),
                 1 => format!("ZADD w{id} 1 1"),
                 _ => format!("XADD w{id} * 1 1"),

@@ -37,6 +37,7 @@ fn redis_commands_keep_their_promises_under_faults() {
         Count::RedisPages,
         Count::RedisWaits,
         Count::RedisHangUps,
+        Count::RedisDeliveries,
         Count::RedisEvents,
         Count::RedisScripts,
         Count::RedisPatches,
@@ -107,6 +108,36 @@ fn the_oldest_client_that_is_still_connected_gets_the_element() {
         assert_eq!(scene.reply(client, SECOND).unwrap(), element);
     }
     assert_eq!(scene.reply(gone, SECOND).unwrap(), "");
+}
+
+#[test]
+fn an_entry_wakes_one_consumer_of_each_group_and_a_lost_group_wakes_all() {
+    let mut scene = Scene::new(0, 3, None);
+    scene.call(scene.leader, "XGROUP CREATE x a 0 MKSTREAM;XGROUP CREATE x b 0");
+    let read = |reader| format!("XREADGROUP GROUP {reader} BLOCK 0 STREAMS x >");
+    let [first, second, third, other, last] =
+        ["a 1", "a 2", "a 3", "b 1", "b 2"].map(|it| block(&mut scene, &read(it)));
+    scene.pass(SECOND);
+    scene.call(scene.leader, "XADD x 1 f v");
+    for client in [first, other] {
+        assert_eq!(scene.reply(client, 50 * MILLI).unwrap(), "x 1-0 f v");
+    }
+    // A consumer that was woken in vain would have been seen again.
+    scene.pass(300 * MILLI);
+    let consumers = scene.call(scene.leader, "XINFO CONSUMERS x a");
+    let idle = consumers
+        .split("idle ")
+        .skip(2)
+        .map(|rest| rest.split(' ').next().unwrap().parse::<u64>().unwrap());
+    assert!(idle.min() > Some(1000), "{consumers}");
+    for (command, client, expected) in [
+        ("XGROUP SETID x a 0", second, "x 1-0"),
+        ("XGROUP DESTROY x a", third, "-NOGROUP"),
+        ("DEL x", last, "-NOGROUP"),
+    ] {
+        scene.call(scene.leader, command);
+        assert!(scene.reply(client, 50 * MILLI).unwrap().starts_with(expected), "{command}");
+    }
 }
 
 #[test]

@@ -32,6 +32,24 @@ fn every_node_counts_the_subscribers_and_connections_of_all_nodes() -> Result<()
     )?;
     assert_eq!(first.reply()?, ">3 $7 message $4 news $1 1");
 
+    // Shard channels have names of their own, which no pattern matches.
+    expect(&mut first, &[("SSUBSCRIBE news", ">3 $10 ssubscribe $4 news :1")])?;
+    expect(
+        &mut asking,
+        &[
+            ("PUBSUB SHARDNUMSUB news", "*2 $4 news :1"),
+            ("PUBSUB SHARDCHANNELS", "*1 $4 news"),
+            ("SPUBLISH news 2", ":1"),
+            ("PUBLISH news 3", ":3"),
+        ],
+    )?;
+    assert_eq!(first.reply()?, ">3 $8 smessage $4 news $1 2");
+    assert_eq!(first.reply()?, ">3 $7 message $4 news $1 3");
+    expect(&mut first, &[("SUNSUBSCRIBE", ">3 $12 sunsubscribe $4 news :0")])?;
+    for last in ["1", "1", "3", "3"] {
+        assert!(second.reply()?.ends_with(last));
+    }
+
     assert_eq!(asking.call("CLIENT LIST")?.lines().count(), 3);
     let listed = asking.call("CLIENT LIST TYPE pubsub")?;
     let line = listed.lines().find(|line| line.contains(" name=first ")).unwrap();

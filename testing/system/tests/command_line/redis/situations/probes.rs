@@ -28,11 +28,20 @@ impl Probes {
         RedisClient::connect(self.redis_port, None)
     }
 
-    /// Stores a string, a script, and a collection with pages of each type.
+    /// Stores a string, a script, a pending entry, and a collection with pages of each type.
     pub(super) fn store(self) -> Result<()> {
         self.database().grow(STEPS);
         let load = format!("SCRIPT LOAD {DECREMENT}");
-        expect(&mut self.client()?, &[("SET count 7 EX 9999", "+OK"), (&load, "$40 ")])
+        expect(
+            &mut self.client()?,
+            &[
+                ("SET count 7 EX 9999", "+OK"),
+                (&load, "$40 "),
+                ("XADD work 1 f v", "$3"),
+                ("XGROUP CREATE work g 0", "+OK"),
+                ("XREADGROUP GROUP g a STREAMS work >", "*1"),
+            ],
+        )
     }
 
     /// Reads everything that [`Self::store`] has stored, and writes in a long script and a block that leave all values as they are.
@@ -42,6 +51,7 @@ impl Probes {
             &mut self.client()?,
             &[
                 (LONG_SCRIPT, "$9999 v"),
+                ("XREADGROUP GROUP g a STREAMS work 0", "*1 *2 $4 work *1 *2 $3 1-0 *2"),
                 ("WATCH count list", "+OK"),
                 ("MULTI", "+OK"),
                 ("INCR count", "+QUEUED"),

@@ -1,0 +1,96 @@
+//! Consumer groups. The [differential test](crate::differential) covers their options and errors.
+
+use ringfort_redis::command;
+use ringfort_redis::testing::{Audit, Server};
+use ringfort_types::FeatureLevel;
+
+use crate::types::{check, words};
+
+/// The stream `x`, all of whose entries are pending for the consumer `a` of the group `g`.
+fn delivered(len: u64) -> Server {
+    let mut server = Server::new(1);
+    server.run(&String::from_iter((1..=len).map(|n| format!("XADD x {n} f v\n"))));
+    server.run("XGROUP CREATE x g 0\nXREADGROUP GROUP g a STREAMS x >");
+    server
+}
+
+#[test]
+fn pending_entries_outlast_trims_renames_and_copies() {
+    let mut server = delivered(100);
+    server.store.time.0 += 50;
+    let script = "XTRIM x MAXLEN 98 -> 2
+        RENAME x y -> OK
+        COPY y x -> 1
+        XACK y g 1 3 3 -> 2
+        XAUTOCLAIM x g b 50 - COUNT 3 -> 4-0 3-0 f v 1-0 2-0
+        XPENDING x g -> 98 3-0 100-0 a 97 b 1
+        XPENDING x g IDLE 50 - + 1 -> 4-0 a 50 1
+        XCLAIM x g b 0 90 80 IDLE 99 JUSTID -> 90-0 80-0
+        XPENDING x g IDLE 51 - + 1 -> 80-0 b 99 1
+        XGROUP DELCONSUMER x g a -> 95
+        XPENDING x g IDLE 1 - + 9 -> 80-0 b 99 1 90-0 b 99 1
+        XGROUP DESTROY x g -> 1
+        XLEN x -> 98";
+    check(&mut server, script);
+    assert_eq!(server.audit(), Audit::default());
+}
+
+#[test]
+fn the_work_of_a_command_hardly_grows_with_the_pending_entries() {
+    let mut servers = [200, 4000].map(delivered);
+    for line in [
+        "XADD x * f v",
+        "XREADGROUP GROUP g b STREAMS x >",
+        "XREADGROUP GROUP g b STREAMS x 0",
+        "XCLAIM x g b 0 150 IDLE 9",
+        "XPENDING x g",
+        "XPENDING x g - + 10 b",
+        "XPENDING x g IDLE 5 - + 10",
+        "XPENDING x g IDLE 5 - + 10 a",
+        "XAUTOCLAIM x g b 5 - COUNT 10",
+        "XACK x g 100",
+        "XINFO GROUPS x",
+        "XINFO CONSUMERS x g",
+        "XINFO STREAM x FULL",
+        "XGROUP DELCONSUMER x g b",
+    ] {
+        let call = words(line);
+        let [few, many] = servers.each_mut().map(|server| {
+            server
+                .with_db(|db| db.call(command::resolve(&call)?, &call).map(|_| db.work()))
+                .unwrap()
+        });
+        assert!(many < 3 * few, "{line}: {few} and {many}");
+    }
+}
+
+#[test]
+fn only_changes_of_the_entries_abort_a_transaction_that_watches_a_stream() {
+    for (commands, aborts) in [
+        ("XREADGROUP GROUP g b STREAMS x >\nXACK x g 1\nXGROUP SETID x g 0", false),
+        ("XADD x MAXLEN 1 * f v", true),
+        ("XDEL x 1", true),
+        ("EXPIRE x 9", true),
+        ("SET x 1", true),
+        ("DEL x\nXADD x 1 f w\nXGROUP CREATE x g 0", true),
+    ] {
+        let replies = delivered(1).run(&format!("WATCH x\n{commands}\nMULTI\nEXEC"));
+        assert_eq!(replies.ends_with("*-1\r\n"), aborts, "{commands}");
+    }
+}
+
+#[test]
+fn groups_and_shard_channels_wait_for_the_end_of_an_upgrade() {
+    let mut server = Server::new(1);
+    server.leader.level = FeatureLevel::REDIS;
+    for line in ["XGROUP CREATE x g 0 MKSTREAM", "SPUBLISH news 1"] {
+        assert!(server.run(line).contains("need feature level 7"), "{line}");
+    }
+    assert!(server.store.keys.is_empty() && server.store.messages.is_empty());
+}
+
+#[test]
+fn a_group_with_the_name_streams_is_no_key() {
+    let call = words("XREADGROUP GROUP streams streams STREAMS a b > >");
+    assert_eq!(Vec::from_iter(command::resolve(&call).unwrap().keys_in(&call)), ["a", "b"]);
+}

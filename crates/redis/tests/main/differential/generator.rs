@@ -33,7 +33,7 @@ const GENERAL: [&str; 5] = [
 ];
 
 /// The first command of each type adds elements.
-const TYPES: [&str; 6] = [
+const TYPES: [&str; 7] = [
     "HSET @hash [ @member @element ], HSET @hash @member @value, HMSET @hash [ @member @value ], HSETNX @hash @member @value, \
      HGET @hash @member, HMGET @hash [ @member ], HDEL @hash [ @member ], HEXISTS @hash @member, HLEN @hash, HSTRLEN @hash @member, \
      HGETALL @hash, HKEYS @hash, HVALS @hash, HINCRBY @hash @member @value, HINCRBYFLOAT @hash @member @float, HRANDFIELD @hash, \
@@ -64,6 +64,16 @@ const TYPES: [&str; 6] = [
     // Ranges of members are defined only if all scores are equal.
     "=ZADD lex [ 0 @member ], ZLEXCOUNT|ZREMRANGEBYLEX lex @lex @lex, ZRANGE lex @lex @lex BYLEX REV? WITHSCORES?, \
      ZRANGEBYLEX|ZREVRANGEBYLEX lex @lex @lex LIMIT @index @index, =ZRANGESTORE @zset lex @lex @lex BYLEX REV?",
+    "=XADD @queue @next f @element, =XGROUP CREATE @queue @group 0 MKSTREAM, =XGROUP CREATE|SETID @queue @group @id|$|0, \
+     =XGROUP create|SETID @queue @group @id ENTRIESREAD 0|-1|-2, =XGROUP CREATECONSUMER|DELCONSUMER @queue @group @consumer, \
+     =XGROUP DESTROY @queue g2, =XREADGROUP GROUP @group @consumer COUNT 2|5|50 STREAMS @queue >, \
+     XREADGROUP GROUP @group @consumer COUNT @index NOACK? STREAMS @queue @queue >|0 >|@id, \
+     =XREADGROUP BLOCK 1 GROUP @group @consumer STREAMS @queue >|0, XACK @queue @group [ @id ], XPENDING @queue @group, \
+     XPENDING @queue @group @edge @edge @index @consumer?, =XPENDING @queue @group IDLE @idle -|@edge +|@edge 2|100 @consumer?, \
+     =XCLAIM @queue @group @consumer @idle [ @id ], =XCLAIM @queue @group @consumer 0 @id @id FORCE? JUSTID? IDLE|TIME 10000000|-5|x, \
+     XCLAIM @queue @group @consumer 0 @id FORCE? RETRYCOUNT @index LASTID @id, \
+     =XAUTOCLAIM @queue @group @consumer @idle -|@edge COUNT @index JUSTID?, =XINFO GROUPS @queue, =XINFO CONSUMERS @queue @group, \
+     =XINFO STREAM @queue FULL COUNT @index, XDEL q2 [ @id ], =XTRIM @queue MINID @id, =COPY q q2 REPLACE",
     // Valkey does not count `XSETID` as a change for `WATCH`, so the command uses a key that is never watched.
     "XADD @stream @next [ @member @element ], XADD @stream NOMKSTREAM? @id|@next f @value, XADD @stream MAXLEN =? @index @next f v, \
      XADD @stream MINID @id @next f v, XLEN @stream, XRANGE|XREVRANGE @stream @edge @edge, \
@@ -119,6 +129,10 @@ const CHOICES: &[(&str, &str)] = &[
     ("@length", "0 1 30 90.5 400 2000"),
     ("@unit", "m km KM mi ft"),
     ("@with", "WITHDIST withcoord WITHHASH"),
+    ("@queue", "q q q q2 q2"),
+    ("@group", "g g g g2"),
+    ("@consumer", "c c2 "),
+    ("@idle", "0 -1 5000000 5000000 450000000"),
     ("@member", " a b ab a\0 1 10 -2 \u{e4}"),
     ("@element", "@member @member @member @member @value @long"),
     ("@float", "0 1 -3 0.5 -2.25 1e2 .125 5. +4 0.1 3.14159265358979323 inf nan x"),

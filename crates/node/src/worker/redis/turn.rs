@@ -265,6 +265,10 @@ impl Turn<'_> {
         stats.count_patches(&round.effects);
         let id = stats.rounds;
         let keys = Vec::from_iter(round.effects.iter().filter_map(|effect| match effect {
+            // The consumers of a group also learn that their stream is gone.
+            Effect::Put { key, .. } | Effect::Delete { key } if self.rounds.waits.consumers > 0 => {
+                Some(key.clone())
+            }
             Effect::Put { key, value, .. } => CollectionHead::decode(value).map(|_| key.clone()),
             Effect::Patch { key, .. } => Some(key.clone()),
             _ => None,

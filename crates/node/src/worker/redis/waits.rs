@@ -75,12 +75,24 @@ pub(super) struct Waits {
     postponed: BTreeSet<Bytes>,
     last: u64,
     bytes: usize,
+    /// The number of waits with a consumer group.
+    pub(super) consumers: usize,
 }
 
 impl Default for Waits {
     fn default() -> Self {
         let (waits, lines, deadlines, groups, changed, postponed) = Default::default();
-        Self { waits, lines, deadlines, groups, changed, postponed, last: 0, bytes: 0 }
+        Self {
+            waits,
+            lines,
+            deadlines,
+            groups,
+            changed,
+            postponed,
+            last: 0,
+            bytes: 0,
+            consumers: 0,
+        }
     }
 }
 
@@ -119,6 +131,7 @@ impl Waits {
         let wait =
             Wait { group, keys: keys.clone(), consumer_group, kind, after_revision, until, waiter };
         self.bytes += wait.bytes();
+        self.consumers += usize::from(wait.consumer_group.is_some());
         self.waits.insert(id, wait);
         keys
     }
@@ -213,6 +226,7 @@ impl Waits {
             self.groups.insert(wait.group, count - 1);
         }
         self.bytes -= wait.bytes();
+        self.consumers -= usize::from(wait.consumer_group.is_some());
         for key in &wait.keys {
             let line_id = (key.clone(), wait.consumer_group.clone());
             if self

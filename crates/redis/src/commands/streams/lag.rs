@@ -25,7 +25,9 @@ impl Extent {
 
     /// Moves a group to its next entry.
     pub(super) fn advance(&self, group: &mut Group, id: Id) {
-        let counted = group.entries_read.filter(|_| self.hole < Some(id));
+        let counted = group
+            .entries_read
+            .filter(|_| group.last_id >= self.first && self.hole < Some(group.last_id));
         group.entries_read = counted.map(|read| read + 1).or(self.added_up_to(id));
         group.last_id = id;
     }

@@ -91,7 +91,11 @@ fn roughly(value: &Value) -> Value {
                 || name.ends_with("-time")
                 || all.len() <= 4 =>
         {
-            Value::Text(':', ms.parse::<u64>().map_or_else(|_| ms.clone(), |ms| ((ms + 250_000) / 500_000).to_string()))
+            Value::Text(
+                ':',
+                ms.parse::<u64>()
+                    .map_or_else(|_| ms.clone(), |ms| ((ms + 250_000) / 500_000).to_string()),
+            )
         }
         _ => roughly(each),
     };

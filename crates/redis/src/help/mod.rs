@@ -83,10 +83,10 @@ mod tests {
             match &Vec::from_iter(own.map(shortest))[..] {
                 [] => panic!("commands.txt lacks {}", command.name),
                 [words] => {
-                    assert_eq!(*words, command.arity.unsigned_abs() as usize, "{}", command.name)
+                    assert_eq!(*words, command.arity.unsigned_abs() as usize, "{}", command.name);
                 }
                 [_, all @ ..] => {
-                    assert!(all.iter().all(|it| command.accepts(*it)), "{}", command.name)
+                    assert!(all.iter().all(|it| command.accepts(*it)), "{}", command.name);
                 }
             }
         }

@@ -75,7 +75,7 @@ impl<'a> Query<'a> {
             match (&lowered(word)[..], is_search) {
                 (b"fromlonlat", true) if member.is_none() => point = Some(words.point()?),
                 (b"frommember", true) if point.is_none() => {
-                    member = Some(words.member(db, &mut set)?)
+                    member = Some(words.member(db, &mut set)?);
                 }
                 (b"byradius", true) if rectangle.is_none() => circle = Some(words.circle()?),
                 (b"bybox", true) if circle.is_none() => rectangle = Some(words.rectangle()?),

@@ -29,7 +29,6 @@ use std::future::Future;
 use std::process::ExitCode;
 
 use crate::arguments::Command;
-use crate::arguments::redis::RedisCommand;
 use crate::exit::Failure;
 
 /// Runs a command to its end.
@@ -42,7 +41,7 @@ pub(crate) fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Publish(arguments) => block_on(watch::publish(arguments))?,
         Command::Subscribe(arguments) => block_on(watch::subscribe(arguments))?,
         Command::Stream(command) => block_on(stream::run(&command))?,
-        Command::Redis(RedisCommand::Import(arguments)) => block_on(redis::import(&arguments))?,
+        Command::Redis(command) => block_on(redis::run(&command))?,
         Command::Lock(arguments) => return block_on(lock::run(arguments))?,
         Command::LockHelper(helper) => block_on(lock::run_helper(helper))?,
         Command::Cluster(command) => block_on(cluster::run(command))?,

@@ -2,7 +2,7 @@
 //!
 //! The client gives a call a few seconds. A copy may have run for an hour, so it waits longer: for an election, or for a node to restart.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ const NOTICE_AFTER: Duration = Duration::from_secs(5);
 pub(crate) struct Retries {
     retry_for: Duration,
     format: Format,
-    bar: ProgressBar,
+    bar: RefCell<ProgressBar>,
     has_succeeded: Cell<bool>,
     last_notice: Cell<Option<Instant>>,
 }
@@ -39,15 +39,15 @@ impl Retries {
         Self {
             retry_for,
             format,
-            bar,
+            bar: RefCell::new(bar),
             has_succeeded: Cell::new(false),
             last_notice: Cell::new(None),
         }
     }
 
     /// Names the bar that notices have to make way for.
-    pub(crate) fn set_bar(&mut self, bar: ProgressBar) {
-        self.bar = bar;
+    pub(crate) fn set_bar(&self, bar: ProgressBar) {
+        self.bar.replace(bar);
     }
 
     pub(crate) fn handle_progress(&self, streak: &mut Streak) {
@@ -65,7 +65,9 @@ impl Retries {
         if self.format == Format::Table && failing_for >= NOTICE_AFTER && is_due {
             self.last_notice.set(Some(Instant::now()));
             let most = format_duration(self.retry_for);
-            self.bar.suspend(|| output::say(&format!("retrying for up to {most}: {error}")));
+            self.bar
+                .borrow()
+                .suspend(|| output::say(&format!("retrying for up to {most}: {error}")));
         }
         let suggested = match &error.failure {
             Failure::Refused(rejection) => rejection.retry_after.unwrap_or_default(),

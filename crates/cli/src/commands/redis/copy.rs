@@ -3,57 +3,72 @@
 use redis::{Cmd, Value};
 use ringfort_request::redis::keys::{Kind, NAME_BYTES_MAX};
 
-use super::key::{Element, Key, Stop, Word, command, parse, runs, send_runs};
-use super::read::{Pieces, Whole};
+use super::key::{Element, Key, Stop, Word, command, parse, send_runs};
+use super::read::{CHANGING, Pieces, Whole};
 use super::report::Done;
-use super::source::Source;
-use super::target::{Answer, Target, temporary_name};
+use super::server::{Answer, Database, Pair, temporary_name};
+use super::stream::{State, Update};
 
-/// A temporary key expires this long after its last piece, so an import that is killed leaves nothing.
+/// A temporary key expires this long after its last piece, so a transfer that is killed leaves nothing.
 const TEMPORARY_TTL_MS: u64 = 600_000;
-const DISTURBED: &str = "requests to Ringfort kept failing, or the unfinished copy was evicted";
+pub(super) const DISTURBED: &str = "requests kept failing, or the unfinished copy was evicted";
 
-/// The names that have no key in Ringfort.
-pub(super) async fn absent(target: &Target<'_>, names: Vec<Word>) -> Result<Vec<Word>, Stop> {
+/// The names that have no key in the target.
+pub(super) async fn absent(target: Database<'_>, names: Vec<Word>) -> Result<Vec<Word>, Stop> {
     let (names, mut absent): (Vec<_>, _) =
         names.into_iter().partition(|name| name.len() <= NAME_BYTES_MAX);
-    for names in runs(&names, Vec::len) {
-        let answer = target.run(|| names.iter().map(|it| command("EXISTS", it)).collect()).await?;
-        let replies = names.iter().zip(answer.replies);
-        absent
-            .extend(replies.filter(|(_, reply)| *reply != Value::Int(1)).map(|(it, _)| it.clone()));
-    }
+    let replies = target.read_each("EXISTS", &names).await?;
+    absent.extend(names.into_iter().zip(replies).filter(|it| it.1 != Value::Int(1)).map(|it| it.0));
     Ok(absent)
 }
 
 /// Writes small keys in one block, which can be repeated. Returns `None` for each key that has failed.
 pub(super) async fn small(
-    target: &Target<'_>,
+    target: Database<'_>,
     keys: &[Whole],
     replaces: bool,
 ) -> Result<Vec<Option<Done>>, Stop> {
     let temporary = &temporary_name();
-    // One command adds all elements. If that command fails, there is no key to rename.
-    let write = |(key, elements): &Whole| {
-        key.add(temporary, elements).into_iter().chain(publish(key, temporary, replaces))
+    let write = |(key, elements): &Whole| match key.kind {
+        Kind::String => {
+            let options = (key.ttl_ms().map(|ms| ("PX", ms)), (!replaces).then_some("NX"));
+            vec![command("SET", (&key.name, elements, options))]
+        }
+        // One command adds all elements. If that command fails, there is no key to rename.
+        _ => key
+            .add(temporary, elements)
+            .into_iter()
+            .chain(publish(key, temporary, replaces))
+            .collect(),
     };
     let mut answer = target.run(|| keys.iter().flat_map(write).collect()).await?;
-    Ok(keys.iter().map(|_| answer.take(1).and(published(&mut answer)).ok()).collect())
+    let outcome = |(key, _): &Whole| match key.kind {
+        Kind::String => {
+            let is_kept = answer.take(1).ok()? == [Value::Nil] && !answer.is_repeated;
+            Some(if is_kept { Done::Kept } else { Done::Copied })
+        }
+        _ => answer.take(1).and(published(&mut answer)).ok(),
+    };
+    Ok(keys.iter().map(outcome).collect())
 }
 
 /// Copies a key of any size.
 pub(super) async fn alone(
-    source: &mut Source,
-    target: &Target<'_>,
+    Pair { source, target }: Pair<'_>,
     name: &Word,
     replaces: bool,
 ) -> Result<Done, Stop> {
-    let (mut pieces, temporary) = (Pieces::open(source, name)?, &temporary_name());
-    match fill(source, target, &mut pieces, temporary).await {
+    let (mut pieces, temporary) = (Pieces::open(source, name).await?, &temporary_name());
+    let writer = Writer { target, name: temporary, is_temporary: true };
+    let filled = match pieces.key.kind {
+        Kind::Stream => fill_stream(source, &pieces.key, writer).await,
+        _ => fill(&mut pieces, writer).await,
+    };
+    match filled {
         Ok(()) => {}
         Err(fatal @ Stop::Fatal(_)) => return Err(fatal),
         Err(stop) => {
-            target.run(|| vec![command("DEL", temporary)]).await?;
+            target.delete(&[temporary]).await?;
             return Err(stop);
         }
     }
@@ -62,53 +77,89 @@ pub(super) async fn alone(
         .map_err(|stop| if answer.is_repeated { Stop::Retry(DISTURBED) } else { stop })
 }
 
-async fn fill(
-    source: &mut Source,
-    target: &Target<'_>,
-    pieces: &mut Pieces,
-    temporary: &[u8],
-) -> Result<(), Stop> {
-    let key = pieces.key.clone();
-    // Returns the length of the temporary key.
-    let append = async |mut commands: Vec<Cmd>| -> Result<usize, Stop> {
-        commands
-            .extend([command("PEXPIRE", (temporary, TEMPORARY_TTL_MS)), key.measure(temporary)]);
-        let mut answer = target.run(|| commands.clone()).await?;
-        if answer.is_repeated && matches!(key.kind, Kind::List | Kind::Stream) {
-            return Err(Stop::Retry(DISTURBED));
-        }
-        parse(answer.take(commands.len())?.pop())
-    };
-    let (mut length, mut last_id) = (0, None);
-    while let Some(elements) = pieces.next(source)? {
+/// Changes one key of the target in several requests.
+#[derive(Clone, Copy)]
+pub(super) struct Writer<'a> {
+    pub(super) target: Database<'a>,
+    pub(super) name: &'a [u8],
+    /// A temporary key expires, and is compared later. The elements of another key are read back at once.
+    pub(super) is_temporary: bool,
+}
+
+impl Writer<'_> {
+    /// Runs commands that must not be applied twice, and returns their replies.
+    pub(super) async fn send(self, commands: Vec<Cmd>) -> Result<Vec<Value>, Stop> {
+        self.run(commands, false).await
+    }
+
+    /// Adds elements of `key`.
+    pub(super) async fn add(self, key: &Key, elements: &[Element]) -> Result<(), Stop> {
         let send = async |run: &[Element]| {
-            length = append(key.add(temporary, run)).await?;
-            last_id = run.last().filter(|_| key.kind == Kind::Stream).map(|it| it[0].clone());
-            Ok(())
+            let is_repeatable = !matches!(key.kind, Kind::List | Kind::Stream);
+            let reply = self.run(key.add(self.name, run), is_repeatable).await?.pop();
+            if self.is_temporary {
+                return Ok(());
+            }
+            let length: usize = if key.kind == Kind::List { parse(reply)? } else { 0 };
+            self.verify(key, length.saturating_sub(run.len()), run).await
         };
-        send_runs(&elements, send).await?;
+        send_runs(elements, send).await
     }
-    // A stream never uses an id twice, even if its last entries were deleted. This also creates an empty stream.
-    if let Some(id) = pieces.last_id.as_deref().filter(|id| Some(*id) != last_id.as_deref()) {
-        let id = if id == b"0-0" { b"0-1" } else { id };
-        let add = command("XADD", (temporary, id, "", ""));
-        length = append(vec![add, command("XDEL", (temporary, id))]).await?;
+
+    /// Reads back elements. In a list, the first of them has this position.
+    pub(super) async fn verify(
+        self,
+        key: &Key,
+        mut position: usize,
+        elements: &[Element],
+    ) -> Result<(), Stop> {
+        let check = async |run: &[Element]| {
+            let reply = self.target.ask(key.find(position, run)).await?;
+            position += run.len();
+            key.is_found(run, Some(reply))?.then_some(()).ok_or(Stop::Retry(DISTURBED))
+        };
+        send_runs(elements, check).await
     }
-    if length == key.length { Ok(()) } else { Err(Stop::Retry(DISTURBED)) }
+
+    async fn run(self, mut commands: Vec<Cmd>, is_repeatable: bool) -> Result<Vec<Value>, Stop> {
+        let count = commands.len();
+        commands
+            .extend(self.is_temporary.then(|| command("PEXPIRE", (self.name, TEMPORARY_TTL_MS))));
+        let mut answer = self.target.run(|| commands.clone()).await?;
+        if answer.is_repeated && !is_repeatable {
+            Err(Stop::Retry(DISTURBED))
+        } else {
+            answer.take(count)
+        }
+    }
+}
+
+async fn fill(pieces: &mut Pieces<'_>, writer: Writer<'_>) -> Result<(), Stop> {
+    while let Some(elements) = pieces.next().await? {
+        writer.add(&pieces.key, &elements).await?;
+    }
+    let length: usize = writer.target.ask(pieces.key.measure(writer.name)).await?;
+    if length == pieces.key.length { Ok(()) } else { Err(Stop::Retry(DISTURBED)) }
+}
+
+/// `WATCH` does not notice the changes of groups, so the copy is checked against a second reading of the source.
+async fn fill_stream(source: Database<'_>, key: &Key, writer: Writer<'_>) -> Result<(), Stop> {
+    let new = State::read(source, &key.name).await?;
+    let is_complete = Update { source, key, writer, new: &new }.run(None).await?;
+    drop(new);
+    let copied = State::read(writer.target, writer.name).await?;
+    let is_equal = copied.difference(&State::read(source, &key.name).await?).is_none();
+    if is_complete && is_equal { Ok(()) } else { Err(Stop::Retry(CHANGING)) }
 }
 
 /// The commands that give a temporary key its name and its time to live.
 fn publish(key: &Key, temporary: &[u8], replaces: bool) -> [Cmd; 3] {
-    let expiry = match key.ttl_ms() {
-        Some(ttl_ms) => command("PEXPIRE", (temporary, ttl_ms)),
-        None => command("PERSIST", temporary),
-    };
     let rename = if replaces { "RENAME" } else { "RENAMENX" };
-    [expiry, command(rename, (temporary, &key.name)), command("DEL", temporary)]
+    [key.expire(temporary), command(rename, (temporary, &key.name)), command("DEL", temporary)]
 }
 
 /// Takes the replies to [`publish`].
 fn published(answer: &mut Answer) -> Result<Done, Stop> {
     let is_kept = answer.take(3)?[1] == Value::Int(0) && !answer.is_repeated;
-    Ok(if is_kept { Done::Kept } else { Done::Imported })
+    Ok(if is_kept { Done::Kept } else { Done::Copied })
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use redis::{Cmd, FromRedisValue, ToRedisArgs, Value};
+use redis::{Cmd, FromRedisValue, ServerError, ToRedisArgs, Value};
 use ringfort_request::redis::keys::Kind;
 use ringfort_types::limits::TTL_MS_MAX;
 
@@ -11,6 +11,10 @@ use crate::exit::Failure;
 /// The size of one request. Each element counts [`ELEMENT_BYTES`] more, so a request has at most 1,024 elements.
 pub(super) const PIECE_BYTES: usize = 256 << 10;
 pub(super) const ELEMENT_BYTES: usize = 256;
+/// Times are read and written at different moments, and times to live pause while a shard has no leader.
+pub(super) const TIME_TOLERANCE_MS: u64 = 60_000;
+/// How often the work on a key is tried.
+pub(super) const ATTEMPTS: usize = 3;
 
 pub(super) type Word = Vec<u8>;
 /// A value or a member alone; a field and its value; a member and its score; or the id of a stream's entry, and its fields and values.
@@ -22,11 +26,13 @@ pub(super) enum Stop {
     Gone,
     /// Another attempt may succeed.
     Retry(&'static str),
-    /// The key cannot be imported, or differs, for this reason.
+    /// The key cannot be copied, or differs, for this reason.
     Problem(String),
     /// A request has exceeded a limit of Ringfort, and has changed nothing.
     TooLarge(String),
-    /// The whole import ends.
+    /// A following import may have missed a change, for this reason.
+    Missed(String),
+    /// The whole transfer ends.
     Fatal(Failure),
 }
 
@@ -40,7 +46,9 @@ impl From<Stop> for Failure {
     fn from(stop: Stop) -> Self {
         match stop {
             Stop::Fatal(failure) => failure,
-            Stop::Problem(reason) | Stop::TooLarge(reason) => Self::not_done(reason),
+            Stop::Problem(reason) | Stop::TooLarge(reason) | Stop::Missed(reason) => {
+                Self::not_done(reason)
+            }
             Stop::Retry(reason) => Self::not_done(reason),
             Stop::Gone => Self::not_done("a key has disappeared"),
         }
@@ -76,6 +84,16 @@ impl Key {
     pub(super) fn ttl_ms(&self) -> Option<u64> {
         let left = self.deadline?.saturating_duration_since(Instant::now());
         Some(u64::try_from(left.as_millis()).unwrap_or(TTL_MS_MAX).max(1))
+    }
+
+    /// The command that gives a key the time to live of this key.
+    pub(super) fn expire(&self, name: &[u8]) -> Cmd {
+        self.ttl_ms().map_or_else(|| command("PERSIST", name), |ms| command("PEXPIRE", (name, ms)))
+    }
+
+    /// The number of elements that have about [`PIECE_BYTES`].
+    pub(super) fn piece_length(&self) -> usize {
+        (PIECE_BYTES.saturating_mul(self.length) / self.bytes).max(1)
     }
 
     /// The command that returns the [length](Self::length) of a key of this type.
@@ -146,14 +164,32 @@ impl Key {
         reply: Option<Value>,
     ) -> Result<bool, Stop> {
         let values = elements.iter().map(|pair| pair.get(1));
-        // Servers print the same score with different digits.
-        let score = |word: Option<&Word>| str::from_utf8(word?).ok()?.parse::<f64>().ok();
         Ok(match self.kind {
-            Kind::String | Kind::List | Kind::Stream => self.elements(reply)? == elements,
+            Kind::String => self
+                .elements(reply)?
+                .iter()
+                .map(|it| without_cache(&it[0]))
+                .eq(elements.iter().map(|it| without_cache(&it[0]))),
+            Kind::List | Kind::Stream => self.elements(reply)? == elements,
             Kind::Set => parse::<Vec<i64>>(reply)? == vec![1; elements.len()],
             Kind::Hash => parse::<Vec<Option<Word>>>(reply)?.iter().map(Option::as_ref).eq(values),
-            Kind::SortedSet => parse::<Vec<Option<f64>>>(reply)?.into_iter().eq(values.map(score)),
+            Kind::SortedSet => {
+                parse::<Vec<Option<f64>>>(reply)?.into_iter().eq(values.map(|it| score(it?)))
+            }
         })
+    }
+}
+
+/// Servers print the same score with different digits.
+pub(super) fn score(word: &[u8]) -> Option<f64> {
+    str::from_utf8(word).ok()?.parse().ok()
+}
+
+/// The parts of a string before and after the count that `PFCOUNT` caches in the header of a `HyperLogLog`.
+pub(super) fn without_cache(value: &[u8]) -> (&[u8], Option<&[u8]>) {
+    match value.strip_prefix(b"HYLL") {
+        Some([0 | 1, 0, 0, 0, rest @ ..]) if rest.len() >= 8 => (&value[..8], Some(&rest[8..])),
+        _ => (value, None),
     }
 }
 
@@ -208,8 +244,12 @@ pub(super) fn encode(commands: &[Cmd]) -> Vec<u8> {
 /// The content of a reply. An error reply is a problem of the key.
 pub(super) fn parse<T: FromRedisValue>(reply: Option<Value>) -> Result<T, Stop> {
     if let Some(Value::ServerError(error)) = &reply {
-        return Err(Stop::Problem(format!("{} {}", error.code(), error.details().unwrap_or(""))));
+        return Err(Stop::Problem(error_text(error)));
     }
     let content = reply.and_then(|reply| T::from_redis_value(reply).ok());
     content.ok_or_else(|| Stop::Problem("a reply is missing, or has an unexpected form".into()))
+}
+
+pub(super) fn error_text(error: &ServerError) -> String {
+    format!("{} {}", error.code(), error.details().unwrap_or(""))
 }

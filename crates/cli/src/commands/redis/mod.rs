@@ -1,7 +1,7 @@
-//! `ringfort redis import`: copies a running Redis server, and then compares each key with its copy.
+//! `ringfort redis import` and `export`: copy keys between a Redis server and Ringfort, and then compare each key with its copy.
 //!
 //! ```text
-//!   source ── SCAN ─┬─ small keys: many in one block ──────────────────────────┬─▶ POST /v1/redis
+//!   source ── SCAN ─┬─ small keys: many in one block ──────────────────────────┬─▶ target
 //!                   └─ a large key: in pieces under a temporary name, RENAME ──┘
 //! ```
 //!
@@ -9,19 +9,26 @@
 //!
 //! # Invariants
 //!
+//! An import that follows its source keeps only the second of these, and has [its own](follow).
+//!
 //! - **A key appears whole or not at all**, in a state that it has had in the source. A temporary key expires by itself.
 //! - **The source is only read.**
-//! - **Memory does not grow with the data**, only with the largest elements and with the number of keys that the report names.
+//! - **Memory does not grow with the data**, only with the largest elements, the pending entries of one stream, and
+//!   the number of keys that the report names.
 
 mod compare;
 mod copy;
-mod import;
+mod extra;
+mod follow;
 mod key;
 mod read;
+mod record;
 mod report;
-mod source;
+mod server;
 mod stored;
-mod target;
+mod stream;
+mod transfer;
+mod walk;
 
-pub(crate) use import::run as import;
 pub(super) use stored::Stored;
+pub(crate) use transfer::run;

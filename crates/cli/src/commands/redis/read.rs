@@ -1,36 +1,37 @@
-//! Reads the keys of the source, and finds those that Ringfort cannot hold.
-
-use std::collections::HashMap;
+//! Reads keys, and finds those that Ringfort cannot hold.
 
 use redis::{Cmd, Value};
 use ringfort_request::redis::keys::{Kind, NAME_BYTES_MAX};
+use ringfort_types::Version;
 use ringfort_types::limits::REQUEST_BYTES_MAX;
 
-use super::key::{ELEMENT_BYTES, Element, Key, PIECE_BYTES, Stop, Word, command, ids, parse};
-use super::source::Source;
-use crate::exit::Failure;
+use super::key::{ELEMENT_BYTES, Element, Key, Stop, Word, command, ids, parse};
+use super::server::{Database, Server};
+use super::stream::{Entries, Id};
 
 /// The size that an element is taken to have if the source refuses `MEMORY USAGE`.
 const ASSUMED_BYTES: usize = 4096;
-const CHANGING: &str = "it kept changing while it was read: stop its writers";
+pub(super) const CHANGING: &str = "it kept changing while it was read: stop its writers";
 
 /// A small key with all its elements.
 pub(super) type Whole = (Key, Vec<Element>);
 
 /// Finds the type and the size of each key.
-pub(super) fn describe(
-    source: &mut Source,
+pub(super) async fn describe(
+    database: Database<'_>,
     names: &[Word],
-) -> Result<Vec<Result<Key, Stop>>, Failure> {
-    let types = source.run(&Vec::from_iter(names.iter().map(|name| command("TYPE", name))))?;
+) -> Result<Vec<Result<Key, Stop>>, Stop> {
+    let types = database.read_each("TYPE", names).await?;
     let keys = Vec::from_iter(names.iter().zip(types).map(|(name, reply)| typed(name, reply)));
     let questions = keys.iter().flatten().flat_map(|key| {
         let name = &key.name;
-        [command("PTTL", name), key.measure(name), command("MEMORY", ("USAGE", name))]
+        let memory = (key.kind != Kind::String).then(|| command("MEMORY", ("USAGE", name)));
+        [command("PTTL", name), key.measure(name)].into_iter().chain(memory)
     });
-    let mut replies = source.run(&Vec::from_iter(questions))?.into_iter();
+    let mut replies = database.read(&Vec::from_iter(questions)).await?.into_iter();
     let mut measured = |mut key: Key| {
-        let (ttl, length, memory) = (replies.next(), replies.next(), replies.next());
+        let (ttl, length) = (replies.next(), replies.next());
+        let memory = (key.kind != Kind::String).then(|| replies.next()).flatten();
         key.set_ttl(ttl)?;
         key.length = parse(length)?;
         let (elements, bytes) = match key.kind {
@@ -50,83 +51,98 @@ pub(super) fn describe(
 }
 
 /// Reads small keys. A key with any problem is left out.
-pub(super) fn small(source: &mut Source, keys: &[Key]) -> Result<Vec<Whole>, Failure> {
+pub(super) async fn small(database: Database<'_>, keys: &[Key]) -> Result<Vec<Whole>, Stop> {
     let reads = keys.iter().flat_map(|key| [key.read_whole(), command("PTTL", &key.name)]);
-    let mut replies = source.run(&Vec::from_iter(reads))?.into_iter();
+    let mut replies = database.read(&Vec::from_iter(reads)).await?.into_iter();
     let mut read = Vec::from_iter(keys.iter().cloned().filter_map(|mut key| {
         let (elements, ttl) = (key.elements(replies.next()), replies.next());
         key.set_ttl(ttl).ok()?;
-        Some((key, elements.ok().filter(|elements| !elements.is_empty())?))
+        let elements = elements.ok().filter(|elements| !elements.is_empty())?;
+        // The key may have changed since it was measured.
+        key.length = if key.kind == Kind::String { elements[0][0].len() } else { elements.len() };
+        Some((key, elements))
     }));
-    let questions = read.iter().filter_map(|(key, elements)| field_ttls(source, key, elements));
-    let mut replies = source.run(&Vec::from_iter(questions))?.into_iter();
-    read.retain(|(key, elements)| {
+    let questions = read.iter().filter_map(|(key, elements)| field_ttls(database, key, elements));
+    let mut replies = database.read(&Vec::from_iter(questions)).await?.into_iter();
+    read.retain(|(key, _)| {
         let ttls = (key.kind == Kind::Hash).then(|| replies.next()).flatten();
-        check(key, elements, ttls).is_ok()
+        check_field_ttls(ttls).is_ok()
     });
     Ok(read)
 }
 
-/// Reads one key in pieces. `WATCH` proves that all pieces are of one state.
-pub(super) struct Pieces {
-    pub(super) key: Key,
-    /// The greatest id that a stream has ever had.
-    pub(super) last_id: Option<Word>,
-    /// The number of elements that were read.
-    position: usize,
-    /// The cursor of a scan, or the next id of a stream. `None`: all is read.
-    cursor: Option<Word>,
+/// `None`: the key does not exist.
+pub(super) async fn describe_one(database: Database<'_>, name: &Word) -> Result<Option<Key>, Stop> {
+    match describe(database, std::slice::from_ref(name)).await?.pop() {
+        Some(Err(Stop::Gone)) => Ok(None),
+        key => key.transpose(),
+    }
 }
 
-impl Pieces {
-    pub(super) fn open(source: &mut Source, name: &Word) -> Result<Self, Stop> {
-        parse::<()>(source.run(&[redis::cmd("UNWATCH"), command("WATCH", name)])?.pop())?;
-        let key = describe(source, std::slice::from_ref(name))?.pop().ok_or(Stop::Gone)??;
-        let mut last_id = None;
-        if key.kind == Kind::Stream {
-            let mut info: HashMap<String, Value> =
-                parse(source.run(&[command("XINFO", ("STREAM", name))])?.pop())?;
-            if parse::<u64>(info.remove("groups"))? > 0 {
-                return Err(unsupported("the stream has consumer groups"));
-            }
-            last_id = Some(parse(info.remove("last-generated-id"))?);
-        }
-        Ok(Self { key, last_id, position: 0, cursor: Some(b"0".into()) })
+/// Reads one key in pieces.
+pub(super) struct Pieces<'a> {
+    pub(super) key: Key,
+    database: Database<'a>,
+    is_watched: bool,
+    version: Option<Version>,
+    /// The cursor of a scan, or the position in a list. `None`: all is read.
+    cursor: Option<u64>,
+    entries: Entries,
+}
+
+impl<'a> Pieces<'a> {
+    /// The last piece fails unless all pieces are of one state.
+    pub(super) async fn open(database: Database<'a>, name: &Word) -> Result<Self, Stop> {
+        let version = database.watch(name).await?;
+        let key = describe_one(database, name).await?.ok_or(Stop::Gone)?;
+        Ok(Self { is_watched: true, version, ..Self::unwatched(database, key) })
+    }
+
+    pub(super) fn unwatched(database: Database<'a>, key: Key) -> Self {
+        let entries = Entries::between(Some(Id::MIN), Id::MAX);
+        Self { key, database, is_watched: false, version: None, cursor: Some(0), entries }
     }
 
     /// The next elements. A scan may return no elements, or some for a second time.
-    pub(super) fn next(&mut self, source: &mut Source) -> Result<Option<Vec<Element>>, Stop> {
+    pub(super) async fn next(&mut self) -> Result<Option<Vec<Element>>, Stop> {
         let Some(cursor) = self.cursor.take() else { return Ok(None) };
-        let (key, name, first) = (&self.key, &self.key.name, self.position);
-        let count = (PIECE_BYTES.saturating_mul(key.length) / key.bytes).max(1);
-        let read = match key.kind {
-            Kind::String => key.read_whole(),
-            Kind::Hash => command("HSCAN", (name, cursor, "COUNT", count)),
-            Kind::Set => command("SSCAN", (name, cursor, "COUNT", count)),
-            Kind::List => command("LRANGE", (name, first, first + count - 1)),
-            Kind::SortedSet => command("ZRANGE", (name, first, first + count - 1, "WITHSCORES")),
-            Kind::Stream => command("XRANGE", (name, cursor, "+", "COUNT", count + 1)),
-        };
-        let mut reply = source.run(&[read])?.pop();
-        if matches!(key.kind, Kind::Hash | Kind::Set) {
-            let (next, found): (Word, Value) = parse(reply)?;
-            (self.cursor, reply) = (Some(next).filter(|next| next != b"0"), Some(found));
-        }
-        let mut elements = key.elements(reply)?;
-        let has_more = first + count < key.length;
-        match key.kind {
-            Kind::List | Kind::SortedSet => self.cursor = has_more.then(Word::new),
-            Kind::Stream if has_more => {
-                self.cursor = elements.pop().map(|mut it| it.swap_remove(0));
+        let (database, key, name) = (self.database, &self.key, &self.key.name);
+        let mut count = key.piece_length();
+        let elements = match key.kind {
+            Kind::String => key.elements(Some(database.ask(key.read_whole()).await?))?,
+            Kind::List => {
+                let read = |count| command("LRANGE", (name, cursor, cursor + count as u64 - 1));
+                let reply = database.ask_range(&mut count, read).await?;
+                self.cursor = Some(cursor + count as u64).filter(|next| *next < key.length as u64);
+                key.elements(Some(reply))?
             }
-            _ => {}
-        }
-        self.position += elements.len();
-        let ttls = source.run(field_ttls(source, key, &elements).as_slice())?.pop();
-        check(key, &elements, ttls)?;
-        if self.cursor.is_none() {
-            let ended = source.run(&[redis::cmd("MULTI"), redis::cmd("EXEC")])?.pop();
-            parse::<Option<()>>(ended)?.ok_or(Stop::Retry(CHANGING))?;
+            Kind::Stream => {
+                let piece = self.entries.next(database, key, name).await?.unwrap_or_default();
+                let position = cursor + piece.len() as u64;
+                self.cursor =
+                    (!piece.is_empty() && position < key.length as u64).then_some(position);
+                piece.into_values().collect()
+            }
+            Kind::Hash | Kind::Set | Kind::SortedSet => {
+                let verb = match key.kind {
+                    Kind::Hash => "HSCAN",
+                    Kind::Set => "SSCAN",
+                    _ => "ZSCAN",
+                };
+                let read = |count| command(verb, (name, cursor, "COUNT", count));
+                let (next, found) = parse(Some(database.ask_range(&mut count, read).await?))?;
+                self.cursor = Some(next).filter(|next| *next != 0);
+                key.elements(Some(found))?
+            }
+        };
+        check_field_ttls(
+            database.read(field_ttls(database, key, &elements).as_slice()).await?.pop(),
+        )?;
+        if self.cursor.is_none()
+            && self.is_watched
+            && !database.is_unchanged(name, self.version).await?
+        {
+            return Err(Stop::Retry(CHANGING));
         }
         Ok(Some(elements))
     }
@@ -144,19 +160,16 @@ fn typed(name: &Word, reply: Value) -> Result<Key, Stop> {
     }
 }
 
-fn field_ttls(source: &Source, key: &Key, elements: &[Element]) -> Option<Cmd> {
-    (source.has_field_expiry && key.kind == Kind::Hash && !elements.is_empty())
+fn field_ttls(database: Database<'_>, key: &Key, elements: &[Element]) -> Option<Cmd> {
+    let has_field_expiry = matches!(database.server, Server::Remote(it) if it.has_field_expiry);
+    (has_field_expiry && key.kind == Kind::Hash && !elements.is_empty())
         .then(|| command("HTTL", (&key.name, "FIELDS", elements.len(), ids(elements))))
 }
 
 /// Refuses elements that would not behave in Ringfort as in the source. `ttls` is the reply to [`field_ttls`].
-fn check(key: &Key, elements: &[Element], ttls: Option<Value>) -> Result<(), Stop> {
+fn check_field_ttls(ttls: Option<Value>) -> Result<(), Stop> {
     if ttls.is_some() && parse::<Vec<i64>>(ttls)?.iter().any(|ttl| *ttl >= 0) {
         return Err(unsupported("fields of the hash have their own times to live"));
-    }
-    let header = elements.first().and_then(|element| element[0].strip_prefix(b"HYLL"));
-    if key.kind == Kind::String && matches!(header, Some([0 | 1, 0, 0, 0, ..])) {
-        return Err(unsupported("it is a HyperLogLog"));
     }
     Ok(())
 }

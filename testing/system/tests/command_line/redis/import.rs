@@ -1,5 +1,7 @@
 //! `ringfort redis import`, from a real Valkey.
 
+mod both_ways;
+mod follow;
 mod situations;
 
 use std::process::Command;
@@ -10,6 +12,12 @@ use serde_json::{Value, json};
 
 use super::database::{Database, step};
 use crate::command_line::backup::support::{Shell, cluster, single, until};
+
+/// A stream whose pending entries include a trimmed entry, a deleted entry, and an entry that was delivered often and long ago.
+const GROUPS: &str = "XADD jobs 1 a b\nXADD jobs 2 a b\nXADD jobs 3 a b\nXADD jobs 4 a b\nXADD jobs 5 a b
+    XGROUP CREATE jobs workers 0\nXGROUP CREATE jobs late $\nXGROUP CREATECONSUMER jobs workers idle
+    XREADGROUP GROUP workers ann COUNT 4 STREAMS jobs >\nXCLAIM jobs workers bo 0 4 IDLE 3700000 RETRYCOUNT 7
+    XTRIM jobs MAXLEN 4\nXDEL jobs 3";
 
 struct Valkey {
     _process: Process,
@@ -95,16 +103,15 @@ fn each_key_that_cannot_be_taken_is_named_and_leaves_nothing() {
     let shell = Shell::new(home.path(), nodes.ports());
     let (valkey, wide) = (Valkey::start(&shell, ""), "w".repeat(40_000));
     valkey.run(&format!(
-        "SETRANGE value 40000 x\nSETRANGE request 9000000 x\nSET {wide:.5000} 1\nPFADD counter a
-        XGROUP CREATE grouped workers 0 MKSTREAM\nHSET fields a 1 b 2\nHEXPIRE fields 5000 FIELDS 1 b
+        "SETRANGE value 40000 x\nSETRANGE request 9000000 x\nSET {wide:.5000} 1
+        HSET fields a 1 b 2\nHEXPIRE fields 5000 FIELDS 1 b
         RPUSH short a {wide}\nRPUSH long {}{wide}",
         "a ".repeat(3000)
     ));
     // This list fits only into several requests.
     (0..7).for_each(|number| valkey.run(&format!("RPUSH fine {number}{wide:.30000}")));
     let report = shell.run(&valkey.import(" -o json")).exits(1).json();
-    let expected =
-        ["counter", "fields", "grouped", "long", "request", "short", "value", "wwwwwwwww"];
+    let expected = ["fields", "long", "request", "short", "value", "wwwwwwwww"];
     assert_eq!(names(&report["not_imported"]), expected);
     assert_eq!((&report["equal"], &report["different"]), (&json!(1), &json!([])));
     assert_eq!(Database::of(&shell, 0).call("KEYS *"), "*1 $4 fine");

@@ -69,6 +69,7 @@ const CONNECTING: &[(&str, &str, Needs, i32)] = &[
     ("kv import", "keys.csv", Permission, 0),
     // The missing file ends the command before it connects to a source.
     ("redis import", "redis://source.invalid --source-password-file missing", Permission, 2),
+    ("redis export", "redis://target.invalid --target-password-file missing", Permission, 2),
     ("backup create", "backups/", Permission, 0),
     ("backup restore", "backups/ --replace --yes", Permission, 0),
     ("backup schedule", "--off", Permission, 0),

@@ -1,0 +1,67 @@
+//! Extra keys: those that the target has and the source lacks.
+
+use super::key::{Stop, Word, parse};
+use super::server::{Pair, is_match};
+
+/// A copy can expire this much later than its original.
+const EXPIRING_MS: i64 = 2000;
+
+/// What becomes of the extra keys of one database.
+pub(super) struct Policy {
+    pub(super) deletes: bool,
+    /// Whether an extra key may be left from an earlier copy, so that the transfer must not report success.
+    pub(super) is_strict: bool,
+    /// A key that matches one of these patterns may have come from another source, and is never deleted.
+    pub(super) protected: Vec<String>,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Extra {
+    pub(super) deleted: u64,
+    pub(super) remaining: u64,
+    /// The remaining keys that prevent success.
+    pub(super) stale: u64,
+    /// Whether a stale key may have come from another source.
+    pub(super) has_protected: bool,
+}
+
+/// Those of the names that the source lacks.
+pub(super) async fn among(pair: Pair<'_>, names: Vec<Word>) -> Result<Vec<Word>, Stop> {
+    let mut extra = Vec::new();
+    for (reply, name) in pair.source.read_each("EXISTS", &names).await?.into_iter().zip(names) {
+        // The source's user may lack the permission for a key, which is no evidence that the key is absent.
+        extra.extend((reply == redis::Value::Int(0)).then_some(name));
+    }
+    Ok(extra)
+}
+
+impl Extra {
+    /// Deletes or counts extra keys.
+    pub(super) async fn settle(
+        &mut self,
+        pair: Pair<'_>,
+        policy: &Policy,
+        names: Vec<Word>,
+    ) -> Result<(), Stop> {
+        let is_protected = |name: &Word| policy.protected.iter().any(|it| is_match(it, name));
+        let (deleted, kept): (Vec<_>, Vec<_>) =
+            names.into_iter().partition(|name| policy.deletes && !is_protected(name));
+        pair.target.delete(&deleted).await?;
+        self.deleted += deleted.len() as u64;
+        for (name, ttl) in kept.iter().zip(pair.target.read_each("PTTL", &kept).await?) {
+            if matches!(parse(Some(ttl))?, -1 | EXPIRING_MS..) {
+                self.remaining += 1;
+                self.stale += u64::from(policy.is_strict);
+                self.has_protected |= policy.is_strict && is_protected(name);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn add(&mut self, other: Self) {
+        self.deleted += other.deleted;
+        self.remaining += other.remaining;
+        self.stale += other.stale;
+        self.has_protected |= other.has_protected;
+    }
+}

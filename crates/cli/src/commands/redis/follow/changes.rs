@@ -1,0 +1,142 @@
+//! Finds out what has changed in the source, or that a change may have been missed.
+//!
+//! Notifications name most changed keys. `SWAPDB` and the commands of consumer groups cause no notification, and `FLUSHDB` causes no keyspace
+//! event. The source's statistics of commands show that such a command has run.
+
+use std::collections::BTreeSet;
+
+use redis::{Cmd, Connection, RedisResult};
+
+use super::listener::Listener;
+use crate::commands::redis::key::{Stop, Word, command, parse};
+use crate::commands::redis::server::{Remote, field};
+
+/// The lines of `INFO` that begin with these words change if the source's keys may have changed without a notification.
+const GAPS: [(&[&str], &str); 4] = [
+    (
+        &["run_id:", "role:", "master_replid:"],
+        "the source's role or history of replication has changed",
+    ),
+    (&["cmdstat_config|resetstat:"], "the source's statistics were reset"),
+    (&["cmdstat_flush"], "a database of the source was flushed"),
+    (&["cmdstat_swapdb:"], "databases of the source were swapped"),
+];
+const STREAM_COMMANDS: &[&str] = &[
+    "cmdstat_xack",
+    "cmdstat_xautoclaim",
+    "cmdstat_xclaim",
+    "cmdstat_xdel",
+    "cmdstat_xgroup",
+    "cmdstat_xnack",
+    "cmdstat_xreadgroup",
+    "cmdstat_xsetid",
+];
+
+pub(super) struct Changes {
+    listener: Listener,
+    /// The setting `notify-keyspace-events`, if the notifications depend on it.
+    events: Option<String>,
+    /// The latest reply to `INFO`.
+    info: String,
+}
+
+#[derive(Default)]
+pub(super) struct Changed {
+    /// An invalidation names no database, so each of these keys may have changed in any database.
+    pub(super) names: Vec<Word>,
+    /// Whether any stream may have changed too.
+    pub(super) has_streams: bool,
+}
+
+impl Changes {
+    /// `None`: the source offers no reliable way to learn of changes.
+    pub(super) fn subscribe(source: &Remote, pattern: &str) -> Result<Option<Self>, Stop> {
+        let info: String = source.call(command("INFO", "all"))?;
+        if lines(&info, &["cmdstat_"]).is_empty() {
+            return Ok(None);
+        }
+        let (mut connection, mut events) = (source.open()?, None);
+        if !is_accepted(source, track(&mut connection, pattern))? {
+            (connection, events) = (source.open()?, event_setting(source)?);
+            let channels = match events.as_deref().filter(|flags| flags.contains('A')) {
+                Some(flags) if flags.contains('E') => "__keyevent@*",
+                Some(flags) if flags.contains('K') => "__keyspace@*",
+                _ => return Ok(None),
+            };
+            if !is_accepted(source, subscribe(&mut connection, &command("PSUBSCRIBE", channels)))? {
+                return Ok(None);
+            }
+        }
+        let listener =
+            Listener::start(connection, pattern.into()).map_err(|it| Stop::Fatal(it.into()))?;
+        Ok(Some(Self { listener, events, info }))
+    }
+
+    /// Takes all changes that the source has made before this call.
+    pub(super) fn take(&mut self, source: &Remote) -> Result<Changed, Stop> {
+        let names: BTreeSet<_> = self.listener.take().map_err(Stop::Missed)?;
+        let old = std::mem::replace(&mut self.info, source.call(command("INFO", "all"))?);
+        let differs = |prefixes: &[&str]| lines(&old, prefixes) != lines(&self.info, prefixes);
+        if let Some((_, reason)) = GAPS.iter().find(|(prefixes, _)| differs(prefixes)) {
+            return Err(Stop::Missed((*reason).into()));
+        }
+        if self.events.is_some()
+            && (differs(&["cmdstat_config|set:"]) || event_setting(source)? != self.events)
+        {
+            return Err(Stop::Missed("the source's configuration has changed".into()));
+        }
+        Ok(Changed { names: Vec::from_iter(names), has_streams: differs(STREAM_COMMANDS) })
+    }
+
+    pub(super) fn is_urgent(&self) -> bool {
+        self.listener.is_urgent()
+    }
+}
+
+/// Refuses a source whose keys are not the present keys of the application.
+pub(super) fn check_source(source: &Remote, had_keys: bool) -> Result<(), Stop> {
+    let info: String = source.call(command("INFO", "default"))?;
+    let has_restarted = field(&info, "run_id") != source.run_id.as_deref();
+    let why = if field(&info, "role") == Some("slave") {
+        "is a replica, which cannot prove that it has all writes: give the address of the primary"
+    } else if had_keys && has_restarted && source.databases()?.is_empty() {
+        "has restarted without any key, so Ringfort may have the only copy, and keeps that copy"
+    } else {
+        return Ok(());
+    };
+    Err(source.refusal(why).into())
+}
+
+/// In RESP2, invalidations need a subscriber, which can be the tracking connection itself.
+fn track(connection: &mut Connection, pattern: &str) -> RedisResult<()> {
+    let id: u64 = command("CLIENT", "ID").query(connection)?;
+    let prefix = ringfort_redis::glob::literal_prefix(pattern.as_bytes());
+    command("CLIENT", ("TRACKING", "ON", "REDIRECT", id, "BCAST", "PREFIX", prefix))
+        .exec(connection)?;
+    subscribe(connection, &command("SUBSCRIBE", "__redis__:invalidate"))
+}
+
+fn subscribe(connection: &mut Connection, command: &Cmd) -> RedisResult<()> {
+    // The listener is of no use without the permission for `PING`.
+    redis::cmd("PING").exec(connection)?;
+    connection.send_packed_command(&command.get_packed_command())?;
+    connection.recv_response()?.extract_error().map(drop)
+}
+
+fn is_accepted(source: &Remote, result: RedisResult<()>) -> Result<bool, Stop> {
+    match result {
+        Ok(()) => Ok(true),
+        Err(error) if matches!(error.code(), Some("ERR" | "NOPERM")) => Ok(false),
+        Err(error) => Err(source.lost(error).into()),
+    }
+}
+
+/// `None`: the source forbids `CONFIG`.
+fn event_setting(source: &Remote) -> Result<Option<String>, Stop> {
+    let reply = source.run(&[command("CONFIG", ("GET", "notify-keyspace-events"))])?.pop();
+    Ok(parse::<(String, String)>(reply).ok().map(|(_, flags)| flags))
+}
+
+fn lines<'a>(info: &'a str, prefixes: &[&str]) -> BTreeSet<&'a str> {
+    info.lines().filter(|line| prefixes.iter().any(|prefix| line.starts_with(prefix))).collect()
+}

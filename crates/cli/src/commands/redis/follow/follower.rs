@@ -1,0 +1,280 @@
+//! The order of passes and rounds, and the way back to the start when a change may have been missed.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use super::changes::{Changed, Changes, check_source};
+use super::replica::Replica;
+use super::signals::Ending;
+use super::status::Status;
+use crate::commands::redis::extra::Extra;
+use crate::commands::redis::key::{Stop, Word};
+use crate::commands::redis::report::{Direction, Report, notice};
+use crate::commands::redis::transfer::Transfer;
+use crate::exit::{Exit, Failure};
+use crate::output::Format;
+
+const BATCH_KEYS: usize = 1000;
+const TICK: Duration = Duration::from_millis(50);
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
+/// The source counts as stopped if nothing has changed for this long.
+const QUIET: Duration = Duration::from_millis(500);
+/// How long the end waits for a source that still changes.
+const ENDING_MAX: Duration = Duration::from_secs(5);
+/// All keys are compared once more at the end if that is expected to take less than this.
+const LAST_PASS_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    /// Looks for keys of Ringfort that another client has changed.
+    Audit,
+    /// Compares each key of the source, and copies the key if it differs.
+    Update,
+    /// Looks for keys of Ringfort that the source lacks.
+    Sweep,
+}
+
+struct Follower<'a> {
+    transfer: &'a Transfer<'a>,
+    ending: Ending,
+    replicas: Vec<Replica<'a>>,
+    /// `None`: the source reports no changes, so each round compares all keys.
+    changes: Option<Changes>,
+    has_copied: bool,
+}
+
+/// What the replicas have done since the previous round.
+#[derive(Default)]
+struct Round {
+    changes: u64,
+    /// A changed key of each database that has any.
+    examples: Vec<(u32, Word)>,
+    patching: Duration,
+}
+
+pub(in crate::commands::redis) async fn run(transfer: &Transfer<'_>) -> Result<Exit, Failure> {
+    check_source(&transfer.remote, false)?;
+    let (format, ending) = (transfer.format(), Ending::listen(transfer.format())?);
+    let mut follower =
+        Follower { transfer, ending, replicas: Vec::new(), changes: None, has_copied: false };
+    follower.add_replicas(transfer.known().await?.into_iter().collect()).await?;
+    let failure = loop {
+        let reason = match Box::pin(follower.follow()).await {
+            Ok(report) => return Ok(report.finish(format)),
+            Err(Stop::Missed(reason)) => reason,
+            Err(Stop::Fatal(failure)) if transfer.remote.is_lost() => failure.into_message(),
+            Err(stop) => break Failure::from(stop),
+        };
+        notice(
+            format,
+            &format!("changes may have been missed, so the import copies again: {reason}"),
+        );
+        if let Err(failure) = follower.reconnect().await {
+            break failure;
+        }
+    };
+    Err(failure.about("the import has stopped, and Ringfort may lack changes of the source"))
+}
+
+impl Follower<'_> {
+    async fn follow(&mut self) -> Result<Report, Stop> {
+        let (transfer, format) = (self.transfer, self.transfer.format());
+        self.changes = Changes::subscribe(&transfer.remote, transfer.pattern())?;
+        if self.changes.is_none() {
+            notice(
+                format,
+                "the source reports no changes, so the import compares all keys again and again, and takes longer to finish. To avoid that, allow INFO commandstats, and either CLIENT TRACKING, or CONFIG GET with notify-keyspace-events set to EA",
+            );
+        }
+        if self.has_copied {
+            self.pass(Pass::Audit, "checking").await?;
+        }
+        self.update_all("importing").await?;
+        self.replicas.iter_mut().for_each(Replica::handle_first_copy_done);
+        self.has_copied = true;
+        let began = Instant::now();
+        self.pass(Pass::Update, "comparing").await?;
+        let (pass_time, pass_keys) = (began.elapsed(), self.count());
+        self.round().await?;
+        if format == Format::Table && !self.ending.is_asked() {
+            self.report().say();
+            notice(
+                format,
+                "To switch, stop the source's writers, press Ctrl-C, and wait for the import to end.",
+            );
+        }
+        self.keep_up().await?;
+        let is_cheap = pass_time < LAST_PASS_MAX && self.count() <= 2 * pass_keys + BATCH_KEYS;
+        if is_cheap && self.changes.is_some() {
+            self.update_all("comparing").await?;
+        } else if self.replicas.iter().any(|it| it.extra.stale > 0) {
+            self.pass(Pass::Sweep, "checking").await?;
+        }
+        self.finish().await
+    }
+
+    async fn keep_up(&mut self) -> Result<(), Stop> {
+        let mut status = Status::default();
+        while !self.ending.is_asked() {
+            let (began, round) = (Instant::now(), self.round().await?);
+            let problems = self.replicas.iter().map(|it| it.problems.len() as u64 + it.extra.stale);
+            status.handle_round(
+                self.transfer.format(),
+                began.elapsed(),
+                round.changes,
+                problems.sum(),
+            );
+            // The source spends at most half of its time on scans of large keys.
+            let resume = Instant::now() + round.patching.clamp(TICK, ENDING_MAX);
+            while Instant::now() < resume && !self.ending.is_asked() {
+                tokio::time::sleep(TICK).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies the last changes, and checks that the writers have stopped.
+    async fn finish(&mut self) -> Result<Report, Stop> {
+        let mut began = Instant::now();
+        self.round().await?;
+        let deadline = Instant::now() + ENDING_MAX;
+        loop {
+            tokio::time::sleep(QUIET.saturating_sub(began.elapsed())).await;
+            began = Instant::now();
+            let round = self.round().await?;
+            if round.changes == 0 || began > deadline {
+                let mut report = self.report();
+                let reason = "a client still writes to it in the source";
+                report.different.extend(round.examples.into_iter().map(|key| (key, reason.into())));
+                return Ok(report);
+            }
+        }
+    }
+
+    async fn round(&mut self) -> Result<Round, Stop> {
+        if self.changes.is_some() {
+            self.copy_changes().await?;
+        } else {
+            check_source(&self.transfer.remote, false)?;
+            self.update_all("comparing").await?;
+        }
+        let mut round = Round::default();
+        for replica in &mut self.replicas {
+            let activity = std::mem::take(&mut replica.activity);
+            round.changes += activity.changes;
+            round.patching += activity.patching;
+            round
+                .examples
+                .extend(activity.last_changed.map(|name| (replica.pair.source.number, name)));
+        }
+        Ok(round)
+    }
+
+    async fn copy_changes(&mut self) -> Result<(), Stop> {
+        let Some(changes) = &mut self.changes else { return Ok(()) };
+        let Changed { names, has_streams } = changes.take(&self.transfer.remote)?;
+        self.add_replicas(BTreeSet::new()).await?;
+        for replica in &mut self.replicas {
+            let suspects = replica.suspects(has_streams).await?.into_iter();
+            let suspects =
+                Vec::from_iter(suspects.filter(|name| names.binary_search(name).is_err()));
+            for names in names.chunks(BATCH_KEYS).chain(suspects.chunks(BATCH_KEYS)) {
+                Box::pin(replica.update(names, false)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn update_all(&mut self, verb: &str) -> Result<(), Stop> {
+        self.pass(Pass::Update, verb).await?;
+        self.pass(Pass::Sweep, "checking").await
+    }
+
+    async fn pass(&mut self, pass: Pass, verb: &str) -> Result<(), Stop> {
+        let transfer = self.transfer;
+        let bar = transfer.bar(verb, self.add_replicas(BTreeSet::new()).await?);
+        let visit = async {
+            for index in 0..self.replicas.len() {
+                let replica = &mut self.replicas[index];
+                match pass {
+                    Pass::Audit => {}
+                    Pass::Update => replica.problems.clear(),
+                    Pass::Sweep => {
+                        replica.extra = Extra { deleted: replica.extra.deleted, ..Extra::default() }
+                    }
+                }
+                let scanned =
+                    if pass == Pass::Update { replica.pair.source } else { replica.pair.target };
+                let mut scan = scanned.scan(transfer.pattern());
+                while let Some(names) = scan.next().await? {
+                    bar.inc(names.len() as u64);
+                    match pass {
+                        Pass::Audit => self.replicas[index].audit(names).await?,
+                        Pass::Update => self.replicas[index].update(&names, true).await?,
+                        Pass::Sweep => self.replicas[index].sweep(names).await?,
+                    }
+                    if self.changes.as_ref().is_some_and(Changes::is_urgent) {
+                        self.copy_changes().await?;
+                    }
+                }
+            }
+            Ok(())
+        };
+        let result = Box::pin(visit).await;
+        bar.finish_and_clear();
+        result
+    }
+
+    /// Begins to follow these databases, and all that have keys now. Returns the number of keys if that is known.
+    async fn add_replicas(&mut self, mut numbers: BTreeSet<u32>) -> Result<Option<u64>, Stop> {
+        let (filled, total) = self.transfer.filled().await?;
+        numbers.extend(filled);
+        numbers.retain(|number| self.replicas.iter().all(|it| it.pair.source.number != *number));
+        for number in numbers {
+            let pair = self.transfer.pair(number).await?;
+            let mut replica = Replica::new(
+                pair,
+                self.transfer.begin(pair).await?,
+                self.transfer.arguments.replace,
+            );
+            if self.has_copied {
+                replica.handle_first_copy_done();
+            }
+            self.replicas.push(replica);
+        }
+        Ok(total)
+    }
+
+    /// Resolves the source's name again, which leads to the new primary after a failover.
+    async fn reconnect(&mut self) -> Result<(), Failure> {
+        let (source, began) = (&self.transfer.remote, Instant::now());
+        let (had_keys, mut said) = (self.count() > 0, String::new());
+        self.changes = None;
+        loop {
+            tokio::time::sleep(RECONNECT_INTERVAL).await;
+            let connected = source.reconnect().and_then(|()| Ok(check_source(source, had_keys)?));
+            let Err(reason) = connected.map_err(Failure::into_message) else { return Ok(()) };
+            if self.ending.is_asked()
+                || began.elapsed() >= self.transfer.arguments.retries.retry_for
+            {
+                return Err(Failure::not_done(reason));
+            }
+            if reason != said {
+                notice(self.transfer.format(), &format!("waiting: {reason}"));
+                said = reason;
+            }
+        }
+    }
+
+    fn count(&self) -> usize {
+        self.replicas.iter().map(Replica::count).sum()
+    }
+
+    fn report(&self) -> Report {
+        let mut report = Report::new(Direction::Import);
+        for replica in &self.replicas {
+            replica.add_to(&mut report);
+        }
+        report
+    }
+}

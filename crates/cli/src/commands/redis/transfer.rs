@@ -1,0 +1,215 @@
+//! Sets up an import or an export: connects to both servers, and decides which databases are copied.
+
+use std::collections::BTreeSet;
+
+use indicatif::ProgressBar;
+use ringfort_request::redis::keys::DATABASES;
+
+use super::extra::Policy;
+use super::key::{Stop, command};
+use super::record::{Origin, Record};
+use super::report::{Direction, notice};
+use super::server::{Address, Cluster, Database, Pair, Remote, Server, temporary_name};
+use super::{follow, walk};
+use crate::arguments::redis::{ExportArguments, ImportArguments, RedisCommand, TransferArguments};
+use crate::commands::progress::Progress;
+use crate::exit::{Exit, Failure};
+use crate::output::Format;
+
+pub(super) struct Transfer<'a> {
+    pub(super) direction: Direction,
+    pub(super) arguments: &'a TransferArguments,
+    pub(super) remote: Remote,
+    cluster: Cluster<'a>,
+    /// The only database of the source that is copied, and its number in the target.
+    only: Option<(u32, u32)>,
+    is_only_source: bool,
+    follows: bool,
+}
+
+pub(crate) async fn run(command: &RedisCommand) -> Result<Exit, Failure> {
+    let (ended, arguments) = match command {
+        RedisCommand::Import(arguments) => (Box::pin(import(arguments)).await, &arguments.transfer),
+        RedisCommand::Export(arguments) => (Box::pin(export(arguments)).await, &arguments.transfer),
+    };
+    ended.map_err(|failure| failure.in_format(arguments.connection.output))
+}
+
+async fn import(import: &ImportArguments) -> Result<Exit, Failure> {
+    let (address, arguments) = (Address::parse(&import.url, "source")?, &import.transfer);
+    let only = chosen(&address, import.into, "--into")?;
+    let cluster = Cluster::new(arguments)?;
+    let first = Database { server: Server::Cluster(&cluster), number: only.map_or(0, |it| it.1) };
+    // This changes nothing, but fails if the cluster or the user's permissions allow no import.
+    first.run(|| vec![command("GETDEL", temporary_name())]).await?;
+    let remote = Remote::connect(&address, &import.credentials())?;
+    if remote.is_ringfort && (import.follow || arguments.pattern.is_none()) {
+        return Err(remote.refusal(
+            "is a node of Ringfort. The URL names the Redis server to copy, and --endpoint names Ringfort. To copy keys between databases of Ringfort, give --match, and leave out --follow",
+        ));
+    }
+    let (direction, is_only_source, follows) =
+        (Direction::Import, import.only_source, import.follow);
+    let transfer =
+        Transfer { direction, arguments, remote, cluster, only, is_only_source, follows };
+    if follows { follow::run(&transfer).await } else { walk::run(&transfer).await }
+}
+
+async fn export(export: &ExportArguments) -> Result<Exit, Failure> {
+    let (address, arguments) = (Address::parse(&export.url, "target")?, &export.transfer);
+    let only = chosen(&address, export.from, "--from")?.map(|(remote, own)| (own, remote));
+    let cluster = Cluster::new(arguments)?;
+    let first = Database { server: Server::Cluster(&cluster), number: only.map_or(0, |it| it.0) };
+    // `SCAN` silently omits the keys that the user may not read. This fails without a grant on the whole database.
+    first.read_each("EXISTS", &[Vec::new()]).await?;
+    let (direction, remote) =
+        (Direction::Export, Remote::connect(&address, &export.credentials())?);
+    walk::run(&Transfer {
+        direction,
+        arguments,
+        remote,
+        cluster,
+        only,
+        is_only_source: true,
+        follows: false,
+    })
+    .await
+}
+
+/// The database of the URL, and its number in Ringfort.
+fn chosen(address: &Address, own: Option<u8>, flag: &str) -> Result<Option<(u32, u32)>, Failure> {
+    match (address.database, own) {
+        (None, None) => Ok(None),
+        (None, Some(_)) => Err(Failure::usage(format_args!(
+            "{flag} needs a URL that ends with one database, such as /0"
+        ))),
+        (Some(number), _) => Ok(Some((number, existing(own.map_or(number, u32::from), flag)?))),
+    }
+}
+
+fn existing(database: u32, flag: &str) -> Result<u32, Failure> {
+    Some(database).filter(|it| *it < DATABASES).ok_or_else(|| {
+        Failure::usage(format_args!(
+            "Ringfort has no database {database}: copy the databases one by one, and give this one a number below {DATABASES} with {flag}"
+        ))
+    })
+}
+
+impl Transfer<'_> {
+    pub(super) fn format(&self) -> Format {
+        self.arguments.connection.output
+    }
+
+    pub(super) fn pattern(&self) -> &str {
+        self.arguments.pattern.as_deref().unwrap_or("*")
+    }
+
+    pub(super) fn bar(&self, verb: &str, total: Option<u64>) -> ProgressBar {
+        let bar = Progress::new(self.format()).keys(verb, total);
+        self.cluster.retries.set_bar(bar.clone());
+        bar
+    }
+
+    /// The databases of the source that have keys, and the number of keys to copy if that is known.
+    pub(super) async fn filled(&self) -> Result<(BTreeSet<u32>, Option<u64>), Stop> {
+        let found = self.servers().0.databases(self.only.map(|it| it.0)).await?;
+        let total = found.iter().map(|it| it.1).sum::<Option<u64>>();
+        Ok((found.iter().map(|it| it.0).collect(), total.filter(|_| self.pattern() == "*")))
+    }
+
+    /// The databases of the source that count even if they are empty, because the target may have keys that they have lost.
+    pub(super) async fn known(&self) -> Result<Vec<u32>, Stop> {
+        let mut known = Vec::from_iter(self.only.map(|it| it.0));
+        if self.only.is_some() || !(self.overwrites() || self.arguments.delete_extra) {
+            return Ok(known);
+        }
+        for number in 0..DATABASES {
+            if !self.remote.try_select(number)? {
+                break;
+            }
+            let record = Record::load(&self.cluster, number).await?;
+            // Without the record, only the database that the user is known to have a grant for can be examined.
+            if record.map_or(number == 0, |record| record.has(&self.origin(number))) {
+                known.push(number);
+            }
+        }
+        Ok(known)
+    }
+
+    /// Finds the target of a database of the source, and refuses a target that cannot take the keys.
+    pub(super) async fn pair(&self, number: u32) -> Result<Pair<'_>, Stop> {
+        let (source, target) = self.servers();
+        let source = Database { server: source, number };
+        let number = self.only.map_or_else(|| existing(number, "--into"), |it| Ok(it.1))?;
+        let target = Database { server: target, number };
+        if self.direction == Direction::Export {
+            source.read_each("EXISTS", &[Vec::new()]).await?;
+            if !self.remote.try_select(number)? {
+                let why = format!(
+                    "has no database {number}: export the databases one by one with --from"
+                );
+                return Err(self.remote.refusal(&why).into());
+            }
+        }
+        if self.remote.is_ringfort {
+            // Addresses cannot tell whether two nodes belong to one cluster.
+            let probe = temporary_name();
+            target.run(|| vec![command("SET", (&probe, "", "EX", 600))]).await?.take(1)?;
+            let is_same = source.ask(command("EXISTS", &probe)).await?;
+            target.delete(&[probe]).await?;
+            if is_same {
+                return Err(
+                    Failure::usage("the source and the target are the same database").into()
+                );
+            }
+        }
+        Ok(Pair { source, target })
+    }
+
+    /// Records the source of an import, before any key is written. Returns what becomes of extra keys.
+    pub(super) async fn begin(&self, Pair { source, target }: Pair<'_>) -> Result<Policy, Stop> {
+        let deletes = self.arguments.delete_extra;
+        let mut policy =
+            Policy { deletes, is_strict: deletes || self.overwrites(), protected: Vec::new() };
+        if self.direction == Direction::Export {
+            return Ok(policy);
+        }
+        let (origin, number) = (self.origin(source.number), target.number);
+        let is_alone = self.is_only_source || target.is_empty().await?;
+        if let Some(old) = Record::load(&self.cluster, number).await? {
+            let mut new = if is_alone { Record::default() } else { old.clone() };
+            new.add(&origin);
+            if new == old || new.store(&self.cluster, number).await? {
+                policy.is_strict &= deletes || self.is_only_source || old.has(&origin);
+                return Ok(Policy { protected: new.other_patterns(&origin), ..policy });
+            }
+        }
+        // Any key may then be from this source, or from another source.
+        notice(
+            self.format(),
+            &format!(
+                "the source is not recorded, because you may not read and write the key {{redis{number}}}~i"
+            ),
+        );
+        policy.protected.extend((!is_alone).then(|| "*".into()));
+        Ok(policy)
+    }
+
+    fn overwrites(&self) -> bool {
+        self.arguments.replace || self.follows
+    }
+
+    /// The source and the target.
+    fn servers(&self) -> (Server<'_>, Server<'_>) {
+        let (cluster, remote) = (Server::Cluster(&self.cluster), Server::Remote(&self.remote));
+        match self.direction {
+            Direction::Import => (remote, cluster),
+            Direction::Export => (cluster, remote),
+        }
+    }
+
+    fn origin(&self, database: u32) -> Origin {
+        let (address, run_id) = (self.remote.address.clone(), self.remote.run_id.clone());
+        Origin { address, run_id, database, pattern: self.pattern().into() }
+    }
+}

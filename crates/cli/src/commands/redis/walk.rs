@@ -1,0 +1,136 @@
+//! The two passes over the keys of the source: the copy, and the comparison.
+
+use std::collections::BTreeSet;
+
+use indicatif::ProgressBar;
+
+use super::extra::{self, Policy};
+use super::key::{ATTEMPTS, Key, Stop, Word, runs};
+use super::report::{Done, Report};
+use super::server::Pair;
+use super::transfer::Transfer;
+use super::{compare, copy, read};
+use crate::exit::{Exit, Failure};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    Copy { replaces: bool },
+    Compare,
+}
+
+pub(super) async fn run(transfer: &Transfer<'_>) -> Result<Exit, Failure> {
+    let (mut numbers, total) = transfer.filled().await?;
+    numbers.extend(transfer.known().await?);
+    let (mut pairs, mut policies) = (Vec::new(), Vec::new());
+    for number in numbers {
+        pairs.push(transfer.pair(number).await?);
+    }
+    for pair in &pairs {
+        policies.push(transfer.begin(*pair).await?);
+    }
+    let (mut report, format) = (Report::new(transfer.direction), transfer.format());
+    let copy = Pass::Copy { replaces: transfer.arguments.replace };
+    for (pass, verb) in
+        [(copy, &*format!("{}ing", transfer.direction.verb())), (Pass::Compare, "comparing")]
+    {
+        let bar = &transfer.bar(verb, total);
+        for (&pair, policy) in pairs.iter().zip(&policies) {
+            let walk = Walk { pass, pair, bar, report: &mut report };
+            let walked = Box::pin(walk.run(transfer.pattern(), policy)).await;
+            walked.map_err(|failure| report.explain(failure, format))?;
+        }
+        bar.finish_and_clear();
+    }
+    Ok(report.finish(format))
+}
+
+/// One pass over one database of the source.
+struct Walk<'a> {
+    pass: Pass,
+    pair: Pair<'a>,
+    bar: &'a ProgressBar,
+    report: &'a mut Report,
+}
+
+impl Walk<'_> {
+    async fn run(mut self, pattern: &str, policy: &Policy) -> Result<(), Failure> {
+        let mut scan = self.pair.source.scan(pattern);
+        while let Some(names) = scan.next().await? {
+            let names = self.select(names).await?;
+            for name in self.visit_small(names).await? {
+                self.visit_alone(name).await?;
+                self.bar.inc(1);
+            }
+        }
+        if self.pass == Pass::Compare {
+            let mut scan = self.pair.target.scan(pattern);
+            while let Some(names) = scan.next().await? {
+                let names = extra::among(self.pair, names).await?;
+                self.report.extra.settle(self.pair, policy, names).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The names that this pass has to read.
+    async fn select(&mut self, mut names: Vec<Word>) -> Result<Vec<Word>, Failure> {
+        let scanned = names.len();
+        if self.pass == (Pass::Copy { replaces: false }) {
+            names = copy::absent(self.pair.target, names).await?;
+            self.report.count(Done::Kept, scanned - names.len());
+        }
+        names.retain(|name| {
+            !self.report.not_copied.contains_key(&(self.pair.source.number, name.clone()))
+        });
+        self.bar.inc((scanned - names.len()) as u64);
+        Ok(names)
+    }
+
+    /// Returns the names that remain: those of large keys, and of keys with any problem.
+    async fn visit_small(&mut self, names: Vec<Word>) -> Result<BTreeSet<Word>, Failure> {
+        let described = read::describe(self.pair.source, &names).await?.into_iter().flatten();
+        let small = Vec::from_iter(described.filter(Key::is_small));
+        let mut remaining = BTreeSet::from_iter(names);
+        for keys in runs(&small, |key| key.bytes + key.name.len()) {
+            let keys = read::small(self.pair.source, keys).await?;
+            let results = match self.pass {
+                Pass::Copy { replaces } => copy::small(self.pair.target, &keys, replaces).await,
+                Pass::Compare => compare::small(self.pair.target, &keys).await,
+            };
+            if let Err(Stop::Fatal(failure)) = results {
+                return Err(failure);
+            }
+            for ((key, _), done) in keys.iter().zip(results.unwrap_or_default()) {
+                if let Some(done) = done.filter(|_| remaining.remove(&key.name)) {
+                    self.report.count(done, 1);
+                    self.bar.inc(1);
+                }
+            }
+        }
+        Ok(remaining)
+    }
+
+    async fn visit_alone(&mut self, name: Word) -> Result<(), Failure> {
+        let mut attempts = 0;
+        let reason = loop {
+            attempts += 1;
+            let result = match self.pass {
+                Pass::Copy { replaces } => copy::alone(self.pair, &name, replaces).await,
+                Pass::Compare => compare::alone(self.pair, &name).await,
+            };
+            match result.map(|done| self.report.count(done, 1)) {
+                Ok(()) | Err(Stop::Gone) => return Ok(()),
+                Err(Stop::Retry(_)) if attempts < ATTEMPTS => {}
+                Err(Stop::Retry(reason)) => break reason.into(),
+                Err(Stop::Problem(reason) | Stop::TooLarge(reason)) => break reason,
+                Err(stop) => return Err(stop.into()),
+            }
+        };
+        let problems = match self.pass {
+            Pass::Copy { .. } => &mut self.report.not_copied,
+            Pass::Compare => &mut self.report.different,
+        };
+        problems.insert((self.pair.source.number, name), reason);
+        Ok(())
+    }
+}

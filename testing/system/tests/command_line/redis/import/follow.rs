@@ -1,0 +1,138 @@
+//! `ringfort redis import --follow`.
+
+use std::time::Duration;
+
+use ringfort_testkit::{Process, Signal};
+
+use super::{GROUPS, Valkey};
+use crate::command_line::backup::support::{Shell, single, until};
+use crate::command_line::redis::database::{Database, step};
+
+fn await_line(import: &mut Process, text: &str) {
+    until(text, || {
+        let (exit, log) = (import.poll().unwrap(), import.log_text());
+        assert!(exit.is_none() || log.contains(text), "{log}");
+        log.contains(text)
+    });
+}
+
+fn follow(shell: &Shell<'_>, line: &str) -> Process {
+    let mut import = shell.spawn(&format!("{line} --follow"));
+    await_line(&mut import, "following: at most");
+    import
+}
+
+fn assert_exit(import: &mut Process, code: i32) {
+    let status = import.wait(Duration::from_secs(90)).unwrap();
+    assert_eq!(status.code(), Some(code), "{}", import.log_text());
+}
+
+/// Runs commands in the source, and waits until a round that has begun after them has ended.
+fn change(valkey: &Valkey, database: Database, commands: &str) {
+    valkey.run(commands);
+    for number in 1..=3 {
+        valkey.run(&format!("SET round {number}"));
+        until("a round", || database.call("GET round") == format!("$1 {number}"));
+    }
+}
+
+#[test]
+#[ignore = "needs valkey-server"]
+fn every_kind_of_change_arrives_while_the_import_follows() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    let (valkey, database) = (Valkey::start(&shell, ""), Database::of(&shell, 0));
+    valkey.run(&(String::from_iter((1..=1100).map(step)) + GROUPS + "\nMSET a 1 b 2 c 3 d 4"));
+    let mut import = follow(&shell, &valkey.import(""));
+    for commands in [
+        "MOVE a 5\nRENAME b e\nEXPIRE c 5000\nPEXPIRE d 1\nLPOP list 3\nLPUSH list x y\nRPUSH list z\nHDEL hash 000007\nHSET hash 000008 x
+        SPOP set\nZPOPMIN zset\nZADD zset 0.1 x\nXDEL stream 900-7\nXTRIM stream MAXLEN 1000\nXADD stream * a b\nEXPIRE set 5000",
+        // None of these causes an invalidation.
+        "XACK jobs workers 1-0\nXCLAIM jobs workers cy 0 2-0\nXREADGROUP GROUP workers bo STREAMS jobs >\nXGROUP DESTROY jobs late
+        XGROUP DELCONSUMER jobs workers idle\nXGROUP CREATE stream new 0\nXREADGROUP GROUP new ann COUNT 30 STREAMS stream >",
+        "LSET list 500 x\nPERSIST set\nRENAME jobs stream\nRENAME hash zset\nXADD c2 5 a b\nRENAME c2 c",
+    ] {
+        change(&valkey, database, commands);
+        // A plain import only compares, if it finds every key.
+        let report = shell.ok(&valkey.import(" -o json")).json();
+        assert_eq!([&report["imported"], &report["only_in_ringfort"]], [0, 0], "{commands}");
+    }
+    assert!(!import.log_text().contains("copies again"), "{}", import.log_text());
+    valkey.run("SET last 1");
+    import.signal(Signal::INT).unwrap();
+    assert_exit(&mut import, 0);
+    assert_eq!(database.call("GET last"), "$1 1");
+}
+
+#[test]
+#[ignore = "needs valkey-server"]
+fn a_missed_change_is_copied_again_with_tracking_with_keyspace_events_and_with_neither() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    for (number, forbidden) in [(0, "-config"), (1, "-client"), (2, "-client -config")] {
+        let valkey = Valkey::start(&shell, "--notify-keyspace-events KA");
+        valkey.run(&format!(
+            "ACL SETUSER mover on >pw ~* &* +@all -@write {forbidden}\nSET a 1\nSELECT 9\nSET b 1"
+        ));
+        let database = Database::of(&shell, number);
+        database.call("SET own 1");
+        let line = valkey.import(&format!("/0 --into {number}")).replace("//", "//mover:pw@");
+        let mut import = follow(&shell, &line);
+        for (commands, name) in [
+            ("RENAME a z", "z"),
+            ("SWAPDB 0 9", "b"),
+            ("FLUSHDB\nSET c 1", "c"),
+            ("CLIENT KILL USER mover\nRENAME c d", "d"),
+        ] {
+            valkey.run(commands);
+            until(commands, || database.call(&format!("EXISTS own {name}\nDBSIZE")) == ":2 :2");
+        }
+        import.signal(Signal::TERM).unwrap();
+        assert_exit(&mut import, 0);
+        let log = import.log_text();
+        assert!(log.contains("copies again"), "{log}");
+        assert_eq!(log.contains("reports no changes"), number == 2, "{log}");
+    }
+}
+
+#[test]
+#[ignore = "needs valkey-server"]
+fn a_forgotten_import_ends_before_it_undoes_what_the_applications_write() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    let (valkey, database) = (Valkey::start(&shell, ""), Database::of(&shell, 0));
+    for late in ["SET session late", "DEL session", "FLUSHALL"] {
+        valkey.run("MSET session old untouched 1");
+        let mut import = follow(&shell, &valkey.import(" --replace --delete-extra"));
+        database.call("MSET session new added 1");
+        valkey.run(late);
+        assert_exit(&mut import, 1);
+        await_line(&mut import, "another client has changed the key \"session\"");
+        assert_eq!(database.call("GET session\nDBSIZE"), "$3 new :3");
+    }
+}
+
+#[test]
+#[ignore = "needs valkey-server"]
+fn a_source_that_restarts_empty_or_keeps_changing_is_no_success() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    let valkey = Valkey::start(&shell, "");
+    let (port, line) = (valkey.port, valkey.import(" --replace"));
+    let mut import = follow(&shell, &line);
+    import.signal(Signal::INT).unwrap();
+    until("the end", || {
+        valkey.run("INCR busy");
+        import.poll().unwrap().is_some()
+    });
+    assert_exit(&mut import, 1);
+    await_line(&mut import, "a client still writes");
+
+    let mut import = follow(&shell, &line);
+    drop(valkey);
+    let _empty = Valkey::start(&shell, &format!("--port {port}"));
+    await_line(&mut import, "has restarted without any key");
+    import.signal(Signal::INT).unwrap();
+    assert_exit(&mut import, 3);
+    assert_eq!(Database::of(&shell, 0).call("EXISTS busy"), ":1");
+}

@@ -4,7 +4,7 @@ import os
 from argparse import ArgumentDefaultsHelpFormatter, ArgumentParser, Namespace
 from collections.abc import Callable
 
-from . import clients, failover, faults, large, long, queues, speed, suites
+from . import clients, failover, faults, large, long, move, queues, speed, suites
 
 HELP = {
     "basic": "run Celery without the manual's settings for rolling upgrades",
@@ -12,6 +12,8 @@ HELP = {
     "faults": "what happens to a server; harness/faults.py describes each",
     "follower": "connect to a follower of the three nodes, and not to the leader",
     "jobs": "the number of jobs for each queue",
+    "keys": "the number of sessions",
+    "kill": "kill the leader while the import follows",
     "kills": "how often a server fails",
     "megabytes": "the size of the writes of the script",
     "prefork": "run Celery with its default pool, and with tasks of 100 ms",
@@ -61,6 +63,7 @@ add(speed.strings, tests=speed.STRINGS, rounds=3, seconds=1, follower=False)
 add(speed.commands, tests=speed.OTHERS, rounds=3, requests=25_000)
 add(large.large, elements=10_000_000)
 add(large.churn, elements=100_000, seconds=600)
+add(move.move, keys=1_000_000, kill=False)
 add(long.scaling, elements=1_000_000)
 add(long.neighbours, megabytes=300)
 

@@ -116,7 +116,9 @@ def ringfort(
 
 
 @contextmanager
-def valkey(*settings: str, port: int | None = None, sentinel: bool = False) -> Iterator[Server]:
+def valkey(
+    *settings: str, port: int | None = None, sentinel: bool = False, program: str = "valkey-server"
+) -> Iterator[Server]:
     """A new server, or a Sentinel. Each setting is a line of the configuration file."""
     port = port or free_port()
     with scratch() as directory:
@@ -125,7 +127,7 @@ def valkey(*settings: str, port: int | None = None, sentinel: bool = False) -> I
             lines += ["appendonly yes", "appendfsync always", 'save ""']
         file = directory / "valkey.conf"
         file.write_text("\n".join(lines) + "\n")
-        program = "valkey-sentinel" if sentinel else "valkey-server"
+        program = "valkey-sentinel" if sentinel else program
         server = Server(Process([program, str(file)], directory / "log"), port, directory)
         try:
             wait_until("Valkey to answer", lambda: server.answers("PING"))

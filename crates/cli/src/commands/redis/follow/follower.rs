@@ -152,12 +152,11 @@ impl Follower<'_> {
     }
 
     async fn round(&mut self) -> Result<Round, Stop> {
-        if self.changes.is_some() {
-            self.copy_changes().await?;
-        } else {
+        if self.changes.is_none() {
             check_source(&self.transfer.remote, false)?;
             self.update_all("comparing").await?;
         }
+        self.copy_changes().await?;
         let mut round = Round::default();
         for replica in &mut self.replicas {
             let activity = std::mem::take(&mut replica.activity);
@@ -171,8 +170,8 @@ impl Follower<'_> {
     }
 
     async fn copy_changes(&mut self) -> Result<(), Stop> {
-        let Some(changes) = &mut self.changes else { return Ok(()) };
-        let Changed { names, has_streams } = changes.take(&self.transfer.remote)?;
+        let changed = self.changes.as_mut().map(|it| it.take(&self.transfer.remote)).transpose()?;
+        let Changed { names, has_streams } = changed.unwrap_or_default();
         self.add_replicas(BTreeSet::new()).await?;
         for replica in &mut self.replicas {
             let suspects = replica.suspects(has_streams).await?.into_iter();
@@ -198,7 +197,7 @@ impl Follower<'_> {
                 let replica = &mut self.replicas[index];
                 match pass {
                     Pass::Audit => {}
-                    Pass::Update => replica.problems.clear(),
+                    Pass::Update => replica.reconsider_problems(),
                     Pass::Sweep => {
                         replica.extra = Extra { deleted: replica.extra.deleted, ..Extra::default() }
                     }

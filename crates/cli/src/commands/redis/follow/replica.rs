@@ -66,8 +66,8 @@ impl<'a> Replica<'a> {
     }
 
     /// The keys that need a look although no notification may have named them.
-    pub(super) async fn suspects(&mut self, has_streams: bool) -> Result<BTreeSet<Word>, Stop> {
-        let mut names = std::mem::take(&mut self.unsettled);
+    pub(super) async fn suspects(&self, has_streams: bool) -> Result<BTreeSet<Word>, Stop> {
+        let mut names = self.unsettled.clone();
         if has_streams {
             names.extend(groups::changed(self.pair.source, &self.streams).await?);
         }
@@ -79,10 +79,11 @@ impl<'a> Replica<'a> {
         let Pair { source, target } = self.pair;
         let (mut wanted, mut originals, mut alone) = (Vec::new(), Vec::new(), Vec::new());
         for (name, key) in names.iter().zip(read::describe(source, names).await?) {
-            self.problems.remove(name);
+            let had_problem = self.problems.remove(name).is_some();
+            self.unsettled.remove(name);
             self.streams.remove(name);
             match small(key) {
-                Ok(None) if !self.ledger.has(name) => {}
+                Ok(None) if !had_problem && !self.ledger.has(name) => {}
                 Ok(key) => {
                     wanted.push(name.clone());
                     originals.push(key);
@@ -129,9 +130,12 @@ impl<'a> Replica<'a> {
 
     /// Deals with those of these keys of Ringfort that the source lacks.
     pub(super) async fn sweep(&mut self, names: Vec<Word>) -> Result<(), Stop> {
-        let extra = extra::among(self.pair, names).await?.into_iter();
-        let (own, others): (Vec<_>, _) = extra.partition(|name| self.ledger.has(name));
-        self.update(&own, true).await?;
+        let (own, mut others): (Vec<_>, _) =
+            names.into_iter().partition(|name| self.ledger.has(name));
+        self.update(&extra::among(self.pair, own).await?, true).await?;
+        // The source may have created such a key after its scan. If the key stayed out of the ledger, its deletion would be ignored.
+        self.update(&others, true).await?;
+        others.retain(|name| !self.ledger.has(name) && !self.problems.contains_key(name));
         self.extra.settle(self.pair, &self.policy, others).await
     }
 
@@ -139,7 +143,12 @@ impl<'a> Replica<'a> {
     pub(super) fn handle_first_copy_done(&mut self) {
         self.policy.deletes = false;
         self.policy.is_strict &= self.extra.stale > 0;
-        self.replaces &= self.extra.remaining > 0;
+        self.replaces &= self.extra.remaining > 0 || !self.problems.is_empty();
+    }
+
+    /// Has the next round look at each key with a problem, because a scan does not find a key that was deleted.
+    pub(super) fn reconsider_problems(&mut self) {
+        self.unsettled.extend(self.problems.keys().cloned());
     }
 
     pub(super) fn count(&self) -> usize {
@@ -179,7 +188,7 @@ impl<'a> Replica<'a> {
             self.shadows.remove(name);
             let author = self.author(name, found)?;
             let Some(original) = original else {
-                deletes.extend(self.handle_gone(name, found).then_some(name));
+                deletes.extend(self.handle_gone(name, found, author).then_some(name));
                 continue;
             };
             let new = Mark::of(&original);
@@ -245,7 +254,7 @@ impl<'a> Replica<'a> {
         let found = copy.as_ref().map(|it| it.1);
         let author = self.author(name, found)?;
         let Some(key) = key else {
-            let deletes = author == Author::Import && self.handle_gone(name, found);
+            let deletes = self.handle_gone(name, found, author);
             return target.delete(deletes.then_some(name).as_slice()).await;
         };
         let mut fingerprint = None;
@@ -317,8 +326,12 @@ impl<'a> Replica<'a> {
         }
     }
 
-    /// Notes that the source lacks a key of the import. Returns whether the copy has to be deleted.
-    fn handle_gone(&mut self, name: &Word, found: Option<Mark>) -> bool {
+    /// Notes that the source lacks a key that it has had. Returns whether the copy has to be deleted.
+    fn handle_gone(&mut self, name: &Word, found: Option<Mark>, author: Author) -> bool {
+        if author == Author::Other && !self.replaces {
+            self.problems.insert(name.clone(), KEPT.into());
+            return false;
+        }
         let now = Instant::now();
         let has_expired = self.ledger.get(name).is_some_and(|left| left.is_due(now));
         match found {

@@ -90,6 +90,8 @@ const SLEEPS: &[(&str, &str)] = &[
         "calls a server again that is starting: there is nothing to await",
     ),
     ("crates/cli/src/commands/copy/retry.rs", "the backoff before a request is repeated"),
+    ("crates/cli/src/commands/redis/follow/follower.rs", "paces the polls of a Redis server"),
+    ("crates/cli/src/commands/redis/follow/listener.rs", "the interval between heartbeats"),
     (
         "crates/server/src/storage/disk.rs",
         "the core is left to others for a time: nothing says that they are done",

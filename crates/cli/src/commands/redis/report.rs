@@ -44,6 +44,8 @@ pub(super) struct Report {
     pub(super) extra: Extra,
     pub(super) not_copied: Problems,
     pub(super) different: Problems,
+    /// What helps against the differences, if `--replace` alone does not.
+    pub(super) remedy: Option<&'static str>,
 }
 
 impl Report {
@@ -125,9 +127,9 @@ impl Report {
             part(&format!("and {target} has "), self.extra.remaining, " more"),
         ));
         if different > 0 {
-            output::say(&format!(
+            output::say(self.remedy.unwrap_or(&format!(
                 "To overwrite {target}'s keys, stop the source's writers, and {verb} again with --replace."
-            ));
+            )));
         }
         if self.extra.stale > 0 {
             let remedy = match self.extra.has_protected {

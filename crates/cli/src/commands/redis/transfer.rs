@@ -9,7 +9,7 @@ use super::extra::Policy;
 use super::key::{Stop, command};
 use super::record::{Origin, Record};
 use super::report::{Direction, notice};
-use super::server::{Address, Cluster, Database, Pair, Remote, Server, temporary_name};
+use super::server::{Address, Cluster, Database, Pair, Remote, Server, field, temporary_name};
 use super::{follow, walk};
 use crate::arguments::redis::{ExportArguments, ImportArguments, RedisCommand, TransferArguments};
 use crate::commands::progress::Progress;
@@ -193,6 +193,15 @@ impl Transfer<'_> {
         );
         policy.protected.extend((!is_alone).then(|| "*".into()));
         Ok(policy)
+    }
+
+    /// The number of keys that the target of an export has evicted since its start.
+    pub(super) fn evictions(&self) -> Result<Option<u64>, Failure> {
+        if self.direction == Direction::Import {
+            return Ok(None);
+        }
+        let info: String = self.remote.call(command("INFO", "stats"))?;
+        Ok(field(&info, "evicted_keys").and_then(|count| count.parse().ok()))
     }
 
     fn overwrites(&self) -> bool {

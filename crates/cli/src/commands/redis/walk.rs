@@ -29,6 +29,7 @@ pub(super) async fn run(transfer: &Transfer<'_>) -> Result<Exit, Failure> {
         policies.push(transfer.begin(*pair).await?);
     }
     let (mut report, format) = (Report::new(transfer.direction), transfer.format());
+    let evictions = transfer.evictions()?;
     let copy = Pass::Copy { replaces: transfer.arguments.replace };
     for (pass, verb) in
         [(copy, &*format!("{}ing", transfer.direction.verb())), (Pass::Compare, "comparing")]
@@ -40,6 +41,9 @@ pub(super) async fn run(transfer: &Transfer<'_>) -> Result<Exit, Failure> {
             walked.map_err(|failure| report.explain(failure, format))?;
         }
         bar.finish_and_clear();
+    }
+    if transfer.evictions()? > evictions {
+        report.remedy = Some("The target has evicted keys. Raise its maxmemory, and export again.");
     }
     Ok(report.finish(format))
 }

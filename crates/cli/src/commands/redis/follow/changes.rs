@@ -10,6 +10,7 @@ use redis::{Cmd, Connection, RedisResult};
 use super::listener::Listener;
 use crate::commands::redis::key::{Stop, Word, command, parse};
 use crate::commands::redis::server::{Remote, field};
+use crate::exit::Failure;
 
 /// The lines of `INFO` that begin with these words change if the source's keys may have changed without a notification.
 const GAPS: [(&[&str], &str); 4] = [
@@ -93,18 +94,13 @@ impl Changes {
     }
 }
 
-/// Refuses a source whose keys are not the present keys of the application.
-pub(super) fn check_source(source: &Remote, had_keys: bool) -> Result<(), Stop> {
+/// Refuses a replica. Returns the id of the source's process.
+pub(super) fn check_source(source: &Remote) -> Result<Option<String>, Failure> {
     let info: String = source.call(command("INFO", "default"))?;
-    let has_restarted = field(&info, "run_id") != source.run_id.as_deref();
-    let why = if field(&info, "role") == Some("slave") {
-        "is a replica, which cannot prove that it has all writes: give the address of the primary"
-    } else if had_keys && has_restarted && source.databases()?.is_empty() {
-        "has restarted without any key, so Ringfort may have the only copy, and keeps that copy"
-    } else {
-        return Ok(());
-    };
-    Err(source.refusal(why).into())
+    if field(&info, "role") == Some("slave") {
+        return Err(source.refusal("is a replica, which cannot prove that it has all writes: give the address of the primary"));
+    }
+    Ok(field(&info, "run_id").map(str::to_owned))
 }
 
 /// In RESP2, invalidations need a subscriber, which can be the tracking connection itself.

@@ -7,6 +7,7 @@ use super::changes::{Changed, Changes, check_source};
 use super::replica::Replica;
 use super::signals::Ending;
 use super::status::Status;
+use crate::commands::progress::keys;
 use crate::commands::redis::extra::Extra;
 use crate::commands::redis::key::{Stop, Word};
 use crate::commands::redis::report::{Direction, Report, notice};
@@ -41,6 +42,10 @@ struct Follower<'a> {
     /// `None`: the source reports no changes, so each round compares all keys.
     changes: Option<Changes>,
     has_copied: bool,
+    /// The process of the source from which the keys were copied.
+    run_id: Option<String>,
+    /// The number of copied keys that the latest audit has not found in the source.
+    lost: usize,
 }
 
 /// What the replicas have done since the previous round.
@@ -53,10 +58,17 @@ struct Round {
 }
 
 pub(in crate::commands::redis) async fn run(transfer: &Transfer<'_>) -> Result<Exit, Failure> {
-    check_source(&transfer.remote, false)?;
+    let run_id = check_source(&transfer.remote)?;
     let (format, ending) = (transfer.format(), Ending::listen(transfer.format())?);
-    let mut follower =
-        Follower { transfer, ending, replicas: Vec::new(), changes: None, has_copied: false };
+    let mut follower = Follower {
+        transfer,
+        ending,
+        replicas: Vec::new(),
+        changes: None,
+        has_copied: false,
+        run_id,
+        lost: 0,
+    };
     follower.add_replicas(transfer.known().await?.into_iter().collect()).await?;
     let failure = loop {
         let reason = match Box::pin(follower.follow()).await {
@@ -86,9 +98,7 @@ impl Follower<'_> {
                 "the source reports no changes, so the import compares all keys again and again, and takes longer to finish. To avoid that, allow INFO commandstats, and either CLIENT TRACKING, or CONFIG GET with notify-keyspace-events set to EA",
             );
         }
-        if self.has_copied {
-            self.pass(Pass::Audit, "checking").await?;
-        }
+        self.audit().await?;
         self.update_all("importing").await?;
         self.replicas.iter_mut().for_each(Replica::handle_first_copy_done);
         self.has_copied = true;
@@ -111,6 +121,25 @@ impl Follower<'_> {
             self.pass(Pass::Sweep, "checking").await?;
         }
         self.finish().await
+    }
+
+    /// Fails if a new copy would destroy data that only Ringfort has.
+    async fn audit(&mut self) -> Result<(), Stop> {
+        let (run_id, copied) = (check_source(&self.transfer.remote)?, self.count());
+        self.lost = 0;
+        if copied > 0 {
+            self.pass(Pass::Audit, "checking").await?;
+        }
+        if run_id != self.run_id && 2 * self.lost > copied && !self.transfer.arguments.delete_extra
+        {
+            return Err(Failure::not_done(format_args!(
+                "the source has restarted without {} of {}, so Ringfort may have their only copy, and keeps them. To bring them back, run `ringfort redis export`. To delete them, import again with --replace --delete-extra",
+                self.lost,
+                keys(copied as u64)
+            )).into());
+        }
+        self.run_id = run_id;
+        Ok(())
     }
 
     async fn keep_up(&mut self) -> Result<(), Stop> {
@@ -153,7 +182,7 @@ impl Follower<'_> {
 
     async fn round(&mut self) -> Result<Round, Stop> {
         if self.changes.is_none() {
-            check_source(&self.transfer.remote, false)?;
+            check_source(&self.transfer.remote)?;
             self.update_all("comparing").await?;
         }
         self.copy_changes().await?;
@@ -208,7 +237,7 @@ impl Follower<'_> {
                 while let Some(names) = scan.next().await? {
                     bar.inc(names.len() as u64);
                     match pass {
-                        Pass::Audit => self.replicas[index].audit(names).await?,
+                        Pass::Audit => self.lost += self.replicas[index].audit(names).await?,
                         Pass::Update => self.replicas[index].update(&names, true).await?,
                         Pass::Sweep => self.replicas[index].sweep(names).await?,
                     }
@@ -247,11 +276,11 @@ impl Follower<'_> {
     /// Resolves the source's name again, which leads to the new primary after a failover.
     async fn reconnect(&mut self) -> Result<(), Failure> {
         let (source, began) = (&self.transfer.remote, Instant::now());
-        let (had_keys, mut said) = (self.count() > 0, String::new());
+        let mut said = String::new();
         self.changes = None;
         loop {
             tokio::time::sleep(RECONNECT_INTERVAL).await;
-            let connected = source.reconnect().and_then(|()| Ok(check_source(source, had_keys)?));
+            let connected = source.reconnect().and_then(|()| check_source(source));
             let Err(reason) = connected.map_err(Failure::into_message) else { return Ok(()) };
             if self.ending.is_asked()
                 || began.elapsed() >= self.transfer.arguments.retries.retry_for
@@ -271,6 +300,9 @@ impl Follower<'_> {
 
     fn report(&self) -> Report {
         let mut report = Report::new(Direction::Import);
+        report.remedy = Some(
+            "To overwrite Ringfort's keys, import again with --follow --replace --delete-extra, and stop all writers before you end that import.",
+        );
         for replica in &self.replicas {
             replica.add_to(&mut report);
         }

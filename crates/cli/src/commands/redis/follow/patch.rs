@@ -52,7 +52,7 @@ pub(super) async fn run(
     };
     match key.kind {
         Kind::List if key.bytes - key.length.saturating_mul(ELEMENT_BYTES) <= WHOLE_LIST_BYTES => {
-            patch.list(&mut shadow).await?
+            patch.list(&mut shadow).await?;
         }
         Kind::String | Kind::List => patch.rewrite(&mut shadow).await?,
         _ => patch.members(&mut shadow).await?,

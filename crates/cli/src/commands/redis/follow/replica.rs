@@ -111,8 +111,8 @@ impl<'a> Replica<'a> {
         Ok(())
     }
 
-    /// Fails if another client has changed one of these keys of Ringfort. Changes nothing.
-    pub(super) async fn audit(&mut self, mut names: Vec<Word>) -> Result<(), Stop> {
+    /// Fails if another client has changed one of these keys of Ringfort. Returns how many of the import's keys the source lacks.
+    pub(super) async fn audit(&mut self, mut names: Vec<Word>) -> Result<usize, Stop> {
         names.retain(|name| self.ledger.has(name));
         let keys = read::describe(self.pair.target, &names).await?.into_iter().flatten();
         let (small, large): (Vec<_>, Vec<_>) = keys.partition(Key::is_small);
@@ -125,7 +125,7 @@ impl<'a> Replica<'a> {
             let found = self.read_copy(&name, true).await?;
             self.author(&name, found.map(|it| it.1))?;
         }
-        Ok(())
+        Ok(extra::among(self.pair, names).await?.len())
     }
 
     /// Deals with those of these keys of Ringfort that the source lacks.

@@ -38,6 +38,10 @@ fn groups_and_counters_survive_the_way_there_and_back() {
     export("/16 --from 0").exits(2).says("has no database 16");
     new.run("CONFIG SET maxmemory 1");
     export("/1 --from 0").exits(3).says("OOM");
+    new.run("CONFIG SET maxmemory 6mb maxmemory-policy allkeys-random");
+    Database::of(&shell, 4)
+        .call(&Vec::from_iter((0..80).map(|it| format!("SETRANGE {it} 100000 x"))).join("\n"));
+    export("/4").exits(1).says("Raise its maxmemory");
 }
 
 #[test]

@@ -130,9 +130,25 @@ fn a_source_that_restarts_empty_or_keeps_changing_is_no_success() {
 
     let mut import = follow(&shell, &line);
     drop(valkey);
-    let _empty = Valkey::start(&shell, &format!("--port {port}"));
-    await_line(&mut import, "has restarted without any key");
-    import.signal(Signal::INT).unwrap();
+    let mut restarted = Valkey::start(&shell, &format!("--port {port}"));
+    restarted.port = port;
+    restarted.run("SET new 1");
+    await_line(&mut import, "has restarted without 1 of 1 key");
     assert_exit(&mut import, 3);
     assert_eq!(Database::of(&shell, 0).call("EXISTS busy"), ":1");
+}
+
+#[test]
+#[ignore = "needs valkey-server"]
+fn a_kept_key_remains_a_difference_when_the_source_deletes_it() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    let (valkey, database) = (Valkey::start(&shell, ""), Database::of(&shell, 0));
+    valkey.run("SET session new");
+    database.call("SET session old");
+    let mut import = follow(&shell, &valkey.import(""));
+    valkey.run("DEL session");
+    import.signal(Signal::INT).unwrap();
+    assert_exit(&mut import, 1);
+    assert_eq!(database.call("GET session"), "$3 old");
 }

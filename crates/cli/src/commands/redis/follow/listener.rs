@@ -45,6 +45,7 @@ impl Listener {
         let listener = Self(Arc::clone(&shared));
         std::thread::Builder::new().name("changes".into()).spawn(move || {
             if let Err(error) = listen(connection, &pattern, &shared) {
+                let error = if error.is_timeout() { "no answer".into() } else { error.to_string() };
                 shared.lock().gap =
                     Some(format!("the connection that reports changes is lost ({error})"));
             }

@@ -439,7 +439,8 @@ fn the_encoding_of_added_fields_never_changes() {
     let bytes = [0x5a, 12, 0x08, 1, 0x10, 2, 0x18, 0xac, 2, 0x28, 0, 0x30, 0xac, 2];
     assert_eq!(without_memory.encode_to_vec(), bytes);
     let space = DiskSpace { eviction: 1, wanted_bytes: 300, ..DiskSpace::default() };
-    let evictions = vec![ringfort_proto::peer::Eviction { group: 1, last: vec![2].into() }];
+    let evictions =
+        vec![ringfort_proto::peer::Eviction { group: 1, last: vec![2].into(), spared: Vec::new() }];
     let evicts = Frame { disk_space: Some(space), evictions, ..Frame::default() };
     let bytes = [0x5a, 5, 0x50, 1, 0x58, 0xac, 2, 0xa2, 1, 5, 0x08, 1, 0x12, 1, 2];
     assert_eq!(evicts.encode_to_vec(), bytes);

@@ -8,13 +8,17 @@
 
 use std::ops::Range;
 
+use ringfort_request::redis::Obstacle;
+
 use super::page::{Child, Entry, Page, Place};
 use super::pager::{Pager, ROOT, fetching_together};
-use crate::db::Db;
+use crate::db::{Db, Mode};
 use crate::error::{Error, Result};
 
 /// The estimated time for an element that is returned, in nanoseconds.
 const ELEMENT_WORK: u64 = 100;
+/// The disk reads about this much of a range at once. More pages could push each other out of the engine's cache.
+const READ_AHEAD_BYTES: u64 = 2 << 20;
 
 #[derive(Debug)]
 pub(super) struct Tree {
@@ -129,15 +133,28 @@ impl Tree {
         range: Range<u64>,
         mut visit: impl FnMut(&mut Db<'_>, u64, Entry<'_>) -> Result<()>,
     ) -> Result<()> {
+        let ahead = 1 + READ_AHEAD_BYTES / (1 + self.pager.stored_bytes() / self.elements.max(1));
+        let ahead = usize::try_from(ahead).unwrap_or(usize::MAX);
         let mut pages = vec![(Child::default(), 0)];
         for level in (0..=self.pager.get(ROOT)?.level).rev() {
             let current = std::mem::take(&mut pages);
             fetching_together(current.iter().enumerate(), |(index, &(child, start))| {
                 if db.is_long() && current.len() > 1 {
-                    self.pager.read_ahead(db, current[index..].iter().map(|(it, _)| it.number));
+                    self.pager.read_ahead(
+                        db,
+                        current[index..].iter().take(ahead).map(|(it, _)| it.number),
+                    );
                 }
                 let mut position = start;
-                let page = self.pager.load(db, child, level)?;
+                let page = match self.pager.load(db, child, level) {
+                    // Only a long program keeps the pages that it has read while it waits for the others.
+                    Err(Error::Obstacle(Obstacle::Fetch))
+                        if current.len() > ahead && db.mode == Mode::FirstAttempt =>
+                    {
+                        return Err(Obstacle::Long.into());
+                    }
+                    page => page?,
+                };
                 for entry in page.entries() {
                     let first = position;
                     position += page.weight(&entry);

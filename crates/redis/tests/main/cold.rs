@@ -174,3 +174,31 @@ fn a_long_program_waits_for_many_pages_or_keys_at_once() {
         assert_eq!(result, run_with(cached).0, "{line:.20}");
     }
 }
+
+#[test]
+fn large_elements_are_read_ahead_within_a_budget_of_bytes() {
+    let mut server = Server::new(1);
+    (0..12).for_each(|_| drop(server.call(&["RPUSH", "l", &"x".repeat(1 << 20)])));
+    let (store, (cached, requested)) = (server.store.clone(), Default::default());
+    let mut cold =
+        ColdStore { store, cached, requested, obstacle: Obstacle::Fetch, has_cold_heads: false };
+    let fetch = |cold: &mut ColdStore| {
+        assert!(cold.requested.len() <= 3, "{}", cold.requested.len());
+        cold.cached.append(&mut cold.requested);
+    };
+    let request = request(words("LRANGE l 0 -1"));
+    let becomes_long = (0..3).any(|_| {
+        let mut round = Round::new(Moment { time: server.store.time, unix_ms: 0 });
+        round.allows_long = true;
+        let result =
+            round.run((&mut cold, &mut server.leader), &request, &mut |_| Admission::Admit);
+        fetch(&mut cold);
+        result.err() == Some(Obstacle::Long)
+    });
+    assert!(becomes_long);
+    let mut run = start(&mut server, request);
+    while run.resume(&mut cold).is_err() {
+        fetch(&mut cold);
+    }
+    assert!(cold.cached.len() > 12);
+}

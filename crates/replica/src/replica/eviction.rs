@@ -13,19 +13,28 @@ use super::Replica;
 use crate::layout::{self, DATA_PREFIX_BYTES, Head};
 use crate::machine::{MachineError, Removed};
 
+/// While a database is locked, a search reads at least this many deadlines at a time.
+const LOCKED_PAGE_KEYS: usize = 512;
+
 /// The place of a key in the order in which its shard evicts: by deadline, then by key. It is the same on all replicas.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EvictionPlace {
     pub(super) due: ShardTime,
     /// The key of the record of the deadline.
     pub(super) record: Bytes,
+    /// The Redis databases that were locked when the key was found. Their keys were not counted, so they stay even if their locks end.
+    pub spared: Vec<u32>,
 }
 
 impl EvictionPlace {
     /// Reads what [`Self::to_bytes`] has written. `None` if it is malformed.
     #[must_use]
     pub fn parse(bytes: &[u8]) -> Option<Self> {
-        Some(Self { due: layout::expiry_due(bytes)?, record: Bytes::copy_from_slice(bytes) })
+        Some(Self {
+            due: layout::expiry_due(bytes)?,
+            record: Bytes::copy_from_slice(bytes),
+            spared: Vec::new(),
+        })
     }
 
     /// The form for other nodes.
@@ -40,6 +49,11 @@ impl EvictionPlace {
         self.data_key().get(DATA_PREFIX_BYTES..).is_some_and(keys::is_name)
     }
 
+    pub(super) fn spares(&self, data_key: &[u8]) -> bool {
+        let name = data_key.get(DATA_PREFIX_BYTES..).filter(|_| !self.spared.is_empty());
+        name.and_then(keys::split).is_some_and(|(database, _)| self.spared.contains(&database))
+    }
+
     fn data_key(&self) -> Bytes {
         layout::parse_expiry_key(&self.record).map(|(_, key)| key).unwrap_or_default()
     }
@@ -52,8 +66,16 @@ pub struct Evictable {
     pub places: Vec<EvictionPlace>,
     /// If there may be more keys, the point after which the search continues.
     pub behind: Option<EvictionPlace>,
-    /// The search has ended at a key of a locked database. An eviction of later keys would take that key too, if its lock ended first.
+    /// Whether the search has passed keys of a locked database.
     pub has_locked: bool,
+}
+
+/// The first deadlines, as far as they all belong to locked databases. There may be millions, so each search continues behind them.
+#[derive(Debug, Default)]
+pub(super) struct LockedDeadlines {
+    /// The databases, each with the time of its lock.
+    locks: Vec<(u32, u64)>,
+    last: Option<Bytes>,
 }
 
 impl Replica {
@@ -70,10 +92,29 @@ impl Replica {
         after: Option<&EvictionPlace>,
         count_max: usize,
     ) -> bool {
-        self.machine.fetch_deadlines(engine, after.map(|after| &*after.record), count_max)
+        let (after, count_max) = self.page_of_deadlines(after, count_max);
+        self.machine.fetch_deadlines(engine, after.as_deref(), count_max)
     }
 
-    /// The first keys with a deadline in the applied state, or those after a place: at most `count_max`, which is not zero.
+    /// The record after which a search begins, and the number of records that it reads.
+    fn page_of_deadlines(
+        &self,
+        after: Option<&EvictionPlace>,
+        count: usize,
+    ) -> (Option<Bytes>, usize) {
+        let (locks, known) = (self.database_locks(), &self.locked_deadlines);
+        let passed = known.last.clone().filter(|_| known.locks == locks);
+        (
+            after.map(EvictionPlace::to_bytes).or(passed),
+            if locks.is_empty() { count } else { count.max(LOCKED_PAGE_KEYS) },
+        )
+    }
+
+    fn database_locks(&self) -> Vec<(u32, u64)> {
+        self.locked_databases().iter().map(|(database, lock)| (*database, lock.time_ms)).collect()
+    }
+
+    /// The first keys with a deadline in the applied state, or those after a place, without those of locked databases. `count_max` is not zero.
     ///
     /// # Errors
     /// The engine failed. The replica must stop.
@@ -83,10 +124,15 @@ impl Replica {
         after: Option<&EvictionPlace>,
         count_max: usize,
     ) -> Result<Evictable, MachineError> {
+        let spared = Vec::from_iter(self.locked_databases().keys().copied());
         let parse = |record: &[u8]| {
-            EvictionPlace::parse(record).ok_or(MachineError::Malformed("expiry record"))
+            let place = EvictionPlace::parse(record)
+                .map(|it| EvictionPlace { spared: spared.clone(), ..it });
+            place.ok_or(MachineError::Malformed("expiry record"))
         };
-        let (after, end) = (after.map(|after| &*after.record), layout::EXPIRY_ALL.1);
+        let ((after, count_max), (passed, _)) =
+            (self.page_of_deadlines(after, count_max), self.page_of_deadlines(None, 0));
+        let (after, end) = (after.as_deref(), layout::EXPIRY_ALL.1);
         let mut places = Vec::new();
         let cut =
             self.machine.scan_deadlines(engine, after, end, count_max, &mut |record, _| {
@@ -98,15 +144,15 @@ impl Replica {
             true => places.last().cloned(),
             false => cut.as_deref().map(parse).transpose()?,
         };
-        let locked = places.iter().position(|place| {
-            self.has_locks() && self.machine.locks.program_of(&place.data_key()).is_some()
-        });
-        places.truncate(locked.unwrap_or(usize::MAX));
-        Ok(Evictable {
-            places,
-            behind: behind.filter(|_| locked.is_none()),
-            has_locked: locked.is_some(),
-        })
+        let found = places.len();
+        places.retain(|place| spared.is_empty() || !place.spares(&place.data_key()));
+        let has_locked = places.len() < found || passed.is_some();
+        if has_locked && places.is_empty() && after == passed.as_deref() {
+            // After the last deadline, the search begins again, because other databases may have got earlier deadlines.
+            let last = behind.as_ref().map(EvictionPlace::to_bytes);
+            self.locked_deadlines = LockedDeadlines { locks: self.database_locks(), last };
+        }
+        Ok(Evictable { places, behind, has_locked })
     }
 
     /// Milliseconds until a key expires; negative if it has. Unlike deadlines, they can be compared between shards.

@@ -226,7 +226,11 @@ impl Replica {
         if begins && (evict.is_some() || self.machine.next_due().is_some_and(|due| due <= at)) {
             // A round that waits for the disk begins again.
             let evict = evict.max(self.expiry.round.take().and_then(|round| round.evict));
-            let evict = evict.filter(|last| last.due > at);
+            // After the end of a lock, the node chooses again, among the keys of that database too.
+            let evict = evict.filter(|last| {
+                last.due > at
+                    && last.spared.iter().all(|it| self.locked_databases().contains_key(it))
+            });
             self.expiry.round = Some(ExpiryRound { at, evict, after: None });
         }
         self.continue_expiry(engine)
@@ -263,11 +267,14 @@ impl Replica {
             }
         };
         self.expires_full += u64::from(keys.len() == keys_max);
+        keys.retain(|(data_key, _)| evict.as_ref().is_none_or(|last| !last.spares(data_key)));
+        let spares = evict.as_ref().is_some_and(|last| !last.spared.is_empty());
         let is_redis = |(key, _): &(Bytes, Version)| keys::is_name(&key[DATA_PREFIX_BYTES..]);
         let evicts_redis = evict.is_some() && keys.iter().any(is_redis);
         self.expiry.round = behind.map(|behind| ExpiryRound { at, evict, after: Some(behind) });
         keys.retain(|(data_key, _)| !self.machine.locks.holds(data_key));
-        self.expiry.skipped += u32::from(keys.is_empty() && !self.locked_databases().is_empty());
+        self.expiry.skipped +=
+            u32::from(keys.is_empty() && (spares || !self.locked_databases().is_empty()));
         if !keys.is_empty() {
             self.rounds.is_queued |= evicts_redis;
             self.enqueue_expire(&keys);

@@ -153,6 +153,7 @@ pub struct Replica {
     /// Whether Raft has refused the last trim of the history.
     is_trim_refused: bool,
     expiry: ExpiryState,
+    locked_deadlines: eviction::LockedDeadlines,
     removed: Removed,
     stamped: Monotonic,
     now: Monotonic,
@@ -226,6 +227,7 @@ impl Replica {
             refusing: None,
             is_trim_refused: false,
             expiry: ExpiryState::default(),
+            locked_deadlines: eviction::LockedDeadlines::default(),
             removed: Removed::default(),
             stamped: now,
             now,

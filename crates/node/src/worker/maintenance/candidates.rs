@@ -122,7 +122,7 @@ impl Merge<'_> {
     fn read_page(&mut self, group: GroupId, after: Option<&EvictionPlace>) -> Result<(), Failure> {
         let Ok((open, engine)) = self.replicas.with_engine(group) else { return Ok(()) };
         let may_block = self.may_block && after.is_none();
-        let mut after = after.cloned();
+        let (mut after, mut is_locked) = (after.cloned(), false);
         for _ in 0..EMPTY_SCANS_MAX {
             if !may_block && !open.replica.fetch_evictable(engine, after.as_ref(), self.page_keys) {
                 break;
@@ -130,6 +130,7 @@ impl Merge<'_> {
             let page = open.replica.evictable(engine, after.as_ref(), self.page_keys);
             let Evictable { places, behind, has_locked } = page.map_err(|error| (group, error))?;
             self.has_locked |= has_locked;
+            is_locked |= has_locked;
             if !places.is_empty() || behind.is_none() {
                 self.pages.insert(group, (places.into(), behind.is_some()));
                 self.note_first(group);
@@ -137,7 +138,8 @@ impl Merge<'_> {
             }
             after = behind;
         }
-        self.is_fetching = true;
+        // The other shards do not wait until the search has passed the keys of a locked database.
+        self.is_fetching |= !is_locked;
         Ok(())
     }
 

@@ -216,7 +216,8 @@ impl Worker {
         let Ok(open) = self.replicas.get_mut(group) else { return };
         match open.replica.leader().leader.map(ReplicaId::node) {
             Some(leader) if leader != self.config.node => {
-                let request = peer::Eviction { group: group.0, last: last.to_bytes() };
+                let request =
+                    peer::Eviction { group: group.0, last: last.to_bytes(), spared: last.spared };
                 self.outbox.frame(leader, Channel::Consensus).evictions.push(request);
             }
             _ => open.replica.evict(last),
@@ -230,13 +231,15 @@ impl Worker {
         request: &peer::Eviction,
     ) {
         let group = GroupId(request.group);
-        let Some(last) = EvictionPlace::parse(&request.last).filter(|_| group.shard().is_some())
+        let Some(mut last) =
+            EvictionPlace::parse(&request.last).filter(|_| group.shard().is_some())
         else {
             self.stats.frames_malformed += 1;
             return;
         };
         let Ok(open) = self.replicas.get_mut(group) else { return };
         if nodes_of(open.replica.configuration()).any(|node| node == from) {
+            last.spared.clone_from(&request.spared);
             open.replica.evict(last);
         }
     }

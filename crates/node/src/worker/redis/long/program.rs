@@ -34,6 +34,10 @@ use crate::worker::redis::turn::Event;
 
 /// The longest wait for transactions to leave the database, or for room.
 const STALL_MAX: Duration = Duration::from_secs(25);
+/// How often a program unlocks its database for eviction.
+const RERUNS_MAX: u32 = 3;
+/// Before a further such run, the memory of the last run has this time to show as free.
+const RERUN_PAUSE: Duration = Duration::from_secs(1);
 /// The reply to a read comes in one answer if it has at most this many pieces.
 const INLINE_PIECES_MAX: usize = 64;
 /// A shorter reply always comes in the answer, where the connection can see that it is an error.
@@ -98,8 +102,9 @@ pub(super) struct Program {
     pub(super) step: Option<ProgramStep>,
     /// When the program last entered a phase or staged a piece.
     progressed: Monotonic,
-    /// The room that eviction has been asked for before the second run.
+    /// The room that eviction has been asked for before a further run, and the number of such runs.
     reserved: Option<u64>,
+    reruns: u32,
 }
 
 impl Program {
@@ -119,6 +124,7 @@ impl Program {
             step: None,
             progressed: now,
             reserved: None,
+            reruns: 0,
         }
     }
 
@@ -207,18 +213,25 @@ impl Program {
             |detail: &str| Phase::Failing(format!("OOM command not allowed: {detail}").into());
         self.phase = match (&self.phase, shortage) {
             // Eviction may need the keys of this very database.
-            (Phase::Staging { .. }, Shortage::Evicting) if self.reserved.is_none() => {
-                self.progressed = now;
-                self.reserved = Some(growth);
-                Phase::Waiting(Need::Room(growth + self.bytes() as u64))
+            (Phase::Staging { .. }, Shortage::Evicting)
+                if self.reruns < RERUNS_MAX
+                    && now.since(self.progressed) >= RERUN_PAUSE * self.reruns =>
+            {
+                // The run itself or other writers may have taken the earlier room, so each wait asks for twice as much.
+                let wanted = (growth + self.bytes() as u64) << self.reruns;
+                (self.progressed, self.reserved, self.reruns) =
+                    (now, Some(growth), self.reruns + 1);
+                Phase::Waiting(Need::Room(wanted))
             }
             (Phase::Staging { .. }, Shortage::Lasting(detail)) => full(&detail),
             (Phase::Staging { .. }, _) if now.since(self.progressed) >= STALL_MAX => full(
                 "the nodes have not made room for the effects of the long program in time: see `ringfort doctor`",
             ),
-            // Eviction may still make room for the effects without the memory of the run.
+            // Eviction may still make room for the effects and a part of the rest.
             (Phase::Waiting(_), Shortage::Lasting(_)) => Phase::Waiting(
-                self.reserved.filter(|it| *it < growth).map_or(Need::Nothing, Need::Room),
+                self.reserved
+                    .filter(|it| *it < growth)
+                    .map_or(Need::Nothing, |it| Need::Room(it.max(growth / 4 * 3))),
             ),
             _ => return,
         };

@@ -146,8 +146,9 @@ fn programs_that_follow_each_other_starve_neither_other_apis_nor_expiry() {
 
 #[test]
 fn eviction_passes_a_locked_database() {
-    let mut scene = single();
-    scene.call(0, "SET lease 1 EX 100");
+    let mut scene = Scene::long(0, 1, |run| run.mix.limits.redis_programs.piece_bytes = 64 << 10);
+    // One search cannot pass so many keys.
+    scene.call(0, "EVAL \"for key = 1, 9000 do redis.call('SET', key, 1, 'EX', 100) end\" 0;SET lease 1 EX 100");
     let holder = scene.hold();
     select_neighbour(&mut scene);
     let later = scene.begin(0, "SET lease 1 EX 200");
@@ -155,9 +156,8 @@ fn eviction_passes_a_locked_database() {
     scene.call(0, "SET lease 1 EX 300");
     evict(&mut scene, Size::Memory(1 << 20));
     assert_eq!(scene.call(0, "EXISTS lease"), "0");
-    // The eviction of this key could take all earlier keys of its shard with it.
     scene.send(later, "EXISTS lease");
-    assert_eq!(scene.reply(later, SECOND).unwrap(), "1");
+    assert_eq!(scene.reply(later, SECOND).unwrap(), "0");
     scene.release_after(0);
     assert_eq!(scene.reply(holder, SECOND).unwrap(), "1 1");
 }
@@ -174,9 +174,21 @@ fn a_program_runs_again_after_eviction_has_made_room_in_its_own_database() {
     // The data may have 512 KiB.
     evict(&mut scene, Size::Small { limit: 1 << 20, base: 0 });
     scene.release_after(0);
+    // Something else takes the room that was made for the second run.
+    scene.until(|scene| counted(scene, Count::LongRuns) == runs + 2);
+    let stored: u64 = scene.run.machines[0]
+        .process
+        .as_ref()
+        .unwrap()
+        .shards()
+        .iter()
+        .map(|it| it.stored.bytes)
+        .sum();
+    scene.run.sizes.set(0, Size::Small { limit: 2 * stored + (64 << 10), base: 0 });
+    scene.run.measure_room(0);
     let reply = scene.reply(client, TIMEOUT).unwrap();
     assert!(reply.ends_with("10000 1 0"), "{reply}");
-    assert_eq!(counted(&scene, Count::LongRuns), runs + 2);
+    assert_eq!(counted(&scene, Count::LongRuns), runs + 3);
 }
 
 #[test]

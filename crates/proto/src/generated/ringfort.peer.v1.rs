@@ -1375,6 +1375,9 @@ pub struct Eviction {
     /// The last one, as the key of the record of its deadline (docs/formats/command.md).
     #[prost(bytes = "bytes", tag = "2")]
     pub last: ::prost::bytes::Bytes,
+    /// The Redis databases whose keys stay. Feature level 7.
+    #[prost(uint32, repeated, tag = "3")]
+    pub spared: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LedGroup {

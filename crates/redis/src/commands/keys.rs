@@ -87,7 +87,10 @@ fn copy(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     db.remove(to)?;
     match paged_kind(&entry) {
         Some(kind) => Collection::open(db, from, kind)?.copy_to(db, to)?,
-        None => db.put(to, entry)?,
+        None => db.put(to, entry.clone())?,
+    }
+    if entry.kind() == Ok(Kind::Stream) {
+        crate::stream_changes::distinguish(db, to)?;
     }
     db.notify(Events::GENERIC, "copy_to", to).map(|()| Reply::Integer(1))
 }

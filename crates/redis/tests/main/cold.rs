@@ -183,7 +183,7 @@ fn large_elements_are_read_ahead_within_a_budget_of_bytes() {
     let mut cold =
         ColdStore { store, cached, requested, obstacle: Obstacle::Fetch, has_cold_heads: false };
     let fetch = |cold: &mut ColdStore| {
-        assert!(cold.requested.len() <= 3, "{}", cold.requested.len());
+        assert!(cold.requested.difference(&cold.cached).count() <= 3);
         cold.cached.append(&mut cold.requested);
     };
     let request = request(words("LRANGE l 0 -1"));

@@ -1,9 +1,10 @@
 //! Consumer groups. The [differential test](crate::differential) covers their options and errors.
 
-use ringfort_redis::command;
 use ringfort_redis::testing::{Audit, Server};
+use ringfort_redis::{Admission, Moment, Round, command};
 use ringfort_types::FeatureLevel;
 
+use crate::long::request;
 use crate::types::{check, words};
 
 /// The stream `x`, all of whose entries are pending for the consumer `a` of the group `g`.
@@ -71,6 +72,7 @@ fn only_changes_of_the_entries_abort_a_transaction_that_watches_a_stream() {
         ("XADD x MAXLEN 1 * f v", true),
         ("XDEL x 1", true),
         ("EXPIRE x 9", true),
+        ("COPY x y\nRENAME y x", true),
         ("SET x 1", true),
         ("DEL x\nXADD x 1 f w\nXGROUP CREATE x g 0", true),
     ] {
@@ -93,4 +95,39 @@ fn groups_and_shard_channels_wait_for_the_end_of_an_upgrade() {
 fn a_group_with_the_name_streams_is_no_key() {
     let call = words("XREADGROUP GROUP streams streams STREAMS a b > >");
     assert_eq!(Vec::from_iter(command::resolve(&call).unwrap().keys_in(&call)), ["a", "b"]);
+}
+
+#[test]
+fn a_backlog_that_exceeds_the_memory_of_a_program_is_delivered_in_parts() {
+    let mut server = Server::new(1);
+    server.run("XGROUP CREATE x g 0 MKSTREAM");
+    (0..40).for_each(|_| drop(server.call(&["XADD", "x", "*", "field", &"v".repeat(100_000)])));
+    crate::long::force(&mut server);
+    server.leader.limits.bytes = 4 << 20;
+    let mut read =
+        |id| server.run(&format!("XREADGROUP GROUP g a STREAMS x {id}")).matches("field").count();
+    assert_eq!((0..10).map(|_| read(">")).sum::<usize>(), 40);
+    assert!(read("0") > 0);
+}
+
+#[test]
+fn consumers_may_use_the_reserve_of_a_full_node_but_a_new_group_may_not() {
+    let mut server = delivered(1);
+    for (line, expected) in [
+        ("XGROUP CREATE y g 0 MKSTREAM", false),
+        ("XREADGROUP GROUP g b STREAMS x >", true),
+        ("XGROUP DESTROY x g", true),
+    ] {
+        let (mut round, mut removes) =
+            (Round::new(Moment { time: server.store.time, unix_ms: 0 }), None);
+        let answer = round.run(
+            (&mut server.store, &mut server.leader),
+            &request(words(line)),
+            &mut |growth| {
+                removes = Some(growth.removes_first);
+                Admission::Admit
+            },
+        );
+        assert!(answer.is_ok() && removes == Some(expected), "{line}");
+    }
 }

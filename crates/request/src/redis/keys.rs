@@ -41,8 +41,6 @@ pub const MARKER: &[u8; 4] = b"\xf5RF\x00";
 pub const ESCAPED: u8 = 0;
 /// Follows the marker in a page.
 pub const PAGE: u8 = 0x7f;
-/// A stream that has had a consumer group has an element with this key.
-pub const GROUPS_COUNTER: &[u8] = b"\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0i";
 /// Is added to the kind of a collection that has pages.
 const PAGED: u8 = 0x80;
 const HEX: &[u8; 16] = b"0123456789abcdef";

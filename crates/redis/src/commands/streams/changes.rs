@@ -27,6 +27,14 @@ pub(crate) fn of_entries(db: &mut Db<'_>, name: &Bytes) -> Result<Option<u64>> {
     fingerprint(db, name, |stream, _| [stream.len(), stream.collection.due.map_or(0, |due| due.0)])
 }
 
+/// Gives the copy of a stream fingerprints of its own.
+pub(crate) fn distinguish(db: &mut Db<'_>, name: &Bytes) -> Result<()> {
+    db.set_counts_hits(false);
+    let mut stream = Stream::open(db, name)?;
+    stream.renew_origin(db)?;
+    stream.collection.save_quietly(db)
+}
+
 fn fingerprint(
     db: &mut Db<'_>,
     name: &Bytes,

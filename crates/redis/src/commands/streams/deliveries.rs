@@ -7,12 +7,32 @@ use super::id::Id;
 use super::lag::Extent;
 use super::layout::{Stream, decode};
 use super::reads::{Read, by_stream};
-use crate::collection::Element;
 use crate::commands::positions::End;
 use crate::db::Db;
 use crate::error::{Error, Result, shown};
 use crate::long::Large;
 use crate::reply::Reply;
+
+/// The memory that a delivery takes: so many times the size of the entry, and the elements and pages of a pending entry.
+const ENTRY_COPIES: usize = 4;
+const DELIVERY_BYTES: usize = 2048;
+
+/// The memory for the deliveries from one stream. A backlog that exceeds the limits of a program is delivered in parts, because a
+/// consumer that names no `COUNT` would otherwise fail for ever.
+struct Budget(usize);
+
+impl Budget {
+    fn of(db: &Db<'_>, read: &Read<'_>) -> Self {
+        Self(db.leader.long_bytes_max() / 2 / read.names.len())
+    }
+
+    /// Adds an entry to the reply, and returns whether another one may follow.
+    fn add(&mut self, entries: &mut Vec<Reply>, entry: Reply) -> bool {
+        self.0 = self.0.saturating_sub(DELIVERY_BYTES + ENTRY_COPIES * entry.bytes());
+        entries.push(entry);
+        self.0 > 0
+    }
+}
 
 pub(super) fn xreadgroup(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let read = Read::parse(db, arguments, true)?;
@@ -25,7 +45,7 @@ pub(super) fn xreadgroup(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> 
         let first = parse_first(id)?;
         let mut consumer = stream.see_consumer(db, (name, &group), consumer)?;
         let entries = match first {
-            Some(first) => deliver_again(db, &mut stream, (&group, &consumer), first, read.count)?,
+            Some(first) => deliver_again(db, &mut stream, (&group, &consumer), first, &read)?,
             None => deliver(db, &mut stream, (&mut group, &mut consumer), &read)?,
         };
         stream.save_consumer(db, &group, &consumer)?;
@@ -78,16 +98,20 @@ fn deliver(
         return Ok(Large::default());
     }
     let (extent, now) = (Extent::of(db, stream)?, db.unix_ms());
-    let elements = stream.elements(db, indexes)?.into_iter();
-    let deliver = |element: Element| {
-        extent.advance(group, Id::of_key(&element.0)?);
-        if !read.is_noack {
-            stream.put_pending(db, group, &consumer.owning(group.last_id, now, 1))?;
-            consumer.active_at = Some(now);
+    let (mut entries, mut budget) = (Large(Vec::new()), Budget::of(db, read));
+    for chunk in End::Front.chunks(indexes) {
+        for element in stream.elements(db, chunk)? {
+            extent.advance(group, Id::of_key(&element.0)?);
+            if !read.is_noack {
+                stream.put_pending(db, group, &consumer.owning(group.last_id, now, 1))?;
+                consumer.active_at = Some(now);
+            }
+            if !budget.add(&mut entries, decode(db, element)?) {
+                return Ok(entries);
+            }
         }
-        decode(db, element)
-    };
-    elements.map(deliver).collect()
+    }
+    Ok(entries)
 }
 
 fn deliver_again(
@@ -95,18 +119,29 @@ fn deliver_again(
     stream: &mut Stream,
     (group, consumer): (&Group, &Consumer),
     first: Id,
-    count: u64,
+    read: &Read<'_>,
 ) -> Result<Large<Vec<Reply>>> {
     let owned = stream.pending_span(db, (group, Some(consumer)), &(first..=Id::MAX))?;
-    let (all, now) =
-        (stream.pending_at(db, group, End::Front.take(owned, 0, count))?, db.unix_ms());
-    stream.prefetch(db, all.iter().map(|pending| pending.id))?;
-    let deliver = |Pending { id, deliveries, .. }| {
-        let Some(element) = stream.element(db, id)? else {
-            return Ok(Reply::Array(vec![Reply::bulk(id), Reply::NullArray]));
-        };
-        stream.put_pending(db, group, &consumer.owning(id, now, deliveries.saturating_add(1)))?;
-        decode(db, element)
-    };
-    all.into_iter().map(deliver).collect()
+    let (mut entries, mut budget) = (Large(Vec::new()), Budget::of(db, read));
+    for chunk in End::Front.chunks(End::Front.take(owned, 0, read.count)) {
+        let (all, now) = (stream.pending_at(db, group, chunk)?, db.unix_ms());
+        stream.prefetch(db, all.iter().map(|pending| pending.id))?;
+        for Pending { id, deliveries, .. } in all {
+            let entry = match stream.element(db, id)? {
+                Some(element) => {
+                    stream.put_pending(
+                        db,
+                        group,
+                        &consumer.owning(id, now, deliveries.saturating_add(1)),
+                    )?;
+                    decode(db, element)?
+                }
+                None => Reply::Array(vec![Reply::bulk(id), Reply::NullArray]),
+            };
+            if !budget.add(&mut entries, entry) {
+                return Ok(entries);
+            }
+        }
+    }
+    Ok(entries)
 }

@@ -19,7 +19,7 @@ use std::ops::{Range, RangeInclusive};
 use bytes::{Buf, Bytes};
 use prost::encoding::encode_varint;
 use ringfort_request::redis::Events;
-use ringfort_request::redis::keys::{GROUPS_COUNTER, Kind};
+use ringfort_request::redis::keys::Kind;
 
 use super::id::Id;
 use super::layout::Stream;
@@ -29,6 +29,8 @@ use crate::db::Db;
 use crate::error::{Error, Result, shown};
 use crate::long::Large;
 
+/// A stream that has had a consumer group has an element with this key.
+const GROUPS_COUNTER: &[u8] = b"\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0i";
 /// Is stored in place of a number that is unknown.
 const UNKNOWN: u64 = u64::MAX;
 pub(super) const ALL_IDS: RangeInclusive<Id> = Id::MIN..=Id::MAX;
@@ -100,6 +102,12 @@ impl Stream {
             .unwrap_or_else(|| Counter { origin: db.leader.random.next(), last: 0 });
         let next = last.wrapping_add(1);
         self.collection.put(db, GROUPS_COUNTER, &encode([origin, next], b"")).map(|_| next)
+    }
+
+    pub(super) fn renew_origin(&mut self, db: &mut Db<'_>) -> Result<()> {
+        let Some(Counter { last, .. }) = self.counter(db)? else { return Ok(()) };
+        let value = encode([db.leader.random.next(), last], b"");
+        self.collection.put(db, GROUPS_COUNTER, &value).map(drop)
     }
 
     pub(super) fn group(&mut self, db: &mut Db<'_>, name: &Bytes) -> Result<Option<Group>> {

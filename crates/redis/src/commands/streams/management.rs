@@ -48,6 +48,8 @@ fn create(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let mut group = stream.new_group(db, &arguments[2])?;
     (group.last_id, group.entries_read) = (last_id, entries_read);
     stream.put_group(db, &group)?;
+    // A new group does not help to empty a full node.
+    db.running.removes_first.get_or_insert(false);
     stream.save(db, "xgroup-create").map(|()| Reply::OK)
 }
 

@@ -1,18 +1,31 @@
 //! Extra keys: those that the target has and the source lacks.
 
 use super::key::{Stop, Word, parse};
+use super::record::LeftOut;
 use super::server::{Pair, is_match};
 
 /// A copy can expire this much later than its original.
 const EXPIRING_MS: i64 = 2000;
 
 /// What becomes of the extra keys of one database.
+#[derive(Default)]
 pub(super) struct Policy {
     pub(super) deletes: bool,
     /// Whether an extra key may be left from an earlier copy, so that the transfer must not report success.
     pub(super) is_strict: bool,
     /// A key that matches one of these patterns may have come from another source, and is never deleted.
     pub(super) protected: Vec<String>,
+    /// For an export: a key that matches none of these patterns may never have been imported, and is never deleted.
+    pub(super) imported: Option<Vec<String>>,
+    /// For an export: the keys that imports could not copy. They are neither deleted nor stale.
+    pub(super) left_out: Vec<LeftOut>,
+}
+
+impl Policy {
+    fn is_protected(&self, name: &[u8]) -> bool {
+        let matches = |patterns: &[String]| patterns.iter().any(|it| is_match(it, name));
+        matches(&self.protected) || !self.imported.as_deref().is_none_or(matches)
+    }
 }
 
 #[derive(Clone, Copy, Default)]
@@ -21,7 +34,7 @@ pub(super) struct Extra {
     pub(super) remaining: u64,
     /// The remaining keys that prevent success.
     pub(super) stale: u64,
-    /// Whether a stale key may have come from another source.
+    /// Whether the policy protects a stale key.
     pub(super) has_protected: bool,
 }
 
@@ -43,16 +56,18 @@ impl Extra {
         policy: &Policy,
         names: Vec<Word>,
     ) -> Result<(), Stop> {
-        let is_protected = |name: &Word| policy.protected.iter().any(|it| is_match(it, name));
+        let (left_out, names): (Vec<_>, Vec<_>) =
+            names.into_iter().partition(|name| policy.left_out.iter().any(|it| it.has(name)));
+        self.remaining += left_out.len() as u64;
         let (deleted, kept): (Vec<_>, Vec<_>) =
-            names.into_iter().partition(|name| policy.deletes && !is_protected(name));
+            names.into_iter().partition(|name| policy.deletes && !policy.is_protected(name));
         pair.target.delete(&deleted).await?;
         self.deleted += deleted.len() as u64;
         for (name, ttl) in kept.iter().zip(pair.target.read_each("PTTL", &kept).await?) {
             if matches!(parse(Some(ttl))?, -1 | EXPIRING_MS..) {
                 self.remaining += 1;
                 self.stale += u64::from(policy.is_strict);
-                self.has_protected |= policy.is_strict && is_protected(name);
+                self.has_protected |= policy.is_strict && policy.is_protected(name);
             }
         }
         Ok(())

@@ -53,7 +53,10 @@ pub(super) async fn describe(
 /// Reads small keys. A key with any problem is left out.
 pub(super) async fn small(database: Database<'_>, keys: &[Key]) -> Result<Vec<Whole>, Stop> {
     let reads = keys.iter().flat_map(|key| [key.read_whole(), command("PTTL", &key.name)]);
-    let mut replies = database.read(&Vec::from_iter(reads)).await?.into_iter();
+    let mut replies = match database.read(&Vec::from_iter(reads)).await {
+        Err(Stop::TooLarge(_)) => return Ok(Vec::new()),
+        replies => replies?.into_iter(),
+    };
     let mut read = Vec::from_iter(keys.iter().cloned().filter_map(|mut key| {
         let (elements, ttl) = (key.elements(replies.next()), replies.next());
         key.set_ttl(ttl).ok()?;

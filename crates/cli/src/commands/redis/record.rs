@@ -1,13 +1,19 @@
 //! The record of the sources from which a database of Ringfort was imported. `docs/formats/redis.md` describes it.
 
+use std::collections::BTreeSet;
+
 use ringfort_client::{Client, PutOptions};
 use ringfort_request::redis::keys;
 use ringfort_types::request::Consistency;
 use ringfort_types::{Code, Key};
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::server::Cluster;
 use crate::exit::Failure;
+
+/// A list of this length may be incomplete.
+const LEFT_OUT_MAX: usize = 1000;
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Record {
@@ -22,6 +28,26 @@ pub(super) struct Origin {
     pub(super) run_id: Option<String>,
     pub(super) database: u32,
     pub(super) pattern: String,
+    #[serde(default)]
+    pub(super) left_out: LeftOut,
+}
+
+/// The hashes of the names of keys that an import could not copy.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct LeftOut(BTreeSet<u64>);
+
+impl LeftOut {
+    pub(super) fn of<'a>(names: impl Iterator<Item = &'a [u8]>) -> Self {
+        Self(names.take(LEFT_OUT_MAX).map(xxh3_64).collect())
+    }
+
+    pub(super) fn has(&self, name: &[u8]) -> bool {
+        self.0.contains(&xxh3_64(name))
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.0.len() < LEFT_OUT_MAX
+    }
 }
 
 impl Origin {
@@ -76,9 +102,24 @@ impl Record {
         self.sources.iter().any(|it| it.is_same_database(origin))
     }
 
-    pub(super) fn add(&mut self, origin: &Origin) {
-        self.sources.retain(|it| !it.is_same_database(origin) || it.pattern != origin.pattern);
-        self.sources.push(origin.clone());
+    /// Returns the entry of the source. An existing entry keeps its list of keys that were left out.
+    pub(super) fn add(&mut self, origin: &Origin) -> &mut Origin {
+        let is_same = |it: &Origin| it.is_same_database(origin) && it.pattern == origin.pattern;
+        let index = self.sources.iter().position(is_same).unwrap_or_else(|| {
+            self.sources.push(origin.clone());
+            self.sources.len() - 1
+        });
+        let entry = &mut self.sources[index];
+        *entry = Origin { left_out: std::mem::take(&mut entry.left_out), ..origin.clone() };
+        entry
+    }
+
+    /// The imports from this source. If there is none, any import may be from that source under an earlier address.
+    pub(super) fn into_imports(mut self, origin: &Origin) -> Vec<Origin> {
+        if self.has(origin) {
+            self.sources.retain(|it| it.is_same_database(origin));
+        }
+        self.sources
     }
 
     /// The patterns with which other sources were imported.
@@ -100,6 +141,7 @@ mod tests {
     fn a_stored_source_is_recognised_after_a_restart_or_under_another_address() {
         let record: Record =
             serde_json::from_str(include_str!("../../../fixtures/redis-sources.json")).unwrap();
+        assert!(record.sources[0].left_out.has(b""));
         for (address, run_id, database, is_known) in [
             ("cache:6379", "new", 2, true),
             ("alias:6379", "5f1c", 2, true),
@@ -111,6 +153,7 @@ mod tests {
                 run_id: Some(run_id.into()),
                 database,
                 pattern: "*".into(),
+                left_out: LeftOut::default(),
             };
             assert_eq!(record.has(&origin), is_known);
             assert_eq!(record.other_patterns(&origin) == ["session:*"], !is_known);

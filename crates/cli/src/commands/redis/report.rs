@@ -133,6 +133,9 @@ impl Report {
         }
         if self.extra.stale > 0 {
             let remedy = match self.extra.has_protected {
+                true if self.direction == Direction::Export => {
+                    "They may also never have been imported. Choose your keys with --match, which lets --delete-extra delete all such keys that match."
+                }
                 true => {
                     "They may also be from another source. To leave them alone, choose this source's keys with --match. To delete them, give --delete-extra and --only-source."
                 }

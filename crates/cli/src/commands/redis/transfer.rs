@@ -7,8 +7,8 @@ use ringfort_request::redis::keys::DATABASES;
 
 use super::extra::Policy;
 use super::key::{Stop, command};
-use super::record::{Origin, Record};
-use super::report::{Direction, notice};
+use super::record::{LeftOut, Origin, Record};
+use super::report::{Direction, Report, notice};
 use super::server::{Address, Cluster, Database, Pair, Remote, Server, field, temporary_name};
 use super::{follow, walk};
 use crate::arguments::redis::{ExportArguments, ImportArguments, RedisCommand, TransferArguments};
@@ -128,8 +128,12 @@ impl Transfer<'_> {
                 break;
             }
             let record = Record::load(&self.cluster, number).await?;
+            let is_known = |record: Record| match self.direction {
+                Direction::Import => record.has(&self.origin(number)),
+                Direction::Export => record.sources.iter().any(|it| it.database == number),
+            };
             // Without the record, only the database that the user is known to have a grant for can be examined.
-            if record.map_or(number == 0, |record| record.has(&self.origin(number))) {
+            if record.map_or(number == 0, is_known) {
                 known.push(number);
             }
         }
@@ -170,8 +174,16 @@ impl Transfer<'_> {
     pub(super) async fn begin(&self, Pair { source, target }: Pair<'_>) -> Result<Policy, Stop> {
         let deletes = self.arguments.delete_extra;
         let mut policy =
-            Policy { deletes, is_strict: deletes || self.overwrites(), protected: Vec::new() };
+            Policy { deletes, is_strict: deletes || self.overwrites(), ..Policy::default() };
         if self.direction == Direction::Export {
+            let record = Record::load(&self.cluster, source.number).await?;
+            let is_native = record.as_ref().is_some_and(|it| it.sources.is_empty());
+            let imports = record.unwrap_or_default().into_imports(&self.origin(target.number));
+            if !is_native && self.arguments.pattern.is_none() {
+                let known = imports.iter().filter(|it| it.left_out.is_complete());
+                policy.imported = Some(known.map(|it| it.pattern.clone()).collect());
+            }
+            policy.left_out.extend(imports.into_iter().map(|it| it.left_out));
             return Ok(policy);
         }
         let (origin, number) = (self.origin(source.number), target.number);
@@ -193,6 +205,41 @@ impl Transfer<'_> {
         );
         policy.protected.extend((!is_alone).then(|| "*".into()));
         Ok(policy)
+    }
+
+    /// Records the keys that an import has left out, so that an export does not delete their only copies.
+    pub(super) async fn end(
+        &self,
+        Pair { source, target }: Pair<'_>,
+        report: &Report,
+    ) -> Result<(), Failure> {
+        if self.direction == Direction::Import
+            && let Some(old) = Record::load(&self.cluster, target.number).await?
+        {
+            let keys = report.not_copied.keys().filter(|key| key.0 == source.number);
+            let mut new = old.clone();
+            new.add(&self.origin(source.number)).left_out = LeftOut::of(keys.map(|key| &key.1[..]));
+            if new != old {
+                new.store(&self.cluster, target.number).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Names the databases in which the target of an export has keys that the export does not look at.
+    pub(super) async fn name_skipped(&self, copied: &BTreeSet<u32>) -> Result<(), Stop> {
+        if self.direction == Direction::Export && self.only.is_none() {
+            let filled = self.servers().1.databases(None).await?;
+            for (number, _) in filled.iter().filter(|it| !copied.contains(&it.0)) {
+                notice(
+                    self.format(),
+                    &format!(
+                        "the target's database {number} is left alone, because Ringfort has no keys for it. To include it, export again with a URL that ends with /{number}"
+                    ),
+                );
+            }
+        }
+        Ok(())
     }
 
     /// The number of keys that the target of an export has evicted since its start.
@@ -219,6 +266,12 @@ impl Transfer<'_> {
 
     fn origin(&self, database: u32) -> Origin {
         let (address, run_id) = (self.remote.address.clone(), self.remote.run_id.clone());
-        Origin { address, run_id, database, pattern: self.pattern().into() }
+        Origin {
+            address,
+            run_id,
+            database,
+            pattern: self.pattern().into(),
+            left_out: LeftOut::default(),
+        }
     }
 }

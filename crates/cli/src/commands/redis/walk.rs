@@ -21,6 +21,7 @@ enum Pass {
 pub(super) async fn run(transfer: &Transfer<'_>) -> Result<Exit, Failure> {
     let (mut numbers, total) = transfer.filled().await?;
     numbers.extend(transfer.known().await?);
+    transfer.name_skipped(&numbers).await?;
     let (mut pairs, mut policies) = (Vec::new(), Vec::new());
     for number in numbers {
         pairs.push(transfer.pair(number).await?);
@@ -41,6 +42,9 @@ pub(super) async fn run(transfer: &Transfer<'_>) -> Result<Exit, Failure> {
             walked.map_err(|failure| report.explain(failure, format))?;
         }
         bar.finish_and_clear();
+    }
+    for pair in pairs {
+        transfer.end(pair, &report).await?;
     }
     if transfer.evictions()? > evictions {
         report.remedy = Some("The target has evicted keys. Raise its maxmemory, and export again.");

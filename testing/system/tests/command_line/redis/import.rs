@@ -115,6 +115,9 @@ fn each_key_that_cannot_be_taken_is_named_and_leaves_nothing() {
     assert_eq!(names(&report["not_imported"]), expected);
     assert_eq!((&report["equal"], &report["different"]), (&json!(1), &json!([])));
     assert_eq!(Database::of(&shell, 0).call("KEYS *"), "*1 $4 fine");
+    // The way back must not delete the only copies of those keys.
+    let export = valkey.import(" --replace --delete-extra -o json").replace("import", "export");
+    assert_eq!(shell.ok(&export).json()["deleted"], 0);
 }
 
 #[test]

@@ -9,17 +9,16 @@ use redis::{Cmd, Connection, RedisResult};
 
 use super::listener::Listener;
 use crate::commands::redis::key::{Stop, Word, command, parse};
-use crate::commands::redis::server::{Remote, field};
+use crate::commands::redis::server::{Remote, Scan, field};
 use crate::exit::Failure;
 
 /// The lines of `INFO` that begin with these words change if the source's keys may have changed without a notification.
-const GAPS: [(&[&str], &str); 4] = [
+const GAPS: [(&[&str], &str); 3] = [
     (
         &["run_id:", "role:", "master_replid:"],
         "the source's role or history of replication has changed",
     ),
     (&["cmdstat_config|resetstat:"], "the source's statistics were reset"),
-    (&["cmdstat_flush"], "a database of the source was flushed"),
     (&["cmdstat_swapdb:"], "databases of the source were swapped"),
 ];
 const STREAM_COMMANDS: &[&str] = &[
@@ -47,6 +46,8 @@ pub(super) struct Changed {
     pub(super) names: Vec<Word>,
     /// Whether any stream may have changed too.
     pub(super) has_streams: bool,
+    /// Whether any database was flushed.
+    pub(super) has_flush: bool,
 }
 
 impl Changes {
@@ -86,7 +87,26 @@ impl Changes {
         {
             return Err(Stop::Missed("the source's configuration has changed".into()));
         }
-        Ok(Changed { names: Vec::from_iter(names), has_streams: differs(STREAM_COMMANDS) })
+        Ok(Changed {
+            names: Vec::from_iter(names),
+            has_streams: differs(STREAM_COMMANDS),
+            has_flush: differs(&["cmdstat_flush"]),
+        })
+    }
+
+    /// Whether a database has a key that is older than the flush in `changed`, which proves that another database was flushed.
+    pub(super) async fn has_survivor(
+        &self,
+        changed: &Changed,
+        mut scan: Scan<'_>,
+    ) -> Result<bool, Stop> {
+        while let Some(mut names) = scan.next().await? {
+            names.retain(|name| changed.names.binary_search(name).is_err());
+            if !names.is_empty() {
+                return self.listener.has_unchanged(&names).map_err(Stop::Missed);
+            }
+        }
+        Ok(false)
     }
 
     pub(super) fn is_urgent(&self) -> bool {

@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use super::changes::{Changed, Changes, check_source};
+use indicatif::ProgressBar;
+
+use super::changes::{Changes, check_source};
 use super::replica::Replica;
 use super::signals::Ending;
 use super::status::Status;
 use crate::commands::progress::keys;
 use crate::commands::redis::extra::Extra;
-use crate::commands::redis::key::{Stop, Word};
+use crate::commands::redis::key::{ATTEMPTS, Stop, Word};
 use crate::commands::redis::report::{Direction, Report, notice};
 use crate::commands::redis::transfer::Transfer;
 use crate::exit::{Exit, Failure};
@@ -46,6 +48,8 @@ struct Follower<'a> {
     run_id: Option<String>,
     /// The number of copied keys that the latest audit has not found in the source.
     lost: usize,
+    /// The positions of the replicas whose source may have been flushed.
+    flushed: BTreeSet<usize>,
 }
 
 /// What the replicas have done since the previous round.
@@ -68,8 +72,10 @@ pub(in crate::commands::redis) async fn run(transfer: &Transfer<'_>) -> Result<E
         has_copied: false,
         run_id,
         lost: 0,
+        flushed: BTreeSet::new(),
     };
     follower.add_replicas(transfer.known().await?.into_iter().collect()).await?;
+    let mut late_copies = 0;
     let failure = loop {
         let reason = match Box::pin(follower.follow()).await {
             Ok(report) => return Ok(report.finish(format)),
@@ -77,6 +83,10 @@ pub(in crate::commands::redis) async fn run(transfer: &Transfer<'_>) -> Result<E
             Err(Stop::Fatal(failure)) if transfer.remote.is_lost() => failure.into_message(),
             Err(stop) => break Failure::from(stop),
         };
+        late_copies += usize::from(follower.ending.is_asked());
+        if late_copies == ATTEMPTS {
+            break Failure::not_done(reason);
+        }
         notice(
             format,
             &format!("changes may have been missed, so the import copies again: {reason}"),
@@ -115,12 +125,25 @@ impl Follower<'_> {
         }
         self.keep_up().await?;
         let is_cheap = pass_time < LAST_PASS_MAX && self.count() <= 2 * pass_keys + BATCH_KEYS;
-        if is_cheap && self.changes.is_some() {
+        if self.changes.is_some() && (is_cheap || self.lacks_keys().await?) {
             self.update_all("comparing").await?;
         } else if self.replicas.iter().any(|it| it.extra.stale > 0) {
             self.pass(Pass::Sweep, "checking").await?;
         }
-        self.finish().await
+        let report = self.finish().await?;
+        for replica in &self.replicas {
+            transfer.end(replica.pair, &report).await?;
+        }
+        Ok(report)
+    }
+
+    async fn lacks_keys(&self) -> Result<bool, Stop> {
+        for replica in &self.replicas {
+            if replica.lacks_keys(self.transfer.pattern()).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Fails if a new copy would destroy data that only Ringfort has.
@@ -130,8 +153,7 @@ impl Follower<'_> {
         if copied > 0 {
             self.pass(Pass::Audit, "checking").await?;
         }
-        if run_id != self.run_id && 2 * self.lost > copied && !self.transfer.arguments.delete_extra
-        {
+        if run_id != self.run_id && 2 * self.lost > copied {
             return Err(Failure::not_done(format_args!(
                 "the source has restarted without {} of {}, so Ringfort may have their only copy, and keeps them. To bring them back, run `ringfort redis export`. To delete them, import again with --replace --delete-extra",
                 self.lost,
@@ -186,6 +208,18 @@ impl Follower<'_> {
             self.update_all("comparing").await?;
         }
         self.copy_changes().await?;
+        for index in std::mem::take(&mut self.flushed) {
+            let number = self.replicas[index].pair.source.number;
+            notice(
+                self.transfer.format(),
+                &format!(
+                    "the source's database {number} may have been flushed, so the import copies again"
+                ),
+            );
+            self.replicas[index].reconsider_problems();
+            self.visit(Pass::Audit, index, &ProgressBar::hidden()).await?;
+            self.visit(Pass::Sweep, index, &ProgressBar::hidden()).await?;
+        }
         let mut round = Round::default();
         for replica in &mut self.replicas {
             let activity = std::mem::take(&mut replica.activity);
@@ -200,10 +234,18 @@ impl Follower<'_> {
 
     async fn copy_changes(&mut self) -> Result<(), Stop> {
         let changed = self.changes.as_mut().map(|it| it.take(&self.transfer.remote)).transpose()?;
-        let Changed { names, has_streams } = changed.unwrap_or_default();
+        let changed = changed.unwrap_or_default();
+        let names = &changed.names;
         self.add_replicas(BTreeSet::new()).await?;
-        for replica in &mut self.replicas {
-            let suspects = replica.suspects(has_streams).await?.into_iter();
+        for (index, replica) in self.replicas.iter_mut().enumerate() {
+            if let Some(changes) = self.changes.as_ref().filter(|_| changed.has_flush)
+                && !changes
+                    .has_survivor(&changed, replica.pair.source.scan(self.transfer.pattern()))
+                    .await?
+            {
+                self.flushed.insert(index);
+            }
+            let suspects = replica.suspects(changed.has_streams).await?.into_iter();
             let suspects =
                 Vec::from_iter(suspects.filter(|name| names.binary_search(name).is_err()));
             for names in names.chunks(BATCH_KEYS).chain(suspects.chunks(BATCH_KEYS)) {
@@ -223,34 +265,39 @@ impl Follower<'_> {
         let bar = transfer.bar(verb, self.add_replicas(BTreeSet::new()).await?);
         let visit = async {
             for index in 0..self.replicas.len() {
-                let replica = &mut self.replicas[index];
-                match pass {
-                    Pass::Audit => {}
-                    Pass::Update => replica.reconsider_problems(),
-                    Pass::Sweep => {
-                        replica.extra = Extra { deleted: replica.extra.deleted, ..Extra::default() }
-                    }
-                }
-                let scanned =
-                    if pass == Pass::Update { replica.pair.source } else { replica.pair.target };
-                let mut scan = scanned.scan(transfer.pattern());
-                while let Some(names) = scan.next().await? {
-                    bar.inc(names.len() as u64);
-                    match pass {
-                        Pass::Audit => self.lost += self.replicas[index].audit(names).await?,
-                        Pass::Update => self.replicas[index].update(&names, true).await?,
-                        Pass::Sweep => self.replicas[index].sweep(names).await?,
-                    }
-                    if self.changes.as_ref().is_some_and(Changes::is_urgent) {
-                        self.copy_changes().await?;
-                    }
-                }
+                self.visit(pass, index, &bar).await?;
             }
             Ok(())
         };
         let result = Box::pin(visit).await;
         bar.finish_and_clear();
         result
+    }
+
+    /// Makes a pass over one replica.
+    async fn visit(&mut self, pass: Pass, index: usize, bar: &ProgressBar) -> Result<(), Stop> {
+        let replica = &mut self.replicas[index];
+        match pass {
+            Pass::Audit => {}
+            Pass::Update => replica.reconsider_problems(),
+            Pass::Sweep => {
+                replica.extra = Extra { deleted: replica.extra.deleted, ..Extra::default() }
+            }
+        }
+        let scanned = if pass == Pass::Update { replica.pair.source } else { replica.pair.target };
+        let mut scan = scanned.scan(self.transfer.pattern());
+        while let Some(names) = scan.next().await? {
+            bar.inc(names.len() as u64);
+            match pass {
+                Pass::Audit => self.lost += self.replicas[index].audit(names).await?,
+                Pass::Update => self.replicas[index].update(&names, true).await?,
+                Pass::Sweep => self.replicas[index].sweep(names).await?,
+            }
+            if self.changes.as_ref().is_some_and(Changes::is_urgent) {
+                self.copy_changes().await?;
+            }
+        }
+        Ok(())
     }
 
     /// Begins to follow these databases, and all that have keys now. Returns the number of keys if that is known.

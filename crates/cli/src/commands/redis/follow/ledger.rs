@@ -10,7 +10,7 @@ use crate::commands::redis::key::TIME_TOLERANCE_MS;
 use crate::commands::redis::read::Whole;
 
 /// Two readings of one deadline on the same server can differ by this much.
-const JITTER: Duration = Duration::from_secs(1);
+pub(super) const JITTER: Duration = Duration::from_secs(1);
 /// The deadlines of a key and of its copy can differ by this much.
 const DRIFT: Duration = Duration::from_millis(TIME_TOLERANCE_MS);
 

@@ -56,17 +56,27 @@ impl Listener {
 
     /// Takes the names of all keys that have changed until now, or says why some may be missing.
     pub(super) fn take(&self) -> Result<BTreeSet<Word>, String> {
-        let now = Some(Instant::now());
-        let is_behind = |inbox: &mut Inbox| inbox.gap.is_none() && inbox.complete_until < now;
-        let mut inbox = self.0.changed.wait_while(self.0.lock(), is_behind).expect(UNPOISONED);
+        let mut inbox = self.complete_inbox()?;
         inbox.bytes = 0;
-        inbox.gap.clone().map_or_else(|| Ok(std::mem::take(&mut inbox.names)), Err)
+        Ok(std::mem::take(&mut inbox.names))
+    }
+
+    /// Whether one of the keys has not changed since the names were last taken.
+    pub(super) fn has_unchanged(&self, names: &[Word]) -> Result<bool, String> {
+        self.complete_inbox().map(|inbox| names.iter().any(|name| !inbox.names.contains(name)))
     }
 
     /// Whether the names should be taken before other work continues.
     pub(super) fn is_urgent(&self) -> bool {
         let inbox = self.0.lock();
         inbox.bytes > BYTES_MAX / 8 || inbox.gap.is_some()
+    }
+
+    fn complete_inbox(&self) -> Result<MutexGuard<'_, Inbox>, String> {
+        let now = Some(Instant::now());
+        let is_behind = |inbox: &mut Inbox| inbox.gap.is_none() && inbox.complete_until < now;
+        let inbox = self.0.changed.wait_while(self.0.lock(), is_behind).expect(UNPOISONED);
+        inbox.gap.clone().map_or(Ok(inbox), Err)
     }
 }
 
@@ -112,7 +122,8 @@ impl Inbox {
                 let name = rest.and_then(|rest| rest.splitn(2, |byte| *byte == b':').nth(1));
                 self.insert(name.unwrap_or(payload), pattern);
             }
-            [_, _, Value::Nil] => self.gap = Some("a database of the source was flushed".into()),
+            // A flush also shows in the statistics of commands.
+            [_, _, Value::Nil] => {}
             _ => self.gap = Some("the source has sent an unknown notification".into()),
         }
     }

@@ -10,7 +10,7 @@
 //!
 //! - **When a round ends, Ringfort has every write that the source had acknowledged when the round began**, except in keys that are named
 //!   as problems. The lag is the time since that beginning.
-//! - **Every write is read back**, so the end needs no pass over all keys.
+//! - **Every write is read back**, so the end only counts Ringfort's keys.
 //! - **A key is checked against the ledger before it is changed.** The import ends at the first key that another client has changed.
 
 mod changes;

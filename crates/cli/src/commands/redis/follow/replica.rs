@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
-use ringfort_request::redis::keys::Kind;
+use ringfort_request::redis::keys::{Kind, NAME_BYTES_MAX};
 
 use super::groups::{self, Fingerprints};
-use super::ledger::{Author, Ledger, Mark};
+use super::ledger::{Author, JITTER, Ledger, Mark};
 use super::patch::{self, Content};
 use super::shadow::Shadow;
 use crate::commands::redis::extra::{self, Extra, Policy};
@@ -20,6 +20,8 @@ use crate::output;
 
 /// The memory for the shadows of one database. A collection without a shadow is read from Ringfort for each patch.
 const SHADOW_BYTES_MAX: usize = 512 << 20;
+/// `DBSIZE` of a larger database could outlast its request.
+const COUNTED_KEYS_MAX: usize = 2_000_000;
 const KEPT: &str = "Ringfort has another value, which this import has not written";
 
 pub(super) struct Replica<'a> {
@@ -37,6 +39,8 @@ pub(super) struct Replica<'a> {
     pub(super) problems: BTreeMap<Word, String>,
     /// The keys whose problem may pass without a change in the source.
     unsettled: BTreeSet<Word>,
+    /// The small key that was written last. Each round checks this key, because a flush or a rollback of Ringfort loses it.
+    newest: Option<Word>,
 }
 
 #[derive(Default)]
@@ -62,12 +66,14 @@ impl<'a> Replica<'a> {
             streams,
             problems,
             unsettled,
+            newest: None,
         }
     }
 
     /// The keys that need a look although no notification may have named them.
     pub(super) async fn suspects(&self, has_streams: bool) -> Result<BTreeSet<Word>, Stop> {
         let mut names = self.unsettled.clone();
+        names.extend(self.newest.clone());
         if has_streams {
             names.extend(groups::changed(self.pair.source, &self.streams).await?);
         }
@@ -79,7 +85,7 @@ impl<'a> Replica<'a> {
         let Pair { source, target } = self.pair;
         let (mut wanted, mut originals, mut alone) = (Vec::new(), Vec::new(), Vec::new());
         for (name, key) in names.iter().zip(read::describe(source, names).await?) {
-            let had_problem = self.problems.remove(name).is_some();
+            let had_problem = self.problems.remove(name).is_some() && name.len() <= NAME_BYTES_MAX;
             self.unsettled.remove(name);
             self.streams.remove(name);
             match small(key) {
@@ -155,6 +161,20 @@ impl<'a> Replica<'a> {
         self.ledger.count(Instant::now())
     }
 
+    /// Whether Ringfort has fewer keys than the import has left there, for example after an eviction.
+    pub(super) async fn lacks_keys(&self, pattern: &str) -> Result<bool, Stop> {
+        let (target, mut found) = (self.pair.target, 0);
+        if pattern == "*" && self.extra.remaining == 0 && self.count() <= COUNTED_KEYS_MAX {
+            found = target.ask(redis::cmd("DBSIZE")).await?;
+        } else {
+            let mut scan = target.scan(pattern);
+            while let Some(names) = scan.next().await? {
+                found += names.iter().filter(|name| self.ledger.has(name)).count();
+            }
+        }
+        Ok(found < self.ledger.count(Instant::now() + JITTER))
+    }
+
     pub(super) fn add_to(&self, report: &mut Report) {
         report.count(Done::Copied, self.count());
         report.count(Done::Equal, self.count());
@@ -209,6 +229,7 @@ impl<'a> Replica<'a> {
             Err(Stop::TooLarge(_)) => vec![None; writes.len()],
             results => results?,
         };
+        self.newest = writes.last().map(|it| it.0.name.clone()).or(self.newest.take());
         for (written, result) in writes.iter().zip(results) {
             let name = &written.0.name;
             self.ledger.set(name, result.map(|_| Mark::of(written)));

@@ -69,7 +69,7 @@ impl State {
         };
         for mut fields in listed {
             let group: Word = parse(fields.remove("name"))?;
-            let pending = read_pending(database, name, &group, head.last).await?;
+            let pending = read_pending(database, name, &group).await?;
             let consumers: Vec<Fields> =
                 database.ask(command("XINFO", ("CONSUMERS", name, &group))).await?;
             let consumers = consumers
@@ -94,13 +94,13 @@ impl State {
         if !self.groups.keys().eq(other.groups.keys()) {
             return Some("other consumer groups");
         }
-        // The counters only serve to compute the lag of a group.
+        // The counters only serve to compute the lag of a group. The removal of a placeholder can raise the greatest deleted id.
         let counters = self.head.counters.zip(other.head.counters);
         self.groups.values().zip(other.groups.values()).find_map(|(this, that)| {
             let mut pending = this.pending.values().zip(that.pending.values());
             if this.delivered != that.delivered
                 || counters.is_some_and(|(own, other)| {
-                    own != other || this.entries_read != that.entries_read
+                    own.0 != other.0 || this.entries_read != that.entries_read
                 })
             {
                 Some("another position of a consumer group")
@@ -211,12 +211,11 @@ async fn read_pending(
     database: Database<'_>,
     name: &[u8],
     group: &[u8],
-    last: Id,
 ) -> Result<BTreeMap<Id, Pending>, Stop> {
     let (mut pending, mut next) = (BTreeMap::new(), Some(Id::MIN));
     while let Some(first) = next.take() {
         let page: Vec<Value> =
-            database.ask(command("XPENDING", (name, group, first, last, PENDING_PAGE))).await?;
+            database.ask(command("XPENDING", (name, group, first, "+", PENDING_PAGE))).await?;
         let (now_ms, has_more) = (unix_ms(), page.len() == PENDING_PAGE);
         for entry in page {
             let (id, owner, idle_ms, deliveries): (Word, _, u64, _) = parse(Some(entry))?;

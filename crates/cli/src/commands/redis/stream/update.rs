@@ -72,7 +72,9 @@ impl Update<'_> {
     async fn append(&self, after: Id) -> Result<(), Stop> {
         let pending = self.new.groups.values().flat_map(|group| group.pending.keys().copied());
         let mut pending =
-            BTreeSet::from_iter(pending.filter(|id| *id > after)).into_iter().peekable();
+            BTreeSet::from_iter(pending.filter(|id| *id > after && *id <= self.new.head.last))
+                .into_iter()
+                .peekable();
         let mut entries = Entries::between(after.next(), self.new.head.last);
         loop {
             let mut piece =
@@ -102,7 +104,7 @@ impl Update<'_> {
         let old = old.unwrap_or(&empty);
         let acknowledged = old.pending.keys().filter(|id| !new.pending.contains_key(id));
         self.send_each(acknowledged, |id| command("XACK", (name, group, id))).await?;
-        let changed = new.pending.iter().filter(|(id, new)| {
+        let changed = new.pending.range(..=self.new.head.last).filter(|(id, new)| {
             old.pending.get(id).is_none_or(|old| !old.is_like(new, DELIVERY_TOLERANCE_MS))
         });
         let claim = |(id, pending): (&Id, &Pending)| {
@@ -134,8 +136,6 @@ impl Update<'_> {
                     return Ok(false);
                 }
             }
-            // An entry with a greater id was removed after the new state was read, perhaps by a trim.
-            piece.retain(|id, _| head.counters.is_none_or(|(_, deleted)| *id <= deleted));
             self.delete(&piece).await?;
             (surplus, first) = (surplus.saturating_sub(piece.len()), last.next());
         }

@@ -78,3 +78,30 @@ fn one_collection_is_copied_to_another_database_of_ringfort_but_not_onto_itself(
         .exits(2)
         .says("the same database");
 }
+
+#[test]
+#[ignore = "needs valkey-server"]
+fn an_export_empties_an_imported_database_but_spares_keys_that_were_never_imported() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    let (old, promoted) = (Valkey::start(&shell, ""), Valkey::start(&shell, ""));
+    old.run("SET job:1 a");
+    promoted.run("MSET job:1 a other b\nSELECT 2\nSET job:2 a");
+    shell.ok(&old.import(" --match job:*"));
+    Database::of(&shell, 0).call("DEL job:1");
+    let export = promoted.import(" --replace --delete-extra").replace("import", "export");
+    shell.run(&export).exits(1).says("deleted 1").says("database 2 is left alone").says("--match");
+    shell.ok(&format!("{export} --match *")).says("deleted 1");
+}
+
+#[test]
+#[ignore = "needs valkey-server"]
+fn pending_entries_that_contradict_the_counters_of_their_stream_are_copied_or_named() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    let valkey = Valkey::start(&shell, "");
+    valkey.run(&format!("{GROUPS}\nXSETID jobs 5 MAXDELETEDID 1"));
+    shell.ok(&valkey.import(""));
+    valkey.run("XTRIM jobs MAXLEN 0\nXSETID jobs 2");
+    shell.run(&valkey.import(" --replace")).exits(1).says("left out 1");
+}

@@ -43,14 +43,17 @@ fn every_kind_of_change_arrives_while_the_import_follows() {
     let shell = Shell::new(home.path(), nodes.ports());
     let (valkey, database) = (Valkey::start(&shell, ""), Database::of(&shell, 0));
     valkey.run(&(String::from_iter((1..=1100).map(step)) + GROUPS + "\nMSET a 1 b 2 c 3 d 4"));
+    let long = "n".repeat(5000);
+    valkey.run(&format!("SET {long} 1"));
     let mut import = follow(&shell, &valkey.import(""));
+    valkey.run(&format!("RENAME {long} short"));
     for commands in [
         "MOVE a 5\nRENAME b e\nEXPIRE c 5000\nPEXPIRE d 1\nLPOP list 3\nLPUSH list x y\nRPUSH list z\nHDEL hash 000007\nHSET hash 000008 x
         SPOP set\nZPOPMIN zset\nZADD zset 0.1 x\nXDEL stream 900-7\nXTRIM stream MAXLEN 1000\nXADD stream * a b\nEXPIRE set 5000",
         // None of these causes an invalidation.
         "XACK jobs workers 1-0\nXCLAIM jobs workers cy 0 2-0\nXREADGROUP GROUP workers bo STREAMS jobs >\nXGROUP DESTROY jobs late
         XGROUP DELCONSUMER jobs workers idle\nXGROUP CREATE stream new 0\nXREADGROUP GROUP new ann COUNT 30 STREAMS stream >",
-        "LSET list 500 x\nPERSIST set\nRENAME jobs stream\nRENAME hash zset\nXADD c2 5 a b\nRENAME c2 c",
+        "SELECT 9\nFLUSHDB\nSELECT 0\nLSET list 500 x\nPERSIST set\nRENAME jobs stream\nRENAME hash zset\nXADD c2 5 a b\nRENAME c2 c",
     ] {
         change(&valkey, database, commands);
         // A plain import only compares, if it finds every key.
@@ -118,7 +121,7 @@ fn a_source_that_restarts_empty_or_keeps_changing_is_no_success() {
     let (home, nodes) = (tempfile::tempdir().unwrap(), single());
     let shell = Shell::new(home.path(), nodes.ports());
     let valkey = Valkey::start(&shell, "");
-    let (port, line) = (valkey.port, valkey.import(" --replace"));
+    let (port, line) = (valkey.port, valkey.import(" --replace --delete-extra"));
     let mut import = follow(&shell, &line);
     import.signal(Signal::INT).unwrap();
     until("the end", || {
@@ -151,4 +154,18 @@ fn a_kept_key_remains_a_difference_when_the_source_deletes_it() {
     import.signal(Signal::INT).unwrap();
     assert_exit(&mut import, 1);
     assert_eq!(database.call("GET session"), "$3 old");
+}
+
+#[test]
+#[ignore = "needs valkey-server"]
+fn a_key_that_ringfort_has_lost_is_noticed_without_a_last_pass() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    let (valkey, database) = (Valkey::start(&shell, ""), Database::of(&shell, 0));
+    let mut import = follow(&shell, &valkey.import(""));
+    // After this growth, the import no longer expects a pass to be cheap.
+    change(&valkey, database, r#"EVAL "for i=1,1100 do redis.call('set',i,i) end" 0"#);
+    database.call("DEL 7");
+    import.signal(Signal::INT).unwrap();
+    assert_exit(&mut import, 1);
 }

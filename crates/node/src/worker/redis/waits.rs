@@ -203,7 +203,7 @@ impl Waits {
                     Sight::Nothing => line.woken = 0,
                     Sight::Closed => woken.extend(&line.waits),
                     Sight::Collection(head, version) => {
-                        woken.extend(line.choose(now, &self.waits, head, version))
+                        woken.extend(line.choose(now, &self.waits, head, version));
                     }
                 }
                 if line.woken > 0 || matches!(sight, Sight::Unknown) {

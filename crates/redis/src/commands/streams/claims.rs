@@ -93,7 +93,7 @@ impl Terms {
                 b"force" => self.is_forced = true,
                 b"justid" => self.is_just_id = true,
                 b"idle" => {
-                    self.delivered_at = number()?.and_then(|ms| now.checked_sub(ms)).unwrap_or(now)
+                    self.delivered_at = number()?.and_then(|ms| now.checked_sub(ms)).unwrap_or(now);
                 }
                 b"time" => self.delivered_at = number()?.map_or(now, |time| time.min(now)),
                 b"retrycount" => self.deliveries = number()?,

@@ -101,7 +101,7 @@ impl<'a> Read<'a> {
                     return Err(format!("ERR The {option} option is only supported by XREADGROUP. You called XREAD instead.").into());
                 }
                 (b"group", [group, consumer, rest @ ..]) => {
-                    (read.reader, words) = (Some((group, consumer)), rest)
+                    (read.reader, words) = (Some((group, consumer)), rest);
                 }
                 (b"noack", _) => read.is_noack = true,
                 (b"streams", [_, ..]) => break,

@@ -165,14 +165,14 @@ fn eviction_passes_a_locked_database() {
 #[test]
 fn a_program_runs_again_after_eviction_has_made_room_in_its_own_database() {
     let mut scene = Scene::long(0, 1, |run| run.mix.limits.redis_programs.piece_bytes = 16 << 10);
-    for key in 0..45 {
+    for key in 0..95 {
         scene.call(0, &format!("SET old{key} {:010000} EX 1000", 0));
     }
     let runs = counted(&scene, Count::LongRuns);
     let writes = String::from_iter((0..10).map(|key| format!("SETRANGE {key} 9999 x;")));
     let client = scene.hold_after(&writes);
-    // The data may have 512 KiB.
-    evict(&mut scene, Size::Small { limit: 1 << 20, base: 0 });
+    // The data may have 512 KiB more than 50 of the keys.
+    evict(&mut scene, Size::Small { limit: 1 << 20, base: 505_000 });
     scene.release_after(0);
     // Something else takes the room that was made for the second run.
     scene.until(|scene| counted(scene, Count::LongRuns) == runs + 2);
@@ -184,7 +184,7 @@ fn a_program_runs_again_after_eviction_has_made_room_in_its_own_database() {
         .iter()
         .map(|it| it.stored.bytes)
         .sum();
-    scene.run.sizes.set(0, Size::Small { limit: 2 * stored + (64 << 10), base: 0 });
+    scene.run.sizes.set(0, Size::Small { limit: 1 << 20, base: stored - (480 << 10) });
     scene.run.measure_room(0);
     let reply = scene.reply(client, TIMEOUT).unwrap();
     assert!(reply.ends_with("10000 1 0"), "{reply}");

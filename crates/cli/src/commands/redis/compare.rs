@@ -3,7 +3,7 @@
 use redis::Cmd;
 use ringfort_request::redis::keys::Kind;
 
-use super::key::{Element, Key, Stop, TIME_TOLERANCE_MS, Word, command, parse, send_runs};
+use super::key::{Element, Key, Stop, TIME_TOLERANCE_MS, command, parse, send_runs};
 use super::read::{Pieces, Whole};
 use super::report::Done;
 use super::server::{Answer, Database, Pair};
@@ -27,8 +27,11 @@ pub(super) async fn small(target: Database<'_>, keys: &[Whole]) -> Result<Vec<Op
 }
 
 /// Compares a key of any size.
-pub(super) async fn alone(Pair { source, target }: Pair<'_>, name: &Word) -> Result<Done, Stop> {
-    let (mut pieces, mut position) = (Pieces::open(source, name).await?, 0);
+pub(super) async fn alone(
+    Pair { source, target }: Pair<'_>,
+    mut pieces: Pieces<'_>,
+) -> Result<Done, Stop> {
+    let mut position = 0;
     let (key, place) = (&pieces.key.clone(), target.server.name());
     check_outline(key, place, &mut target.run(|| outline(key).into()).await?)?;
     while let Some(elements) = pieces.next().await? {
@@ -46,7 +49,7 @@ pub(super) async fn alone(Pair { source, target }: Pair<'_>, name: &Word) -> Res
     }
     if key.kind == Kind::Stream
         && let Some(what) =
-            State::read(source, name).await?.difference(&State::read(target, name).await?)
+            State::read(source, &key.name).await?.difference(&State::read(target, &key.name).await?)
     {
         return Err(Stop::Problem(format!("it has {what} in {place}")));
     }

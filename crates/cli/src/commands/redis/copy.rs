@@ -55,10 +55,10 @@ pub(super) async fn small(
 /// Copies a key of any size.
 pub(super) async fn alone(
     Pair { source, target }: Pair<'_>,
-    name: &Word,
+    mut pieces: Pieces<'_>,
     replaces: bool,
 ) -> Result<Done, Stop> {
-    let (mut pieces, temporary) = (Pieces::open(source, name).await?, &temporary_name());
+    let temporary = &temporary_name();
     let writer = Writer { target, name: temporary, is_temporary: true };
     let filled = match pieces.key.kind {
         Kind::Stream => fill_stream(source, &pieces.key, writer).await,

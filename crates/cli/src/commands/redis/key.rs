@@ -15,6 +15,8 @@ pub(super) const ELEMENT_BYTES: usize = 256;
 pub(super) const TIME_TOLERANCE_MS: u64 = 60_000;
 /// How often the work on a key is tried.
 pub(super) const ATTEMPTS: usize = 3;
+/// A stream takes many requests, so this many short streams are copied at the same time.
+pub(super) const CONCURRENT_STREAMS: usize = 32;
 
 pub(super) type Word = Vec<u8>;
 /// A value or a member alone; a field and its value; a member and its score; or the id of a stream's entry, and its fields and values.
@@ -70,6 +72,10 @@ impl Key {
     /// Whether one command reads the key, and one command writes the key.
     pub(super) fn is_small(&self) -> bool {
         self.kind == Kind::String || self.kind != Kind::Stream && self.bytes <= PIECE_BYTES
+    }
+
+    pub(super) fn is_short_stream(&self) -> bool {
+        self.kind == Kind::Stream && self.bytes <= PIECE_BYTES
     }
 
     /// Takes the reply to `PTTL`.

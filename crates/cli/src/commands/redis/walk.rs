@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::future::join_all;
 use indicatif::ProgressBar;
 
 use super::extra::{self, Policy};
-use super::key::{ATTEMPTS, Key, Stop, Word, runs};
+use super::key::{ATTEMPTS, CONCURRENT_STREAMS, Key, Stop, Word, runs};
+use super::read::Pieces;
 use super::report::{Done, Report};
 use super::server::Pair;
 use super::transfer::Transfer;
@@ -97,7 +99,8 @@ impl Walk<'_> {
     /// Returns the names that remain: those of large keys, and of keys with any problem.
     async fn visit_small(&mut self, names: Vec<Word>) -> Result<BTreeSet<Word>, Failure> {
         let described = read::describe(self.pair.source, &names).await?.into_iter().flatten();
-        let small = Vec::from_iter(described.filter(Key::is_small));
+        let (small, mut streams): (Vec<_>, Vec<_>) = described.partition(Key::is_small);
+        streams.retain(Key::is_short_stream);
         let mut remaining = BTreeSet::from_iter(names);
         for keys in runs(&small, |key| key.bytes + key.name.len()) {
             let keys = read::small(self.pair.source, keys).await?;
@@ -115,17 +118,37 @@ impl Walk<'_> {
                 }
             }
         }
+        for keys in streams.chunks(CONCURRENT_STREAMS) {
+            // The streams share a connection, so they cannot use `WATCH`. Their states are compared instead.
+            let visits =
+                keys.iter().map(|key| self.visit(Pieces::unwatched(self.pair.source, key.clone())));
+            for (key, result) in keys.iter().zip(join_all(visits).await) {
+                match result {
+                    Ok(done) if remaining.remove(&key.name) => {
+                        self.report.count(done, 1);
+                        self.bar.inc(1);
+                    }
+                    Err(Stop::Fatal(failure)) => return Err(failure),
+                    _ => {}
+                }
+            }
+        }
         Ok(remaining)
+    }
+
+    async fn visit(&self, pieces: Pieces<'_>) -> Result<Done, Stop> {
+        match self.pass {
+            Pass::Copy { replaces } => copy::alone(self.pair, pieces, replaces).await,
+            Pass::Compare => compare::alone(self.pair, pieces).await,
+        }
     }
 
     async fn visit_alone(&mut self, name: Word) -> Result<(), Failure> {
         let mut attempts = 0;
         let reason = loop {
             attempts += 1;
-            let result = match self.pass {
-                Pass::Copy { replaces } => copy::alone(self.pair, &name, replaces).await,
-                Pass::Compare => compare::alone(self.pair, &name).await,
-            };
+            let result =
+                async { self.visit(Pieces::open(self.pair.source, &name).await?).await }.await;
             match result.map(|done| self.report.count(done, 1)) {
                 Ok(()) | Err(Stop::Gone) => return Ok(()),
                 Err(Stop::Retry(_)) if attempts < ATTEMPTS => {}

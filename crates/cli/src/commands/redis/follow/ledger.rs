@@ -82,6 +82,11 @@ impl Ledger {
         self.0.remove(&xxh3_128(name));
     }
 
+    /// Moves the entry of a key into another ledger.
+    pub(super) fn hand_over(&mut self, name: &[u8], other: &mut Self) {
+        other.0.extend(self.0.remove_entry(&xxh3_128(name)));
+    }
+
     /// The number of confirmed keys that have not expired.
     pub(super) fn count(&self, now: Instant) -> usize {
         self.0.values().flatten().filter(|it| it.deadline.is_none_or(|at| at > now)).count()

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use ringfort_request::redis::keys::{Kind, NAME_BYTES_MAX};
 
 use super::groups::{self, Fingerprints};
@@ -10,8 +11,8 @@ use super::ledger::{Author, JITTER, Ledger, Mark};
 use super::patch::{self, Content};
 use super::shadow::Shadow;
 use crate::commands::redis::extra::{self, Extra, Policy};
-use crate::commands::redis::key::{ATTEMPTS, Key, Stop, Word, runs};
-use crate::commands::redis::read::Whole;
+use crate::commands::redis::key::{ATTEMPTS, CONCURRENT_STREAMS, Key, Stop, Word, runs};
+use crate::commands::redis::read::{Pieces, Whole};
 use crate::commands::redis::report::{Done, Report};
 use crate::commands::redis::server::Pair;
 use crate::commands::redis::{compare, copy, read};
@@ -84,11 +85,14 @@ impl<'a> Replica<'a> {
     pub(super) async fn update(&mut self, names: &[Word], is_thorough: bool) -> Result<(), Stop> {
         let Pair { source, target } = self.pair;
         let (mut wanted, mut originals, mut alone) = (Vec::new(), Vec::new(), Vec::new());
+        let mut streams = Vec::new();
         for (name, key) in names.iter().zip(read::describe(source, names).await?) {
             let had_problem = self.problems.remove(name).is_some() && name.len() <= NAME_BYTES_MAX;
             self.unsettled.remove(name);
             self.streams.remove(name);
+            let is_short_stream = key.as_ref().is_ok_and(Key::is_short_stream);
             match small(key) {
+                Err(()) if is_short_stream => streams.push(name),
                 Ok(None) if !had_problem && !self.ledger.has(name) => {}
                 Ok(key) => {
                     wanted.push(name.clone());
@@ -108,6 +112,9 @@ impl<'a> Replica<'a> {
             name.len() + keys.iter().flatten().map(|it| it.bytes).max().unwrap_or(0)
         }) {
             alone.extend(self.update_small(run).await?);
+        }
+        for names in streams.chunks(CONCURRENT_STREAMS) {
+            self.update_streams(names).await?;
         }
         let began = Instant::now();
         for name in alone {
@@ -241,6 +248,28 @@ impl<'a> Replica<'a> {
         Ok(alone)
     }
 
+    /// Updates streams at the same time, each through a replica that has only that key.
+    async fn update_streams(&mut self, names: &[&Word]) -> Result<(), Stop> {
+        let updates = names.iter().map(|&name| {
+            let mut part = Self::new(self.pair, Policy::default(), self.replaces);
+            self.ledger.hand_over(name, &mut part.ledger);
+            self.shadows.remove(name);
+            async move { (Box::pin(part.update_alone(name.clone(), true)).await, part) }
+        });
+        let mut outcome = Ok(());
+        for (name, (result, mut part)) in names.iter().zip(join_all(updates).await) {
+            part.ledger.hand_over(name, &mut self.ledger);
+            self.streams.extend(part.streams);
+            self.problems.extend(part.problems);
+            self.unsettled.extend(part.unsettled);
+            if part.activity.changes > 0 {
+                self.activity.handle_change(name);
+            }
+            outcome = outcome.and(result);
+        }
+        outcome
+    }
+
     async fn update_alone(&mut self, name: Word, is_thorough: bool) -> Result<(), Stop> {
         let mut attempts = 0;
         let reason = loop {
@@ -284,10 +313,12 @@ impl<'a> Replica<'a> {
             fingerprint = groups::fingerprint(source, name).await?;
         }
         if author == Author::Other && !self.replaces {
-            compare::alone(self.pair, name).await.map_err(|stop| match stop {
-                Stop::Problem(_) => Stop::Problem(KEPT.into()),
-                other => other,
-            })?;
+            compare::alone(self.pair, Pieces::unwatched(source, key.clone())).await.map_err(
+                |stop| match stop {
+                    Stop::Problem(_) => Stop::Problem(KEPT.into()),
+                    other => other,
+                },
+            )?;
         }
         let before = self.ledger.get(name).or(found);
         self.ledger.set(name, None);

@@ -114,7 +114,7 @@ impl Record {
         entry
     }
 
-    /// The imports from this source. If there is none, any import may be from that source under an earlier address.
+    /// The imports from this source. Without such an import, all imports count, because the source may have changed its address.
     pub(super) fn into_imports(mut self, origin: &Origin) -> Vec<Origin> {
         if self.has(origin) {
             self.sources.retain(|it| it.is_same_database(origin));

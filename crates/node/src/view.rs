@@ -42,6 +42,12 @@ impl<'a> WorkerView<'a> {
         open_shards(self.0).flat_map(|(_, replica)| replica.programs().values().copied()).collect()
     }
 
+    /// The quotas of the cluster, with their usage in all shards.
+    #[must_use]
+    pub fn quotas(&self) -> ringfort_request::quota::QuotasStatus {
+        ringfort_request::quota::QuotasStatus::default()
+    }
+
     /// The range that a restore has closed in one of its replicas.
     #[must_use]
     pub fn restoring(&self) -> Option<bytes::Bytes> {

@@ -36,11 +36,13 @@ pub enum Cause {
     PeerDenied,
     /// A long Redis program holds the database.
     DatabaseBusy,
+    /// The write does not fit into the quota of its prefix.
+    QuotaExceeded,
 }
 
 impl Cause {
     /// Every cause, without an address.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::NoLeader,
         Self::Restoring,
         Self::NotPrimary { address: None },
@@ -54,6 +56,7 @@ impl Cause {
         Self::MirrorReplaced,
         Self::PeerDenied,
         Self::DatabaseBusy,
+        Self::QuotaExceeded,
     ];
 
     /// The cause of a cluster that is not the primary. An empty address means that none is known.
@@ -107,6 +110,7 @@ impl Cause {
             Self::MirrorReplaced => ("mirror_replaced", Code::Conflict),
             Self::PeerDenied => ("peer_denied", Code::Conflict),
             Self::DatabaseBusy => ("database_busy", Code::Timeout),
+            Self::QuotaExceeded => ("quota_exceeded", Code::StorageFull),
         }
     }
 }

@@ -24,6 +24,7 @@ mod mirror;
 mod mutant;
 mod operation;
 pub mod pipe;
+pub mod quota;
 mod range;
 pub mod redis;
 mod refusal;

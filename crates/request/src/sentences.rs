@@ -54,6 +54,7 @@ pub fn of(cause: &Cause) -> Cow<'static, str> {
             "another cluster answers at the address of the mirror: run `ringfort mirror stop` here, and start the mirror again"
         }
         Cause::DatabaseBusy => "a long command, MULTI block or script holds the Redis database",
+        Cause::QuotaExceeded => "the write exceeds a quota",
         Cause::PeerDenied => {
             "set mirror.user and mirror.password_file to a user that has `backup` there"
         }
@@ -94,6 +95,7 @@ pub fn names(text: &str, cause: &Cause) -> bool {
         | Cause::SourceReplaced
         | Cause::MirrorReplaced
         | Cause::DatabaseBusy
+        | Cause::QuotaExceeded
         | Cause::PeerDenied => text.contains(sentence),
     }
 }

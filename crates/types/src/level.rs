@@ -54,6 +54,8 @@ impl FeatureLevel {
     pub const CONSUMER_GROUPS: Self = Self(7);
     /// Redis clients have shard channels.
     pub const SHARD_CHANNELS: Self = Self(7);
+    /// The catalog has quotas, and shards count the bytes below their prefixes.
+    pub const QUOTAS: Self = Self(7);
     /// The highest level that this version supports. It increases with every change that an earlier version could not apply.
     pub const NEWEST: Self = Self(7);
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_placement::{MemberState, Members, Replica, ShardPlacement, Zone, zone_rank};
+use ringfort_request::quota::Quotas;
 use ringfort_types::{
     ClusterId, Epoch, GroupId, NodeId, NodeNumber, ReplicaId, ShardId, Token, shard_of_token,
 };
@@ -35,6 +36,7 @@ pub struct ClusterMap {
     cluster_id: ClusterId,
     settings: ClusterSettings,
     sites: SiteSettings,
+    quotas: Arc<Quotas>,
     needs_identity: bool,
     members: BTreeMap<NodeNumber, MapMember>,
     left: BTreeMap<NodeNumber, NodeName>,
@@ -90,6 +92,7 @@ impl ClusterMap {
             cluster_id,
             settings,
             sites: SiteSettings::default(),
+            quotas: Arc::default(),
             needs_identity: false,
             members,
             left,
@@ -99,6 +102,17 @@ impl ClusterMap {
         };
         map.check()?;
         Ok(map)
+    }
+
+    /// Returns this map with other definitions of quotas.
+    #[must_use]
+    pub fn with_quotas(self, quotas: Arc<Quotas>) -> Self {
+        Self { quotas, ..self }
+    }
+
+    #[must_use]
+    pub fn quotas(&self) -> &Arc<Quotas> {
+        &self.quotas
     }
 
     fn check(&self) -> Result<(), MapError> {

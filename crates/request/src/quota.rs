@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use ringfort_types::{NamespaceId, Outcome, ShardId, shard_of_token, token_of_prefix};
 
-use crate::redis::{self, CollectionHead};
+use crate::redis::keys::{self, CollectionHead};
 use crate::{Cause, Refusal, sentences};
 
 /// The maximum number of quotas in a cluster.
@@ -106,14 +106,14 @@ impl Quotas {
 #[inline]
 #[must_use]
 pub fn is_exempt(key: &[u8]) -> bool {
-    matches!(redis::split(key), Some((_, [redis::INTERNAL, ..])))
+    matches!(keys::split(key), Some((_, [keys::INTERNAL, ..])))
 }
 
 /// The bytes with which a key counts. A Redis collection also counts the pages that its value states.
 #[inline]
 #[must_use]
 pub fn usage_of(key: &[u8], value: &[u8]) -> u64 {
-    let head = redis::may_have_pages(key, value.len()).then(|| CollectionHead::decode(value));
+    let head = keys::may_have_pages(key, value.len()).then(|| CollectionHead::decode(value));
     let pages = head.flatten().and_then(|(head, _)| head.pages);
     // Any client could store such a value before the quota existed. The bound keeps sums from overflowing.
     plain_usage(key.len(), value.len()) + pages.map_or(0, |pages| pages.bytes.min(1 << 40))

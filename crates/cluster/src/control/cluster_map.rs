@@ -1,6 +1,7 @@
 //! The cluster map: nodes, shards and settings at one epoch of the catalog.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use ringfort_placement::{MemberState, Members, Replica, ShardPlacement, Zone, zone_rank};
 use ringfort_request::quota::Quotas;

@@ -25,6 +25,7 @@ mod mutant;
 mod operation;
 pub mod pipe;
 pub mod quota;
+mod quota_change;
 mod range;
 pub mod redis;
 mod refusal;
@@ -62,6 +63,7 @@ pub use mirror::{
     MirrorRead, MirrorShard, MirrorStep, NewRole, ShardRole, StoredRecord,
 };
 pub use operation::{Condition, Done, Operation, OperationResult, Step};
+pub use quota_change::QuotaChange;
 pub use range::{DeleteRange, ListedKeys, RangeDeleted, end_of_prefix, successor};
 pub use refusal::{AtFault, Refusal};
 pub use request::{Batch, Context, Get, List, Request, Write};

@@ -7,6 +7,7 @@ use prost::Message as _;
 use ringfort_placement::{Capacity, MemberState, ReplicationFactor, Role, Zone};
 use ringfort_proto::cluster as pb;
 use ringfort_proto::peer;
+use ringfort_request::quota::Quotas;
 use ringfort_types::{
     BootId, ClusterId, Epoch, FeatureLevel, Incarnation, NODE_NUMBER_MAX, NodeId, NodeNumber,
     ReplicaId, Version,
@@ -59,6 +60,7 @@ impl RecordValue {
             }
             Self::Accounts(record) => pb::AccountsRecord::from(record).encode_to_vec(),
             Self::Backups(content) => return content.clone(),
+            Self::Quotas(quotas) => quotas.encode_to_vec(),
             Self::Recovery(record) => record.to_wire().encode_to_vec(),
             Self::Group(group) => put_group(group).encode_to_vec(),
         };
@@ -88,6 +90,7 @@ impl RecordValue {
                 Self::Accounts(decode::<pb::AccountsRecord>(bytes, "accounts")?.into())
             }
             RecordKey::Backups => Self::Backups(Bytes::copy_from_slice(bytes)),
+            RecordKey::Quotas => Self::Quotas(get_quotas(bytes)?.into()),
             RecordKey::Recovery(_) => {
                 let record = RecoveryRecord::from_wire(decode(bytes, "recovery")?);
                 Self::Recovery(record.ok_or(wrong("recovery"))?)
@@ -95,6 +98,11 @@ impl RecordValue {
             RecordKey::Group(_) => Self::Group(get_group(decode(bytes, "group")?)?),
         })
     }
+}
+
+pub(super) fn get_quotas(bytes: &[u8]) -> Result<Quotas, WireError> {
+    let quotas: Quotas = decode(bytes, "quotas")?;
+    quotas.check().map(|()| quotas).map_err(|_| wrong("quotas"))
 }
 
 impl From<&AccountsRecord> for pb::AccountsRecord {

@@ -355,7 +355,7 @@ pub struct Command {
     /// The sender knows that authentication is on, and has checked the permission. Feature level 3.
     #[prost(bool, tag = "9")]
     pub is_authorized: bool,
-    #[prost(oneof = "command::What", tags = "3, 4, 5, 6, 7, 8, 40, 41, 42")]
+    #[prost(oneof = "command::What", tags = "3, 4, 5, 6, 7, 8, 40, 41, 42, 43")]
     pub what: ::core::option::Option<command::What>,
 }
 /// Nested message and enum types in `Command`.
@@ -383,6 +383,9 @@ pub mod command {
         FinishUpgrade(super::FinishUpgradeCommand),
         #[prost(message, tag = "42")]
         Backups(super::BackupsCommand),
+        /// Feature level 7. The new record `quotas`, with the version that it replaces. See docs/formats/catalog.md.
+        #[prost(bytes, tag = "43")]
+        Quotas(::prost::bytes::Bytes),
     }
 }
 /// Absent values do not change.

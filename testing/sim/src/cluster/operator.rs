@@ -249,6 +249,7 @@ impl Run {
             | Command::SetNode(_)
             | Command::FinishUpgrade
             | Command::Accounts { .. }
+            | Command::Quotas(_)
             | Command::Backups { .. } => return,
         };
         self.totals.add(count, 1);

@@ -1,9 +1,13 @@
 //! A node's copy of the catalog, and the deltas that update it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ringfort_placement::MemberState;
-use ringfort_types::{ClusterId, Epoch, GroupId, NodeId, NodeNumber, ShardId, Version};
+use ringfort_request::quota::Quotas;
+use ringfort_types::{
+    ClusterId, Epoch, FeatureLevel, GroupId, NodeId, NodeNumber, ShardId, Version,
+};
 
 use super::super::cluster_map::{ClusterMap, MapError, MapMember};
 use super::super::formation_record::FormationRecord;
@@ -149,6 +153,26 @@ impl CatalogCopy {
         }
     }
 
+    /// The quotas in force.
+    ///
+    /// A recovery may have lost the removal of a cache, so the caches of a record from before the latest recovery are paused. The version
+    /// rises even without a record, because shards may have logged definitions that the catalog has lost.
+    #[must_use]
+    pub fn quotas(&self) -> Arc<Quotas> {
+        let mut quotas = match self.get(RecordKey::Quotas) {
+            Some((_, RecordValue::Quotas(quotas))) => Arc::clone(quotas),
+            _ => Arc::default(),
+        };
+        let recovery = self.recoveries().last().map_or(0, |record| record.id.number.into());
+        let has_level = self.settings().is_ok_and(|it| it.feature_level >= FeatureLevel::QUOTAS);
+        if has_level && quotas.version.recovery < recovery {
+            let recovered = Arc::make_mut(&mut quotas);
+            recovered.version.recovery = recovery;
+            recovered.pause();
+        }
+        quotas
+    }
+
     /// The recoveries from a lost majority, the oldest first.
     pub fn recoveries(&self) -> impl Iterator<Item = &RecoveryRecord> {
         self.records.range(RecordKey::Recovery(0)..).filter_map(|(_, (_, value))| match value {
@@ -265,6 +289,7 @@ impl CatalogCopy {
                 (RecordKey::Settings, RecordValue::Settings(_))
                 | (RecordKey::Accounts, RecordValue::Accounts(_))
                 | (RecordKey::Backups, RecordValue::Backups(_))
+                | (RecordKey::Quotas, RecordValue::Quotas(_))
                 | (RecordKey::Recovery(_), RecordValue::Recovery(_))
                 | (RecordKey::Counter, RecordValue::Counter(_)) => {}
                 _ => return Err(DeltaError::Kind(*key)),
@@ -300,7 +325,7 @@ impl CatalogCopy {
         }
         let (epoch, cluster_id) = (self.epoch, self.cluster_id);
         let map = ClusterMap::new(epoch, cluster_id, settings, members, left, catalog, shards)?;
-        let map = map.with_sites(sites);
+        let map = map.with_sites(sites).with_quotas(self.quotas());
         Ok(map.with_identities(self.accounts().is_some_and(|(_, accounts)| accounts.is_enabled)))
     }
 

@@ -8,6 +8,7 @@
 //!   counter         the counter of the next replica id
 //!   accounts        users, roles and signing keys, once there are any
 //!   backups         the schedule of backups, and how they went
+//!   quotas          the definitions of quotas and caches
 //!   recovery/0001   a recovery from a lost majority
 //! ```
 //!

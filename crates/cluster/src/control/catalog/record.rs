@@ -1,10 +1,12 @@
 //! The records of the catalog.
 
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ringfort_placement::{DesiredNodes, MemberState, Replica, Role, ShardPlacement};
 use ringfort_raft::{Configuration, ConfigurationAge};
+use ringfort_request::quota::Quotas;
 use ringfort_types::{GroupId, NODE_NUMBER_MAX, NodeId, NodeNumber, ReplicaId, ShardId, Version};
 
 use super::super::formation_record::{FormationRecord, NodeInfo};
@@ -30,6 +32,8 @@ pub enum RecordKey {
     Accounts,
     /// The schedule of backups, and the results of past backups.
     Backups,
+    /// The definitions of quotas and caches.
+    Quotas,
     /// A recovery from a lost majority, by its number.
     Recovery(u32),
 }
@@ -47,6 +51,8 @@ pub enum RecordValue {
     Accounts(AccountsRecord),
     /// What the host has encoded about backups.
     Backups(Bytes),
+    /// The definitions of quotas and caches. See [`CatalogCopy::quotas`](super::CatalogCopy::quotas) for those in force.
+    Quotas(Arc<Quotas>),
     /// A recovery from a lost majority.
     Recovery(RecoveryRecord),
 }
@@ -168,6 +174,7 @@ impl fmt::Display for RecordKey {
             Self::Counter => f.write_str("counter"),
             Self::Accounts => f.write_str("accounts"),
             Self::Backups => f.write_str("backups"),
+            Self::Quotas => f.write_str("quotas"),
             Self::Recovery(number) => write!(f, "recovery/{number:04}"),
             Self::Node(number) => write!(f, "node/{:04}", number.0),
             Self::Group(group) => match group.shard() {
@@ -188,6 +195,7 @@ impl RecordKey {
             None if text == "counter" => Self::Counter,
             None if text == "accounts" => Self::Accounts,
             None if text == "backups" => Self::Backups,
+            None if text == "quotas" => Self::Quotas,
             None if text == "catalog" => Self::Group(GroupId::CATALOG),
             Some(("node", digits)) => {
                 let number = digits.parse().ok().filter(|number| *number <= NODE_NUMBER_MAX);

@@ -121,6 +121,7 @@ pub(super) fn decide(situation: &Situation<'_>, command: &Command, is_dry_run: b
         Command::FinishUpgrade => return situation.finish_upgrade(),
         Command::Accounts { replaces, record } => Ok(situation.accounts(*replaces, record)),
         Command::Backups { replaces, content } => situation.backups(*replaces, content),
+        Command::Quotas(quotas) => Ok(situation.quotas(quotas)),
     };
     match decided {
         Ok(Decision::Write { mut updates, mut done }) => {

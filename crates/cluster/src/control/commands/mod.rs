@@ -15,6 +15,7 @@ mod decide;
 mod earlier_leader;
 mod open;
 mod pending;
+mod quotas;
 mod set_node;
 mod sites;
 mod upgrade;
@@ -22,6 +23,7 @@ mod wire;
 mod wording;
 
 use ringfort_placement::{Capacity, ReplicationFactor, Zone};
+use ringfort_request::quota::Quotas;
 use ringfort_types::{FeatureLevel, NodeId, NodeNumber, ShardId, Version};
 
 use super::catalog::AccountsRecord;
@@ -73,6 +75,8 @@ pub enum Command {
         /// The new record.
         content: bytes::Bytes,
     },
+    /// The quotas are these, as [`Quotas::changed`] has returned them. Their version is that of the definitions that they replace.
+    Quotas(Quotas),
 }
 
 /// New values of settings. `None`: unchanged.

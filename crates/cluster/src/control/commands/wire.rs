@@ -1,5 +1,6 @@
 //! Converts commands and their answers to and from protobuf (`cluster.proto`).
 
+use prost::Message;
 use ringfort_placement::{Capacity, ReplicationFactor, Zone};
 use ringfort_proto::cluster as pb;
 use ringfort_types::{FeatureLevel, NodeId, NodeNumber, ShardId, Version};
@@ -7,7 +8,7 @@ use ringfort_types::{FeatureLevel, NodeId, NodeNumber, ShardId, Version};
 use super::super::formation::JoinRequest;
 use super::super::formation_record::TEXT_BYTES_MAX;
 use super::super::sites::{get_zones, put_zones};
-use super::super::wire::{WireError, get_node, put_node, wrong};
+use super::super::wire::{WireError, get_node, get_quotas, put_node, wrong};
 use super::{
     Command, CommandDone, CommandId, CommandRefusal, CommandRefusalKind, CommandRequest,
     CommandResult, NodeChange, SettingsChange,
@@ -34,6 +35,7 @@ pub fn put_command(id: CommandId, request: &CommandRequest, is_authorized: bool)
         Command::Backups { replaces, content } => {
             What::Backups(pb::BackupsCommand { replaces: replaces.0, content: content.clone() })
         }
+        Command::Quotas(quotas) => What::Quotas(quotas.encode_to_vec().into()),
         Command::SetNode(change) => What::SetNode(pb::SetNodeCommand {
             node_id: change.node.to_string(),
             zone: change.zone.as_ref().map(|zone| zone.0.to_string()),
@@ -93,6 +95,7 @@ pub fn get_command(command: pb::Command) -> Result<(CommandId, CommandRequest), 
         What::Backups(pb::BackupsCommand { replaces, content }) => {
             Command::Backups { replaces: Version(replaces), content }
         }
+        What::Quotas(quotas) => Command::Quotas(get_quotas(&quotas)?),
         What::FinishUpgrade(_) => Command::FinishUpgrade,
         What::Set(change) => {
             let factor = |factor: u32| {

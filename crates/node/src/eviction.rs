@@ -21,7 +21,7 @@
 //! | 3. Tell each leader the last key to evict | `node/src/worker/maintenance/eviction.rs` | `Worker::evict` |
 //! | 4. Propose the commands that expiry uses | `replica/src/replica/expiry.rs` | `Replica::continue_expiry` |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use ringfort_replica::EvictionPlace;
@@ -167,13 +167,24 @@ pub(crate) struct Candidates {
     pub(crate) has_locked: bool,
 }
 
+/// The keys that a pass evicts, and what that means for puts without room.
+#[derive(Debug)]
+pub(crate) struct Choice {
+    /// The last key to evict from each shard.
+    pub(crate) last_keys: BTreeMap<GroupId, EvictionPlace>,
+    /// Whether any put should wait for room.
+    pub(crate) state: EvictionState,
+    /// The most bytes that this pass and recent passes can still free. It is `u64::MAX` while further keys may be evicted.
+    pub(crate) freed_max: u64,
+}
+
 /// Decides how much one node evicts.
 #[derive(Debug, Default)]
 pub(crate) struct Evictor {
     memory: Credit,
     disk: Credit,
-    /// When keys were last chosen.
-    evicted_at: Option<Monotonic>,
+    /// The passes that have chosen keys within [`SHOWS_AFTER_MAX`]: their time, and the size of the data before the eviction.
+    evictions: VecDeque<(Monotonic, u64)>,
     /// The data that was left when no key could be evicted, and when that was.
     permanent: Option<(u64, Monotonic)>,
 }
@@ -219,15 +230,14 @@ impl Evictor {
         of_memory.max(self.disk.need(now, survey, disk, shows_after(survey)))
     }
 
-    /// Chooses the keys that expire first, up to `need` bytes, from the candidates of all workers. Returns the last key of each shard, and
-    /// whether puts should wait for room.
+    /// Chooses the keys that expire first, up to `need` bytes, from the candidates of all workers.
     pub(crate) fn choose(
         &mut self,
         now: Monotonic,
         survey: &EvictionSurvey,
         need: u64,
         all: Vec<Candidates>,
-    ) -> (BTreeMap<GroupId, EvictionPlace>, EvictionState) {
+    ) -> Choice {
         // A key that a worker has not listed may expire before any later one.
         let cut = all.iter().filter(|of| of.is_cut);
         let horizon = cut.map(|of| of.keys.last().map_or(i128::MIN, |last| last.ms_left)).min();
@@ -242,14 +252,22 @@ impl Evictor {
             bytes += key.bytes;
             chosen.insert(key.group, key.place);
         }
+        self.evictions.retain(|(at, _)| now.since(*at) < SHOWS_AFTER_MAX);
         if !chosen.is_empty() {
-            self.evicted_at = Some(now);
+            self.evictions.push_back((now, survey.data));
         }
         let shows_after =
             if survey.unswept >= need { SHOWS_AFTER_MAX } else { shows_after(survey) };
-        let may_show = self.evicted_at.is_some_and(|at| now.since(at) < shows_after);
-        let helps = need == 0 || horizon.is_some() || has_locked || may_show;
-        (chosen, if helps { EvictionState::On } else { EvictionState::NoKeys })
+        // Evictions are not added up, because a key that is written again after each eviction frees its space only once.
+        let recent = self.evictions.iter().filter(|(at, _)| now.since(*at) < shows_after);
+        let (state, freed_max) = match recent.map(|(_, data)| *data).max() {
+            _ if bytes >= need || horizon.is_some() || has_locked => (EvictionState::On, u64::MAX),
+            Some(peak) => {
+                (EvictionState::On, peak.saturating_sub(survey.data) + bytes + survey.unswept)
+            }
+            None => (EvictionState::NoKeys, 0),
+        };
+        Choice { last_keys: chosen, state, freed_max }
     }
 }
 
@@ -378,7 +396,7 @@ mod tests {
                 candidates(&[(1, 1), (3, 2), (1, 5)], is_cut),
                 candidates(&[(2, 3), (2, 4), (4, 9)], false),
             ];
-            let (chosen, _) = Evictor::default().choose(at(0), &survey(0, 0), need, all);
+            let chosen = Evictor::default().choose(at(0), &survey(0, 0), need, all).last_keys;
             chosen.into_iter().map(|(group, place)| (group.0, place)).collect::<Vec<_>>()
         };
         assert_eq!(choose(21, false), [(1, place(1)), (2, place(3)), (3, place(2))]);
@@ -390,7 +408,7 @@ mod tests {
     fn puts_are_refused_once_the_space_of_the_last_key_has_had_time_to_show() {
         let mut evictor = Evictor::default();
         let mut state = |seconds, keys, is_cut| {
-            evictor.choose(at(seconds), &survey(0, 1), 50, vec![candidates(keys, is_cut)]).1
+            evictor.choose(at(seconds), &survey(0, 1), 50, vec![candidates(keys, is_cut)]).state
         };
         assert_eq!(state(0, &[], false), EvictionState::NoKeys);
         assert_eq!(state(0, &[], true), EvictionState::On, "they are being read");

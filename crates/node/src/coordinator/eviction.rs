@@ -13,7 +13,7 @@ use ringfort_replica::EvictionPlace;
 use ringfort_types::{GroupId, Monotonic};
 
 use super::layout::Layout;
-use crate::eviction::{Candidates, EvictionState, EvictionSurvey, Evictor, Room};
+use crate::eviction::{Candidates, Choice, EvictionState, EvictionSurvey, Evictor, Room};
 use crate::worker::admission::{Holdings, Measurement, Space};
 
 /// The pause between two eviction passes while the node has plenty of free space.
@@ -179,11 +179,13 @@ impl Passes {
             (false, false) => INTERVAL,
         };
         self.step = Step::Pausing { until: now + pause, is_behind };
-        let (chosen, state) = self.evictor.choose(self.began, &survey, need, all);
+        let Choice { last_keys: chosen, state, freed_max } =
+            self.evictor.choose(self.began, &survey, need, all);
+        let room_max = memory.free.min(disk.free).saturating_add(freed_max);
         let common = Orders {
             state,
             is_short: memory.is_short() || disk.is_short(),
-            put_max: memory.put_max.min(disk.put_max),
+            put_max: memory.put_max.min(disk.put_max).min(room_max / self.layout.workers as u64),
             evictable: self.evictor.evictable(self.began, &survey, state),
             last_keys: Vec::new(),
             reclaim: disk.is_short().then_some(survey.wanted > 0),
@@ -248,6 +250,32 @@ mod tests {
             assert_eq!(orders(passes.handle_measurement(NOW, measurement))[1].state, state);
             assert_eq!(passes.due(), None);
             assert_pause(&mut passes, pause);
+        }
+    }
+
+    /// A client writes a small key with a time to live again and again, on a node that is full of permanent keys.
+    #[test]
+    fn puts_wait_only_for_as_much_room_as_the_last_keys_can_free() {
+        let mut passes = Passes::new(NOW, Layout { shards: 4, workers: 2 });
+        let mut put_max = |pass: u32, bytes, is_cut| {
+            let now = NOW + INTERVAL_NEAR * pass;
+            let survey = EvictionSurvey { data: 1_000 + bytes, ..EvictionSurvey::default() };
+            passes.poll(now);
+            for survey in [survey, EvictionSurvey::default()] {
+                passes.handle_survey(now, survey, Holdings::default());
+            }
+            passes.handle_measurement(now, disk(404));
+            let place = EvictionPlace::parse(&[2, 0, 0, 0, 0, 0, 0, 0, 1]).unwrap();
+            let keys = vec![Candidate { ms_left: 1, bytes, group: GroupId(1), place }];
+            passes.handle_candidates(now, Candidates { keys, is_cut, has_locked: false });
+            orders(passes.handle_candidates(now, Candidates::default()))[0].put_max
+        };
+        assert_eq!(put_max(0, 60, true), 50, "further keys can be evicted");
+        for pass in 1..20 {
+            assert_eq!(put_max(pass, 10, false), 32, "the space of the first key may still show");
+        }
+        for pass in 20..60 {
+            assert_eq!(put_max(pass, 10, false), 7, "two workers share 4 free and 10 freed bytes");
         }
     }
 

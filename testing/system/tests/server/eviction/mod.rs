@@ -153,7 +153,7 @@ fn run(server: &mut Server, value_bytes: usize, count: u64) -> Result<()> {
     let mut writer = Writer::new(server, value_bytes);
     writer.expect_after_crash(first..count)?;
     let (fit, refusal) = writer.fill_permanently()?;
-    ensure!(refusal.contains("no key with a time to live is left to evict"), "{refusal}");
+    ensure!(refusal.contains("a time to live"), "{refusal}");
     ensure!(writer.numbers("cache/")?.is_empty());
     let held = count - first + PERMANENT.end;
     println!("{held} keys were held after {count} puts, and {fit} fit");

@@ -1,12 +1,15 @@
 //! Puts that wait for room, from eviction or in the log, and the requests around them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ringfort_node::EvictionState;
 use ringfort_node::host::Headroom;
+use ringfort_request::quota::{Quota, Quotas};
 use ringfort_request::{Code, Condition, Identity, Operation, Refusal, Write};
-use ringfort_types::Outcome;
+use ringfort_types::{FeatureLevel, Outcome};
 
+use crate::feature_levels::map;
 use crate::support::{Driver, Requests, code, context, key};
 
 const MIB: usize = 1 << 20;
@@ -58,6 +61,27 @@ fn a_put_that_would_displace_too_much_is_refused_at_once() {
     assert!(refusal.detail.contains("would displace too many keys"), "{refusal}");
     let now = driver.node.now;
     assert_eq!(driver.node.worker().eviction_survey(now).wanted, 0);
+}
+
+#[test]
+fn a_full_node_names_the_reserve_of_a_large_shard_and_a_cache_that_can_shrink() {
+    let mut driver = Driver::new(1);
+    write(&mut driver, 1, put(1, MIB), LONG).unwrap();
+    assert_eq!(answers(&mut driver), [(1, None)]);
+    driver.node.worker().set_growth_max(0);
+    for (epoch, free, applies) in [(1, 8 * MIB, false), (2, MIB, true)] {
+        let (name, prefix) = ("pages".into(), "pages/".into());
+        let quota =
+            Quota { name, prefix, limit_bytes: Some(1), is_cache: applies, ..Quota::default() };
+        let quotas = Arc::new(Quotas { list: vec![quota], ..Quotas::default() });
+        let map = Arc::unwrap_or_clone(map(epoch, FeatureLevel::NEWEST)).with_quotas(quotas);
+        driver.node.worker().handle_map(&Arc::new(map));
+        driver.node.worker().handle_free(free as u64);
+        let detail = write(&mut driver, 2, put(1, MIB), LONG).unwrap_err().detail;
+        for remedy in ["1 MiB for a second copy", "lower the limit of a cache"] {
+            assert_eq!(detail.contains(remedy), applies, "{detail}");
+        }
+    }
 }
 
 #[test]

@@ -30,7 +30,9 @@ pub struct Space {
 pub struct Holdings {
     /// Size of all stores.
     pub stored: u64,
-    /// Size of the largest store, which its next snapshot needs while the previous one still exists.
+    /// Size of the largest store, which every engine needs a second time. The engine `memory` writes a snapshot beside the previous one.
+    /// Engines on disk keep the old files until a compaction of the whole store has ended, or a leader's snapshot has arrived. Without
+    /// this space, deletes would free nothing, and a replica that has fallen behind would never catch up.
     pub largest_store: u64,
     /// Data that is in the log and not yet in a snapshot, by which the next snapshots will be larger.
     pub unflushed: u64,

@@ -1,5 +1,6 @@
 //! The explanations of writes that are refused for lack of room. Each names the node that is full. It owns no state.
 
+use ringfort_request::quota::Quota;
 use ringfort_request::{Code, Refusal};
 use ringfort_types::{GroupId, NodeNumber, ReplicaId, join_names};
 
@@ -12,6 +13,7 @@ use crate::worker::maintenance::queues;
 const REMEDY: &str = "free space there, or delete keys; deletes and reads still work";
 /// The remedy if no majority of the logs takes entries.
 const REMEDY_WITHOUT_LOGS: &str = "free space there, or start the nodes that are down; until then deletes fail too, and reads may";
+const CACHE_REMEDY: &str = "; a full node shrinks no cache, but you can lower the limit of a cache with `ringfort quota set`";
 
 impl Worker {
     /// Why a group may not grow by `growth` bytes, and what helps.
@@ -39,15 +41,39 @@ impl Worker {
         }
     }
 
-    /// What [`Self::explain_full`] is followed by if streams take the space. It names no stream, because the client may not be allowed to read it.
-    pub(in crate::worker) fn explain_streams(&self, full: Full) -> String {
-        let space = queues::space_of_node(self);
+    /// Further remedies, which follow [`Self::explain_full`]. They name no stream or cache, because the client may not be allowed to read it.
+    pub(in crate::worker) fn explain_data(&self, full: Full, group: GroupId) -> String {
         let is_of_data = match full {
-            Full::OwnDisk | Full::QuorumOfDisks => true,
+            Full::OwnDisk | Full::QuorumOfDisks | Full::Memory(FullMemory::Other(_)) => true,
             Full::Memory(FullMemory::Unmeasured) => false,
-            Full::Memory(_) => self.disk.memory.holds_data(),
+            Full::Memory(FullMemory::Own) => self.disk.memory.holds_data(),
         };
-        if !is_of_data || !space.is_notable() {
+        if !is_of_data {
+            return String::new();
+        }
+        let has_cache =
+            self.placement.map().is_some_and(|map| map.quotas().list.iter().any(Quota::evicts));
+        self.explain_streams()
+            + &self.explain_reserve(full, group)
+            + if has_cache { CACHE_REMEDY } else { "" }
+    }
+
+    /// Explains a disk that counts as full although much of it is free, because one shard is large.
+    fn explain_reserve(&self, full: Full, group: GroupId) -> String {
+        let stored = self.replicas.engine.size(group).unwrap_or_default().bytes;
+        if full != Full::OwnDisk || stored < (self.disk.free / 2).max(1 << 20) {
+            return String::new();
+        }
+        format!(
+            "; the reserve includes {} MiB for a second copy of this shard, so data that is spread over more hash tags or Redis \
+             databases needs less space",
+            stored >> 20
+        )
+    }
+
+    fn explain_streams(&self) -> String {
+        let space = queues::space_of_node(self);
+        if !space.is_notable() {
             return String::new();
         }
         format!(

@@ -69,7 +69,9 @@ impl Policy {
             EvictionState::On if self.put_max.is_none_or(|max| growth <= max) => {
                 return Some(Prospect::Room);
             }
-            EvictionState::On => "this write is so large that it would displace too many keys",
+            EvictionState::On => {
+                "too few keys have a time to live, or this write is so large that it would displace too many keys"
+            }
             EvictionState::NoKeys => "no key with a time to live is left to evict",
             EvictionState::AwaitsUpgrade => "eviction begins when all nodes are upgraded",
         };
@@ -289,7 +291,7 @@ impl Worker {
 
     /// The explanation in the refusal of a put, with the reason why nothing is evicted.
     pub(in crate::worker) fn full_detail(&self, full: Full, group: GroupId, growth: u64) -> String {
-        let detail = self.explain_full(full, group, growth) + &self.explain_streams(full);
+        let detail = self.explain_full(full, group, growth) + &self.explain_data(full, group);
         let open = self.replicas.get(group).ok();
         let prospect = open.and_then(|open| self.eviction_for(full, group, open, growth));
         let Some(Prospect::NoRoom(reason)) = prospect else { return detail };

@@ -32,7 +32,7 @@ const (
 	ErrInternal             Code = "internal"               // a fault of the server
 	ErrUnavailable          Code = "unavailable"            // no server, or too few replicas, could be reached
 	ErrTimeout              Code = "timeout"                // no answer has arrived in time
-	ErrStorageFull          Code = "storage_full"           // a node's memory or disk is full
+	ErrStorageFull          Code = "storage_full"           // a quota, or a node's memory or disk, is full
 )
 
 // The codes of the client.
@@ -80,6 +80,8 @@ type Error struct {
 	Primary string
 	// RequestID identifies the request in the logs of the server.
 	RequestID string
+	// CauseName tells errors with the same code apart, such as "quota_exceeded" for [ErrStorageFull]. It is empty for most errors.
+	CauseName string
 
 	cause     error
 	isOverdue bool

@@ -35,6 +35,7 @@ func (f *failure) repeats() bool { return f.err.Code.isTransient() }
 // problem is a refusal in an answer.
 type problem struct {
 	Code           Code    `json:"code"`
+	Cause          string  `json:"cause"`
 	Detail         string  `json:"detail"`
 	Outcome        Outcome `json:"outcome"`
 	CurrentVersion *uint64 `json:"current_version"`
@@ -50,7 +51,7 @@ func (p *problem) failure(header http.Header) *failure {
 	f := &failure{
 		err: Error{
 			Code: p.Code, Message: p.Detail, CurrentVersion: p.CurrentVersion, FailedOp: p.FailedOp, FailedCheck: p.FailedCheck,
-			Key: p.Key + string(p.KeyBytes), Primary: p.Primary, RequestID: header.Get("Ringfort-Request-Id"),
+			Key: p.Key + string(p.KeyBytes), Primary: p.Primary, RequestID: header.Get("Ringfort-Request-Id"), CauseName: p.Cause,
 		},
 		wasSent:  true,
 		mayApply: p.Outcome != NotApplied && p.Code != ErrUnauthenticated,

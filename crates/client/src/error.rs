@@ -191,6 +191,13 @@ impl Error {
         matches!(&self.failure, Failure::Refused(rejection) if rejection.status == gone)
     }
 
+    /// The server's cause, which tells errors with the same code apart. For example, `storage_full` has the cause `quota_exceeded` if a
+    /// quota is full, and no cause if a node is full.
+    #[must_use]
+    pub fn cause_name(&self) -> Option<&'static str> {
+        self.refusal_cause().map(|cause| cause.name())
+    }
+
     /// The cause of the refusal, with the server's own type. It may change.
     #[doc(hidden)]
     #[must_use]
@@ -240,6 +247,12 @@ impl Error {
     pub fn connect_error(&self) -> Option<&ConnectError> {
         self.failure.connect_error()
     }
+}
+
+/// Like [`Error::cause_name`], for the refusal of one operation of a batch.
+#[must_use]
+pub fn cause_name(refusal: &Refusal) -> Option<&'static str> {
+    cause_of(refusal).map(|cause| cause.name())
 }
 
 /// The cause that the text of a refusal carries.

@@ -108,7 +108,7 @@ pub use condition::{NodeCondition, NodeProblem};
 pub use encoding::listing::{ListPage, ListQuery};
 pub use encoding::trace::TraceContext;
 pub use endpoint::{Endpoint, EndpointError};
-pub use error::{ConnectError, Error, Failure, Rejection};
+pub use error::{ConnectError, Error, Failure, Rejection, cause_name};
 pub use gateway::Gateway;
 pub use gateway::scan::GatewayScan;
 pub use hook::CallReport;

@@ -92,7 +92,7 @@ def fields(source: object, *names: str) -> Json:
 def error(failure: Exception) -> Json:
     if not isinstance(failure, ringfort.RingfortError):
         return {"code": "driver", "message": repr(failure)}
-    names = ("code", "outcome", "key", "current_version", "failed_op", "failed_check")
+    names = ("code", "cause_name", "outcome", "key", "current_version", "failed_op", "failed_check")
     return {"message": str(failure), **fields(failure, *names)}
 
 

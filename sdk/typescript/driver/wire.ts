@@ -67,6 +67,7 @@ export function fromError(error: unknown): Json {
   if (!(error instanceof RingfortError)) return { code: "driver", message: String(error) };
   return {
     code: error.code,
+    cause_name: error.causeName,
     message: error.message,
     outcome: error.outcome,
     key: error.key && encode(error.key),

@@ -38,6 +38,7 @@ export type ErrorCode =
 export type Outcome = "not_applied" | "unknown";
 
 export interface ErrorDetails {
+  causeName?: string;
   outcome?: Outcome;
   key?: Bytes;
   currentVersion?: number;
@@ -54,6 +55,8 @@ export interface ErrorDetails {
 export class RingfortError extends Error {
   override readonly name = "RingfortError";
   readonly code: ErrorCode;
+  /** Tells errors with the same code apart, such as `quota_exceeded` for `storage_full`. */
+  declare readonly causeName?: string;
   /** Present if the call was a write. It covers all attempts. */
   declare readonly outcome?: Outcome;
   /** The key, stream or channel, if the error concerns a single one. It lacks the client's prefix. */

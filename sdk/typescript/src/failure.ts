@@ -52,6 +52,7 @@ export function fromProblem(problem: json.Json, headers: Headers): Failure {
     code,
     message: json.optional(json.string, problem.detail) ?? code,
     details: {
+      causeName: json.optional(json.string, problem.cause),
       currentVersion: json.optional(json.number, problem.current_version),
       failedOp: json.optional(json.number, problem.failed_op),
       failedCheck: json.optional(json.number, problem.failed_check),

@@ -169,6 +169,9 @@ func describe(err error) object {
 	if own.Key != "" {
 		described["key"] = []byte(own.Key)
 	}
+	if own.CauseName != "" {
+		described["cause_name"] = own.CauseName
+	}
 	if own.Outcome != "" {
 		described["outcome"] = own.Outcome
 	}

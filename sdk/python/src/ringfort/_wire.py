@@ -141,6 +141,7 @@ def refusal(problem: Document) -> RingfortError:
     if isinstance(error, errors.NotPrimaryError):
         error.primary = optional(problem, "primary", str)
     error.code = code
+    error.cause_name = optional(problem, "cause", str)
     error.current_version = optional(problem, "current_version", int)
     error.failed_op = optional(problem, "failed_op", int)
     error.failed_check = optional(problem, "failed_check", int)

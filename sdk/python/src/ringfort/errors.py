@@ -11,6 +11,8 @@ class RingfortError(Exception):
     """The base of all errors, and the class of those whose code has no class of its own."""
 
     code: str = ""
+    cause_name: str | None = None
+    """Tells errors with the same code apart, such as `quota_exceeded` for `storage_full`."""
     outcome: Outcome | None = None
     """Whether a write may have happened, in any of its attempts. A read has none."""
     key: bytes | None = None

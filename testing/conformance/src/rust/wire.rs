@@ -18,6 +18,7 @@ impl From<&Error> for Failed {
         let refusal = error.refusal();
         Self(json!({
             "code": error.code_name(),
+            "cause_name": error.cause_name(),
             "message": error.to_string(),
             "outcome": error.outcome().map(Outcome::as_str),
             "current_version": refusal.and_then(|it| Some(it.current_version?.0)),

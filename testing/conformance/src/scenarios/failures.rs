@@ -4,11 +4,12 @@ use std::iter::{once, repeat_with};
 use std::time::Instant;
 
 use anyhow::Result;
-use ringfort_testkit::free_ports;
+use ringfort_testkit::http::HttpClient;
 use ringfort_testkit::proxy::{Fault, Proxy};
+use ringfort_testkit::{free_ports, wait_until};
 use serde_json::{Value, json};
 
-use crate::scene::{Scene, column, increment};
+use crate::scene::{Scene, TIMEOUT, column, increment, verdict};
 
 /// Each kind of write is applied once, and returns its first result.
 pub(super) fn lost_answers(scene: &Scene<'_>) -> Result<()> {
@@ -45,6 +46,30 @@ pub(super) fn lost_answers(scene: &Scene<'_>) -> Result<()> {
     proxy.disturb_writes([Fault::LoseAnswer, Fault::LoseAnswer]);
     let refused = json!({"op": "put", "key": n, "value": "x", "if_exists": false});
     assert_eq!(client.fails(refused)?, "precondition_failed not_applied");
+    Ok(())
+}
+
+/// Each kind of write names the cause, and a refused write is not repeated.
+pub(super) fn full_quota(scene: &Scene<'_>) -> Result<()> {
+    let ((proxy, client), mut admin) = (scene.proxied("30s")?, HttpClient::new(scene.ports[0]));
+    let path = format!("/v1/quotas/{}", scene.prefix.replace(|it: char| !it.is_alphanumeric(), ""));
+    let quota = json!({"prefix": scene.prefix, "limit_bytes": 1024, "when_full": "refuse"});
+    let set = admin.send_json("PUT", &path, &quota.to_string())?;
+    assert_eq!(set.status, 200, "{}", set.text());
+    wait_until("all shards to know the quota", TIMEOUT, || {
+        let listed = admin.get("/v1/quotas")?.json();
+        let mut quotas = listed["quotas"].as_array().into_iter().flatten();
+        Ok(quotas.any(|it| it["prefix"] == scene.prefix && it["state"] == "active").then_some(()))
+    })?;
+    let put = json!({"op": "put", "key": scene.key("a"), "value": "x".repeat(2000)});
+    let batch = client.ok(json!({"do": "batch", "ops": [put], "atomic": false}))?;
+    let transaction = client.error(json!({"do": "txn", "checks": [], "ops": [put]}))?;
+    // A second attempt would get another code.
+    proxy.disturb_writes([Fault::None, Fault::refusal(403, "permission_denied")]);
+    for error in [&batch[0]["error"], &transaction, &client.error(put)?] {
+        assert_eq!(verdict(error), "storage_full not_applied");
+        assert_eq!(error["cause_name"], "quota_exceeded");
+    }
     Ok(())
 }
 

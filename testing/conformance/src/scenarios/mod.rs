@@ -93,6 +93,7 @@ pub(crate) const ALL: &[Scenario] = scenarios![
     Both locks::election,
     Both failures::lost_answers,
     Direct failures::outcomes,
+    Both failures::full_quota,
     Direct failures::expired_sessions,
     Direct failures::foreign_answers,
     Direct failures::failover,

@@ -190,11 +190,16 @@ fn a_signal_that_the_caller_ignores_stays_ignored() {
 
 #[test]
 fn the_manual_shows_what_happens() {
-    for (page, least) in [("locks", 9), ("recipes", 18), ("watch", 4), ("streams", 10)] {
+    for (page, least) in [
+        ("develop/locks", 9),
+        ("develop/recipes", 18),
+        ("develop/watch", 4),
+        ("develop/streams", 10),
+        ("operate/share", 5),
+    ] {
         let target = Target::with(ServerOptions::with_production_defaults);
         let port = target.server.port();
-        let steps =
-            transcript::steps(&manual::read(&format!("develop/{page}.md")).unwrap()).unwrap();
+        let steps = transcript::steps(&manual::read(&format!("{page}.md")).unwrap()).unwrap();
         assert!(steps.len() >= least, "{steps:?}");
         let exports =
             environment(port).map(|(name, value)| format!("export {name}='{value}'\n")).concat();

@@ -11,6 +11,7 @@ import { KeysPage } from "./pages/keys/page";
 import { NodesPage } from "./pages/nodes/page";
 import { OutagePage } from "./pages/outage";
 import { OverviewPage } from "./pages/overview/page";
+import { QuotasPage } from "./pages/quotas";
 import { RedisPage } from "./pages/redis/page";
 import { RequestsPage } from "./pages/requests";
 import { ShardsPage } from "./pages/shards/page";
@@ -37,6 +38,7 @@ const PAGES: Page[] = [
   { name: "keys", title: "Keys", verbs: ["read", "write"], View: KeysPage },
   { name: "streams", title: "Streams", verbs: ["read"], View: StreamsPage },
   { name: "redis", title: "Redis", verbs: ["read"], prefix: PREFIX, View: RedisPage },
+  { name: "quotas", title: "Quotas", verbs: ["cluster", "read"], View: QuotasPage },
   { name: "requests", title: "Slow requests", verbs: ["cluster"], View: RequestsPage },
   { name: "backups", title: "Backups", verbs: ["cluster"], View: BackupsPage },
   { name: "access", title: "Users and roles", verbs: ["auth"], View: AccessPage },

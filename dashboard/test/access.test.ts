@@ -83,7 +83,7 @@ test("a user of few rights is offered only what succeeds", async () => {
   await tab.sees("Your permissions");
   await tab.inspect("few rights");
   const links = await tab.page.getByRole("navigation").getByRole("link").allInnerTexts();
-  assert.deepEqual(links, ["Overview", "Keys", "Streams"]);
+  assert.deepEqual(links, ["Overview", "Keys", "Streams", "Quotas"]);
   await tab.go("Keys");
   assert.deepEqual(await tab.page.getByRole("treeitem").allInnerTexts(), ["app/", "logs/"]);
   await tab.row("logs/").click();

@@ -20,6 +20,7 @@ test("each page of an empty cluster says what to do", async () => {
     "There are no keys yet",
     "There are no streams",
     "There are no Redis keys",
+    "There are no quotas",
     "Open a request to see",
     "There is no backup yet",
     "Users and roles take effect",

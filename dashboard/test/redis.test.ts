@@ -1,4 +1,4 @@
-// Redis databases, through a router.
+// Redis databases and quotas, through a router.
 
 import assert from "node:assert/strict";
 import { before, test } from "node:test";
@@ -77,6 +77,26 @@ test("the tree of keys hides pages, and does not edit a collection as bytes", as
   assert.equal(await tab.page.getByRole("button", { name: "Edit" }).count(), 0);
   await tab.page.getByRole("link", { name: "Show its elements" }).click();
   await tab.sees("job-1000");
+});
+
+test("quotas show their usage, and warn of limits that no node can hold", async () => {
+  await cluster.put([["shop/a", "x".repeat(1709)]]);
+  const quotas = {
+    shop: { prefix: "shop/", limit_bytes: 2048 },
+    sessions: { prefix: "{redis12}/" },
+    pages: { prefix: "pages/", limit_bytes: 2 ** 50, when_full: "evict" },
+  };
+  for (const [name, quota] of Object.entries(quotas)) {
+    await cluster.call("PUT", `/v1/quotas/${name}`, quota);
+  }
+  const tab = await open(`${ui}/quotas`);
+  await tab.sees("89% full");
+  await tab.misses("counting");
+  const row = tab.page.getByRole("row", { name: "sessions" });
+  assert.match(await row.innerText(), /Redis database 12\s.*KiB\s+none\s+60\s+active/i);
+  assert.equal(await tab.page.getByRole("progressbar").count(), 2);
+  await tab.page.locator(".notice.warn").first().waitFor();
+  await tab.inspect("Quotas");
 });
 
 test("a user sees only the keys that a role grants", async () => {

@@ -227,3 +227,18 @@ export interface GroupInfo {
   missed?: number;
   oldest_waiting_ms?: number;
 }
+
+export interface Quota {
+  name: string;
+  prefix: string;
+  limit_bytes?: number | null;
+  when_full: "refuse" | "evict";
+  used_bytes: number;
+  keys: number;
+  state: "counting" | "active" | "paused" | "removing";
+}
+
+export interface Quotas {
+  quotas: Quota[];
+  warnings?: string[];
+}

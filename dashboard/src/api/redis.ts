@@ -34,6 +34,13 @@ export function keyOf(database: number, name: string): Bytes {
   return `${PREFIX}${database}}/${name}` as Bytes;
 }
 
+/** The database whose keys are exactly the keys with this prefix. */
+export function databaseOf(prefix: Bytes): number | undefined {
+  const database = Number.parseInt(prefix.slice(PREFIX.length), 10);
+  const exists = database >= 0 && database < DATABASES;
+  return exists && prefix === keyOf(database, "") ? database : undefined;
+}
+
 /** The database and the name of a Ringfort key, if the key holds a collection. */
 export function collectionOf(key: Bytes, value: Bytes): Record<string, Bytes> | undefined {
   const [prefix, database] = /^\{redis(0|[1-9]\d*)\}\//.exec(key) ?? [];

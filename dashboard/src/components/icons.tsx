@@ -7,6 +7,7 @@ const PATHS = {
   keys: "M8 19a4 4 0 1 1 0-8 4 4 0 0 1 0 8zM11 12l8-8M16 7l3 3",
   streams: "M3 7h12M3 12h18M3 17h12M18 9l3 3-3 3",
   redis: "M3 8l9-4 9 4-9 4zM3 12l9 4 9-4M3 16l9 4 9-4",
+  quotas: "M3 8h18v8H3zM7 8v8M11 8v8",
   requests: "M12 21a8 8 0 1 1 0-16 8 8 0 0 1 0 16zM12 9v4l2 2M10 2h4",
   backups: "M3 4h18v5H3zM5 9v11h14V9M10 13h4",
   access: "M12 11a4 4 0 1 1 0-8 4 4 0 0 1 0 8zM4 21a8 7 0 0 1 16 0",

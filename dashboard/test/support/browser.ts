@@ -17,6 +17,7 @@ export const PAGES = [
   "Keys",
   "Streams",
   "Redis",
+  "Quotas",
   "Slow requests",
   "Backups",
   "Users and roles",

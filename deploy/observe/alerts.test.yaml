@@ -299,3 +299,36 @@ tests:
           - exp_labels: {"severity": "warning"}
             exp_annotations: {"summary": "Messages expired or were trimmed before a consumer group had finished them", "runbook": "docs/operate/alerts.md#ringfortmessagesmissed"}
       - {alertname: RingfortMessagesMissed, eval_time: 80m}
+  # The quota "shop" fills, refuses writes, and is emptied. The cache "pages" is always full, and is paused later. "logs" has no limit.
+  - interval: 1m
+    input_series:
+      - {series: 'ringfort_quota_used_bytes{quota="shop",instance="a:7402"}', values: '50x9 90x9 100x9 10x20'}
+      - {series: 'ringfort_quota_used_bytes{quota="shop",instance="b:7402"}', values: '50x9 90x9 100x9 10x20'}
+      - {series: 'ringfort_quota_limit_bytes{quota="shop",instance="a:7402"}', values: '100x50'}
+      - {series: 'ringfort_quota_limit_bytes{quota="shop",instance="b:7402"}', values: '100x50'}
+      - {series: 'ringfort_quota_evicts{quota="shop",instance="a:7402"}', values: '0x50'}
+      - {series: 'ringfort_quota_refused_total{quota="shop",instance="a:7402"}', values: '0x50'}
+      - {series: 'ringfort_quota_refused_total{quota="shop",instance="b:7402"}', values: '0x19 1+1x9 10x20'}
+      - {series: 'ringfort_quota_used_bytes{quota="pages",instance="a:7402"}', values: '94x50'}
+      - {series: 'ringfort_quota_limit_bytes{quota="pages",instance="a:7402"}', values: '100x50'}
+      - {series: 'ringfort_quota_evicts{quota="pages",instance="a:7402"}', values: '1x39 0x10'}
+      - {series: 'ringfort_quota_used_bytes{quota="logs",instance="a:7402"}', values: '900x50'}
+    alert_rule_test:
+      - {alertname: RingfortQuotaAlmostFull, eval_time: 9m}
+      - alertname: RingfortQuotaAlmostFull
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: {"severity": "warning", "quota": "shop"}
+            exp_annotations: {"summary": "The quota shop has used over 85% of its limit, and refuses writes when it is full", "runbook": "docs/operate/alerts.md#ringfortquotaalmostfull"}
+      - {alertname: RingfortQuotaRefusing, eval_time: 18m}
+      - alertname: RingfortQuotaRefusing
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {"severity": "warning", "quota": "shop"}
+            exp_annotations: {"summary": "The quota shop refuses writes", "runbook": "docs/operate/alerts.md#ringfortquotarefusing"}
+      - {alertname: RingfortQuotaRefusing, eval_time: 40m}
+      - alertname: RingfortQuotaAlmostFull
+        eval_time: 48m
+        exp_alerts:
+          - exp_labels: {"severity": "warning", "quota": "pages"}
+            exp_annotations: {"summary": "The quota pages has used over 85% of its limit, and refuses writes when it is full", "runbook": "docs/operate/alerts.md#ringfortquotaalmostfull"}

@@ -107,6 +107,21 @@ groups:
         annotations:
           summary: 'The memory of {{ $labels.instance }} is almost full'
           runbook: docs/operate/alerts.md#ringfortmemoryalmostfull
+      # Every node reports the usage of the whole cluster. A cache that evicts is meant to be almost full.
+      - alert: RingfortQuotaAlmostFull
+        expr: 'max by (job, namespace, quota) (ringfort_quota_used_bytes / ringfort_quota_limit_bytes unless ringfort_quota_evicts == 1) > 0.85'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The quota {{ $labels.quota }} has used over 85% of its limit, and refuses writes when it is full'
+          runbook: docs/operate/alerts.md#ringfortquotaalmostfull
+      - alert: RingfortQuotaRefusing
+        expr: 'sum by (job, namespace, quota) (increase(ringfort_quota_refused_total[5m])) > 0'
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The quota {{ $labels.quota }} refuses writes'
+          runbook: docs/operate/alerts.md#ringfortquotarefusing
       - alert: RingfortRequestsFailing
         expr: 'sum by (job, namespace) (rate(ringfort_requests_total{status=~"429|5..",operation!="other"}[5m])) / sum by (job, namespace) (rate(ringfort_requests_total{operation!="other"}[5m])) > 0.01'
         for: 5m

@@ -97,6 +97,8 @@ fn a_real_prometheus_fills_the_dashboard_and_names_a_dead_node() {
     let mut client = router.client();
     cluster.await_feature_level().unwrap();
     queues::fill_queue(&mut client);
+    let quota = json!({ "prefix": "shop/", "limit_bytes": 1 << 20 });
+    assert_eq!(client.send_json("PUT", "/v1/quotas/shop", &quota.to_string()).unwrap().status, 200);
     let dashboard: Value =
         serde_json::from_str(&read("deploy/chart/files/dashboard.json")).unwrap();
     let panels = dashboard["panels"].as_array().unwrap().iter();

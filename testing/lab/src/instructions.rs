@@ -4,9 +4,13 @@
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use ringfort_testkit::http::HttpClient;
+use ringfort_testkit::wait_until;
+use serde_json::json;
 
 use crate::chart::thousands;
 use crate::launcher::Launcher;
@@ -14,7 +18,9 @@ use crate::load::{Load, Target, Until};
 use crate::options::Executable;
 use crate::programs::{TETHER, require};
 
-const KEYS: u64 = 10_000;
+/// With the most quotas, each quota covers 100 keys.
+const KEYS: u64 = 100 * QUOTAS_MAX;
+const QUOTAS_MAX: u64 = 256;
 /// Protocol, workload, callers and operations.
 const CASES: [(&str, &str, u64, u64); 5] = [
     ("client", "put", 1000, 40_000),
@@ -37,6 +43,12 @@ struct Counts {
 pub(crate) struct Options {
     #[command(flatten)]
     executable: Executable,
+    /// Spread the keys over 256 quotas
+    #[arg(long)]
+    quotas: bool,
+    /// Measure only puts
+    #[arg(long)]
+    puts: bool,
 }
 
 pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
@@ -55,10 +67,14 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
         Ok(())
     };
     Load::of_all(KEYS).run(executable, &target)?;
+    if options.quotas {
+        set_quotas(&mut server.client())?;
+    }
     println!(
         "| for each operation | instructions | allocations | copies | system calls and clock reads |\n| --- | --- | --- | --- | --- |"
     );
-    for (number, (protocol, workload, connections, operations)) in (1..).zip(CASES) {
+    let cases = CASES.into_iter().filter(|(_, workload, ..)| !options.puts || *workload == "put");
+    for (number, (protocol, workload, connections, operations)) in (1..).zip(cases) {
         let load = Load {
             workload,
             connections,
@@ -76,12 +92,28 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
         let [instructions, allocations, copies, calls] =
             [counts.instructions, counts.allocations, counts.copies, counts.system_calls]
                 .map(|count| count as f64 / operations as f64);
-        let instructions = thousands((instructions / 100.0).round() * 100.0);
+        let instructions = thousands((instructions / 10.0).round() * 10.0);
         println!(
             "| `{workload}`, `{protocol}` | {instructions} | {allocations:.1} | {copies:.0} | {calls:.2} |"
         );
     }
     Ok(())
+}
+
+/// Puts all keys under quotas whose limits are never reached.
+fn set_quotas(client: &mut HttpClient) -> anyhow::Result<()> {
+    for number in 0..QUOTAS_MAX {
+        let quota = json!({"prefix": format!("_bench:{number:07}"), "limit_bytes": 1 << 30});
+        let answer =
+            client.send_json("PUT", &format!("/v1/quotas/q{number}"), &quota.to_string())?;
+        ensure!(answer.status == 200, "a quota was refused: {}", answer.text());
+    }
+    wait_until("the quotas to count all keys", Duration::from_secs(300), || {
+        let listed = client.get("/v1/quotas")?.json();
+        let quotas = listed["quotas"].as_array().into_iter().flatten();
+        let keys = quotas.filter(|it| it["state"] == "active").filter_map(|it| it["keys"].as_u64());
+        Ok((keys.sum::<u64>() == KEYS).then_some(()))
+    })
 }
 
 impl Counts {

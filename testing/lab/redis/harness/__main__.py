@@ -4,17 +4,20 @@ import os
 from argparse import ArgumentDefaultsHelpFormatter, ArgumentParser, Namespace
 from collections.abc import Callable
 
-from . import clients, failover, faults, large, long, move, queues, speed, suites
+from . import cache, clients, failover, faults, large, long, move, queues, share, speed, suites
 
 HELP = {
     "basic": "run Celery without the manual's settings for rolling upgrades",
     "elements": "the size of each collection",
+    "engines": "the storage engines",
+    "entries": "the number of keys that fit into the cache",
     "faults": "what happens to a server; harness/faults.py describes each",
     "follower": "connect to a follower of the three nodes, and not to the leader",
     "jobs": "the number of jobs for each queue",
     "keys": "the number of sessions",
     "kill": "kill the leader while the import follows",
     "kills": "how often a server fails",
+    "limit": "the limit of the cache, in MiB",
     "megabytes": "the size of the writes of the script",
     "prefork": "run Celery with its default pool, and with tasks of 100 ms",
     "queues": "the job queues",
@@ -66,6 +69,9 @@ add(large.churn, elements=100_000, seconds=600)
 add(move.move, keys=1_000_000, kill=False)
 add(long.scaling, elements=1_000_000)
 add(long.neighbours, megabytes=300)
+add(cache.hits, engines=cache.ENGINES, entries=10_000)
+add(cache.evictions, engines=cache.ENGINES, entries=50_000, rounds=3, seconds=3)
+add(share.share, engines=cache.ENGINES, limit=256, seconds=600)
 
 options = parser.parse_args()
 options.run(options)

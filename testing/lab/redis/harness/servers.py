@@ -14,7 +14,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from .processes import Process, scratch, wait_until
+from .processes import Process, output, scratch, wait_until
 
 HOST = "127.0.0.1"
 # Below the ports of outgoing connections, which could take the port of a killed server.
@@ -63,6 +63,22 @@ class Node(Server):
     def get(self, path: str) -> str:
         with urllib.request.urlopen(f"http://{HOST}:{self.http_port}{path}", timeout=30) as answer:
             return str(answer.read().decode())
+
+    def command(self, line: str) -> list[str]:
+        """A command of Ringfort's command line that talks to this node."""
+        return [
+            self.process.command[0],
+            *line.split(),
+            f"--endpoint=http://{HOST}:{self.http_port}",
+        ]
+
+    def set_quota(self, name: str, flags: str) -> None:
+        output(self.command(f"quota set {name} {flags} --yes"))
+        wait_until("the quota to be counted", lambda: self.quota(name).get("state") == "active")
+
+    def quota(self, name: str) -> Any:
+        quotas = json.loads(self.get("/v1/quotas"))["quotas"]
+        return next((quota for quota in quotas if quota["name"] == name), {})
 
     def metric(self, name: str) -> float:
         """The sum of all series that begin with `name`."""

@@ -45,7 +45,7 @@ impl<'a> WorkerView<'a> {
     /// The quotas of the cluster, with their usage in all shards.
     #[must_use]
     pub fn quotas(&self) -> ringfort_request::quota::QuotasStatus {
-        ringfort_request::quota::QuotasStatus::default()
+        self.0.quotas.status()
     }
 
     /// The range that a restore has closed in one of its replicas.

@@ -27,12 +27,14 @@ impl Frame {
             evictions,
             streams,
             subscriber_note,
+            usage_report,
             mark: _,
         } = self;
         consensus.is_empty()
             && requests.is_empty()
             && responses.is_empty()
             && subscriber_note.is_empty()
+            && usage_report.is_empty()
             && gossip.is_none()
             && delta.is_none()
             && heartbeat.is_none()
@@ -53,7 +55,7 @@ impl Frame {
     /// - Raft messages, requests and evictions go to the worker that owns their shard, and those of the catalog to worker 0.
     /// - Responses go to the worker that sent the request.
     /// - The messages of a stream go to the worker that its id names, modulo the number of workers.
-    /// - Heartbeats and disk space go to every worker.
+    /// - Heartbeats, disk space and the usage of quotas go to every worker.
     /// - Everything else goes to worker 0.
     ///
     /// A listing whose shards belong to several workers becomes one request for each of them, all with the same id. If there is only
@@ -87,6 +89,7 @@ impl Frame {
             evictions,
             streams,
             subscriber_note,
+            usage_report,
             mark: _,
         } = self;
         let mut parts = vec![Self::default(); workers.into()];
@@ -125,6 +128,7 @@ impl Frame {
         for part in &mut parts {
             part.heartbeat.clone_from(&heartbeat);
             part.disk_space = disk_space;
+            part.usage_report.clone_from(&usage_report);
         }
         (parts[0].gossip, parts[0].delta) = (gossip, delta);
         parts[0].subscriber_note = subscriber_note;

@@ -143,6 +143,17 @@ impl Buffer {
         self.program.totals
     }
 
+    /// The keys that the finished commands of the current program have written, each with its slot before the program and now.
+    pub(crate) fn program_writes(&self) -> impl Iterator<Item = (&Bytes, Option<&Slot>, &Slot)> {
+        let of_single =
+            self.slots.iter().take_while(|_| self.is_single).map(|(key, slot)| (key, None, slot));
+        let of_round = self.program.earlier.iter();
+        of_single.chain(
+            of_round
+                .filter_map(|(key, earlier)| Some((key, earlier.as_ref(), self.slots.get(key)?))),
+        )
+    }
+
     /// Whether the current command has written anything.
     pub(crate) fn has_command_written(&self) -> bool {
         !self.command.earlier.is_empty() || self.messages.len() > self.command.messages

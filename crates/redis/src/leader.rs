@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use ringfort_request::quota::Quotas;
 use ringfort_request::redis::Events;
 use ringfort_types::FeatureLevel;
 use ringfort_types::random::Random;
@@ -63,6 +64,8 @@ pub struct Leader {
     pub events: Events,
     /// The active feature level.
     pub level: FeatureLevel,
+    /// The quotas for which programs compute their growth.
+    pub quotas: Arc<Quotas>,
     #[cfg(feature = "lua")]
     pub(crate) interpreter: crate::script::Interpreter,
 }
@@ -83,6 +86,7 @@ impl Leader {
             script_host: None,
             events: Events::default(),
             level: FeatureLevel::NEWEST,
+            quotas: Arc::default(),
             #[cfg(feature = "lua")]
             interpreter: crate::script::Interpreter::default(),
         }
@@ -119,6 +123,7 @@ impl Leader {
             script_host,
             events,
             level,
+            quotas: Arc::clone(&self.quotas),
             ..new
         }
     }

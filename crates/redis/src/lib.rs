@@ -35,6 +35,7 @@ pub mod long;
 pub mod number;
 pub mod parser;
 pub mod pubsub;
+mod quota_growth;
 mod reply;
 mod round;
 #[cfg(feature = "lua")]
@@ -48,6 +49,7 @@ pub use db::{Db, Entry, Moment};
 pub use error::{Error, Result};
 pub use help::command_docs;
 pub use leader::{Leader, ProgramLimits};
+pub use quota_growth::QuotaGrowth;
 pub use reply::{Protocol, Reply};
 pub use round::{Admission, Growth, Round, SLOW_WORK};
 pub use script_host::ScriptHost;

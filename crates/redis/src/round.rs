@@ -12,7 +12,7 @@ use crate::buffer::Buffer;
 use crate::db::{Db, Mode, Moment, Running, WORK_MAX};
 use crate::error::{Error, Result};
 use crate::reply::{Reply, put_length};
-use crate::{Leader, command, long};
+use crate::{Leader, QuotaGrowth, command, long, quota_growth};
 
 /// A round takes no further program after this many bytes of effects and replies, or after this much work.
 const BYTES_TARGET: usize = 256 << 10;
@@ -24,7 +24,7 @@ const _: () = assert!(SLOW_WORK.as_nanos() >= WORK_TARGET.as_nanos());
 const WAIT_BYTES_MAX: usize = 30 << 10;
 
 /// What a program would add to a round.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Growth {
     /// The size and the number of the round's effects, with those of the program.
     pub bytes: usize,
@@ -39,6 +39,8 @@ pub struct Growth {
     pub adds_pages: bool,
     /// Whether the program's first write removes or moves something.
     pub removes_first: bool,
+    /// The quotas in which the program has written keys.
+    pub quotas: Vec<QuotaGrowth>,
 }
 
 /// Whether there is room for the effects of a program.
@@ -123,7 +125,7 @@ impl Round {
                 {
                     return Err(Obstacle::Answers.into());
                 }
-                check_room(&db, admit).map(|()| ending)
+                check_room(&mut db, admit).map(|()| ending)
             });
             let work = Duration::from_nanos(db.work().min(WORK_MAX));
             self.work += work;
@@ -295,11 +297,11 @@ fn with_reply(db: &Db<'_>, part: Part, reply: Reply) -> Part {
 }
 
 /// `None`: the program has written nothing.
-pub(crate) fn growth_of(db: &Db<'_>) -> Option<Growth> {
-    let removes_first = db.running.removes_first?;
+pub(crate) fn growth_of(db: &mut Db<'_>) -> Result<Option<Growth>> {
+    let Some(removes_first) = db.running.removes_first else { return Ok(None) };
     let (before, after) = (db.buffer.before_program(), db.buffer.totals);
     let (added, removed) = (after.bytes + before.replaced, before.bytes + after.replaced);
-    Some(Growth {
+    Ok(Some(Growth {
         bytes: after.bytes,
         effects: after.effects,
         net_bytes: added.saturating_sub(removed),
@@ -308,11 +310,12 @@ pub(crate) fn growth_of(db: &Db<'_>) -> Option<Growth> {
             .saturating_sub(before.bytes - before.key_bytes),
         adds_pages: db.running.adds_pages,
         removes_first,
-    })
+        quotas: quota_growth::of_program(db)?,
+    }))
 }
 
-fn check_room(db: &Db<'_>, admit: &mut dyn FnMut(Growth) -> Admission) -> Result<()> {
-    match growth_of(db).map_or(Admission::Admit, admit) {
+fn check_room(db: &mut Db<'_>, admit: &mut dyn FnMut(Growth) -> Admission) -> Result<()> {
+    match growth_of(db)?.map_or(Admission::Admit, admit) {
         Admission::Admit => Ok(()),
         Admission::Wait => Err(Obstacle::Room.into()),
         Admission::Refuse(detail) => Err(format!("OOM command not allowed: {detail}").into()),

@@ -10,6 +10,7 @@
 //!            06 trim         last position(v)  bytes of all records up to it(v)  time stamp of the next(v)
 //!            07 round of Redis programs, see `round_command.rs`
 //!            09 step of a long Redis program   `ProgramStep` in protobuf(v,…), see `program.rs`
+//!            0a step of quotas   `QuotaStep` in protobuf(v,…), see `quota_command.rs`
 //! flags      bit 0: atomic
 //! identity   00 none
 //!            01 key          principal(v,…)  idempotency key(v,…)  position(2)
@@ -56,6 +57,7 @@ use ringfort_types::{FeatureLevel, Key, NamespaceId, SessionId, ShardTime, Versi
 use crate::layout::{DATA_PREFIX_BYTES, put_data_key};
 pub use crate::meta::Trimmed;
 pub use crate::program::{Piece, ProgramAction, ProgramOwner, ProgramStep};
+pub use crate::quota_command::{CacheEviction, CountedRange, QuotaStep, Victim};
 pub use crate::recording::Record;
 pub use crate::round_command::{RememberedAnswer, Round};
 use crate::varint::{put_bytes, put_varint};
@@ -257,6 +259,8 @@ pub enum Command {
     Round(Round),
     /// A step of a long Redis program.
     Program(ProgramStep),
+    /// A step of quotas.
+    Quota(Box<QuotaStep>),
 }
 
 /// Builds payloads, one after another.
@@ -365,6 +369,13 @@ impl PayloadBuilder {
         let out = self.begin_command();
         out.reserve(step.encoded_len() + 11);
         out.put_u8(9);
+        step.encode_length_delimited(out).expect("the buffer grows");
+    }
+
+    /// Adds a step of quotas.
+    pub fn quota_step(&mut self, step: &QuotaStep) {
+        let out = self.begin_command();
+        out.put_u8(10);
         step.encode_length_delimited(out).expect("the buffer grows");
     }
 

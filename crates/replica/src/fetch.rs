@@ -13,7 +13,7 @@ use ringfort_request::{Change, ChangeKind, MirrorAction, MirrorShard, MirrorStep
 use ringfort_types::{Entry, FeatureLevel, GroupId, Key, NamespaceId, ShardTime};
 
 use crate::command::{
-    Action, Command, CommandIdentity, PayloadReader, ProgramAction, ProgramStep, Round,
+    Action, Command, CommandIdentity, PayloadReader, ProgramAction, ProgramStep, QuotaStep, Round,
     SessionWrite,
 };
 use crate::machine::{Machine, decode_page};
@@ -21,6 +21,7 @@ use crate::program::{ProgramPhase, ProgramRecord};
 use crate::queue::Context;
 use crate::read::ListQuery;
 use crate::session::Session;
+use crate::usage::COUNT_ROWS;
 use crate::{batches, layout, round_command};
 
 mod preview;
@@ -208,6 +209,19 @@ impl<'a> Fetcher<'a> {
         }
     }
 
+    /// Adds the ranges that a step of quotas counts, and the keys that the step evicts.
+    fn quota_step(&mut self, group: GroupId, step: QuotaStep) {
+        for counted in &step.counts {
+            let range = Range::new(&counted.start, Some(&counted.end));
+            let is_ready = self.engine.fetch_range(group, range, COUNT_ROWS);
+            self.note(group, is_ready);
+            self.rewritten_bytes += batches::REWRITTEN_BYTES / 4;
+        }
+        for victim in step.eviction.into_iter().flat_map(|it| it.victims) {
+            self.key(group, victim.data_key, false);
+        }
+    }
+
     /// Adds what a restore or a mirror replaces.
     fn restored(&mut self, group: GroupId, context: Context, changes: &[Change]) {
         for change in changes {
@@ -356,6 +370,7 @@ pub(crate) fn fetch_entries(
                     let record = machine.programs.by_id.get(&step.id);
                     fetcher.program(group, step, record);
                 }
+                Command::Quota(step) => fetcher.quota_step(group, *step),
                 Command::Release(_) | Command::Record(_) | Command::Trim(_) => {}
                 Command::Expire(due) => {
                     due.into_iter().for_each(|(key, _)| fetcher.key(group, key, false));

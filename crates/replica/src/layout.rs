@@ -8,6 +8,8 @@
 //!   00 04                                     the shard's part in a mirror: `MirrorShard` in protobuf
 //!   00 05                                     in the first shard, that of the cluster: `StoredRecord` in protobuf
 //!   00 06                                     the history that long Redis programs have added, see `program.rs`
+//!   00 07                                     the definitions of quotas: `Quotas` in protobuf
+//!   00 08 prefix…                             the usage of a quota: `UsageRecord` in protobuf
 //!   01 namespace(4) key…                      data: flags(1) version(8) [deadline(8)] value…
 //!   02 deadline(8) namespace(4) key…          expiry: version(8)
 //!   03 namespace(4) p(2) principal… i(1) idempotency key… position(2) key…
@@ -50,6 +52,9 @@ pub(crate) const MIRROR: &[u8] = &[0, 4];
 pub(crate) const MIRROR_RECORD: &[u8] = &[0, 5];
 /// The key of the history that long programs have added.
 pub(crate) const SPARED_HISTORY: &[u8] = &[0, 6];
+/// The key of the definitions of quotas.
+pub(crate) const QUOTAS: &[u8] = &[0, 7];
+const USAGE: &[u8] = &[0, 8];
 /// First byte of data keys.
 pub(crate) const DATA: u8 = 1;
 const EXPIRY: u8 = 2;
@@ -301,6 +306,11 @@ pub(crate) fn program_key(id: u64) -> Bytes {
 /// The key of a piece of a long program.
 pub(crate) fn piece_key(id: u64, number: u32) -> Bytes {
     [&[PIECE][..], &id.to_be_bytes(), &number.to_be_bytes()].concat().into()
+}
+
+/// The key of the usage of the quota with this prefix.
+pub(crate) fn usage_key(prefix: &[u8]) -> Bytes {
+    [USAGE, prefix].concat().into()
 }
 
 /// The key of a stream.

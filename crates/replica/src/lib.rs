@@ -26,7 +26,7 @@
 //! - **Expiry is never early.** A replica's estimate of the shard's time never runs ahead of the time
 //!   stamps in its log, applied or not. This holds for every leader. A restarted process continues
 //!   from the saved clock, unless the machine was rebooted or the log has a newer time stamp
-//!   ([`ClockMark`]). Only an eviction ([`Replica::evict`]) removes a key before its deadline.
+//!   ([`ClockMark`]). Only an eviction ([`Replica::evict`], [`Replica::work_on_cache`]) removes a key before its deadline.
 //! - **Expired keys stay invisible.** Once a time stamp at or after a key's deadline is applied, no
 //!   read returns the key. For commands it exists until an entry removes it; the leader therefore puts
 //!   that removal in front of every command that touches an expired key. A command waits while the
@@ -42,6 +42,7 @@
 //! - **Locks.** A locked key neither changes nor expires until its lock is resolved. No linearizable read shows a key that a
 //!   transaction may have changed. A decision counts only in an entry of the term of its attempt.
 //! - **Rounds.** No entry that changes a Redis key lies between the state on which a round of Redis programs ran and the round's own entry.
+//! - **Quotas.** A complete counter equals a recount of its prefix. An eviction from a cache removes only keys of that cache.
 //! - **History.** A change that is recorded is in the same batch as its data. A reader is told when changes behind its position are missing.
 //! - **Creation and removal.** A node creates or removes a replica only when it is instructed to,
 //!   never because of a message. The new replica has a higher id than all replicas of the group that
@@ -51,6 +52,7 @@
 //!   are gone. `ringfort-node` enforces these rules.
 
 mod batches;
+mod cache;
 pub mod command;
 mod fetch;
 mod figures;
@@ -64,6 +66,7 @@ mod meta;
 mod orphans;
 mod program;
 mod queue;
+mod quota_command;
 mod read;
 mod recording;
 mod removals;
@@ -73,6 +76,7 @@ mod round_command;
 mod session;
 mod staged;
 mod txn_command;
+mod usage;
 mod varint;
 
 pub use fetch::{Fetcher, fetch_key, fetch_list};
@@ -86,8 +90,9 @@ pub use orphans::Orphans;
 pub use program::{ProgramPhase, ProgramRecord};
 pub use read::{ListPage, ListQuery, ReadResult, first_keys};
 pub use replica::{
-    Attempt, Attempted, BlockingReads, ClockMark, CommandMemory, Evictable, EvictionPlace,
-    HeldLock, LargestPuts, Milestones, ProbeOutcome, Reading, RedisReader, Replica, RoundWait,
-    Submitted, SurveyStep,
+    Attempt, Attempted, BlockingReads, CacheProgress, ClockMark, CommandMemory, Demand, Evictable,
+    EvictionPlace, HeldLock, LargestPuts, Milestones, Offer, Pressure, ProbeOutcome, Reading,
+    RedisReader, Replica, RoundWait, Submitted, SurveyStep,
 };
 pub use retry::encode_reply;
+pub use usage::{Counter, Tally, UsageRecord};

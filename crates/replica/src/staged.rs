@@ -64,6 +64,11 @@ impl StagedWrites {
         self.operations.is_empty()
     }
 
+    /// The keys that are set or removed.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.operations.iter().map(key_of)
+    }
+
     /// Sets a key.
     pub(crate) fn put(&mut self, key: Bytes, head: Bytes, body: Bytes) {
         self.stage(WriteOperation::Put { key, head, body });

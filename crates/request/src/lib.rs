@@ -39,6 +39,7 @@ mod stages;
 mod stream;
 mod trace;
 mod txn;
+mod usage_report;
 mod watch;
 
 pub use backup::{BackupPage, BackupRead, GroupState, ParkedState};
@@ -83,4 +84,5 @@ pub use txn::{
     Decision, Prepare, Prepared, SnapshotRead, SnapshotResults, TXN_KEYS_MAX, TxnId, TxnRequest,
     TxnStep,
 };
+pub use usage_report::{ShardUsage, UsageFigures, UsageReport};
 pub use watch::{FROM_STATE, Note, Watch, WatchBatch, WatchFrom};

@@ -35,13 +35,14 @@ mod waits;
 mod watches;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_proto::StreamId;
 use ringfort_request::{
     Batch, Code, Context, Refusal, Request, RequestResult, Response, StreamEvent, TxnRequest,
-    TxnStep,
+    TxnStep, UsageReport,
 };
 use ringfort_types::{ClusterId, Monotonic, ShardId};
 
@@ -101,6 +102,7 @@ enum Message {
         is_stale: bool,
     },
     Located(StreamId, Leaders),
+    Usage(Arc<UsageReport>),
 }
 
 /// What the host has to do for a coordinator. [`Output`](crate::Output) explains each.
@@ -308,6 +310,11 @@ impl Coordinator {
         if self.levels.poll_question(now) {
             self.send(0, Message::AskLevel { from: self.number });
         }
+        if let Some(report) = worker.quotas.local_report.take() {
+            for other in (0..self.number).chain(self.number + 1..self.layout.workers) {
+                self.send(other, Message::Usage(Arc::clone(&report)));
+            }
+        }
         self.continue_pass(|passes| passes.poll(now));
         self.handle_own(now, worker, member);
         while let Some(action) = self.scans.poll_action() {
@@ -476,6 +483,7 @@ impl Coordinator {
                 Message::Found(found) => {
                     self.continue_pass(|passes| passes.handle_candidates(now, found));
                 }
+                Message::Usage(report) => worker.quotas.handle_report(now, &report),
                 Message::Orders(orders) => follow(worker, orders),
                 Message::Locate { stream, prefix, is_stale } => {
                     self.locate(worker, stream, &prefix, is_stale);

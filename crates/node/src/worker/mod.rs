@@ -9,6 +9,7 @@
 //! | --- | --- |
 //! | [`requests`] | the requests of clients, from their arrival to their answers |
 //! | [`admission`] | whether there is memory and disk space for a write |
+//! | [`quotas`] | the usage of quotas, their limits, and evictions from caches |
 //! | [`redis`] | the rounds of Redis programs, and long programs |
 //! | [`replicas`] | the replicas, and their creation, repair and removal |
 //! | [`leadership`] | announcements and transfers of leaderships |
@@ -67,6 +68,7 @@ pub(crate) mod catalog;
 mod leadership;
 pub(crate) mod maintenance;
 mod peers;
+mod quotas;
 mod redis;
 mod replicas;
 mod requests;
@@ -200,6 +202,7 @@ pub struct Worker {
     pub(crate) stale: StaleReads,
     listings: Listings,
     redis: Rounds,
+    pub(crate) quotas: quotas::QuotaState,
     /// Requests forwarded to other nodes.
     forwarder: Forwarder<Option<Forwarding>>,
     placement: Placement,
@@ -236,6 +239,7 @@ impl Worker {
             forwarder: Forwarder::new(now, forward_config(&config, &settings)),
             redis: Rounds::new(redis_seed, &config.limits),
             replicas: Replicas::new(config.shards, settings, engine, clocks),
+            quotas: quotas::QuotaState::default(),
             requests: RequestTable::new(),
             large: LargeWrites::default(),
             fetches: Fetches::default(),

@@ -9,7 +9,7 @@ use super::replicas::placement::tick_timing;
 use super::replicas::table::Quiet;
 use super::requests::follows;
 use super::status::is_led;
-use super::{Worker, redis};
+use super::{Worker, quotas, redis};
 use crate::guard::NodeGuard;
 
 impl Worker {
@@ -30,6 +30,7 @@ impl Worker {
         self.tick_removal(now);
         follows::tick(self, now);
         redis::tick(self, now);
+        quotas::tick(self, now);
         retention::tick(self, now);
         queues::tick(self, now);
         self.outbox.retry();

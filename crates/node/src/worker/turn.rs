@@ -13,7 +13,7 @@ use super::maintenance::flush::Record;
 use super::requests::follows;
 use super::requests::table::Wanted;
 use super::submissions::Writes;
-use super::{TxnAccess, Waiter, Worker, WorkerError, redis};
+use super::{TxnAccess, Waiter, Worker, WorkerError, quotas, redis};
 use crate::clocks;
 use crate::pending::{Kind, result_of};
 
@@ -88,6 +88,7 @@ impl Worker {
             || self.fetches.due
             || self.listings.due
             || self.redis.due
+            || self.quotas.due
             || self.requests.transactions.has_work()
             || self.forwarder.due
             || self.replicas.clocks.has_request()
@@ -135,8 +136,8 @@ impl Worker {
         if holds && !self.holds() {
             self.poll_groups(false, &mut out);
         }
-        // The entry of the previous round may just have been applied.
-        if redis::poll(self, now) {
+        // The entry of the previous round may just have been applied. An eviction then shares the entry of the next round.
+        if redis::poll(self, now) | quotas::poll(self, now) {
             self.poll_groups(false, &mut out);
         }
         while self.send_chunks(&mut out) {
@@ -222,6 +223,7 @@ impl Worker {
 
     pub(super) fn poll_group(&mut self, group: GroupId, holds: bool, out: &mut Output) {
         let (now, mut joins_backlog) = (self.now, false);
+        let (answered, mut has_quotas) = (out.answers.len(), !self.quotas.ledger.is_empty());
         let polled = self.replicas.update(group, |open, engine| {
             let polled = match holds {
                 true => open.replica.poll_batching(engine, now, out),
@@ -240,6 +242,7 @@ impl Worker {
             if open.replica.has_to_sweep() {
                 self.redis.unswept.insert(group);
             }
+            has_quotas |= !open.replica.quotas().list.is_empty();
             let is_held = matches!(polled, Ok(true)) && !open.held;
             open.held |= is_held;
             joins_backlog = open.join_backlog_if_behind();
@@ -251,6 +254,13 @@ impl Worker {
         }
         if let (Some(shard), Some(leader)) = (group.shard(), hint.leader) {
             self.forwarder.handle_leader(now, shard, leader, hint.term);
+        }
+        if has_quotas {
+            quotas::handle_polled(
+                self,
+                group,
+                out.answers[answered..].iter().map(|answer| answer.0),
+            );
         }
         self.finish_stale(now, group);
         self.requests.follows.handle_polled(group);

@@ -134,6 +134,9 @@ pub struct Frame {
     /// A `SubscriberNote`, see `docs/formats/redis.md`. Empty: none. Feature level 7.
     #[prost(bytes = "bytes", tag = "22")]
     pub subscriber_note: ::prost::bytes::Bytes,
+    /// A `UsageReport`, see `docs/formats/quotas.md`. Empty: none. Feature level 7.
+    #[prost(bytes = "bytes", tag = "23")]
+    pub usage_report: ::prost::bytes::Bytes,
     /// The count of the sender's newest mark. 0: none. The transport sets and reads it.
     #[prost(uint64, tag = "50")]
     pub mark: u64,

@@ -208,13 +208,14 @@ fn execute(mut leader: Leader, request: &RedisRequest, moment: Moment) -> Result
     let mut store = PausingStore { upcoming: names.map(|name| keys::key(request.database, name)) };
     let (mut buffer, mut rest) = (Buffer::single(), Vec::new());
     let mut db = Db::new((&mut store, &mut buffer), &mut leader, request, (moment, Mode::Long));
-    let result = run_program(&mut db, program, &mut rest).inspect_err(|_| db.buffer.undo_program());
-    let growth = result.as_ref().ok().and_then(|_| growth_of(&db)).unwrap_or_default();
+    let result = run_program(&mut db, program, &mut rest)
+        .and_then(|ending| Ok((ending, growth_of(&mut db)?.unwrap_or_default())))
+        .inspect_err(|_| db.buffer.undo_program());
     let (mut reply, activity): (_, Activity) = (db.running.reply_pieces, db.running.activity);
     reply.extend((!rest.is_empty()).then(|| rest.into()));
     #[cfg(feature = "lua")]
     dispose(leader.interpreter);
-    let answer =
-        RedisAnswer { ending: result?, activity: Some(activity), ..RedisAnswer::default() };
+    let (ending, growth) = result?;
+    let answer = RedisAnswer { ending, activity: Some(activity), ..RedisAnswer::default() };
     Ok(Outcome::new((answer, reply), (buffer, growth), leader.script_host))
 }

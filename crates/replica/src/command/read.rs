@@ -115,6 +115,7 @@ fn read_command(rest: &mut Bytes) -> Option<Command> {
         })),
         7 => round_command::read(rest).map(Command::Round),
         9 => ProgramStep::decode(read_bytes(rest)?).ok().map(Command::Program),
+        10 => Message::decode(read_bytes(rest)?).ok().map(Command::Quota),
         _ => None,
     }
 }

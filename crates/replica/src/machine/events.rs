@@ -32,7 +32,7 @@ impl Machine {
         version: Version,
     ) {
         let event = match kind {
-            ChangeKind::Expire if removed.due.is_some_and(|due| due > self.meta.time) => {
+            ChangeKind::Expire if removed.due.is_none_or(|due| due > self.meta.time) => {
                 (Events::EVICTED, "evicted")
             }
             ChangeKind::Expire => {

@@ -8,9 +8,10 @@ use ringfort_types::{ShardTime, Version};
 
 use super::operate::deadline;
 use super::{EntryContext, Machine, MachineError, READ_BYTES_MAX};
-use crate::layout::Head;
+use crate::layout::{self, Head};
 use crate::messages;
 use crate::queue::{Context, Queue, Records};
+use crate::usage::Tally;
 
 /// The staged state of a shard, as the records of one stream.
 struct Staged<'a> {
@@ -130,7 +131,16 @@ impl Machine {
         let mut context = Context::of(self.meta.time, self.level, &self.intake.mirror);
         context.is_serving &= !self.is_closed(Operation::STREAMS, name);
         self.stream_changes.raise(name);
-        Queue::change(&mut Staged { machine: self, engine }, context, name, change)
+        let counted = |queue: &mut Queue<'_>| {
+            let old = Tally::of_stream(name, &queue.stream);
+            Ok((change(queue)?, old, Tally::of_stream(name, &queue.stream)))
+        };
+        let (result, old, new) =
+            Queue::change(&mut Staged { machine: self, engine }, context, name, counted)?;
+        if !self.usage.is_empty() {
+            self.usage.note((name, &layout::stream_key(name)), old, new);
+        }
+        Ok(result)
     }
 
     pub(super) fn load<M: Message + Default>(

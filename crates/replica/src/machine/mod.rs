@@ -3,7 +3,7 @@
 //! Invariants:
 //! - Every applied write increases the revision by one. It never decreases, so a key never
 //!   has the same version twice.
-//! - No clock is read. A key exists until an Expire command removes it.
+//! - No clock is read. A key exists until a command removes it.
 //! - A write with an idempotency key or a session is executed at most once while its answer is
 //!   remembered. A failed condition or a key that does not suit is remembered too; a refusal is not.
 //! - A failed atomic batch leaves no change.
@@ -28,6 +28,7 @@ use crate::orphans::Orphans;
 use crate::recording::Recording;
 use crate::removals::Removals;
 use crate::staged::StagedWrites;
+use crate::usage::Usage;
 pub use due::ExpiredKeys;
 pub(crate) use history::TRIM_MAX;
 pub(crate) use mirror::decode_page;
@@ -45,6 +46,7 @@ mod messages;
 mod mirror;
 mod operate;
 mod programs;
+mod quotas;
 mod records;
 mod recovery;
 mod restore;
@@ -232,6 +234,7 @@ pub struct Machine {
     /// When Redis keys were removed. It is not a part of the state.
     pub(crate) removals: Removals,
     pub(crate) orphans: Orphans,
+    pub(crate) usage: Usage,
     pub(crate) recording: Recording,
     pub(crate) intake: Intake,
     /// The feature level of the entry that is being applied.
@@ -320,6 +323,7 @@ impl Machine {
             last_removal: Version(meta.revision),
             removals: Removals::new(Version(meta.revision), hash_seed),
             orphans: Orphans::new(meta.keys > 0 && group.shard().is_some()),
+            usage: Usage::default(),
             recording: Recording::default(),
             intake: Intake::default(),
             level: FeatureLevel::FIRST,
@@ -333,6 +337,7 @@ impl Machine {
         machine.load_mirror(engine)?;
         machine.load_transactions(engine)?;
         machine.load_programs(engine)?;
+        machine.load_quotas(engine)?;
         if meta.session_bytes > 0 {
             machine.large_answers.load(engine, group, meta.time)?;
         }
@@ -486,6 +491,7 @@ impl Machine {
         engine: &mut dyn StorageEngine,
         applied: Applied,
     ) -> Result<(), MachineError> {
+        self.usage.save(&mut self.staged);
         let mut operations = self.staged.take();
         operations.push(WriteOperation::Put {
             key: Bytes::from_static(layout::META),
@@ -528,6 +534,7 @@ impl Machine {
             Command::Trim(trimmed) => self.trim(trimmed),
             Command::Round(round) => reply = self.round(engine, at, round)?,
             Command::Program(step) => self.program_step(engine, at, step)?,
+            Command::Quota(step) => self.quota_step(engine, *step)?,
         }
         Ok(Answer { reply, replayed: false })
     }

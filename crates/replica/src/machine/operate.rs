@@ -62,6 +62,7 @@ impl Machine {
         operations: Vec<CommandOperation>,
     ) -> Result<Reply, MachineError> {
         self.staged.open_savepoint();
+        self.usage.open_savepoint();
         let meta = self.meta;
         let mut all = Vec::with_capacity(operations.len());
         for (position, operation) in operations.into_iter().enumerate() {
@@ -69,6 +70,7 @@ impl Machine {
                 Ok(done) => all.push(done),
                 Err(rejection) => {
                     self.staged.rollback();
+                    self.usage.rollback();
                     self.meta = meta;
                     return Ok(rejection.reply(Some(position)));
                 }
@@ -249,6 +251,7 @@ impl Machine {
             before.map(OldValue::parts),
             Some(&value),
         );
+        self.usage.note_key(&data_key, before.map(OldValue::parts), Some(&value));
         self.meta.keys += 1;
         self.meta.bytes += key_and_value_bytes(&data_key, value.len());
         if let Some(due) = due {
@@ -285,6 +288,7 @@ impl Machine {
     ) {
         self.remove_old_value(data_key, Some(before));
         self.orphans.note(&data_key[DATA_PREFIX_BYTES..], Some(before.parts()), None);
+        self.usage.note_key(data_key, Some(before.parts()), None);
         self.staged.delete(data_key.clone());
         // A transaction took its version when it locked the key, and the lock has kept `WATCH` waiting since.
         self.removals.note(&data_key[DATA_PREFIX_BYTES..], version);
@@ -399,7 +403,7 @@ pub(super) struct OldValue {
 }
 
 impl OldValue {
-    fn parts(&self) -> (usize, &[u8]) {
+    pub(super) fn parts(&self) -> (usize, &[u8]) {
         (self.value_len, &self.value)
     }
 

@@ -143,6 +143,7 @@ impl Machine {
             keys.push(LockedKey { data_key, old: None, change: Some(change) });
         }
         self.staged.rollback();
+        self.usage.rollback();
         let revision = self.meta.revision;
         (self.meta, self.removed) = (meta, removed);
         self.meta.revision = revision;
@@ -156,7 +157,12 @@ impl Machine {
         // The record has the only copy, so that the lock does not keep its whole entry in memory.
         let lock = Lock::decode(record.clone()).expect("it was just encoded");
         self.staged.put(layout::txn_key(LOCK, id), record, Bytes::new());
+        self.usage.note_lock(&lock, true);
         self.locks.insert(id, lock, self.prepared_since);
+    }
+
+    fn remove_lock(&mut self, id: TxnId) -> Option<Lock> {
+        self.locks.remove(id).inspect(|lock| self.usage.note_lock(lock, false))
     }
 
     fn decide(
@@ -209,7 +215,7 @@ impl Machine {
         id: TxnId,
         commit: Option<u64>,
     ) -> Result<(), MachineError> {
-        let Some(lock) = self.locks.remove(id) else { return Ok(()) };
+        let Some(lock) = self.remove_lock(id) else { return Ok(()) };
         self.staged.delete(layout::txn_key(LOCK, id));
         if commit != Some(lock.number) {
             return Ok(());
@@ -256,7 +262,7 @@ impl Machine {
     /// Gives the changes of all locks new versions, for a new history.
     pub(super) fn renew_locks(&mut self) {
         for id in Vec::from_iter(self.locks.all().keys().copied()) {
-            let Some(mut lock) = self.locks.remove(id) else { continue };
+            let Some(mut lock) = self.remove_lock(id) else { continue };
             for key in &mut lock.keys {
                 if let Some(Change::Put(Head { version, .. }, _) | Change::Delete(version)) =
                     &mut key.change

@@ -26,9 +26,11 @@ use ringfort_types::{
     Applied, FeatureLevel, GroupId, Index, Key, Levels, Monotonic, ReplicaId, Version,
 };
 
+use crate::cache::Timeline;
 use crate::command::PayloadBuilder;
 use crate::interface::{Load, Output, ReplicaConfig, ReplicaStatus, Ticket};
 use crate::machine::{Machine, MachineError, Removed};
+pub use caches::{CacheProgress, Demand, Offer, Pressure};
 pub use clock::ClockMark;
 use clock::ShardClock;
 pub use command_memory::{CommandMemory, LargestPuts};
@@ -53,6 +55,7 @@ use survey::Survey;
 pub use survey::SurveyStep;
 
 mod backup;
+mod caches;
 mod clock;
 mod command_memory;
 mod cut;
@@ -75,6 +78,7 @@ mod pending_deadlines;
 mod programs;
 mod proposals;
 mod quiesce;
+mod quotas;
 mod reads;
 mod redis_reader;
 mod restore;
@@ -131,6 +135,9 @@ pub struct Replica {
     locking: Locking,
     rounds: RoundOrder,
     programs: programs::OwnPrograms,
+    led_quotas: quotas::LedQuotas,
+    /// Followers keep the timeline too, so that a new leader knows the ages of keys.
+    timeline: Timeline,
     queued: Queued,
     keyed: PendingIdempotencyKeys,
     /// Tickets of all proposed commands, followed by those of the queued ones. `None` for the
@@ -213,6 +220,8 @@ impl Replica {
             locking: Locking::default(),
             rounds: RoundOrder::default(),
             programs: programs::OwnPrograms::default(),
+            led_quotas: quotas::LedQuotas::default(),
+            timeline: Timeline::default(),
             queued: Queued::default(),
             keyed: PendingIdempotencyKeys::default(),
             tickets: VecDeque::new(),

@@ -65,6 +65,9 @@ impl Replica {
         }
         for operation in operations {
             self.raise_level(operation.level());
+            if let Operation::Get { key } = operation {
+                self.note_read(key.as_bytes(), now);
+            }
         }
         self.expire_touched(engine, now, operations)?;
         let identity = &*self.canonical_identity(engine, identity, operations)?;
@@ -123,6 +126,7 @@ impl Replica {
         self.expiry = ExpiryState::default();
         self.rounds.step_down();
         self.programs = super::programs::OwnPrograms::default();
+        self.led_quotas = super::quotas::LedQuotas::default();
         out.lost.extend(self.reads.give_up());
         let queued = if self.queue.is_empty() { 0 } else { self.queue.commands() };
         let proposed = self.tickets.len() - queued;

@@ -44,6 +44,8 @@ pub struct RedisReader<'a> {
     replica: &'a Replica,
     engine: &'a mut dyn StorageEngine,
     now: ShardTime,
+    /// The time with which caches note the reads.
+    read_at: Monotonic,
     pub reading: Reading,
     /// The data key of the current read.
     data_key: Vec<u8>,
@@ -64,11 +66,11 @@ impl<'a> RedisReader<'a> {
         now: Monotonic,
         reading: Reading,
     ) -> Self {
-        let now = replica.shard_time(now);
         Self {
             replica,
             engine,
-            now,
+            now: replica.shard_time(now),
+            read_at: now,
             reading,
             data_key: Vec::new(),
             hits: 0,
@@ -178,12 +180,14 @@ impl Store for RedisReader<'_> {
         let Some((Head { version, due }, value)) = self.checked(self.head_and_value())? else {
             return Ok(None);
         };
+        self.replica.note_read(key, self.read_at);
         Ok((!self.is_expired(due)?).then_some(Stored { version, due, value }))
     }
 
     fn replaces(&mut self, key: &[u8]) -> Result<Option<usize>, Obstacle> {
         self.select(key, true)?;
         let Some((head, len)) = self.head()? else { return Ok(None) };
+        self.replica.note_read(key, self.read_at);
         Ok((!self.is_expired(head.due)?).then_some(len))
     }
 

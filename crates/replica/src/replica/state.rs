@@ -24,7 +24,11 @@ impl Replica {
         if self.is_key_restoring(key) || !self.machine.is_primary() {
             return Ok(ReadResult::Due);
         }
-        read::get(engine, self.group, NamespaceId::default(), key, self.times(now))
+        let result = read::get(engine, self.group, NamespaceId::default(), key, self.times(now))?;
+        if matches!(result, ReadResult::Found(Some(_))) {
+            self.note_read(key.as_bytes(), now);
+        }
+        Ok(result)
     }
 
     /// Reads a key for a stale read. A key that has expired only by this replica's clock still
@@ -90,6 +94,9 @@ impl Replica {
                 wanted.is_none_or(|wanted| found.as_ref().is_some_and(|it| it.value == wanted));
             if !has_value || !each.condition().holds(current) {
                 return Ok(Reply::PreconditionFailed { current, operation });
+            }
+            if found.is_some() {
+                self.note_read(key.as_bytes(), now);
             }
             results.push(if is_get { Done::Read(found) } else { Done::Put(current) });
         }

@@ -35,6 +35,12 @@ impl Worker {
         for eviction in &frame.evictions {
             self.handle_eviction(from, eviction);
         }
+        if !frame.usage_report.is_empty() {
+            match prost::Message::decode(frame.usage_report) {
+                Ok(report) => self.quotas.handle_report(now, &report),
+                Err(_) => self.stats.frames_malformed += 1,
+            }
+        }
         for request in frame.requests {
             self.handle_request(now, from, request);
         }
@@ -141,6 +147,7 @@ impl Worker {
 
     /// Handles a new connection to a node.
     pub fn handle_node_up(&mut self, node: NodeNumber) {
+        self.quotas.handle_node_up();
         self.forwarder.handle_node_up(node);
         self.forwarder.due = true;
     }

@@ -30,10 +30,12 @@ use bytes::Bytes;
 use ringfort_redis::long::is_kill;
 use ringfort_redis::{Leader, ScriptHost};
 use ringfort_replica::Replica;
+use ringfort_request::quota::Quotas;
 use ringfort_request::redis::{Effect, Ending, RedisAnswer, RedisRequest, RedisWait};
 use ringfort_request::{Cause, Code, Context, Refusal, RequestResult, Stage, Stages};
 use ringfort_types::{GroupId, Monotonic, Outcome, SessionId, ShardId, ShardTime};
 
+use super::quotas::Ledger;
 use super::{Waiter, Worker};
 use crate::guard::NodeGuard;
 use crate::limits::WorkerLimits;
@@ -53,7 +55,7 @@ const LONG_WORK: Duration = Duration::from_millis(20);
 /// A shard that has lacked memory for answers this long discards the large answers that are as old. A connection that still runs has got
 /// its answer by then, even after an election. If it has not, it is closed.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3);
-/// The requests that wait for one locked database may take this fraction of the worker's limits.
+/// The requests that wait for one locked database, or for the cache of one database, may take this fraction of the worker's limits.
 const LOCKED_SHARE: usize = 16;
 
 /// Counters of a worker's rounds since its start.
@@ -155,6 +157,17 @@ impl Rounds {
     pub(super) fn set_free_bytes(&mut self, bytes: u64, workers: u64) {
         self.leader.free_bytes = bytes;
         self.long.set_free_bytes(bytes, workers);
+    }
+
+    pub(super) fn set_quotas(&mut self, quotas: Arc<Quotas>) {
+        self.leader.quotas = quotas;
+    }
+
+    /// Resumes the requests of a group whose quotas may have room again.
+    pub(super) fn handle_usage_changed(&mut self, group: GroupId, ledger: &Ledger) {
+        if let Some(queue) = self.queues.get_mut(&group) {
+            queue.resume(|pause| matches!(pause, Pause::Quota(id) if !ledger.awaits_eviction(id)));
+        }
     }
 
     /// A group that this worker leads has long programs in its applied state.
@@ -260,7 +273,11 @@ fn admit(worker: &mut Worker, group: GroupId, request: &RedisRequest) -> Option<
             });
         }
     }
-    exceeds(load, 1).then(|| worker.overloaded(request.is_write()))
+    let crowds_out_others = request.is_write()
+        && rounds.by_database.get(&request.database).is_some_and(|own| exceeds(*own, LOCKED_SHARE))
+        && !replica.locked_databases().contains_key(&request.database)
+        && worker.quotas.ledger.awaits_eviction_in(request.database);
+    (crowds_out_others || exceeds(load, 1)).then(|| worker.overloaded(request.is_write()))
 }
 
 /// Lets a blocked command wait at a shard that this node leads.
@@ -367,7 +384,7 @@ fn late_result(worker: &Worker, now: Monotonic, waiting: &Waiting) -> RequestRes
     }
     let holder =
         worker.long_programs(now).into_iter().find(|it| it.database == waiting.request.database);
-    let detail = "the request's time passed while it waited for a lock, the disk, or its turn";
+    let detail = "the request's time passed while it waited for a lock, the disk, room in a cache, or its turn";
     let refusal = holder.map_or(Refusal::new(Code::Timeout, detail), |holder| {
         Refusal::of(Cause::DatabaseBusy).with_detail(holder.to_string())
     });
@@ -427,6 +444,7 @@ fn with_turn<T>(
         rounds: &mut worker.redis,
         replicas: &mut worker.replicas,
         disk: &mut worker.disk,
+        ledger: &mut worker.quotas.ledger,
         pending: &mut worker.requests.pending,
         stats: &mut worker.stats.rounds,
         events: Vec::new(),

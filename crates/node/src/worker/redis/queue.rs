@@ -29,6 +29,8 @@ pub(super) enum Pause {
     Program,
     /// The request would let the round grow by this much, and a node has no room for that.
     Room(u64),
+    /// The request waits for room in the quota with this id.
+    Quota(u64),
     /// The request waits for the next tick.
     Tick,
     /// The request waits for the next round.

@@ -140,7 +140,7 @@ impl<'a> Room<'a> {
         else {
             return Staging::Admitted;
         };
-        let (rest, reply_bytes) = (outcome.growth, outcome.reply_bytes() as u64);
+        let (rest, reply_bytes) = (&outcome.growth, outcome.reply_bytes() as u64);
         let all = self.growth_of((rest.bytes, rest.effects))
             + growth(reply_bytes)
             + (copies - 1) * staged;
@@ -163,7 +163,7 @@ impl<'a> Room<'a> {
     }
 
     /// `lacks_room` explains why an earlier run of the program found no room, if that will not change by itself.
-    pub(super) fn admit(&mut self, program: Growth, lacks_room: Option<&str>) -> Admission {
+    pub(super) fn admit(&mut self, program: &Growth, lacks_room: Option<&str>) -> Admission {
         let growth = self.growth_of((program.bytes, program.effects));
         let Some(shard) = &mut self.shard else { return Admission::Admit };
         let Shard { disk, node, group, configuration, .. } = *shard;

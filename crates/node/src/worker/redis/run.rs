@@ -22,6 +22,7 @@ use super::room::Room;
 use super::sweep::{OWED_PAGES_MAX, sweep};
 use crate::guard::NodeGuard;
 use crate::worker::WorkerConfig;
+use crate::worker::quotas::{Ledger, Verdict};
 
 /// The reads of the sweeper that wait for the disk in one round, if the engine's cache is too small for a step.
 const SWEEP_READS: BlockingReads = BlockingReads { count: 32, time: None, then: Obstacle::Fetch };
@@ -49,6 +50,7 @@ pub(super) struct Runner<'a> {
     engine: &'a mut dyn StorageEngine,
     leader: &'a mut Leader,
     long: &'a mut LongPrograms,
+    ledger: &'a mut Ledger,
     /// Whether the log has space for the steps of a long program.
     pub(super) has_log: bool,
     config: &'a WorkerConfig,
@@ -66,7 +68,7 @@ pub(super) struct Runner<'a> {
 impl<'a> Runner<'a> {
     pub(super) fn new(
         (replica, engine): (&'a Replica, &'a mut dyn StorageEngine),
-        (leader, long): (&'a mut Leader, &'a mut LongPrograms),
+        (leader, long, ledger): (&'a mut Leader, &'a mut LongPrograms, &'a mut Ledger),
         config: &'a WorkerConfig,
         (now, moment): (Monotonic, Moment),
         is_round: bool,
@@ -79,6 +81,7 @@ impl<'a> Runner<'a> {
             engine,
             leader,
             long,
+            ledger,
             has_log: true,
             config,
             now,
@@ -329,9 +332,22 @@ impl<'a> Runner<'a> {
             sees_removals: guards.has(NodeGuard::WatchSeesRemovals),
         };
         let mut store = RedisReader::new((self.replica, self.engine), self.now, reading);
+        let mut awaited_quota = None;
         let admit = &mut |growth: Growth| {
             waiting.awaits_sweeper = self.is_sweeper_behind && growth.adds_pages;
-            if waiting.awaits_sweeper { Admission::Wait } else { room.admit(growth, lacks_room) }
+            let admission = match self.ledger.judge_program(self.now, &growth.quotas, false) {
+                Verdict::Refuse(refusal) => Admission::Refuse(refusal.detail.into_owned()),
+                Verdict::Wait(quota) => {
+                    awaited_quota = Some(Pause::Quota(quota));
+                    Admission::Wait
+                }
+                Verdict::Admit if waiting.awaits_sweeper => Admission::Wait,
+                Verdict::Admit => room.admit(&growth, lacks_room),
+            };
+            if admission == Admission::Admit {
+                self.ledger.charge_program(&growth.quotas);
+            }
+            admission
         };
         let result = self.programs.run((&mut store, self.leader), request, admit);
         self.programs.add_work(BLOCKING_TIME_MAX.min(BLOCKING_READ_TIME * store.blocked));
@@ -345,7 +361,7 @@ impl<'a> Runner<'a> {
             Err(Obstacle::Lock) => Pause::Lock,
             Err(Obstacle::Expiry) => Pause::Round,
             Err(Obstacle::Room) if waiting.awaits_sweeper => Pause::Tick,
-            Err(Obstacle::Room) => Pause::Room(room.wanted),
+            Err(Obstacle::Room) => awaited_quota.unwrap_or(Pause::Room(room.wanted)),
             Err(Obstacle::Answers | Obstacle::Disk | Obstacle::Failure) => Pause::Tick,
         };
         (Ran::Paused(pause), hits)

@@ -15,6 +15,7 @@ use super::{LONG_WORK, Proposed, RoundStats, Rounds, TURN_WORK, abandoned_answer
 use crate::guard::NodeGuard;
 use crate::pending::{Kind, Pending};
 use crate::worker::admission::DiskAdmission;
+use crate::worker::quotas::Ledger;
 use crate::worker::replicas::table::Replicas;
 use crate::worker::{Waiter, WorkerConfig};
 
@@ -39,6 +40,7 @@ pub(super) struct Turn<'a> {
     pub(super) rounds: &'a mut Rounds,
     pub(super) replicas: &'a mut Replicas,
     pub(super) disk: &'a mut DiskAdmission,
+    pub(super) ledger: &'a mut Ledger,
     pub(super) pending: &'a mut Pending<Waiter>,
     pub(super) stats: &'a mut RoundStats,
     pub(super) events: Vec<Event>,
@@ -68,6 +70,7 @@ impl Turn<'_> {
                     queue.owes_round = self.rounds.work - before >= LONG_WORK;
                     if !queue.owes_round {
                         needs_poll |= self.run_round(&mut queue);
+                        self.ledger.bind(None);
                     }
                     queue.rest(now, self.rounds.work - before);
                 }
@@ -220,7 +223,7 @@ impl Turn<'_> {
         };
         let mut runner = Runner::new(
             (replica, engine),
-            (&mut rounds.leader, &mut rounds.long),
+            (&mut rounds.leader, &mut rounds.long, self.ledger),
             self.config,
             (now, moment),
             is_round,
@@ -276,6 +279,7 @@ impl Turn<'_> {
         let deadline = requests.iter().map(|(waiting, _)| waiting.deadline).min();
         let deadline = deadline.unwrap_or(now + WAIT_MAX);
         let ticket = self.pending.insert(now, deadline, Kind::Write, Waiter::Round(id));
+        self.ledger.bind(Some(ticket));
         self.rounds.proposed.insert(id, Proposed { group, requests, keys });
         let queued =
             self.replicas.update(group, |open, _| open.replica.enqueue_round(now, ticket, round));

@@ -86,6 +86,7 @@ impl Worker {
 
     /// Handles a newer map of the cluster.
     pub fn handle_map(&mut self, map: &Arc<ClusterMap>) {
+        crate::worker::quotas::define(self, map.quotas());
         let is_first = !self.placement.is_known;
         let earlier = self.placement.map.replace(Arc::clone(map));
         // Only a map in which nothing but replicas has moved shares placements with an earlier one.

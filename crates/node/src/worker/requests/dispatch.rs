@@ -13,13 +13,14 @@ use ringfort_request::{
 use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, Outcome, ShardId, shard_of_token};
 
 use super::follows;
-use super::large::Command;
+use super::large::{Command, quota_is_busy};
 use super::stale::is_recent;
 use super::table::Wanted;
 use crate::guard::NodeGuard;
 use crate::handle::Handle;
 use crate::pending::Kind;
 use crate::worker::admission::{Full, growth};
+use crate::worker::quotas::Verdict;
 use crate::worker::replicas::table::Replicas;
 use crate::worker::{TxnAccess, Waiter, Worker, redis};
 
@@ -268,7 +269,7 @@ impl Worker {
             return Err(self.overloaded(command.kind == Kind::Write));
         }
         if self.has_to_wait(now, command) {
-            return self.wait_as_large(now, command, waiter);
+            return self.wait_as_large(now, command, None, waiter);
         }
         self.enqueue_now(now, now, command, waiter)
     }
@@ -302,8 +303,25 @@ impl Worker {
         {
             return Err(unqueued(kind, refusal));
         }
+        let is_charged = match self.quotas.judge(now, (&self.replicas, group), (operations, step)) {
+            Some(Verdict::Admit) => true,
+            None => false,
+            // A repeated write gets its first answer, and adds nothing.
+            _ if open.replica.remembers(engine, identity, operations) => false,
+            Some(Verdict::Wait(quota)) if accepted == now => {
+                return self.wait_as_large(now, command, Some(quota), waiter);
+            }
+            Some(Verdict::Wait(_)) => return Err(quota_is_busy(self)),
+            Some(Verdict::Refuse(refusal)) => {
+                self.quotas.ledger.count_refusal();
+                return Err(refusal);
+            }
+        };
         self.admit(now, command)?;
         let ticket = self.requests.pending.insert(accepted, context.deadline, kind, waiter());
+        if is_charged {
+            self.quotas.ledger.charge_command(ticket);
+        }
         let enqueued = self.replicas.update(group, |open, engine| {
             if !self.config.guards.has(NodeGuard::PendingPutsExpire) {
                 open.replica.forget_pending_deadlines();

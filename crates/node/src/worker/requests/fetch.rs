@@ -137,6 +137,7 @@ impl Worker {
                     .replicas
                     .get(*group)
                     .is_ok_and(|open| open.replica.is_blind_put(now, identity, operations))
+                && !self.quotas.ledger.needs_stored_size(&operations[0])
         };
         let has_room = self.replicas.engine.reads_under_way() < BLIND_READS_MAX;
         let are_blind = has_room && commands.iter().all(is_blind);

@@ -11,8 +11,8 @@
 //! A shard's log is replicated in order: a small write after thirty large ones would wait for all of them, and so would each follower's
 //! disk. While a large write waits here, it delays no other write, and if its deadline passes it was certainly not executed.
 //!
-//! Puts also wait here while a node [evicts](crate::worker::maintenance::eviction) keys to make room for them, and while the log's next segment is late. Commands
-//! on other keys pass these.
+//! Puts also wait here while a node [evicts](crate::worker::maintenance::eviction) keys to make room for them, while the log's next segment is late, and while
+//! their [quota](crate::worker::quotas) is about to have room. Commands on other keys pass these.
 //!
 //! Operations on one key keep their order: those on the key of a waiting write wait for it. If that write is refused, so are the waiting
 //! ones on the same key. If a replica refuses an operation of a batch, so are the waiting ones of that batch. A repetition of the batch would
@@ -33,11 +33,17 @@ use ringfort_types::{GroupId, Key, Monotonic};
 use super::dispatch::{Place, growth_of, refused};
 use crate::large_window::LargeWindow;
 use crate::pending::Kind;
+use crate::worker::quotas::Verdict;
 use crate::worker::{Waiter, Worker};
 
 /// A write that still waits this long before its deadline is refused. The node that forwarded it then has time to report that it was not
 /// executed.
 const ANSWER_TIME: Duration = Duration::from_millis(100);
+/// The longest wait for room in a quota.
+const QUOTA_WAIT_MAX: Duration = Duration::from_secs(1);
+/// The writes that wait for one quota may take this fraction of the worker's limits.
+const QUOTA_SHARE: usize = 16;
+const QUOTA_IS_BUSY: &str = "the quota of the key is full at the moment, because evictions or other writes have not finished; retry the request shortly";
 
 /// A command on its way into a replica's queue.
 #[derive(Debug)]
@@ -77,6 +83,8 @@ struct Waiting {
     waiter: Waiter,
     bytes: usize,
     since: Monotonic,
+    /// The id of the quota that had no room when the command arrived.
+    quota: Option<u64>,
 }
 
 impl Waiting {
@@ -93,6 +101,8 @@ pub(in crate::worker) struct LargeWrites {
     keys: BTreeMap<(GroupId, Key), usize>,
     /// Bytes of waiting values.
     bytes: usize,
+    /// The number and the bytes of the commands that wait for each quota.
+    by_quota: BTreeMap<u64, (usize, usize)>,
     /// Groups that may still have a large write under way.
     groups: BTreeSet<GroupId>,
     window: LargeWindow,
@@ -105,6 +115,9 @@ impl LargeWrites {
 
     fn push(&mut self, waiting: Waiting) {
         self.bytes += waiting.bytes;
+        if let Some(load) = waiting.quota.map(|id| self.by_quota.entry(id).or_default()) {
+            *load = (load.0 + 1, load.1 + waiting.bytes);
+        }
         for operation in &waiting.operations {
             *self.keys.entry((waiting.group, operation.key().clone())).or_default() += 1;
         }
@@ -114,6 +127,12 @@ impl LargeWrites {
     fn remove(&mut self, position: usize) -> Option<Waiting> {
         let waiting = self.queue.remove(position)?;
         self.bytes -= waiting.bytes;
+        if let Some((id, (len, bytes))) =
+            waiting.quota.and_then(|id| self.by_quota.remove_entry(&id))
+            && len > 1
+        {
+            self.by_quota.insert(id, (len - 1, bytes - waiting.bytes));
+        }
         for operation in &waiting.operations {
             let key = (waiting.group, operation.key().clone());
             if let Some(count) = self.keys.get_mut(&key) {
@@ -193,11 +212,18 @@ impl Worker {
         &mut self,
         now: Monotonic,
         command: &Command<'_>,
+        quota: Option<u64>,
         waiter: impl FnOnce() -> Waiter,
     ) -> Result<(), Refusal> {
         let bytes = value_bytes(command.operations);
         if self.replicas.load().bytes + self.large.bytes + bytes > self.config.unapplied_bytes_max {
             return Err(self.overloaded(command.kind == Kind::Write));
+        }
+        if let Some((len, bytes)) = quota.and_then(|id| self.large.by_quota.get(&id))
+            && (len * QUOTA_SHARE >= self.config.requests_max
+                || bytes * QUOTA_SHARE > self.config.unapplied_bytes_max)
+        {
+            return Err(quota_is_busy(self));
         }
         self.stats.writes_put_off += 1;
         self.large.push(Waiting {
@@ -211,6 +237,7 @@ impl Worker {
             waiter: waiter(),
             bytes,
             since: now,
+            quota,
         });
         Ok(())
     }
@@ -225,7 +252,14 @@ impl Worker {
             let group = next.group;
             let growth = growth_of(&self.replicas, group, &next.operations, next.step.as_ref());
             let is_behind = held.get(&group).is_some_and(|keys| next.touches(group, keys));
-            if is_behind || self.lacks_room(now, group, growth) {
+            let command = (&next.operations[..], next.step.as_ref());
+            let awaits_quota = now.since(next.since) < QUOTA_WAIT_MAX
+                && (next.quota.is_some_and(|id| self.quotas.ledger.awaits_eviction(id))
+                    || matches!(
+                        self.quotas.judge(now, (&self.replicas, group), command),
+                        Some(Verdict::Wait(_))
+                    ));
+            if is_behind || awaits_quota || self.lacks_room(now, group, growth) {
                 let operations = self.large.queue[position].operations.iter();
                 held.entry(group).or_default().extend(operations.map(|each| each.key().clone()));
                 position += 1;
@@ -350,6 +384,10 @@ impl Worker {
     /// Refuses waiting commands whose deadline has passed.
     pub(in crate::worker) fn expire_large(&mut self, now: Monotonic) {
         let late = self.large.take(|waiting| waiting.context.deadline <= now + ANSWER_TIME);
+        let (of_quotas, late): (Vec<_>, Vec<_>) =
+            late.into_iter().partition(|it| it.quota.is_some());
+        self.stats.refused += of_quotas.len() as u64;
+        self.refuse_waiting(of_quotas, Code::Overloaded, QUOTA_IS_BUSY);
         let (code, detail) = if self.disk.eviction.has_waiting(now) {
             self.stats.refused += late.len() as u64;
             (
@@ -368,6 +406,11 @@ impl Worker {
         };
         self.refuse_waiting(late, code, detail);
     }
+}
+
+/// Refuses a write that cannot wait for its quota any longer.
+pub(super) fn quota_is_busy(worker: &mut Worker) -> Refusal {
+    worker.overloaded(true).with_detail(QUOTA_IS_BUSY)
 }
 
 /// Bytes of the values that operations write to the log.

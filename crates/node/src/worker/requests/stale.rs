@@ -127,6 +127,7 @@ impl Worker {
         }
         let Some(bound) = open.replica.staleness_of(now, key) else { return Err(no_bound()) };
         let bound = bound.max(self.stale.lag(now, &open.replica)?);
+        open.replica.note_read(key.as_bytes(), now);
         match open.replica.get_applied(self.replicas.engine.as_ref(), now, key) {
             Ok(found) => Ok(GetResult { found, staleness_ms: Some(milliseconds(bound)) }),
             Err(error) => Err(self.close(group, &error)),

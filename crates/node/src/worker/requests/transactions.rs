@@ -107,6 +107,9 @@ impl TxnAccess<'_> {
                         std::slice::from_ref(first),
                     )
             });
+        if !is_remembered && !worker.quotas.ledger.is_empty() {
+            worker.quotas.ledger.check_transaction(&txn.operations)?;
+        }
         let kind =
             if txn.operations.iter().any(Operation::is_write) { Kind::Write } else { Kind::Read };
         let ticket = worker.requests.pending.insert(now, context.deadline, kind, waiter());

@@ -26,6 +26,7 @@ use super::{STEPS_MAX, owner_of};
 use crate::guard::NodeGuard;
 use crate::worker::WorkerConfig;
 use crate::worker::admission::{DiskAdmission, growth};
+use crate::worker::quotas::{Ledger, Verdict};
 use crate::worker::redis::RoundStats;
 use crate::worker::redis::progress::FETCHES_MAX;
 use crate::worker::redis::room::{Exemptions, Room, Shortage, Staging};
@@ -34,6 +35,8 @@ use crate::worker::redis::turn::Event;
 
 /// The longest wait for transactions to leave the database, or for room.
 const STALL_MAX: Duration = Duration::from_secs(25);
+/// The longest wait for evictions from a full cache, which the lock would prevent.
+const CACHE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How often a program unlocks its database for eviction.
 const RERUNS_MAX: u32 = 3;
 /// Before a further such run, the memory of the last run has this time to show as free.
@@ -52,6 +55,7 @@ pub(super) struct Parts<'a> {
     pub(super) engine: &'a mut dyn StorageEngine,
     pub(super) leader: &'a mut Leader,
     pub(super) disk: &'a mut DiskAdmission,
+    pub(super) ledger: &'a mut Ledger,
     pub(super) exemptions: &'a mut Exemptions,
     pub(super) replies: &'a mut Replies,
     pub(super) stats: &'a mut RoundStats,
@@ -175,6 +179,12 @@ impl Program {
                 Some(Phase::Locking)
             }
             (Phase::Locking, Some(record)) => Some(self.start(parts, record)),
+            (Phase::Locking, None)
+                if parts.now.since(self.progressed) < CACHE_WAIT_MAX
+                    && parts.ledger.awaits_eviction_in(database) =>
+            {
+                None
+            }
             (Phase::Locking, None) if under_way == 0 && parts.replica.can_lock(database) => {
                 self.propose(ProgramAction::Lock(owner_of(&self.request)));
                 None
@@ -286,6 +296,14 @@ impl Program {
     }
 
     fn handle_outcome(&mut self, parts: &mut Parts<'_>, mut outcome: Outcome) -> Phase {
+        if let Verdict::Refuse(refusal) =
+            parts.ledger.judge_program(parts.now, &outcome.growth.quotas, true)
+        {
+            return Phase::Failing(format!("OOM command not allowed: {}", refusal.detail).into());
+        }
+        // The charge can end at once, because the lock keeps all other writes out of the database.
+        parts.ledger.charge_program(&outcome.growth.quotas);
+        parts.ledger.bind(None);
         let (request, piece_bytes) = (&self.request, parts.leader.limits.piece_bytes);
         let inline_bytes_max = match request.is_write() {
             _ if !request.takes_pieces => usize::MAX,

@@ -80,6 +80,7 @@ fn work(turn: &mut Turn<'_>) {
         engine,
         leader: &mut turn.rounds.leader,
         disk: turn.disk,
+        ledger: turn.ledger,
         exemptions: &mut turn.rounds.exemptions,
         replies: &mut long.replies,
         stats: turn.stats,

@@ -1,0 +1,241 @@
+//! Quotas and caches at one worker (`docs/rfd/0049-quotas-and-caches.md`). This file connects the parts with the worker.
+//!
+//! | step | file |
+//! | --- | --- |
+//! | 1. A new map has definitions. Each leader logs them, and counts the existing data | this file, `replica/src/replica/quotas.rs` |
+//! | 2. Replicas count each write, and the worker adds their counters up | `replica/src/usage.rs`, [`account`] |
+//! | 3. Leaders tell all other workers the figures of their shards | [`reports`] |
+//! | 4. A leader admits, delays or refuses a write, and charges an admitted write until it is applied | [`operations`], [`ledger`] |
+//! | 5. The shards with the oldest keys evict the excess of a cache | [`evictions`], `replica/src/replica/caches.rs` |
+
+mod account;
+mod evictions;
+mod ledger;
+mod operations;
+mod reports;
+#[cfg(test)]
+mod tests;
+mod turn;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message;
+use ringfort_proto::peer::Channel;
+use ringfort_replica::Ticket;
+use ringfort_request::quota::{Quotas, QuotasStatus, QuotasVersion};
+use ringfort_request::{Decision, Operation, TxnStep, UsageFigures, UsageReport};
+use ringfort_types::{GroupId, Monotonic, ShardId};
+
+use super::Worker;
+use super::replicas::table::Replicas;
+use account::Account;
+pub(super) use account::Verdict;
+use evictions::Evictions;
+pub(super) use ledger::Ledger;
+use reports::Reports;
+use turn::Turn;
+
+/// The tables in which caches note reads take at most this fraction of the node's memory, and this many bits for each key.
+const TABLES_SHARE: u64 = 64;
+const TABLE_BITS_MAX: u64 = 192;
+const TABLES_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(crate) struct QuotaState {
+    pub(super) ledger: Ledger,
+    reports: Reports,
+    evictions: Evictions,
+    /// The shards that this worker leads, and those of them that may have to log definitions or to count.
+    led: BTreeSet<ShardId>,
+    behind: BTreeSet<ShardId>,
+    refusing: Vec<ShardId>,
+    /// The bits that a table of reads gets for each key, and when that number was computed.
+    table_bits: Option<(u64, Monotonic)>,
+    /// The report that the coordinator has to pass to the other workers of this node.
+    pub(crate) local_report: Option<Arc<UsageReport>>,
+    /// Whether a turn has work to do.
+    pub(super) due: bool,
+}
+
+impl QuotaState {
+    pub(crate) fn status(&self) -> QuotasStatus {
+        let version = self.ledger.definitions.version;
+        let applied = self.reports.applied.iter().min().filter(|_| !self.ledger.is_empty());
+        let quotas = self.ledger.accounts.iter().map(Account::status).collect();
+        QuotasStatus { version, applied: applied.copied().unwrap_or(version), quotas }
+    }
+
+    pub(crate) fn handle_report(&mut self, now: Monotonic, report: &UsageReport) {
+        self.reports.handle(now, &mut self.ledger, &self.led, report);
+    }
+
+    /// A node that has just connected may know no figures.
+    pub(super) fn handle_node_up(&mut self) {
+        self.reports.repeat_soon();
+    }
+
+    /// Decides about a command. `None` means that no quota applies, as in a mirror.
+    #[inline]
+    pub(super) fn judge(
+        &mut self,
+        now: Monotonic,
+        (replicas, group): (&Replicas, GroupId),
+        (operations, step): (&[Operation], Option<&TxnStep>),
+    ) -> Option<Verdict> {
+        // A decision without locks only records the failure of a transaction.
+        if self.ledger.is_empty()
+            || group == GroupId::CATALOG
+            || matches!(step, Some(TxnStep::Decide(Decision { locks: None, .. })))
+        {
+            return None;
+        }
+        let replica = &replicas.get(group).ok()?.replica;
+        let stored =
+            |operation: &Operation| replica.stored_usage(replicas.engine.as_ref(), operation);
+        (replica.leads() && replica.not_primary().is_none())
+            .then(|| self.ledger.judge(now, operations, stored))
+    }
+
+    fn size_tables(&mut self, now: Monotonic, memory_bytes: u64) {
+        if self.table_bits.is_none_or(|(_, at)| now.since(at) >= TABLES_INTERVAL) {
+            let shares = self
+                .ledger
+                .accounts
+                .iter()
+                .filter(|it| it.quota.is_cache)
+                .flat_map(Account::shares);
+            let keys: u64 = shares
+                .filter(|(shard, _)| self.led.contains(shard))
+                .map(|(_, it)| it.figures.keys)
+                .sum();
+            self.table_bits =
+                Some((TABLE_BITS_MAX.min(memory_bytes / TABLES_SHARE * 8 / keys.max(1)), now));
+        }
+    }
+}
+
+/// Takes the definitions of a newer map.
+pub(super) fn define(worker: &mut Worker, definitions: &Arc<Quotas>) {
+    let (state, shards) = (&mut worker.quotas, worker.config.shards);
+    if definitions.version == state.ledger.definitions.version {
+        return;
+    }
+    worker.redis.set_quotas(Arc::clone(definitions));
+    state.ledger.define(Arc::clone(definitions), shards);
+    state.reports.applied.resize(shards as usize, QuotasVersion::default());
+    (state.evictions, state.led, state.due) = (Evictions::default(), BTreeSet::new(), true);
+    for group in worker.replicas.groups().to_vec() {
+        if let Ok(open) = worker.replicas.get_mut(group) {
+            open.replica.mark_usage_changed();
+            handle_polled(worker, group, std::iter::empty());
+        }
+    }
+}
+
+/// Takes the counters of a replica, and ends the charges of the writes that the replica has answered.
+pub(super) fn handle_polled(
+    worker: &mut Worker,
+    group: GroupId,
+    answered: impl Iterator<Item = Ticket>,
+) {
+    let (Some(shard), Ok(open)) = (group.shard(), worker.replicas.get_mut(group)) else { return };
+    let QuotaState { ledger, reports, evictions, led, behind, table_bits, .. } = &mut worker.quotas;
+    let replica = &mut open.replica;
+    let (leads, version, index) =
+        (replica.has_applied_to_current_term(), replica.quotas().version, replica.applied().0);
+    let has_new_definitions = reports.handle_applied(shard, version);
+    if !leads {
+        led.remove(&shard);
+    } else if led.insert(shard) || has_new_definitions {
+        behind.insert(shard);
+        reports.repeat_soon();
+        replica.mark_usage_changed();
+    }
+    answered.for_each(|ticket| ledger.release(ticket));
+    replica.take_usage(table_bits.map_or(0, |(bits, _)| bits), |position, quota, counter| {
+        let position = (version == ledger.definitions.version).then_some(position);
+        let Some(position) =
+            position.or_else(|| ledger.definitions.position_of_prefix(&quota.prefix))
+        else {
+            return;
+        };
+        let (account, tally) = (&mut ledger.accounts[position], counter.record.tally);
+        if leads && counter.evicted.keys > 0 {
+            account.handle_evicted(counter.evicted.keys, counter.evicted.key_bytes);
+        }
+        let bytes = tally.key_bytes.saturating_add(tally.stream_bytes + counter.locked_bytes);
+        let is_counted = counter.record.uncounted.is_none();
+        let change =
+            account.update(shard, UsageFigures { index, bytes, keys: tally.keys, is_counted });
+        if leads {
+            account.mark_unreported(shard, change);
+            if account.quota.evicts() && account.home == Some(shard) && account.is_crowded() {
+                evictions.wake((position, shard));
+            }
+        }
+    });
+    worker.redis.handle_usage_changed(group, &worker.quotas.ledger);
+}
+
+/// Lets hands and counts work. Returns whether a replica has to be polled again.
+#[inline]
+pub(super) fn poll(worker: &mut Worker, now: Monotonic) -> bool {
+    let QuotaState { ledger, reports, evictions, led, behind, refusing, due, .. } =
+        &mut worker.quotas;
+    *due = false;
+    if behind.is_empty() && evictions.is_idle() || worker.disk.is_exhausted() {
+        return false;
+    }
+    let (replicas, rows_max) = (&mut worker.replicas, worker.config.limits.listing_units_per_turn);
+    let mut turn = Turn {
+        now,
+        replicas,
+        rows_left: rows_max,
+        has_proposed: false,
+        refusing,
+        failures: Vec::new(),
+    };
+    *due = evictions.poll(&mut turn, ledger, led) || turn.rows_left == 0;
+    turn.rows_left = rows_max;
+    behind.retain(|shard| {
+        let is_done = !led.contains(shard)
+            || turn.with_replica(*shard, |replica, engine, rows_left| {
+                replica.advance_quotas((engine, now), &ledger.definitions, rows_left)
+            }) == Some(true);
+        if is_done {
+            reports.repeat_soon();
+        }
+        !is_done
+    });
+    *due |= turn.rows_left == 0;
+    let Turn { has_proposed, failures, .. } = turn;
+    for (group, error) in failures {
+        worker.close(group, &error);
+    }
+    has_proposed
+}
+
+pub(super) fn tick(worker: &mut Worker, now: Monotonic) {
+    let (state, workers) = (&mut worker.quotas, worker.config.workers);
+    state.refusing.clear();
+    state.led.retain(|shard| worker.replicas.of_shard(*shard).is_ok());
+    state.size_tables(now, worker.disk.memory.limit() / u64::from(workers));
+    state.ledger.retain(|ticket| worker.requests.pending.contains(ticket));
+    state.evictions.handle_tick(now, &mut state.ledger, (&state.led, &worker.replicas));
+    state.due |= !state.evictions.is_idle() || !state.behind.is_empty();
+    let nodes = worker.placement.nodes();
+    if !state.ledger.is_empty()
+        && state.local_report.is_none()
+        && (workers > 1 || !nodes.is_empty())
+        && let Some(report) = state.reports.poll(now, &mut state.ledger, &state.led)
+    {
+        let encoded = Bytes::from(report.encode_to_vec());
+        for node in nodes {
+            worker.outbox.frame(*node, Channel::Consensus).usage_report = encoded.clone();
+        }
+        (state.local_report, state.due) = (Some(Arc::new(report)), true);
+    }
+}

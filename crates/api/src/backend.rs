@@ -7,14 +7,15 @@ use bytes::Bytes;
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_request::{
     BackupCall, Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, DeleteRange, Get,
-    GetResult, Limits, List, Messages, OperationResult, Page, RangeDeleted, ReadyCheck, Refusal,
-    Scan, SettingsUpdate, Stages, StreamRead, Watch, WatchBatch, Write,
+    GetResult, Limits, List, Messages, OperationResult, Page, QuotaChange, RangeDeleted,
+    ReadyCheck, Refusal, Scan, SettingsUpdate, Stages, StreamRead, Watch, WatchBatch, Write,
 };
 use ringfort_types::{ClusterId, Key, Monotonic, NodeId, NodeNumber, Outcome, SessionId, ShardId};
 
 use crate::backups::{BackupsView, Schedule};
 use crate::budget::{Budget, Reservation};
 use crate::diagnostics::{Inquiry, InquiryAnswers, LocksView, QueuesView};
+use crate::quotas::QuotasReport;
 use crate::report::ClusterReport;
 use crate::resources::Resources;
 use crate::upstream::{LocalFuture, Upstream};
@@ -364,6 +365,24 @@ pub trait Administration: Serving {
         _context: &Context,
         _command: Option<(ringfort_mirror::Command, bool)>,
     ) -> impl Future<Output = Result<ringfort_mirror::Status, Refusal>> {
+        std::future::ready(Err(no_shards()))
+    }
+
+    /// Returns all quotas with their usage. A router relays such requests instead.
+    fn quotas(&self, _context: &Context) -> impl Future<Output = Result<QuotasReport, Refusal>> {
+        std::future::ready(Err(no_shards()))
+    }
+
+    /// Changes the quotas, and returns whether there was anything to do. A router relays such requests instead.
+    ///
+    /// # Errors
+    /// `conflict`: another quota prevents the change, or the change could evict keys and is not confirmed.
+    fn change_quotas(
+        &self,
+        _context: &Context,
+        _change: QuotaChange,
+        _is_confirmed: bool,
+    ) -> impl Future<Output = Result<bool, Refusal>> {
         std::future::ready(Err(no_shards()))
     }
 

@@ -12,6 +12,7 @@ mod grpc;
 pub mod health;
 mod http;
 mod notes;
+mod quotas;
 mod reader;
 mod recording;
 mod redis_recording;
@@ -36,6 +37,7 @@ pub use http::request::parse_txn_file;
 pub use http::{
     BuildInfo, ConnectionError, Hosts, HttpApi, HttpOptions, OPENAPI, ROUTES, RouteInfo, Surface,
 };
+pub use quotas::{NodeSpace, QuotaWarning, QuotasReport};
 pub use redis_recording::{RedisDetails, RedisRecorder};
 pub use report::{
     ClusterReport, ClusterSettingsView, ConditionView, NodeView, ProblemView, RecoveryView,

@@ -63,6 +63,9 @@ pub struct ClusterReport {
     /// The prefix that an unfinished restore has closed, with unprintable bytes escaped. `None`: the responding node knows of no such restore.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restoring_prefix: Option<String>,
+    /// The problems with quotas. They do not affect the health of the cluster.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub quota_warnings: Vec<crate::QuotaWarning>,
 }
 
 impl ClusterReport {

@@ -258,7 +258,8 @@ fn refusals(path: &str, method: &str) -> Vec<Code> {
         }
         "/v1/backup/schedule" if method == "PUT" => return vec![Code::Unavailable, Code::Conflict],
         "/v1/mirror" if method == "POST" => return vec![Code::Unavailable, Code::Conflict],
-        "/v1/backup/schedule" | "/v1/mirror" => return vec![Code::Unavailable],
+        "/v1/quotas/{name}" => return vec![Code::Unavailable, Code::Conflict, Code::NotPrimary],
+        "/v1/backup/schedule" | "/v1/mirror" | "/v1/quotas" => return vec![Code::Unavailable],
         "/v1/redis" => {
             return vec![Code::Unavailable, Code::NotPrimary, Code::TooLarge, Code::StorageFull];
         }

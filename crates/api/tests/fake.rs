@@ -399,6 +399,19 @@ impl Administration for Fake {
             .map(|()| ringfort_api::BackupsView { schedule, ..Default::default() })
     }
 
+    async fn quotas(&self, context: &Context) -> Result<ringfort_api::QuotasReport, Refusal> {
+        self.begin(context).await.map(|()| ringfort_api::QuotasReport::default())
+    }
+
+    async fn change_quotas(
+        &self,
+        context: &Context,
+        _: ringfort_request::QuotaChange,
+        _: bool,
+    ) -> Result<bool, Refusal> {
+        self.begin(context).await.map(|()| true)
+    }
+
     async fn mirror(
         &self,
         context: &Context,

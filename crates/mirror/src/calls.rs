@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use ringfort_request::{
     BackupCall, BackupRequest, Cause, Code, ControlsRead, Description, Intent, MirrorAction,
-    MirrorAnswer, MirrorRead, MirrorStep, Origin, Refusal,
+    MirrorAnswer, MirrorRead, MirrorStep, Origin, QuotaChange, Refusal,
 };
 use ringfort_types::Outcome;
 
@@ -48,6 +48,9 @@ pub trait Host: Clusters {
 
     /// Replaces users and roles by those of the source.
     fn put_accounts(&self, accounts: Bytes) -> impl Future<Output = Result<(), Refusal>>;
+
+    /// Changes the quotas, and waits until all shards have applied the result.
+    fn change_quotas(&self, change: QuotaChange) -> impl Future<Output = Result<(), Refusal>>;
 }
 
 fn decode<M: Message + Default>(answer: Bytes) -> Result<M, Refusal> {

@@ -227,7 +227,7 @@ impl Given<'_> {
             State::Serving => {
                 self.check_source(met)?;
                 let next = self.copying(State::Starting, met);
-                let effect = "this cluster copies the primary, and then follows it. Its users and roles are replaced by those of the primary";
+                let effect = "this cluster copies the primary, and then follows it. Its users, roles and quotas are replaced by those of the primary";
                 Ok((next.fenced(State::Starting, self.now), effect.into()))
             }
             State::Starting

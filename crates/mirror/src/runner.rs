@@ -3,10 +3,9 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use bytes::Bytes;
 use ringfort_request::{
-    Cause, Code, CompleteCut, Controls, ControlsRead, Cut, Origin, Refusal, ShardRole, TakeCut,
-    sentences,
+    Cause, Code, CompleteCut, Controls, ControlsRead, Cut, Origin, QuotaChange, Refusal, ShardRole,
+    TakeCut, sentences,
 };
 
 use crate::calls::{self, Clusters, Host, malformed, meet};
@@ -46,8 +45,8 @@ pub struct Runner<'a, H> {
     record: Record,
     /// Whether this runner was the last to write the record, and therefore knows every change made to the shards since then.
     is_claimed: bool,
-    /// The users and roles that this runner has stored most recently.
-    accounts: Option<Bytes>,
+    /// The users, roles and quotas that this runner has stored most recently.
+    controls: Option<Controls>,
     kept_unix_ms: u64,
     /// The rounds in a row that have got a cut from the source, and have not completed that cut.
     failed_cuts: u64,
@@ -67,7 +66,7 @@ impl<'a, H: Host> Runner<'a, H> {
             shards: Shards::new(host),
             record: Record::default(),
             is_claimed: false,
-            accounts: None,
+            controls: None,
             kept_unix_ms: 0,
             failed_cuts: 0,
             origin: None,
@@ -260,6 +259,10 @@ impl<'a, H: Host> Runner<'a, H> {
     // --- as a primary ---
 
     async fn open(&mut self) -> Result<(), Refusal> {
+        // Only a forced promotion has a floor. The old primary may have removed a cache that this cluster still has.
+        if self.record.floor > 0 {
+            self.shards.host.change_quotas(QuotaChange::Pause).await?;
+        }
         self.set_roles(ShardRole::Primary).await?;
         self.write(self.record.entering(State::Serving)).await
     }
@@ -432,7 +435,7 @@ impl<'a, H: Host> Runner<'a, H> {
     async fn copy(&mut self) -> Result<(), Refusal> {
         let source = self.record.peer()?.clone();
         self.check_source(&source.record(self.shards.host).await?)?;
-        self.copy_accounts(&source).await?;
+        self.copy_controls(&source).await?;
         self.claim().await?;
         let copied = Cell::new(0);
         let copy_some = async |shard| {
@@ -505,31 +508,31 @@ impl<'a, H: Host> Runner<'a, H> {
         self.shards.each_with_pages(stage).await?;
         if keeps {
             // An earlier runner that was paused may have stored older users meanwhile.
-            (self.kept_unix_ms, self.accounts) = (as_of_unix_ms, None);
+            (self.kept_unix_ms, self.controls) = (as_of_unix_ms, None);
         }
         // The cut was staged under this epoch, and copying the users may take a later epoch.
         let label = self.shards.epoch;
-        // Users that cannot be stored delay only a switchover, and no data.
-        let accounts = self.copy_accounts(source).await;
-        if accounts.as_ref().is_err_and(|refusal| refusal.has_cause(&Cause::SourceRolledBack)) {
-            return accounts;
+        // Users and quotas that cannot be stored delay only a switchover, and no data.
+        let controls = self.copy_controls(source).await;
+        if controls.as_ref().is_err_and(|refusal| refusal.has_cause(&Cause::SourceRolledBack)) {
+            return controls;
         }
         let is_restoring = cut.shards.iter().any(|shard| shard.figures.restoring.is_some());
         let declared = Record {
             complete: CompleteCut { label, as_of_unix_ms },
-            final_of: if accounts.is_ok() && !is_restoring { final_of } else { 0 },
+            final_of: if controls.is_ok() && !is_restoring { final_of } else { 0 },
             is_restoring,
             state: State::Following.into(),
             ..self.record.clone()
         };
         self.write(declared).await?;
-        self.catch_up().await.and(accounts)
+        self.catch_up().await.and(controls)
     }
 
-    async fn copy_accounts(&mut self, source: &Peer) -> Result<(), Refusal> {
+    async fn copy_controls(&mut self, source: &Peer) -> Result<(), Refusal> {
         let host = self.shards.host;
-        let Controls { accounts, .. } = source.call(host, 0, ControlsRead {}).await?;
-        let history = AccountsHistory::of(&accounts)?;
+        let controls = source.call(host, 0, ControlsRead {}).await?;
+        let history = AccountsHistory::of(&controls.accounts)?;
         if history.rollback(self.record.accounts_stamp) == Rollback::Found {
             return Err(Refusal::of(Cause::SourceRolledBack));
         }
@@ -537,13 +540,16 @@ impl<'a, H: Host> Runner<'a, H> {
         if history.newest() != self.record.accounts_stamp {
             self.write(Record { accounts_stamp: history.newest(), ..self.record.clone() }).await?;
         }
-        if self.accounts.as_ref() != Some(&accounts) {
+        if self.controls.as_ref() != Some(&controls) {
             // The answer may be late, and a later runner may have stored newer users.
             if calls::read_record(host).await?.0 != self.shards.epoch {
                 return Err(calls::overtaken());
             }
-            host.put_accounts(accounts.clone()).await?;
-            self.accounts = Some(accounts);
+            // A failed change may still take effect, so the earlier controls no longer count as stored.
+            self.controls = None;
+            host.put_accounts(controls.accounts.clone()).await?;
+            host.change_quotas(QuotaChange::Mirror(controls.quotas.clone())).await?;
+            self.controls = Some(controls);
         }
         Ok(())
     }

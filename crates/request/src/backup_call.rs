@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 
+use crate::quota::Quota;
 use crate::{
     BackupPage, BackupRead, Cut, MirrorAnswer, MirrorRead, RestoreRead, RestoreState, RestoreStep,
 };
@@ -101,6 +102,18 @@ pub struct Description {
     /// The cluster's active feature level. Ringfort 0.2.0 leaves it 0.
     #[prost(uint32, tag = 6)]
     pub feature_level: u32,
+    /// The quotas that overlap with [`Intent::restores`], in the order of their prefixes.
+    #[prost(message, repeated, tag = 7)]
+    pub quotas: Vec<QuotaUsage>,
+}
+
+/// A quota, and the bytes that count against its limit.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct QuotaUsage {
+    #[prost(message, required, tag = 1)]
+    pub quota: Quota,
+    #[prost(uint64, tag = 2)]
+    pub used_bytes: u64,
 }
 
 /// How much more data a node can store.
@@ -119,7 +132,7 @@ pub struct NodeCapacity {
     pub is_full: bool,
 }
 
-/// Users, roles and settings.
+/// Users, roles, settings and quotas.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Controls {
     /// The record of the accounts, without signing keys.
@@ -128,6 +141,9 @@ pub struct Controls {
     /// The document of `GET /v1/cluster/settings`.
     #[prost(bytes = "bytes", tag = 2)]
     pub settings: Bytes,
+    /// The quotas in the order of their prefixes, without those that are being removed.
+    #[prost(message, repeated, tag = 3)]
+    pub quotas: Vec<Quota>,
 }
 
 /// What a restore of [`Controls`] has left as it was.

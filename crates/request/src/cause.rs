@@ -38,11 +38,13 @@ pub enum Cause {
     DatabaseBusy,
     /// The write does not fit into the quota of its prefix.
     QuotaExceeded,
+    /// A change of a cache could evict existing keys, and the request has not confirmed that.
+    NeedsConfirmation,
 }
 
 impl Cause {
     /// Every cause, without an address.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::NoLeader,
         Self::Restoring,
         Self::NotPrimary { address: None },
@@ -57,6 +59,7 @@ impl Cause {
         Self::PeerDenied,
         Self::DatabaseBusy,
         Self::QuotaExceeded,
+        Self::NeedsConfirmation,
     ];
 
     /// The cause of a cluster that is not the primary. An empty address means that none is known.
@@ -111,6 +114,7 @@ impl Cause {
             Self::PeerDenied => ("peer_denied", Code::Conflict),
             Self::DatabaseBusy => ("database_busy", Code::Timeout),
             Self::QuotaExceeded => ("quota_exceeded", Code::StorageFull),
+            Self::NeedsConfirmation => ("needs_confirmation", Code::Conflict),
         }
     }
 }

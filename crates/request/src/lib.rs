@@ -45,7 +45,8 @@ mod watch;
 pub use backup::{BackupPage, BackupRead, GroupState, ParkedState};
 pub use backup_call::{
     BACKUP_MEDIA_TYPE, BackupCall, BackupReport, BackupRequest, BackupStep, Controls, ControlsRead,
-    Description, Intent, LocalControlsRead, NodeCapacity, Origin, Remarks, TakeCut, TakePartialCut,
+    Description, Intent, LocalControlsRead, NodeCapacity, Origin, QuotaUsage, Remarks, TakeCut,
+    TakePartialCut,
 };
 pub use cause::Cause;
 pub use code::Code;
@@ -64,7 +65,7 @@ pub use mirror::{
     MirrorRead, MirrorShard, MirrorStep, NewRole, ShardRole, StoredRecord,
 };
 pub use operation::{Condition, Done, Operation, OperationResult, Step};
-pub use quota_change::QuotaChange;
+pub use quota_change::{EvictionRisk, QuotaChange};
 pub use range::{DeleteRange, ListedKeys, RangeDeleted, end_of_prefix, successor};
 pub use refusal::{AtFault, Refusal};
 pub use request::{Batch, Context, Get, List, Request, Write};

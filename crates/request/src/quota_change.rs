@@ -36,6 +36,17 @@ pub enum QuotaChange {
     Restore(Vec<Quota>),
 }
 
+/// How setting a cache could evict keys that are safe so far. Such a change needs confirmation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EvictionRisk {
+    /// The cache is new. There is a risk only if its prefix has keys.
+    NewCache,
+    /// The cache uses this many bytes, which is more than its new limit.
+    AboveLimit(u64),
+    /// The cache may use more than its new limit.
+    UnknownUsage,
+}
+
 impl Quotas {
     /// The quota with this name.
     #[must_use]
@@ -69,6 +80,18 @@ impl Quotas {
             }
         }
         next.check().map(|()| next)
+    }
+
+    /// The risk of setting a quota. `used_bytes` is its present usage, if all shards have reported that.
+    #[must_use]
+    pub fn risk_of(&self, new: &Quota, used_bytes: Option<u64>) -> Option<EvictionRisk> {
+        let limit = new.limit_bytes.filter(|_| new.is_cache)?;
+        match (self.named(&new.name), used_bytes) {
+            (None, _) => Some(EvictionRisk::NewCache),
+            (Some(old), _) if old.evicts() && old.limit_bytes <= new.limit_bytes => None,
+            (Some(_), None) => Some(EvictionRisk::UnknownUsage),
+            (Some(_), Some(used)) => (used > limit).then_some(EvictionRisk::AboveLimit(used)),
+        }
     }
 
     /// Pauses all caches.
@@ -303,6 +326,22 @@ mod tests {
     fn a_paused_cache_evicts_again_when_it_is_set() {
         assert!(!after(&[Pause]).unwrap()[0].evicts());
         assert_eq!(after(&[Pause, Set(cache("pages", "pages/"))]), after(&[]));
+    }
+
+    #[test]
+    fn a_cache_is_a_risk_if_it_is_new_or_has_to_shrink() {
+        let mut quotas = Quotas { list: after(&[]).unwrap(), ..Quotas::default() };
+        assert_eq!(quotas.risk_of(&cache("new", "n/"), None), Some(EvictionRisk::NewCache));
+        assert_eq!(quotas.risk_of(&quota("shop", "shop/"), Some(5000)), None);
+        let risks = |quotas: &Quotas, limit| {
+            let new = Quota { limit_bytes: Some(limit), ..cache("pages", "pages/") };
+            [Some(limit), Some(5000), None].map(|used| quotas.risk_of(&new, used))
+        };
+        let by_usage =
+            [None, Some(EvictionRisk::AboveLimit(5000)), Some(EvictionRisk::UnknownUsage)];
+        assert_eq!([risks(&quotas, 1000), risks(&quotas, 999)], [[None; 3], by_usage]);
+        quotas.pause();
+        assert_eq!(risks(&quotas, 2000), by_usage);
     }
 
     #[test]

@@ -55,6 +55,7 @@ pub fn of(cause: &Cause) -> Cow<'static, str> {
         }
         Cause::DatabaseBusy => "a long command, MULTI block or script holds the Redis database",
         Cause::QuotaExceeded => "the write exceeds a quota",
+        Cause::NeedsConfirmation => "the change needs confirmation",
         Cause::PeerDenied => {
             "set mirror.user and mirror.password_file to a user that has `backup` there"
         }
@@ -96,6 +97,7 @@ pub fn names(text: &str, cause: &Cause) -> bool {
         | Cause::MirrorReplaced
         | Cause::DatabaseBusy
         | Cause::QuotaExceeded
+        | Cause::NeedsConfirmation
         | Cause::PeerDenied => text.contains(sentence),
     }
 }

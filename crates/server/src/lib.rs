@@ -46,6 +46,7 @@ mod mirror;
 mod options;
 mod peers;
 mod phase;
+mod quotas;
 mod redis;
 mod server;
 mod settings;

@@ -13,6 +13,7 @@ mod memory;
 mod node;
 mod peers;
 pub(crate) mod queues;
+mod quotas;
 mod raft;
 pub(crate) mod redis;
 mod stages;

@@ -1,14 +1,15 @@
-//! The limits of a restore's steps, and what it does with users and settings.
+//! The limits of a restore's steps, and what it does with users, settings and quotas.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
 use ringfort_auth::{Accounts, Change as AccountsChange};
+use ringfort_request::quota::{QUOTAS_MAX, Quota};
 use ringfort_request::{
     Change, ChangeKind, ClusterSettingsChange, Code, Context, Controls, FLOOR_LIMIT,
-    GROUP_BYTES_MAX, GroupState, MARKS_STREAM, ParkedState, Refusal, Remarks, RestoreStep,
-    SettingsUpdate,
+    GROUP_BYTES_MAX, GroupState, MARKS_STREAM, ParkedState, QuotaChange, Refusal, Remarks,
+    RestoreStep, SettingsUpdate,
 };
 use ringfort_types::limits::{KEY_BYTES_MAX, TTL_MS_MAX, VERSION_MAX};
 use ringfort_types::{Key, format_duration};
@@ -85,7 +86,7 @@ fn check_change(change: &Change, value_bytes_max: usize) -> Result<(), Refusal> 
     }
 }
 
-/// Restores settings, users and roles. It weakens nothing: authentication stays as it is, and the replication factor only rises.
+/// Restores settings, quotas, users and roles. It weakens nothing: authentication stays as it is, and the replication factor only rises.
 pub(crate) async fn put_controls<B: Administration>(
     backend: &B,
     access: &Access<'_>,
@@ -99,6 +100,7 @@ pub(crate) async fn put_controls<B: Administration>(
     let (accounts, settings) =
         accounts.zip(settings).ok_or_else(|| invalid("the users or the settings are malformed"))?;
     let mut lines = put_settings(backend, access, context, &settings).await?;
+    lines.extend(put_quotas(backend, access, context, &controls.quotas).await?);
     if accounts.is_enabled && !backend.authenticator().accounts().is_enabled {
         lines.push("authentication was on in the backup, and is off here: turn it on with `ringfort auth enable`".into());
     }
@@ -117,6 +119,41 @@ pub(crate) async fn put_controls<B: Administration>(
         ));
     }
     Ok(Remarks { lines })
+}
+
+/// Returns a sentence for each quota that does not work as it did at the time of the backup.
+async fn put_quotas<B: Administration>(
+    backend: &B,
+    access: &Access<'_>,
+    context: &Context,
+    quotas: &[Quota],
+) -> Result<Vec<String>, Refusal> {
+    match quotas.len() {
+        0 => return Ok(Vec::new()),
+        1..=QUOTAS_MAX => {}
+        _ => return Err(invalid("the backup has too many quotas")),
+    }
+    let change = QuotaChange::Restore(quotas.to_vec());
+    match access.audit(change.to_string()).end(backend.change_quotas(context, change, false).await)
+    {
+        Err(refusal) if refusal.code == Code::Conflict => {
+            return Ok(vec![format!("the quotas are not restored: {}", refusal.detail)]);
+        }
+        result => result?,
+    };
+    let present = backend.quotas(context).await?.quotas;
+    let remark = |wanted: &Quota| {
+        let mut present = present.iter().map(|it| &it.quota);
+        match present.find(|it| Quota { is_paused: it.is_paused, ..wanted.clone() } == **it) {
+            Some(quota) => quota.is_paused.then(|| format!(
+                "the {quota} is paused: if all its keys may still be evicted, run `ringfort quota set` again"
+            )),
+            None => Some(format!(
+                "the {wanted} is not restored, because a restore changes no existing quota: see `ringfort quota list`"
+            )),
+        }
+    };
+    Ok(quotas.iter().filter_map(remark).collect())
 }
 
 /// Returns a sentence for each setting that stays as it is, with the reason.

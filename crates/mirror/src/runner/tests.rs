@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 
+use bytes::Bytes;
 use futures_util::FutureExt;
 use prost::Message;
 use ringfort_request::{
@@ -24,6 +25,8 @@ struct Model {
     lost_answers: Vec<u64>,
     /// Each page that was staged, with the problem that the status had at that time.
     staged: RefCell<Vec<(u64, String)>>,
+    /// Whether changes of quotas fail.
+    refuses_quotas: Cell<bool>,
 }
 
 impl Model {
@@ -111,6 +114,13 @@ impl Host for Model {
         }
     }
 
+    async fn change_quotas(&self, change: QuotaChange) -> Result<(), Refusal> {
+        match self.refuses_quotas.get() {
+            true => Err(Refusal::new(Code::Unavailable, change.to_string())),
+            false => Ok(()),
+        }
+    }
+
     async fn put_accounts(&self, _: Bytes) -> Result<(), Refusal> {
         Ok(())
     }
@@ -148,4 +158,27 @@ fn a_mirror_that_catches_up_no_longer_says_that_its_primary_is_unreachable() {
     model.is_cut_off.set(false);
     assert_eq!(round(&mut runner), None);
     model.assert_each_page_is_staged_once();
+}
+
+#[test]
+fn a_cut_is_final_only_with_the_quotas_of_the_source() {
+    for (refuses_quotas, final_of) in [(true, 0), (false, 7)] {
+        let model = Model::new(&[], &[]);
+        model.refuses_quotas.set(refuses_quotas);
+        let mut runner = Runner::new(&model);
+        round(&mut runner);
+        model.assert_each_page_is_staged_once();
+        let cut = runner.take_cut(&Peer::default(), 7).now_or_never().unwrap();
+        assert_eq!((cut.is_err(), runner.record.final_of), (refuses_quotas, final_of));
+    }
+}
+
+#[test]
+fn a_forced_promotion_opens_no_shard_until_the_caches_are_paused() {
+    let model = Model::new(&[], &[]);
+    model.own.borrow_mut().record.content =
+        Record::default().opening(1, 9, 1).encode_to_vec().into();
+    model.refuses_quotas.set(true);
+    assert_eq!(round(&mut Runner::new(&model)), Some(Code::Unavailable));
+    assert_eq!((&*model.problem(), model.own.borrow().shard.serial), ("pause all caches", 0));
 }

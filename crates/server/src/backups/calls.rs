@@ -8,13 +8,13 @@ use ringfort_backup::now_ms;
 use ringfort_node::KeyRequest;
 use ringfort_request::{
     BackupCall, BackupReport, BackupStep, Cause, Code, Context, Controls, Description,
-    NodeCapacity, Origin, Refusal, RequestResult, Response, RestoreStep, ShardRequest,
+    NodeCapacity, Origin, QuotaUsage, Refusal, RequestResult, Response, RestoreStep, ShardRequest,
 };
 use ringfort_types::{FeatureLevel, Outcome, ShardId};
 
 use super::record;
 use crate::cluster::{account_changes, view};
-
+use crate::quotas;
 use crate::worker::host::Host;
 use crate::worker::unavailable::{explained, explained_listing};
 
@@ -43,18 +43,19 @@ pub(crate) async fn answer(
     let shard = ShardId(shard);
     let answer = match step {
         BackupStep::Describe(intent) => {
-            if let Some(status) = intent.restores.and_then(|_| host.shared.mirror.status()) {
+            if let Some(status) = intent.restores.as_ref().and_then(|_| host.shared.mirror.status())
+            {
                 crate::mirror::state::refusal_of(&status).map_or(Ok(()), Err)?;
             }
             execute(host, context, KeyRequest::AwaitHistory).await?;
-            describe(host, origin).await?.encode_to_vec()
+            describe(host, origin, intent.restores).await?.encode_to_vec()
         }
         BackupStep::GetControls(_) => {
             let (_, accounts) = account_changes::confirmed_accounts(host, context.deadline).await?;
-            controls(host, accounts).encode_to_vec()
+            controls(host, accounts).await?.encode_to_vec()
         }
         BackupStep::GetLocalControls(_) => {
-            controls(host, account_changes::local_accounts(host).await?.1).encode_to_vec()
+            controls(host, account_changes::local_accounts(host).await?.1).await?.encode_to_vec()
         }
         BackupStep::PutControls(_) => Vec::new(),
         BackupStep::Report(report) => note(host, context, &report).await?.encode_to_vec(),
@@ -111,7 +112,11 @@ fn origin(host: &Host) -> Origin {
     }
 }
 
-async fn describe(host: &Host, origin: Origin) -> Result<Description, Refusal> {
+async fn describe(
+    host: &Host,
+    origin: Origin,
+    restored: Option<Bytes>,
+) -> Result<Description, Refusal> {
     let (map, limits) = (host.shared.map(), host.shared.limits);
     let rooms = host.on_worker(0, |worker| worker.rooms()).await?;
     let capacity = |member: &ringfort_cluster::control::MapMember| {
@@ -130,6 +135,10 @@ async fn describe(host: &Host, origin: Origin) -> Result<Description, Refusal> {
             is_full,
         })
     };
+    let mut quotas = quotas::view::status(host).await?.quotas;
+    quotas.retain(|it| restored.as_ref().is_some_and(|range| it.quota.overlaps(range)));
+    let quotas =
+        quotas.into_iter().map(|it| QuotaUsage { quota: it.quota, used_bytes: it.used_bytes });
     Ok(Description {
         origin,
         shards: host.shared.shards,
@@ -137,14 +146,17 @@ async fn describe(host: &Host, origin: Origin) -> Result<Description, Refusal> {
         request_bytes_max: limits.request_bytes_max as u64,
         nodes: map.members().filter_map(capacity).collect(),
         feature_level: map.settings().feature_level.0.into(),
+        quotas: quotas.collect(),
     })
 }
 
-fn controls(host: &Host, mut accounts: Accounts) -> Controls {
+async fn controls(host: &Host, mut accounts: Accounts) -> Result<Controls, Refusal> {
     // The tokens of one cluster must not open another.
     accounts.keys.clear();
     let settings = serde_json::json!(view::settings(&host.shared.map())).to_string().into();
-    Controls { accounts: accounts.to_bytes(), settings }
+    let mut quotas = quotas::changes::local(host).await?.list.clone();
+    quotas.retain(|quota| !quota.is_removing);
+    Ok(Controls { accounts: accounts.to_bytes(), settings, quotas })
 }
 
 async fn note(host: &Host, context: &Context, report: &BackupReport) -> Result<(), Refusal> {

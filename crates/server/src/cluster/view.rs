@@ -82,6 +82,7 @@ pub(crate) async fn cluster(host: &Host) -> Result<ClusterReport, Refusal> {
     };
     super::zones::add_to(host, &map, &mut report).await?;
     crate::backups::record::add_to(host, &mut report).await?;
+    report.quota_warnings = crate::quotas::view::warnings(host, &report).await?;
     report.mirror = host.shared.mirror.status();
     report.warnings.extend(report.mirror.iter().filter_map(|mirror| mirror.problem.clone()));
     Ok(report.with_counts())

@@ -45,6 +45,7 @@ pub(crate) struct NodeMetrics {
     pub(crate) traces: TraceMetrics,
     pub(crate) coordinators: CoordinatorMetrics,
     pub(crate) queues: QueueMetrics,
+    pub(crate) quotas: Vec<ringfort_request::quota::QuotaStatus>,
     pub(crate) redis: RedisMetrics,
     pub(crate) workers: Vec<WorkerStats>,
     pub(crate) forwards: Vec<ForwardStats>,
@@ -74,6 +75,7 @@ impl Collector for NodeMetrics {
             &mut encoder,
         )?;
         self.queues.encode(&mut encoder)?;
+        super::quotas::encode(&self.quotas, &mut encoder)?;
         super::redis::encode_programs(
             &self.workers,
             &self.coordinators.locks.redis_programs,

@@ -1,4 +1,4 @@
-//! Users and roles are changed on the primary. They are in the catalog, which a switchover does not fence.
+//! Users, roles and quotas are changed on the primary. They are in the catalog, which a switchover does not fence.
 //!
 //! A mirror that is cut off from its primary would keep a removed user. So the receipt of the primary names such a mirror, and an operator
 //! can remove the user there too.
@@ -68,6 +68,20 @@ pub(crate) async fn change(
         receipt.mirror_lacking = peer;
     }
     Ok(receipt)
+}
+
+/// Stores something that mirrors copy with the users. Success means that a later switchover keeps the change.
+pub(crate) async fn on_primary<T>(
+    host: &Host,
+    context: &Context,
+    store: impl Future<Output = Result<T, Refusal>>,
+) -> Result<T, Refusal> {
+    let before = ask(host, context).await.or_else(|| host.shared.mirror.status());
+    if let Some(refusal) = before.as_ref().and_then(refusal_of) {
+        return Err(refusal.with_outcome(Outcome::NotApplied));
+    }
+    let stored = store.await?;
+    doubt(before.as_ref(), ask(host, context).await.as_ref()).map_or(Ok(stored), Err)
 }
 
 /// Removes a user on a mirror. A client with endpoints of both clusters may have meant the primary, so the receipt names that.

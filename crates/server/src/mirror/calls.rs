@@ -10,13 +10,14 @@ use ringfort_listener::clock;
 use ringfort_mirror::Clusters;
 
 use ringfort_request::{
-    BackupCall, BackupStep, Code, Context, MirrorAnswer, MirrorStep, Principal, Refusal,
+    BackupCall, BackupStep, Code, Context, MirrorAnswer, MirrorStep, Principal, QuotaChange,
+    Refusal,
 };
 use ringfort_types::{Monotonic, ShardId};
 
-use crate::backups;
 use crate::cluster::account_changes;
 use crate::worker::host::Host;
+use crate::{backups, quotas};
 
 const CALL_TIME: Duration = Duration::from_secs(4);
 /// A page may have a large value, and shares a slow link with others.
@@ -68,6 +69,11 @@ impl ringfort_mirror::Host for Calls<'_> {
 
     async fn step(&self, shard: u32, step: MirrorStep) -> Result<MirrorAnswer, Refusal> {
         backups::calls::ask(self.host, &self.context(CALL_TIME), ShardId(shard), step).await
+    }
+
+    async fn change_quotas(&self, change: QuotaChange) -> Result<(), Refusal> {
+        quotas::changes::change_for_mirror(self.host, self.context(CALL_TIME).deadline, &change)
+            .await
     }
 
     async fn put_accounts(&self, accounts: Bytes) -> Result<(), Refusal> {

@@ -8,16 +8,16 @@ use bytes::Bytes;
 use ringfort_api::diagnostics::{Inquiry, InquiryAnswers, LocksView, QueuesView};
 use ringfort_api::{
     Administration, BackupsView, Budget, ClusterReport, ClusterUpdate, Keys, MetricsFormat,
-    Observation, Reservation, Resources, Room, Schedule, Serving, Stream, Watching,
+    Observation, QuotasReport, Reservation, Resources, Room, Schedule, Serving, Stream, Watching,
 };
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_listener::clock;
 use ringfort_node::{KeyRequest, Layout};
 use ringfort_request::{
     BackupCall, Batch, BatchResults, ChangeOutcome, ClusterChange, Context, DeleteRange, Follow,
-    Get, GetResult, Limits, List, Messages, Operation, OperationResult, Page, RangeDeleted,
-    ReadyCheck, Refusal, RequestResult, Response, Scan, SettingsUpdate, ShardRequest, Stages,
-    StreamRead, Watch, Write,
+    Get, GetResult, Limits, List, Messages, Operation, OperationResult, Page, QuotaChange,
+    RangeDeleted, ReadyCheck, Refusal, RequestResult, Response, Scan, SettingsUpdate, ShardRequest,
+    Stages, StreamRead, Watch, Write,
 };
 use ringfort_types::{ClusterId, Key, Monotonic, NodeNumber, Outcome, SessionId, ShardId};
 
@@ -32,7 +32,7 @@ use crate::worker::streams::NodeStream;
 use crate::worker::unavailable::{explained, explained_listing};
 use crate::worker::watches::NodeWatch;
 use crate::worker::{locks, queues, readiness, scrape};
-use crate::{backups, mirror};
+use crate::{backups, mirror, quotas};
 
 /// The backend of the client connections of one thread. A node that starts has the same type, so that the API is compiled only once for both.
 pub(crate) struct NodeBackend {
@@ -331,6 +331,20 @@ impl Administration for NodeBackend {
     ) -> Result<BackupsView, Refusal> {
         let host = self.host()?;
         backups::schedule::answer(host, context, new).await
+    }
+
+    async fn quotas(&self, _context: &Context) -> Result<QuotasReport, Refusal> {
+        quotas::view::report(self.host()?).await
+    }
+
+    async fn change_quotas(
+        &self,
+        context: &Context,
+        change: QuotaChange,
+        is_confirmed: bool,
+    ) -> Result<bool, Refusal> {
+        let host = self.host_for_write()?;
+        Box::pin(quotas::changes::answer(host, self, context, &change, is_confirmed)).await
     }
 
     async fn mirror(

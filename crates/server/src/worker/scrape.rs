@@ -94,6 +94,7 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> String {
     all.redis.pubsub = host.shared.redis.broker.subscribers().metrics();
     all.coordinators.locks = locks::view(host).await;
     all.queues = queues::metrics(host).await;
+    all.quotas = crate::quotas::view::with_node_counters(host).await;
     all.tasks = view::tasks(host, &host.shared.map()).await.unwrap_or_default();
     let own = |host: &Host| {
         host.with_driver(|driver| {

@@ -160,6 +160,7 @@ impl WorkerStart {
             tokio::task::spawn_local(samples::take(Rc::clone(&host)));
             tokio::task::spawn_local(mirror::run(Rc::clone(&host)));
             tokio::task::spawn_local(mirror::observe(Rc::clone(&host)));
+            tokio::task::spawn_local(crate::quotas::changes::finish_removals(Rc::clone(&host)));
         }
         if host.number == 0 && self.when_full == WhenFull::Evict {
             host.handle(Input::StartEviction);

@@ -6,6 +6,7 @@ mod locks;
 mod mirror;
 mod nodes;
 mod queues;
+mod quotas;
 mod redis;
 #[cfg(test)]
 mod tests;
@@ -33,6 +34,7 @@ pub fn all(survey: &Survey) -> Vec<Finding> {
         findings.extend(availability::tasks(cluster));
         findings.extend(availability::zones(cluster));
         findings.extend(load::findings(cluster, survey));
+        findings.extend(quotas::findings(cluster));
         findings.extend(redis::large_databases(cluster, survey));
         findings.extend(uniformity::versions(cluster, survey));
     }

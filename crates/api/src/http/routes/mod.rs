@@ -15,6 +15,7 @@ pub(crate) mod messages;
 mod mirror;
 mod overview;
 mod queues;
+mod quotas;
 pub(crate) mod redis;
 pub(crate) mod relay;
 pub(crate) mod rest;

@@ -135,6 +135,9 @@ impl<B: Backend> HttpApi<B> {
             Route::Mirror => {
                 return Box::pin(super::mirror::serve(backend, call, &query, &head, body)).await;
             }
+            Route::Quota(name) => {
+                return super::quotas::change(backend, call, name, &head, body).await;
+            }
             Route::Sessions => return session::open(backend, call, &head, body).await,
             Route::Init => return change::init(backend, call, &head, body).await,
             _ => {}
@@ -163,6 +166,7 @@ impl<B: Backend> HttpApi<B> {
             }
             Route::Overview => Box::pin(overview::overview(backend, call, &query, &head)).await?,
             Route::Samples => Box::pin(overview::samples(backend, call, &head)).await?,
+            Route::Quotas => super::quotas::list(backend, call, &head).await?,
             Route::OpenApi => Reply::new(Content::Json, Body::Full(OPENAPI.into())),
             Route::Version => Reply::json(version(&self.options.build)),
             _ => cluster::read(backend, call, route, &query, &head).await?,

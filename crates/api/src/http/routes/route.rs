@@ -75,6 +75,10 @@ pub(crate) enum Route<'a> {
     Schedule,
     /// `/v1/mirror`.
     Mirror,
+    /// `/v1/quotas`.
+    Quotas,
+    /// `/v1/quotas/{name}`.
+    Quota(&'a str),
     ///  A route under `/v1/auth`.
     Auth(AuthRoute<'a>),
     /// `/`.
@@ -157,6 +161,9 @@ impl<'a> Route<'a> {
         if let Some(rest) = path.strip_prefix("/v1/streams/") {
             return StreamRoute::find(rest).map(Self::Stream);
         }
+        if let Some(name) = path.strip_prefix("/v1/quotas/") {
+            return Ok(Self::Quota(name));
+        }
         Ok(match path {
             "/v1/watch" => Self::Watch,
             "/v1/channels" => Self::Channels,
@@ -182,6 +189,7 @@ impl<'a> Route<'a> {
             "/v1/backup" => Self::Backup,
             "/v1/backup/schedule" => Self::Schedule,
             "/v1/mirror" => Self::Mirror,
+            "/v1/quotas" => Self::Quotas,
             "/" => Self::Index,
             "/ui" | "/ui/" => Self::Dashboard,
             "/livez" => Self::Live,
@@ -207,8 +215,10 @@ impl<'a> Route<'a> {
 
     /// Whether a router has a node answer it.
     pub(crate) fn is_relayed(self) -> bool {
-        matches!(self, Self::Auth(_) | Self::Schedule | Self::Mirror)
-            || self.info().path.starts_with("/v1/cluster")
+        matches!(
+            self,
+            Self::Auth(_) | Self::Schedule | Self::Mirror | Self::Quotas | Self::Quota(_)
+        ) || self.info().path.starts_with("/v1/cluster")
     }
 
     fn find_node(path: &'a str) -> Option<Self> {
@@ -282,6 +292,8 @@ impl<'a> Route<'a> {
             Self::Backup => &table::BACKUP,
             Self::Schedule => &table::SCHEDULE,
             Self::Mirror => &table::MIRROR,
+            Self::Quotas => &table::QUOTAS,
+            Self::Quota(_) => &table::QUOTA,
             Self::Auth(route) => route.info(),
             Self::Index => &table::INDEX,
             Self::Live => &table::LIVE,

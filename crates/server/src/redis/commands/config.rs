@@ -9,8 +9,9 @@ use ringfort_cluster::control::{Command, CommandRequest, SettingsChange};
 use ringfort_node::Wait;
 use ringfort_redis::connection::error_of;
 use ringfort_redis::{Error, Reply, Result, SLOW_WORK, glob};
+use ringfort_request::quota::Quota;
 use ringfort_request::redis::Events;
-use ringfort_request::redis::keys::DATABASES;
+use ringfort_request::redis::keys::{self, DATABASES};
 use ringfort_types::FeatureLevel;
 
 use super::arguments::{forbidden, lower, unsupported};
@@ -29,10 +30,15 @@ const PATTERNS_MAX: usize = 128;
 /// A change may have to wait for an election in the catalog.
 const CHANGE_TIME: Duration = Duration::from_secs(15);
 
-pub(super) async fn run(host: &Host, client: &Client, arguments: &[Bytes]) -> Result<Reply> {
+pub(super) async fn run(
+    host: &Host,
+    client: &Client,
+    database: u32,
+    arguments: &[Bytes],
+) -> Result<Reply> {
     match (lower(&arguments[0]).as_str(), &arguments[1..]) {
         ("get", patterns) if (1..=PATTERNS_MAX).contains(&patterns.len()) => {
-            Ok(get(host, patterns))
+            Ok(get(host, database, patterns))
         }
         ("set", [name, letters]) if lower(name) == EVENTS => {
             set_events(host, client, letters).await
@@ -80,7 +86,8 @@ async fn set_events(host: &Host, client: &Client, letters: &[u8]) -> Result<Repl
     attempt.end(execute_visibly(host, &context, request).await).map(|_| Reply::OK).map_err(failed)
 }
 
-fn get(host: &Host, patterns: &[Bytes]) -> Reply {
+fn get(host: &Host, database: u32, patterns: &[Bytes]) -> Reply {
+    let (limit, policy) = memory_settings(host, quota_of(host, database).as_ref());
     let connections_max = host.redis.metrics().connections_max * host.shared.workers.len() as u64;
     let settings = [
         ("appendfsync", "always".to_owned()),
@@ -88,8 +95,8 @@ fn get(host: &Host, patterns: &[Bytes]) -> Reply {
         ("cluster-enabled", "no".to_owned()),
         ("databases", DATABASES.to_string()),
         ("maxclients", connections_max.to_string()),
-        ("maxmemory", host.shared.memory.figures().limit.to_string()),
-        ("maxmemory-policy", policy(host).to_owned()),
+        ("maxmemory", limit.to_string()),
+        ("maxmemory-policy", policy.to_owned()),
         (EVENTS, Events(host.shared.map().settings().keyspace_events).to_string()),
         ("proto-max-bulk-len", host.shared.limits.value_bytes_max.to_string()),
         ("save", String::new()),
@@ -106,7 +113,21 @@ fn get(host: &Host, patterns: &[Bytes]) -> Reply {
     Reply::Map(wanted.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))).collect())
 }
 
-/// A node that evicts removes the keys that are closest to their expiry.
-pub(super) fn policy(host: &Host) -> &'static str {
-    if host.shared.info.evicts { "volatile-ttl" } else { "noeviction" }
+/// The quota that covers a whole database.
+pub(super) fn quota_of(host: &Host, database: u32) -> Option<Quota> {
+    let map = host.shared.map();
+    let quota = &map.quotas().list[map.quotas().position_of(&keys::key(database, b""))?];
+    (!quota.is_removing).then(|| quota.clone())
+}
+
+/// The values of `maxmemory` and `maxmemory-policy` for a database with this quota.
+pub(super) fn memory_settings(host: &Host, quota: Option<&Quota>) -> (u64, &'static str) {
+    let policy = match quota {
+        Some(quota) if quota.evicts() => "allkeys-lru",
+        // A node that evicts removes the keys that are closest to their expiry.
+        _ if host.shared.info.evicts => "volatile-ttl",
+        _ => "noeviction",
+    };
+    let limit = quota.and_then(Quota::enforced_limit);
+    (limit.unwrap_or_else(|| host.shared.memory.figures().limit), policy)
 }

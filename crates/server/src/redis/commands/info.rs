@@ -6,12 +6,14 @@ use bytes::Bytes;
 use ringfort_auth::Verb;
 use ringfort_listener::clock;
 use ringfort_redis::{Reply, connection};
+use ringfort_request::quota::QuotaStatus;
 use ringfort_request::redis::keys;
 
-use super::config::policy;
+use super::config::{memory_settings, quota_of};
 use super::hello::REDIS_VERSION;
 use crate::directory::lineage_files::unix_ms;
 use crate::metrics::redis::{CommandCounts, PubSubMetrics, RedisMetrics};
+use crate::quotas;
 use crate::redis::clients::Client;
 use crate::worker::host::Host;
 
@@ -38,6 +40,14 @@ pub(super) async fn info(
             (evicted, expired) = (evicted + keys.0, expired + keys.1);
         }
     }
+    // The figures of a quota are shown only in its database, and only to users who may read its keys there.
+    let (mut quotas, database) =
+        (quotas::view::with_node_counters(host).await, keys::key(state.database, b""));
+    quotas.retain(|QuotaStatus { quota, .. }| {
+        let may_read = state.may_read(&database) || state.may_read(&quota.prefix);
+        quota.overlaps(&database) && (may_read || client.login.may(Verb::Cluster))
+    });
+    evicted += quotas.iter().map(|it| it.evicted_keys).sum::<u64>();
     metrics.pubsub = host.shared.redis.broker.subscribers().metrics();
     let names = |name: &str| arguments.iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
     let is_wanted = |section: &str| {
@@ -48,7 +58,7 @@ pub(super) async fn info(
     let mut sections = vec![
         ("Server", server(host, client)),
         ("Clients", clients(&metrics)),
-        ("Memory", memory(host)),
+        ("Memory", memory(host, state.database, &quotas)),
         ("Persistence", persistence()),
         ("Stats", stats(&metrics, evicted, expired)),
         ("Replication", format!("role:{role}\nconnected_slaves:0\n")),
@@ -87,17 +97,25 @@ fn clients(metrics: &RedisMetrics) -> String {
 }
 
 /// The memory of this process, without that of other programs on the machine. A size that the system does not show is left out.
-fn memory(host: &Host) -> String {
+///
+/// A quota that covers the database takes the place of the process in `used_memory` and `maxmemory`.
+fn memory(host: &Host, database: u32, visible: &[QuotaStatus]) -> String {
+    let quota = quota_of(host, database);
+    let (limit, policy) = memory_settings(host, quota.as_ref());
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let of_process = |field: &str| {
         let kibibytes = status.split_once(field)?.1.split_whitespace().next()?;
         Some(kibibytes.parse::<u64>().ok()? << 10)
     };
+    let used = match quota {
+        Some(_) => Some(visible.first().map_or(0, |it| it.used_bytes)),
+        None => of_process("RssAnon:"),
+    };
     let sizes = [
-        ("used_memory", of_process("RssAnon:")),
+        ("used_memory", used),
         ("used_memory_rss", of_process("VmRSS:")),
         ("used_memory_peak", of_process("VmHWM:")),
-        ("maxmemory", Some(host.shared.memory.figures().limit)),
+        ("maxmemory", Some(limit)),
     ];
     let lines = sizes.into_iter().filter_map(|(name, bytes)| {
         Some(format!(
@@ -106,7 +124,7 @@ fn memory(host: &Host) -> String {
             bytes? as f64 / f64::from(1 << 20)
         ))
     });
-    lines.chain([format!("maxmemory_policy:{}\n", policy(host))]).collect()
+    lines.chain([format!("maxmemory_policy:{policy}\n")]).collect()
 }
 
 /// Every answered write is on disk, so the last save is always now.

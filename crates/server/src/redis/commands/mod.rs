@@ -38,7 +38,7 @@ pub(super) async fn run(
         "auth" => hello::auth(authenticator, client, arguments).await,
         "client" => client::run(host, client, arguments).await,
         "command" => table::run(arguments),
-        "config" => config::run(host, client, arguments).await,
+        "config" => config::run(host, client, state.database, arguments).await,
         "hello" => {
             hello::hello(
                 authenticator,

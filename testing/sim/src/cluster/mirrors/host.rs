@@ -12,7 +12,7 @@ use ringfort_mirror::{Clusters, Host, Runner};
 use ringfort_node::KeyRequest;
 use ringfort_request::{
     BackupCall, BackupStep, ChangeKind, Code, Description, MirrorAction, MirrorAnswer, MirrorStep,
-    Origin, Refusal, RestoreStep, ShardRequest, ShardRole,
+    Origin, QuotaChange, Refusal, RestoreStep, ShardRequest, ShardRole,
 };
 use ringfort_types::ShardId;
 
@@ -187,6 +187,11 @@ impl Host for Site<'_> {
             self.world.journal.borrow_mut().end_fence(self.site, sent, self.world.now());
         }
         Ok(answer)
+    }
+
+    /// The simulated sites copy no controls.
+    async fn change_quotas(&self, _: QuotaChange) -> Result<(), Refusal> {
+        Ok(())
     }
 
     async fn put_accounts(&self, _: Bytes) -> Result<(), Refusal> {

@@ -17,7 +17,7 @@ fn needed(path: &str, method: &str) -> Result<&'static str> {
         "/" | "/ui/" | "/livez" | "/readyz" | "/version" => "nothing",
         // The tests of the Redis protocol check the permissions of its commands.
         "/openapi.json" | "auth/whoami" | "cluster/map" | "cluster/nodes" | "cluster/route"
-        | "cluster/shards" | "sessions" | "redis" => "identity",
+        | "cluster/shards" | "sessions" | "quotas" | "redis" => "identity",
         "auth/token" => "password",
         "/metrics" | "cluster/samples" => "metrics",
         "backup" => "backup",
@@ -54,6 +54,7 @@ fn needed(path: &str, method: &str) -> Result<&'static str> {
         | "diagnostics"
         | "backup/schedule"
         | "mirror"
+        | "quotas/{name}"
         | "cluster/settings"
         | "cluster/init"
         | "cluster/upgrade/finish"
@@ -117,6 +118,7 @@ pub(crate) fn sample(path: &str, method: &str) -> (String, Value, u16) {
         ("/v1/cluster/init", _) => (Value::Null, 409),
         ("/v1/backup" | "/v1/redis", _) | ("/v1/streams", "POST") => (json!({}), 415),
         ("/v1/backup/schedule", "PUT") => (json!({"enabled": false}), 200),
+        ("/v1/quotas/{name}", "PUT") => (json!({"prefix": ""}), 400),
         ("/v1/mirror", "POST") => (json!({"action": "stop"}), 200),
         ("/v1/auth/enable", _) => (json!({"password": "again"}), 409),
         ("/v1/auth/disable", _) => (json!({"malformed": true}), 400),

@@ -212,6 +212,10 @@ pub(super) const MIRROR: RouteInfo = RouteInfo {
     methods: &[("GET", &[]), ("HEAD", &[]), ("POST", &["dry_run"])],
 };
 
+pub(super) const QUOTAS: RouteInfo = get("/v1/quotas", Permission::Identity, PLAIN);
+pub(super) const QUOTA: RouteInfo =
+    RouteInfo { path: "/v1/quotas/{name}", permission: FOR_CLUSTER, ..GROUP };
+
 pub(super) const DELETE_RANGE: RouteInfo = post("/v1/delete", Permission::Keys);
 pub(super) const SESSIONS: RouteInfo = post("/v1/sessions", Permission::Identity);
 pub(super) const INIT: RouteInfo = post("/v1/cluster/init", FOR_CLUSTER);
@@ -280,7 +284,7 @@ const fn post(path: &'static str, permission: Permission) -> RouteInfo {
 }
 
 /// Every route of the API.
-pub const ROUTES: [&RouteInfo; 60] = [
+pub const ROUTES: [&RouteInfo; 62] = [
     &KEY,
     &INCREMENT,
     &EXPIRE,
@@ -324,6 +328,8 @@ pub const ROUTES: [&RouteInfo; 60] = [
     &BACKUP,
     &SCHEDULE,
     &MIRROR,
+    &QUOTAS,
+    &QUOTA,
     &INDEX,
     &DASHBOARD,
     &LIVE,

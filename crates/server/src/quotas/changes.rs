@@ -1,0 +1,254 @@
+//! Changes of quotas, through any node. [`QuotaChange`] has their rules.
+//!
+//! ```text
+//!   confirm the copy ─▶ change it ─▶ check the risk ─▶ compare and set in the catalog ─▶ wait for the nodes and the shards
+//!          ▲                                                     │ another change came first
+//!          └─────────────────────────────────────────────────────┘
+//! ```
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringfort_api::Keys;
+use ringfort_api::text::human_size;
+use ringfort_auth::audit::{Actor, Attempt};
+use ringfort_cluster::control::{Command, CommandRequest};
+use ringfort_listener::clock;
+use ringfort_node::Wait;
+use ringfort_request::quota::{Quota, Quotas, QuotasStatus, QuotasVersion};
+use ringfort_request::{
+    Cause, Code, Consistency, Context, EvictionRisk, List, QuotaChange, Refusal, sentences,
+};
+use ringfort_types::{FeatureLevel, Monotonic, Outcome};
+
+use super::view::status;
+use crate::cluster::catalog_waits::wait;
+use crate::cluster::cluster_changes::{self, not_shown};
+use crate::mirror;
+use crate::ticks::every;
+use crate::worker::host::Host;
+
+/// How long a request waits for the shards to count a quota. After that, its answer has the state `counting`.
+const COUNT_TIME: Duration = Duration::from_millis(2500);
+/// How often a waiting request looks at the reports of the shards.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// How often a node looks for removals that no request has finished, and how long one attempt may take.
+const FINISH_EVERY: Duration = Duration::from_secs(2);
+
+/// Executes the request of an operator. Returns whether there was anything to do.
+pub(crate) async fn answer(
+    host: &Host,
+    keys: &impl Keys,
+    context: &Context,
+    change: &QuotaChange,
+    is_confirmed: bool,
+) -> Result<bool, Refusal> {
+    let deadline = cluster_changes::before(context.deadline);
+    let check = async |present: &Quotas| match change {
+        QuotaChange::Set(new) if !is_confirmed => {
+            let checked = check_risk(host, keys, context, present, new).await;
+            checked.map_err(|refusal| refusal.with_outcome(Outcome::NotApplied))
+        }
+        _ => Ok(()),
+    };
+    let storing = store(host, deadline, change, check);
+    let mut is_changed = mirror::accounts::on_primary(host, context, storing).await?;
+    if let QuotaChange::Remove(name) = change {
+        is_changed |= finish_removal(host, deadline, name).await?;
+    }
+    wait(host, Wait::Visible, deadline).await.map_err(|why| not_shown(&why))?;
+    if let QuotaChange::Set(new) = change {
+        let version = local(host).await?.version;
+        let is_in_force = |status: &QuotasStatus| {
+            status.applied >= version
+                && status.quotas.iter().all(|it| it.is_counted || it.quota.name != new.name)
+        };
+        await_status(host, deadline.min(clock::now() + COUNT_TIME), is_in_force).await?;
+    }
+    Ok(is_changed)
+}
+
+/// Executes a change for the runner of a mirror, and waits until all shards have applied it.
+///
+/// There is only one attempt. Otherwise the late copy of a replaced runner could undo the pause of a promotion.
+pub(crate) async fn change_for_mirror(
+    host: &Host,
+    deadline: Monotonic,
+    change: &QuotaChange,
+) -> Result<(), Refusal> {
+    let confirmed = wait(host, Wait::Confirmed, deadline).await;
+    let present = local(host).await?;
+    let next = present.changed(change)?;
+    // The promotion of a cluster that has never had a quota must not depend on its catalog.
+    if next == Quotas::default() {
+        return Ok(());
+    }
+    confirmed?;
+    if next != *present {
+        let attempt = Attempt::begin(Actor::default(), change.to_string());
+        attempt.end(replace(host, deadline, next).await)?;
+    }
+    await_applied(host, deadline, local(host).await?.version).await
+}
+
+/// Finishes the removals whose requests have ended early. Runs on the first worker's thread.
+pub(crate) async fn finish_removals(host: Rc<Host>) {
+    let mut ticks = every(FINISH_EVERY);
+    loop {
+        ticks.tick().await;
+        let quotas = Arc::clone(host.shared.map().quotas());
+        if quotas.list.iter().any(|quota| quota.is_removing)
+            && host.with_worker(|worker| worker.quotas().applied) >= quotas.version
+            && let Err(refusal) =
+                drop_removed(&host, clock::now() + FINISH_EVERY, quotas.version).await
+        {
+            tracing::debug!("deleted quotas stay in the catalog for now: {}", refusal.detail);
+        }
+    }
+}
+
+/// The definitions in this node's copy of the catalog.
+pub(crate) async fn local(host: &Host) -> Result<Arc<Quotas>, Refusal> {
+    let read = |host: &Host| host.with_driver(|driver| Some(driver.member()?.catalog().quotas()));
+    Ok(host.on_host(0, read).await?.unwrap_or_default())
+}
+
+/// Changes the newest definitions if they pass `check`. Returns whether anything has changed.
+async fn store(
+    host: &Host,
+    deadline: Monotonic,
+    change: &QuotaChange,
+    check: impl AsyncFn(&Quotas) -> Result<(), Refusal>,
+) -> Result<bool, Refusal> {
+    let mut conflict = None;
+    loop {
+        wait(host, Wait::Confirmed, deadline).await?;
+        let present = local(host).await?;
+        if let Some((_, refusal)) = conflict.take().filter(|(of, _)| *of == present.version) {
+            return Err(refusal);
+        }
+        let next = present.changed(change)?;
+        if next == *present {
+            return Ok(false);
+        }
+        check(&present).await?;
+        match replace(host, deadline, next).await {
+            Err(refusal) if refusal.code == Code::Conflict => {
+                conflict = Some((present.version, refusal));
+            }
+            result => return result.map(|()| true),
+        }
+    }
+}
+
+/// Stores definitions in the catalog, and waits until this node's copy has them.
+async fn replace(host: &Host, deadline: Monotonic, next: Quotas) -> Result<(), Refusal> {
+    let request = CommandRequest { command: Command::Quotas(next), dry_run: false };
+    cluster_changes::execute(host, request, deadline).await.map_err(|refusal| {
+        let has_level = host.shared.map().settings().feature_level >= FeatureLevel::QUOTAS;
+        if has_level || refusal.code != Code::Conflict {
+            return refusal;
+        }
+        let detail = format!("{}: {}", sentences::NEEDS_UPGRADE, refusal.detail);
+        refusal.with_detail(detail).with_cause(Cause::NeedsUpgrade)
+    })?;
+    wait(host, Wait::Confirmed, deadline).await.map(drop).map_err(|why| not_shown(&why))
+}
+
+/// Refuses a definition that could evict existing keys.
+async fn check_risk(
+    host: &Host,
+    keys: &impl Keys,
+    context: &Context,
+    present: &Quotas,
+    new: &Quota,
+) -> Result<(), Refusal> {
+    let known = status(host).await?.quotas;
+    let counted = known.iter().find(|it| it.quota.prefix == new.prefix && it.is_counted);
+    let risk = match present.risk_of(new, counted.map(|it| it.used_bytes)) {
+        None => return Ok(()),
+        Some(EvictionRisk::NewCache) => {
+            let page = keys.list(context, first_key(&new.prefix)).await?;
+            if page.items.is_empty() && !page.more {
+                return Ok(());
+            }
+            "covers existing keys, and may evict any of them".into()
+        }
+        Some(EvictionRisk::AboveLimit(used)) => {
+            format!("uses {}, and will evict keys at once to reach this limit", human_size(used))
+        }
+        Some(EvictionRisk::UnknownUsage) => {
+            "has not been counted yet, and may evict keys at once to reach this limit".into()
+        }
+    };
+    let sentence = sentences::of(&Cause::NeedsConfirmation);
+    Err(Refusal::of(Cause::NeedsConfirmation).with_detail(format!(
+        "the {new} {risk}, so {sentence} (--yes, or \"confirm\":true in the API)"
+    )))
+}
+
+fn first_key(prefix: &Bytes) -> List {
+    List {
+        prefix: prefix.clone(),
+        start: Bytes::new(),
+        end: None,
+        after: None,
+        limit: 1,
+        bytes_max: 1,
+        keys_only: true,
+        reverse: false,
+        of_streams: false,
+        consistency: Consistency::Linearizable,
+        max_staleness: None,
+    }
+}
+
+/// Waits until a removed quota has left the catalog. Returns whether it was still there.
+async fn finish_removal(host: &Host, deadline: Monotonic, name: &str) -> Result<bool, Refusal> {
+    let mut was_there = false;
+    loop {
+        let quotas = local(host).await?;
+        if quotas.named(name).is_none_or(|quota| !quota.is_removing) {
+            return Ok(was_there);
+        }
+        was_there = true;
+        await_applied(host, deadline, quotas.version).await?;
+        drop_removed(host, deadline, quotas.version).await.map_err(|why| not_shown(&why))?;
+    }
+}
+
+async fn drop_removed(
+    host: &Host,
+    deadline: Monotonic,
+    applied: QuotasVersion,
+) -> Result<bool, Refusal> {
+    store(host, deadline, &QuotaChange::DropRemoved(applied), async |_| Ok(())).await
+}
+
+async fn await_applied(
+    host: &Host,
+    deadline: Monotonic,
+    version: QuotasVersion,
+) -> Result<(), Refusal> {
+    let is_applied = await_status(host, deadline, |status| status.applied >= version).await?;
+    let detail = "the change of the quotas is recorded, but not every shard has confirmed it yet. It completes by itself when all shards have a leader: see `ringfort cluster status` and `ringfort quota list`";
+    is_applied.then_some(()).ok_or_else(|| Refusal::unknown(Code::Unavailable, detail))
+}
+
+/// Returns whether the condition has held before the deadline.
+async fn await_status(
+    host: &Host,
+    deadline: Monotonic,
+    holds: impl Fn(&QuotasStatus) -> bool,
+) -> Result<bool, Refusal> {
+    let mut looks = every(LOOK_EVERY);
+    while !holds(&status(host).await?) {
+        if clock::now() >= deadline {
+            return Ok(false);
+        }
+        looks.tick().await;
+    }
+    Ok(true)
+}

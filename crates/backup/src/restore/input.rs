@@ -2,6 +2,7 @@
 
 use super::Restore;
 use super::claims::Plan;
+use super::quotas::QuotaNeeds;
 use super::spool::{Spool, SpoolWriter};
 use super::survey::{self, Needs};
 use crate::replay::Replay;
@@ -16,18 +17,22 @@ pub(super) enum Input<'a> {
 
 impl<'a> Input<'a> {
     /// Chooses and verifies the point of a new restore. The error for a damaged point names the newest intact one.
-    pub(super) async fn choose(restore: &Restore<'a>) -> Result<(Self, Verified, Needs), Error> {
+    pub(super) async fn choose(
+        restore: &Restore<'a>,
+        quotas: QuotaNeeds,
+    ) -> Result<(Self, Verified, Needs), Error> {
         let Restore { host, source, keys, observer, .. } = *restore;
         let found = Candidates::find(source, &restore.choice, host.unix_ms(), observer).await?;
         let mut replay = Replay::new(source, found.best(), keys, (observer, Phase::Verify));
-        let (spool, verified, needs) = match copy(restore, &mut replay, &restore.prefix).await {
-            Ok(read) => read,
-            Err(error) => {
-                let failure = (error, replay.intact_ms());
-                drop(replay);
-                return Err(found.with_remedy(failure, source, keys, observer).await);
-            }
-        };
+        let (spool, verified, needs) =
+            match copy(restore, &mut replay, &restore.prefix, quotas).await {
+                Ok(read) => read,
+                Err(error) => {
+                    let failure = (error, replay.intact_ms());
+                    drop(replay);
+                    return Err(found.with_remedy(failure, source, keys, observer).await);
+                }
+            };
         // The time of a stream is known only now.
         if let Some(at_ms) = restore.choice.at_ms.filter(|at_ms| verified.unix_ms > *at_ms) {
             return Err(Error::Damaged(format!(
@@ -54,7 +59,8 @@ impl<'a> Input<'a> {
         }
         let point = repository::find(source, &plan.backup, plan.sequence).await?;
         let mut replay = Replay::new(source, &point, keys, (observer, Phase::Verify));
-        let (spool, verified, needs) = copy(restore, &mut replay, &plan.prefix).await?;
+        let (spool, verified, needs) =
+            copy(restore, &mut replay, &plan.prefix, QuotaNeeds::default()).await?;
         drop(replay);
         if verified.ids.last() != Some(&plan.file) {
             return Err(Error::Usage(format!(
@@ -76,7 +82,8 @@ impl<'a> Input<'a> {
             return Ok(None);
         }
         let mut no_copy = SpoolWriter::none(restore.observer);
-        let (verified, needs) = survey::read(&mut replay, &plan.prefix, &mut no_copy).await?;
+        let (verified, needs) =
+            survey::read(&mut replay, &plan.prefix, &mut no_copy, QuotaNeeds::default()).await?;
         drop(replay);
         Ok(Some((Self::Spool(spool), Verified { name: plan.backup.clone(), ..verified }, needs)))
     }
@@ -125,6 +132,7 @@ async fn copy<'a>(
     restore: &Restore<'a>,
     replay: &mut Replay<'_>,
     prefix: &[u8],
+    quotas: QuotaNeeds,
 ) -> Result<(Box<SpoolWriter<'a>>, Verified, Needs), Error> {
     let start = replay.begin().await?;
     if start.is_partial && restore.replaces {
@@ -133,6 +141,6 @@ async fn copy<'a>(
         ));
     }
     let mut spool = SpoolWriter::begin(restore, start).await;
-    let (verified, needs) = survey::read(replay, prefix, &mut spool).await?;
+    let (verified, needs) = survey::read(replay, prefix, &mut spool, quotas).await?;
     Ok((Box::new(spool), verified, needs))
 }

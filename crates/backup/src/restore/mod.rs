@@ -9,6 +9,7 @@ mod claims;
 mod input;
 mod loader;
 mod mapping;
+mod quotas;
 mod range;
 mod redis;
 mod spool;
@@ -25,6 +26,7 @@ use claims::{Claims, Plan, Stage};
 use input::Input;
 use loader::Loader;
 use mapping::Mapping;
+use quotas::QuotaNeeds;
 
 /// Nodes report space that has become free within this time.
 const FREED_SPACE_TIME: Duration = Duration::from_secs(5);
@@ -49,7 +51,7 @@ pub struct Restore<'a> {
     pub into: Option<Bytes>,
     /// What the range has is deleted.
     pub replaces: bool,
-    /// Users, roles and settings are restored too.
+    /// Users, roles, settings and quotas are restored too.
     pub with_users: bool,
     /// It continues an interrupted restore, whose point and options count.
     pub resumes: bool,
@@ -73,7 +75,7 @@ pub struct Prepared<'a> {
     pub replaced: u64,
     /// The part of the range that stays as it is, because the point lacks it.
     pub left_out: Option<Bytes>,
-    /// Users, roles and settings are restored too.
+    /// Users, roles, settings and quotas are restored too.
     pub with_users: bool,
     restore: Restore<'a>,
     input: Input<'a>,
@@ -116,15 +118,11 @@ pub async fn prepare(restore: Restore<'_>) -> Result<Prepared<'_>, Error> {
     let claims = Claims::inspect(calls.clone(), &description).await?;
     let (earlier, range) = claims.to_continue(&restore)?;
     let with_users = earlier.as_ref().map_or(restore.with_users, |plan| plan.with_users);
-    Calls::open(
-        host,
-        Intent { restores: Some(range.clone()), puts_controls: with_users },
-        retry_timeout,
-    )
-    .await?;
+    let intent = Intent { restores: Some(range.clone()), puts_controls: with_users };
+    let quotas = Calls::open(host, intent.clone(), retry_timeout).await?.1.quotas;
     let (mut input, verified, needs) = match &earlier {
         Some(plan) => Input::resume(&restore, plan).await?,
-        None => Input::choose(&restore).await?,
+        None => Input::choose(&restore, QuotaNeeds::new(&quotas, range.clone())).await?,
     };
     let prefix = earlier.as_ref().map_or(&restore.prefix, |plan| &plan.prefix).clone();
     let mapping = Mapping::new(&verified, prefix.clone(), range.clone())?;
@@ -137,6 +135,12 @@ pub async fn prepare(restore: Restore<'_>) -> Result<Prepared<'_>, Error> {
             redis::check_cluster(&calls, description.shards, &mapping).await?;
             let present =
                 range::count(&calls, description.shards, &mapping, restore.replaces).await?;
+            // The usage may have changed while the backup was verified.
+            let quotas =
+                if quotas.is_empty() { quotas } else { calls.call(0, intent).await?.quotas };
+            for warning in needs.quotas.check(&verified.manifest, &quotas, present)? {
+                (restore.observer)(Event::Warning(warning));
+            }
             let fits =
                 |cluster: &Description| needs.check_room(&verified, &mapping, cluster, present);
             find_room(&restore, &calls, &mut input, present.items > 0, fits).await?;

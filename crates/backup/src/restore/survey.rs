@@ -6,6 +6,7 @@ use ringfort_types::limits::KEY_BYTES_MAX;
 
 use super::claims::CALL_BYTES;
 use super::mapping::Mapping;
+use super::quotas::QuotaNeeds;
 use super::range::Present;
 use super::redis::Collections;
 use super::spool::SpoolWriter;
@@ -30,6 +31,7 @@ pub(super) struct Needs {
     /// Whether some entries need the feature level of job queues.
     has_queues: bool,
     pub(super) collections: Collections,
+    pub(super) quotas: QuotaNeeds,
 }
 
 /// Reads all files, and passes their entries to the local copy.
@@ -37,10 +39,12 @@ pub(super) async fn read(
     replay: &mut Replay<'_>,
     prefix: &[u8],
     spool: &mut SpoolWriter<'_>,
+    quotas: QuotaNeeds,
 ) -> Result<(Verified, Needs), Error> {
-    let mut needs = Needs::default();
+    let mut needs = Needs { quotas, ..Needs::default() };
     while let Some(entries) = replay.next().await? {
         spool.add(&entries, prefix).await;
+        entries.iter().for_each(|entry| needs.quotas.note(entry, prefix));
         for change in entries.iter().map(|entry| &entry.change) {
             needs.collections.note(change, prefix);
             let Some(rest) = change.key.strip_prefix(prefix).map(<[u8]>::len) else { continue };

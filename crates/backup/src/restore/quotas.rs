@@ -1,0 +1,180 @@
+//! Checks that a restore fits into the quotas of the cluster. Shards do not check its writes, so that it never stops halfway.
+//!
+//! The changes of a continuous backup overwrite and delete earlier records, so the size of each record has to be remembered. To bound the
+//! memory, a large restore remembers a sample: a record below a threshold is kept with a probability proportional to its size, and then
+//! counts with the size of the threshold (threshold sampling). The standard error is below 0.3% of the restored bytes.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
+use bytes::Bytes;
+use ringfort_request::quota::{self, Quotas, RECORD_BYTES};
+use ringfort_request::{ChangeKind, QuotaUsage};
+
+use super::range::Present;
+use crate::Error;
+use crate::format::{Entry, Manifest};
+
+/// Up to this number of records, the sizes are exact.
+const RECORDS_MAX: usize = if cfg!(test) { 1 << 12 } else { 1 << 18 };
+
+/// What a restore writes below the prefixes of quotas.
+#[derive(Default)]
+pub(super) struct QuotaNeeds {
+    quotas: Quotas,
+    /// The restored range in the cluster.
+    range: Bytes,
+    /// The sampled records, by the hashes of their names.
+    records: BTreeMap<u64, Record>,
+    threshold_bytes: u64,
+}
+
+/// A key, a stream or a message.
+struct Record {
+    quota: usize,
+    bytes: u64,
+    shard: usize,
+    due_ms: Option<u64>,
+    is_of_stream: bool,
+}
+
+impl QuotaNeeds {
+    pub(super) fn new(present: &[QuotaUsage], range: Bytes) -> Self {
+        let limited = present.iter().map(|it| &it.quota).filter(|it| it.enforced_limit().is_some());
+        let quotas = Quotas { list: limited.cloned().collect(), ..Quotas::default() };
+        Self { quotas, range, ..Self::default() }
+    }
+
+    /// Notes an entry of the backup, in which the restored range has the given prefix.
+    pub(super) fn note(&mut self, Entry { shard, change, .. }: &Entry, prefix: &[u8]) {
+        let rest = change.key.strip_prefix(prefix).filter(|_| !self.quotas.list.is_empty());
+        let Some(name) = rest.map(|rest| [&self.range, rest].concat()) else { return };
+        let Some(quota) = self.quotas.position_of(&name) else { return };
+        let plain = |value: &[u8]| quota::plain_usage(name.len(), value.len());
+        let (id, bytes) = match change.kind() {
+            ChangeKind::Put => (None, quota::usage_of(&name, &change.value)),
+            ChangeKind::Stream => (None, plain(b"")),
+            ChangeKind::Appended => (Some(change.version), plain(&change.value)),
+            ChangeKind::Delete | ChangeKind::Expire | ChangeKind::StreamDeleted => (None, 0),
+            ChangeKind::MessageDeleted => (Some(change.version), 0),
+            _ => return,
+        };
+        let is_of_stream = change.kind().is_of_stream();
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((name, is_of_stream, id));
+        if is_sampled(hash, bytes, self.threshold_bytes) {
+            let (shard, due_ms) = (*shard as usize, change.due_ms);
+            self.records.insert(hash, Record { quota, bytes, shard, due_ms, is_of_stream });
+        } else {
+            self.records.remove(&hash);
+        }
+        while self.records.len() > RECORDS_MAX {
+            self.threshold_bytes = self.threshold_bytes.max(RECORD_BYTES).saturating_mul(2);
+            self.records.retain(|hash, it| is_sampled(*hash, it.bytes, self.threshold_bytes));
+        }
+    }
+
+    /// Refuses a restore that would grow a quota beyond its limit. Returns a warning for each cache that gets keys.
+    ///
+    /// `replaced` is what the restore deletes first.
+    pub(super) fn check(
+        &self,
+        manifest: &Manifest,
+        present: &[QuotaUsage],
+        replaced: Present,
+    ) -> Result<Vec<String>, Error> {
+        let (written, mut warnings) = (self.written(manifest), Vec::new());
+        for QuotaUsage { quota, used_bytes } in present {
+            let written = self.quotas.position_of_prefix(&quota.prefix).map_or(0, |at| written[at]);
+            let Some(limit) = quota.enforced_limit().filter(|_| written > 0) else { continue };
+            let kept = match quota.prefix.starts_with(&self.range) {
+                true => 0,
+                false => used_bytes.saturating_sub(replaced.bytes + replaced.items * RECORD_BYTES),
+            };
+            let total = kept.saturating_add(written);
+            let usage = format!("would use about {total} bytes, and its limit is {limit} bytes");
+            if quota.evicts() {
+                warnings.push(format!("the restore writes into the {quota}, which may evict the restored keys. The cache {usage}"));
+            } else if total > limit && (total > *used_bytes || replaced.items == 0) {
+                return Err(Error::Cluster(format!(
+                    "the restore does not fit: the {quota} {usage}. Raise the limit with `ringfort quota set`, or restore under another prefix with --into"
+                )));
+            }
+        }
+        Ok(warnings)
+    }
+
+    /// The bytes for each quota, without the records that have expired at the restore point.
+    fn written(&self, manifest: &Manifest) -> Vec<u64> {
+        let mut sums = vec![0_u64; self.quotas.list.len()];
+        for record in self.records.values() {
+            let Some(cut) = manifest.cut.shards.get(record.shard) else { continue };
+            let now_ms = if record.is_of_stream { cut.figures.clock_ms } else { cut.time_ms };
+            if record.due_ms.is_none_or(|due_ms| due_ms > now_ms) {
+                let sum = &mut sums[record.quota];
+                *sum = sum.saturating_add(record.bytes.max(self.threshold_bytes));
+            }
+        }
+        sums
+    }
+}
+
+fn is_sampled(hash: u64, bytes: u64, threshold_bytes: u64) -> bool {
+    (u128::from(hash) * u128::from(threshold_bytes)) >> 64 < u128::from(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfort_request::quota::Quota;
+    use ringfort_request::{Change, ShardCut};
+
+    use super::*;
+
+    fn shop(used_bytes: u64, is_cache: bool) -> [QuotaUsage; 1] {
+        let quota =
+            Quota { prefix: "shop/".into(), limit_bytes: Some(1000), is_cache, ..Quota::default() };
+        [QuotaUsage { quota, used_bytes }]
+    }
+
+    /// Restores `old/` into `shop/new/`. Each change is a kind, a number that names the key, the bytes that it counts, and a deadline.
+    fn survey(
+        changes: impl IntoIterator<Item = (ChangeKind, u32, usize, Option<u64>)>,
+    ) -> (QuotaNeeds, Manifest) {
+        let mut needs = QuotaNeeds::new(&shop(0, false), "shop/new/".into());
+        for (kind, number, bytes, due_ms) in changes {
+            let (key, value) = (format!("old/{number:013}").into(), vec![0; bytes - 150].into());
+            let change = Change { kind: kind.into(), key, value, due_ms, ..Change::default() };
+            needs.note(&Entry { change, ..Entry::default() }, b"old/");
+        }
+        let mut manifest = Manifest::default();
+        manifest.cut.shards.push(ShardCut { time_ms: 10, ..ShardCut::default() });
+        (needs, manifest)
+    }
+
+    #[test]
+    fn only_the_records_at_the_restore_point_count() {
+        let (needs, manifest) = survey([
+            (ChangeKind::Put, 1, 9000, None),
+            (ChangeKind::Put, 1, 200, Some(11)),
+            (ChangeKind::Appended, 1, 400, None),
+            (ChangeKind::Put, 2, 9000, Some(10)),
+            (ChangeKind::Put, 3, 9000, None),
+            (ChangeKind::Delete, 3, 150, None),
+        ]);
+        let warnings = |used, is_cache, items| {
+            let replaced = Present { items, bytes: 22 * items };
+            needs.check(&manifest, &shop(used, is_cache), replaced).ok().map(|all| all.len())
+        };
+        assert_eq!([warnings(400, false, 0), warnings(401, false, 0)], [Some(0), None]);
+        assert_eq!([warnings(5000, false, 4), warnings(5000, false, 3)], [Some(0), None]);
+        assert_eq!(warnings(1000, true, 0), Some(1));
+    }
+
+    #[test]
+    fn a_sample_estimates_many_small_records_and_keeps_a_large_one() {
+        let sizes = std::iter::once(4_000_000).chain([200; 30_000]);
+        let (needs, manifest) =
+            survey((0..).zip(sizes).map(|(n, bytes)| (ChangeKind::Put, n, bytes, None)));
+        assert!(needs.records.len() <= RECORDS_MAX);
+        assert!(needs.written(&manifest)[0].abs_diff(10_000_000) < 400_000);
+    }
+}

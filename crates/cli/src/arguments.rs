@@ -22,6 +22,7 @@ pub(crate) mod in_place;
 mod lock;
 pub(crate) mod messages;
 pub(crate) mod mirror;
+pub(crate) mod quota;
 pub(crate) mod redis;
 pub(crate) mod txn;
 
@@ -104,6 +105,9 @@ pub(crate) enum Command {
     /// Check whether one node is ready: for containers and load balancers
     #[command(after_help = HEALTH_EXAMPLES)]
     Health(HealthArguments),
+    /// Limit the bytes below a prefix, or make the prefix a cache
+    #[command(subcommand, after_help = quota::EXAMPLES)]
+    Quota(quota::QuotaCommand),
     /// Make, list, verify, restore and schedule backups
     #[command(subcommand, after_help = backup::EXAMPLES)]
     Backup(backup::BackupCommand),

@@ -115,7 +115,7 @@ pub(crate) struct RestoreArguments {
     /// Delete the existing keys and streams of the range; asks for confirmation
     #[arg(long)]
     pub(crate) replace: bool,
-    /// Also restore users, roles and settings
+    /// Also restore users, roles, settings and quotas
     #[arg(long)]
     pub(crate) with_users: bool,
     /// Continue an interrupted restore, with its point and options

@@ -38,7 +38,15 @@ pub(crate) fn confirm(what: &str, arguments: &ChangeArguments) -> Result<Decisio
             "this would {what}: standard input is not a terminal, so confirm with --yes (or use --dry-run)"
         )));
     }
-    output::say(&format!("This will {what}. Continue? [y/N]"));
+    ask(&format!("This will {what}"))
+}
+
+/// Shows a sentence, and asks the user at the terminal whether to continue.
+///
+/// # Errors
+/// Standard input cannot be read.
+pub(crate) fn ask(sentence: &str) -> Result<Decision, Failure> {
+    output::say(&format!("{sentence}. Continue? [y/N]"));
     let mut answer = String::new();
     let read = io::stdin().read_line(&mut answer);
     read.map_err(|error| Failure::not_done(format_args!("standard input: {error}")))?;

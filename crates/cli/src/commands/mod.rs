@@ -19,6 +19,7 @@ mod lock;
 mod mirror;
 mod node_process;
 mod progress;
+mod quota;
 mod redis;
 mod server;
 mod stream;
@@ -45,6 +46,7 @@ pub(crate) fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Lock(arguments) => return block_on(lock::run(arguments))?,
         Command::LockHelper(helper) => block_on(lock::run_helper(helper))?,
         Command::Cluster(command) => block_on(cluster::run(command))?,
+        Command::Quota(command) => block_on(quota::run(&command))?,
         Command::Backup(command) => block_on(backup::run(command))?,
         Command::Mirror(command) => block_on(mirror::run(&command))?,
         Command::Health(arguments) => block_on(health::run(arguments))?,

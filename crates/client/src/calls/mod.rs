@@ -16,6 +16,7 @@ pub(crate) mod local_copy;
 pub(crate) mod lock;
 pub(crate) mod messages;
 pub(crate) mod queues;
+pub(crate) mod quotas;
 pub(crate) mod range_delete;
 pub(crate) mod ranges;
 mod repeats;

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
+use ringfort_client::{Error, Quota};
 use ringfort_types::limits::BATCH_OPERATIONS_MAX;
 use ringfort_types::request::Condition;
 use serde_json::json;
@@ -12,13 +13,14 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet, LocalSet};
 
 use super::check::{self, Checked};
-use super::file::{self, ReadError, Row, Rows};
+use super::file::{self, Problem, ReadError, Row, Rows};
 use super::input::Input;
 use super::pace::Pace;
-use super::retry::Retries;
+use super::retry::{Retries, Streak};
 use super::send::{Sender, Stop, Tally};
 use crate::arguments::{Hints, ImportArguments};
 use crate::commands::progress::{Progress, keys};
+use crate::commands::quota;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format, grouped};
 
@@ -42,7 +44,7 @@ pub(crate) async fn run(arguments: ImportArguments) -> Result<Exit, Failure> {
     // Wrong flags and questions for a password come before a long check.
     let client = if arguments.dry_run { None } else { Some(connection.client()?) };
     let input = Arc::new(Input::open(arguments.file.as_deref(), progress)?);
-    let checked = check::check(&input, &hints, progress, format)?;
+    let mut checked = check::check(&input, &hints, progress, format)?;
     if format == Format::Table {
         checked.notes.iter().for_each(|note| output::say(&check::located(&input, note)));
     }
@@ -62,6 +64,15 @@ pub(crate) async fn run(arguments: ImportArguments) -> Result<Exit, Failure> {
         tally: Tally::default(),
         stop: RefCell::new(None),
     });
+    let caches = caches(&sender).await.map_err(|error| {
+        report_failure(Failure::of_call(&error, format), None, &sender.tally, checked.keys, format)
+    })?;
+    for note in cache_notes(&input, &hints, caches).map_err(|error| read_failure(&input, error))? {
+        if format == Format::Table {
+            sender.bar.suspend(|| output::say(&check::located(&input, &note)));
+        }
+        checked.notes.push(note);
+    }
     let (queue, batches) = mpsc::channel(1);
     let reading = tokio::task::spawn_blocking({
         let input = Arc::clone(&input);
@@ -90,12 +101,43 @@ pub(super) fn joined<T>(result: Result<T, JoinError>) -> T {
     result.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
-/// Fills the queue until the input ends or the queue is closed.
-fn read(input: &Input, hints: &Hints, queue: &mpsc::Sender<Batch>) -> Result<(), Failure> {
-    let failure = |error| match error {
+async fn caches(Sender { connection, client, retries, .. }: &Sender) -> Result<Vec<Quota>, Error> {
+    let mut streak = Streak::default();
+    loop {
+        match connection.call_raw(client, async || quota::caches(client).await).await {
+            Err(error) if retries.wait(&mut streak, &error).await => {}
+            result => return result,
+        }
+    }
+}
+
+/// A warning for the first row in each cache.
+fn cache_notes(
+    input: &Input,
+    hints: &Hints,
+    mut caches: Vec<Quota>,
+) -> Result<Vec<Problem>, ReadError> {
+    let (mut rows, mut notes) = (Rows::open(input.reader(), hints)?, Vec::new());
+    while !caches.is_empty()
+        && let Some(Row { key, line, .. }) = rows.next()?
+    {
+        let hit = caches.extract_if(.., |it| key.as_bytes().starts_with(it.prefix.as_bytes()));
+        notes.extend(hit.map(|cache| Problem { line, cause: quota::import_warning(&cache) }));
+    }
+    Ok(notes)
+}
+
+/// The failure of a read after the check, which has found no malformed row.
+fn read_failure(input: &Input, error: ReadError) -> Failure {
+    match error {
         ReadError::Io(error) => input.unreadable(&error),
         ReadError::Row(_) | ReadError::File(_) => input.changed(),
-    };
+    }
+}
+
+/// Fills the queue until the input ends or the queue is closed.
+fn read(input: &Input, hints: &Hints, queue: &mpsc::Sender<Batch>) -> Result<(), Failure> {
+    let failure = |error| read_failure(input, error);
     let mut rows = Rows::open(input.reader(), hints).map_err(failure)?;
     let mut batch = Batch::default();
     loop {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use indicatif::ProgressBar;
-use ringfort_request::redis::keys::DATABASES;
+use ringfort_request::redis::keys::{self, DATABASES};
 
 use super::extra::Policy;
 use super::key::{Stop, command};
@@ -13,6 +13,7 @@ use super::server::{Address, Cluster, Database, Pair, Remote, Server, field, tem
 use super::{follow, walk};
 use crate::arguments::redis::{ExportArguments, ImportArguments, RedisCommand, TransferArguments};
 use crate::commands::progress::Progress;
+use crate::commands::quota;
 use crate::exit::{Exit, Failure};
 use crate::output::Format;
 
@@ -187,6 +188,7 @@ impl Transfer<'_> {
             return Ok(policy);
         }
         let (origin, number) = (self.origin(source.number), target.number);
+        self.warn_of_caches(number).await?;
         let is_alone = self.is_only_source || target.is_empty().await?;
         if let Some(old) = Record::load(&self.cluster, number).await? {
             let mut new = if is_alone { Record::default() } else { old.clone() };
@@ -249,6 +251,18 @@ impl Transfer<'_> {
         }
         let info: String = self.remote.call(command("INFO", "stats"))?;
         Ok(field(&info, "evicted_keys").and_then(|count| count.parse().ok()))
+    }
+
+    async fn warn_of_caches(&self, database: u32) -> Result<(), Failure> {
+        let caches = self.cluster.call(quota::caches).await;
+        let database = keys::key(database, b"");
+        for cache in caches.map_err(|error| self.cluster.failure(&error))?.0 {
+            let prefix = cache.prefix.as_bytes();
+            if prefix.starts_with(&database) || database.starts_with(prefix) {
+                notice(self.format(), &quota::import_warning(&cache));
+            }
+        }
+        Ok(())
     }
 
     fn overwrites(&self) -> bool {

@@ -1,0 +1,136 @@
+//! `ringfort quota`, and the warning for imports that write into a cache.
+
+use std::io::{self, IsTerminal};
+
+use ringfort_client::{Client, Error, Quota, QuotaOptions};
+use ringfort_request::Cause;
+use ringfort_request::redis::keys;
+use ringfort_types::Code;
+use serde_json::json;
+
+use super::confirm::{self, Decision};
+use crate::arguments::Connection;
+use crate::arguments::quota::{QuotaCommand, SetArguments};
+use crate::exit::{Exit, Failure};
+use crate::output::{self, Format, grouped, human_size};
+
+pub(super) async fn run(command: &QuotaCommand) -> Result<Exit, Failure> {
+    match command {
+        QuotaCommand::Set(arguments) => Box::pin(set(arguments)).await,
+        QuotaCommand::List(connection) => list(connection).await,
+        QuotaCommand::Delete { name, connection } => delete(name, connection).await,
+    }
+}
+
+/// The caches that the user can see. An import also has to work with an earlier version, and through a proxy that passes only some routes.
+pub(super) async fn caches(client: &Client) -> Result<Vec<Quota>, Error> {
+    match client.quotas().await {
+        Ok(all) => Ok(all.quotas.into_iter().filter(|it| it.when_full == "evict").collect()),
+        Err(error) if lacks_route(&error) => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
+}
+
+fn lacks_route(error: &Error) -> bool {
+    matches!(error.failure, ringfort_client::Failure::Malformed(_))
+        || matches!(error.code(), Some(Code::RouteNotFound | Code::PermissionDenied))
+}
+
+pub(super) fn import_warning(
+    Quota { name, prefix, used_bytes, limit_bytes, .. }: &Quota,
+) -> String {
+    let (used, limit) = (human_size(*used_bytes), human_size(limit_bytes.unwrap_or(0)));
+    format!(
+        "warning: imported keys with the prefix {prefix:?} belong to the cache {name:?}, and may be evicted. The cache uses {used} of {limit}"
+    )
+}
+
+async fn set(arguments: &SetArguments) -> Result<Exit, Failure> {
+    let SetArguments { name, connection, .. } = arguments;
+    let prefix = match arguments.redis {
+        Some(database) => String::from_utf8_lossy(&keys::key(database.into(), b"")).into_owned(),
+        None => arguments.prefix.clone().unwrap_or_default(),
+    };
+    let options = match arguments.limit {
+        Some(limit) if arguments.evict => QuotaOptions::cache(prefix, limit),
+        Some(limit) => QuotaOptions::limit(prefix, limit),
+        None => QuotaOptions::count(prefix),
+    };
+    let client = connection.client()?;
+    let put = async |confirm| {
+        let options = options.clone().confirm(confirm);
+        connection.call_raw(&client, async || client.set_quota(name, &options).await).await
+    };
+    let mut result = put(arguments.yes).await;
+    if let Err(error) = &result
+        && error.refusal_cause() == Some(Cause::NeedsConfirmation)
+        && let Some(refusal) = error.refusal()
+    {
+        let risk = output::escape(refusal.detail.as_bytes());
+        if !io::stdin().is_terminal() {
+            return Err(Failure::usage(risk).in_format(connection.output));
+        }
+        if let Decision::Stop(exit) = confirm::ask(&risk)? {
+            return Ok(exit);
+        }
+        result = put(true).await;
+    }
+    let receipt = result.map_err(|error| Failure::of_call(&error, connection.output))?;
+    match connection.output {
+        Format::Json => output::print_answer(&json!(receipt)),
+        Format::Table => {
+            output::print_answer(&table(&[receipt.quota]).trim_end());
+            warn(&receipt.warnings);
+        }
+    }
+    Ok(Exit::Done)
+}
+
+async fn list(connection: &Connection) -> Result<Exit, Failure> {
+    let all = connection.ask(Client::quotas).await?;
+    match connection.output {
+        Format::Json => output::print_json(&json!(all))?,
+        Format::Table => {
+            output::print(table(&all.quotas).as_bytes())?;
+            warn(&all.warnings);
+        }
+    }
+    Ok(Exit::Done)
+}
+
+/// A mistyped name must not look like success, because the cache that was meant goes on evicting.
+async fn delete(name: &str, connection: &Connection) -> Result<Exit, Failure> {
+    let deleted = connection.ask(async |client| client.delete_quota(name).await).await?;
+    match connection.output {
+        Format::Json => output::print_answer(&json!({ "deleted": deleted })),
+        Format::Table if deleted => {
+            output::say(&format!("the quota {name:?} is deleted, and its keys are kept"));
+        }
+        Format::Table => output::say(&format!("there is no quota {name:?}")),
+    }
+    Ok(if deleted { Exit::Done } else { Exit::No })
+}
+
+fn table(quotas: &[Quota]) -> String {
+    let mut table =
+        output::unbroken_table(["NAME", "PREFIX", "KEYS", "USED", "LIMIT", "WHEN FULL", "STATE"]);
+    let text = |text: &str| output::escape(text.as_bytes());
+    for quota in quotas {
+        table.add_row([
+            text(&quota.name),
+            text(&quota.prefix),
+            grouped(quota.keys),
+            human_size(quota.used_bytes),
+            quota.limit_bytes.map_or("-".into(), human_size),
+            text(if quota.limit_bytes.is_some() { &quota.when_full } else { "-" }),
+            text(&quota.state),
+        ]);
+    }
+    output::table_text(table)
+}
+
+fn warn(warnings: &[String]) {
+    for warning in warnings {
+        output::say(&format!("warning: {}", output::escape(warning.as_bytes())));
+    }
+}

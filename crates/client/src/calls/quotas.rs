@@ -1,0 +1,131 @@
+//! Quotas and caches: limits on the bytes below a prefix.
+
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Method};
+use ringfort_retry::RetrySafety::Idempotent;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::client::{Client, is_success};
+use crate::encoding::call::Call;
+use crate::encoding::wire;
+use crate::error::Error;
+
+/// The definition of a quota, for [`Client::set_quota`].
+#[derive(Clone, Debug, Serialize)]
+#[must_use]
+pub struct QuotaOptions {
+    prefix: String,
+    limit_bytes: Option<u64>,
+    when_full: &'static str,
+    confirm: bool,
+}
+
+impl QuotaOptions {
+    /// A quota that counts the keys and streams below a prefix, and has no limit.
+    pub fn count(prefix: impl Into<String>) -> Self {
+        Self { prefix: prefix.into(), limit_bytes: None, when_full: "refuse", confirm: false }
+    }
+
+    /// A quota that refuses growth at its limit.
+    pub fn limit(prefix: impl Into<String>, limit_bytes: u64) -> Self {
+        Self { limit_bytes: Some(limit_bytes), ..Self::count(prefix) }
+    }
+
+    /// A cache, which evicts its least recently used keys at its limit. The prefix must end with `/`, `:` or `}`.
+    pub fn cache(prefix: impl Into<String>, limit_bytes: u64) -> Self {
+        Self { when_full: "evict", ..Self::limit(prefix, limit_bytes) }
+    }
+
+    /// Confirms that a new or smaller cache may evict existing keys.
+    pub fn confirm(self, confirm: bool) -> Self {
+        Self { confirm, ..self }
+    }
+}
+
+/// A quota with its usage.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct Quota {
+    /// The name under which the quota was set.
+    pub name: String,
+    /// The prefix of the keys and streams that count.
+    pub prefix: String,
+    /// A quota without a limit only counts.
+    pub limit_bytes: Option<u64>,
+    /// `refuse`, or `evict` for a cache.
+    pub when_full: String,
+    /// The names and values of one copy, and 128 bytes for each key, stream and message.
+    pub used_bytes: u64,
+    /// The number of keys below the prefix.
+    pub keys: u64,
+    /// `counting`, `active`, `paused` or `removing`.
+    pub state: String,
+}
+
+/// The answer of [`Client::quotas`].
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct Quotas {
+    /// The quotas in the order of their prefixes.
+    pub quotas: Vec<Quota>,
+    /// Problems with their remedies, for people.
+    pub warnings: Vec<String>,
+}
+
+/// The answer of [`Client::set_quota`].
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct QuotaReceipt {
+    /// The quota after the change.
+    #[serde(flatten)]
+    pub quota: Quota,
+    /// Problems with their remedies, for people.
+    pub warnings: Vec<String>,
+}
+
+impl Client {
+    /// Lists the quotas. Without the permission `cluster`, you see those whose prefixes you may read.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn quotas(&self) -> Result<Quotas, Error> {
+        self.document("/v1/quotas").await
+    }
+
+    /// Creates a quota, changes its limit, or resumes a paused cache.
+    ///
+    /// # Errors
+    /// `conflict` if the prefix overlaps with another quota, or if the change needs [`QuotaOptions::confirm`].
+    pub async fn set_quota(
+        &self,
+        name: &str,
+        options: &QuotaOptions,
+    ) -> Result<QuotaReceipt, Error> {
+        let call =
+            change(Method::PUT, name).header(CONTENT_TYPE, HeaderValue::from_static(wire::JSON));
+        let call = Call { body: json!(options).to_string().into(), ..call };
+        let answer = self.execute(&call, is_success).await?;
+        self.decode(&call, &answer, |answer| wire::json(&answer.body))
+    }
+
+    /// Removes a quota, and keeps its keys. Returns whether the last attempt of the call has found the quota.
+    ///
+    /// # Errors
+    /// `unavailable` if a shard has not confirmed the removal. A cache may then still evict keys of that shard.
+    pub async fn delete_quota(&self, name: &str) -> Result<bool, Error> {
+        #[derive(Deserialize)]
+        struct Answer {
+            deleted: bool,
+        }
+
+        let call = change(Method::DELETE, name);
+        let answer = self.execute(&call, is_success).await?;
+        Ok(self.decode(&call, &answer, |answer| wire::json::<Answer>(&answer.body))?.deleted)
+    }
+}
+
+fn change(method: Method, name: &str) -> Call {
+    let target = format!("/v1/quotas/{}", wire::encode_segment(name.as_bytes()));
+    Call { bounded: true, is_slow: true, ..Call::new(method, target, Idempotent) }
+}

@@ -12,6 +12,7 @@ use ringfort_cluster::control::{
 use ringfort_log::Base;
 use ringfort_placement::{Capacity, ReplicationFactor, Zone};
 use ringfort_raft::{Configuration, Learner};
+use ringfort_request::quota::{Quota, Quotas};
 use ringfort_types::{
     Applied, ClusterId, Epoch, FeatureLevel, GroupId, Incarnation, Index, NodeId, NodeNumber,
     ReplicaId, Term, Version,
@@ -187,6 +188,25 @@ fn the_newest_catalog_is_kept_and_authentication_never_ends_silently() {
     reports[1].copies.insert(GroupId::CATALOG, copy(1, 2, 3));
     reports[1].replicated_catalog = Some(newer);
     assert!(make_plan(&reports, NOW, 9).unwrap().catalog.map().unwrap().needs_identity());
+}
+
+#[test]
+fn a_recovery_pauses_caches_and_supersedes_all_quotas_that_shards_have_logged() {
+    let recovered = |cached_catalog| {
+        let plan = make_plan(&[Report { cached_catalog, ..report(copy(0, 2, 10)) }], NOW, 9);
+        Quotas::clone(plan.unwrap().catalog.map().unwrap().quotas())
+    };
+    assert_eq!(recovered(catalog()), Quotas::default(), "an earlier level logs no quotas");
+    let settings = ClusterSettings {
+        feature_level: FeatureLevel::QUOTAS,
+        ..*catalog().map().unwrap().settings()
+    };
+    let without = changed(catalog(), RecordKey::Settings, RecordValue::Settings(settings));
+    assert_eq!(recovered(without.clone()).version.recovery, 1);
+    let cache =
+        Quotas { list: vec![Quota { is_cache: true, ..Quota::default() }], ..Quotas::default() };
+    let quotas = recovered(changed(without, RecordKey::Quotas, RecordValue::Quotas(cache.into())));
+    assert_eq!((quotas.version.recovery, quotas.list[0].evicts()), (1, false));
 }
 
 #[test]

@@ -12,6 +12,7 @@ use ringfort_log::{ReopenedGroup, ReopenedLog};
 use ringfort_node::expected_groups;
 use ringfort_placement::{Capacity, ReplicationFactor, Role, Zone};
 use ringfort_proto::cluster as pb;
+use ringfort_request::quota::{Quota, Quotas, QuotasVersion};
 use ringfort_types::{
     BootId, Epoch, FeatureLevel, GroupId, Incarnation, Monotonic, NodeId, NodeNumber, ReplicaId,
     ShardId, Version,
@@ -392,6 +393,26 @@ fn the_record_of_sites_never_changes() {
     let fixture: &[u8] = include_bytes!("../../fixtures/catalog-sites.bin");
     assert_eq!(RecordValue::decode(RecordKey::parse("sites").unwrap(), fixture).unwrap(), sites);
     assert_eq!(sites.encode(), fixture);
+}
+
+#[test]
+fn the_record_of_quotas_never_changes() {
+    let quota = |name: &str, prefix: &'static str| Quota {
+        name: name.into(),
+        prefix: prefix.into(),
+        ..Quota::default()
+    };
+    let list = vec![
+        Quota { limit_bytes: Some(100), is_cache: true, is_paused: true, ..quota("pages", "p/") },
+        Quota { is_removing: true, ..quota("shop", "s/") },
+    ];
+    let quotas = RecordValue::Quotas(
+        Quotas { version: QuotasVersion { recovery: 1, revision: 2 }, list }.into(),
+    );
+    let fixture: &[u8] = include_bytes!("../../fixtures/catalog-quotas.bin");
+    assert_eq!(RecordValue::decode(RecordKey::parse("quotas").unwrap(), fixture).unwrap(), quotas);
+    assert_eq!(quotas.encode(), fixture);
+    assert!(RecordValue::decode(RecordKey::Quotas, &fixture.repeat(2)).is_err(), "they overlap");
 }
 
 #[test]

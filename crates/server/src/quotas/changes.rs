@@ -10,65 +10,24 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use ringfort_api::Keys;
-use ringfort_api::text::human_size;
 use ringfort_auth::audit::{Actor, Attempt};
 use ringfort_cluster::control::{Command, CommandRequest};
 use ringfort_listener::clock;
 use ringfort_node::Wait;
-use ringfort_request::quota::{Quota, Quotas, QuotasStatus, QuotasVersion};
-use ringfort_request::{
-    Cause, Code, Consistency, Context, EvictionRisk, List, QuotaChange, Refusal, sentences,
-};
-use ringfort_types::{FeatureLevel, Monotonic, Outcome};
+use ringfort_request::quota::{Quotas, QuotasStatus, QuotasVersion};
+use ringfort_request::{Cause, Code, QuotaChange, Refusal, sentences};
+use ringfort_types::{FeatureLevel, Monotonic};
 
 use super::view::status;
 use crate::cluster::catalog_waits::wait;
 use crate::cluster::cluster_changes::{self, not_shown};
-use crate::mirror;
 use crate::ticks::every;
 use crate::worker::host::Host;
 
-/// How long a request waits for the shards to count a quota. After that, its answer has the state `counting`.
-const COUNT_TIME: Duration = Duration::from_millis(2500);
 /// How often a waiting request looks at the reports of the shards.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// How often a node looks for removals that no request has finished, and how long one attempt may take.
 const FINISH_EVERY: Duration = Duration::from_secs(2);
-
-/// Executes the request of an operator. Returns whether there was anything to do.
-pub(crate) async fn answer(
-    host: &Host,
-    keys: &impl Keys,
-    context: &Context,
-    change: &QuotaChange,
-    is_confirmed: bool,
-) -> Result<bool, Refusal> {
-    let deadline = cluster_changes::before(context.deadline);
-    let check = async |present: &Quotas| match change {
-        QuotaChange::Set(new) if !is_confirmed => {
-            let checked = check_risk(host, keys, context, present, new).await;
-            checked.map_err(|refusal| refusal.with_outcome(Outcome::NotApplied))
-        }
-        _ => Ok(()),
-    };
-    let storing = store(host, deadline, change, check);
-    let mut is_changed = mirror::accounts::on_primary(host, context, storing).await?;
-    if let QuotaChange::Remove(name) = change {
-        is_changed |= finish_removal(host, deadline, name).await?;
-    }
-    wait(host, Wait::Visible, deadline).await.map_err(|why| not_shown(&why))?;
-    if let QuotaChange::Set(new) = change {
-        let version = local(host).await?.version;
-        let is_in_force = |status: &QuotasStatus| {
-            status.applied >= version
-                && status.quotas.iter().all(|it| it.is_counted || it.quota.name != new.name)
-        };
-        await_status(host, deadline.min(clock::now() + COUNT_TIME), is_in_force).await?;
-    }
-    Ok(is_changed)
-}
 
 /// Executes a change for the runner of a mirror, and waits until all shards have applied it.
 ///
@@ -116,7 +75,7 @@ pub(crate) async fn local(host: &Host) -> Result<Arc<Quotas>, Refusal> {
 }
 
 /// Changes the newest definitions if they pass `check`. Returns whether anything has changed.
-async fn store(
+pub(super) async fn store(
     host: &Host,
     deadline: Monotonic,
     change: &QuotaChange,
@@ -157,56 +116,12 @@ async fn replace(host: &Host, deadline: Monotonic, next: Quotas) -> Result<(), R
     wait(host, Wait::Confirmed, deadline).await.map(drop).map_err(|why| not_shown(&why))
 }
 
-/// Refuses a definition that could evict existing keys.
-async fn check_risk(
-    host: &Host,
-    keys: &impl Keys,
-    context: &Context,
-    present: &Quotas,
-    new: &Quota,
-) -> Result<(), Refusal> {
-    let known = status(host).await?.quotas;
-    let counted = known.iter().find(|it| it.quota.prefix == new.prefix && it.is_counted);
-    let risk = match present.risk_of(new, counted.map(|it| it.used_bytes)) {
-        None => return Ok(()),
-        Some(EvictionRisk::NewCache) => {
-            let page = keys.list(context, first_key(&new.prefix)).await?;
-            if page.items.is_empty() && !page.more {
-                return Ok(());
-            }
-            "covers existing keys, and may evict any of them".into()
-        }
-        Some(EvictionRisk::AboveLimit(used)) => {
-            format!("uses {}, and will evict keys at once to reach this limit", human_size(used))
-        }
-        Some(EvictionRisk::UnknownUsage) => {
-            "has not been counted yet, and may evict keys at once to reach this limit".into()
-        }
-    };
-    let sentence = sentences::of(&Cause::NeedsConfirmation);
-    Err(Refusal::of(Cause::NeedsConfirmation).with_detail(format!(
-        "the {new} {risk}, so {sentence} (--yes, or \"confirm\":true in the API)"
-    )))
-}
-
-fn first_key(prefix: &Bytes) -> List {
-    List {
-        prefix: prefix.clone(),
-        start: Bytes::new(),
-        end: None,
-        after: None,
-        limit: 1,
-        bytes_max: 1,
-        keys_only: true,
-        reverse: false,
-        of_streams: false,
-        consistency: Consistency::Linearizable,
-        max_staleness: None,
-    }
-}
-
 /// Waits until a removed quota has left the catalog. Returns whether it was still there.
-async fn finish_removal(host: &Host, deadline: Monotonic, name: &str) -> Result<bool, Refusal> {
+pub(super) async fn finish_removal(
+    host: &Host,
+    deadline: Monotonic,
+    name: &str,
+) -> Result<bool, Refusal> {
     let mut was_there = false;
     loop {
         let quotas = local(host).await?;
@@ -238,7 +153,7 @@ async fn await_applied(
 }
 
 /// Returns whether the condition has held before the deadline.
-async fn await_status(
+pub(super) async fn await_status(
     host: &Host,
     deadline: Monotonic,
     holds: impl Fn(&QuotasStatus) -> bool,

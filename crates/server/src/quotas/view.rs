@@ -1,10 +1,9 @@
 //! Gathers the usage of the quotas, and the warnings about them.
 
-use ringfort_api::{ClusterReport, NodeSpace, QuotaWarning, QuotasReport};
+use ringfort_api::{ClusterReport, NodeSpace, QuotaWarning};
 use ringfort_request::Refusal;
 use ringfort_request::quota::{QuotaStatus, QuotasStatus};
 
-use crate::cluster::view;
 use crate::worker::host::Host;
 
 /// Asks the first worker, which learns of a new definition before the other workers do.
@@ -28,15 +27,6 @@ pub(crate) async fn with_node_counters(host: &Host) -> Vec<QuotaStatus> {
         }
     }
     all
-}
-
-/// Answers `GET /v1/quotas`.
-pub(crate) async fn report(host: &Host) -> Result<QuotasReport, Refusal> {
-    let quotas = status(host).await?.quotas;
-    if quotas.is_empty() {
-        return Ok(QuotasReport::default());
-    }
-    Ok(QuotasReport { quotas, warnings: view::cluster(host).await?.quota_warnings })
 }
 
 pub(crate) async fn warnings(

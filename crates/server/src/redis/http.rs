@@ -16,7 +16,7 @@ use ringfort_redis::connection::Sessions;
 use ringfort_redis::parser::{Parser, ProtocolError};
 use ringfort_redis::pubsub::published_channel;
 use ringfort_request::redis::{Call, Program, RedisAnswer, RedisRequest, keys};
-use ringfort_request::{Code, Context, Refusal, RequestResult, ShardRequest};
+use ringfort_request::{Cause, Code, Context, Refusal, RequestResult, ShardRequest, sentences};
 use ringfort_types::Outcome;
 
 use super::activity;
@@ -185,7 +185,10 @@ fn checked(reply: Bytes) -> Result<Bytes, Refusal> {
         "LOADING" => Code::Timeout,
         _ => Code::TooLarge,
     };
-    Err(Refusal::not_applied(code, detail.to_owned()))
+    // A reply of the Redis protocol carries a cause only as its sentence.
+    let refusal = Refusal::not_applied(code, detail.to_owned());
+    let is_quota = code == Code::StorageFull && sentences::names(detail, &Cause::QuotaExceeded);
+    Err(if is_quota { refusal.with_cause(Cause::QuotaExceeded) } else { refusal })
 }
 
 fn invalid(detail: String) -> Refusal {

@@ -334,7 +334,7 @@ impl Administration for NodeBackend {
     }
 
     async fn quotas(&self, _context: &Context) -> Result<QuotasReport, Refusal> {
-        quotas::view::report(self.host()?).await
+        quotas::requests::report(self.host()?).await
     }
 
     async fn change_quotas(
@@ -344,7 +344,7 @@ impl Administration for NodeBackend {
         is_confirmed: bool,
     ) -> Result<bool, Refusal> {
         let host = self.host_for_write()?;
-        Box::pin(quotas::changes::answer(host, self, context, &change, is_confirmed)).await
+        Box::pin(quotas::requests::change(host, self, context, &change, is_confirmed)).await
     }
 
     async fn mirror(

@@ -20,6 +20,7 @@ mod mirror;
 mod monitoring;
 mod offline;
 mod pairs;
+mod quotas;
 mod redis;
 mod router;
 mod secured;

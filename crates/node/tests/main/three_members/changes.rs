@@ -7,6 +7,8 @@ use ringfort_cluster::control::{
     ControlEffect, ControlPlane, Gossip, NodeChange, SettingsChange, UpgradeState,
 };
 use ringfort_node::host::{Capacity, ReplicationFactor, Settings, Zone};
+use ringfort_request::QuotaChange;
+use ringfort_request::quota::{Quota, Quotas};
 use ringfort_types::{BootId, Epoch, FeatureLevel, Monotonic, NodeId, NodeNumber};
 
 use super::{BEHIND, Members, all_led, one_behind};
@@ -88,6 +90,25 @@ fn the_previous_release_reads_all_that_is_written_until_the_upgrade_is_finished(
     assert_eq!(members.nodes[0].1.upgrade(members.now).held_by, []);
     members.write_everywhere();
     members.until("the way back is closed", Members::has_closed_shards);
+}
+
+#[test]
+fn quotas_need_their_level_and_a_late_repetition_revives_no_removed_quota() {
+    let mut members = held(2, true);
+    let quota = Quota { name: "a".into(), prefix: "a/".into(), ..Quota::default() };
+    let set = Command::Quotas(Quotas::default().changed(&QuotaChange::Set(quota)).unwrap());
+    let reason = members.command(set.clone(), false).unwrap_err().reason;
+    assert!(reason.contains("needs feature level 7"), "{reason}");
+    members.command(Command::FinishUpgrade, false).unwrap();
+    for _ in 0..2 {
+        members.command(set.clone(), false).unwrap();
+    }
+    members.until("the maps have the quota", |all| {
+        all.nodes.iter().all(|(_, member)| member.map().quotas().version.revision == 1)
+    });
+    let removed = members.nodes[0].1.map().quotas().changed(&QuotaChange::Remove("a".into()));
+    members.command(Command::Quotas(removed.unwrap()), false).unwrap();
+    assert_eq!(members.command(set, false).unwrap_err().kind, CommandRefusalKind::Conflict);
 }
 
 #[test]

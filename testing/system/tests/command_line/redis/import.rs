@@ -158,3 +158,16 @@ fn tls_and_passwords_work_and_wrong_sources_are_refused() {
         assert!(!ran.exits(code).says(text).stderr.contains("s3cret"));
     }
 }
+
+#[test]
+fn an_import_warns_of_a_cache_and_stops_at_a_full_quota() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    let source = Valkey::start(&shell, "");
+    source.run("SETRANGE a 2000 x\nSETRANGE b 2000 x");
+    shell.ok("quota set pages --redis 1 --limit 1MiB --evict");
+    shell.ok("quota set shop --redis 2 --limit 1KiB");
+    until("the count", || !shell.ok("quota list").text().contains("counting"));
+    shell.ok(&source.import("/0 --into 1")).says("may be evicted");
+    shell.run(&source.import("/0 --into 2 -o json")).exits(3).says("quota_exceeded");
+}

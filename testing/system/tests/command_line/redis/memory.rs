@@ -3,7 +3,8 @@
 use anyhow::Result;
 use ringfort_testkit::wait_until;
 
-use super::support::{TIMEOUT, assert_begins, connect, expect, metric, start};
+use super::support::{TIMEOUT, assert_begins, await_info, connect, expect, metric, start};
+use crate::command_line::backup::support::Shell;
 
 #[test]
 fn a_full_node_refuses_new_data_and_lets_workers_empty_a_queue() -> Result<()> {
@@ -28,6 +29,32 @@ fn a_full_node_refuses_new_data_and_lets_workers_empty_a_queue() -> Result<()> {
     wait_until("free memory", TIMEOUT, || {
         Ok((client.call(&format!("SET 0 {value}"))? == "+OK").then_some(()))
     })
+}
+
+#[test]
+fn a_cache_is_set_on_a_full_node_and_gives_its_database_the_memory_settings() -> Result<()> {
+    let (server, port) = start(|options| options.set("limits.memory_bytes", "96MiB"))?;
+    let (home, [mut client], value) =
+        (tempfile::tempdir()?, connect([port])?, "v".repeat(256 << 10));
+    let mut replies = (0..1000).map(|key| client.call(&format!("SET {key} {value}")).unwrap());
+    assert_begins(&replies.find(|reply| reply != "+OK").unwrap(), "-OOM ");
+    Shell::new(home.path(), vec![server.port()])
+        .ok("quota set pages --redis 0 --limit 1000 --evict --yes");
+    for line in ["maxmemory:1000", "maxmemory_policy:allkeys-lru", "used_memory:0"] {
+        await_info(port, line)?;
+    }
+    assert!(!client.call("INFO stats")?.contains("evicted_keys:0"));
+    expect(
+        &mut client,
+        &[
+            (
+                "CONFIG GET maxmemory*",
+                "*4 $9 maxmemory $4 1000 $16 maxmemory-policy $11 allkeys-lru",
+            ),
+            ("SELECT 1", "+OK"),
+            ("CONFIG GET maxmemory-policy", "*2 $16 maxmemory-policy $10 noeviction"),
+        ],
+    )
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Commands against a real server with TLS and authentication.
 
 mod every_command;
+mod quotas;
 mod write_only;
 
 use std::time::Duration;

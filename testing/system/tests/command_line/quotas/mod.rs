@@ -1,0 +1,77 @@
+//! `ringfort quota` against real clusters.
+
+mod copies;
+
+use ringfort_testkit::Router;
+use ringfort_testkit::command_line::executable;
+use serde_json::{Value, json};
+
+use crate::command_line::backup::support::{Shell, cluster, until};
+
+const CACHE: &str = "quota set pages --prefix pages/ --limit 1MiB --evict";
+
+impl Shell<'_> {
+    /// One member of each quota.
+    fn of_quotas(&self, member: &str) -> Value {
+        let list = self.ok("quota list -o json").json();
+        list["quotas"].as_array().unwrap().iter().map(|quota| quota[member].clone()).collect()
+    }
+
+    #[track_caller]
+    fn await_quotas(&self, member: &str, expected: &Value) {
+        until(&format!("{member} {expected}"), || self.of_quotas(member) == *expected);
+    }
+}
+
+#[test]
+fn quotas_are_set_shown_and_deleted_through_a_router() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), cluster(3, |_, options| options));
+    let router = Router::start(&nodes.ports(), |options| options.binary(executable())).unwrap();
+    let [shell, node] =
+        [router.port(), nodes.ports()[2]].map(|port| Shell::new(home.path(), vec![port]));
+    shell.ok("kv put shop/a 1");
+    shell.ok("kv put pages/a 1");
+    shell.ok("quota set shop --prefix shop/ --limit 140");
+    shell.run("quota set carts --prefix shop/carts/").exits(3).says("overlaps");
+    shell.run(CACHE).exits(2).says("covers existing keys");
+    assert_eq!(node.of_quotas("name"), json!(["shop"]));
+    shell.ok(&format!("{} --yes", CACHE.replace("1MiB", "1000000GiB"))).says("exceed the capacity");
+    node.await_quotas("state", &json!(["active", "active"]));
+    node.run(&CACHE.replace("1MiB", "100")).exits(2).says("uses 136 B");
+    node.ok(CACHE);
+
+    assert_eq!(node.of_quotas("used_bytes"), json!([136, 135]));
+    node.ok("quota list").says("uses 135 B of 140 B");
+    until("the doctor's finding", || shell.run("doctor -o json").text().contains("quota_full"));
+    let metrics = node.http().get("/metrics").unwrap().text();
+    for line in [
+        r#"used_bytes{quota="shop"} 135"#,
+        r#"limit_bytes{quota="shop"} 140"#,
+        r#"evicts{quota="pages"} 1"#,
+        r#"refused_total{quota="shop"} 0"#,
+    ] {
+        assert!(metrics.contains(&format!("ringfort_quota_{line}\n")), "{line}");
+    }
+
+    shell.ok("quota delete shop");
+    assert_eq!(node.of_quotas("name"), json!(["pages"]));
+    shell.run("quota delete shop").exits(1);
+    shell.ok("kv put shop/b 1");
+    assert_eq!(shell.items("shop/").len(), 2);
+}
+
+#[test]
+fn a_removal_is_not_confirmed_while_a_shard_is_down_and_finishes_without_its_caller() {
+    let home = tempfile::tempdir().unwrap();
+    let mut nodes =
+        cluster(3, |_, options| options.for_failover().set("cluster.replication_factor", "1"));
+    let shell = Shell::new(home.path(), vec![nodes.ports()[0]]);
+    shell.ok(CACHE);
+    nodes.kill(2).unwrap();
+    until("the removal to be recorded", || {
+        assert!(shell.run("quota delete pages --timeout 1s").code > 2);
+        shell.of_quotas("state") == json!(["removing"])
+    });
+    nodes.spawn(2).unwrap();
+    shell.await_quotas("name", &json!([]));
+}

@@ -69,6 +69,10 @@ impl Quotas {
                 next.list.retain(|quota| !quota.is_removing || *applied < self.version);
             }
             QuotaChange::Pause => next.pause(),
+            // Shards report their progress only while there is a quota, and a switchover has to wait for that progress.
+            QuotaChange::Mirror(list) if list.is_empty() => {
+                next.list.iter_mut().for_each(|quota| quota.is_removing = true);
+            }
             QuotaChange::Mirror(list) => next.list.clone_from(list),
             QuotaChange::Restore(list) => {
                 for quota in list {
@@ -320,6 +324,13 @@ mod tests {
             assert_eq!(reuse(1), Err(Code::Conflict));
             assert_eq!(reuse(2), Ok(vec![new.clone(), quota("shop", "shop/")]));
         }
+    }
+
+    #[test]
+    fn a_mirror_keeps_its_last_quotas_until_all_shards_know_of_their_removal() {
+        let removed = after(&[Remove("pages".into()), Remove("shop".into())]);
+        assert_eq!(after(&[Mirror(Vec::new())]), removed);
+        assert_eq!(after(&[Mirror(vec![quota("a", "p")])]), Ok(vec![quota("a", "p")]));
     }
 
     #[test]

@@ -18,7 +18,7 @@ const ARROWS: [(&str, &[&str]); 40] = [
     ("tables", &["engine"]),
     ("replica", &["request", "disk", "raft", "log", "engine"]),
     ("redis", &["request"]),
-    ("cluster", &["raft", "placement", "disk", "log", "proto"]),
+    ("cluster", &["request", "raft", "placement", "disk", "log", "proto"]),
     ("node", &["request", "cluster", "raft", "placement", "retry", "disk", "log", "engine", "replica", "proto", "mirror", "redis"]),
     ("proto", &["request", "raft"]),
     ("dial", &[]),

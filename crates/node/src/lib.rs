@@ -188,7 +188,7 @@ pub use ringfort_proto::StreamId;
 pub use ringfort_replica::QueueFigures;
 pub use ringfort_request::Stages;
 
-pub use ringfort_replica::{ProgramPhase, ProgramRecord};
+pub use ringfort_replica::{ProgramPhase, ProgramRecord, Tally};
 pub use view::WorkerView;
 pub use worker::admission::{
     AdmissionReport, Fullness, FullnessMonitor, Holdings, Measurement, Memory, MemoryReport,

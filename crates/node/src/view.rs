@@ -3,6 +3,7 @@
 use ringfort_cluster::control::GroupReport;
 use ringfort_engine::{EngineStats, TableError};
 use ringfort_raft::{Configuration, Status};
+use ringfort_replica::Tally;
 use ringfort_types::{Applied, GroupId, Index, Monotonic, NodeNumber, ReplicaId, ShardId};
 
 use crate::forward::ForwardStats;
@@ -46,6 +47,12 @@ impl<'a> WorkerView<'a> {
     #[must_use]
     pub fn quotas(&self) -> ringfort_request::quota::QuotasStatus {
         self.0.quotas.status()
+    }
+
+    /// For each quota of an open replica, its counter and the result of a recount. Reads the whole store.
+    #[must_use]
+    pub fn recount(&self, shard: ShardId) -> Option<Vec<(Tally, Tally)>> {
+        crate::worker::quotas::recount(self.0, shard)
     }
 
     /// The range that a restore has closed in one of its replicas.

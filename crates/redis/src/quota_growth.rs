@@ -48,7 +48,7 @@ pub(crate) fn of_program(db: &mut Db<'_>) -> Result<Vec<QuotaGrowth>> {
         match all.iter_mut().rfind(|it| it.prefix == prefix) {
             Some(sum) => {
                 (sum.old_bytes, sum.new_bytes) =
-                    (sum.old_bytes.saturating_add(old), sum.new_bytes.saturating_add(new))
+                    (sum.old_bytes.saturating_add(old), sum.new_bytes.saturating_add(new));
             }
             None => all.push(QuotaGrowth {
                 prefix: prefix.clone(),

@@ -14,6 +14,7 @@ fn a_cluster_under_faults_keeps_its_promises_and_repeats_exactly() {
         counters: true,
         sites: false,
         redis: false,
+        quotas: false,
         trace: false,
     };
     let outcome = cluster::run(options);

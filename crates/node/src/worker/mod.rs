@@ -68,7 +68,7 @@ pub(crate) mod catalog;
 mod leadership;
 pub(crate) mod maintenance;
 mod peers;
-mod quotas;
+pub(crate) mod quotas;
 mod redis;
 mod replicas;
 mod requests;

@@ -35,7 +35,7 @@ impl Timeline {
                     [.., earlier, last]
                         if sample.1.since(earlier.1) * parts <= now.since(earlier.1) =>
                     {
-                        *last = *sample
+                        *last = *sample;
                     }
                     _ => kept.push(*sample),
                 }

@@ -48,6 +48,7 @@ mod operate;
 mod programs;
 mod quotas;
 mod records;
+mod recount;
 mod recovery;
 mod restore;
 mod rounds;

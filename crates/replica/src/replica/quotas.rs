@@ -13,7 +13,7 @@ use super::caches::Cache;
 use crate::command::{CountedRange, QuotaStep};
 use crate::layout;
 use crate::machine::MachineError;
-use crate::usage::{COUNT_ROWS, Counter, end_of_part};
+use crate::usage::{COUNT_ROWS, Counter, Tally, end_of_part};
 
 /// A counted range ends when its keys and values have this many bytes.
 const COUNT_BYTES_MAX: usize = 1 << 20;
@@ -53,9 +53,16 @@ impl Replica {
     }
 
     /// The counters in the applied state, in the order of the definitions.
-    #[must_use]
-    pub fn quota_counters(&self) -> &[Counter] {
+    pub(super) fn quota_counters(&self) -> &[Counter] {
         &self.machine.usage.counters
+    }
+
+    /// See [`Machine::recount`](crate::Machine::recount).
+    ///
+    /// # Errors
+    /// The engine failed.
+    pub fn recount(&self, engine: &dyn StorageEngine) -> Result<Vec<(Tally, Tally)>, MachineError> {
+        self.machine.recount(engine)
     }
 
     /// Makes the next call of [`Self::take_usage`] visit all quotas.

@@ -17,6 +17,7 @@ mod on_disk;
 mod opened;
 mod programs;
 mod queues;
+mod quotas;
 mod recovery;
 mod replica;
 mod restore;

@@ -67,7 +67,7 @@ impl Bench {
             .reply
     }
 
-    fn step(&mut self, step: &TxnStep, operations: &[Operation]) -> Option<Reply> {
+    pub(crate) fn step(&mut self, step: &TxnStep, operations: &[Operation]) -> Option<Reply> {
         Some(self.step_as(NONE, step, operations))
     }
 }

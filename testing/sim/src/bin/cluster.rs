@@ -78,6 +78,9 @@ struct Arguments {
     /// Redis connections run on the nodes, and native clients write the same keys
     #[arg(long, conflicts_with = "counters")]
     redis: bool,
+    /// Tenants overfill caches and quotas, which change meanwhile
+    #[arg(long)]
+    quotas: bool,
     /// Print how many rounds gossip takes in a cluster of 20 to 128 nodes, for each of --seeds
     #[arg(long, group = "mode", value_name = "NODES", value_parser = nodes(20..=128))]
     gossip: Option<usize>,
@@ -159,6 +162,7 @@ impl Arguments {
             counters: self.counters,
             sites: self.sites,
             redis: self.redis,
+            quotas: self.quotas,
             trace: self.trace,
         }
     }
@@ -194,8 +198,9 @@ fn print_violation(outcome: &Outcome, arguments: &Arguments) -> bool {
     let counters = if arguments.counters { " --counters" } else { "" };
     let sites = if arguments.sites { " --sites" } else { "" };
     let redis = if arguments.redis { " --redis" } else { "" };
+    let quotas = if arguments.quotas { " --quotas" } else { "" };
     println!(
-        "  cargo run --release -p ringfort-sim --bin cluster -- --seed {seed} --seconds {seconds}{on_disk}{outages}{counters}{sites}{redis} --trace"
+        "  cargo run --release -p ringfort-sim --bin cluster -- --seed {seed} --seconds {seconds}{on_disk}{outages}{counters}{sites}{redis}{quotas} --trace"
     );
     true
 }

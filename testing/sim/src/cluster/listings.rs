@@ -17,7 +17,7 @@ use super::mix::{MILLI, Mix, SECOND, about};
 use super::node::Reply;
 use super::queue::Event;
 use super::report::{Count, Violation};
-use super::{calls, sweeper};
+use super::{calls, quotas, sweeper};
 
 /// A listing in progress.
 #[derive(Clone, Debug)]
@@ -130,9 +130,10 @@ impl Run {
                 && !items.iter().any(|(shown, _, _)| shown == key)
         });
         let missing: Vec<_> = missing.map(|key| (key, Outcome::Absent)).collect();
-        // The sweeper and the Redis clients check their own keys.
+        // The sweeper, the tenants and the Redis clients check their own keys.
         let is_checked = |key: &str| {
             !key.starts_with(sweeper::PREFIX)
+                && !key.starts_with(quotas::PREFIX)
                 && !key.as_bytes().starts_with(ringfort_request::redis::keys::PREFIX)
         };
         let shown =

@@ -93,6 +93,7 @@ mod outages;
 mod outdated_change;
 mod probes;
 mod queue;
+mod quotas;
 mod redis;
 mod report;
 #[cfg(test)]
@@ -160,7 +161,7 @@ pub use report::{Count, Outcome, Totals, Violation};
 pub use scale::{Phase, measure_gossip, measure_scale};
 
 /// What to run.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct RunOptions {
     /// Determines the whole run.
     pub seed: u64,
@@ -178,6 +179,8 @@ pub struct RunOptions {
     pub sites: bool,
     /// Redis connections run on the nodes, and native clients write the same keys.
     pub redis: bool,
+    /// Tenants overfill caches and quotas, which change meanwhile.
+    pub quotas: bool,
     /// Prints the events to standard output.
     pub trace: bool,
 }
@@ -241,7 +244,7 @@ impl Run {
         let disk_engines = DiskEngines::choose(&options);
         let clones = Clones::choose(&options);
         let mut sizes = Sizes::choose(&options);
-        if options.redis {
+        if options.redis || options.quotas {
             redis::prepare(options.seed, &mut mix);
             if options.seed % 5 == 4 && !sizes.fills {
                 sizes = Sizes::always_evicting();
@@ -341,6 +344,9 @@ impl Run {
         if self.options.redis {
             self.start_redis();
         }
+        if self.options.quotas {
+            self.start_tenants();
+        }
         for fault in Fault::ALL {
             self.plan(fault);
         }
@@ -354,6 +360,7 @@ impl Run {
         }
         self.count_fault_time();
         self.heal()?;
+        self.check_tenants()?;
         self.check_redis()?;
         self.return_all_removed();
         self.lose_a_node()?;
@@ -442,6 +449,12 @@ impl Run {
             Event::Reply { client: cuts::CLIENT, request, reply } => self.take_cut(request, reply),
             Event::Client { client: cuts::CLIENT, wake } => {
                 self.ask_for_cut(wake);
+                Ok(())
+            }
+            Event::Client { client: quotas::CLIENT, .. } => self.wake_tenants(),
+            Event::Broken { client: quotas::CLIENT, .. } => Ok(()),
+            Event::Reply { client: quotas::CLIENT, request, reply } => {
+                self.answer_tenant(request, reply);
                 Ok(())
             }
             Event::Reply { client, request, reply } if client >= redis::FIRST => {

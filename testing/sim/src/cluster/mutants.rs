@@ -258,6 +258,7 @@ pub fn try_mutant(mutant: Mutant, first: u64, seeds_max: u64, seconds: u64) -> T
             counters: mutant.needs_counters(),
             sites: false,
             redis: false,
+            quotas: false,
             trace: false,
         };
         if !mutant.may_show_in(&Run::new(options)) {

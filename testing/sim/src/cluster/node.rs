@@ -28,6 +28,7 @@ use ringfort_cluster::control::{
 use ringfort_disk::{DiskCompletion, DiskRequest, OperationId};
 use ringfort_engine::Job;
 use ringfort_log::{FileLog, LogOptions, LogStats, LogStore, Submission, reopen};
+use ringfort_node::Tally;
 use ringfort_node::recovery::Plan;
 use ringfort_node::{
     DiskOwner, Driver, ForwardStats, Handle, HistoryLimits, Input, KeyRequest, Layout, Member,
@@ -393,7 +394,7 @@ impl ClusterNode {
         Layout { shards: self.options.shards, workers: self.drivers.len() }
     }
 
-    fn workers(&self) -> impl Iterator<Item = WorkerView<'_>> {
+    pub(super) fn workers(&self) -> impl Iterator<Item = WorkerView<'_>> {
         self.drivers.iter().map(Driver::view)
     }
 
@@ -404,9 +405,19 @@ impl ClusterNode {
 
     /// The applied position of a group's store and a hash over its state. `None` if there is no store or it is closed.
     pub(super) fn state(&self, group: GroupId) -> Option<(Applied, u128)> {
+        self.read_store(group, |owner| owner.applied_state(group))
+    }
+
+    /// For each quota, the counter of a shard's replica and the result of a recount.
+    pub(super) fn recount(&self, shard: ringfort_types::ShardId) -> Option<Vec<(Tally, Tally)>> {
+        self.read_store(GroupId::of_shard(shard), |owner| owner.recount(shard))
+    }
+
+    /// The reads of a check do not count as blocked reads of the node.
+    fn read_store<T>(&self, group: GroupId, read: impl FnOnce(&WorkerView<'_>) -> T) -> T {
         let owner = self.owner_of(group);
         let before = owner.engine_stats().blocked_reads;
-        let state = owner.applied_state(group);
+        let state = read(&owner);
         let blocked = owner.engine_stats().blocked_reads - before;
         self.blocked_by_checks.set(self.blocked_by_checks.get() + blocked);
         state

@@ -170,6 +170,16 @@ counts! {
     RedisPatches = "redis_patches",
     /// Requests with a Lua script.
     RedisScripts = "redis_scripts",
+    /// Counters of quotas that were not empty, and were compared with a recount.
+    Recounts = "recounts",
+    /// Operations that a full quota has refused.
+    QuotaRefusals = "quota_refusals",
+    /// Keys that the processes which run at the end have evicted from the caches which exist at the end.
+    CacheEvictions = "cache_evictions",
+    /// Caches whose removal was completed.
+    CachesRemoved = "caches_removed",
+    /// Keys next to caches, or in removed caches, that were found at the end.
+    KeysBesideCaches = "keys_beside_caches",
     /// Cuts that were taken and compared.
     CutsTaken = "cuts_taken",
     /// Their holds.

@@ -84,6 +84,7 @@ fn cluster_with(seed: u64, nodes: usize, change: impl FnOnce(Mix) -> Mix) -> Run
         counters: false,
         sites: false,
         redis: false,
+        quotas: false,
         trace: false,
     };
     let (buggify, operator) = (Buggify::none(seed), Operator::idle(nodes));

@@ -212,6 +212,7 @@ mod tests {
                 counters,
                 sites: false,
                 redis: false,
+                quotas: false,
                 trace,
             });
             assert!(outcome.violation.is_none(), "{:?}", outcome.violation);

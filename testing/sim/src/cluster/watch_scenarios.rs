@@ -28,6 +28,7 @@ fn watchers_and_consumers_miss_nothing_under_faults() {
             counters: true,
             sites: false,
             redis: false,
+            quotas: false,
             trace: false,
         });
         assert_eq!(outcome.violation, None);

@@ -31,6 +31,7 @@ fn options(seed: u64) -> RunOptions {
         counters: false,
         sites: false,
         redis: false,
+        quotas: false,
         trace: false,
     }
 }

@@ -24,7 +24,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use ringfort_proto::peer::Channel;
-use ringfort_replica::Ticket;
+use ringfort_replica::{Tally, Ticket};
 use ringfort_request::quota::{Quotas, QuotasStatus, QuotasVersion};
 use ringfort_request::{Decision, Operation, TxnStep, UsageFigures, UsageReport};
 use ringfort_types::{GroupId, Monotonic, ShardId};
@@ -115,6 +115,10 @@ impl QuotaState {
                 Some((TABLE_BITS_MAX.min(memory_bytes / TABLES_SHARE * 8 / keys.max(1)), now));
         }
     }
+}
+
+pub(crate) fn recount(worker: &Worker, shard: ShardId) -> Option<Vec<(Tally, Tally)>> {
+    worker.replicas.of_shard(shard).ok()?.replica.recount(worker.replicas.engine.as_ref()).ok()
 }
 
 /// Takes the definitions of a newer map.

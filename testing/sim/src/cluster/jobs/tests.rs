@@ -31,6 +31,7 @@ fn job_queues_keep_their_promises_under_faults() {
             counters: true,
             sites: false,
             redis: false,
+            quotas: false,
             trace: false,
         });
         assert_eq!(outcome.violation, None, "seed {seed}");

@@ -155,6 +155,7 @@ fn site(seed: u64, shards: u32) -> Run {
         counters: false,
         sites: false,
         redis: false,
+        quotas: false,
         trace: false,
     };
     let (operator, engines) = (Operator::idle(mix.nodes), DiskEngines::choose(&options));

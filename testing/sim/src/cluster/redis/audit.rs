@@ -1,5 +1,6 @@
 //! Reads all Redis keys of a cluster without faults, and waits until the sweeper has removed the pages of deleted collections.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,10 +24,10 @@ const TIMEOUT: u64 = 10 * SECOND;
 
 impl Run {
     /// A listing is no snapshot, and keys still expire, so a finding counts only if it lasts.
-    pub(super) fn swept_database(&mut self) -> Result<Database, Violation> {
+    pub(in crate::cluster) fn swept_database(&mut self) -> Result<Database, Violation> {
         let deadline = self.now + SWEEP;
         loop {
-            let database = self.list_redis_keys()?;
+            let database = Database(self.list_all(keys::PREFIX)?);
             match database.check_pages() {
                 Err(_) if self.now < deadline => self.idle(SECOND)?,
                 checked => return checked.map(|()| database),
@@ -45,29 +46,34 @@ impl Run {
         self.step().map(|()| None)
     }
 
-    fn list_redis_keys(&mut self) -> Result<Database, Violation> {
-        let (mut database, mut after, mut answered) = (Database::default(), None, self.now);
+    /// Lists the keys with a prefix, and their values.
+    pub(in crate::cluster) fn list_all(
+        &mut self,
+        prefix: &[u8],
+    ) -> Result<BTreeMap<Bytes, Bytes>, Violation> {
+        let (mut all, mut after, mut answered) = (BTreeMap::new(), None, self.now);
         while self.now < answered + 6 * TIMEOUT {
-            let Some(Page { items, more, .. }) = self.list_redis_page(after.clone())? else {
+            let Some(Page { items, more, .. }) = self.list_page(prefix, after.clone())? else {
                 self.idle(100 * MILLI)?;
                 continue;
             };
             (after, answered) = (items.last().map(|item| item.key.clone()), self.now);
-            database.0.extend(items.into_iter().map(|item| (item.key.to_bytes(), item.value)));
+            all.extend(items.into_iter().map(|item| (item.key.to_bytes(), item.value)));
             if !more {
-                return Ok(database);
+                return Ok(all);
             }
         }
-        let what = format!("the Redis keys cannot be listed\n{}", self.describe());
+        let what = format!("the keys cannot be listed\n{}", self.describe());
         Err(Violation { name: "liveness", what })
     }
 
-    pub(super) fn list_redis_page(
+    pub(super) fn list_page(
         &mut self,
+        prefix: &[u8],
         after: Option<Key>,
     ) -> Result<Option<Page>, Violation> {
         let body = KeyRequest::List(List {
-            prefix: keys::PREFIX.into(),
+            prefix: Bytes::copy_from_slice(prefix),
             start: Bytes::new(),
             end: None,
             after,

@@ -14,7 +14,7 @@ mod long;
 #[cfg(test)]
 mod on_disk_tests;
 mod replies;
-mod scene;
+pub(super) mod scene;
 mod scripts;
 mod subscriber;
 mod task;

@@ -28,13 +28,13 @@ pub(super) struct Client {
     request: Option<u64>,
 }
 
-pub(super) struct Scene {
-    pub(super) run: Run,
+pub(in crate::cluster) struct Scene {
+    pub(in crate::cluster) run: Run,
     /// The database of new connections. Its shard is the first, which is never the home of a transaction across shards.
-    pub(super) database: u32,
+    pub(in crate::cluster) database: u32,
     /// The node that led that shard at the beginning, and the next node.
-    pub(super) leader: usize,
-    pub(super) follower: usize,
+    pub(in crate::cluster) leader: usize,
+    pub(in crate::cluster) follower: usize,
     pub(super) clients: Vec<Client>,
     /// By the number of the request.
     pub(super) replies: BTreeMap<u64, Reply>,
@@ -53,7 +53,11 @@ impl Scene {
     }
 
     /// `prepare` changes the cluster before its nodes start.
-    pub(super) fn with(seed: u64, nodes: usize, prepare: impl FnOnce(&mut Run)) -> Self {
+    pub(in crate::cluster) fn with(
+        seed: u64,
+        nodes: usize,
+        prepare: impl FnOnce(&mut Run),
+    ) -> Self {
         let mut run = usual_cluster(seed, nodes, SHARDS, |mut formed| {
             formed.record.settings.feature_level = FeatureLevel::NEWEST;
             formed
@@ -73,7 +77,7 @@ impl Scene {
     }
 
     /// Sends commands on a new connection, and returns the number of the client.
-    pub(super) fn begin(&mut self, node: usize, commands: &str) -> usize {
+    pub(in crate::cluster) fn begin(&mut self, node: usize, commands: &str) -> usize {
         let (link, client) = (Link::new(self.database), self.clients.len());
         let sessions = Sessions::new(self.run.random.next_u64());
         self.clients.push(Client { link, reply: None, sessions, node, request: None });
@@ -87,13 +91,13 @@ impl Scene {
     }
 
     /// Sends commands on a new connection, and waits for the last reply.
-    pub(super) fn call(&mut self, node: usize, commands: &str) -> String {
+    pub(in crate::cluster) fn call(&mut self, node: usize, commands: &str) -> String {
         let client = self.begin(node, commands);
         self.reply(client, TIMEOUT).expect("the commands are answered")
     }
 
     /// Waits at most this long for the last reply.
-    pub(super) fn reply(&mut self, client: usize, time: u64) -> Option<String> {
+    pub(in crate::cluster) fn reply(&mut self, client: usize, time: u64) -> Option<String> {
         self.within(time, |scene| scene.clients[client].reply.is_some());
         self.clients[client].reply.clone()
     }
@@ -115,24 +119,24 @@ impl Scene {
     }
 
     /// Sends a native request to the leader, and returns the number of the request.
-    pub(super) fn native(&mut self, body: KeyRequest) -> u64 {
+    pub(in crate::cluster) fn native(&mut self, body: KeyRequest) -> u64 {
         self.ask(self.leader, body, Duration::from_secs(5))
     }
 
     /// Sends a native request to the leader, and waits for the reply.
-    pub(super) fn answer(&mut self, body: KeyRequest) -> Reply {
+    pub(in crate::cluster) fn answer(&mut self, body: KeyRequest) -> Reply {
         let request = self.native(body);
         self.until(|scene| scene.replies.contains_key(&request));
         self.replies.remove(&request).expect("the reply has come")
     }
 
     /// Delays all frames between the nodes.
-    pub(super) fn slow(&mut self, by: u64) {
+    pub(in crate::cluster) fn slow(&mut self, by: u64) {
         let nodes = self.run.machines.len();
         (0..nodes * nodes).for_each(|pair| self.run.network.slow(pair / nodes, pair % nodes, by));
     }
 
-    pub(super) fn pass(&mut self, time: u64) {
+    pub(in crate::cluster) fn pass(&mut self, time: u64) {
         self.within(time, |_| false);
     }
 

@@ -25,6 +25,7 @@ fn run_seed(seed: u64, without: Option<NodeGuard>) -> Outcome {
         counters: false,
         sites: false,
         redis: true,
+        quotas: false,
         trace: false,
     })
 }

@@ -105,7 +105,7 @@ fn a_killed_program_does_not_run_under_the_next_leader() {
 fn a_listing_waits_for_a_committed_program() {
     let mut scene = Scene::long(0, 3, |_| ());
     scene.apply_half();
-    assert_eq!(scene.run.list_redis_page(None).unwrap().unwrap().items.len(), 200);
+    assert_eq!(scene.run.list_page(b"{redis", None).unwrap().unwrap().items.len(), 200);
 }
 
 #[test]

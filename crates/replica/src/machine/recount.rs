@@ -1,0 +1,51 @@
+//! Counts the usage of quotas again from the whole store, so that tests and simulations can check the counters.
+
+use ringfort_engine::{Range, ScanControl, StorageEngine};
+use ringfort_request::MARKS_STREAM;
+use ringfort_request::quota::{plain_usage, usage_of};
+
+use super::{Machine, MachineError};
+use crate::layout::{self, DATA_PREFIX_BYTES, Head};
+use crate::messages::MessageHead;
+use crate::usage::Tally;
+
+impl Machine {
+    /// For each quota, returns its counter and what the counted part of the store really contains. Unlike the counters, the recount
+    /// adds up the single messages of a stream.
+    ///
+    /// # Errors
+    /// The engine failed.
+    pub fn recount(&self, engine: &dyn StorageEngine) -> Result<Vec<(Tally, Tally)>, MachineError> {
+        let counters = &self.usage.counters;
+        let mut all = Vec::from_iter(counters.iter().map(|it| (it.record.tally, Tally::default())));
+        engine.scan(self.group, Range::default(), &mut |key, value| {
+            if let Some((name, tally)) = usage_of_record(key, value)
+                && let Some(position) = self.usage.definitions.position_of(name)
+                && let place =
+                    if tally.keys > 0 { key.to_vec().into() } else { layout::stream_key(name) }
+                && counters[position].record.uncounted.as_ref().is_none_or(|first| place < *first)
+            {
+                all[position].1.replace(Tally::default(), tally);
+            }
+            ScanControl::Continue
+        })?;
+        Ok(all)
+    }
+}
+
+fn usage_of_record<'a>(key: &'a [u8], value: &[u8]) -> Option<(&'a [u8], Tally)> {
+    let (name, value_len) = match *key.first()? {
+        layout::DATA => {
+            let name = key.get(DATA_PREFIX_BYTES..)?;
+            let key_bytes = usage_of(name, &value[Head::decode(value)?.1..]);
+            return Some((name, Tally { keys: 1, key_bytes, stream_bytes: 0 }));
+        }
+        layout::STREAM => (&key[1..], 0),
+        _ => (
+            layout::parse_message_key(key)?.1,
+            value.len() - MessageHead::decode(value).ok()?.len(),
+        ),
+    };
+    let tally = Tally { stream_bytes: plain_usage(name.len(), value_len), ..Tally::default() };
+    (name != MARKS_STREAM).then_some((name, tally))
+}

@@ -1,0 +1,136 @@
+//! The counters of quotas, and the checks that every replica makes of an eviction.
+
+use ringfort_replica::Replica;
+use ringfort_replica::command::{
+    CacheEviction, CommandIdentity, CountedRange, PayloadBuilder, QuotaStep, Victim,
+};
+use ringfort_request::quota::{Quota, Quotas, QuotasVersion};
+use ringfort_request::{Condition, Operation};
+use ringfort_types::{FeatureLevel, NamespaceId};
+
+use crate::sessions::{hex, records};
+use crate::support::{Bench, delete, key, machine, put, put_if};
+use crate::transactions::{lock_of, prepare, resolve};
+
+const NONE: &CommandIdentity = &CommandIdentity::None;
+
+fn cache(prefix: &'static str) -> Quota {
+    Quota {
+        name: "c".into(),
+        prefix: prefix.into(),
+        limit_bytes: Some(9),
+        is_cache: true,
+        ..Quota::default()
+    }
+}
+
+fn define(recovery: u64, revision: u64, list: &[Quota]) -> QuotaStep {
+    let definitions =
+        Some(Quotas { version: QuotasVersion { recovery, revision }, list: list.to_vec() });
+    QuotaStep { definitions, ..QuotaStep::default() }
+}
+
+/// Counts the keys between two names, and then the streams if the count gets that far.
+fn count(start: &str, end: &str) -> QuotaStep {
+    let range = |start, end| CountedRange { prefix: "c/".into(), start, end };
+    let keys = range(Replica::expiry_name(&key(start)), Replica::expiry_name(&key(end)));
+    QuotaStep { counts: vec![keys, range("\nc/".into(), "\nc0".into())], ..QuotaStep::default() }
+}
+
+fn evict(prefix: &'static str, names: &[&str], version_max: u64) -> QuotaStep {
+    let victims = names
+        .iter()
+        .map(|it| Victim { data_key: Replica::expiry_name(&key(it)), version_max })
+        .collect();
+    QuotaStep {
+        eviction: Some(CacheEviction { prefix: prefix.into(), victims }),
+        ..QuotaStep::default()
+    }
+}
+
+fn append() -> Operation {
+    Operation::Append { key: key("c/s"), value: "job".into(), ttl: None, delay: None }
+}
+
+impl Bench {
+    /// Applies operations and then a step in one entry. Returns the counted bytes, after comparing them with a recount.
+    fn quota_step(&mut self, operations: &[Operation], step: &QuotaStep) -> u64 {
+        self.entry(|payload| {
+            if !operations.is_empty() {
+                payload.operations(NamespaceId::default(), NONE, true, operations);
+            }
+            payload.quota_step(step);
+        });
+        let all = self.machine.recount(&self.engine).unwrap();
+        assert_eq!(all, machine(&self.engine, 2).recount(&self.engine).unwrap());
+        assert!(all.iter().all(|(counted, found)| counted == found), "{all:?}");
+        all.iter().map(|(it, _)| it.key_bytes + it.stream_bytes).sum()
+    }
+}
+
+#[test]
+fn writes_during_a_count_failed_batches_and_transactions_count_exactly_once() {
+    let (mut bench, nothing) = (Bench::new(), QuotaStep::default());
+    let existing = [put("c/a", "1"), put("c/b", "1"), put("c/x", "1"), put("c0", "1"), append()];
+    assert_eq!(bench.quota_step(&existing, &define(0, 1, &[cache("c/")])), 0);
+    assert_eq!(bench.quota_step(&[delete("c/a"), put("c/c", "1")], &count("c/", "c/m")), 2 * 132);
+    assert_eq!(bench.quota_step(&[put("c/d", "1"), put("c/y", "1")], &count("c/", "c/m")), 3 * 132);
+    let all = 5 * 132 + 131 + 2 * 134;
+    assert_eq!(bench.quota_step(&[append()], &count("c/m", "c0")), all);
+    let failing = [delete("c/b"), append(), put_if("c/x", "2", Condition::Absent)];
+    assert_eq!(bench.quota_step(&failing, &nothing), all);
+    let lock = lock_of(bench.step(&prepare(1, false), &[put("c/z", "1"), append()]));
+    assert_eq!(bench.quota_step(&[], &define(0, 2, &[cache("a/"), cache("c/")])), all);
+    bench.step(&resolve(1, lock), &[]);
+    assert_eq!(bench.quota_step(&[], &nothing), all + 132 + 134);
+    assert_eq!(bench.quota_step(&[put("c/e", "1")], &define(0, 3, &[])), 0);
+    assert_eq!(bench.quota_step(&[], &define(0, 4, &[cache("c/")])), 0);
+}
+
+#[test]
+fn an_eviction_spares_foreign_internal_locked_and_rewritten_keys() {
+    let names = ["{redis0}/old", "other", "{redis0}~p1", "{redis0}/locked", "{redis0}/rewritten"];
+    let mut bench = Bench::new();
+    bench.quota_step(&names.map(|it| put(it, "1")), &define(0, 1, &[cache("{redis0}")]));
+    bench.step(&prepare(1, false), &[put(names[3], "2")]);
+    bench.quota_step(&[put(names[4], "2")], &evict("{redis0}", &names, 5));
+    bench.step(&resolve(1, None), &[]);
+    assert_eq!(names.map(|it| bench.value(it).is_some()), [false, true, true, true, true]);
+}
+
+#[test]
+fn only_a_working_cache_evicts_and_older_definitions_do_not_revive_one() {
+    for other in [
+        Quota { is_paused: true, ..cache("c/") },
+        Quota { is_removing: true, ..cache("c/") },
+        Quota { is_cache: false, ..cache("c/") },
+        cache("d/"),
+    ] {
+        let mut bench = Bench::new();
+        bench.quota_step(&[put("c/a", "1")], &define(1, 2, &[other]));
+        for step in
+            [define(0, 9, &[cache("c/")]), define(1, 1, &[cache("c/")]), evict("c/", &["c/a"], 9)]
+        {
+            bench.quota_step(&[], &step);
+        }
+        assert!(bench.value("c/a").is_some());
+    }
+}
+
+#[test]
+fn the_bytes_of_steps_and_their_records_never_change() {
+    let (mut bench, mut payload) = (Bench::new(), PayloadBuilder::new());
+    bench.command(NONE, true, &[put("c/a", "1"), put("c/b", "2"), append()]);
+    for step in
+        [define(1, 2, &[cache("a/"), cache("c/")]), count("c/", "c0"), evict("c/", &["c/a"], 1)]
+    {
+        payload.quota_step(&step);
+        bench.quota_step(&[], &step);
+    }
+    let found = format!(
+        "{}\n{}\n",
+        hex(&payload.finish(bench.now, FeatureLevel::QUOTAS)),
+        records(&bench, 0).join("\n")
+    );
+    assert!(found == include_str!("../../fixtures/quotas-level7.txt"), "\n{found}");
+}

@@ -25,7 +25,8 @@ fn three_nodes() -> Scene {
 impl Scene {
     fn change(&mut self, change: &QuotaChange) {
         let next = self.run.newest.map().unwrap().quotas().changed(change).unwrap();
-        self.run.command(Command::Quotas(next)).unwrap();
+        self.run.command(Command::Quotas(next.clone())).unwrap();
+        self.until(|scene| scene.run.newest.map().unwrap().quotas().list == next.list);
     }
 
     fn set(&mut self, prefix: &str, limit: u64, is_cache: bool) -> QuotaStatus {

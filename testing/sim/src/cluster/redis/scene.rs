@@ -140,7 +140,7 @@ impl Scene {
         self.within(time, |_| false);
     }
 
-    pub(super) fn until(&mut self, holds: impl Fn(&Self) -> bool) {
+    pub(in crate::cluster) fn until(&mut self, holds: impl Fn(&Self) -> bool) {
         self.within(TIMEOUT, &holds);
         assert!(holds(self), "the scene does not continue:\n{}", self.run.describe());
     }

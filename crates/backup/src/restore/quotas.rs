@@ -2,7 +2,8 @@
 //!
 //! The changes of a continuous backup overwrite and delete earlier records, so the size of each record has to be remembered. To bound the
 //! memory, a large restore remembers a sample: a record below a threshold is kept with a probability proportional to its size, and then
-//! counts with the size of the threshold (threshold sampling). The standard error is below 0.3% of the restored bytes.
+//! counts with the size of the threshold (threshold sampling). Each quota has its own sample, so a small quota stays exact beside a
+//! large one. The standard error is about 0.3% with one quota, and at most 5% with 256 quotas.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -15,7 +16,7 @@ use super::range::Present;
 use crate::Error;
 use crate::format::{Entry, Manifest};
 
-/// Up to this number of records, the sizes are exact.
+/// The number of records that the samples of all quotas share equally.
 const RECORDS_MAX: usize = if cfg!(test) { 1 << 12 } else { 1 << 18 };
 
 /// What a restore writes below the prefixes of quotas.
@@ -24,6 +25,12 @@ pub(super) struct QuotaNeeds {
     quotas: Quotas,
     /// The restored range in the cluster.
     range: Bytes,
+    /// One sample for each quota.
+    samples: Vec<Sample>,
+}
+
+#[derive(Default)]
+struct Sample {
     /// The sampled records, by the hashes of their names.
     records: BTreeMap<u64, Record>,
     threshold_bytes: u64,
@@ -31,7 +38,6 @@ pub(super) struct QuotaNeeds {
 
 /// A key, a stream or a message.
 struct Record {
-    quota: usize,
     bytes: u64,
     shard: usize,
     due_ms: Option<u64>,
@@ -42,7 +48,8 @@ impl QuotaNeeds {
     pub(super) fn new(present: &[QuotaUsage], range: Bytes) -> Self {
         let limited = present.iter().map(|it| &it.quota).filter(|it| it.enforced_limit().is_some());
         let quotas = Quotas { list: limited.cloned().collect(), ..Quotas::default() };
-        Self { quotas, range, ..Self::default() }
+        let samples = quotas.list.iter().map(|_| Sample::default()).collect();
+        Self { quotas, range, samples }
     }
 
     /// Notes an entry of the backup, in which the restored range has the given prefix.
@@ -61,16 +68,8 @@ impl QuotaNeeds {
         };
         let is_of_stream = change.kind().is_of_stream();
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((name, is_of_stream, id));
-        if is_sampled(hash, bytes, self.threshold_bytes) {
-            let (shard, due_ms) = (*shard as usize, change.due_ms);
-            self.records.insert(hash, Record { quota, bytes, shard, due_ms, is_of_stream });
-        } else {
-            self.records.remove(&hash);
-        }
-        while self.records.len() > RECORDS_MAX {
-            self.threshold_bytes = self.threshold_bytes.max(RECORD_BYTES).saturating_mul(2);
-            self.records.retain(|hash, it| is_sampled(*hash, it.bytes, self.threshold_bytes));
-        }
+        let record = Record { bytes, shard: *shard as usize, due_ms: change.due_ms, is_of_stream };
+        self.samples[quota].replace(hash, record, RECORDS_MAX / self.quotas.list.len());
     }
 
     /// Refuses a restore that would grow a quota beyond its limit. Returns a warning for each cache that gets keys.
@@ -82,9 +81,10 @@ impl QuotaNeeds {
         present: &[QuotaUsage],
         replaced: Present,
     ) -> Result<Vec<String>, Error> {
-        let (written, mut warnings) = (self.written(manifest), Vec::new());
+        let mut warnings = Vec::new();
         for QuotaUsage { quota, used_bytes } in present {
-            let written = self.quotas.position_of_prefix(&quota.prefix).map_or(0, |at| written[at]);
+            let position = self.quotas.position_of_prefix(&quota.prefix);
+            let written = position.map_or(0, |at| self.samples[at].bytes(manifest));
             let Some(limit) = quota.enforced_limit().filter(|_| written > 0) else { continue };
             let kept = match quota.prefix.starts_with(&self.range) {
                 true => 0,
@@ -102,19 +102,31 @@ impl QuotaNeeds {
         }
         Ok(warnings)
     }
+}
 
-    /// The bytes for each quota, without the records that have expired at the restore point.
-    fn written(&self, manifest: &Manifest) -> Vec<u64> {
-        let mut sums = vec![0_u64; self.quotas.list.len()];
-        for record in self.records.values() {
-            let Some(cut) = manifest.cut.shards.get(record.shard) else { continue };
-            let now_ms = if record.is_of_stream { cut.figures.clock_ms } else { cut.time_ms };
-            if record.due_ms.is_none_or(|due_ms| due_ms > now_ms) {
-                let sum = &mut sums[record.quota];
-                *sum = sum.saturating_add(record.bytes.max(self.threshold_bytes));
-            }
+impl Sample {
+    /// A record without bytes stands for a deletion.
+    fn replace(&mut self, hash: u64, record: Record, records_max: usize) {
+        if is_sampled(hash, record.bytes, self.threshold_bytes) {
+            self.records.insert(hash, record);
+        } else {
+            self.records.remove(&hash);
         }
-        sums
+        while self.records.len() > records_max {
+            self.threshold_bytes = self.threshold_bytes.max(RECORD_BYTES).saturating_mul(2);
+            self.records.retain(|hash, it| is_sampled(*hash, it.bytes, self.threshold_bytes));
+        }
+    }
+
+    /// The size of all records, without those that have expired at the restore point.
+    fn bytes(&self, manifest: &Manifest) -> u64 {
+        let sizes = self.records.values().filter_map(|record| {
+            let cut = manifest.cut.shards.get(record.shard)?;
+            let now_ms = if record.is_of_stream { cut.figures.clock_ms } else { cut.time_ms };
+            let is_live = record.due_ms.is_none_or(|due_ms| due_ms > now_ms);
+            is_live.then_some(record.bytes.max(self.threshold_bytes))
+        });
+        sizes.fold(0, u64::saturating_add)
     }
 }
 
@@ -171,10 +183,10 @@ mod tests {
 
     #[test]
     fn a_sample_estimates_many_small_records_and_keeps_a_large_one() {
-        let sizes = std::iter::once(4_000_000).chain([200; 30_000]);
+        let sizes = std::iter::once(4_000_000).chain(std::iter::repeat_n(200, 30_000));
         let (needs, manifest) =
             survey((0..).zip(sizes).map(|(n, bytes)| (ChangeKind::Put, n, bytes, None)));
-        assert!(needs.records.len() <= RECORDS_MAX);
-        assert!(needs.written(&manifest)[0].abs_diff(10_000_000) < 400_000);
+        assert!(needs.samples[0].records.len() <= RECORDS_MAX);
+        assert!(needs.samples[0].bytes(&manifest).abs_diff(10_000_000) < 400_000);
     }
 }

@@ -80,7 +80,7 @@ test("the tree of keys hides pages, and does not edit a collection as bytes", as
 });
 
 test("quotas show their usage, and warn of limits that no node can hold", async () => {
-  await cluster.put([["shop/a", "x".repeat(1709)]]);
+  await cluster.put([["shop/a", "x".repeat(1820)]]);
   const quotas = {
     shop: { prefix: "shop/", limit_bytes: 2048 },
     sessions: { prefix: "{redis12}/" },
@@ -90,12 +90,12 @@ test("quotas show their usage, and warn of limits that no node can hold", async 
     await cluster.call("PUT", `/v1/quotas/${name}`, quota);
   }
   const tab = await open(`${ui}/quotas`);
-  await tab.sees("89% full");
+  await tab.sees("95% full");
   await tab.misses("counting");
   const row = tab.page.getByRole("row", { name: "sessions" });
   assert.match(await row.innerText(), /Redis database 12\s.*KiB\s+none\s+60\s+active/i);
   assert.equal(await tab.page.getByRole("progressbar").count(), 2);
-  await tab.page.locator(".notice.warn").first().waitFor();
+  await tab.sees("exceed the capacity");
   await tab.inspect("Quotas");
 });
 

@@ -302,8 +302,8 @@ tests:
   # The quota "shop" fills, refuses writes, and is emptied. The cache "pages" is always full, and is paused later. "logs" has no limit.
   - interval: 1m
     input_series:
-      - {series: 'ringfort_quota_used_bytes{quota="shop",instance="a:7402"}', values: '50x9 90x9 100x9 10x20'}
-      - {series: 'ringfort_quota_used_bytes{quota="shop",instance="b:7402"}', values: '50x9 90x9 100x9 10x20'}
+      - {series: 'ringfort_quota_used_bytes{quota="shop",instance="a:7402"}', values: '50x9 95x9 100x9 10x20'}
+      - {series: 'ringfort_quota_used_bytes{quota="shop",instance="b:7402"}', values: '50x9 95x9 100x9 10x20'}
       - {series: 'ringfort_quota_limit_bytes{quota="shop",instance="a:7402"}', values: '100x50'}
       - {series: 'ringfort_quota_limit_bytes{quota="shop",instance="b:7402"}', values: '100x50'}
       - {series: 'ringfort_quota_evicts{quota="shop",instance="a:7402"}', values: '0x50'}
@@ -319,7 +319,7 @@ tests:
         eval_time: 18m
         exp_alerts:
           - exp_labels: {"severity": "warning", "quota": "shop"}
-            exp_annotations: {"summary": "The quota shop has used over 85% of its limit, and refuses writes when it is full", "runbook": "docs/operate/alerts.md#ringfortquotaalmostfull"}
+            exp_annotations: {"summary": "The quota shop has used over 90% of its limit, and refuses writes when it is full", "runbook": "docs/operate/alerts.md#ringfortquotaalmostfull"}
       - {alertname: RingfortQuotaRefusing, eval_time: 18m}
       - alertname: RingfortQuotaRefusing
         eval_time: 25m
@@ -331,4 +331,4 @@ tests:
         eval_time: 48m
         exp_alerts:
           - exp_labels: {"severity": "warning", "quota": "pages"}
-            exp_annotations: {"summary": "The quota pages has used over 85% of its limit, and refuses writes when it is full", "runbook": "docs/operate/alerts.md#ringfortquotaalmostfull"}
+            exp_annotations: {"summary": "The quota pages has used over 90% of its limit, and refuses writes when it is full", "runbook": "docs/operate/alerts.md#ringfortquotaalmostfull"}

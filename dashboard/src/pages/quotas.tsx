@@ -9,7 +9,7 @@ import { number, sentence, size } from "../format";
 import { usePolled } from "../polling";
 
 /** From this share of its limit on, a quota that refuses writes is marked, as in the alert. */
-const ALMOST_FULL = 0.85;
+const ALMOST_FULL = 0.9;
 
 const COLUMNS: Column<Quota>[] = [
   { title: "Name", cell: ({ name }) => <bdi>{name}</bdi> },

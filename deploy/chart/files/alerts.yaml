@@ -109,11 +109,11 @@ groups:
           runbook: docs/operate/alerts.md#ringfortmemoryalmostfull
       # Every node reports the usage of the whole cluster. A cache that evicts is meant to be almost full.
       - alert: RingfortQuotaAlmostFull
-        expr: 'max by (job, namespace, quota) (ringfort_quota_used_bytes / ringfort_quota_limit_bytes unless ringfort_quota_evicts == 1) > 0.85'
+        expr: 'max by (job, namespace, quota) (ringfort_quota_used_bytes / ringfort_quota_limit_bytes unless ringfort_quota_evicts == 1) > 0.9'
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'The quota {{ $labels.quota }} has used over 85% of its limit, and refuses writes when it is full'
+          summary: 'The quota {{ $labels.quota }} has used over 90% of its limit, and refuses writes when it is full'
           runbook: docs/operate/alerts.md#ringfortquotaalmostfull
       - alert: RingfortQuotaRefusing
         expr: 'sum by (job, namespace, quota) (increase(ringfort_quota_refused_total[5m])) > 0'

@@ -384,6 +384,12 @@ pub trait StorageEngine: Send {
         self.size(group).unwrap_or_default().bytes
     }
 
+    /// The free space that is needed to flush the store and to return the space of its removed data,
+    /// in bytes. `None`: this engine needs a second copy of a store of any size.
+    fn scratch_bytes(&self, _group: GroupId) -> Option<u64> {
+        None
+    }
+
     /// Starts a snapshot of the current store. This is cheap. Several snapshots may be open.
     /// Records that a snapshot has not read yet stay in memory until it is released, even if they
     /// are overwritten.

@@ -340,6 +340,13 @@ impl StorageEngine for TableEngine {
         self.stores.get(&group).map_or(0, |store| store.buffered_bytes() as u64)
     }
 
+    fn scratch_bytes(&self, group: GroupId) -> Option<u64> {
+        let tables = self.stores.get(&group).and_then(|store| store.tables.as_ref());
+        let bytes =
+            tables.map_or(0, |(_, tables)| tables.scratch_bytes()) + self.flush_bytes(group);
+        self.options.tables.compacts_in_steps().then_some(bytes)
+    }
+
     fn snapshot(&mut self, group: GroupId) -> Result<(SnapshotId, Applied), EngineError> {
         let store = self.store_mut(group)?;
         let (applied, content, buffers) = (store.applied, store.content, store.freeze());

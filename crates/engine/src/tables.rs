@@ -203,6 +203,12 @@ pub trait Tables: Send + Sync {
         self.compact()
     }
 
+    /// The free space with which every compaction can succeed, in bytes. Cheap. The default is for
+    /// tables that keep all old files until a compaction has ended.
+    fn scratch_bytes(&self) -> u64 {
+        self.stats().bytes
+    }
+
     /// Current figures. Cheap.
     fn stats(&self) -> TableStats;
 }
@@ -240,6 +246,11 @@ pub trait TableStore: Send + Sync {
     /// # Errors
     /// The disk failed. The removal can be repeated.
     fn remove(&self, id: TablesId) -> Result<(), TableError>;
+
+    /// Whether [`Tables::scratch_bytes`] of large tables is only a small part of their size.
+    fn compacts_in_steps(&self) -> bool {
+        false
+    }
 
     /// Current figures. Cheap.
     fn stats(&self) -> SharedTableStats;

@@ -30,6 +30,7 @@ struct Faults {
     is_full: bool,
     /// The disk has space for flushes, but not for compactions.
     is_tight: bool,
+    compacts_in_steps: bool,
     /// The number of writes until one fails.
     fails_in: Option<u32>,
     defect: Option<TablesDefect>,
@@ -82,6 +83,11 @@ impl ModelTables {
     /// Lets only compactions fail with a full disk, or no longer.
     pub fn set_tight(&self, is_tight: bool) {
         lock(&self.faults).is_tight = is_tight;
+    }
+
+    /// Makes the tables claim that they [compact in steps](TableStore::compacts_in_steps).
+    pub fn set_compacts_in_steps(&self) {
+        lock(&self.faults).compacts_in_steps = true;
     }
 
     /// Lets a later write fail: the next one if `writes` is 0. Its changes are stored nevertheless.
@@ -226,6 +232,10 @@ impl TableStore for ModelTables {
     fn remove(&self, id: TablesId) -> Result<(), TableError> {
         lock(&self.tables).remove(&id);
         Ok(())
+    }
+
+    fn compacts_in_steps(&self) -> bool {
+        lock(&self.faults).compacts_in_steps
     }
 
     fn stats(&self) -> SharedTableStats {

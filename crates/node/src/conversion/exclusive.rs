@@ -146,6 +146,10 @@ impl StorageEngine for ExclusiveEngine {
         self.engine.size(group)
     }
 
+    fn scratch_bytes(&self, group: GroupId) -> Option<u64> {
+        self.engine.scratch_bytes(group)
+    }
+
     fn flush_bytes(&self, group: GroupId) -> u64 {
         self.engine.flush_bytes(group)
     }

@@ -5,10 +5,14 @@ use std::sync::Arc;
 use lsm_tree::compaction::{Choice, CompactionStrategy, Leveled};
 use lsm_tree::{AbstractTree, AnyTree, SeqNo};
 
-/// Size of the first level below the newest tables. Each further level is ten times larger.
-const BASE_BYTES: u64 = 128 << 20;
-/// Size of a file that a compaction writes.
-const FILE_BYTES: u64 = 32 << 20;
+use super::shared::Shared;
+
+/// Size of a file that a compaction writes on a large disk. The first level below the newest files has
+/// the size of [`NEW_FILES_MAX`] such files, and each further level is ten times larger.
+const FILE_BYTES_MAX: u64 = 32 << 20;
+const FILE_BYTES_MIN: u64 = 64 << 10;
+/// A small disk has space for this many files, because a compaction needs free space for several.
+const FILES_PER_DISK: u64 = 64;
 /// This many files of the newest level start a compaction.
 const NEW_FILES_MAX: u8 = 4;
 
@@ -22,11 +26,14 @@ const WAITING_RUNS_MAX: usize = 16;
 /// The lowest limit for unmerged changes. A compaction is due from half of it on.
 pub(super) const RUNS_MIN: u8 = 2 * NEW_FILES_MAX;
 
-const _: () = assert!(FILE_BYTES * NEW_FILES_MAX as u64 == BASE_BYTES);
-
 /// Deleted rows, in a proportion of one to this many of all rows, start a compaction of everything.
 /// It returns the space of deleted rows, also if nothing is written any more.
 const DELETED_SHARE: u64 = 4;
+
+/// The size of the files that compactions write on a disk of this size.
+pub(super) fn file_bytes(disk_bytes: u64) -> u64 {
+    (disk_bytes / FILES_PER_DISK).clamp(FILE_BYTES_MIN, FILE_BYTES_MAX)
+}
 
 /// A compaction that is due.
 pub(super) enum Due {
@@ -37,16 +44,17 @@ pub(super) enum Due {
 }
 
 impl Due {
-    /// The next step, if any. `runs_max` is the tree's limit for unmerged changes.
-    pub(super) fn choose(tree: &AnyTree, runs_max: usize) -> Option<Self> {
+    /// The next step, if any.
+    pub(super) fn choose(tree: &AnyTree, shared: &Shared) -> Option<Self> {
         let version = tree.current_version();
         let (mut rows, mut deleted) = (0, 0);
         for table in version.iter_tables() {
             rows += table.metadata.item_count;
             deleted += table.metadata.tombstone_count;
         }
-        let leveled =
-            Leveled::default().with_l0_threshold(NEW_FILES_MAX).with_table_target_size(FILE_BYTES);
+        let leveled = Leveled::default()
+            .with_l0_threshold(NEW_FILES_MAX)
+            .with_table_target_size(shared.file_bytes);
         let choice = leveled.choose(&version, tree.tree_config(), &Default::default());
         let level = (choice != Choice::DoNothing).then_some(Self::Level(leveled));
         let everything = (deleted * DELETED_SHARE > rows).then_some(Self::Everything);
@@ -55,7 +63,7 @@ impl Due {
             let below = version.iter_levels().skip(1).find(|level| !level.is_empty());
             let merged_max = SMALL_LEVEL_BYTES.max(MERGED_SHARE * version.l0().size());
             if below.is_some_and(|below| below.size() > merged_max)
-                && runs < WAITING_RUNS_MAX.min(runs_max / 4)
+                && runs < WAITING_RUNS_MAX.min(shared.runs_max / 4)
                 && everything.is_none()
             {
                 return None;
@@ -67,13 +75,26 @@ impl Due {
         everything.or(level)
     }
 
+    /// The size of the files that this step rewrites. They stay on the disk until the step ends.
+    pub(super) fn bytes(&self, tree: &AnyTree) -> u64 {
+        let Self::Level(leveled) = self else { return tree.disk_space() };
+        let version = tree.current_version();
+        let Choice::Merge(input) =
+            leveled.choose(&version, tree.tree_config(), &Default::default())
+        else {
+            return 0;
+        };
+        let merged = version.iter_tables().filter(|file| input.table_ids.contains(&file.id()));
+        merged.map(|file| file.metadata.file_size).sum()
+    }
+
     /// Does this step.
-    pub(super) fn run(self, tree: &AnyTree) -> lsm_tree::Result<()> {
+    pub(super) fn run(self, tree: &AnyTree, file_bytes: u64) -> lsm_tree::Result<()> {
         // Open rows keep the files that they read, so no older entry of a key is needed.
         let overwritten_before = SeqNo::MAX;
         match self {
             Self::Level(leveled) => tree.compact(Arc::new(leveled), overwritten_before),
-            Self::Everything => tree.major_compact(FILE_BYTES, overwritten_before),
+            Self::Everything => tree.major_compact(file_bytes, overwritten_before),
         }
     }
 }

@@ -22,6 +22,8 @@ const CURRENT: &str = "current";
 const CURRENT_BYTES: usize = 25;
 /// Contains the files with the rows.
 const ROWS: &str = "tables";
+/// A directory that exists only while [files are exchanged](super::layout).
+pub(super) const DRAFT: &str = "draft";
 /// Prefix of files that are renamed once they are written.
 const TEMPORARY: &str = ".tmp";
 
@@ -107,16 +109,34 @@ pub(super) fn delete_temporary(path: &Path) -> io::Result<()> {
             fs::remove_file(entry.path())?;
         }
     }
-    Ok(())
+    delete(&path.join(DRAFT))
 }
 
-/// Whether a file with rows exists.
-pub(super) fn has_rows(path: &Path, file: u64) -> bool {
-    path.join(ROWS).join(file.to_string()).exists()
+/// The path of a file with rows.
+pub(super) fn rows(path: &Path, file: u64) -> PathBuf {
+    path.join(ROWS).join(file.to_string())
 }
 
-/// Deletes the files that a failed change has left: those with rows that `is_used` refuses, and the
-/// list of files that would have followed the `current` one.
+/// The size and the free space of a disk, in bytes.
+pub(super) struct Space {
+    pub(super) total: u64,
+    pub(super) free: u64,
+}
+
+/// Measures the disk of a directory. A disk that reports no size counts as unlimited: the figures only
+/// help to plan compactions, which also cope with a write that fails.
+pub(super) fn space(path: &Path) -> Space {
+    match rustix::fs::statvfs(path) {
+        Ok(disk) if disk.f_blocks > 0 => Space {
+            total: disk.f_blocks.saturating_mul(disk.f_frsize),
+            free: disk.f_bavail.saturating_mul(disk.f_frsize),
+        },
+        _ => Space { total: u64::MAX, free: u64::MAX },
+    }
+}
+
+/// Deletes the files that a failed change has left: those with rows that `is_used` refuses, the draft,
+/// and the lists of files that would have followed the `current` one.
 pub(super) fn delete_leftovers(
     path: &Path,
     current: u64,
@@ -129,8 +149,13 @@ pub(super) fn delete_leftovers(
             fs::remove_file(entry.path())?;
         }
     }
-    match fs::remove_file(path.join(format!("v{}", current + 1))) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
+    for entry in fs::read_dir(path)? {
+        let entry = entry?;
+        let number =
+            entry.file_name().to_str().and_then(|name| name.strip_prefix('v')?.parse().ok());
+        if number > Some(current) {
+            fs::remove_file(entry.path())?;
+        }
     }
+    delete(&path.join(DRAFT))
 }

@@ -8,12 +8,12 @@
 //!
 //! # Known faults of the library
 //!
-//! - `clear` and `drop_range` have lost data. Here, whole directories are replaced.
+//! - `clear` and `drop_range` have lost data. Here, whole directories are replaced. Only the draft of
+//!   `layout` uses these calls, on one thread and on all of its files.
 //! - Compactions can drop the entry that an open snapshot needs. Here, rows keep the files that they
 //!   read, and nothing asks for older entries.
 //! - Before version 3.1.10, a get could find an older value if the newest files covered different
-//!   ranges. Here, each file that can replace older values starts with the row of the state, so
-//!   they all overlap.
+//!   ranges. A sweep produces such files, so it needs at least that version.
 //! - The list of files counts the runs of a level in one byte, and nothing checks that. A tree with more
 //!   than 255 unmerged changes cannot be opened again. Here, [`LsmOptions::runs_max`] limits them.
 //! - A compaction opens one file of each run at once, outside the cache of descriptors. The same limit
@@ -24,7 +24,9 @@ mod compaction;
 mod directory;
 mod entries;
 mod guard;
+mod layout;
 mod shared;
+mod sweep;
 mod tree;
 mod view;
 
@@ -55,11 +57,19 @@ pub struct LsmOptions {
     /// Unmerged changes of one store. With so many, [`Tables::add`] fails until a compaction has
     /// succeeded. Less than 8 counts as 8. Default: 128.
     pub runs_max: u8,
+    /// Compactions plan as if the disk had at most this size, and no more free space than that. Tests
+    /// lower it. Default: no limit.
+    pub disk_bytes_max: u64,
 }
 
 impl Default for LsmOptions {
     fn default() -> Self {
-        Self { cache_bytes: 64 << 20, descriptors_max: 256, runs_max: 128 }
+        Self {
+            cache_bytes: 64 << 20,
+            descriptors_max: 256,
+            runs_max: 128,
+            disk_bytes_max: u64::MAX,
+        }
     }
 }
 
@@ -82,7 +92,8 @@ impl LsmTables {
                 .map_or(Ok(()), directory::sync)
         };
         create().map_err(|error| io_error(&error))?;
-        Ok(Self { root, shared: Arc::new(Shared::new(options)) })
+        let shared = Arc::new(Shared::new(options, directory::space(&root).total));
+        Ok(Self { root, shared })
     }
 
     /// The directory of existing tables.
@@ -175,6 +186,10 @@ impl TableStore for LsmTables {
             directory::delete(&path).map_err(|error| io_error(&error))?;
         }
         Ok(())
+    }
+
+    fn compacts_in_steps(&self) -> bool {
+        true
     }
 
     fn stats(&self) -> SharedTableStats {

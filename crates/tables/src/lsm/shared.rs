@@ -12,7 +12,7 @@ use lsm_tree::{
 use ringfort_engine::{SharedTableStats, TableError};
 
 use super::LsmOptions;
-use super::compaction::RUNS_MIN;
+use super::compaction::{RUNS_MIN, file_bytes};
 use super::directory;
 use super::guard::{io_error, reading};
 use super::tree::LsmTree;
@@ -25,6 +25,10 @@ pub(super) struct Shared {
     descriptors: Arc<DescriptorTable>,
     /// See [`LsmOptions::runs_max`].
     pub(super) runs_max: usize,
+    /// See [`LsmOptions::disk_bytes_max`].
+    pub(super) disk_bytes_max: u64,
+    /// Size of a file that a compaction writes.
+    pub(super) file_bytes: u64,
     open: Mutex<OpenTrees>,
     /// An entry of `open` has changed.
     changed: Condvar,
@@ -35,11 +39,13 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new(options: LsmOptions) -> Self {
+    pub(super) fn new(options: LsmOptions, disk_bytes: u64) -> Self {
         Self {
             cache: Arc::new(Cache::with_capacity_bytes(options.cache_bytes)),
             descriptors: Arc::new(DescriptorTable::new(options.descriptors_max)),
             runs_max: options.runs_max.max(RUNS_MIN).into(),
+            disk_bytes_max: options.disk_bytes_max,
+            file_bytes: file_bytes(disk_bytes.min(options.disk_bytes_max)),
             open: Mutex::default(),
             changed: Condvar::new(),
             written_bytes: AtomicU64::new(0),

@@ -1,9 +1,10 @@
 //! The tables of one store.
 
-use std::collections::{HashMap, HashSet};
-use std::path::Path;
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use lsm_tree::{AbstractTree, AnyTree, SeqNo, Slice};
@@ -16,15 +17,23 @@ use super::compaction::Due;
 use super::directory;
 use super::entries::Entries;
 use super::guard::{guarded, io_error, reading};
-use super::shared::OpenDirectory;
+use super::shared::{OpenDirectory, Shared};
+use super::sweep::Sweep;
 use super::view::View;
 use crate::row::{STATE_KEY, encode_state, stored_key, stored_range};
 
 /// Values of less than this size are copied.
 const COPIED_BYTES: usize = 4096;
 
-/// Chooses the compaction of a tree that has this limit for unmerged changes.
-type Choose = fn(&AnyTree, usize) -> Option<Due>;
+/// How long a sweep waits for readers to release replaced files, and how often it checks.
+const READERS_WAIT: Duration = Duration::from_secs(1);
+const READERS_POLL: Duration = Duration::from_millis(5);
+
+/// Chooses the compaction of a tree.
+type Choose = fn(&AnyTree, &Shared) -> Option<Due>;
+
+/// Files by number. The reference is alive while the tree or a reader uses the file.
+type FileUses = HashMap<u64, Weak<PathBuf>>;
 
 /// An open tree. The last user closes it, and deletes its files if the tables were removed.
 pub(super) struct LsmTree {
@@ -32,8 +41,10 @@ pub(super) struct LsmTree {
     view: RwLock<Arc<View>>,
     /// Held while a view is made, so that an older one never replaces a newer one.
     publishing: Mutex<()>,
-    /// Files that compactions have replaced, and that rows may still read. Held by a compaction.
-    replaced: Mutex<HashSet<u64>>,
+    /// Files that compactions may have replaced, and that rows may still read. Held by a compaction.
+    replaced: Mutex<FileUses>,
+    /// Held while changes are added, and while a sweep exchanges files.
+    adding: Mutex<()>,
     /// Read by changes in progress. Without them, an unknown file is a leftover.
     changing: RwLock<()>,
     /// A change has failed, and may have left files behind.
@@ -63,12 +74,13 @@ impl LsmTree {
     }
 
     fn new(directory: OpenDirectory, tree: AnyTree) -> Result<Self, TableError> {
-        let view = View::newest(&tree, directory.shared().runs_max)?;
+        let view = View::newest(&tree, directory.shared())?;
         Ok(Self {
             tree,
             view: RwLock::new(view),
             publishing: Mutex::default(),
             replaced: Mutex::default(),
+            adding: Mutex::default(),
             changing: RwLock::default(),
             has_leftovers: AtomicBool::new(false),
             directory,
@@ -92,7 +104,7 @@ impl LsmTree {
     /// Shows the newest version to reads.
     fn publish(&self) -> Result<(), TableError> {
         let _publishing = self.publishing.lock().unwrap_or_else(PoisonError::into_inner);
-        let newest = View::newest(&self.tree, self.directory.shared().runs_max)?;
+        let newest = View::newest(&self.tree, self.directory.shared())?;
         let older = {
             let mut view = self.view.write().unwrap_or_else(PoisonError::into_inner);
             std::mem::replace(&mut *view, newest)
@@ -140,11 +152,12 @@ impl LsmTree {
             return;
         }
         let Ok(_changing) = self.changing.try_write() else { return };
-        let replaced = self.replaced.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut replaced = self.replaced.lock().unwrap_or_else(PoisonError::into_inner);
+        self.forget_unused(&mut replaced);
         let deleted = files(&self.tree).and_then(|files| {
             let path = self.directory.path();
             let current = directory::current_version(path)?;
-            let is_used = |file| files.contains_key(&file) || replaced.contains(&file);
+            let is_used = |file| files.contains_key(&file) || replaced.contains_key(&file);
             directory::delete_leftovers(path, current, is_used).map_err(|error| io_error(&error))
         });
         // An error needs no report: these files only take space, and the next change tries again.
@@ -153,7 +166,15 @@ impl LsmTree {
 
     /// Does the compaction that `choose` returns, if any.
     fn compact(&self, choose: Choose) -> Result<(), TableError> {
-        match self.change(|| self.compact_once(choose)) {
+        let mut may_sweep = false;
+        let result = match self.change(|| self.compact_once(choose, &mut may_sweep)) {
+            // A quota or another writer has left less space than the disk had reported.
+            Err(TableError::Full(_)) if may_sweep => self.change(|| {
+                self.sweep(&mut self.replaced.lock().unwrap_or_else(PoisonError::into_inner), 0)
+            }),
+            result => result,
+        };
+        match result {
             // Nothing refers to the new files. The old ones are still used as far as they can be read.
             Err(TableError::Disk(error)) if self.is_unchanged() => {
                 self.has_leftovers.store(true, Ordering::Release);
@@ -163,20 +184,87 @@ impl LsmTree {
         }
     }
 
-    fn compact_once(&self, choose: Choose) -> Result<(), TableError> {
+    /// Sets `may_sweep` if a sweep with the smallest steps needs less space than this attempt.
+    fn compact_once(&self, choose: Choose, may_sweep: &mut bool) -> Result<(), TableError> {
         let mut replaced = self.replaced.lock().unwrap_or_else(PoisonError::into_inner);
         let before = files(&self.tree)?;
-        let runs_max = self.directory.shared().runs_max;
-        let Some(due) = guarded(|| Ok(choose(&self.tree, runs_max)))? else { return Ok(()) };
-        guarded(|| due.run(&self.tree))?;
+        let shared = self.directory.shared();
+        let Some(due) = guarded(|| Ok(choose(&self.tree, shared)))? else { return Ok(()) };
+        let (bytes, allowed) = (
+            guarded(|| Ok(due.bytes(&self.tree)))?,
+            self.allowed_bytes().min(shared.disk_bytes_max / 2),
+        );
+        let scratch_bytes = self.view().scratch_bytes;
+        *may_sweep = bytes.min(allowed) > scratch_bytes;
+        if bytes > allowed.max(scratch_bytes) {
+            return self.sweep(&mut replaced, shared.disk_bytes_max / 2);
+        }
+        self.note_files(&mut replaced)?;
+        guarded(|| due.run(&self.tree, shared.file_bytes))?;
         let after = files(&self.tree)?;
-        replaced.retain(|file| directory::has_rows(self.directory.path(), *file));
-        replaced.extend(before.keys().filter(|file| !after.contains_key(file)));
         let new = after.iter().filter(|(file, _)| !before.contains_key(file));
         let written =
             new.filter(|(_, file)| file.change.is_none()).map(|(_, file)| file.bytes).sum();
-        self.directory.shared().count_compaction(written);
+        shared.count_compaction(written);
         Ok(())
+    }
+
+    /// The space that a compaction should use. The other half is left to the log and to flushes.
+    fn allowed_bytes(&self) -> u64 {
+        directory::space(self.path()).free / 2
+    }
+
+    /// Merges all files, in steps that exceed `step_bytes_max` only if they cannot be smaller.
+    fn sweep(&self, replaced: &mut FileUses, step_bytes_max: u64) -> Result<(), TableError> {
+        let (tree, shared) = (&self.tree, self.directory.shared());
+        let mut sweep = guarded(|| Ok(Sweep::new(tree)))?;
+        let step_bytes = || self.allowed_bytes().min(step_bytes_max);
+        while let Some(step) = guarded(|| Ok(sweep.plan(tree, step_bytes())))? {
+            self.await_readers(replaced, step.bytes())?;
+            self.note_files(replaced)?;
+            let written = guarded(|| step.write(tree, shared.file_bytes))?;
+            shared.count_written(written.bytes());
+            let _adding = self.adding.lock().unwrap_or_else(PoisonError::into_inner);
+            // Also a commit that fails may have replaced files, which the old view would keep.
+            guarded(|| sweep.commit(tree, written)).and(self.publish())?;
+        }
+        shared.count_compaction(0);
+        Ok(())
+    }
+
+    /// Waits until the disk has ample space for `bytes`, or no reader uses replaced files. While a
+    /// reader such as a backup keeps those files, each step of a sweep would fill the disk further.
+    fn await_readers(&self, replaced: &mut FileUses, bytes: u64) -> Result<(), TableError> {
+        let (current, deadline) = (files(&self.tree)?, Instant::now() + READERS_WAIT);
+        loop {
+            self.forget_unused(replaced);
+            if bytes <= self.allowed_bytes() || replaced.keys().all(|id| current.contains_key(id)) {
+                return Ok(());
+            }
+            if Instant::now() >= deadline {
+                let reason = "the disk is nearly full, and a snapshot still reads replaced files";
+                return Err(TableError::Full(reason.to_owned()));
+            }
+            std::thread::sleep(READERS_POLL);
+        }
+    }
+
+    /// Remembers the current files before a compaction replaces some of them.
+    fn note_files(&self, replaced: &mut FileUses) -> Result<(), TableError> {
+        self.forget_unused(replaced);
+        let version = guarded(|| Ok(self.tree.current_version()))?;
+        replaced.extend(version.iter_tables().map(|file| (file.id(), Arc::downgrade(&file.path))));
+        Ok(())
+    }
+
+    /// Forgets the files that nothing uses. After a failed sweep, such a file may still exist.
+    fn forget_unused(&self, replaced: &mut FileUses) {
+        for (file, _) in replaced.extract_if(|_, path| path.strong_count() == 0) {
+            self.directory.shared().forget([(self.tree.id(), file)].into_iter());
+            if directory::rows(self.path(), file).exists() {
+                self.has_leftovers.store(true, Ordering::Release);
+            }
+        }
     }
 }
 
@@ -238,6 +326,7 @@ impl Tables for LsmStore {
             return Err(TableError::Full("too many files wait for a compaction".to_owned()));
         }
         let state = Some(state).filter(|state| *state != self.state());
+        let _adding = self.0.adding.lock().unwrap_or_else(PoisonError::into_inner);
         let written = self.0.change(|| {
             ingest(&self.0.tree, state, changes)?;
             let files = files(&self.0.tree)?;
@@ -264,6 +353,10 @@ impl Tables for LsmStore {
 
     fn compact_all(&self) -> Result<(), TableError> {
         self.0.compact(|_, _| Some(Due::Everything))
+    }
+
+    fn scratch_bytes(&self) -> u64 {
+        self.0.view().scratch_bytes
     }
 
     fn stats(&self) -> TableStats {

@@ -10,6 +10,8 @@ use ringfort_engine::{TableError, TableStats, TablesState};
 use super::compaction::Due;
 use super::entries::Entries;
 use super::guard::reading;
+use super::shared::Shared;
+use super::{layout, sweep};
 use crate::row::{STATE_KEY, decode_state};
 
 type Get = dyn Fn(&[u8]) -> lsm_tree::Result<Option<Slice>> + Send + Sync;
@@ -22,6 +24,8 @@ pub(super) struct View {
     pub(super) needs_compaction: bool,
     /// Runs of the newest level: changes that overlap, and were not merged yet.
     pub(super) runs: usize,
+    /// The free space that a sweep needs.
+    pub(super) scratch_bytes: u64,
     // The library does not export the types of its versions, but a closure can own one.
     get: Box<Get>,
     scan: Box<Scan>,
@@ -29,14 +33,15 @@ pub(super) struct View {
 
 impl View {
     /// The newest rows of a tree, with the state that belongs to them.
-    pub(super) fn newest(tree: &AnyTree, runs_max: usize) -> Result<Arc<Self>, TableError> {
+    pub(super) fn newest(tree: &AnyTree, shared: &Shared) -> Result<Arc<Self>, TableError> {
         let (get, scan, stats) = reading(|| Ok(readers(tree)))?;
         let state = reading(|| get(&STATE_KEY))?;
         let state = state.and_then(|state| decode_state(&state));
         let state = state.ok_or_else(|| TableError::Damaged("the state is missing".to_owned()))?;
-        let needs_compaction = reading(|| Ok(Due::choose(tree, runs_max)))?.is_some();
+        let needs_compaction = reading(|| Ok(Due::choose(tree, shared)))?.is_some();
         let runs = reading(|| Ok(tree.current_version().l0().run_count()))?;
-        Ok(Arc::new(Self { state, stats, needs_compaction, runs, get, scan }))
+        let scratch_bytes = reading(|| Ok(sweep::scratch_bytes(&layout::runs(tree))))?;
+        Ok(Arc::new(Self { state, stats, needs_compaction, runs, scratch_bytes, get, scan }))
     }
 
     /// The value of a stored key.

@@ -85,7 +85,7 @@ pub(crate) fn a_compaction_without_space_fails(open: &Open) {
 
 /// Repeats a call with a little more free space each time, until it succeeds. Returns its result, and
 /// how often the disk was full.
-fn with_less_space<T>(
+pub(crate) fn with_less_space<T>(
     filler: &std::path::Path,
     mut call: impl FnMut() -> Result<T, TableError>,
 ) -> (T, usize) {

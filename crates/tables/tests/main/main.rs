@@ -11,6 +11,7 @@ mod full_disk;
 mod scale;
 mod skips;
 mod support;
+mod sweeps;
 
 /// Runs the tests for one implementation.
 macro_rules! contract_tests {

@@ -262,6 +262,10 @@ impl StorageEngine for ObservedEngine {
         self.inner.poll_flushed()
     }
 
+    fn scratch_bytes(&self, group: GroupId) -> Option<u64> {
+        self.inner.scratch_bytes(group)
+    }
+
     fn flush_bytes(&self, group: GroupId) -> u64 {
         self.inner.flush_bytes(group)
     }

@@ -90,6 +90,7 @@ impl Files {
                     cache_bytes: (bytes / 2) as u64,
                     descriptors_max: descriptors.cached,
                     runs_max: u8::try_from(descriptors.merged).unwrap_or(u8::MAX),
+                    ..LsmOptions::default()
                 };
                 Arc::new(LsmTables::open(root, options).map_err(unusable(kind))?)
             }

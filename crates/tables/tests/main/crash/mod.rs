@@ -27,7 +27,7 @@ const CALLS: &str = "trace=open,openat,creat,read,write,writev,pwrite64,pwritev,
 /// What the tables contain; `None` if they do not exist.
 type Content = Option<(TablesState, Model)>;
 
-enum Step {
+pub(crate) enum Step {
     Create(u64, Model),
     Add(u64, Changes),
     Compact,
@@ -61,8 +61,13 @@ fn steps() -> Vec<(Step, Content)> {
 }
 
 pub(crate) fn a_power_loss_leaves_a_complete_state(open: &Open) {
+    check_power_losses(open, steps());
+}
+
+/// Fails unless each power loss during a step leaves the content before or after that step.
+pub(crate) fn check_power_losses(open: &Open, steps: Vec<(Step, Content)>) {
     if let Some(work) = std::env::var_os(WORK) {
-        return change_tables(open, Path::new(&work));
+        return change_tables(open, Path::new(&work), steps);
     }
     let home = tempfile::tempdir().unwrap();
     let path = fs::canonicalize(home.path()).unwrap();
@@ -80,7 +85,7 @@ pub(crate) fn a_power_loss_leaves_a_complete_state(open: &Open) {
     let output = output.unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 
-    let contents: Vec<Content> = steps().into_iter().map(|(_, content)| content).collect();
+    let contents: Vec<Content> = steps.into_iter().map(|(_, content)| content).collect();
     let mut disk = Disk::new(work.join("root"));
     let mut random = Random::new(8);
     let mut seen = HashSet::new();
@@ -118,10 +123,10 @@ fn done_name(step: usize) -> String {
 }
 
 /// The recorded process.
-fn change_tables(open: &Open, work: &Path) {
+fn change_tables(open: &Open, work: &Path, steps: Vec<(Step, Content)>) {
     let mut store = open(&work.join("root")).unwrap();
     let mut tables = None;
-    for (number, (step, _)) in steps().into_iter().enumerate() {
+    for (number, (step, _)) in steps.into_iter().enumerate() {
         match step {
             Step::Create(number, rows) => {
                 tables = Some(create(&*store, ID, number, &rows).unwrap());

@@ -408,6 +408,7 @@ impl Driver {
         }
         let worker = &mut self.worker;
         worker.handle_free(space.free);
+        worker.handle_disk_size(space.total);
         worker.set_room(room_of(&space, memory.memory));
         let memory = worker.set_memory(memory);
         let disk_refused = worker.set_growth_max(space.growth_max());

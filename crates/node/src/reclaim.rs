@@ -95,9 +95,10 @@ impl RewriteBudget {
         }
     }
 
-    /// Whether a store of this size may be written again. If so, it is counted.
-    pub(crate) fn take(&mut self, live: u64) -> bool {
-        let may = self.work > 0 && live <= self.space;
+    /// Whether a store with `live` bytes of data, which needs at most `scratch` bytes of free space, may be written again. If so, it is
+    /// counted.
+    pub(crate) fn take(&mut self, live: u64, scratch: u64) -> bool {
+        let may = self.work > 0 && live.min(scratch) <= self.space;
         if may {
             self.work = self.work.saturating_sub(live);
         }
@@ -185,10 +186,11 @@ mod tests {
     #[test]
     fn rewrites_neither_fill_a_disk_nor_delay_other_compactions_for_long() {
         let mut allowance = RewriteBudget::new(1_000 * MIB, false, false);
-        let taken = [501, 200, 500, 1].map(|live| allowance.take(live * MIB));
+        let taken = [501, 200, 500, 1].map(|live| allowance.take(live * MIB, u64::MAX));
         assert_eq!(taken, [false, true, true, false]);
-        assert!(!RewriteBudget::new(1_000 * MIB, false, true).take(MIB));
-        assert!(RewriteBudget::new(0, true, true).take(1_000 * MIB));
+        assert!(!RewriteBudget::new(1_000 * MIB, false, true).take(MIB, MIB));
+        assert!(RewriteBudget::new(0, true, true).take(1_000 * MIB, u64::MAX));
+        assert!(RewriteBudget::new(100 * MIB, false, false).take(1_000 * MIB, 50 * MIB));
     }
 
     /// The decisions of two looks after one removal from 256 MiB of data.

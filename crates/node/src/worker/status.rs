@@ -69,7 +69,8 @@ impl Worker {
             };
             let stored = self.replicas.engine.size(*group).unwrap_or_default().bytes;
             holdings.stored += stored;
-            holdings.largest_store = holdings.largest_store.max(stored);
+            let scratch = self.disk.scratch_for(self.replicas.engine.as_ref(), *group);
+            holdings.scratch = holdings.scratch.max(scratch);
             holdings.unflushed += stored.min(in_log);
         }
         holdings

@@ -95,9 +95,10 @@ impl Worker {
             let mark = open.replica.clock_mark().map(|mark| (open.replica.id(), mark));
             let healed = open.healing && !open.replica.has_lost_entries();
             open.healing &= !healed;
-            (result, mark, healed, open.replica.has_queued())
+            let lacked_space = open.replica.poll_snapshot_lacked_space();
+            (result, mark, healed, open.replica.has_queued(), lacked_space)
         });
-        let Ok((result, mark, healed, queued)) = ticked else { return is_led };
+        let Ok((result, mark, healed, queued, lacked_space)) = ticked else { return is_led };
         if let Some((replica, mark)) = mark {
             self.replicas.clocks.note(group, replica, mark);
         }
@@ -108,6 +109,9 @@ impl Worker {
             Ok(()) if queued => self.replicas.mark_dirty(group),
             Ok(()) => {}
             Err(error) => drop(self.close(group, &error)),
+        }
+        if lacked_space {
+            self.handle_snapshot_without_space(group);
         }
         is_led
     }

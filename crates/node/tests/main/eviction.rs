@@ -78,7 +78,7 @@ fn a_full_node_names_the_reserve_of_a_large_shard_and_a_cache_that_can_shrink() 
         driver.node.worker().handle_map(&Arc::new(map));
         driver.node.worker().handle_free(free as u64);
         let detail = write(&mut driver, 2, put(1, MIB), LONG).unwrap_err().detail;
-        for remedy in ["1 MiB for a second copy", "lower the limit of a cache"] {
+        for remedy in ["1 MiB to rewrite this shard", "lower the limit of a cache"] {
             assert_eq!(detail.contains(remedy), applies, "{detail}");
         }
     }

@@ -313,7 +313,7 @@ fn a_flush_that_does_not_fit_leaves_the_space_to_the_log() {
         driver.node.worker().write(now, &context(now), &write, number).unwrap();
         driver.node.settle().unwrap();
     }
-    let stored = driver.node.look().holdings().largest_store;
+    let stored = driver.node.look().holdings().scratch;
     let flushes = driver.node.look().stats().flushes;
     let for_log = 2 * options(CreatedGroups::None).log.segment_bytes;
     assert!(stored > 2 * for_log, "{stored}");

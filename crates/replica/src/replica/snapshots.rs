@@ -45,6 +45,8 @@ pub(super) struct Snapshots {
     incoming: Option<IncomingSnapshot>,
     /// The log record of an installed snapshot was submitted, but is not durable yet.
     recording: bool,
+    /// The engine could not store a part of an incoming snapshot, and the host has not learned that yet.
+    lacked_space: bool,
 }
 
 /// A snapshot that is being sent to a peer.
@@ -105,7 +107,15 @@ impl Snapshots {
         let last_id = seed << 32;
         let (outgoing, wanted) = (BTreeMap::new(), BTreeMap::new());
         let fetching = BTreeSet::new();
-        Self { last_id, outgoing, wanted, fetching, incoming: None, recording: false }
+        Self {
+            last_id,
+            outgoing,
+            wanted,
+            fetching,
+            incoming: None,
+            recording: false,
+            lacked_space: false,
+        }
     }
 
     pub(super) fn is_recording(&self) -> bool {
@@ -346,6 +356,7 @@ impl Replica {
                 self.raft.handle_staged(id);
             }
             Staging::Failed => {
+                self.snapshots.lacked_space = true;
                 self.snapshots.incoming = None;
                 self.raft.handle_staging_failed(id);
             }
@@ -360,6 +371,11 @@ impl Replica {
             }
             None => self.raft.handle_staging_failed(snapshot.id),
         }
+    }
+
+    /// Whether the engine had no space for an incoming snapshot since the last call.
+    pub fn poll_snapshot_lacked_space(&mut self) -> bool {
+        std::mem::take(&mut self.snapshots.lacked_space)
     }
 
     /// The snapshot was rejected, and the store is unchanged.

@@ -20,6 +20,8 @@ use crate::worker::maintenance::eviction::Eviction;
 
 /// How often this worker announces its free space to other nodes. It does so at once when the space runs out or comes back.
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
+/// At most this fraction of the disk is reserved for a snapshot that arrives beside the old files of its store.
+const COPY_SHARE: u64 = 16;
 /// From this level on, a follower without memory accepts small overwrites. An earlier version drops them, and so all deletes after them.
 const OVERWRITES_LEVEL: FeatureLevel = FeatureLevel(6);
 
@@ -41,6 +43,8 @@ pub(in crate::worker) struct DiskAdmission {
     growth_max: u64,
     /// Free space at the host's last measurement, including the reserve.
     pub(in crate::worker) free: u64,
+    /// A store up to this size has a whole second copy reserved, for a snapshot from its leader.
+    pub(in crate::worker) copy_bytes_max: u64,
     headroom: Headroom,
     /// This node's disk refused a put since the host's last measurement.
     refused: bool,
@@ -60,6 +64,7 @@ impl Default for DiskAdmission {
         Self {
             growth_max: u64::MAX,
             free: u64::MAX,
+            copy_bytes_max: u64::MAX,
             headroom: Headroom::default(),
             refused: false,
             peers: PeerDiskSpace::default(),
@@ -235,6 +240,13 @@ impl DiskAdmission {
         engine.flush_bytes(group) <= self.free
     }
 
+    /// The free space that a store needs to be rewritten, or to be replaced by a snapshot. The replica of a store that is too large for
+    /// the latter [makes way](crate::worker::replicas::outgrown) instead.
+    pub(in crate::worker) fn scratch_for(&self, engine: &dyn StorageEngine, group: GroupId) -> u64 {
+        let stored = engine.size(group).unwrap_or_default().bytes;
+        engine.scratch_bytes(group).unwrap_or(stored).max(stored.min(self.copy_bytes_max))
+    }
+
     fn is_full(&self, now: Monotonic) -> bool {
         self.own() < self.peers.needed(now)
     }
@@ -285,6 +297,11 @@ impl Worker {
     /// Sets the free space of the disk, including the reserve.
     pub fn handle_free(&mut self, bytes: u64) {
         self.disk.free = bytes;
+    }
+
+    /// Sets the size of the disk.
+    pub fn handle_disk_size(&mut self, bytes: u64) {
+        self.disk.copy_bytes_max = bytes / COPY_SHARE;
     }
 
     /// Sets how much more the log can be written.

@@ -30,10 +30,9 @@ pub struct Space {
 pub struct Holdings {
     /// Size of all stores.
     pub stored: u64,
-    /// Size of the largest store, which every engine needs a second time. The engine `memory` writes a snapshot beside the previous one.
-    /// Engines on disk keep the old files until a compaction of the whole store has ended, or a leader's snapshot has arrived. Without
-    /// this space, deletes would free nothing, and a replica that has fallen behind would never catch up.
-    pub largest_store: u64,
+    /// The most space that a store needs beside its files while it is rewritten or replaced. Without this space, deletes would free
+    /// nothing.
+    pub scratch: u64,
     /// Data that is in the log and not yet in a snapshot, by which the next snapshots will be larger.
     pub unflushed: u64,
 }
@@ -42,7 +41,7 @@ impl Holdings {
     /// Bytes that must stay free so that the worker can flush all its data, one store at a time.
     #[must_use]
     pub fn for_flushes(&self) -> u64 {
-        self.largest_store.saturating_add(self.unflushed)
+        self.scratch.saturating_add(self.unflushed)
     }
 }
 
@@ -137,7 +136,7 @@ mod tests {
     /// The space that one worker's flushes need is taken from the whole disk, not from that worker's share of it.
     #[test]
     fn a_store_may_be_larger_than_a_workers_share_of_the_disk() {
-        let large = Holdings { stored: 3300 << 20, largest_store: 3300 << 20, unflushed: 0 };
+        let large = Holdings { stored: 3300 << 20, scratch: 3300 << 20, unflushed: 0 };
         let workers = 16;
         let space = Space {
             free: 50 << 30,

@@ -60,14 +60,14 @@ impl Worker {
 
     /// Explains a disk that counts as full although much of it is free, because one shard is large.
     fn explain_reserve(&self, full: Full, group: GroupId) -> String {
-        let stored = self.replicas.engine.size(group).unwrap_or_default().bytes;
-        if full != Full::OwnDisk || stored < (self.disk.free / 2).max(1 << 20) {
+        let scratch = self.disk.scratch_for(self.replicas.engine.as_ref(), group);
+        if full != Full::OwnDisk || scratch < (self.disk.free / 2).max(1 << 20) {
             return String::new();
         }
         format!(
-            "; the reserve includes {} MiB for a second copy of this shard, so data that is spread over more hash tags or Redis \
+            "; the reserve includes {} MiB to rewrite this shard, so data that is spread over more hash tags or Redis \
              databases needs less space",
-            stored >> 20
+            scratch >> 20
         )
     }
 

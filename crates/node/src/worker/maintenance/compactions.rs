@@ -79,7 +79,7 @@ impl Worker {
                 // Each flush writes the whole store. On a full disk, `flush_shrunk` does more.
                 false => is_worth_writing(open.flushed_bytes.saturating_sub(live), live),
             };
-            if is_due && allowance.take(live) {
+            if is_due && allowance.take(live, engine.scratch_bytes(group).unwrap_or(live)) {
                 self.flushes.rewrites.want(group);
             }
         }

@@ -107,6 +107,7 @@ impl Worker {
             }
             if !self.disk.fits(engine, group) {
                 installing.stage = Stage::Waiting(now + RETRY_DELAY);
+                self.handle_snapshot_without_space(group);
                 continue;
             }
             let generation = next_generation(open.last_generation);
@@ -127,6 +128,7 @@ impl Worker {
             && let Some(installing) = &mut open.installing
         {
             installing.stage = Stage::Waiting(now + RETRY_DELAY);
+            self.handle_snapshot_without_space(group);
         }
     }
 

@@ -4,6 +4,7 @@ pub(super) mod backlog;
 pub(super) mod closed;
 pub(super) mod install;
 pub(super) mod lifecycle;
+pub(super) mod outgrown;
 pub(super) mod placement;
 pub(super) mod removal;
 pub(super) mod table;

@@ -211,7 +211,7 @@ fn a_node_without_a_replica_reports_the_leader_with_its_term() {
 }
 
 /// A map of three nodes in which one replica of the shard is quarantined and the other two nodes have healthy ones.
-fn map_with_damage(epoch: u64, damaged: ReplicaId) -> ClusterMap {
+pub(super) fn map_with_damage(epoch: u64, damaged: ReplicaId) -> ClusterMap {
     let formation = formation(3);
     let members = CatalogCopy::initial(&formation).map().unwrap().members().cloned().collect();
     let on = |node: u16| {

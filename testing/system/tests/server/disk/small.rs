@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use ringfort_testkit::http::HttpClient;
 use ringfort_testkit::{Server, ServerOptions, Tmpfs, wait_until};
+use ringfort_types::random::Random;
 
 use super::full::{expect_full, take_the_rest};
 use crate::server::with_small_segments;
@@ -120,4 +121,27 @@ fn most_of_a_small_disk_is_for_data() -> Result<()> {
     let mut server = options.set("cluster.shards", "32").start()?;
     let result = run(&mut server, disk.path());
     result.with_context(|| format!("the server's log:\n{}", server.log_text()))
+}
+
+#[test]
+#[ignore = "needs root, to mount a tmpfs"]
+fn one_shard_of_lsm_fills_more_than_half_of_a_disk() -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let disk = Tmpfs::mount(home.path(), 64 << 20)?;
+    fs::create_dir(disk.path().join("data"))?;
+    let options = with_small_segments(ServerOptions::new()).data_dir(&disk.path().join("data"));
+    let options = options.set("storage.engine", "lsm").set("storage.cache_bytes", "16MiB");
+    let server = options.set("cluster.shards", "1").start()?;
+    let (mut client, mut random) = (server.client(), Random::new(1));
+    // These values take 55% of the disk, and cannot be compressed.
+    for number in 0..370 {
+        wait_until(&format!("value {number} to be stored"), TIMEOUT, || {
+            let response = client.put(&key(number * 7919 % 10007), &random.bytes(100_000))?;
+            if response.status != 200 {
+                expect_full(&response)?;
+            }
+            Ok((response.status == 200).then_some(()))
+        })?;
+    }
+    Ok(())
 }

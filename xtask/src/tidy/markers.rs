@@ -142,6 +142,7 @@ const SLEEPS: &[(&str, &str)] = &[
     ("testing/lab/src/jobs/drive.rs", "an open loop begins its appends at fixed times"),
     ("testing/lab/src/still.rs", "a thread that wakes up late was held up"),
     ("testing/lab/src/overload.rs", "samples memory during a load of a given length"),
+    ("crates/tables/src/lsm/tree.rs", "the library does not signal that a file was released"),
 ];
 
 pub(super) fn check(file: &TextFile) -> Vec<Finding> {

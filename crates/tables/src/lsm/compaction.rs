@@ -6,6 +6,7 @@ use lsm_tree::compaction::{Choice, CompactionStrategy, Leveled};
 use lsm_tree::{AbstractTree, AnyTree, SeqNo};
 
 use super::shared::Shared;
+use super::{directory, layout};
 
 /// Size of a file that a compaction writes on a large disk. The first level below the newest files has
 /// the size of [`NEW_FILES_MAX`] such files, and each further level is ten times larger.
@@ -29,6 +30,11 @@ pub(super) const RUNS_MIN: u8 = 2 * NEW_FILES_MAX;
 /// Deleted rows, in a proportion of one to this many of all rows, start a compaction of everything.
 /// It returns the space of deleted rows, also if nothing is written any more.
 const DELETED_SHARE: u64 = 4;
+
+/// Flushed files are bulky from this fraction of the tree on, which bounds the cost of merging them.
+const BULKY_TREE_SHARE: u64 = 8;
+/// Flushed files are bulky only from this fraction of the free space on.
+const BULKY_FREE_SHARE: u64 = 4;
 
 /// The size of the files that compactions write on a disk of this size.
 pub(super) fn file_bytes(disk_bytes: u64) -> u64 {
@@ -57,7 +63,8 @@ impl Due {
             .with_table_target_size(shared.file_bytes);
         let choice = leveled.choose(&version, tree.tree_config(), &Default::default());
         let level = (choice != Choice::DoNothing).then_some(Self::Level(leveled));
-        let everything = (deleted * DELETED_SHARE > rows).then_some(Self::Everything);
+        let everything = (deleted * DELETED_SHARE > rows || has_bulky_flushes(tree, shared))
+            .then_some(Self::Everything);
         let runs = version.l0().run_count();
         if runs >= NEW_FILES_MAX.into() {
             let below = version.iter_levels().skip(1).find(|level| !level.is_empty());
@@ -97,4 +104,17 @@ impl Due {
             Self::Everything => tree.major_compact(file_bytes, overwritten_before),
         }
     }
+}
+
+/// Whether the files of flushes are so large that the space reserved for a sweep would soon make the node
+/// refuse puts. No further flush would then start the compaction that splits these files.
+fn has_bulky_flushes(tree: &AnyTree, shared: &Shared) -> bool {
+    let largest = |run: &layout::Run| {
+        let flushed = run.files.iter().filter(|file| file.global_seqno() > 0);
+        flushed.map(|file| file.metadata.file_size).max()
+    };
+    let bytes: u64 = layout::runs(tree).iter().filter_map(largest).sum();
+    bytes > shared.file_bytes * u64::from(NEW_FILES_MAX)
+        && bytes > tree.disk_space() / BULKY_TREE_SHARE
+        && bytes > directory::space(&tree.tree_config().path).free / BULKY_FREE_SHARE
 }

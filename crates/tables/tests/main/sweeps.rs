@@ -131,6 +131,18 @@ fn a_sweep_survives_a_full_disk_at_each_point() {
 }
 
 #[test]
+#[ignore = "needs root, to mount a tmpfs"]
+fn a_large_flush_on_a_small_disk_is_split() {
+    let (mount, mut random) = (tempfile::tempdir().unwrap(), Random::new(4));
+    let disk = Tmpfs::mount(mount.path(), 8 << 20).unwrap();
+    let model = (0..300).map(|i| (key(i), random.bytes(10_000))).collect();
+    let tables = create(&*open_lsm(disk.path()).unwrap(), ID, 1, &model).unwrap();
+    compact_all(&*tables);
+    assert!(tables.scratch_bytes() < 400_000, "{}", tables.scratch_bytes());
+    assert_tables(&*tables, 1, &model);
+}
+
+#[test]
 #[ignore = "needs strace"]
 fn a_power_loss_during_a_sweep_changes_no_row() {
     let (mut random, mut model) = (Random::new(3), Model::new());

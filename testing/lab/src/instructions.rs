@@ -15,12 +15,13 @@ use serde_json::json;
 use crate::chart::thousands;
 use crate::launcher::Launcher;
 use crate::load::{Load, Target, Until};
-use crate::options::Executable;
+use crate::options::{Executable, up_to};
 use crate::programs::{TETHER, require};
 
-/// With the most quotas, each quota covers 100 keys.
-const KEYS: u64 = 100 * QUOTAS_MAX;
-const QUOTAS_MAX: u64 = 256;
+const KEYS: u64 = 10_000;
+const QUOTAS: u64 = 256;
+/// The keys of a run with `--puts`. Keys that differ only in their last digit share a quota.
+const FEW_KEYS: u64 = 10 * QUOTAS;
 /// Protocol, workload, callers and operations.
 const CASES: [(&str, &str, u64, u64); 5] = [
     ("client", "put", 1000, 40_000),
@@ -43,12 +44,12 @@ struct Counts {
 pub(crate) struct Options {
     #[command(flatten)]
     executable: Executable,
-    /// Spread the keys over 256 quotas
-    #[arg(long)]
+    /// Measure only puts, this many with each protocol, on 2,560 keys
+    #[arg(long, value_parser = up_to(1_000_000))]
+    puts: Option<u64>,
+    /// Spread those keys over 256 quotas
+    #[arg(long, requires = "puts")]
     quotas: bool,
-    /// Measure only puts
-    #[arg(long)]
-    puts: bool,
 }
 
 pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
@@ -66,20 +67,23 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
         ensure!(output.status.success(), "callgrind_control {order} ended with {}", output.status);
         Ok(())
     };
-    Load::of_all(KEYS).run(executable, &target)?;
+    let keys = if options.puts.is_some() { FEW_KEYS } else { KEYS };
+    Load::of_all(keys).run(executable, &target)?;
     if options.quotas {
         set_quotas(&mut server.client())?;
     }
     println!(
         "| for each operation | instructions | allocations | copies | system calls and clock reads |\n| --- | --- | --- | --- | --- |"
     );
-    let cases = CASES.into_iter().filter(|(_, workload, ..)| !options.puts || *workload == "put");
+    let cases =
+        CASES.into_iter().filter(|(_, workload, ..)| options.puts.is_none() || *workload == "put");
     for (number, (protocol, workload, connections, operations)) in (1..).zip(cases) {
+        let operations = options.puts.unwrap_or(operations);
         let load = Load {
             workload,
             connections,
             until: Until::Operations(operations),
-            ..Load::of_all(KEYS)
+            ..Load::of_all(keys)
         };
         control("--zero")?;
         load.run_as(
@@ -102,8 +106,8 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
 
 /// Puts all keys under quotas whose limits are never reached.
 fn set_quotas(client: &mut HttpClient) -> anyhow::Result<()> {
-    for number in 0..QUOTAS_MAX {
-        let quota = json!({"prefix": format!("_bench:{number:07}"), "limit_bytes": 1 << 30});
+    for number in 0..QUOTAS {
+        let quota = json!({"prefix": format!("_bench:{number:08}"), "limit_bytes": 1 << 30});
         let answer =
             client.send_json("PUT", &format!("/v1/quotas/q{number}"), &quota.to_string())?;
         ensure!(answer.status == 200, "a quota was refused: {}", answer.text());
@@ -112,7 +116,7 @@ fn set_quotas(client: &mut HttpClient) -> anyhow::Result<()> {
         let listed = client.get("/v1/quotas")?.json();
         let quotas = listed["quotas"].as_array().into_iter().flatten();
         let keys = quotas.filter(|it| it["state"] == "active").filter_map(|it| it["keys"].as_u64());
-        Ok((keys.sum::<u64>() == KEYS).then_some(()))
+        Ok((keys.sum::<u64>() == FEW_KEYS).then_some(()))
     })
 }
 

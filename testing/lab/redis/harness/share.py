@@ -34,7 +34,7 @@ def share(options: Namespace) -> None:
     """Overfill a Django cache beside Sidekiq, locks and a full tenant, while nodes are killed."""
     table.header(
         *["engine", "kills", "jobs", "MiB written to the cache", "most MiB in the cache"],
-        "slowest write in ms",
+        *["slowest write in ms", "seconds"],
     )
     for engine in options.engines:
         with ringfort(options.executable, 3, [f"storage.engine={engine}"]) as nodes:
@@ -98,7 +98,7 @@ def overfill(
             most = max(most, entry.quota("cache")["used_bytes"])
     assert cache.get("page:0:0") is None, "the oldest page was not evicted"
     assert cache.get(f"page:{steps - 1}:0"), "the newest page was evicted"
-    return [steps * pages * PAGE_BYTES >> 20, most >> 20, slowest * 1000]
+    return [steps * pages * PAGE_BYTES >> 20, most >> 20, slowest * 1000, time.monotonic() - began]
 
 
 def url(node: Node, database: int) -> str:

@@ -14,6 +14,8 @@ pub const QUOTAS_MAX: usize = 256;
 pub const PREFIX_BYTES_MAX: usize = 512;
 /// Each key, stream and message counts with this many bytes in addition to its name and its value.
 pub const RECORD_BYTES: u64 = 128;
+/// Eviction keeps the limit of a cache, divided by this number, free.
+pub const FREE_SHARE: u64 = 16;
 
 /// The definition of one quota.
 #[derive(Clone, PartialEq, Eq, prost::Message)]

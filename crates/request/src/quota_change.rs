@@ -41,8 +41,8 @@ pub enum QuotaChange {
 pub enum EvictionRisk {
     /// The cache is new. There is a risk only if its prefix has keys.
     NewCache,
-    /// The cache uses this many bytes, which is more than its new limit.
-    AboveLimit(u64),
+    /// The cache uses this many bytes, which is more than eviction keeps under its new limit.
+    Shrinks(u64),
     /// The cache may use more than its new limit.
     UnknownUsage,
 }
@@ -94,7 +94,9 @@ impl Quotas {
             (None, _) => Some(EvictionRisk::NewCache),
             (Some(old), _) if old.evicts() && old.limit_bytes <= new.limit_bytes => None,
             (Some(_), None) => Some(EvictionRisk::UnknownUsage),
-            (Some(_), Some(used)) => (used > limit).then_some(EvictionRisk::AboveLimit(used)),
+            (Some(_), Some(used)) => {
+                (used > limit - limit / quota::FREE_SHARE).then_some(EvictionRisk::Shrinks(used))
+            }
         }
     }
 
@@ -346,11 +348,12 @@ mod tests {
         assert_eq!(quotas.risk_of(&quota("shop", "shop/"), Some(5000)), None);
         let risks = |quotas: &Quotas, limit| {
             let new = Quota { limit_bytes: Some(limit), ..cache("pages", "pages/") };
-            [Some(limit), Some(5000), None].map(|used| quotas.risk_of(&new, used))
+            [Some(limit - limit / 16), Some(5000), None].map(|used| quotas.risk_of(&new, used))
         };
-        let by_usage =
-            [None, Some(EvictionRisk::AboveLimit(5000)), Some(EvictionRisk::UnknownUsage)];
+        let by_usage = [None, Some(EvictionRisk::Shrinks(5000)), Some(EvictionRisk::UnknownUsage)];
         assert_eq!([risks(&quotas, 1000), risks(&quotas, 999)], [[None; 3], by_usage]);
+        let lower = Quota { limit_bytes: Some(800), ..cache("pages", "pages/") };
+        assert_eq!(quotas.risk_of(&lower, Some(751)), Some(EvictionRisk::Shrinks(751)));
         quotas.pause();
         assert_eq!(risks(&quotas, 2000), by_usage);
     }

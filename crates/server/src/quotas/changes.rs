@@ -81,6 +81,9 @@ pub(super) async fn store(
     change: &QuotaChange,
     check: impl AsyncFn(&Quotas) -> Result<(), Refusal>,
 ) -> Result<bool, Refusal> {
+    let turn = tokio::time::timeout(deadline.since(clock::now()), host.shared.quota_turn.lock());
+    let detail = "earlier changes of quotas have not ended: try again later";
+    let _turn = turn.await.map_err(|_| Refusal::not_applied(Code::Unavailable, detail))?;
     let mut conflict = None;
     loop {
         wait(host, Wait::Confirmed, deadline).await?;
@@ -116,22 +119,23 @@ async fn replace(host: &Host, deadline: Monotonic, next: Quotas) -> Result<(), R
     wait(host, Wait::Confirmed, deadline).await.map(drop).map_err(|why| not_shown(&why))
 }
 
-/// Waits until a removed quota has left the catalog. Returns whether it was still there.
+/// Waits until all shards have applied the removal of a quota. Returns whether the catalog still had the quota.
+///
+/// If another change comes in between, the quota stays listed until [`finish_removals`] drops it.
 pub(super) async fn finish_removal(
     host: &Host,
     deadline: Monotonic,
     name: &str,
 ) -> Result<bool, Refusal> {
-    let mut was_there = false;
-    loop {
-        let quotas = local(host).await?;
-        if quotas.named(name).is_none_or(|quota| !quota.is_removing) {
-            return Ok(was_there);
-        }
-        was_there = true;
-        await_applied(host, deadline, quotas.version).await?;
+    let quotas = local(host).await?;
+    if quotas.named(name).is_none_or(|quota| !quota.is_removing) {
+        return Ok(false);
+    }
+    await_applied(host, deadline, quotas.version).await?;
+    if local(host).await?.version == quotas.version {
         drop_removed(host, deadline, quotas.version).await.map_err(|why| not_shown(&why))?;
     }
+    Ok(true)
 }
 
 async fn drop_removed(

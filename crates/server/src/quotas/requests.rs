@@ -85,8 +85,11 @@ async fn check_risk(
             }
             "covers existing keys, and may evict any of them".into()
         }
-        Some(EvictionRisk::AboveLimit(used)) => {
-            format!("uses {}, and will evict keys at once to reach this limit", human_size(used))
+        Some(EvictionRisk::Shrinks(used)) => {
+            format!(
+                "uses {}, and will evict keys at once to keep a sixteenth of this limit free",
+                human_size(used)
+            )
         }
         Some(EvictionRisk::UnknownUsage) => {
             "has not been counted yet, and may evict keys at once to reach this limit".into()

@@ -110,6 +110,8 @@ pub(crate) struct Shared {
     pub(crate) certificates: Certificates,
     pub(crate) refusals: Refusals,
     pub(crate) mirror: crate::mirror::state::Mirror,
+    /// The changes of quotas through this node take turns. Otherwise all but one of them would fail in each round.
+    pub(crate) quota_turn: tokio::sync::Mutex<()>,
     pub(crate) redis: crate::redis::Shared,
     pub(crate) laggards: Mutex<Laggards>,
     pub(crate) catch_up: Mutex<CatchUp>,

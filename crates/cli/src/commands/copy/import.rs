@@ -1,6 +1,7 @@
 //! `ringfort kv import`: checks the input, then reads it again and writes its rows in parallel batches.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
@@ -67,7 +68,9 @@ pub(crate) async fn run(arguments: ImportArguments) -> Result<Exit, Failure> {
     let caches = caches(&sender).await.map_err(|error| {
         report_failure(Failure::of_call(&error, format), None, &sender.tally, checked.keys, format)
     })?;
-    for note in cache_notes(&input, &hints, caches).map_err(|error| read_failure(&input, error))? {
+    for note in cache_notes(&input, &hints, &caches, arguments.if_absent)
+        .map_err(|it| it.in_format(format))?
+    {
         if format == Format::Table {
             sender.bar.suspend(|| output::say(&check::located(&input, &note)));
         }
@@ -111,18 +114,30 @@ async fn caches(Sender { connection, client, retries, .. }: &Sender) -> Result<V
     }
 }
 
-/// A warning for the first row in each cache.
+/// Returns a warning for the first row in each cache. Fails for a row that a cache would refuse as the acquisition of a lock.
 fn cache_notes(
     input: &Input,
     hints: &Hints,
-    mut caches: Vec<Quota>,
-) -> Result<Vec<Problem>, ReadError> {
-    let (mut rows, mut notes) = (Rows::open(input.reader(), hints)?, Vec::new());
+    caches: &[Quota],
+    if_absent: bool,
+) -> Result<Vec<Problem>, Failure> {
+    let failure = |error| read_failure(input, error);
+    let mut rows = Rows::open(input.reader(), hints).map_err(failure)?;
+    let (mut warned, mut notes) = (BTreeSet::new(), Vec::new());
     while !caches.is_empty()
-        && let Some(Row { key, line, .. }) = rows.next()?
+        && let Some(Row { key, line, ttl, .. }) = rows.next().map_err(failure)?
     {
-        let hit = caches.extract_if(.., |it| key.as_bytes().starts_with(it.prefix.as_bytes()));
-        notes.extend(hit.map(|cache| Problem { line, cause: quota::import_warning(&cache) }));
+        let covers = |cache: &&Quota| key.as_bytes().starts_with(cache.prefix.as_bytes());
+        let Some(cache @ Quota { name, .. }) = caches.iter().find(covers) else { continue };
+        if if_absent && ttl.is_some() {
+            let cause = format!(
+                "the cache {name:?} refuses --if-absent for a key with a time to live, because such a write acquires a lock. Import without --if-absent, or before you create the cache. Nothing was written."
+            );
+            return Err(Failure::usage(check::located(input, &Problem { line, cause })));
+        }
+        if warned.insert(name) {
+            notes.push(Problem { line, cause: quota::import_warning(cache) });
+        }
     }
     Ok(notes)
 }

@@ -21,6 +21,10 @@ fn restores_and_imports_respect_limits_and_warn_of_caches() {
     assert_eq!(shell.items("shop/").len(), 10);
     restore("--into pages/").exits(0).says("may evict the restored keys");
 
+    std::fs::write(home.path().join("ttl.csv"), "key,value,ttl_ms\npages/a,1,\npages/b,1,60000\n")
+        .unwrap();
+    shell.run("kv import ttl.csv --if-absent").exits(2).says("line 3").says("acquires a lock");
+    shell.run("kv get pages/a").exits(1);
     let rows = format!("key,value\npages/a,1\nshop/large,{}\n", "v".repeat(20_000));
     std::fs::write(home.path().join("keys.csv"), rows).unwrap();
     shell

@@ -58,6 +58,19 @@ fn quotas_are_set_shown_and_deleted_through_a_router() {
     shell.run("quota delete shop").exits(1);
     shell.ok("kv put shop/b 1");
     assert_eq!(shell.items("shop/").len(), 2);
+
+    let at_once = |line: &str| {
+        std::thread::scope(|scope| {
+            for number in 0..6 {
+                let (shell, line) = (&shell, line.replace('N', &number.to_string()));
+                scope.spawn(move || shell.ok(&line));
+            }
+        })
+    };
+    at_once("quota set N --prefix N/");
+    assert_eq!(node.of_quotas("name"), json!(["0", "1", "2", "3", "4", "5", "pages"]));
+    at_once("quota delete N");
+    node.await_quotas("name", &json!(["pages"]));
 }
 
 #[test]

@@ -59,6 +59,8 @@ pub(crate) struct Running {
     pub(crate) ending: Option<Ending>,
     /// Whether the first command that wrote something removes data.
     pub(crate) removes_first: Option<bool>,
+    /// Whether any other kind of command has written something.
+    pub(crate) has_added: bool,
     pub(crate) adds_pages: bool,
     pub(crate) activity: Activity,
     /// Whether the reads of the current command count as hits and misses.
@@ -381,6 +383,7 @@ impl Db<'_> {
             self.buffer.undo_command();
         } else if self.buffer.has_command_written() {
             self.running.removes_first.get_or_insert(command.has(Command::REMOVES));
+            self.running.has_added |= !command.has(Command::REMOVES);
         }
         self.buffer.keep_command();
         result

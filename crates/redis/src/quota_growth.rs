@@ -16,6 +16,7 @@ pub struct QuotaGrowth {
     pub old_bytes: u64,
     pub new_bytes: u64,
     /// Whether the program works off data of this quota: its first write removes or moves something, and it takes nothing from elsewhere.
+    /// A program that only replaces keys by larger ones does not.
     pub is_draining: bool,
 }
 
@@ -61,6 +62,7 @@ pub(crate) fn of_program(db: &mut Db<'_>) -> Result<Vec<QuotaGrowth>> {
     for growth in &mut all {
         growth.is_draining = db.running.removes_first == Some(true)
             && growth.old_bytes > 0
+            && !(db.running.has_added && sources.is_empty())
             && sources.iter().all(|source| *source == Some(&growth.prefix));
     }
     Ok(all)

@@ -11,10 +11,8 @@ use ringfort_types::{Monotonic, Version};
 
 /// About this fraction of the bytes is ripe in one lap, so an eviction looks at about so many keys.
 pub(crate) const RIPE_SHARE: u64 = 6;
-/// The expected size of a sample.
-const SAMPLES: u64 = 256;
-/// Bounds the sample of a cache that grows a lot during a lap.
-const SAMPLES_MAX: usize = 2048;
+/// A larger sample is halved.
+const SAMPLES_MAX: usize = 512;
 
 /// Orders keys by their last use. The version orders the writes that share a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,9 +39,9 @@ pub(crate) struct Hand {
     pub(crate) has_met_key: bool,
     /// Whether writes have waited too long during this lap.
     pub(crate) is_late: bool,
-    /// The last uses of some keys, each with the number of bytes that it stands for.
-    sample: Vec<(LastUse, u64)>,
-    /// One key is sampled for so many bytes.
+    /// The last uses of some keys, each with the bytes and the hash of its key.
+    sample: Vec<(LastUse, u64, u64)>,
+    /// One key is sampled for so many bytes. The number is a power of two.
     stride: u64,
     /// The candidates of the current step.
     found: Vec<Candidate>,
@@ -52,17 +50,18 @@ pub(crate) struct Hand {
 }
 
 impl Hand {
-    /// Begins a lap over keys that have this many bytes together.
-    pub(crate) fn begin_lap(&mut self, first: Bytes, key_bytes: u64) {
+    pub(crate) fn begin_lap(&mut self, first: Bytes) {
         self.sample.sort_unstable();
-        let mut left = self.sample.iter().map(|(_, bytes)| bytes / RIPE_SHARE).sum::<u64>();
+        let weighted =
+            self.sample.iter().map(|(last_use, bytes, _)| (*last_use, self.stride.max(*bytes)));
+        let mut left = weighted.clone().map(|(_, weight)| weight).sum::<u64>() / RIPE_SHARE;
         // One large and busy key must not pull the cutoff up to its own last use.
-        let oldest = self.sample.iter().take_while(|(_, bytes)| {
-            left.checked_sub(*bytes).inspect(|rest| left = *rest).is_some()
+        let oldest = weighted.map_while(|(last_use, weight)| {
+            left = left.checked_sub(weight)?;
+            Some(last_use)
         });
-        let cutoff = oldest.last().or(self.sample.first()).map(|(last_use, _)| *last_use);
-        *self =
-            Self { next: Some(first), cutoff, stride: key_bytes / SAMPLES + 1, ..Self::default() };
+        let cutoff = oldest.last().or(self.sample.first().map(|(last_use, ..)| *last_use));
+        *self = Self { next: Some(first), cutoff, stride: 1, ..Self::default() };
     }
 
     /// Looks at a key, which has this hash. A hurried step considers every key.
@@ -81,8 +80,12 @@ impl Hand {
                 bytes,
             });
         }
-        if !is_ripe && hash % self.stride < bytes && self.sample.len() < SAMPLES_MAX {
-            self.sample.push((last_use, bytes.max(self.stride)));
+        if !is_ripe && hash & (self.stride - 1) < bytes {
+            self.sample.push((last_use, bytes, hash));
+        }
+        while self.sample.len() > SAMPLES_MAX && self.stride < 1 << 48 {
+            self.stride *= 2;
+            self.sample.retain(|(_, bytes, hash)| hash & (self.stride - 1) < *bytes);
         }
         self.has_met_key = true;
     }
@@ -114,7 +117,7 @@ mod tests {
 
     /// Runs a lap over keys with these sizes, whose ages fall. Returns the positions of the candidates.
     fn lap(hand: &mut Hand, sizes: &[u64], is_hurried: bool) -> Vec<u64> {
-        hand.begin_lap(Bytes::new(), sizes.iter().sum());
+        hand.begin_lap(Bytes::new());
         for (key, bytes) in (0_u64..).zip(sizes) {
             let (name, last_use) =
                 (key.to_be_bytes(), LastUse { time: Monotonic(0), version: Version(key) });

@@ -21,7 +21,7 @@ use crate::machine::MachineError;
 const STEP_ROWS: usize = 512;
 /// The most keys of one eviction. A cache has one eviction under way in each shard.
 const VICTIMS_MAX: usize = 2048;
-/// The pause after a lap that has met only locked keys.
+/// The pause after a lap that has met only keys that cannot be evicted.
 const REST: Duration = Duration::from_millis(100);
 
 /// One cache in one shard.
@@ -132,9 +132,7 @@ impl Replica {
                 }
                 // An earlier start of the next lap would find the same keys again.
                 if cache.hand.next.is_none() && ripe == 0 && is_applied {
-                    cache
-                        .hand
-                        .begin_lap(layout::data_key(NamespaceId::default(), &prefix), key_bytes);
+                    cache.hand.begin_lap(layout::data_key(NamespaceId::default(), &prefix));
                     demand.bytes = if demand.ends_with_lap { 0 } else { demand.bytes };
                     continue;
                 }
@@ -158,10 +156,7 @@ impl Replica {
     fn evictable_part(&self, position: usize) -> Option<(Bytes, u64)> {
         let (quota, record) =
             (self.quotas().list.get(position)?, &self.quota_counters()[position].record);
-        let overlaps =
-            |other: &[u8]| other.starts_with(&quota.prefix) || quota.prefix.starts_with(other);
-        let is_held = self.restoring().is_some_and(|closed| overlaps(closed))
-            || self.locked_databases().keys().any(|database| overlaps(&keys::tag(*database)));
+        let is_held = self.locked_databases().keys().any(|it| quota.overlaps(&keys::tag(*it)));
         let has_keys = record.uncounted.is_none() && record.tally.keys > 0;
         (quota.evicts() && has_keys && !is_held && self.serves() && self.machine.is_primary())
             .then(|| (quota.prefix.clone(), record.tally.key_bytes))
@@ -191,7 +186,7 @@ impl Replica {
         let (engine, mut rows, mut next, mut result) = (&*engine, 0, None, Ok(()));
         let scanned = engine.scan_heads(self.group, range, STEP_ROWS, &mut |data_key, head| {
             rows += 1;
-            next = end_of_pages(data_key);
+            next = self.end_of_spared(&data_key[DATA_PREFIX_BYTES..]);
             if next.is_none() && !self.machine.locks.holds(data_key) {
                 result = self.visit((engine, now), cache, (data_key, head), is_hurried);
             }
@@ -206,6 +201,15 @@ impl Replica {
             cache.rests_until = now + REST;
         }
         result.map(|()| Some(rows + scanned.skipped))
+    }
+
+    /// If a key is among the pages and scripts of a Redis database, or in the range of a restore, returns the end of those keys.
+    fn end_of_spared(&self, key: &[u8]) -> Option<Bytes> {
+        let prefix = match keys::split(key) {
+            Some((_, [keys::INTERNAL, name @ ..])) => &key[..key.len() - name.len()],
+            _ => self.restoring().filter(|closed| key.starts_with(closed))?,
+        };
+        Some(layout::data_end_of_prefix(NamespaceId::default(), prefix))
     }
 
     fn visit(
@@ -260,13 +264,4 @@ impl Replica {
         }
         freed
     }
-}
-
-/// If a key is a page or a script of a Redis database, returns the end of all such keys of that database.
-fn end_of_pages(data_key: &[u8]) -> Option<Bytes> {
-    let (database, [keys::INTERNAL, ..]) = keys::split(&data_key[DATA_PREFIX_BYTES..])? else {
-        return None;
-    };
-    let internal = [&keys::tag(database)[..], &[keys::INTERNAL]].concat();
-    Some(layout::data_end_of_prefix(NamespaceId::default(), &internal))
 }

@@ -1,11 +1,12 @@
 //! The usage of one quota in all shards, as far as a worker knows it, and the rule by which that quota admits growth.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ringfort_replica::Pressure;
 use ringfort_request::quota::{Quota, QuotaStatus};
 use ringfort_request::{Refusal, UsageFigures};
-use ringfort_types::{Monotonic, ShardId};
+use ringfort_types::{Key, Monotonic, ShardId};
 
 /// Eviction keeps this fraction of a cache free.
 const FREE_SHARE: u64 = 16;
@@ -15,6 +16,8 @@ const WRITE_SHARE: u64 = 8;
 const STUCK_AFTER: Duration = Duration::from_millis(500);
 /// By how much Redis programs that work off a full quota may let the quota grow.
 const DRAIN_BYTES_MAX: u64 = 8 << 20;
+/// Half of that allowance is kept for programs that grow by at most this much, such as the claim of a job.
+const SMALL_DRAIN_BYTES: u64 = 16 << 10;
 /// No true figure of a shard is larger. The bound keeps sums from overflowing.
 const FIGURE_MAX: u64 = 1 << 46;
 
@@ -57,6 +60,8 @@ pub(super) struct Account {
     keys: u64,
     /// The growth that this worker has admitted, and that has not been applied.
     pub(super) charged: u64,
+    /// The keys with whose removal a charged command has paid for its growth.
+    pub(super) spent: BTreeSet<Key>,
     /// The growth that was admitted beyond the limit, so that the quota can be worked off.
     drained: u64,
     /// The bytes that this worker has evicted, and those that it has admitted, since the cache exceeded its limit.
@@ -171,6 +176,7 @@ impl Account {
 
     /// `is_draining` says whether the write is a Redis program that works off the quota's data.
     pub(super) fn judge(&mut self, now: Monotonic, growth: u64, is_draining: bool) -> Verdict {
+        let allowance = DRAIN_BYTES_MAX / if growth > SMALL_DRAIN_BYTES { 2 } else { 1 };
         if growth == 0 || self.has_room(growth) {
             Verdict::Admit
         } else if self.is_too_large(growth) {
@@ -179,7 +185,7 @@ impl Account {
             self.blocked_since = self.blocked_since.or((self.used >= self.limit()).then_some(now));
             Verdict::Wait(self.id)
         } else if self.quota.evicts() && self.keys > 0
-            || is_draining && self.drained + growth <= DRAIN_BYTES_MAX
+            || is_draining && self.drained + growth <= allowance
         {
             Verdict::Admit
         } else if self.used + growth <= self.limit() {

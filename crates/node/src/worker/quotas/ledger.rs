@@ -7,6 +7,7 @@ use ringfort_redis::QuotaGrowth;
 use ringfort_replica::Ticket;
 use ringfort_request::quota::{Quota, Quotas};
 use ringfort_request::redis::keys;
+use ringfort_request::{Code, Refusal};
 use ringfort_types::Monotonic;
 
 use super::account::{Account, Verdict};
@@ -67,12 +68,24 @@ impl Ledger {
         self.positions.get(&id).is_some_and(|position| self.accounts[*position].awaits_eviction())
     }
 
-    /// Whether such a cache has keys of a Redis database.
-    pub(in crate::worker) fn awaits_eviction_in(&self, database: u32) -> bool {
-        self.accounts.iter().filter(|account| account.awaits_eviction()).any(|account| {
-            let (prefix, tag) = (&account.quota.prefix, keys::tag(database));
-            prefix.starts_with(&tag) || tag.starts_with(prefix)
-        })
+    /// The id of such a cache that has keys of a Redis database.
+    pub(in crate::worker) fn full_cache_in(&self, database: u32) -> Option<u64> {
+        let mut full = self.accounts.iter().filter(|account| account.awaits_eviction());
+        full.find(|account| account.quota.overlaps(&keys::tag(database))).map(|account| account.id)
+    }
+
+    /// Counts a write that has waited for a quota in vain, and returns its refusal.
+    pub(in crate::worker) fn give_up(&mut self, id: u64) -> Refusal {
+        let name = self.account_mut(id).map_or("of the key".into(), |account| {
+            account.refused += 1;
+            format!("\"{}\"", account.quota.name)
+        });
+        Refusal::not_applied(
+            Code::Overloaded,
+            format!(
+                "the quota {name} is full at the moment, because evictions or other writes have not finished; retry the request shortly"
+            ),
+        )
     }
 
     /// Decides about the writes of a Redis program, and counts a refusal.

@@ -95,8 +95,15 @@ impl QuotaState {
         let replica = &replicas.get(group).ok()?.replica;
         let stored =
             |operation: &Operation| replica.stored_usage(replicas.engine.as_ref(), operation);
-        (replica.leads() && replica.not_primary().is_none())
-            .then(|| self.ledger.judge(now, operations, stored))
+        let applies = replica.leads() && replica.not_primary().is_none();
+        let verdict = applies.then(|| self.ledger.judge(now, operations, stored))?;
+        // The usage may already include an earlier attempt of this write, which a new leader has not applied yet.
+        Some(match (verdict, self.ledger.judged.first()) {
+            (Verdict::Refuse(_), Some(charge)) if !replica.has_applied_to_current_term() => {
+                Verdict::Wait(self.ledger.accounts[charge.position].id)
+            }
+            (verdict, _) => verdict,
+        })
     }
 
     fn size_tables(&mut self, now: Monotonic, memory_bytes: u64) {
@@ -226,7 +233,9 @@ pub(super) fn tick(worker: &mut Worker, now: Monotonic) {
     let (state, workers) = (&mut worker.quotas, worker.config.workers);
     state.refusing.clear();
     state.led.retain(|shard| worker.replicas.of_shard(*shard).is_ok());
-    state.size_tables(now, worker.disk.memory.limit() / u64::from(workers));
+    let memory_bytes =
+        Some(worker.disk.memory.limit()).filter(|known| *known > 0).unwrap_or(u64::MAX);
+    state.size_tables(now, memory_bytes / u64::from(workers));
     state.ledger.retain(|ticket| worker.requests.pending.contains(ticket));
     state.evictions.handle_tick(now, &mut state.ledger, (&state.led, &worker.replicas));
     state.due |= !state.evictions.is_idle() || !state.behind.is_empty();

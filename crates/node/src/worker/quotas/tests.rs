@@ -40,8 +40,10 @@ fn late_figures_and_those_of_unknown_shards_change_nothing() {
 #[test]
 fn programs_that_drain_a_full_quota_share_one_allowance() {
     let mut account = full(false);
-    assert_eq!(account.judge(START, 8 << 20, true), Verdict::Admit);
-    account.charge(0, 8 << 20);
+    account.charge(0, 4 << 20);
+    assert!(matches!(account.judge(START, 100_000, true), Verdict::Refuse(_)));
+    assert_eq!(account.judge(START, 10, true), Verdict::Admit);
+    account.charge(0, 4 << 20);
     assert!(matches!(account.judge(START, 10, true), Verdict::Refuse(_)));
     account.charge(10, 0);
     assert_eq!(account.judge(START, 10, true), Verdict::Admit);

@@ -276,7 +276,7 @@ fn admit(worker: &mut Worker, group: GroupId, request: &RedisRequest) -> Option<
     let crowds_out_others = request.is_write()
         && rounds.by_database.get(&request.database).is_some_and(|own| exceeds(*own, LOCKED_SHARE))
         && !replica.locked_databases().contains_key(&request.database)
-        && worker.quotas.ledger.awaits_eviction_in(request.database);
+        && worker.quotas.ledger.full_cache_in(request.database).is_some();
     (crowds_out_others || exceeds(load, 1)).then(|| worker.overloaded(request.is_write()))
 }
 
@@ -376,7 +376,7 @@ pub(super) fn tick(worker: &mut Worker, now: Monotonic) {
 }
 
 /// The result of a request whose time has passed.
-fn late_result(worker: &Worker, now: Monotonic, waiting: &Waiting) -> RequestResult {
+fn late_result(worker: &mut Worker, now: Monotonic, waiting: &Waiting) -> RequestResult {
     if waiting.is_running && worker.config.guards.has(NodeGuard::LongProgramsAreInDoubt) {
         return Ok(
             RedisAnswer { ending: Some(Ending::Running(())), ..RedisAnswer::default() }.into()
@@ -384,7 +384,12 @@ fn late_result(worker: &Worker, now: Monotonic, waiting: &Waiting) -> RequestRes
     }
     let holder =
         worker.long_programs(now).into_iter().find(|it| it.database == waiting.request.database);
-    let detail = "the request's time passed while it waited for a lock, the disk, room in a cache, or its turn";
+    if holder.is_none()
+        && let Some(quota) = waiting.awaited_quota
+    {
+        return Err(worker.quotas.ledger.give_up(quota));
+    }
+    let detail = "the request's time passed while it waited for a lock, the disk, or its turn";
     let refusal = holder.map_or(Refusal::new(Code::Timeout, detail), |holder| {
         Refusal::of(Cause::DatabaseBusy).with_detail(holder.to_string())
     });

@@ -62,6 +62,8 @@ pub(super) struct Waiting {
     pub(super) has_large_answer: bool,
     /// An earlier run has added pages while the sweeper was behind.
     pub(super) awaits_sweeper: bool,
+    /// The id of the quota that had no room for the last run.
+    pub(super) awaited_quota: Option<u64>,
     /// Why a node has no room, if that will not change by itself.
     pub(super) lacks_room: Option<String>,
 }
@@ -84,6 +86,7 @@ impl Waiting {
             seed: None,
             has_large_answer: false,
             awaits_sweeper: false,
+            awaited_quota: None,
             lacks_room: None,
         }
     }

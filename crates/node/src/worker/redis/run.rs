@@ -332,13 +332,13 @@ impl<'a> Runner<'a> {
             sees_removals: guards.has(NodeGuard::WatchSeesRemovals),
         };
         let mut store = RedisReader::new((self.replica, self.engine), self.now, reading);
-        let mut awaited_quota = None;
+        waiting.awaited_quota = None;
         let admit = &mut |growth: Growth| {
             waiting.awaits_sweeper = self.is_sweeper_behind && growth.adds_pages;
             let admission = match self.ledger.judge_program(self.now, &growth.quotas, false) {
                 Verdict::Refuse(refusal) => Admission::Refuse(refusal.detail.into_owned()),
                 Verdict::Wait(quota) => {
-                    awaited_quota = Some(Pause::Quota(quota));
+                    waiting.awaited_quota = Some(quota);
                     Admission::Wait
                 }
                 Verdict::Admit if waiting.awaits_sweeper => Admission::Wait,
@@ -361,7 +361,9 @@ impl<'a> Runner<'a> {
             Err(Obstacle::Lock) => Pause::Lock,
             Err(Obstacle::Expiry) => Pause::Round,
             Err(Obstacle::Room) if waiting.awaits_sweeper => Pause::Tick,
-            Err(Obstacle::Room) => awaited_quota.unwrap_or(Pause::Room(room.wanted)),
+            Err(Obstacle::Room) => {
+                waiting.awaited_quota.map_or(Pause::Room(room.wanted), Pause::Quota)
+            }
             Err(Obstacle::Answers | Obstacle::Disk | Obstacle::Failure) => Pause::Tick,
         };
         (Ran::Paused(pause), hits)

@@ -13,7 +13,7 @@ use ringfort_request::{
 use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, Outcome, ShardId, shard_of_token};
 
 use super::follows;
-use super::large::{Command, quota_is_busy};
+use super::large::Command;
 use super::stale::is_recent;
 use super::table::Wanted;
 use crate::guard::NodeGuard;
@@ -269,7 +269,7 @@ impl Worker {
             return Err(self.overloaded(command.kind == Kind::Write));
         }
         if self.has_to_wait(now, command) {
-            return self.wait_as_large(now, command, None, waiter);
+            return self.wait_as_large(now, command, waiter);
         }
         self.enqueue_now(now, now, command, waiter)
     }
@@ -308,10 +308,10 @@ impl Worker {
             None => false,
             // A repeated write gets its first answer, and adds nothing.
             _ if open.replica.remembers(engine, identity, operations) => false,
-            Some(Verdict::Wait(quota)) if accepted == now => {
-                return self.wait_as_large(now, command, Some(quota), waiter);
+            Some(Verdict::Wait(_)) if accepted == now => {
+                return self.wait_as_large(now, command, waiter);
             }
-            Some(Verdict::Wait(_)) => return Err(quota_is_busy(self)),
+            Some(Verdict::Wait(quota)) => return Err(self.quotas.ledger.give_up(quota)),
             Some(Verdict::Refuse(refusal)) => {
                 self.quotas.ledger.count_refusal();
                 return Err(refusal);
@@ -506,6 +506,6 @@ pub(in crate::worker) fn refused(
 }
 
 /// Gives a refusal the outcome of a command that was not enqueued.
-fn unqueued(kind: Kind, refusal: Refusal) -> Refusal {
+pub(super) fn unqueued(kind: Kind, refusal: Refusal) -> Refusal {
     Refusal { outcome: (kind == Kind::Write).then_some(Outcome::NotApplied), ..refusal }
 }

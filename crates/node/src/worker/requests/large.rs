@@ -26,11 +26,12 @@ use ringfort_proto::RequestId;
 use ringfort_replica::Replica;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE, SessionWrite};
 use ringfort_request::{
-    Batch, Code, Context, Identity, Operation, Refusal, Request, Stage, Stages, TxnStep, Write,
+    Batch, Cause, Code, Context, Identity, Operation, Refusal, Request, Stage, Stages, TxnStep,
+    Write,
 };
 use ringfort_types::{GroupId, Key, Monotonic};
 
-use super::dispatch::{Place, growth_of, refused};
+use super::dispatch::{Place, growth_of, refused, unqueued};
 use crate::large_window::LargeWindow;
 use crate::pending::Kind;
 use crate::worker::quotas::Verdict;
@@ -43,7 +44,6 @@ const ANSWER_TIME: Duration = Duration::from_millis(100);
 const QUOTA_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The writes that wait for one quota may take this fraction of the worker's limits.
 const QUOTA_SHARE: usize = 16;
-const QUOTA_IS_BUSY: &str = "the quota of the key is full at the moment, because evictions or other writes have not finished; retry the request shortly";
 
 /// A command on its way into a replica's queue.
 #[derive(Debug)]
@@ -212,18 +212,24 @@ impl Worker {
         &mut self,
         now: Monotonic,
         command: &Command<'_>,
-        quota: Option<u64>,
         waiter: impl FnOnce() -> Waiter,
     ) -> Result<(), Refusal> {
         let bytes = value_bytes(command.operations);
         if self.replicas.load().bytes + self.large.bytes + bytes > self.config.unapplied_bytes_max {
             return Err(self.overloaded(command.kind == Kind::Write));
         }
-        if let Some((len, bytes)) = quota.and_then(|id| self.large.by_quota.get(&id))
+        let verdict = self.quotas.judge(
+            now,
+            (&self.replicas, command.group),
+            (command.operations, command.step),
+        );
+        let quota = if let Some(Verdict::Wait(id)) = verdict { Some(id) } else { None };
+        if let Some(id) = quota
+            && let Some((len, bytes)) = self.large.by_quota.get(&id)
             && (len * QUOTA_SHARE >= self.config.requests_max
                 || bytes * QUOTA_SHARE > self.config.unapplied_bytes_max)
         {
-            return Err(quota_is_busy(self));
+            return Err(self.quotas.ledger.give_up(id));
         }
         self.stats.writes_put_off += 1;
         self.large.push(Waiting {
@@ -360,10 +366,20 @@ impl Worker {
         let take = || waiter.take().unwrap_or(Waiter::DISCARD);
         let Err(refusal) = self.enqueue_now(now, since, &command, take) else { return };
         let keys: BTreeSet<Key> = operations.iter().map(|each| each.key().clone()).collect();
-        let behind = self.large.take(|waiting| waiting.touches(group, &keys));
+        let batch_of = |waiter: &Waiter| {
+            if let Waiter::Part { gathering, .. } = waiter { Some(*gathering) } else { None }
+        };
+        // A full quota has to take reads, and the deletes of other requests.
+        let is_spared = |other: &Waiting| {
+            refusal.has_cause(&Cause::QuotaExceeded)
+                && (other.kind == Kind::Read
+                    || batch_of(&other.waiter)
+                        .is_none_or(|it| Some(it) != waiter.as_ref().and_then(batch_of)))
+        };
+        let behind = self.large.take(|other| other.touches(group, &keys) && !is_spared(other));
         self.answer_all(waiter.map(|waiter| (waiter, Err(refusal.clone()))));
         let detail = format!("an earlier write of the same key was refused: {}", refusal.detail);
-        self.refuse_waiting(behind, refusal.code, &detail);
+        self.refuse_waiting(behind, &refusal.with_detail(detail));
     }
 
     /// Refuses the waiting operations of a batch, because a replica has refused another one after it was enqueued.
@@ -371,23 +387,26 @@ impl Worker {
         let rest = self.large.take(
             |waiting| matches!(waiting.waiter, Waiter::Part { gathering, .. } if gathering == batch),
         );
-        self.refuse_waiting(rest, code, "another operation of the batch was refused");
+        self.refuse_waiting(
+            rest,
+            &Refusal::new(code, "another operation of the batch was refused"),
+        );
     }
 
-    fn refuse_waiting(&mut self, commands: Vec<Waiting>, code: Code, detail: &str) {
+    fn refuse_waiting(&mut self, commands: Vec<Waiting>, refusal: &Refusal) {
         for Waiting { waiter, kind, since, .. } in commands {
             let stages = Stages::default().with(Stage::Queue, self.now.since(since));
-            self.answer_after(stages, waiter, Err(refused(kind, code, detail.to_owned())));
+            self.answer_after(stages, waiter, Err(unqueued(kind, refusal.clone())));
         }
     }
 
     /// Refuses waiting commands whose deadline has passed.
     pub(in crate::worker) fn expire_large(&mut self, now: Monotonic) {
-        let late = self.large.take(|waiting| waiting.context.deadline <= now + ANSWER_TIME);
-        let (of_quotas, late): (Vec<_>, Vec<_>) =
-            late.into_iter().partition(|it| it.quota.is_some());
-        self.stats.refused += of_quotas.len() as u64;
-        self.refuse_waiting(of_quotas, Code::Overloaded, QUOTA_IS_BUSY);
+        let mut late = self.large.take(|waiting| waiting.context.deadline <= now + ANSWER_TIME);
+        for waiting in Vec::from_iter(late.extract_if(.., |it| it.quota.is_some())) {
+            let refusal = self.quotas.ledger.give_up(waiting.quota.unwrap_or_default());
+            self.refuse_waiting(vec![waiting], &refusal);
+        }
         let (code, detail) = if self.disk.eviction.has_waiting(now) {
             self.stats.refused += late.len() as u64;
             (
@@ -404,13 +423,8 @@ impl Worker {
             };
             (Code::Timeout, detail)
         };
-        self.refuse_waiting(late, code, detail);
+        self.refuse_waiting(late, &Refusal::new(code, detail));
     }
-}
-
-/// Refuses a write that cannot wait for its quota any longer.
-pub(super) fn quota_is_busy(worker: &mut Worker) -> Refusal {
-    worker.overloaded(true).with_detail(QUOTA_IS_BUSY)
 }
 
 /// Bytes of the values that operations write to the log.

@@ -3,7 +3,12 @@ use std::time::Duration;
 use ringfort_cluster::control::Command;
 use ringfort_node::KeyRequest;
 use ringfort_request::quota::QuotaStatus;
-use ringfort_request::{Batch, Cause, Code, Condition, Identity, Operation, QuotaChange, Refusal};
+use ringfort_request::redis::keys::{CollectionHead, Kind, Pages};
+use ringfort_request::{
+    Batch, Cause, Code, Condition, Identity, Operation, QuotaChange, Refusal, RestoreStep,
+    ShardStep, ShardWrite,
+};
+use ringfort_types::ShardId;
 
 use super::admin::quota;
 use super::{batch, key, put};
@@ -60,6 +65,23 @@ impl Scene {
 
     fn count(&mut self, prefix: &str) -> usize {
         self.run.list_all(prefix.as_bytes()).unwrap().len()
+    }
+
+    /// Closes a range of the first shard, as an interrupted restore does.
+    fn close(&mut self, prefix: String) {
+        let step = RestoreStep {
+            prefix: prefix.into(),
+            plan: Some("plan".into()),
+            ..RestoreStep::default()
+        };
+        self.answer(
+            ShardWrite {
+                shard: ShardId(0),
+                step: ShardStep::Restore(step.into()),
+                identity: Identity::None,
+            }
+            .into(),
+        );
     }
 
     fn in_database(&self, prefix: &str) -> String {
@@ -159,6 +181,7 @@ fn redis_programs_can_drain_a_full_quota_but_cannot_bypass_it() {
             "RENAME outside q:new",
             "RENAME outside q:small",
             "COPY q:jobs q:copy",
+            "MULTI;DEL q:small;SET q:small larger;EXEC",
         ] {
             assert!(scene.call(0, growth).contains("OOM"), "{growth}");
         }
@@ -276,4 +299,61 @@ fn writes_to_a_full_redis_cache_go_on_through_long_programs_and_a_failover() {
         assert!(scene.run.quota_statuses().all(|it| it.quotas[0].used_bytes < 57_000));
     }
     scene.run.swept_database().unwrap();
+}
+
+#[test]
+fn a_deleted_key_pays_for_only_one_of_several_concurrent_writes() {
+    let mut scene = three_nodes();
+    let prefix = &scene.in_database("");
+    scene.fill(prefix, 0..5);
+    scene.set(prefix, 5000, false);
+    let delete =
+        Operation::Delete { key: kilobyte(prefix, 0).key().clone(), condition: Condition::Always };
+    let swap =
+        |number| Batch { atomic: true, ..batch(vec![delete.clone(), kilobyte(prefix, number)]) };
+    let requests = [10, 11, 12, 0].map(|number| scene.native(KeyRequest::Batch(swap(number))));
+    scene.pass(SECOND);
+    assert_eq!(requests.map(|it| scene.replies[&it].results.is_ok()), [true, false, false, false]);
+    assert_eq!(scene.usage().used_bytes, 5000);
+}
+
+#[test]
+fn other_apis_cannot_hide_data_in_a_redis_database_and_a_refused_put_spares_reads() {
+    let mut scene = Scene::with(1, 1, |_| ());
+    scene.set("{redis0}/", 1000, false);
+    let (mut head, pages) = (Vec::new(), Some(Pages { id: 1, bytes: 0, checksum: 0 }));
+    CollectionHead { kind: Kind::List, elements: 1, pages }.encode(&mut head);
+    let forged = Operation::PutKeepingTtl {
+        key: key("{redis0}/l"),
+        value: head.into(),
+        condition: Condition::Always,
+    };
+    let refusals =
+        scene.refusals([forged, put("{redis0}~p1", 9), put("{redis0}~i", 9), put("{redis1}~x", 9)]);
+    assert_eq!(Vec::from_iter(refusals.iter().map(|it| it.code)), [Code::InvalidArgument; 2]);
+    let refusals = scene.refusals([
+        put("{redis0}/a", 600),
+        put("{redis0}/b", 600),
+        Operation::Get { key: key("{redis0}/b") },
+    ]);
+    assert_eq!(refusals.len(), 1);
+}
+
+#[test]
+fn a_cache_evicts_around_a_restore_and_harms_no_other_tenant_if_it_cannot() {
+    let mut scene = Scene::with(1, 1, |run| run.mix.limits.bulk_write_bytes = 100);
+    let [cache, closed, open] = ["", "closed", "open"].map(|it| scene.in_database(it));
+    scene.fill(&closed, 0..900);
+    scene.set(&cache, 1_000_000, true);
+    scene.close(closed);
+    scene.fill(&open, 0..200);
+    scene.change(&QuotaChange::Set(quota(&cache, Some(800_000), true)));
+    scene.pass(5 * SECOND);
+    for number in 0..100 {
+        scene.native(KeyRequest::Batch(batch(vec![put(&format!("{open}{number}"), 90_000)])));
+    }
+    assert_eq!(scene.refusals([put("other", 90_000)]), []);
+    scene.pass(5 * SECOND);
+    let status = scene.run.quota_statuses().next().unwrap().quotas.remove(0);
+    assert!(status.keys == 900 && status.refused > 90, "{status:?}");
 }

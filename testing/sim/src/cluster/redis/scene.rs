@@ -37,7 +37,7 @@ pub(in crate::cluster) struct Scene {
     pub(in crate::cluster) follower: usize,
     pub(super) clients: Vec<Client>,
     /// By the number of the request.
-    pub(super) replies: BTreeMap<u64, Reply>,
+    pub(in crate::cluster) replies: BTreeMap<u64, Reply>,
     last_request: u64,
 }
 

@@ -181,7 +181,7 @@ impl Program {
             (Phase::Locking, Some(record)) => Some(self.start(parts, record)),
             (Phase::Locking, None)
                 if parts.now.since(self.progressed) < CACHE_WAIT_MAX
-                    && parts.ledger.awaits_eviction_in(database) =>
+                    && parts.ledger.full_cache_in(database).is_some() =>
             {
                 None
             }

@@ -125,7 +125,7 @@ impl Round {
                 {
                     return Err(Obstacle::Answers.into());
                 }
-                check_room(&mut db, admit).map(|()| ending)
+                check_room(&mut db, program, admit).map(|()| ending)
             });
             let work = Duration::from_nanos(db.work().min(WORK_MAX));
             self.work += work;
@@ -314,13 +314,35 @@ pub(crate) fn growth_of(db: &mut Db<'_>) -> Result<Option<Growth>> {
     }))
 }
 
-fn check_room(db: &mut Db<'_>, admit: &mut dyn FnMut(Growth) -> Admission) -> Result<()> {
-    match growth_of(db)?.map_or(Admission::Admit, admit) {
+fn check_room(
+    db: &mut Db<'_>,
+    program: &Program,
+    admit: &mut dyn FnMut(Growth) -> Admission,
+) -> Result<()> {
+    match growth_of(db)?.map_or(Admission::Admit, &mut *admit) {
         Admission::Admit => Ok(()),
         Admission::Wait => Err(Obstacle::Room.into()),
-        Admission::Refuse(detail) => Err(format!("OOM command not allowed: {detail}").into()),
+        Admission::Refuse(detail) => {
+            keep_scripts(db, program, admit);
+            Err(format!("OOM command not allowed: {detail}").into())
+        }
     }
 }
+
+/// Undoes a refused program, but stores its scripts if the node has room for them. After one `EVAL`, clients send only the digest.
+#[cfg(feature = "lua")]
+fn keep_scripts(db: &mut Db<'_>, program: &Program, admit: &mut dyn FnMut(Growth) -> Admission) {
+    db.buffer.undo_program();
+    (db.running.removes_first, db.running.adds_pages) = (None, false);
+    // After a failure, the client gets `NOSCRIPT`, and sends the script again.
+    let growth = crate::script::remember(db, program).and_then(|()| growth_of(db));
+    if growth.is_ok_and(|growth| growth.map(admit) == Some(Admission::Admit)) {
+        db.buffer.keep_program();
+    }
+}
+
+#[cfg(not(feature = "lua"))]
+fn keep_scripts(_: &mut Db<'_>, _: &Program, _: &mut dyn FnMut(Growth) -> Admission) {}
 
 /// Lets the disk read the keys of all programs at once, instead of one key in each attempt.
 fn prefetch(db: &mut Db<'_>, programs: &[Program]) {

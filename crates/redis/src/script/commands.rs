@@ -1,6 +1,7 @@
 //! `EVAL`, its variants, and `SCRIPT`.
 
 use bytes::Bytes;
+use ringfort_request::redis::Program;
 
 use super::interpreter::{Interpreter, Script};
 use super::source::{self, Digest};
@@ -29,6 +30,21 @@ pub(crate) fn eval(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
         db.running.removes_first.get_or_insert(true);
     }
     reply
+}
+
+/// Stores the scripts of a program's `EVAL` commands without running them.
+pub(crate) fn remember(db: &mut Db<'_>, program: &Program) -> Result<()> {
+    for call in &program.calls {
+        if let [name, text, ..] = &call.arguments[..]
+            && name.eq_ignore_ascii_case(b"eval")
+        {
+            let (digest, _) = compile(db, text)?;
+            if store::put(db, Origin::Eval, &digest, text)? {
+                db.running.removes_first = Some(false);
+            }
+        }
+    }
+    Ok(())
 }
 
 /// The request may be a read, which cannot store the script.

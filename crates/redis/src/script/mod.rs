@@ -22,6 +22,6 @@ mod store;
 mod survey;
 mod values;
 
-pub(crate) use commands::{eval, eval_ro, evalsha, evalsha_ro, script};
+pub(crate) use commands::{eval, eval_ro, evalsha, evalsha_ro, remember, script};
 pub(crate) use interpreter::Interpreter;
 pub(crate) use meter::SavedMeter;

@@ -240,7 +240,7 @@ impl Replica {
         demand: Demand,
     ) -> u64 {
         let (mut victims, mut freed, mut payload_bytes) = (Vec::new(), 0, 0);
-        // Otherwise a cache whose keys are all in constant use could never make room.
+        // Otherwise a cache whose keys are all rewritten constantly could never make room.
         let is_forced = demand.pressure == Pressure::Stuck;
         while freed < demand.bytes
             && victims.len() < VICTIMS_MAX
@@ -248,8 +248,7 @@ impl Replica {
             && let Some(candidate) = cache.hand.pop()
         {
             let (key, last_use) = (&candidate.data_key[DATA_PREFIX_BYTES..], candidate.last_use);
-            if is_forced || cache.reads.time_of(xxh3_64_with_seed(key, self.seed)) <= last_use.time
-            {
+            if cache.reads.time_of(xxh3_64_with_seed(key, self.seed)) <= last_use.time {
                 self.rounds.is_queued |= keys::is_name(key);
                 (freed, payload_bytes) = (freed + candidate.bytes, payload_bytes + key.len());
                 let version_max = if is_forced { u64::MAX } else { last_use.version.0 };

@@ -167,7 +167,13 @@ impl Account {
     /// Whether this much growth fits without any doubt.
     #[inline]
     pub(super) fn has_room(&self, growth: u64) -> bool {
-        self.used + self.charged + growth <= self.limit() && !self.is_too_large(growth)
+        self.has_room_after(0, growth)
+    }
+
+    #[inline]
+    pub(super) fn has_room_after(&self, freed: u64, growth: u64) -> bool {
+        (self.used + self.charged + growth).saturating_sub(freed) <= self.limit()
+            && !self.is_too_large(growth)
     }
 
     pub(super) fn is_too_large(&self, growth: u64) -> bool {

@@ -27,8 +27,10 @@ pub(in crate::worker) struct Ledger {
     positions: BTreeMap<u64, usize>,
     /// The charges of writes under way, in the order of their tickets.
     charges: VecDeque<(Ticket, Charge)>,
-    /// The charges of the write or the round that is about to get its ticket.
+    /// The charges of the round that is about to get its ticket.
     open: Vec<Charge>,
+    /// What the programs of that round free. The later programs of the round may use that room.
+    freed: Vec<Charge>,
     /// The growth of the command that was judged last.
     pub(super) judged: Vec<Charge>,
 }
@@ -103,6 +105,11 @@ impl Ledger {
             };
             let (account, growth) =
                 (&mut self.accounts[position], each.new_bytes.saturating_sub(each.old_bytes));
+            let freed =
+                self.freed.iter().find(|it| it.position == position).map_or(0, |it| it.bytes);
+            if account.has_room_after(freed, growth) {
+                continue;
+            }
             let refusal = match account.judge(now, growth, each.is_draining) {
                 Verdict::Wait(id) if !is_long => return Verdict::Wait(id),
                 Verdict::Wait(_) if account.is_far_over() => account.refusal(growth),
@@ -119,6 +126,7 @@ impl Ledger {
     pub(in crate::worker) fn charge_program(&mut self, all: &[QuotaGrowth]) {
         for each in all {
             if let Some(position) = self.definitions.position_of_prefix(&each.prefix) {
+                add(&mut self.freed, position, each.old_bytes.saturating_sub(each.new_bytes));
                 add(
                     &mut self.open,
                     position,
@@ -138,6 +146,7 @@ impl Ledger {
 
     /// Keeps the charges of the last programs until the entry with this ticket is applied. Without a ticket, the charges end.
     pub(in crate::worker) fn bind(&mut self, ticket: Option<Ticket>) {
+        self.freed.clear();
         while let Some(charge) = self.open.pop() {
             match ticket {
                 Some(ticket) => self.charges.push_back((ticket, charge)),

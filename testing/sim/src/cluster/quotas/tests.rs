@@ -357,3 +357,12 @@ fn a_cache_evicts_around_a_restore_and_harms_no_other_tenant_if_it_cannot() {
     let status = scene.run.quota_statuses().next().unwrap().quotas.remove(0);
     assert!(status.keys == 900 && status.refused > 90, "{status:?}");
 }
+
+#[test]
+fn a_refused_script_can_be_called_by_its_digest() {
+    let mut scene = Scene::with(1, 1, |_| ());
+    scene.set(&scene.in_database(""), 1, false);
+    assert!(scene.call(0, r#"EVAL "return(redis.call('set','q:a',1))" 0"#).contains("OOM"));
+    assert!(scene.call(0, "EVALSHA ad3b5fc64b94527303c44f45fa552f822c0bf331 0").contains("OOM"));
+    assert_eq!(scene.call(0, "DBSIZE"), "0");
+}

@@ -77,8 +77,7 @@ impl Server {
         let (startup_responder, handoffs) =
             startup_responder::start(&listeners, options, &accounts, phases.clone(), to_formation)
                 .map_err(no_thread)?;
-        let mut disk =
-            FileDisk::new(&options.node.data_dir).map_err(system("the data directory"))?;
+        let mut disk = open_disk(options)?;
         let mut membership =
             bootstrap(&mut disk, options, certificates, &listeners, inits, phases.clone())?
                 .ok_or(StartError::Stopped)?;
@@ -199,6 +198,10 @@ fn formation_channels() -> (ClientEnds, FormationEnds) {
     let (to_formation, inits) = mpsc::channel(1);
     let (status, statuses) = watch::channel(FormationStatus::default());
     ((to_formation, statuses), (inits, status))
+}
+
+fn open_disk(options: &ServerOptions) -> Result<FileDisk, StartError> {
+    FileDisk::new(&options.node.data_dir).map_err(system("the data directory"))
 }
 
 /// Monitors the files of TLS, if there are any.

@@ -328,12 +328,7 @@ impl StorageEngine for TableEngine {
     }
 
     fn size(&self, group: GroupId) -> Result<StoreSize, EngineError> {
-        let store = self.store(group)?;
-        let tables = store.tables.as_ref().map(|(_, tables)| tables.stats()).unwrap_or_default();
-        Ok(StoreSize {
-            keys: tables.rows + store.buffered_records() as u64,
-            bytes: tables.bytes + store.buffered_bytes() as u64,
-        })
+        Ok(self.store(group)?.size())
     }
 
     fn flush_bytes(&self, group: GroupId) -> u64 {

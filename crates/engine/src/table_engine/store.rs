@@ -11,7 +11,7 @@ use super::compactions::Compactions;
 use super::merge::Merge;
 use super::pieces::TablesVersion;
 use crate::records::{KeyHasher, Record};
-use crate::store::{Generation, Range, ScanControl};
+use crate::store::{Generation, Range, ScanControl, StoreSize};
 use crate::tables::{TableError, Tables, TablesId};
 
 /// A flush under way.
@@ -111,6 +111,15 @@ impl Store {
     /// The buffers, newest first.
     pub(super) fn buffers(&self) -> impl Iterator<Item = &Buffer> {
         std::iter::once(&self.active).chain(self.frozen.iter().rev().map(Arc::as_ref))
+    }
+
+    /// An estimate of the size of the tables and the buffers together.
+    pub(super) fn size(&self) -> StoreSize {
+        let tables = self.tables.as_ref().map(|(_, tables)| tables.stats()).unwrap_or_default();
+        StoreSize {
+            keys: tables.rows + self.buffered_records() as u64,
+            bytes: tables.bytes + self.buffered_bytes() as u64,
+        }
     }
 
     /// Approximate memory of all buffers, in bytes.

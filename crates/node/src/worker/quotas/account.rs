@@ -4,12 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ringfort_replica::Pressure;
-use ringfort_request::quota::{Quota, QuotaStatus};
+use ringfort_request::quota::{FREE_SHARE, Quota, QuotaStatus};
 use ringfort_request::{Refusal, UsageFigures};
 use ringfort_types::{Key, Monotonic, ShardId};
 
-/// Eviction keeps this fraction of a cache free.
-const FREE_SHARE: u64 = 16;
 /// One write may add at most this fraction of a cache, so that it cannot empty the cache.
 const WRITE_SHARE: u64 = 8;
 /// A cache is stuck when writes have waited this long.

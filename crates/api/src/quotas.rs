@@ -116,8 +116,9 @@ fn capacity(
                 largest_later = largest_later.max(size.saturating_add(more));
             }
         }
-        // A node reserves disk space for a second copy of its largest shard.
-        let on_disk = growth + (largest_later - largest);
+        // A node reserves disk space for a second copy of its largest shard, or with `lsm` for a small part of that shard.
+        let is_lsm = cluster.engines.get(&space.node).is_some_and(|engine| engine == "lsm");
+        let on_disk = growth + (largest_later - largest) / if is_lsm { 16 } else { 1 };
         growth.saturating_sub(space.free_bytes).max(on_disk.saturating_sub(space.free_disk_bytes))
     };
     let (lack, node) = spaces.iter().map(|space| (lack(space), &space.node)).max()?;
@@ -195,10 +196,14 @@ mod tests {
 
     #[test]
     fn the_unused_part_of_the_limits_has_to_fit_into_each_node() {
-        for (prefix, needed) in [("a/", 1000), ("{a}", 1600)] {
+        for (prefix, engine, needed) in
+            [("a/", "memory", 1000), ("{a}", "memory", 1600), ("{a}", "lsm", 850)]
+        {
+            let cluster =
+                ClusterReport { engines: [("a".into(), engine.into())].into(), ..cluster() };
             let warns = |free_bytes, free_disk_bytes| {
                 let space = NodeSpace { node: "a".into(), free_bytes, free_disk_bytes };
-                capacity(&[status(prefix, 200)], &cluster(), &[space]).is_some()
+                capacity(&[status(prefix, 200)], &cluster, &[space]).is_some()
             };
             assert_eq!(
                 [warns(800, needed), warns(799, needed), warns(800, needed - 1)],

@@ -152,6 +152,10 @@ impl LsmTree {
             return;
         }
         let Ok(_changing) = self.changing.try_write() else { return };
+        // After a failed sync, the list on the disk may name files that the list in memory lacks.
+        if !self.is_unchanged() {
+            return;
+        }
         let mut replaced = self.replaced.lock().unwrap_or_else(PoisonError::into_inner);
         self.forget_unused(&mut replaced);
         let deleted = files(&self.tree).and_then(|files| {

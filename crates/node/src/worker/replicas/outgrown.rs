@@ -6,15 +6,24 @@
 //!   restart brings the replica back.
 //! - *There is no loop.* If the snapshot does not fit even then, the successor has no files to give up, and waits for space.
 
+use std::time::Duration;
+
 use ringfort_placement::Replica;
 use ringfort_types::{GroupId, Index};
 
 use crate::worker::{RESTORE, Worker, reason_of};
 
+/// A shard has one voter less during a replacement, so a short lack of space must not cause one.
+const PATIENCE: Duration = Duration::from_secs(60);
+
 impl Worker {
     /// Handles a snapshot for which the disk had no space. Unless the replica is quarantined, the snapshot is tried again.
     pub(in crate::worker) fn handle_snapshot_without_space(&mut self, group: GroupId) {
-        if self.should_make_way(group) {
+        let Ok(open) = self.replicas.get_mut(group) else { return };
+        let base = open.replica.base().applied.index;
+        open.lacks_space_since.take_if(|(_, then)| *then != base);
+        let (since, _) = *open.lacks_space_since.get_or_insert((self.now, base));
+        if self.now.since(since) >= PATIENCE && self.should_make_way(group) {
             let what = "it has fallen behind, and the disk has no space for a new copy beside the old copy";
             drop(self.close_for(group, &reason_of(true, what, RESTORE)));
         }

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use ringfort_engine::{Generation, StorageEngine};
 use ringfort_replica::{Load, Replica};
 use ringfort_request::{Code, Refusal};
-use ringfort_types::{GroupId, ReplicaId, ShardId};
+use ringfort_types::{GroupId, Index, Monotonic, ReplicaId, ShardId};
 
 use super::closed::{ClosedGroup, closed};
 use super::install::Installing;
@@ -64,6 +64,8 @@ pub(in crate::worker) struct OpenReplica {
     pub(in crate::worker) garbage: Garbage,
     /// A snapshot from another replica that is in the store and not yet recorded in the log.
     pub(in crate::worker) installing: Option<Installing>,
+    /// When a snapshot first found no space, with the index at which the replica's log began then.
+    pub(in crate::worker) lacks_space_since: Option<(Monotonic, Index)>,
     /// Whether the replica lost entries that other replicas have to send again. Its store is flushed once the entries have arrived.
     pub(in crate::worker) healing: bool,
     /// The group is in [`Replicas::dirty`].
@@ -192,6 +194,7 @@ impl Replicas {
             last_generation: generation,
             flushing: None,
             installing: None,
+            lacks_space_since: None,
             healing,
             dirty: false,
             in_backlog: false,

@@ -68,7 +68,7 @@ fn a_large_replica_without_space_for_a_snapshot_is_replaced_once() {
     let (group, old, new) =
         (GroupId::of_shard(SHARDS[0]), replica(1, DAMAGED), replica(2, DAMAGED));
     let quarantine = |trio: &mut Trio| {
-        trio.run(Duration::from_secs(15));
+        trio.run(Duration::from_secs(70));
         trio.summary(DAMAGED, SHARDS[0]).unwrap().quarantined
     };
     // The space runs out while the snapshot arrives, or when it is flushed.
@@ -82,6 +82,15 @@ fn a_large_replica_without_space_for_a_snapshot_is_replaced_once() {
         for node in 0..3 {
             trio.node(node).worker().handle_map(&Arc::new(map_with_damage(2, new)));
         }
+        trio.node(DAMAGED).worker().handle_disk_size(1024);
+        trio.run(Duration::from_secs(15));
+        assert_eq!(
+            trio.summary(DAMAGED, SHARDS[0]).unwrap().quarantined,
+            None,
+            "the lack of space may pass"
+        );
+
+        trio.node(DAMAGED).worker().handle_disk_size(u64::MAX);
         assert_eq!(quarantine(&mut trio), None, "the replica takes little of the disk");
 
         trio.node(DAMAGED).worker().handle_disk_size(1024);

@@ -402,13 +402,13 @@ impl Driver {
         Ok(())
     }
 
-    fn handle_measurement(&mut self, Measurement { space, memory }: Measurement) {
+    fn handle_measurement(&mut self, Measurement { space, memory, stored }: Measurement) {
         if let Some(member) = &mut self.member {
             member.set_disk_free(space.free);
         }
         let worker = &mut self.worker;
         worker.handle_free(space.free);
-        worker.handle_disk_size(space.total);
+        worker.handle_disk_size(space.total, space.free.saturating_add(stored));
         worker.set_room(room_of(&space, memory.memory));
         let memory = worker.set_memory(memory);
         let disk_refused = worker.set_growth_max(space.growth_max());

@@ -90,6 +90,7 @@ impl Server {
         let shared = Arc::new(Shared {
             workers: parts.iter().map(|_| Inbox::new()).collect(),
             for_flushes: parts.iter().map(|_| AtomicU64::default()).collect(),
+            stored: parts.iter().map(|_| AtomicU64::default()).collect(),
             log: to_log.clone(),
             log_stats: Arc::default(),
             disk_space: DiskSpace::new(&options.node.data_dir, parts.len()),

@@ -129,7 +129,7 @@ impl Passes {
         measurement: Option<Measurement>,
     ) -> Option<Action> {
         let Step::Measuring(survey, holdings) = &self.step else { return None };
-        let Some(Measurement { space, memory }) = measurement else {
+        let Some(Measurement { space, memory, .. }) = measurement else {
             return Some(self.suspend(now + INTERVAL, EvictionState::Off));
         };
         let space =
@@ -223,7 +223,7 @@ mod tests {
 
     fn disk(free: u64) -> Option<Measurement> {
         let space = Space { free, total: 1 << 30, segment: 100, for_flushes: 0, workers: 2 };
-        Some(Measurement { space, memory: MemoryShare::default() })
+        Some(Measurement { space, memory: MemoryShare::default(), stored: 0 })
     }
 
     fn orders(action: Option<Action>) -> Vec<Orders> {

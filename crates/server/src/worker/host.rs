@@ -120,6 +120,8 @@ pub(crate) struct Shared {
     pub(crate) formation: watch::Receiver<FormationStatus>,
     /// Bytes of the disk that each worker needs for its flushes, as of its last look.
     pub(crate) for_flushes: Vec<AtomicU64>,
+    /// The size of each worker's stores, as of the same look.
+    pub(crate) stored: Vec<AtomicU64>,
     pub(crate) started: Monotonic,
     /// The newest map that this node knows.
     pub(crate) map: RwLock<Arc<ClusterMap>>,

@@ -61,6 +61,8 @@ fn measure(host: &Host, worker: &WorkerView<'_>, (free, total): (u64, u64)) -> M
     let memory = shared.memory.measure(host.number, holdings.stored);
     shared.for_flushes[host.number].store(holdings.for_flushes(), Ordering::Relaxed);
     let for_flushes = shared.for_flushes.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum();
+    shared.stored[host.number].store(holdings.stored, Ordering::Relaxed);
+    let stored = shared.stored.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum();
     let (segment, workers) = (shared.info.segment_bytes, shared.workers.len() as u64);
-    Measurement { space: Space { free, total, segment, for_flushes, workers }, memory }
+    Measurement { space: Space { free, total, segment, for_flushes, workers }, memory, stored }
 }

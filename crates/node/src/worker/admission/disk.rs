@@ -45,6 +45,8 @@ pub(in crate::worker) struct DiskAdmission {
     pub(in crate::worker) free: u64,
     /// A store up to this size has a whole second copy reserved, for a snapshot from its leader.
     pub(in crate::worker) copy_bytes_max: u64,
+    /// When the free space and this node's stores last made up at least half of the disk.
+    pub(in crate::worker) owned_at: Option<Monotonic>,
     headroom: Headroom,
     /// This node's disk refused a put since the host's last measurement.
     refused: bool,
@@ -65,6 +67,7 @@ impl Default for DiskAdmission {
             growth_max: u64::MAX,
             free: u64::MAX,
             copy_bytes_max: u64::MAX,
+            owned_at: None,
             headroom: Headroom::default(),
             refused: false,
             peers: PeerDiskSpace::default(),
@@ -299,8 +302,9 @@ impl Worker {
         self.disk.free = bytes;
     }
 
-    /// Sets the size of the disk.
-    pub fn handle_disk_size(&mut self, bytes: u64) {
+    /// Sets the size of the disk, and the part that is free or holds this node's stores.
+    pub fn handle_disk_size(&mut self, bytes: u64, usable_bytes: u64) {
+        self.disk.owned_at = (usable_bytes >= bytes / 2).then_some(self.now).or(self.disk.owned_at);
         self.disk.copy_bytes_max = bytes / COPY_SHARE;
     }
 

@@ -10,6 +10,8 @@ pub struct Measurement {
     pub space: Space,
     /// The memory, and what each worker may use of it.
     pub memory: MemoryShare,
+    /// The size of the stores of all workers.
+    pub stored: u64,
 }
 
 /// What a worker has refused since the measurement before.

@@ -23,7 +23,9 @@ impl Worker {
         let base = open.replica.base().applied.index;
         open.lacks_space_since.take_if(|(_, then)| *then != base);
         let (since, _) = *open.lacks_space_since.get_or_insert((self.now, base));
-        if self.now.since(since) >= PATIENCE && self.should_make_way(group) {
+        // If other programs have taken most of the disk, the snapshot may not fit without the old files either.
+        let owns_disk = self.disk.owned_at >= Some(since);
+        if self.now.since(since) >= PATIENCE && owns_disk && self.should_make_way(group) {
             let what = "it has fallen behind, and the disk has no space for a new copy beside the old copy";
             drop(self.close_for(group, &reason_of(true, what, RESTORE)));
         }

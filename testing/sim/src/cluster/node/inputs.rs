@@ -111,10 +111,10 @@ impl ClusterNode {
 
     /// Takes the free space of the disk and the size of the machine, as the server's housekeeping does.
     pub(in crate::cluster) fn handle_space(&mut self, free: u64, total: u64, size: Size) {
-        let (Measurement { space, memory }, data) = self.measurement(free, total, size);
+        let (measurement @ Measurement { space, .. }, data) = self.measurement(free, total, size);
         let Space { segment, workers, .. } = space;
         for inbox in &mut self.inboxes {
-            inbox.push(WorkerInput::Driver(Input::Measured(Measurement { space, memory })));
+            inbox.push(WorkerInput::Driver(Input::Measured(measurement)));
         }
         let growth = space.growth_max();
         let is_short = !self.log_has_space || growth == 0;
@@ -144,7 +144,7 @@ impl ClusterNode {
         let (segment, workers) = (self.options.log.segment_bytes, self.drivers.len() as u64);
         let space = size.limit(Space { free, total, segment, for_flushes, workers });
         let memory = size.memory(data, workers).map_or_else(MemoryShare::default, Memory::share);
-        (Measurement { space, memory }, data)
+        (Measurement { space, memory, stored: data }, data)
     }
 
     /// Lets the node evict keys from now on.

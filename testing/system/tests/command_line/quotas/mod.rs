@@ -65,7 +65,7 @@ fn quotas_are_set_shown_and_deleted_through_a_router() {
                 let (shell, line) = (&shell, line.replace('N', &number.to_string()));
                 scope.spawn(move || shell.ok(&line));
             }
-        })
+        });
     };
     at_once("quota set N --prefix N/");
     assert_eq!(node.of_quotas("name"), json!(["0", "1", "2", "3", "4", "5", "pages"]));

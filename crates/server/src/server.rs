@@ -1,6 +1,5 @@
 //! Starts and stops a node.
 
-use std::sync::atomic::AtomicU64;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, RwLock};
 use std::thread::JoinHandle;
@@ -36,6 +35,7 @@ use crate::storage::log_thread::{LogInput, LogThread};
 use crate::storage::memory::MemoryMonitor;
 use crate::worker::host::Shared;
 use crate::worker::inbox::Inbox;
+use crate::worker::measurements::DiskNeeds;
 use crate::worker::worker_thread::OpenedPart;
 
 type ClientEnds = (mpsc::Sender<Init>, watch::Receiver<FormationStatus>);
@@ -89,8 +89,7 @@ impl Server {
         let (engine_jobs, engine_threads) = EngineJobs::start().map_err(no_thread)?;
         let shared = Arc::new(Shared {
             workers: parts.iter().map(|_| Inbox::new()).collect(),
-            for_flushes: parts.iter().map(|_| AtomicU64::default()).collect(),
-            stored: parts.iter().map(|_| AtomicU64::default()).collect(),
+            disk_needs: parts.iter().map(|_| DiskNeeds::default()).collect(),
             log: to_log.clone(),
             log_stats: Arc::default(),
             disk_space: DiskSpace::new(&options.node.data_dir, parts.len()),

@@ -7,7 +7,7 @@ use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::mem::ManuallyDrop;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::task::Waker;
@@ -118,10 +118,7 @@ pub(crate) struct Shared {
     pub(crate) disk_space: DiskSpace,
     pub(crate) memory: MemoryMonitor,
     pub(crate) formation: watch::Receiver<FormationStatus>,
-    /// Bytes of the disk that each worker needs for its flushes, as of its last look.
-    pub(crate) for_flushes: Vec<AtomicU64>,
-    /// The size of each worker's stores, as of the same look.
-    pub(crate) stored: Vec<AtomicU64>,
+    pub(crate) disk_needs: Vec<super::measurements::DiskNeeds>,
     pub(crate) started: Monotonic,
     /// The newest map that this node knows.
     pub(crate) map: RwLock<Arc<ClusterMap>>,

@@ -1,6 +1,6 @@
 //! Measures the disk and the memory for a worker's driver, and passes on what the worker reports in return.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use ringfort_node::host::SourceId;
 use ringfort_node::{AdmissionReport, Measurement, Space, WorkerView};
@@ -9,6 +9,13 @@ use crate::storage::disk;
 use crate::storage::disk_space::LogShortage;
 use crate::storage::log_thread::{Holdings, LogInput};
 use crate::worker::host::Host;
+
+/// The bytes of the disk that one worker needs for its stores and for their flushes, as of its last measurement.
+#[derive(Debug, Default)]
+pub(crate) struct DiskNeeds {
+    stored: AtomicU64,
+    for_flushes: AtomicU64,
+}
 
 /// The regular measurement. A disk whose space cannot be read counts as full.
 pub(crate) fn for_admission(host: &Host, worker: &WorkerView<'_>) -> Measurement {
@@ -59,10 +66,11 @@ pub(crate) fn report(host: &Host, worker: &WorkerView<'_>, report: &AdmissionRep
 fn measure(host: &Host, worker: &WorkerView<'_>, (free, total): (u64, u64)) -> Measurement {
     let (shared, holdings) = (&host.shared, worker.holdings());
     let memory = shared.memory.measure(host.number, holdings.stored);
-    shared.for_flushes[host.number].store(holdings.for_flushes(), Ordering::Relaxed);
-    let for_flushes = shared.for_flushes.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum();
-    shared.stored[host.number].store(holdings.stored, Ordering::Relaxed);
-    let stored = shared.stored.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum();
+    let needs = &shared.disk_needs;
+    needs[host.number].for_flushes.store(holdings.for_flushes(), Ordering::Relaxed);
+    needs[host.number].stored.store(holdings.stored, Ordering::Relaxed);
+    let for_flushes = needs.iter().map(|it| it.for_flushes.load(Ordering::Relaxed)).sum();
+    let stored = needs.iter().map(|it| it.stored.load(Ordering::Relaxed)).sum();
     let (segment, workers) = (shared.info.segment_bytes, shared.workers.len() as u64);
     Measurement { space: Space { free, total, segment, for_flushes, workers }, memory, stored }
 }

@@ -33,9 +33,8 @@ use crate::storage::engine_jobs::EngineJobs;
 use crate::storage::log_events::LogEvents;
 use crate::storage::log_thread::{LogInput, LogThread};
 use crate::storage::memory::MemoryMonitor;
-use crate::worker::host::Shared;
+use crate::worker::host::{DiskNeeds, Shared};
 use crate::worker::inbox::Inbox;
-use crate::worker::measurements::DiskNeeds;
 use crate::worker::worker_thread::OpenedPart;
 
 type ClientEnds = (mpsc::Sender<Init>, watch::Receiver<FormationStatus>);

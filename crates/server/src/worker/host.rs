@@ -7,7 +7,7 @@ use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::mem::ManuallyDrop;
 use std::path::PathBuf;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::task::Waker;
@@ -50,6 +50,13 @@ use crate::worker::peer_connections::PeerConnections;
 use crate::worker::stream_queues::Queues;
 use crate::worker::stream_spaces::StreamSpaces;
 use crate::worker::unsynced::Unsynced;
+
+/// The bytes of the disk that one worker needs for its stores and for their flushes, as of its last measurement.
+#[derive(Debug, Default)]
+pub(crate) struct DiskNeeds {
+    pub(crate) stored: AtomicU64,
+    pub(crate) for_flushes: AtomicU64,
+}
 
 /// A function that runs on a worker's thread.
 pub(crate) type Call = Box<dyn FnOnce(&Host) + Send>;
@@ -118,7 +125,7 @@ pub(crate) struct Shared {
     pub(crate) disk_space: DiskSpace,
     pub(crate) memory: MemoryMonitor,
     pub(crate) formation: watch::Receiver<FormationStatus>,
-    pub(crate) disk_needs: Vec<super::measurements::DiskNeeds>,
+    pub(crate) disk_needs: Vec<DiskNeeds>,
     pub(crate) started: Monotonic,
     /// The newest map that this node knows.
     pub(crate) map: RwLock<Arc<ClusterMap>>,

@@ -1,6 +1,6 @@
 //! Measures the disk and the memory for a worker's driver, and passes on what the worker reports in return.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use ringfort_node::host::SourceId;
 use ringfort_node::{AdmissionReport, Measurement, Space, WorkerView};
@@ -9,13 +9,6 @@ use crate::storage::disk;
 use crate::storage::disk_space::LogShortage;
 use crate::storage::log_thread::{Holdings, LogInput};
 use crate::worker::host::Host;
-
-/// The bytes of the disk that one worker needs for its stores and for their flushes, as of its last measurement.
-#[derive(Debug, Default)]
-pub(crate) struct DiskNeeds {
-    stored: AtomicU64,
-    for_flushes: AtomicU64,
-}
 
 /// The regular measurement. A disk whose space cannot be read counts as full.
 pub(crate) fn for_admission(host: &Host, worker: &WorkerView<'_>) -> Measurement {

@@ -21,7 +21,7 @@ use crate::programs::{TETHER, require};
 const KEYS: u64 = 10_000;
 const QUOTAS: u64 = 256;
 /// The keys of a run with `--puts`. Keys that differ only in their last digit share a quota.
-const FEW_KEYS: u64 = 10 * QUOTAS;
+const FEW_KEYS: u64 = 62 * QUOTAS;
 /// Protocol, workload, callers and operations.
 const CASES: [(&str, &str, u64, u64); 5] = [
     ("client", "put", 1000, 40_000),
@@ -44,7 +44,7 @@ struct Counts {
 pub(crate) struct Options {
     #[command(flatten)]
     executable: Executable,
-    /// Measure only puts, this many with each protocol, on 2,560 keys
+    /// Measure only puts, this many with each protocol, on 15,872 keys
     #[arg(long, value_parser = up_to(1_000_000))]
     puts: Option<u64>,
     /// Spread those keys over 256 quotas
@@ -106,8 +106,12 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
 
 /// Puts all keys under quotas whose limits are never reached.
 fn set_quotas(client: &mut HttpClient) -> anyhow::Result<()> {
-    for number in 0..QUOTAS {
-        let quota = json!({"prefix": format!("_bench:{number:08}"), "limit_bytes": 1 << 30});
+    // The load generator numbers its keys in base 62.
+    let digits = || ('0'..='9').chain('A'..='Z').chain('a'..='z');
+    let prefixes =
+        digits().flat_map(|high| digits().map(move |low| format!("_bench:000000{high}{low}")));
+    for (number, prefix) in (0..QUOTAS).zip(prefixes) {
+        let quota = json!({"prefix": prefix, "limit_bytes": 1 << 30});
         let answer =
             client.send_json("PUT", &format!("/v1/quotas/q{number}"), &quota.to_string())?;
         ensure!(answer.status == 200, "a quota was refused: {}", answer.text());

@@ -16,7 +16,7 @@
 //!
 //! Operations on one key keep their order: those on the key of a waiting write wait for it. If that write is refused, so are the waiting
 //! ones on the same key. If a replica refuses an operation of a batch, so are the waiting ones of that batch. A repetition of the batch would
-//! otherwise execute the refused operation after them.
+//! otherwise execute the refused operation after them. A full quota spares reads, and the writes of other requests.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

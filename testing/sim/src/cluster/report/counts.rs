@@ -243,7 +243,7 @@ counts! {
     LeaseAttacks = "lease_attacks",
     /// Bursts of puts that expire while they are pending.
     ShortLives = "short_lives",
-    /// Nodes lost for good after the faults had ended.
+    /// Nodes lost permanently after the faults had ended.
     NodesLost = "nodes_lost_for_good",
     /// Commands of the operator and of joining nodes that were executed.
     MembershipChanges = "membership_changes",
@@ -257,7 +257,7 @@ counts! {
     Drains = "drains",
     /// Nodes removed.
     Removals = "removals",
-    /// Machines lost for good during the first phase.
+    /// Machines lost permanently during the first phase.
     MachinesLost = "machines_lost",
     /// Removed nodes that started again.
     RemovedReturned = "removed_nodes_returned",
@@ -285,7 +285,7 @@ counts! {
     GivenUpNodes = "nodes_given_up",
     /// Those of them that returned before all their replicas were rebuilt.
     RepairsStopped = "repairs_stopped",
-    /// Nodes lost for good whose replicas were all rebuilt without a command.
+    /// Nodes lost permanently whose replicas were all rebuilt without a command.
     NodesRebuilt = "nodes_rebuilt",
     /// Connections cut.
     Cuts = "connections_cut",

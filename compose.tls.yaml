@@ -1,7 +1,8 @@
-# Adds TLS and authentication to compose.yaml, from the first start on. docs/operate/containers.md explains it.
+# Adds TLS and authentication to compose.yaml, for a new or a running cluster. docs/operate/containers.md explains it.
 #
 #   mkdir -m 700 secrets && (umask 022; head -c 24 /dev/urandom | base64 > secrets/root.password)
-#   docker compose -f compose.yaml -f compose.tls.yaml up --detach --build --wait
+#   echo COMPOSE_FILE=compose.yaml:compose.tls.yaml >> .env
+#   docker compose up --detach --build --wait
 
 x-security: &security
   RINGFORT_SECURITY__INSECURE: "false"

@@ -36,7 +36,7 @@ impl Backup {
         let (asked, directory) = (Instant::now(), TempDir::new()?);
         let target = directory.path().display();
         // In version 0.2.0, frequent cuts of a backup can starve those of the mirror.
-        let every = if features == Features::Released { "10s" } else { "500ms" };
+        let every = if features == Features::Level5 { "10s" } else { "500ms" };
         let line =
             format!("backup create {target}/ --continuous --point-every {every} --retry-for 5m");
         let process = Process::start(site.command(ENTRIES, &line), &directory.path().join("log"))?;

@@ -109,6 +109,10 @@ impl Caller {
         self.send(&Request { method: "PUT", target, headers, body: body.as_bytes() })
     }
 
+    pub(crate) fn delete(&mut self, target: &str) -> Result<Attempt> {
+        self.send(&Request { method: "DELETE", target, ..Request::default() })
+    }
+
     /// Fails for an answer that no fault explains.
     fn send(&mut self, request: &Request<'_>) -> Result<Attempt> {
         let sent = self.hosts[0].send(request);

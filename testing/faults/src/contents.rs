@@ -9,8 +9,10 @@ use crate::caller::require_equal;
 use crate::operator::{eventually, insist};
 use crate::redis_caller::RedisCaller;
 use crate::site::{ENTRIES, NODES, Site};
+use crate::workloads::groups::Group;
 use crate::workloads::jobs::{self, Queue};
 use crate::workloads::redis::Database;
+use crate::workloads::tenants::usage;
 
 /// The prefix into which backups are restored.
 pub(crate) const RESTORED: &str = "round/restored/";
@@ -42,6 +44,7 @@ pub(crate) struct Contents {
     pub(crate) values: BTreeMap<String, String>,
     pub(crate) queue: Queue,
     pub(crate) redis: Database,
+    pub(crate) group: Group,
 }
 
 impl Contents {
@@ -49,11 +52,12 @@ impl Contents {
     pub(crate) fn read(site: &Site, prefix: &str) -> Result<Self> {
         let caller = &mut site.caller(ENTRIES);
         let keys = caller.list(&listing(prefix))?.into_iter();
+        let redis = &mut RedisCaller::new(database_of(prefix), 0)?;
         Ok(Self {
             values: keys.map(|(key, (value, _))| (key[prefix.len()..].to_owned(), value)).collect(),
             queue: Queue::read(caller, prefix)?,
-            redis: Database::read(&mut RedisCaller::new(database_of(prefix), 0)?)
-                .context(Violation)?,
+            redis: Database::read(redis).context(Violation)?,
+            group: Group::read(redis).context(Violation)?,
         })
     }
 
@@ -73,14 +77,23 @@ impl Contents {
                 found.redis == self.redis,
                 "the Redis databases differ, with {lengths:?} edits"
             );
+            ensure!(found.group == self.group, "the Redis consumer groups differ");
             Ok(())
         };
         compare().with_context(|| format!("the contents of {prefix}")).context(Violation)
     }
 }
 
-/// Deletes the contents of a prefix, and checks that nothing remains, not even a page of a Redis collection.
+/// Has a quota count the Redis database of a prefix, unless that quota exists. Returns the name of the quota.
+pub(crate) fn count_usage(site: &Site, prefix: &str) -> Result<String> {
+    let database = database_of(prefix);
+    insist(site, &format!("quota set redis{database} --redis {database}"))?;
+    Ok(format!("redis{database}"))
+}
+
+/// Deletes the contents of a prefix, and checks that nothing remains, not even a page of a Redis collection or a byte in a quota.
 pub(crate) fn delete(site: &Site, prefix: &str) -> Result<()> {
+    let quota = count_usage(site, prefix)?;
     insist(site, &format!("kv del --yes --prefix {prefix}"))?;
     let caller = &mut site.caller(ENTRIES);
     eventually("the stream to be deleted", || {
@@ -94,8 +107,11 @@ pub(crate) fn delete(site: &Site, prefix: &str) -> Result<()> {
     eventually("the pages to be swept", || {
         let pages = site.run(NODES, &format!("kv count --prefix {}~p", redis_prefix_of(prefix)))?;
         ensure!(pages.trim() == "0", "{pages} are left");
+        let usage = usage(site, &quota)?;
+        ensure!(usage["state"] == "active" && usage["used_bytes"] == 0, "{usage}");
         Ok(())
     })
     .context(Violation)?;
+    insist(site, &format!("quota delete {quota}"))?;
     redis.insist(|redis| redis.call("SCRIPT FLUSH")).map(drop)
 }

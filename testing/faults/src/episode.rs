@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use ringfort_testkit::Random;
 
 use crate::backup::Archive;
 use crate::faults::{Fault, pick};
-use crate::operations;
-use crate::operator::await_health;
-use crate::site::{ENTRIES, NAMES, ROUTERS, Site};
+use crate::lasting::GRACE;
+use crate::operator::{await_health, await_mirror};
+use crate::site::{ENTRIES, MIRROR_NODES, NAMES, ROUTERS, Site};
+use crate::{Violation, operations};
 
 /// Two nodes and a router that some rounds do not restart, so that a leak in them can grow.
 pub(crate) const SPARED: [usize; 3] = [0, 1, ROUTERS.start];
@@ -43,7 +44,7 @@ impl Episode {
             let weighted = |fault| {
                 let weight = match fault {
                     Fault::Kill => 7,
-                    Fault::FullMemory => 4,
+                    Fault::FullMemory | Fault::Lasting => 4,
                     _ => 1,
                 };
                 std::iter::repeat_n(fault, weight)
@@ -65,7 +66,8 @@ impl Episode {
         let operation =
             pick(random, &operations).filter(|_| faults.is_empty() || random.percent(30));
         let most_ms = if random.percent(10) { 15_000 } else { 4_000 };
-        let time = Duration::from_millis(200 + random.below(most_ms));
+        let least = if lacks(Fault::Lasting) { Duration::from_millis(200) } else { GRACE };
+        let time = least + Duration::from_millis(random.below(most_ms));
         Self { faults, operation, spared, time, random: Random::new(random.next()) }
     }
 
@@ -107,6 +109,12 @@ impl Episode {
             )?;
         } else {
             std::thread::sleep(self.time);
+        }
+        if self.kinds().eq([Fault::Lasting]) {
+            // The mirror needs a cut of all shards.
+            await_mirror(site, MIRROR_NODES)
+                .context("during a lasting fault")
+                .context(Violation)?;
         }
         ends.into_iter().rev().try_for_each(|end| end(site))?;
         command.map_or(Ok(()), |finish| finish(site))?;

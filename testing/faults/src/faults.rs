@@ -13,7 +13,7 @@ use crate::closures::Strike;
 use crate::network::Loss;
 use crate::operator::{self, await_listener, eventually, insist};
 use crate::site::{BAD_DISK, ENTRIES, HOSTS, MIRROR, NAMES, NODES, Site};
-use crate::{Violation, network, pressure};
+use crate::{Violation, lasting, network, pressure};
 
 /// The exit code of a node whose disk has failed.
 const DISK_FAILED: i32 = 3;
@@ -38,6 +38,8 @@ pub(crate) enum Fault {
     FullDisk,
     ClockJump,
     Overload,
+    /// A fault of `--lasting` that stays long enough for the cluster to work around it.
+    Lasting,
     // The following ones do not begin during another fault.
     KillAll,
     FlippedBits,
@@ -47,6 +49,7 @@ pub(crate) enum Fault {
     /// A restart with the other engine.
     Conversion,
     FullMemory,
+    Cordon,
     // The following ones are operations. They concern no single host, and run during the other faults.
     RollingRestart,
     /// The mirror becomes the primary, and gives the role back at the end.
@@ -72,7 +75,12 @@ impl Fault {
             Self::KillAll | Self::FullMemory => vec![0],
             Self::FlippedBits | Self::WipedDisk => vec![BAD_DISK],
             Self::SlowDisk | Self::FailingDisk | Self::FullDisk => NODES.chain([MIRROR]).collect(),
-            Self::PauseAndCut | Self::ClockJump | Self::Drain | Self::Conversion => NODES.collect(),
+            Self::PauseAndCut
+            | Self::ClockJump
+            | Self::Drain
+            | Self::Conversion
+            | Self::Lasting
+            | Self::Cordon => NODES.collect(),
             Self::Overload => ENTRIES.collect(),
             _ => HOSTS.chain(NODES).collect(),
         }
@@ -123,6 +131,15 @@ impl Fault {
             Self::FullDisk => pressure::fill_disk(site, host),
             Self::FullMemory => pressure::fill_memory(site),
             Self::Overload => pressure::overload(site, host),
+            Self::Lasting => {
+                await_listener(site, host)?;
+                lasting::begin_any(site, host, random)
+            }
+            Self::Cordon => {
+                let name = NAMES[host];
+                insist(site, &format!("cluster cordon {name} --yes"))?;
+                Ok(Box::new(move |site| insist(site, &format!("cluster uncordon {name}"))))
+            }
             Self::FlippedBits => flip_bits(site, host, random),
             Self::WipedDisk => {
                 site.kill(host)?;

@@ -36,7 +36,7 @@ use ringfort_testkit::{Random, seed_from_environment};
 
 use crate::faults::Fault;
 use crate::round::Campaign;
-use crate::site::Site;
+use crate::site::{MIRROR, NODES, Site};
 
 /// The exit code for a broken promise. Any other failure has 3.
 const VIOLATED: u8 = 1;
@@ -120,6 +120,7 @@ fn campaign(site: &mut Site, options: &Options, seed: u64) -> Result<()> {
         None => operator::found(site)?,
     }
     operator::insist(site, "cluster set repair_after=10s --yes")?;
+    [NODES.start, MIRROR].into_iter().try_for_each(workloads::redis::turn_on_events)?;
     let began = Instant::now();
     loop {
         campaign.run_round(site)?;

@@ -34,7 +34,7 @@ pub(crate) fn insist(site: &Site, line: &str) -> Result<()> {
 pub(crate) fn found(site: &mut Site) -> Result<()> {
     site.hosts.iter_mut().try_for_each(ringfort_testkit::Server::spawn)?;
     site.hosts.iter_mut().try_for_each(ringfort_testkit::Server::await_ready)?;
-    add_user(site, USER, "--read-write round/ --read-write {redis")?;
+    add_user(site, USER, "--read-write round/ --read-write tenants/ --read-write {redis")?;
     add_user(site, "mirror", "--allow backup")?;
     let start = format!("mirror start --from {}", site.urls(ENTRIES).join(","));
     eventually("the mirror to start", || site.run(MIRROR_NODES, &start))?;

@@ -30,6 +30,7 @@ pub(crate) struct RedisCaller {
     /// The first one is the node of the connection.
     nodes: Vec<usize>,
     tls: ClientTls,
+    user: &'static str,
     database: u64,
     connection: Option<RedisClient>,
     /// The node has not closed the connection before this time.
@@ -42,7 +43,20 @@ impl RedisCaller {
         let mut nodes = Vec::from_iter(NODES.chain([MIRROR]));
         nodes.rotate_left(first % NODES.end);
         let (tls, open_at) = (ClientTls::new(Path::new(CA), None)?, Instant::now());
-        Ok(Self { closures: Vec::new(), nodes, tls, database, connection: None, open_at })
+        Ok(Self {
+            closures: Vec::new(),
+            nodes,
+            tls,
+            user: USER,
+            database,
+            connection: None,
+            open_at,
+        })
+    }
+
+    /// A caller with all permissions, which stays with one node.
+    pub(crate) fn root(node: usize) -> Result<Self> {
+        Ok(Self { nodes: vec![node], user: "root", ..Self::new(0, 0)? })
     }
 
     /// Sends one command, whose words are separated by single spaces.
@@ -92,7 +106,7 @@ impl RedisCaller {
         self.open_at = Instant::now();
         self.connection = RedisClient::connect_to(address, Some(&self.tls), REPLY_TIMEOUT).ok();
         Ok(self.connection.is_some()
-            && self.exchange(&[&format!("AUTH {USER} {PASSWORD}")])?.is_ok()
+            && self.exchange(&[&format!("AUTH {} {PASSWORD}", self.user)])?.is_ok()
             && self.exchange(&[&format!("SELECT {}", self.database)])?.is_ok())
     }
 

@@ -44,6 +44,8 @@ struct Counts {
     jobs: usize,
     dead_jobs: usize,
     redis_edits: usize,
+    long_edits: usize,
+    group_entries: usize,
     redis_closures: usize,
 }
 
@@ -85,6 +87,9 @@ impl Campaign {
         self.rounds += 1;
         site.reset_excuses();
         let prefix = &prefix_of(self.rounds);
+        if features == Features::All {
+            contents::count_usage(site, prefix)?;
+        }
         let mut workloads =
             Workloads::start(site, prefix, features, Random::new(self.random.next()))?;
         let caller = &mut workloads.caller(site, ENTRIES);
@@ -101,14 +106,12 @@ impl Campaign {
         self.check_watchers(site, caller, prefix, &mut told).context(Violation)?;
         self.check_jobs(site, caller, prefix, features, &mut told).context(Violation)?;
         let contents = Contents::read(site, prefix)?;
-        told.redis
-            .check(&contents.redis)
-            .context("the Redis replies are wrong")
-            .context(Violation)?;
-        let closures = &told.redis.closures;
-        closures.iter().try_for_each(|closure| closure.check(&site.excuses)).context(Violation)?;
-        self.counts.redis_closures += closures.len();
-        self.counts.redis_edits += contents.redis.journal.len();
+        self.check_redis(site, &contents, &told).context(Violation)?;
+        if features == Features::All {
+            let metric = |node| site.metric(node, &["ringfort_redis_long_programs_total"]);
+            site.effects.count("a long program", NODES.map(metric).any(|runs| runs > 0), 50)?;
+        }
+        told.tenants.iter().try_for_each(|tenant| tenant.finish(site))?;
         let archive = backup.finish(site, prefix, contents)?;
         archive.check_earlier_point(site, caller, &told.history)?;
         if let Some(images) = images {
@@ -183,6 +186,17 @@ impl Campaign {
         Ok(())
     }
 
+    fn check_redis(&mut self, site: &Site, contents: &Contents, told: &Told) -> Result<()> {
+        told.redis.check(&contents.redis).context("the Redis replies are wrong")?;
+        told.group.check(&contents.group).context("the replies of a Redis group are wrong")?;
+        told.redis.closures.iter().try_for_each(|closure| closure.check(&site.excuses))?;
+        self.counts.redis_closures += told.redis.closures.len();
+        self.counts.redis_edits += contents.redis.journal.len();
+        self.counts.long_edits += contents.redis.long_edits();
+        self.counts.group_entries += told.group.acknowledged.len();
+        Ok(())
+    }
+
     /// Checks that the contents of the last round are unchanged, and deletes them. The contents of this round take their place.
     fn replace_last(&mut self, site: &Site, caller: &mut Caller, prefix: &str) -> Result<()> {
         let last = &prefix_of(self.rounds - 1);
@@ -245,11 +259,12 @@ fn broken(Breach { guarantee, what }: Breach) -> anyhow::Error {
 
 impl std::fmt::Display for Campaign {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (rounds, Counts { operations, changes, jobs, dead_jobs, redis_edits, redis_closures }) =
+        let (rounds, Counts { operations, changes, jobs, dead_jobs, .. }) =
             (self.rounds, &self.counts);
+        let Counts { redis_edits, long_edits, group_entries, redis_closures, .. } = &self.counts;
         write!(
             f,
-            "{rounds} rounds, {operations} checked operations, {changes} watched changes, {jobs} jobs ({dead_jobs} dead), {redis_edits} Redis edits, {redis_closures} closed Redis connections"
+            "{rounds} rounds, {operations} checked operations, {changes} watched changes, {jobs} jobs ({dead_jobs} dead), {redis_edits} Redis edits ({long_edits} long), {group_entries} entries of Redis groups, {redis_closures} closed Redis connections"
         )
     }
 }

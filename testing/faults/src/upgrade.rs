@@ -41,12 +41,12 @@ pub(crate) fn run(site: &mut Site, campaign: &mut Campaign, old: &Path) -> Resul
 fn features_of(executable: &Path) -> Result<Features> {
     let output = Command::new(executable).arg("--version").output();
     let version = output.with_context(|| format!("cannot run {}", executable.display()))?.stdout;
-    Ok(if version.starts_with(b"ringfort 0.2.") { Features::Released } else { Features::All })
+    Ok(if version.starts_with(b"ringfort 0.2.") { Features::Level5 } else { Features::Level6 })
 }
 
 fn released(options: ServerOptions, executable: &Path, features: Features) -> ServerOptions {
     let options = options.binary(executable.to_owned()).unset(HOLD);
-    if features == Features::All { options } else { options.unset("listen.redis") }
+    if features >= Features::Level6 { options } else { options.unset("listen.redis") }
 }
 
 fn upgrade(

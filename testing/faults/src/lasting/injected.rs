@@ -4,20 +4,32 @@ use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use ringfort_testkit::{ShimFaults, Signal};
+use clap::ValueEnum;
+use ringfort_testkit::{Random, ShimFaults, Signal};
 use rustix::process::{Pid, kill_process};
 
 use super::delay;
 use super::plan::{Fault, Kind};
 use super::repeated::Repeated;
-use crate::faults::End;
+use crate::faults::{End, pick};
 use crate::network::{self, Loss};
-use crate::site::Site;
+use crate::site::{NODES, Site};
 
 /// A delay that outlasts every round.
 const HUNG_US: u64 = 3_600_000_000;
 /// How long a node with a slow processor runs between two pauses.
 const TIME_SLICE: Duration = Duration::from_millis(30);
+
+/// Begins a random fault of a node of the primary, or of one of its links. The campaign has a fault of its own for clocks.
+pub(crate) fn begin_any(site: &Site, node: usize, random: &mut Random) -> Result<End> {
+    let mut kinds = Kind::value_variants().to_vec();
+    kinds.retain(|kind| !matches!(kind, Kind::ClockOffset | Kind::ClockStep));
+    let peers = Vec::from_iter(NODES.filter(|peer| *peer != node));
+    let (kind, peer) = pick(random, &kinds).zip(pick(random, &peers)).context("no choice")?;
+    let fault = Fault::choose(kind, (node, peer), random);
+    println!("    {fault}");
+    begin(site, NODES, &fault)
+}
 
 /// Begins a fault in the cluster of these nodes.
 pub(super) fn begin(site: &Site, nodes: Range<usize>, fault: &Fault) -> Result<End> {

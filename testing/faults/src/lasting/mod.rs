@@ -13,5 +13,7 @@ mod repeated;
 mod round;
 mod views;
 
+pub(crate) use injected::begin_any;
 pub(crate) use plan::Kind;
+pub(crate) use properties::GRACE;
 pub(crate) use round::run;

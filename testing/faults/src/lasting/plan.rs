@@ -93,7 +93,7 @@ impl Plan {
 }
 
 impl Fault {
-    fn choose(kind: Kind, (node, peer): (usize, usize), random: &mut Random) -> Self {
+    pub(super) fn choose(kind: Kind, (node, peer): (usize, usize), random: &mut Random) -> Self {
         // Each doubling is equally likely, so many severities lie near the limits at which a node reports a problem.
         let mut draw = |least_ms: u64, doublings| {
             let lower_ms = least_ms << random.below(doublings);

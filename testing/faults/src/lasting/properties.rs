@@ -12,7 +12,7 @@ use super::views::{COUNTERS, Finding, View};
 use crate::site::NAMES;
 
 /// The time that a cluster has to notice a fault, and to work around it.
-pub(super) const GRACE: Duration = Duration::from_secs(30);
+pub(crate) const GRACE: Duration = Duration::from_secs(30);
 /// How long the faults are observed.
 pub(super) const OBSERVED: Duration = Duration::from_secs(80);
 /// A fault near a limit may be noticed late. A single handover of one node's leaders then raises a counter by at most this much.

@@ -55,7 +55,7 @@ pub(crate) fn produce(
 ) -> Result<()> {
     let (mut job, mut target) =
         (Job { sent_us: caller.now_us(), ..Job::default() }, stream(prefix));
-    if features == Features::All && caller.random.percent(10) {
+    if features >= Features::Level6 && caller.random.percent(10) {
         job.delay_ms = DELAY_MS;
         target += &format!("?delay={DELAY_MS}ms");
     }
@@ -74,7 +74,7 @@ pub(crate) fn consume(
     steps: &mut Vec<JobStep>,
 ) -> Result<()> {
     let receipts = claim(caller, prefix, steps)?;
-    let has_queues = features == Features::All;
+    let has_queues = features >= Features::Level6;
     if has_queues && caller.random.percent(20) {
         act(caller, prefix, JobAction::Extend { lease_ms: EXTENSION_MS }, &receipts, steps)?;
     }
@@ -225,7 +225,7 @@ impl Queue {
             self.last_id,
             jobs.len()
         );
-        let (mut steps, has_queues) = (steps.to_vec(), features == Features::All);
+        let (mut steps, has_queues) = (steps.to_vec(), features >= Features::Level6);
         for step in &mut steps {
             if let JobAction::Claim { lease_ms, .. } | JobAction::Extend { lease_ms } =
                 &mut step.action

@@ -1,9 +1,11 @@
 //! The clients of a round, each on its own thread. Plain reads, writes and batches come from the testkit's load.
 
 pub(crate) mod bank;
+pub(crate) mod groups;
 pub(crate) mod jobs;
 pub(crate) mod keys;
 pub(crate) mod redis;
+pub(crate) mod tenants;
 pub(crate) mod watcher;
 
 use std::ops::Range;
@@ -17,6 +19,7 @@ use ringfort_check::{Event, Job, JobStep};
 use ringfort_testkit::load::{Load, LoadOptions, Recorder};
 use ringfort_testkit::{Random, wait_until};
 
+use self::tenants::{QUOTAS, Tenant};
 use self::watcher::Watcher;
 use crate::caller::Caller;
 use crate::contents::{RESTORED, database_of};
@@ -29,10 +32,12 @@ const ROUND_MAX: Duration = Duration::from_secs(3600);
 const FIRST_CALLER: u32 = 100;
 
 /// The features that the clients use.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Features {
     /// Those of release 0.2.0, which has neither job queues nor the Redis protocol.
-    Released,
+    Level5,
+    /// Those of release 0.3.0, which has no long Redis programs, keyspace events, Redis consumer groups or quotas.
+    Level6,
     All,
 }
 
@@ -44,6 +49,8 @@ pub(crate) struct Told {
     pub(crate) jobs: Vec<Job>,
     pub(crate) job_steps: Vec<JobStep>,
     pub(crate) redis: redis::Replies,
+    pub(crate) group: groups::Replies,
+    pub(crate) tenants: Vec<Tenant>,
 }
 
 pub(crate) struct Workloads {
@@ -68,8 +75,12 @@ impl Workloads {
         let mut all = Self::start_plain(site, prefix, random)?;
         all.start_keys(site);
         all.start_jobs(site, features)?;
+        if features >= Features::Level6 {
+            all.start_redis(site, features)?;
+        }
         if features == Features::All {
-            all.start_redis(site)?;
+            all.start_group(site)?;
+            all.start_tenants(site)?;
         }
         Ok(all)
     }
@@ -130,7 +141,7 @@ impl Workloads {
     }
 
     fn start_jobs(&mut self, site: &Site, features: Features) -> Result<()> {
-        if features == Features::All {
+        if features >= Features::Level6 {
             jobs::configure(&mut site.caller(ENTRIES), &self.prefix)?;
             self.spawn(site, HOSTS, |caller, prefix, told| {
                 jobs::administer(caller, prefix, &mut told.job_steps)
@@ -147,34 +158,58 @@ impl Workloads {
         Ok(())
     }
 
-    fn start_redis(&mut self, site: &Site) -> Result<()> {
+    fn start_redis(&mut self, site: &Site, features: Features) -> Result<()> {
         let database = database_of(&self.prefix);
         let script = redis::load_script(&mut RedisCaller::new(database, 0)?)?;
         for node in [0, 2] {
             let script = script.clone();
-            self.spawn_redis(site, node, move |caller, editor, replies| {
-                redis::edit(caller, editor, &script, replies)
+            self.spawn_redis(site, (database, node), move |caller, editor, told| {
+                redis::edit(caller, editor, (&script, features), &mut told.redis)
             })?;
-            self.spawn_redis(site, node + 1, |caller, taker, replies| {
-                redis::take(caller, taker, replies)
+            self.spawn_redis(site, (database, node + 1), |caller, taker, told| {
+                redis::take(caller, taker, &mut told.redis)
             })?;
         }
         let is_over = Arc::clone(&self.is_over);
-        self.spawn_redis(site, 4, move |caller, subscriber, replies| {
-            redis::subscribe(caller, subscriber, replies, || is_over.load(Ordering::Relaxed))
+        self.spawn_redis(site, (database, 4), move |caller, subscriber, told| {
+            let is_over = || is_over.load(Ordering::Relaxed);
+            redis::subscribe(caller, subscriber, (database, features), &mut told.redis, is_over)
         })
     }
 
-    /// Starts a Redis client whose first connection goes to `node`.
+    fn start_group(&mut self, site: &Site) -> Result<()> {
+        let database = database_of(&self.prefix);
+        groups::create(&mut RedisCaller::new(database, 0)?)?;
+        self.spawn_redis(site, (database, 1), |caller, producer, told| {
+            groups::add(caller, producer, &mut told.group)
+        })?;
+        [2, 3].into_iter().try_for_each(|node| {
+            self.spawn_redis(site, (database, node), |caller, consumer, told| {
+                groups::consume(caller, consumer, &mut told.group)
+            })
+        })
+    }
+
+    fn start_tenants(&mut self, site: &Site) -> Result<()> {
+        QUOTAS.into_iter().try_for_each(|quota| {
+            quota.set(site)?;
+            self.spawn_redis(site, (tenants::DATABASE, 0), move |caller, redis, told| {
+                told.tenants.resize_with(1, || Tenant::new(quota));
+                told.tenants[0].step(caller, redis)
+            })
+        })
+    }
+
+    /// Starts a Redis client of a database. Its first connection goes to `node`.
     fn spawn_redis(
         &mut self,
         site: &Site,
-        node: usize,
-        step: impl Fn(&mut Caller, &mut RedisCaller, &mut redis::Replies) -> Result<()> + Send + 'static,
+        (database, node): (u64, usize),
+        step: impl Fn(&mut Caller, &mut RedisCaller, &mut Told) -> Result<()> + Send + 'static,
     ) -> Result<()> {
-        let mut redis = RedisCaller::new(database_of(&self.prefix), node)?;
+        let mut redis = RedisCaller::new(database, node)?;
         self.spawn(site, HOSTS, move |caller, _, told| {
-            step(caller, &mut redis, &mut told.redis)?;
+            step(caller, &mut redis, told)?;
             told.redis.closures.append(&mut redis.closures);
             Ok(())
         });
@@ -240,6 +275,8 @@ impl Workloads {
             all.jobs.extend(told.jobs);
             all.job_steps.extend(told.job_steps);
             all.redis.append(told.redis);
+            all.group.append(told.group);
+            all.tenants.extend(told.tenants);
         }
         self.recorder.stop_load(self.load)?;
         all.history.extend(self.recorder.history());

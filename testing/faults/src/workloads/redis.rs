@@ -1,27 +1,40 @@
 //! Redis clients. An *edit* changes collections of all five types, and publishes its id, in one `MULTI` block or one script.
 //!
 //! Each edit also appends its id to a list, the *journal*. In every true state, all other keys equal a replay of the journal.
+//! Some edits are long programs, because they compute for long or write more than one request may.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
 use ringfort_check::Outcome;
 
+use super::Features;
 use crate::caller::Caller;
 use crate::closures::Closure;
 use crate::redis_caller::RedisCaller;
 
-/// Runs each argument as a command, whose words are separated by commas.
+/// Runs each argument as a command, whose words are separated by commas. `COUNT n` increments a key n times. `FILL n text` writes n keys,
+/// whose values repeat the text.
 const SCRIPT: &str = "local replies = {}
 for at, command in ipairs(ARGV) do
     local words = {}
     for word in string.gmatch(command, '[^,]+') do table.insert(words, word) end
-    replies[at] = redis.call(unpack(words))
+    if words[1] == 'COUNT' then
+        for _ = 1, tonumber(words[2]) do redis.call('INCR', 'steps') end
+    elseif words[1] == 'FILL' then
+        for key = 1, tonumber(words[2]) do redis.call('SET', 'filled:' .. key, string.rep(words[3], 1000)) end
+    else
+        replies[at] = redis.call(unpack(words))
+    end
 end
 return replies";
 /// Enough for several pages in each collection.
 const MEMBERS: u64 = 401;
 const STREAM_LENGTH: usize = 200;
+/// More work than a short program may do.
+const STEPS: usize = 20_000;
+/// The values of so many keys exceed the size of a request.
+const FILLED_KEYS: usize = 200;
 
 /// What the Redis clients of a round were told.
 #[derive(Default)]
@@ -58,6 +71,12 @@ pub(crate) fn load_script(redis: &mut RedisCaller) -> Result<String> {
     redis.insist(|redis| redis.call(&load))?.pop().context("no SHA-1")
 }
 
+/// Turns on the keyspace events of lists and strings in the cluster of this node.
+pub(crate) fn turn_on_events(node: usize) -> Result<()> {
+    let set = "CONFIG SET notify-keyspace-events Kl$";
+    RedisCaller::root(node)?.insist(|redis| redis.call(set)).map(drop)
+}
+
 fn commands_of(id: u64) -> Vec<String> {
     let (member, other) = (id % MEMBERS, (id * 7 + 1) % MEMBERS);
     let mut commands = vec![
@@ -72,7 +91,17 @@ fn commands_of(id: u64) -> Vec<String> {
     ];
     // The sweeper has to delete the pages of the copy that this one replaces.
     commands.extend(copies(id).then(|| "COPY hash copy REPLACE".to_owned()));
+    commands.extend(counts(id).then(|| format!("COUNT {STEPS}")));
+    commands.extend(fills(id).then(|| format!("FILL {FILLED_KEYS} {id}")));
     commands
+}
+
+fn counts(id: u64) -> bool {
+    id % 200 == 7
+}
+
+fn fills(id: u64) -> bool {
+    id % 1000 == 11
 }
 
 fn copies(id: u64) -> bool {
@@ -83,7 +112,7 @@ fn copies(id: u64) -> bool {
 pub(crate) fn edit(
     caller: &mut Caller,
     redis: &mut RedisCaller,
-    script: &str,
+    (script, features): (&str, Features),
     replies: &mut Replies,
 ) -> Result<()> {
     let sent_us = caller.now_us();
@@ -96,8 +125,11 @@ pub(crate) fn edit(
         return Ok(());
     }
     let id = caller.next_number();
-    let commands = commands_of(id);
-    let reply = if caller.random.percent(50) {
+    let (commands, is_long) = (commands_of(id), counts(id) || fills(id));
+    if is_long && features < Features::All {
+        return Ok(());
+    }
+    let reply = if !is_long && caller.random.percent(50) {
         redis.block(&commands)?
     } else {
         let arguments = Vec::from_iter(commands.iter().map(|command| command.replace(' ', ",")));
@@ -125,23 +157,36 @@ pub(crate) fn take(caller: &Caller, redis: &mut RedisCaller, replies: &mut Repli
     Ok(())
 }
 
-/// Receives the messages of one subscription, until it ends or `is_over`.
+/// Receives the messages of one subscription, until it ends or `is_over`. One keyspace event of the journal has to precede each message.
 pub(crate) fn subscribe(
     caller: &Caller,
     redis: &mut RedisCaller,
+    (database, features): (u64, Features),
     replies: &mut Replies,
     is_over: impl Fn() -> bool,
 ) -> Result<()> {
-    if redis.call("SUBSCRIBE edits")?.is_err() {
+    let has_events = features == Features::All;
+    let events =
+        if has_events { format!("__keyspace@{database}__:journal ") } else { String::new() };
+    if redis.call(&format!("SUBSCRIBE {events}edits"))?.is_err() {
         return Ok(());
     }
-    let mut ids = Vec::new();
+    let (mut ids, mut events) = (Vec::new(), 0);
     while !is_over()
         && let Some(words) = redis.message()
     {
-        ensure!(words.len() == 3 && words[0] == "message", "a subscriber has got {words:?}");
-        ids.push(words[2].parse()?);
-        caller.count_served();
+        match Vec::from_iter(words.iter().map(String::as_str))[..] {
+            ["subscribe", "edits", "2"] => {}
+            ["message", "edits", id] => {
+                let is_announced = ids.is_empty() || events == usize::from(has_events);
+                ensure!(is_announced, "edit {id} has {events} keyspace events");
+                ids.push(id.parse()?);
+                events = 0;
+                caller.count_served();
+            }
+            ["message", _, "rpush"] => events += 1,
+            _ => anyhow::bail!("a subscriber has got {words:?}"),
+        }
     }
     replies.subscriptions.extend((!ids.is_empty()).then_some(ids));
     Ok(())
@@ -152,8 +197,14 @@ fn ids_of(words: &[String]) -> Result<Vec<u64>> {
 }
 
 impl Database {
+    /// How many long programs were applied.
+    pub(crate) fn long_edits(&self) -> usize {
+        self.journal.iter().filter(|id| counts(**id) || fills(**id)).count()
+    }
+
     /// Reads all keys in one block, and compares them with the replay of the journal.
     pub(crate) fn read(redis: &mut RedisCaller) -> Result<Self> {
+        let keys = String::from_iter((1..=FILLED_KEYS).map(|key| format!(" filled:{key}")));
         let reads = [
             "LRANGE journal 0 -1",
             "LRANGE done 0 -1",
@@ -163,6 +214,8 @@ impl Database {
             "HGETALL copy",
             "SMEMBERS set",
             "ZRANGE ranks 0 -1 WITHSCORES",
+            "GET steps",
+            &format!("MGET{keys}"),
         ];
         let separated = Vec::from_iter(reads.iter().flat_map(|read| ["ECHO |", read]));
         let words = redis.insist(|redis| redis.block(&separated))?;
@@ -175,14 +228,15 @@ impl Database {
         ensure!(stream.iter().skip(2).step_by(3).eq(newest), "the stream is {stream:?}");
         let journal = ids_of(journal)?;
         for ((found, wanted), read) in collections.iter().zip(replay(&journal)).zip(&reads[4..]) {
-            ensure!(*found == wanted, "{read} has got {found:?} instead of {wanted:?}");
+            let [found, wanted] = [found.join(" "), wanted.join(" ")];
+            ensure!(found == wanted, "{read:.40} has got {found:.9000} instead of {wanted:.9000}");
         }
         Ok(Self { journal, moved: done.len() })
     }
 }
 
-/// The words of the hash, its copy, the set and the sorted set.
-fn replay(journal: &[u64]) -> [Vec<String>; 4] {
+/// The words of the hash, its copy, the set, the sorted set, the counter and the filled keys.
+fn replay(journal: &[u64]) -> [Vec<String>; 6] {
     let (mut hash, mut copy) = (BTreeMap::new(), BTreeMap::new());
     let (mut set, mut scores) = (BTreeSet::new(), BTreeMap::<String, u64>::new());
     for &id in journal {
@@ -200,7 +254,16 @@ fn replay(journal: &[u64]) -> [Vec<String>; 4] {
     let words = |pairs: Vec<(String, u64)>| {
         Vec::from_iter(pairs.into_iter().flat_map(|(name, number)| [name, number.to_string()]))
     };
-    [words(Vec::from_iter(hash)), words(Vec::from_iter(copy)), Vec::from_iter(set), words(ranks)]
+    let steps = STEPS * journal.iter().filter(|id| counts(**id)).count();
+    let filled = journal.iter().rfind(|id| fills(**id));
+    [
+        words(Vec::from_iter(hash)),
+        words(Vec::from_iter(copy)),
+        Vec::from_iter(set),
+        words(ranks),
+        Vec::from_iter((steps > 0).then(|| steps.to_string())),
+        filled.map(|id| vec![id.to_string().repeat(1000); FILLED_KEYS]).unwrap_or_default(),
+    ]
 }
 
 impl Replies {

@@ -20,16 +20,18 @@ const PATIENCE: Duration = Duration::from_secs(4);
 /// Completes an operation after the faults have ended, and checks its result.
 pub(crate) type Finish<'a> = Box<dyn FnOnce(&mut Site) -> Result<()> + 'a>;
 
+/// Stops a host in order. The stop can explain closed connections.
+pub(crate) fn stop_for_restart(site: &mut Site, host: usize) -> Result<()> {
+    let began = Instant::now();
+    operator::stop(site, host).context(Violation)?;
+    site.excuses.strikes.push(Strike { fault: Fault::Stop, host, period: began..Instant::now() });
+    Ok(())
+}
+
 /// Restarts hosts one after the other.
 pub(crate) fn roll(site: &mut Site, hosts: impl Iterator<Item = usize>) -> Result<()> {
     for host in hosts {
-        let began = Instant::now();
-        operator::stop(site, host).context(Violation)?;
-        site.excuses.strikes.push(Strike {
-            fault: Fault::Stop,
-            host,
-            period: began..Instant::now(),
-        });
+        stop_for_restart(site, host)?;
         site.hosts[host].spawn()?;
         if retry("readiness", PATIENCE, || site.document(host, "/readyz")).is_err() {
             println!("    {} is not ready yet", NAMES[host]);

@@ -8,6 +8,7 @@ use ringfort_testkit::ServerOptions;
 
 use crate::Violation;
 use crate::contents::listing;
+use crate::operations::stop_for_restart;
 use crate::operator::{self, eventually};
 use crate::round::Campaign;
 use crate::site::{ENTRIES, HOSTS, MIRROR, MIRROR_NODES, NODES, ROUTERS, Site, with_redis};
@@ -68,7 +69,7 @@ fn upgrade(
             hosts.reverse();
         }
         for host in hosts {
-            operator::stop(site, host).context(Violation)?;
+            stop_for_restart(site, host)?;
             site.hosts[host].restart_with(|options| {
                 match (goes_back, ROUTERS.contains(&host)) {
                     (true, _) => released(options, old, features),

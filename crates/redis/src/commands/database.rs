@@ -6,7 +6,7 @@ use super::lowered;
 use super::random_key::randomkey;
 use crate::command::Command;
 use crate::cursors::Pace;
-use crate::db::Db;
+use crate::db::{Db, Mode};
 use crate::error::{Error, Result};
 use crate::glob;
 use crate::long::{ITEM_BYTES, Large};
@@ -125,11 +125,16 @@ fn dbsize(db: &mut Db<'_>, _: &[Bytes]) -> Result<Reply> {
     {
         return Ok(Reply::count(size));
     }
+    // The sum of several steps can be a number of keys that never existed. Only a command that cannot become long has no other way.
+    db.running.is_alone &= db.mode == Mode::Short || db.resumed_after().is_some();
+    let prefixes = if db.can_work_in_steps() { vec![Bytes::new()] } else { db.readable_prefixes() };
     let mut count = 0;
-    walk(db, b"", LISTING_KEYS_MAX, |_, names| {
-        count += names.len();
-        Ok(())
-    })?;
+    for prefix in prefixes {
+        walk(db, &prefix, LISTING_KEYS_MAX, |_, names| {
+            count += names.len();
+            Ok(())
+        })?;
+    }
     Ok(Reply::count(count))
 }
 

@@ -121,11 +121,14 @@ async fn count(leaders: &Leaders, database: u32) -> Result<(u32, Count), Refusal
             }
         }
         count.is_complete = resume_after.is_none();
-        if count.is_complete {
-            return Ok((database, count));
+        match (count.is_complete, number) {
+            (true, 0) => return Ok((database, count)),
+            (true, _) => break,
+            (false, _) => {}
         }
     }
-    // Without a counter, `DBSIZE` answers with its first step instead of a reply.
+    // Keys can move between two steps, so the counter is preferred. Without a counter, `DBSIZE` answers with its first step instead of a
+    // reply, because this request may not become long.
     let answer = read(vec![program("dbsize", [])]).await?;
     let reply = String::from_utf8_lossy(&answer.replies);
     if let (None, Ok(keys)) = (&answer.ending, reply.trim_start_matches(':').trim_end().parse()) {

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use ringfort_redis::long::{Outcome, Run};
 use ringfort_redis::testing::Server;
 use ringfort_redis::{Admission, Moment, Protocol, Reply, Result, Round, ScriptHost};
-use ringfort_request::redis::{Call, Effect, Program, RedisRequest};
+use ringfort_request::redis::{Call, Effect, Grants, Program, RedisRequest, keys};
 use ringfort_types::FeatureLevel;
 
 use crate::keys::{limit, texts};
@@ -74,6 +74,24 @@ fn replies_and_writes_beyond_the_request_limit_are_complete() {
             assert!(long.slices > slices, "{line}");
         }
     }
+}
+
+#[test]
+fn a_size_that_has_to_be_listed_comes_from_one_state_of_the_database() {
+    let mut server = crate::keys::server_with_keys(3000);
+    server.allows_long = true;
+    for first_attempt in [Duration::from_millis(20), Duration::from_micros(500)] {
+        server.leader.limits.first_attempt = first_attempt;
+        for (prefixes, expected) in [(&[""][..], ":3000\r\n"), (&["key:1", "key:29"], ":1222\r\n")]
+        {
+            let read = Vec::from_iter(prefixes.iter().map(|it| keys::key(0, it.as_bytes())));
+            let grants = Some(Grants { read, write: Vec::new() });
+            // Other clients could write between two requests, so the first answer has to be complete.
+            let answer = server.execute(&RedisRequest { grants, ..request(words("DBSIZE")) });
+            assert_eq!(answer.replies, expected);
+        }
+    }
+    assert!(server.slices > 0);
 }
 
 #[test]

@@ -11,6 +11,8 @@ use super::{failure, meter};
 /// As in Redis, deeper tables are packed as nil, so a table may contain itself.
 const PACK_DEPTH_MAX: usize = 16;
 const UNPACK_DEPTH_MAX: usize = 1000;
+/// Luau's stacks end at a million values, and mlua reports that end as a lack of memory.
+const RESULTS_MAX: usize = 600_000;
 
 pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     let pack_all = |lua: &Lua, all: Variadic<Value>| {
@@ -103,6 +105,11 @@ impl<'a> Unpacker<'a> {
     fn several(&mut self, limit: usize) -> mlua::Result<Variadic<Value>> {
         let mut all = Variadic::new();
         while all.len() < limit && !self.rest.is_empty() {
+            if all.len() == RESULTS_MAX {
+                return Err(failure::exceeded(&format!(
+                    "limit of {RESULTS_MAX} results of one cmsgpack.unpack (cmsgpack.unpack_limit reads them in parts)"
+                )));
+            }
             failure::check_buffer(2 * all.len() * size_of::<Value>())?;
             all.push(self.value(0)?);
         }

@@ -120,3 +120,11 @@ fn the_output_of_an_encoder_counts_as_memory_even_without_strings() {
         assert!(reply.contains("raise limits.redis_program_bytes"), "{encoder}: {reply}");
     }
 }
+
+#[test]
+fn unpacking_too_many_values_names_that_limit() {
+    let server = &mut Server::new(1);
+    server.allows_long = true;
+    let reply = server.run(r#"EVAL "cmsgpack.unpack(cmsgpack.pack(''):rep(1100000))" 0"#);
+    assert!(reply.contains("limit of 600000 results of one cmsgpack.unpack"), "{reply}");
+}

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use ringfort_request::redis::{RedisRequest, keys};
 
+use crate::commands::subcommands::Subcommand;
 pub use crate::commands::{UNSUPPORTED, all, find, resolve};
 use crate::db::Db;
 use crate::error::Result;
@@ -82,6 +83,8 @@ pub struct Command {
     /// and -1 is the last word. Without fixed positions, all three are 0.
     pub keys: (i8, i8, u8),
     pub movable_keys: Option<MovableKeys>,
+    /// If there are any, [`resolve`] also checks the subcommand of a call.
+    pub(crate) subcommands: &'static [Subcommand],
     flags: u8,
 }
 
@@ -112,6 +115,7 @@ impl Command {
             runner: Runner::Leader(function),
             keys: (1, 1, 1),
             movable_keys: None,
+            subcommands: &[],
             flags: 0,
         }
     }
@@ -137,6 +141,7 @@ impl Command {
             runner,
             keys: (0, 0, 0),
             movable_keys: None,
+            subcommands: &[],
             flags: Self::NOT_IN_SCRIPTS,
         }
     }
@@ -173,6 +178,11 @@ impl Command {
         Self { movable_keys: Some(MovableKeys::Streams), ..self.without_keys() }
     }
 
+    /// The key follows the name of the subcommand.
+    pub(crate) const fn with_subcommands(self, subcommands: &'static [Subcommand]) -> Self {
+        Self { subcommands, ..self.with_keys(2, 2, 1) }
+    }
+
     #[must_use]
     pub fn has_keys(&self) -> bool {
         self.keys.0 != 0 || self.movable_keys.is_some()
@@ -199,6 +209,14 @@ impl Command {
     pub fn accepts(&self, words: usize) -> bool {
         let count = self.arity.unsigned_abs() as usize;
         words == count || self.arity < 0 && words > count
+    }
+
+    /// Whether the words of a call lack keys that the command needs. A script needs no keys.
+    #[must_use]
+    pub fn lacks_keys_in(&self, words: &[Bytes]) -> bool {
+        let needed = self.movable_keys.filter(|keys| !matches!(keys, MovableKeys::Stored(_)));
+        let lacks_movable = needed.is_some_and(|it| it.find(words).unwrap_or_default().is_empty());
+        !self.has(Self::IS_SCRIPT) && (lacks_movable || self.keys_in(words).next().is_none())
     }
 
     /// The keys among the words of a call.

@@ -61,6 +61,8 @@ pub struct Leader {
     pub limits: ProgramLimits,
     /// The memory that the worker can still use, which limits that of a script or a long program.
     pub free_bytes: u64,
+    /// By about how many bytes a command that removes data may let its shard grow, also if a node is full.
+    pub spare_bytes: usize,
     pub script_host: Option<ScriptHost>,
     /// The keyspace events that programs publish.
     pub events: Events,
@@ -86,6 +88,7 @@ impl Leader {
             page_bytes: 1024,
             limits: ProgramLimits::default(),
             free_bytes: u64::MAX,
+            spare_bytes: usize::MAX,
             script_host: None,
             events: Events::default(),
             level: FeatureLevel::NEWEST,
@@ -123,6 +126,7 @@ impl Leader {
             page_bytes,
             limits,
             free_bytes,
+            spare_bytes: self.spare_bytes,
             script_host,
             events,
             level,

@@ -20,8 +20,8 @@ mod tree;
 use std::ops::Range;
 
 use bytes::Bytes;
-use ringfort_request::redis::Events;
 use ringfort_request::redis::keys::{CollectionHead, Kind};
+use ringfort_request::redis::{Events, Obstacle};
 use ringfort_types::ShardTime;
 
 use crate::db::{Db, Entry};
@@ -222,6 +222,42 @@ impl Collection {
             self.tree.splice(db, &path, 1, None)?;
         }
         Ok(old)
+    }
+
+    /// Removes the elements with these ascending keys, and passes the key and the value of each element to `visit`. Each leaf takes one
+    /// search, however many of the elements it has.
+    ///
+    /// # Errors
+    /// The collection counts as damaged if it lacks one of the keys.
+    pub(crate) fn remove_ascending(
+        &mut self,
+        db: &mut Db<'_>,
+        mut keys: &[Vec<u8>],
+        mut visit: impl FnMut(&[u8], &[u8]) -> Result<()>,
+    ) -> Result<()> {
+        while let Some(first) = keys.first() {
+            db.running.is_probing = true;
+            let found = self.tree.find(db, Target::Key(first));
+            db.running.is_probing = false;
+            let path = match found {
+                Err(Error::Obstacle(Obstacle::Fetch)) => {
+                    self.prefetch(db, keys)?;
+                    self.tree.find(db, Target::Key(first))?
+                }
+                found => found?,
+            };
+            let removed = self.tree.remove_in_leaf(db, &path, |entry| match keys {
+                [key, rest @ ..] if key == entry.key => {
+                    keys = rest;
+                    visit(entry.key, entry.value).map(|()| true)
+                }
+                _ => Ok(false),
+            })?;
+            if removed == 0 {
+                return Err(Error::DAMAGED);
+            }
+        }
+        Ok(())
     }
 
     /// Inserts an element of a list.

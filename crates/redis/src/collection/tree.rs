@@ -134,6 +134,28 @@ impl Tree {
         self.splice(db, &path, count, None)
     }
 
+    /// Removes those elements from the end of a path to the end of its leaf that `is_chosen` accepts, and returns their number.
+    pub(super) fn remove_in_leaf(
+        &mut self,
+        db: &mut Db<'_>,
+        path: &Path,
+        mut is_chosen: impl FnMut(&Entry<'_>) -> Result<bool>,
+    ) -> Result<u64> {
+        let page = self.pager.change(path.page)?;
+        let (mut count, mut chosen, mut kept) = (0, Vec::new(), Vec::new());
+        for entry in page.entries_from(path.offset) {
+            let is_chosen = is_chosen(&entry)?;
+            count += u64::from(is_chosen);
+            let part = if is_chosen { &mut chosen } else { &mut kept };
+            part.extend_from_slice(&page.bytes[entry.span]);
+        }
+        // The chosen elements move to the end of the path, where one splice removes them all.
+        page.bytes.truncate(path.offset);
+        page.bytes.append(&mut chosen);
+        page.bytes.append(&mut kept);
+        self.splice(db, path, count, None)
+    }
+
     /// Visits the elements at some positions, and drops the leaves that it has passed. The pages are read level by level, so that the disk
     /// reads those of one level at once.
     pub(super) fn visit(

@@ -34,7 +34,7 @@ mod sort;
 mod sorted_sets;
 pub(crate) mod streams;
 mod strings;
-mod subcommands;
+pub(crate) mod subcommands;
 
 pub(crate) use general::ping;
 
@@ -100,12 +100,15 @@ fn hash_of(name: &[u8]) -> u64 {
 /// The command that the words of a call name.
 ///
 /// # Errors
-/// The command is unknown, or the number of words does not fit.
+/// The command or its subcommand is unknown, or the number of words does not fit.
 pub fn resolve(words: &[Bytes]) -> Result<&'static Command> {
     let (name, arguments) = words.split_first().ok_or(Error::SYNTAX)?;
     match find(name) {
-        Some(command) if command.accepts(words.len()) => Ok(command),
-        Some(command) => Err(Error::arity(command.name)),
+        Some(command) if !command.accepts(words.len()) => Err(Error::arity(command.name)),
+        Some(command) if command.subcommands.is_empty() => Ok(command),
+        Some(command) => {
+            subcommands::choose((command.name, command.subcommands), arguments).map(|_| command)
+        }
         None => Err(unknown(&shown(name), arguments).into()),
     }
 }

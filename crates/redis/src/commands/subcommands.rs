@@ -8,7 +8,7 @@ use crate::error::{Error, Result, shown};
 use crate::reply::Reply;
 
 /// The syntax, which begins with the name, the arity of the whole command, and a function that also gets the subcommand's name.
-pub(super) type Subcommand = (&'static str, i32, Function);
+pub(crate) type Subcommand = (&'static str, i32, Function);
 
 /// Runs a subcommand, or `HELP`.
 pub(super) fn dispatch(
@@ -16,6 +16,18 @@ pub(super) fn dispatch(
     (command, all): (&str, &[Subcommand]),
     arguments: &[Bytes],
 ) -> Result<Reply> {
+    if let Some(run) = choose((command, all), arguments)? {
+        return run(db, arguments);
+    }
+    let lines = all.iter().map(|(syntax, ..)| Reply::Status(format!("{command} {syntax}").into()));
+    Ok(Reply::Array(lines.collect()))
+}
+
+/// The function of the subcommand that the arguments name. `None`: the subcommand is `HELP`.
+pub(super) fn choose(
+    (command, all): (&str, &[Subcommand]),
+    arguments: &[Bytes],
+) -> Result<Option<Function>> {
     let name = shown(&arguments[0]);
     let is_named =
         |syntax: &str| syntax.split(' ').next().is_some_and(|it| it.eq_ignore_ascii_case(&name));
@@ -23,16 +35,13 @@ pub(super) fn dispatch(
         Some(&(syntax, arity, run))
             if Command::read(syntax, arity, run).accepts(1 + arguments.len()) =>
         {
-            run(db, arguments)
+            Ok(Some(run))
         }
         None if !is_named("HELP") => {
+            let command = command.to_uppercase();
             Err(format!("ERR unknown subcommand '{name}'. Try {command} HELP.").into())
         }
-        None if arguments.len() == 1 => {
-            let lines =
-                all.iter().map(|(syntax, ..)| Reply::Status(format!("{command} {syntax}").into()));
-            Ok(Reply::Array(lines.collect()))
-        }
+        None if arguments.len() == 1 => Ok(None),
         _ => Err(Error::arity(&format!("{command}|{name}").to_lowercase())),
     }
 }

@@ -1,7 +1,8 @@
 //! Consumer groups. The [differential test](crate::differential) covers their options and errors.
 
 use ringfort_redis::testing::{Audit, Server};
-use ringfort_redis::{Admission, Moment, Round, command};
+use ringfort_redis::{Admission, Db, Moment, Reply, Round, command};
+use ringfort_request::quota::{Quota, Quotas};
 use ringfort_types::FeatureLevel;
 
 use crate::long::request;
@@ -63,6 +64,32 @@ fn the_work_of_a_command_hardly_grows_with_the_pending_entries() {
         });
         assert!(many < 3 * few, "{line}: {few} and {many}");
     }
+}
+
+#[test]
+fn deleting_a_consumer_takes_far_less_work_than_acknowledging_its_entries() {
+    // The consumer `b` has every second entry, and the delivery times do not follow the ids.
+    let mut server = delivered(3000);
+    let ids =
+        |step, first| String::from_iter((first..=3000).step_by(step).map(|n| format!(" {n}")));
+    for first in [4, 2, 6] {
+        server.store.time.0 += 1;
+        server.run(&format!("XCLAIM x g b 0{} JUSTID", ids(6, first)));
+    }
+    server.run("COPY x y\nCOPY x z");
+    let lines = ["XGROUP DELCONSUMER y g b".to_owned(), format!("XACK z g{}", ids(2, 2))];
+    let [deleting, acknowledging] = lines.map(|line| {
+        let call = words(&line);
+        let run = |db: &mut Db<'_>| Ok((db.call(command::resolve(&call)?, &call)?, db.work()));
+        let (reply, work) = server.with_db(run).unwrap();
+        assert_eq!(reply, Reply::Integer(1500));
+        work
+    });
+    assert!(4 * deleting < acknowledging, "{deleting} and {acknowledging}");
+    for read in ["XPENDING # g", "XPENDING # g - + 9999", "XPENDING # g IDLE 1 - + 9999"] {
+        assert_eq!(server.run(&read.replace('#', "y")), server.run(&read.replace('#', "z")));
+    }
+    assert_eq!(server.audit(), Audit::default());
 }
 
 #[test]
@@ -129,5 +156,38 @@ fn consumers_may_use_the_reserve_of_a_full_node_but_a_new_group_may_not() {
             },
         );
         assert!(answer.is_ok() && removes == Some(expected), "{line}");
+    }
+}
+
+#[test]
+fn a_delivery_fits_into_what_a_full_quota_or_a_cache_admits() {
+    for (is_cache, name_len, admitted) in [(false, 10_000, 4 << 20), (true, 1, 50_000)] {
+        let mut server = delivered(600);
+        server.run("XGROUP CREATE x late 0");
+        let (prefix, limit_bytes) = ("{redis0}/".into(), Some(400_000));
+        let list = vec![Quota { prefix, limit_bytes, is_cache, ..Quota::default() }];
+        server.leader.quotas = Quotas { list, ..Quotas::default() }.into();
+        let line = format!("XREADGROUP GROUP late {} STREAMS x >", "c".repeat(name_len));
+        let (mut round, mut grown) =
+            (Round::new(Moment { time: server.store.time, unix_ms: 0 }), 0);
+        let admit = &mut |growth: ringfort_redis::Growth| {
+            grown = growth.quotas[0].new_bytes - growth.quotas[0].old_bytes;
+            Admission::Admit
+        };
+        round.run((&mut server.store, &mut server.leader), &request(words(&line)), admit).unwrap();
+        assert!((admitted / 8..=admitted).contains(&grown), "{grown} of {admitted}");
+    }
+}
+
+#[test]
+fn a_wrong_subcommand_is_refused_at_once_and_aborts_its_block() {
+    for (line, error) in [
+        ("XGROUP nope x", "unknown subcommand 'nope'. Try XGROUP HELP."),
+        ("XINFO GROUPS", "wrong number of arguments for 'xinfo|groups' command"),
+        ("XINFO HELP x", "wrong number of arguments for 'xinfo|help' command"),
+    ] {
+        let replies = Server::new(1).run(&format!("MULTI\nXINFO HELP\n{line}\nEXEC"));
+        let expected = format!("+OK\r\n+QUEUED\r\n-ERR {error}\r\n-EXECABORT");
+        assert!(replies.starts_with(&expected), "{replies}");
     }
 }

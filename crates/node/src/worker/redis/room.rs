@@ -129,6 +129,15 @@ impl<'a> Room<'a> {
         })
     }
 
+    /// By about how many bytes a program that removes data may let the data grow: a part of the free space, or the rest of the reserve.
+    pub(super) fn spare_bytes(&self) -> usize {
+        let Some(shard) = &self.shard else { return usize::MAX };
+        let mut sizes = [512 << 20, 128 << 20, 32 << 20, 8 << 20].into_iter();
+        let free = sizes.find(|bytes| !shard.has_backlog && !self.lacks(growth(*bytes)));
+        let reserve = || shard.exempt_bytes_max.saturating_sub(shard.exemptions.0.values().sum());
+        usize::try_from(free.unwrap_or_else(reserve)).unwrap_or(usize::MAX)
+    }
+
     /// Decides about the next piece of a long program. All its remaining pieces have to fit, and also the history of the `staged` bytes.
     pub(super) fn admit_piece(
         &mut self,

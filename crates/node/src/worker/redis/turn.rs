@@ -230,6 +230,7 @@ impl Turn<'_> {
             }
             false => Room::none(),
         };
+        rounds.leader.spare_bytes = room.spare_bytes();
         let mut runner = Runner::new(
             (replica, engine),
             (&mut rounds.leader, &mut rounds.long, self.ledger),

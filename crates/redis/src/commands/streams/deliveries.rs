@@ -1,6 +1,7 @@
 //! `XREADGROUP` and `XACK`.
 
 use bytes::Bytes;
+use ringfort_request::redis::keys;
 
 use super::groups::{Consumer, Group, Pending};
 use super::id::Id;
@@ -16,21 +17,43 @@ use crate::reply::Reply;
 /// The memory that a delivery takes: so many times the size of the entry, and the elements and pages of a pending entry.
 const ENTRY_COPIES: usize = 4;
 const DELIVERY_BYTES: usize = 2048;
+/// What a pending entry adds to a quota, besides the name of its consumer.
+const PENDING_BYTES: u64 = 512;
+/// A full quota admits this much growth from one command that removes data, and a cache admits this share of its limit.
+const QUOTA_BYTES_MAX: u64 = 4 << 20;
+const CACHE_SHARE: u64 = 8;
 
-/// The memory for the deliveries from one stream. A backlog that exceeds the limits of a program is delivered in parts, because a
-/// consumer that names no `COUNT` would otherwise fail for ever.
-struct Budget(usize);
+/// The limits of the deliveries from one stream. A backlog is delivered in parts if it exceeds the memory of a program, or the space that
+/// the nodes or a quota have for pending entries. A consumer that names no `COUNT` would otherwise fail for ever.
+struct Budget {
+    bytes: usize,
+    /// The cost of each delivery besides its entry.
+    delivery_bytes: usize,
+    /// The most entries in the reply.
+    count: u64,
+}
 
 impl Budget {
-    fn of(db: &Db<'_>, read: &Read<'_>) -> Self {
-        Self(db.leader.long_bytes_max() / 2 / read.names.len())
+    fn of(db: &Db<'_>, read: &Read<'_>, name: &[u8], consumer: &Bytes) -> Self {
+        let quotas = &db.leader.quotas;
+        let quota = quotas.position_of(&keys::key(db.number(), name)).map(|it| &quotas.list[it]);
+        let quota_bytes = quota.filter(|_| !read.is_noack).and_then(|quota| {
+            let limit = quota.enforced_limit()?;
+            Some(QUOTA_BYTES_MAX.min(if quota.evicts() { limit / CACHE_SHARE } else { u64::MAX }))
+        });
+        let (streams, pending_bytes) = (read.names.len(), PENDING_BYTES + consumer.len() as u64);
+        Self {
+            bytes: (db.leader.long_bytes_max() / 2).min(db.leader.spare_bytes) / streams,
+            delivery_bytes: DELIVERY_BYTES + ENTRY_COPIES * consumer.len(),
+            count: quota_bytes.map_or(u64::MAX, |bytes| bytes / streams as u64 / pending_bytes),
+        }
     }
 
     /// Adds an entry to the reply, and returns whether another one may follow.
     fn add(&mut self, entries: &mut Vec<Reply>, entry: Reply) -> bool {
-        self.0 = self.0.saturating_sub(DELIVERY_BYTES + ENTRY_COPIES * entry.bytes());
+        self.bytes = self.bytes.saturating_sub(self.delivery_bytes + ENTRY_COPIES * entry.bytes());
         entries.push(entry);
-        self.0 > 0
+        self.bytes > 0 && (entries.len() as u64) < self.count
     }
 }
 
@@ -43,10 +66,11 @@ pub(super) fn xreadgroup(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> 
         let (mut stream, mut group) =
             Stream::open_group(db, name, group, " in XREADGROUP with GROUP option")?;
         let first = parse_first(id)?;
+        let limits = (&read, Budget::of(db, &read, name, consumer));
         let mut consumer = stream.see_consumer(db, (name, &group), consumer)?;
         let entries = match first {
-            Some(first) => deliver_again(db, &mut stream, (&group, &consumer), first, &read)?,
-            None => deliver(db, &mut stream, (&mut group, &mut consumer), &read)?,
+            Some(first) => deliver_again(db, &mut stream, (&group, &consumer), first, limits)?,
+            None => deliver(db, &mut stream, (&mut group, &mut consumer), limits)?,
         };
         stream.save_consumer(db, &group, &consumer)?;
         if first.is_some() || !entries.is_empty() {
@@ -91,14 +115,14 @@ fn deliver(
     db: &mut Db<'_>,
     stream: &mut Stream,
     (group, consumer): (&mut Group, &mut Consumer),
-    read: &Read<'_>,
+    (read, mut budget): (&Read<'_>, Budget),
 ) -> Result<Large<Vec<Reply>>> {
     let indexes = End::Front.take(stream.up_to(db, group.last_id)?..stream.len(), 0, read.count);
     if indexes.is_empty() {
         return Ok(Large::default());
     }
     let (extent, now) = (Extent::of(db, stream)?, db.unix_ms());
-    let (mut entries, mut budget) = (Large(Vec::new()), Budget::of(db, read));
+    let mut entries = Large(Vec::new());
     for chunk in End::Front.chunks(indexes) {
         for element in stream.elements(db, chunk)? {
             extent.advance(group, Id::of_key(&element.0)?);
@@ -119,10 +143,10 @@ fn deliver_again(
     stream: &mut Stream,
     (group, consumer): (&Group, &Consumer),
     first: Id,
-    read: &Read<'_>,
+    (read, mut budget): (&Read<'_>, Budget),
 ) -> Result<Large<Vec<Reply>>> {
     let owned = stream.pending_span(db, (group, Some(consumer)), &(first..=Id::MAX))?;
-    let (mut entries, mut budget) = (Large(Vec::new()), Budget::of(db, read));
+    let mut entries = Large(Vec::new());
     for chunk in End::Front.chunks(End::Front.take(owned, 0, read.count)) {
         let (all, now) = (stream.pending_at(db, group, chunk)?, db.unix_ms());
         stream.prefetch(db, all.iter().map(|pending| pending.id))?;

@@ -14,6 +14,7 @@
 //!   n G t time id    empty
 //! ```
 
+use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 
 use bytes::{Buf, Bytes};
@@ -27,12 +28,14 @@ use crate::collection::Element;
 use crate::commands::positions::End;
 use crate::db::Db;
 use crate::error::{Error, Result, shown};
-use crate::long::Large;
+use crate::long::{ITEM_BYTES, Large};
 
 /// A stream that has had a consumer group has an element with this key.
 const GROUPS_COUNTER: &[u8] = b"\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0i";
 /// Is stored in place of a number that is unknown.
 const UNKNOWN: u64 = u64::MAX;
+/// The pending entries of a removed consumer are read and removed in batches of this length.
+const BATCH_LEN: usize = 4096;
 pub(super) const ALL_IDS: RangeInclusive<Id> = Id::MIN..=Id::MAX;
 
 /// The counter of a stream that has had a group.
@@ -92,7 +95,8 @@ impl Stream {
 
     pub(super) fn counter(&mut self, db: &mut Db<'_>) -> Result<Option<Counter>> {
         let value = self.collection.get(db, GROUPS_COUNTER)?;
-        let decode = |mut value| numbers(&mut value).map(|[origin, last]| Counter { origin, last });
+        let decode =
+            |mut value: Bytes| numbers(&mut value).map(|[origin, last]| Counter { origin, last });
         value.map(decode).transpose()
     }
 
@@ -213,13 +217,23 @@ impl Stream {
         if len(owned.clone()) == self.pending_count(db, (group, None))? {
             return self.remove_between(db, group, *b"ot").map(|()| len(owned));
         }
-        // The other orders lie behind the consumer's, whose positions therefore stay valid.
-        for chunk in End::Front.chunks(owned.clone()) {
-            for pending in self.pending_at(db, group, chunk)? {
-                self.collection.remove(db, &group.key(b'p', &pending.id.key()))?;
-                self.collection.remove(db, &group.time_key(pending.delivered_at, pending.id))?;
-            }
+        // The other orders come after the consumer's order, whose positions therefore stay valid.
+        let mut times = Large(BTreeSet::new());
+        for chunk in End::Front.chunks_from(BATCH_LEN as u64, owned.clone()) {
+            let elements = self.collection.range(db, chunk)?;
+            let keys = Vec::from_iter(elements.iter().map(|(key, _)| group.key(b'p', id_in(key))));
+            self.collection.remove_ascending(db, &keys, |key, mut value| {
+                let [delivered_at] = numbers(&mut value)?;
+                times.insert((delivered_at, Id::of_key(id_in(key))?));
+                Ok(())
+            })?;
+            db.hold(keys.len() * ITEM_BYTES)?;
             db.release_copies();
+        }
+        let mut keys = times.into_iter().map(|(time, id)| group.time_key(time, id)).peekable();
+        while keys.peek().is_some() {
+            let batch = Vec::from_iter(keys.by_ref().take(BATCH_LEN));
+            self.collection.remove_ascending(db, &batch, |_, _| Ok(()))?;
         }
         self.collection.remove_range(db, owned.clone()).map(|()| len(owned))
     }
@@ -285,12 +299,11 @@ impl Stream {
         positions: Range<u64>,
     ) -> Result<Large<Vec<Pending>>> {
         let elements = self.collection.range(db, positions)?;
-        let id_in = |key: &Bytes| key.slice(key.len().saturating_sub(size_of::<Id>())..);
         if elements.first().is_some_and(|(_, value)| value.is_empty()) {
             self.collection
-                .prefetch(db, elements.iter().map(|(key, _)| group.key(b'p', &id_in(key))))?;
+                .prefetch(db, elements.iter().map(|(key, _)| group.key(b'p', id_in(key))))?;
         }
-        let decode = |(key, value): Element| match Id::of_key(&id_in(&key))? {
+        let decode = |(key, value): Element| match Id::of_key(id_in(&key))? {
             id if value.is_empty() => self.pending(db, group, id)?.ok_or(Error::DAMAGED),
             id => Pending::decode(id, value),
         };
@@ -447,6 +460,11 @@ fn group_key(name: &[u8]) -> Vec<u8> {
     [&Id::MIN.key()[..], b"g", name].concat()
 }
 
+/// The encoded id at the end of a pending entry's key.
+fn id_in(key: &[u8]) -> &[u8] {
+    &key[key.len().saturating_sub(size_of::<Id>())..]
+}
+
 fn known(number: u64) -> Option<u64> {
     (number != UNKNOWN).then_some(number)
 }
@@ -456,6 +474,7 @@ fn encode<const N: usize>(numbers: [u64; N], rest: &[u8]) -> Vec<u8> {
 }
 
 /// Takes the numbers from the beginning of a value.
-fn numbers<const N: usize>(value: &mut Bytes) -> Result<[u64; N]> {
-    (value.len() >= 8 * N).then(|| std::array::from_fn(|_| value.get_u64())).ok_or(Error::DAMAGED)
+fn numbers<const N: usize>(value: &mut impl Buf) -> Result<[u64; N]> {
+    let is_complete = value.remaining() >= 8 * N;
+    is_complete.then(|| std::array::from_fn(|_| value.get_u64())).ok_or(Error::DAMAGED)
 }

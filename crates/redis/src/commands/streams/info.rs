@@ -15,7 +15,7 @@ use crate::long::{ITEM_BYTES, Large};
 use crate::number::integer;
 use crate::reply::Reply;
 
-const SUBCOMMANDS: &[Subcommand] = &[
+pub(super) const SUBCOMMANDS: &[Subcommand] = &[
     ("CONSUMERS <key> <group>", 4, consumers),
     ("GROUPS <key>", 3, groups),
     ("STREAM <key> [FULL [COUNT <count>]]", -3, stream),

@@ -13,7 +13,7 @@ use crate::error::{Error, Result, shown};
 use crate::number::integer;
 use crate::reply::Reply;
 
-const SUBCOMMANDS: &[Subcommand] = &[
+pub(super) const SUBCOMMANDS: &[Subcommand] = &[
     ("CREATE <key> <group> <id|$> [MKSTREAM] [ENTRIESREAD <count>]", -5, create),
     ("CREATECONSUMER <key> <group> <consumer>", 5, create_consumer),
     ("DELCONSUMER <key> <group> <consumer>", 5, delete_consumer),

@@ -38,6 +38,9 @@ fn keys(name: &[u8], words: &[Bytes]) -> Result<Reply> {
     if !command.accepts(words.len()) {
         return Err(Error::of("ERR Invalid number of arguments specified for command"));
     }
+    if command.lacks_keys_in(words) {
+        return Err(Error::of("ERR Invalid arguments specified for command"));
+    }
     Ok(Reply::Array(command.keys_in(words).cloned().map(Reply::Bulk).collect()))
 }
 
@@ -65,4 +68,26 @@ fn describe(command: &Command) -> Reply {
     // Categories of ACLs, tips, specifications of keys, and subcommands.
     fields.resize(10, Reply::Set(Vec::new()));
     Reply::Array(fields)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_keys_of_a_malformed_call_are_an_error() {
+        for (call, expected) in [
+            ("XREADGROUP GROUP g c COUNT 1 a >", None),
+            ("XREADGROUP GROUP g c COUNT 1 STREAMS a", None),
+            ("XREADGROUP GROUP g c STREAMS a >", Some(1)),
+            ("ZUNIONSTORE d 5 a", None),
+            ("XGROUP HELP", None),
+            ("SORT a", Some(1)),
+            ("EVAL return 0", Some(0)),
+        ] {
+            let words = Vec::from_iter(call.split(' ').map(Bytes::from));
+            let expected = expected.map(|count| Reply::Array(vec![Reply::bulk("a"); count]));
+            assert_eq!(keys(&words[0], &words).ok(), expected, "{call}");
+        }
+    }
 }

@@ -257,6 +257,7 @@ impl Program {
         };
         (parts.leader.events, parts.leader.level) =
             (parts.replica.keyspace_events(), parts.replica.active_level());
+        parts.leader.spare_bytes = self.room(parts).spare_bytes();
         Run::new(parts.leader, Arc::clone(&self.request), moment, parts.free_bytes).map_or_else(
             Phase::Failing,
             |run| Phase::Running { run: Box::new(run), reads: 0, misses: 0 },

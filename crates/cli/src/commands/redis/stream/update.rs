@@ -28,6 +28,7 @@ impl Update<'_> {
     /// Returns false if the new state cannot be reached from `old`, so that the stream has to be copied from the start.
     pub(in crate::commands::redis) async fn run(&self, old: Option<&State>) -> Result<bool, Stop> {
         let (name, new, empty) = (self.writer.name, &self.new.head, State::default());
+        self.check_pending_ids().await?;
         if let Some(old) = old {
             if old.head.last > new.last || !self.has_same_newest_entry().await? {
                 return Ok(false);
@@ -57,6 +58,22 @@ impl Update<'_> {
             return Ok(false);
         }
         self.set_positions(old, &head).await
+    }
+
+    /// Refuses a stream whose last id has been set below a pending entry. Such an entry is also seen if it was added while the state was
+    /// read, but the last id has then risen.
+    async fn check_pending_ids(&self) -> Result<(), Stop> {
+        let last = self.new.head.last;
+        let newest = self.new.groups.values().filter_map(|it| it.pending.keys().next_back()).max();
+        if let Some(newest) = newest.filter(|id| **id > last)
+            && Head::read(self.source, &self.key.name).await?.last == last
+        {
+            return Err(Stop::Problem(format!(
+                "its pending entry {} lies above its last id: raise the last id with XSETID, or acknowledge the entry with XACK",
+                String::from_utf8_lossy(&newest.word())
+            )));
+        }
+        Ok(())
     }
 
     /// Whether the source has the target's newest entry with the same fields, if it still has that id.

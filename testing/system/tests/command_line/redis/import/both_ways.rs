@@ -103,5 +103,8 @@ fn pending_entries_that_contradict_the_counters_of_their_stream_are_copied_or_na
     valkey.run(&format!("{GROUPS}\nXSETID jobs 5 MAXDELETEDID 1"));
     shell.ok(&valkey.import(""));
     valkey.run("XTRIM jobs MAXLEN 0\nXSETID jobs 2");
-    shell.run(&valkey.import(" --replace")).exits(1).says("left out 1");
+    let advice = "its pending entry 4-0 lies above its last id: raise the last id with XSETID";
+    shell.run(&valkey.import(" --replace")).exits(1).says("left out 1").says(advice);
+    valkey.run("XSETID jobs 4");
+    shell.ok(&valkey.import(" --replace"));
 }

@@ -69,12 +69,15 @@ async fn set_events(host: &Host, client: &Client, letters: &[u8]) -> Result<Repl
     let (context, failed) =
         (context(client.login.principal(), CHANGE_TIME), |why| Error::from(error_of(&why)));
     wait(host, Wait::Visible, context.deadline).await.map_err(failed)?;
+    let user = client.description.borrow().user().to_owned();
     if host.shared.map().settings().keyspace_events == events.0 {
+        if host.shared.redis.denied_events.of(&user).is_some() {
+            other_nodes::deny_events(host, user, Events::default()).await.map_err(failed)?;
+        }
         return Ok(Reply::OK);
     }
     if events.is_on() && !can_set_events(host, client) {
-        let user = client.description.borrow().user().to_owned();
-        other_nodes::deny_events(host, user).await.map_err(failed)?;
+        other_nodes::deny_events(host, user, events).await.map_err(failed)?;
     }
     if !client.login.may(Verb::Cluster) {
         return Err(forbidden(client.description.borrow().user(), "config|set"));

@@ -5,6 +5,7 @@ use prost::Message;
 use ringfort_proto::cluster::{ClientsAnswer, ClientsQuestion};
 use ringfort_proto::decode_message;
 use ringfort_redis::connection::PATIENCE;
+use ringfort_request::redis::Events;
 use ringfort_request::{Code, Refusal};
 use ringfort_types::{FeatureLevel, NodeNumber};
 
@@ -73,10 +74,11 @@ pub(super) async fn kill(
     }
 }
 
-/// Tells all nodes that a user could not turn on keyspace events.
-pub(super) async fn deny_events(host: &Host, user: String) -> Result<(), Refusal> {
-    host.shared.redis.denied_events.insert(&user);
-    let question = ClientsQuestion { words: vec![DENY_EVENTS.into()], user: Some(user), after: 0 };
+/// Tells all nodes which keyspace events a user could not turn on. Without any events, the nodes forget the user's earlier refusals.
+pub(super) async fn deny_events(host: &Host, user: String, events: Events) -> Result<(), Refusal> {
+    host.shared.redis.denied_events.note(&user, events);
+    let words = vec![DENY_EVENTS.into(), events.to_string().into()];
+    let question = ClientsQuestion { words, user: Some(user), after: 0 };
     let tell = async |node| ask::<ClientsAnswer>(host, node, &question).await;
     for (node, result) in with_all(host, None, tell).await? {
         if let Err(refusal) = result {
@@ -110,7 +112,9 @@ pub(crate) async fn answer(host: &Host, question: ClientsQuestion) -> Option<Byt
     let (subcommand, filters) = question.words.split_first()?;
     let (user, mut answer) = (question.user.as_deref(), ClientsAnswer::default());
     match lower(subcommand).as_str() {
-        DENY_EVENTS => host.shared.redis.denied_events.insert(user?),
+        DENY_EVENTS => {
+            host.shared.redis.denied_events.note(user?, Events::parse(filters.first()?).ok()?);
+        }
         "kill" => answer.closed = this_node::kill_here(host, user, None, filters).await.ok()?,
         "list" => {
             let all = this_node::listed(host, user, filters).await.ok()?;

@@ -17,6 +17,7 @@ use super::arguments::{lower, unsupported};
 use super::config::can_set_events;
 use crate::cluster::catalog_waits::wait;
 use crate::redis::clients::Client;
+use crate::redis::denied_events::is_silent;
 use crate::redis::pubsub::Kind;
 use crate::worker::host::Host;
 
@@ -62,33 +63,22 @@ pub(super) async fn subscribe(
 /// events and cannot get them is refused.
 fn check_events(host: &Host, client: &Client, names: &[Bytes]) -> Result<()> {
     static SILENT: LogThrottle = LogThrottle::new();
-    let is_silent = |name: &Bytes| {
-        let channels = match name.strip_prefix(b"__key") {
-            Some(rest) if rest.starts_with(b"space") => Events::KEYSPACE.0,
-            Some(rest) if rest.starts_with(b"event") => Events::KEYEVENT.0,
-            Some([b'*', ..]) => Events::KEYSPACE.0 | Events::KEYEVENT.0,
-            _ => return false,
-        };
-        let events = Events(host.shared.map().settings().keyspace_events);
-        !events.is_on() || events.0 & channels == 0
-    };
-    if !names.iter().any(is_silent) {
-        return Ok(());
-    }
-    if let Some(suppressed) = SILENT.due(Instant::now()) {
+    let map = host.shared.map();
+    let (present, level) = (Events(map.settings().keyspace_events), map.settings().feature_level);
+    if names.iter().any(|name| is_silent(name, present))
+        && let Some(suppressed) = SILENT.due(Instant::now())
+    {
         tracing::warn!(
             suppressed,
             address = %client.description.borrow().address,
             "a Redis client subscribes to keyspace events, which are off: as a user with the permission cluster, send CONFIG SET notify-keyspace-events KEA"
         );
     }
-    let was_denied = host.shared.redis.denied_events.contains(client.description.borrow().user());
-    if was_denied && !can_set_events(host, client) {
-        return Err(Error::of(
-            "ERR these keyspace events are off, and this user's CONFIG SET was refused: as a user with the permission cluster, send CONFIG SET notify-keyspace-events KEA",
-        ));
+    if can_set_events(host, client) {
+        return Ok(());
     }
-    Ok(())
+    let description = client.description.borrow();
+    host.shared.redis.denied_events.check(description.user(), names, (present, level))
 }
 
 /// `UNSUBSCRIBE` and its variants. The subscriptions stop counting at once, but still get the messages that are on their way.

@@ -69,6 +69,12 @@ fn a_user_who_was_denied_events_cannot_subscribe_to_them_on_any_node() -> Result
         &[("CONFIG SET notify-keyspace-events KEA", "-NOPERM "), (of_keys, "-ERR ")],
     )?;
     expect(&mut ada, &[(of_keys, "-ERR "), (of_events, "-ERR "), ("SUBSCRIBE __keys", "*3 ")])?;
+    expect(&mut root, &[("CONFIG SET notify-keyspace-events Kx", "+OK")])?;
+    expect(&mut ada, &[(of_keys, "-ERR ")])?;
+    // A user who asks for the present setting no longer lacks any event.
+    expect(&mut setting, &[("CONFIG SET notify-keyspace-events Kx", "+OK")])?;
+    expect(&mut ada, &[(of_keys, "*3 "), ("PUNSUBSCRIBE", "*3 ")])?;
+    expect(&mut setting, &[("CONFIG SET notify-keyspace-events KEA", "-NOPERM ")])?;
     expect(&mut root, &[("CONFIG SET notify-keyspace-events Ex", "+OK")])?;
     expect(&mut ada, &[(of_keys, "-ERR "), (of_events, "*3 ")])?;
     expect(&mut root, &[("CONFIG SET notify-keyspace-events KEA", "+OK")])?;

@@ -13,6 +13,9 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use ringfort_redis::pubsub::Kind;
 
+/// The memory of a held change of a subscription, besides its name.
+const CHANGE_BYTES: usize = 128;
+
 /// A channel or a pattern.
 pub(super) type Name = (Kind, Bytes);
 
@@ -23,6 +26,8 @@ pub(super) struct Section<Letter> {
     pub(super) letters: Vec<Letter>,
     /// The subscriptions whose start or end is confirmed here.
     pub(super) changed: Vec<Name>,
+    /// The memory of the section, without its letters.
+    pub(super) bytes: usize,
 }
 
 pub(super) struct Held<Letter> {
@@ -50,16 +55,25 @@ impl<Letter> Held<Letter> {
         self.changes.contains_key(name)
     }
 
-    pub(super) fn add_barrier(&mut self, round: u64) {
-        self.sections.push_back(Section { round, letters: Vec::new(), changed: Vec::new() });
+    /// Returns the memory of the new section.
+    pub(super) fn add_barrier(&mut self, round: u64) -> usize {
+        // A queue that grows has about as much unused capacity as content.
+        let bytes = 2 * size_of::<Section<Letter>>();
+        self.sections.push_back(Section { round, letters: Vec::new(), changed: Vec::new(), bytes });
+        bytes
     }
 
-    /// Notes that a subscription starts or ends with the next reply.
-    pub(super) fn add_change(&mut self, name: Name, is_start: bool) {
-        let Some(last) = self.sections.back_mut() else { return };
-        last.changed.push(name.clone());
+    /// Notes that a subscription starts or ends with the next reply, and returns by how much the memory of the last section grows. The
+    /// first change of a name counts as a part of its subscription, so a client can end all its subscriptions at once.
+    pub(super) fn add_change(&mut self, name: Name, is_start: bool) -> usize {
         let number = self.first + self.sections.len() - 1;
-        self.changes.entry(name).or_default().push_back((number, is_start));
+        let Some(last) = self.sections.back_mut() else { return 0 };
+        let changes = self.changes.entry(name.clone()).or_default();
+        let bytes = if changes.is_empty() { 0 } else { CHANGE_BYTES + name.1.len() };
+        changes.push_back((number, is_start));
+        last.changed.push(name);
+        last.bytes += bytes;
+        bytes
     }
 
     /// The section in which a letter has to wait, if any. A reply has no subscription.

@@ -102,7 +102,7 @@ pub(super) struct Mailbox {
     taken: usize,
     /// Since when letters have waited without any bytes being taken.
     waits_since: Option<Instant>,
-    /// The size of all letters, including the held ones.
+    /// The size of all letters, including the held ones, and of the barriers.
     pub(super) bytes: usize,
 }
 
@@ -125,10 +125,22 @@ impl Mailbox {
         }
     }
 
+    pub(super) fn add_barrier(&mut self, round: u64, total: &mut Total) {
+        let bytes = self.held.add_barrier(round);
+        (self.bytes, total.0) = (self.bytes + bytes, total.0 + bytes);
+    }
+
+    /// Notes that a subscription starts or ends with the next reply.
+    pub(super) fn add_change(&mut self, name: Name, is_start: bool, total: &mut Total) {
+        let bytes = self.held.add_change(name, is_start);
+        (self.bytes, total.0) = (self.bytes + bytes, total.0 + bytes);
+    }
+
     /// Removes the barriers up to a round. Returns the subscriptions whose start or end is now confirmed.
-    pub(super) fn release(&mut self, round: u64) -> Vec<Name> {
+    pub(super) fn release(&mut self, round: u64, total: &mut Total) -> Vec<Name> {
         let mut changed = Vec::new();
         while let Some(section) = self.held.pop(round) {
+            (self.bytes, total.0) = (self.bytes - section.bytes, total.0 - section.bytes);
             section.letters.into_iter().for_each(|letter| self.push_ready(letter));
             changed.extend(section.changed);
         }

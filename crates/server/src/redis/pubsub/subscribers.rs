@@ -182,7 +182,7 @@ impl Subscribers {
             self.name_bytes += bytes;
         }
         if own.names[kind as usize].insert(name.clone()) {
-            own.mailbox.held.add_change((kind, name.clone()), true);
+            own.mailbox.add_change((kind, name.clone()), true, &mut self.queued);
             self.peers.add(subscription(&own.client, kind, name), 1);
             self.has_news.notify_one();
         }
@@ -191,7 +191,7 @@ impl Subscribers {
     pub(crate) fn unsubscribe(&mut self, id: u64, kind: Kind, name: &[u8]) {
         let Some(own) = self.all.get_mut(&id) else { return };
         let Some(taken) = own.names[kind as usize].take(name) else { return };
-        own.mailbox.held.add_change((kind, taken.clone()), false);
+        own.mailbox.add_change((kind, taken.clone()), false, &mut self.queued);
         self.ending_patterns.extend((kind == Kind::Pattern).then(|| (taken.clone(), id)));
         self.peers.add(subscription(&own.client, kind, taken.clone()), -1);
         self.has_news.notify_one();
@@ -225,7 +225,7 @@ impl Subscribers {
         if self.counts(id) != [0; 3]
             && let Some(own) = self.all.get_mut(&id)
         {
-            own.mailbox.held.add_barrier(self.round.number);
+            own.mailbox.add_barrier(self.round.number, &mut self.queued);
             self.round.ids.insert(id);
             self.has_barrier.notify_one();
         }
@@ -247,7 +247,8 @@ impl Subscribers {
     fn release(&mut self, id: u64, round: u64) {
         let Some(own) = self.all.get_mut(&id) else { return };
         own.signals.mail.notify_one();
-        own.mailbox.release(round).iter().for_each(|name| self.finish_change(id, name));
+        let changed = own.mailbox.release(round, &mut self.queued);
+        changed.iter().for_each(|name| self.finish_change(id, name));
     }
 
     /// Stops the messages of a subscription that has ended, once none of its confirmations is held.
@@ -412,5 +413,34 @@ impl Subscribers {
         self.all.entry(id).and_modify(|one| one.signals.wake.notify_one());
         self.dropped += 1;
         self.leave(id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfort_types::{Monotonic, NodeNumber};
+
+    use super::*;
+
+    #[test]
+    fn barriers_and_held_changes_count_as_memory_until_they_are_released() {
+        let mut all = Subscribers::new(Peers::new(NodeNumber(1), 1, Monotonic(0)), Arc::default());
+        let name = [b'n'; 1000];
+        for id in [1, 2] {
+            all.join(id, &Arc::default());
+            all.subscribe(id, Kind::Channel, &name);
+        }
+        for _ in 0..100 {
+            [1, 2].into_iter().for_each(|id| all.add_barrier(id));
+            all.unsubscribe(2, Kind::Channel, &name);
+            all.subscribe(2, Kind::Channel, &name);
+        }
+        let [pinging, changing] = [1, 2].map(|id| all.backlog(id).1);
+        assert!(pinging >= 100 * 64 && changing >= 100 * name.len(), "{pinging}, {changing}");
+        assert_eq!(all.queued_bytes(), pinging + changing);
+        all.leave(2);
+        let round = all.begin_round();
+        all.end_round(round);
+        assert_eq!((all.queued_bytes(), all.backlog(1).1), (0, 0));
     }
 }

@@ -1,9 +1,9 @@
 //! The order of a subscriber's messages and replies.
 
 use anyhow::Result;
-use ringfort_testkit::{Cluster, RedisClient, free_ports, wait_until};
+use ringfort_testkit::{Cluster, RedisClient, ServerOptions, free_ports, wait_until};
 
-use super::support::{TIMEOUT, await_info, connect, expect, listening, metric, pipeline};
+use super::support::{TIMEOUT, await_info, connect, expect, listening, metric, pipeline, start};
 
 /// So many messages are still on their way when their block is answered.
 const BURST: usize = 600;
@@ -23,6 +23,36 @@ fn replies_keep_their_place_among_messages_and_delay_no_subscription() -> Result
     await_info(ports[0], "pubsub_clients:0")?;
     await_info(ports[0], "pubsub_channels:0")?;
     assert_eq!(metric(cluster.node(0), "ringfort_redis_subscriber_queued_bytes")?, 0);
+    Ok(())
+}
+
+#[test]
+fn the_pieces_of_a_large_reply_wait_until_a_former_subscriber_has_read_its_messages() -> Result<()>
+{
+    const BYTES: u64 = 8_000_000;
+    let (server, port) = start(ServerOptions::with_production_sizes)?;
+    let [mut subscriber, mut other] = connect([port; 2])?;
+    let queued = || metric(&server, "ringfort_redis_subscriber_queued_bytes");
+    let read = "MGET large large large";
+    other.call(&format!("SETRANGE large {BYTES} x"))?;
+    // A reply has pieces only from the newest feature level on.
+    wait_until("long programs", TIMEOUT, || {
+        Ok(other.call(read)?.starts_with("*3 ").then_some(()))
+    })?;
+    subscriber.call("SUBSCRIBE news")?;
+    // The socket takes only a part of this message, so the mailbox outlasts the subscription.
+    other.call(&format!("PUBLISH news {}", "m".repeat(usize::try_from(BYTES)?)))?;
+    wait_until("the message", TIMEOUT, || Ok((queued()? > BYTES).then_some(())))?;
+    expect(&mut other, &[("SLOWLOG RESET", "+OK")])?;
+    subscriber.send(&format!("UNSUBSCRIBE\n{read}\n"))?;
+    wait_until("the end of the read", TIMEOUT, || {
+        Ok(other.call("SLOWLOG GET")?.contains("MGET").then_some(()))
+    })?;
+    // The subscriber's pieces could all have been fetched while another connection gets the same reply.
+    let expected = other.call(read)?;
+    assert!(queued()? < BYTES + BYTES / 10);
+    let replies = pipeline(&mut subscriber, "", 3)?;
+    assert!(replies[0].ends_with("mmm") && replies[1].ends_with(" :0") && replies[2] == expected);
     Ok(())
 }
 

@@ -27,6 +27,12 @@ pub(super) enum EngineFault {
 /// The first bytes of the keys of the retry table and of its expiry index: see the key layout in `replica`.
 const RETRIES: [u8; 2] = [3, 6];
 
+#[cfg(test)]
+thread_local! {
+    /// The next read of a key with this ending fails, on whichever node that read happens.
+    pub(super) static FAILING_READ: std::cell::Cell<Option<&'static [u8]>> = const { std::cell::Cell::new(None) };
+}
+
 pub(super) struct ObservedEngine {
     inner: Box<dyn StorageEngine>,
     ledger: Ledger,
@@ -161,6 +167,11 @@ impl StorageEngine for ObservedEngine {
     }
 
     fn get(&self, group: GroupId, key: &[u8]) -> Result<Option<Value<'_>>, EngineError> {
+        #[cfg(test)]
+        if FAILING_READ.get().is_some_and(|ending| key.ends_with(ending)) {
+            FAILING_READ.set(None);
+            return Err(EngineError::NoStore(group));
+        }
         self.inner.get(group, key)
     }
 

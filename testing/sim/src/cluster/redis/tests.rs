@@ -1,4 +1,5 @@
 use std::sync::Arc;
+use std::time::Duration;
 
 use ringfort_node::NodeGuard;
 use ringfort_request::redis::RedisRequest;
@@ -10,6 +11,7 @@ use ringfort_types::ShardId;
 use super::scene::{SHARDS, Scene, database_in};
 use super::scripts;
 use crate::cluster::mix::{MILLI, SECOND};
+use crate::cluster::observed_engine::FAILING_READ;
 use crate::cluster::report::Count;
 use crate::cluster::script::TIMEOUT;
 use crate::cluster::sizes::Size;
@@ -114,6 +116,28 @@ fn the_pushes_of_several_clients_share_a_series_and_happen_once_if_its_leader_di
         assert_eq!(replies, ["2", "3", "4", "5", "6"]);
         assert_eq!(scene.call(scene.follower, "LLEN jobs"), "6");
     }
+}
+
+#[test]
+fn a_replica_stops_if_its_engine_fails_in_a_series_although_the_next_read_would_succeed() {
+    let mut scene = Scene::new(0, 3, None);
+    scene.call(scene.leader, "RPUSH jobs first");
+    scene.slow(100 * MILLI);
+    // The pushes wait for this round, and then run together.
+    scene.begin(scene.follower, "SET other 1");
+    scene.pass(MILLI);
+    let clients = [(); 5].map(|()| scene.begin(scene.follower, "RPUSH jobs next"));
+    FAILING_READ.set(Some(b"/jobs"));
+    let machine = &mut scene.run.machines[scene.leader];
+    (machine.damaged, machine.found_all) = (true, false);
+    scene.until(|scene| {
+        let process = scene.run.machines[scene.leader].process.as_ref().unwrap();
+        process.shards().iter().any(|shard| shard.closed.is_some())
+    });
+    scene.slow(0);
+    let mut replies = clients.map(|client| scene.reply(client, 20 * SECOND).unwrap());
+    replies.sort();
+    assert_eq!(replies, ["2", "3", "4", "5", "6"]);
 }
 
 fn block(scene: &mut Scene, command: &str) -> usize {
@@ -300,6 +324,31 @@ fn an_overwrite_needs_disk_space_but_no_memory_and_a_queue_can_always_be_emptied
         for (client, expected) in cases.map(|(command, reply)| (scene.begin(0, command), reply)) {
             let reply = scene.reply(client, TIMEOUT).unwrap();
             assert!(reply.starts_with(expected), "{size:?}: {reply} instead of {expected}");
+        }
+    }
+}
+
+#[test]
+fn a_consumer_without_a_count_empties_a_backlog_that_exceeds_the_reserve_of_a_full_node() {
+    // Each pending entry stores the name of its consumer, so few entries exceed the reserve.
+    let read = format!("XREADGROUP GROUP g {} STREAMS jobs >", "c".repeat(20_000));
+    for (size, first_attempt_ms) in [(Size::Memory(0), 20), (Size::Disk(0), 20), (Size::Disk(0), 1)]
+    {
+        let mut scene = Scene::with(0, 1, |run| {
+            run.mix.limits.redis_programs.first_attempt = Duration::from_millis(first_attempt_ms);
+        });
+        let adds = String::from_iter((1..=500).map(|id| format!(";XADD jobs {id} f v")));
+        scene.call(0, &format!("XGROUP CREATE jobs g 0 MKSTREAM{adds}"));
+        scene.run.sizes.set(0, size);
+        scene.pass(3 * SECOND);
+        let mut finished = 0;
+        while finished < 500 {
+            let reply = scene.call(0, &read);
+            assert!(reply.starts_with("jobs "), "{size:?}, after {finished} jobs: {reply}");
+            let ids = Vec::from_iter(reply.split(' ').filter(|word| word.ends_with("-0")));
+            let acknowledged = scene.call(0, &format!("XACK jobs g {}", ids.join(" ")));
+            assert_eq!(acknowledged, ids.len().to_string());
+            finished += ids.len();
         }
     }
 }

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::copies::{Mirror, check_backups, start_backups, with_target};
 use super::probes::{Handle, Probes, attempt, check_login, read};
+use super::tenants;
 use crate::command_line::backup::support::{Shell, cluster, single, until};
 use crate::command_line::mirror::support::Pair;
 
@@ -19,6 +20,7 @@ fn features_continue_with_full_memory() {
     });
     let shell = Shell::new(home.path(), nodes.ports());
     let probes = Probes::set_up(&shell);
+    tenants::set_up(&shell);
     check_full_node(&shell, &probes);
 }
 
@@ -30,6 +32,7 @@ fn features_continue_with_a_full_disk() {
     let nodes = cluster(1, |_, options| on_disk(&disk, with_target(home.path(), options)));
     let shell = Shell::new(home.path(), nodes.ports());
     let probes = Probes::set_up(&shell);
+    tenants::set_up(&shell);
     shell.ok("backup create b.rfb");
     add_ballast(&disk);
     fill(&shell);
@@ -107,6 +110,7 @@ fn check_full_node(shell: &Shell<'_>, probes: &Probes) {
     // The writes that fill the node can also fill its history, which ends the tokens.
     let valid = probes.check(shell);
     assert!(valid.ends_with(&[Handle::Generation, Handle::Receipt, Handle::Session]), "{valid:?}");
+    tenants::check(shell, "active");
     mirror.check(shell);
     check_backups(shell);
     fill(shell);

@@ -1,11 +1,12 @@
 //! Every feature in each situation that can break it. `docs/internals/feature-pairs.md` lists the pairs.
 //!
-//! Each test brings one cluster into one situation, and runs the same [`Probes`] on that cluster.
+//! Each test brings one cluster into one situation, and runs the same [`Probes`] and those of [`tenants`] on that cluster.
 
 mod copies;
 mod full;
 mod probes;
 mod revocation;
+mod tenants;
 mod waiting;
 
 use std::path::PathBuf;
@@ -16,10 +17,15 @@ use serde_json::json;
 
 use crate::command_line::backup::support::{Shell, cluster, single, until};
 use crate::command_line::mirror::support::Pair;
-use copies::{Mirror, check_backups, start_backups, with_target};
+use copies::{Mirror, check_backups, run_drill, start_backups, with_target};
 use probes::{ALL_HANDLES, Handle, Probes, check_login, read, write};
 use ringfort_testkit::command_line::executable;
 use waiting::Waiting;
+
+/// The executable of an earlier release, with which the tests of rolling upgrades begin. Without one, they hold this build at feature level 6.
+pub(super) fn earlier_executable() -> Option<PathBuf> {
+    std::env::var_os("RINGFORT_TEST_EARLIER_BINARY").map(PathBuf::from)
+}
 
 #[test]
 fn features_continue_after_a_switchover() {
@@ -28,12 +34,15 @@ fn features_continue_after_a_switchover() {
     let pair = Pair::start(home.path(), &east, &west);
     let waiting = Waiting::start(|| pair.east.http());
     let probes = Probes::set_up(&pair.east);
+    tenants::set_up(&pair.east);
     // These backups begin on the mirror, and continue on the new primary.
     pair.west.ok("backup schedule --continuous");
     pair.east.ok("mirror switchover --yes");
     waiting.end_with("not_primary");
     assert_eq!(probes.check(&pair.west), [Handle::Generation]);
+    tenants::check(&pair.west, "active");
     probes.grow(&pair.west);
+    tenants::grow(&pair.west);
     check_backups(&pair.west);
 }
 
@@ -43,18 +52,25 @@ fn features_continue_after_a_restore() {
     let shell = Shell::new(home.path(), nodes.ports());
     let mirror = Mirror::start(&shell);
     let probes = Probes::set_up(&shell);
+    tenants::set_up(&shell);
     shell.ok("backup create earlier.rfb");
+    write(&shell, "increment/t.shop/later", &json!(null));
+    write(&shell, "streams/t.jobs/groups/g/discard", &json!({"ids": [1, 4]}));
     // The watched key stays, because a watch would deliver its deletion before `history_gone`.
     write(&shell, "delete", &json!({"start": "p.lock", "end": "q"}));
     write(&shell, "increment/p.later", &json!(null));
     write(&shell, "streams/p.jobs", &json!("later"));
     shell.ok("backup restore earlier.rfb --replace --yes");
     assert_eq!(probes.check(&shell), [Handle::ChannelToken, Handle::Session]);
+    tenants::check(&shell, "active");
     probes.grow(&shell);
+    tenants::grow(&shell);
     mirror.check(&shell);
+    run_drill(&shell);
 }
 
 /// Each of two nodes has every acknowledged write, and neither node is a majority. So the recovery rebuilds all shards, and loses nothing.
+/// The survivor is cordoned, and has to lead nevertheless.
 #[test]
 fn features_continue_after_a_recovery() {
     let home = tempfile::tempdir().unwrap();
@@ -62,19 +78,25 @@ fn features_continue_after_a_recovery() {
     let shell = Shell::new(home.path(), vec![nodes.ports()[0]]);
     nodes.await_agreement().unwrap();
     let probes = Probes::set_up(&shell);
+    tenants::set_up(&shell);
     start_backups(&shell);
+    // The catalog of two nodes has only one replica.
+    shell.run("cluster cordon n0 --timeout 60s").exits(3).says("The node stays cordoned");
     nodes.kill_all().unwrap();
     let directory = nodes.node(0).data_dir().display();
     let report = shell.ok(&format!("cluster recover --yes --data-dir {directory}"));
     assert!(report.text().matches("rebuilt").count() >= 8, "{report:?}");
     nodes.start_node(0).unwrap();
     assert_eq!(probes.check(&shell), [Handle::Receipt, Handle::Session]);
+    tenants::check(&shell, "paused");
+    assert!(shell.run("cluster status").text().contains("node n0: it is cordoned"));
     probes.grow(&shell);
+    tenants::grow(&shell);
     check_backups(&shell);
     check_login(&shell);
 }
 
-/// The clients, the mirror and the backups use a router in the third site.
+/// The clients, the mirror and the backups use a router in the third site. At the end, a cordon leaves only that site to lead.
 #[test]
 fn features_continue_through_a_router_after_the_leading_site_is_lost() {
     let (home, round_trip) = (tempfile::tempdir().unwrap(), Duration::from_millis(40));
@@ -84,22 +106,26 @@ fn features_continue_through_a_router_after_the_leading_site_is_lost() {
         Router::start(&sites.cluster.ports()[2..], |options| options.binary(executable())).unwrap();
     let shell = Shell::new(home.path(), vec![router.port()]);
     let probes = Probes::set_up(&shell);
+    tenants::set_up(&shell);
     let mirror = Mirror::start(&shell);
     sites.cluster.kill(0).unwrap();
     sites.await_leader(1).unwrap();
     start_backups(&shell);
     assert_eq!(probes.check(&shell), ALL_HANDLES);
+    tenants::check(&shell, "active");
     probes.grow(&shell);
+    tenants::grow(&shell);
+    shell.ok("cluster cordon n1 --timeout 60s");
+    sites.await_leader(2).unwrap();
     mirror.check(&shell);
     check_backups(&shell);
 }
 
-/// The nodes begin with the executable in `RINGFORT_TEST_EARLIER_BINARY`, or else with this build at the earlier feature level.
 #[test]
 fn features_continue_after_a_rolling_upgrade() {
     const HOLD: &str = "cluster.hold_upgrade";
     let home = tempfile::tempdir().unwrap();
-    let earlier = std::env::var_os("RINGFORT_TEST_EARLIER_BINARY").map(PathBuf::from);
+    let earlier = earlier_executable();
     let mut nodes = Cluster::start(3, 3, |_, options| match &earlier {
         Some(earlier) => with_target(home.path(), options.for_failover()).binary(earlier.clone()),
         None => with_target(home.path(), options.for_failover()).set(HOLD, "true"),
@@ -112,13 +138,19 @@ fn features_continue_after_a_rolling_upgrade() {
     start_backups(&shell);
     let mirror = Mirror::start(&shell);
     for node in 0..3 {
+        if node == 2 {
+            tenants::check_refusals(&shell);
+        }
         let node = nodes.node_mut(node);
         assert!(node.terminate().unwrap().success());
         node.restart_with(|options| options.binary(executable()).unset(HOLD)).unwrap();
     }
     nodes.await_feature_level().unwrap();
+    tenants::set_up(&shell);
     assert_eq!(probes.check(&shell), ALL_HANDLES);
+    tenants::check(&shell, "active");
     probes.grow(&shell);
+    tenants::grow(&shell);
     mirror.check(&shell);
     check_backups(&shell);
     check_login(&shell);

@@ -322,6 +322,6 @@ fn text(value: &Value) -> String {
     value.as_str().unwrap_or_else(|| panic!("{value} is not a text")).to_owned()
 }
 
-fn column(items: &Value, member: &str) -> Vec<Value> {
+pub(super) fn column(items: &Value, member: &str) -> Vec<Value> {
     items.as_array().unwrap().iter().map(|item| item[member].clone()).collect()
 }

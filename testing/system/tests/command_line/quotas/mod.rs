@@ -12,13 +12,13 @@ const CACHE: &str = "quota set pages --prefix pages/ --limit 1MiB --evict";
 
 impl Shell<'_> {
     /// One member of each quota.
-    fn of_quotas(&self, member: &str) -> Value {
+    pub(super) fn of_quotas(&self, member: &str) -> Value {
         let list = self.ok("quota list -o json").json();
         list["quotas"].as_array().unwrap().iter().map(|quota| quota[member].clone()).collect()
     }
 
     #[track_caller]
-    fn await_quotas(&self, member: &str, expected: &Value) {
+    pub(super) fn await_quotas(&self, member: &str, expected: &Value) {
         until(&format!("{member} {expected}"), || self.of_quotas(member) == *expected);
     }
 }

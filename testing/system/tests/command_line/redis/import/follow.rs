@@ -16,19 +16,19 @@ fn await_line(import: &mut Process, text: &str) {
     });
 }
 
-fn follow(shell: &Shell<'_>, line: &str) -> Process {
+pub(super) fn follow(shell: &Shell<'_>, line: &str) -> Process {
     let mut import = shell.spawn(&format!("{line} --follow"));
     await_line(&mut import, "following: at most");
     import
 }
 
-fn assert_exit(import: &mut Process, code: i32) {
+pub(super) fn assert_exit(import: &mut Process, code: i32) {
     let status = import.wait(Duration::from_secs(90)).unwrap();
     assert_eq!(status.code(), Some(code), "{}", import.log_text());
 }
 
 /// Runs commands in the source, and waits until a round that has begun after them has ended.
-fn change(valkey: &Valkey, database: Database, commands: &str) {
+pub(super) fn change(valkey: &Valkey, database: Database, commands: &str) {
     valkey.run(commands);
     for number in 1..=3 {
         valkey.run(&format!("SET round {number}"));

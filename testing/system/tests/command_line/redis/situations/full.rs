@@ -6,7 +6,7 @@ use std::io::{ErrorKind, repeat};
 use anyhow::Result;
 use ringfort_testkit::{Cluster, RedisClient, Tmpfs};
 
-use super::probes::Probes;
+use super::probes::{MISCOUNTED_KEYS, Probes};
 use super::{roles, start};
 use crate::command_line::backup::support::until;
 use crate::command_line::redis::database::STEPS;
@@ -70,6 +70,8 @@ fn run(
             (&format!("RPUSH list {large}"), "-OOM "),
             (&format!("PUBLISH news {large}"), "-OOM "),
             (&format!("EVAL redis.call('setrange','large',{bytes},'x') 0"), "-OOM "),
+            (&format!("SPUBLISH news {large}"), "-OOM "),
+            (&format!("XADD work 3 f {large}"), "-OOM "),
             ("MULTI", "+OK"),
             (&format!("SETRANGE large {bytes} x"), "+QUEUED"),
             ("LPOP list", "+QUEUED"),
@@ -78,7 +80,10 @@ fn run(
     )?;
 
     nodes.kill(leader)?;
-    let promote = "redis.call('rpoplpush','delayed','jobs');redis.call('publish','news','sent')";
+    let promote = concat!(
+        "redis.call('rpoplpush','delayed','jobs');redis.call('xadd','tasks',1,'f','v');",
+        "redis.call('publish','news','sent');redis.call('spublish','news','sent')"
+    );
     expect(
         &mut client,
         &[
@@ -89,6 +94,12 @@ fn run(
             ("HDEL hash 000001", ":1"),
             ("XTRIM stream MAXLEN 0", &format!(":{STEPS}")),
             ("DEL set", ":1"),
+            ("XREADGROUP GROUP g a STREAMS work >", "*1 *2 $4 work *1 *2 $3 2-0"),
+            ("XACK work g 1-0 2-0", ":2"),
+            ("PFCOUNT visitors", ":3"),
+            ("SORT shared ALPHA LIMIT 0 1", "*1 $41 00"),
+            ("GETRANGE text 9999 10003", "$5 patch"),
+            (MISCOUNTED_KEYS, ":0"),
             (&format!("EVAL {promote} 0"), "$-1"),
         ],
     )?;

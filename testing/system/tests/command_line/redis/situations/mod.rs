@@ -3,18 +3,21 @@
 mod full;
 mod probes;
 mod proxies;
+mod spills;
 
 use std::cell::Cell;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use ringfort_testkit::command_line::executable;
 use ringfort_testkit::{Cluster, ServerOptions, StretchedCluster, free_ports, node_id};
 
 use self::probes::{Probes, STORED_SCRIPT};
 use super::database::STEPS;
-use super::support::{EventSubscriber, expect, listening, turn_on_events};
+use super::support::{EventSubscriber, assert_begins, expect, listening, turn_on_events};
 use crate::command_line::backup::support::{Shell, cluster, until};
 use crate::command_line::mirror::support::Pair;
+use crate::command_line::pairs::earlier_executable;
 
 /// Starts a cluster with one shard, and returns the probes through each node.
 fn start<const N: usize>(
@@ -48,6 +51,7 @@ fn a_restore_in_place_aborts_blocks_and_serves_the_clients_that_wait() -> Result
     let mut client = probes.client()?;
     probes.store()?;
     expect(&mut client, &[("RPUSH jobs job", ":1"), ("PUBLISH news early", ":0")])?;
+    expect(&mut client, &[("XADD tasks 1 f v", "$3"), ("XGROUP CREATE tasks g 0", "+OK")])?;
     shell.ok("backup create b.rfb");
     expect(&mut client, &[("FLUSHDB", "+OK"), ("SCRIPT FLUSH", "+OK"), ("SET later 1", "+OK")])?;
     expect(&mut client, &[(STORED_SCRIPT, "-NOSCRIPT "), ("WATCH later", "+OK")])?;
@@ -60,6 +64,7 @@ fn a_restore_in_place_aborts_blocks_and_serves_the_clients_that_wait() -> Result
     events.into_iter().try_for_each(|(subscriber, event)| subscriber?.expect(&[event]))?;
     expect(&mut client, &[("MULTI", "+OK"), ("INCR count", "+QUEUED"), ("EXEC", "*-1")])?;
     expect(&mut client, &[("EXISTS later", ":0"), ("PUBLISH news sent", ":1")])?;
+    expect(&mut client, &[("SPUBLISH news sent", ":1")])?;
     probes.check()?;
     waiting.receive()
 }
@@ -142,7 +147,7 @@ fn clients_in_a_distant_site_keep_waiting_while_the_leading_site_fails() -> Resu
 fn a_cluster_at_level_5_keeps_restored_data_until_its_upgrade_is_finished() -> Result<()> {
     let (source_nodes, [source]) = start(|_, options| options)?;
     let (home, redis_port) = (source_nodes.node(0).home(), free_ports(1)?[0]);
-    source.store()?;
+    source.store_at_level_6()?;
     Shell::new(home, source_nodes.ports()).ok("backup create b.rfb");
     let options = listening(ServerOptions::new(), redis_port).held_at_level_5();
     let server = options.start()?;
@@ -161,9 +166,58 @@ fn a_cluster_at_level_5_keeps_restored_data_until_its_upgrade_is_finished() -> R
     shell.ok("cluster upgrade finish --yes");
     until("the new level", || client.call("GET count").unwrap() == "$1 7");
     turn_on_events(redis_port)?;
+    probes.store_at_level_7()?;
     probes.check_events()?;
     probes.check()?;
     probes.wait()?.serve(probes)
+}
+
+/// Each node is used after each step, so leaders and followers of both versions meet.
+#[test]
+fn a_rolling_upgrade_keeps_all_data_and_refuses_the_features_of_level_7_until_it_is_finished()
+-> Result<()> {
+    const HOLD: &str = "cluster.hold_upgrade";
+    let (home, ports) = (tempfile::tempdir()?, free_ports(3)?);
+    let mut nodes = Cluster::start(3, 3, |node, options| {
+        let options = listening(options.for_failover(), ports[node]).set("cluster.shards", "1");
+        match earlier_executable() {
+            Some(earlier) => options.binary(earlier),
+            None => options.set(HOLD, "true"),
+        }
+    })?;
+    let (shell, probes) = (Shell::new(home.path(), nodes.ports()), probes_of::<3>(&nodes, &ports));
+    until("level 6", || {
+        (0..3).all(|node| {
+            nodes.document(node, "/v1/cluster").unwrap()["upgrade"]["feature_level"] == 6
+        })
+    });
+    probes[0].store_at_level_6()?;
+    let refused = [
+        "XGROUP CREATE stream g 0",
+        "SSUBSCRIBE news",
+        "SPUBLISH news early",
+        "CONFIG SET notify-keyspace-events KEA",
+    ];
+    for node in 0..3 {
+        let node = nodes.node_mut(node);
+        assert!(node.terminate()?.success());
+        node.restart_with(|options| options.binary(executable()).set(HOLD, "true"))?;
+        for through in probes {
+            through.check_at_level_6()?;
+            expect(&mut through.client()?, &refused.map(|command| (command, "-ERR ")))?;
+        }
+    }
+    let mut subscriber = probes[0].client()?;
+    expect(&mut subscriber, &[("SUBSCRIBE early", "*3 $9 subscribe")])?;
+
+    shell.ok("cluster upgrade finish --yes");
+    nodes.await_feature_level()?;
+    expect(&mut probes[1].client()?, &[("PUBSUB NUMSUB early", "*2 $5 early :1")])?;
+    turn_on_events(ports[1])?;
+    probes[1].store_at_level_7()?;
+    probes[2].check()?;
+    probes[2].check_events()?;
+    probes[0].wait()?.serve(probes[1])
 }
 
 #[test]
@@ -193,8 +247,12 @@ fn a_grant_that_is_revoked_during_an_election_stops_queued_blocks_and_scripts() 
     shell.ok("auth role add part --read-write {redis0}/other");
     shell.ok("auth user add ada --role all --role part --new-password-file password");
     shell.ok("auth enable --password-file password");
-    let [mut ada, mut root] = [serving.client()?, serving.client()?];
-    expect(&mut root, &[("AUTH root the-password", "+OK")])?;
+    let [mut ada, mut consumer, mut root] =
+        [serving.client()?, serving.client()?, serving.client()?];
+    expect(&mut root, &[("AUTH root the-password", "+OK"), ("XGROUP CREATE work late $", "+OK")])?;
+    expect(&mut consumer, &[("AUTH ada the-password", "+OK")])?;
+    consumer.send("XREADGROUP GROUP late a BLOCK 0 STREAMS work >\r\n")?;
+    until("the consumer", || root.call("INFO").unwrap().contains("blocked_clients:1"));
     expect(&mut ada, &[("AUTH ada the-password", "+OK"), (STORED_SCRIPT, ":6"), ("MULTI", "+OK")])?;
     expect(&mut ada, &[("SET other 1", "+QUEUED"), ("LPOP list", "+QUEUED")])?;
 
@@ -202,5 +260,13 @@ fn a_grant_that_is_revoked_during_an_election_stops_queued_blocks_and_scripts() 
     shell.ok("auth user set ada --role part --user root --password-file password");
     expect(&mut ada, &[("EXEC", "-NOPERM "), (STORED_SCRIPT, "-NOPERM ")])?;
     expect(&mut ada, &[("HGET hash 000001", "-NOPERM "), ("GET other", "$-1")])?;
+    expect(&mut ada, &[("DBSIZE", ":0"), ("SPUBLISH news denied", "-NOPERM ")])?;
+    expect(&mut ada, &[("SORT list ALPHA STORE other", "-NOPERM "), ("RPUSH other 1", ":1")])?;
+    ada.send("RPUSH shared denied\r\nRPUSH shared denied\r\n")?;
+    expect(&mut root, &[("XADD work 3 f v", "$3")])?;
+    for reply in [ada.reply()?, ada.reply()?, consumer.reply()?] {
+        assert_begins(&reply, "-NOPERM ");
+    }
+    expect(&mut root, &[("XPENDING work late", "*4 :0"), ("LPOS shared denied", "$-1")])?;
     expect(&mut root, &[("GET count", "$1 6"), ("LLEN list", &format!(":{STEPS}"))])
 }

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use ringfort_testkit::{Cluster, Proxy, RedisClient, free_ports};
+use ringfort_testkit::{Cluster, Proxy, RedisClient, free_ports, node_id};
 
 use super::probes::{Probes, STORED_SCRIPT};
 use super::{probes_of, roles};
-use crate::command_line::redis::support::{expect, listening};
+use crate::command_line::backup::support::until;
+use crate::command_line::redis::support::{expect, listening, metric, turn_on_events};
 
 /// Starts three nodes that reach each other only through their proxies.
 fn start() -> Result<(Cluster, Vec<Proxy>, [Probes; 3])> {
@@ -44,8 +45,30 @@ fn resets_of_all_connections_between_nodes_lose_and_repeat_nothing() -> Result<(
         client.send("INCR resets\r\n")?;
         proxies.iter().for_each(reset);
         assert_eq!(client.reply()?, format!(":{count}"));
+        probes[follower].push_together(|| proxies.iter().for_each(reset))?;
     }
     probes[follower].check()?;
+    waiting.serve(probes[leader])
+}
+
+#[test]
+fn clients_of_a_node_that_reaches_the_leader_only_through_a_relay_have_all_features() -> Result<()>
+{
+    let (nodes, proxies, probes) = start()?;
+    let [leader, follower, _] = roles(&nodes)?;
+    let processes = [nodes.node(leader).id()?, nodes.node(follower).id()?];
+    turn_on_events(probes[follower].redis_port)?;
+    let waiting = probes[follower].wait()?;
+    probes[follower].push_together(|| {
+        proxies[follower].cut_process(processes[0]);
+        proxies[leader].cut_process(processes[1]);
+    })?;
+    let peer = node_id(leader);
+    let relayed = format!(r#"ringfort_peer_links_relayed{{peer="{peer}",channel="consensus"}}"#);
+    until("the relay", || metric(nodes.node(follower), &relayed).is_ok_and(|links| links > 0));
+    probes[follower].store()?;
+    probes[follower].check()?;
+    probes[follower].check_events()?;
     waiting.serve(probes[leader])
 }
 

@@ -76,6 +76,8 @@ pub(crate) struct Progress {
     pub(crate) awaits_spilled: bool,
     /// The peer's latest snapshot contains at least the entries up to this index.
     pub(crate) snapshot_floor: Index,
+    /// Until this time, the peer's large snapshot and the log after it are kept, even if the peer is silent or has caught up.
+    pub(crate) grace_until: Monotonic,
     /// The end of the last append. The log may no longer have its term.
     pub(crate) last_sent: Position,
     /// Unacknowledged appends: last index and bytes of each.
@@ -111,6 +113,7 @@ impl Progress {
             catching_up: false,
             awaits_spilled: false,
             snapshot_floor: Index(0),
+            grace_until: Monotonic(0),
             last_sent: Position::default(),
             inflight: VecDeque::new(),
             inflight_bytes: 0,
@@ -146,11 +149,16 @@ impl Progress {
         self.acknowledged && now.since(self.heard) < timeout
     }
 
-    /// Whether the peer receives a snapshot, or the entries after one.
+    /// Whether the peer [answers](Self::answers), or may be silent because of a large snapshot.
+    pub(crate) fn is_awaited(&self, now: Monotonic, timeout: Duration) -> bool {
+        self.answers(now, timeout) || now < self.grace_until
+    }
+
+    /// Whether the peer receives a snapshot or the entries after one, or has just installed a large snapshot.
     pub(crate) fn needs_log(&self, now: Monotonic, timeout: Duration) -> bool {
         match self.state {
             ReplicationState::Snapshot { id: Some(_), .. } => true,
-            _ => self.catching_up && self.answers(now, timeout),
+            _ => self.catching_up && self.answers(now, timeout) || now < self.grace_until,
         }
     }
 
@@ -171,7 +179,7 @@ impl Progress {
     /// Begins to send a snapshot of the state at `applied` or later. `requested`: the host was asked
     /// for the first chunk.
     pub(crate) fn become_snapshot(&mut self, now: Monotonic, applied: Index, requested: bool) {
-        self.snapshot_floor = applied;
+        (self.snapshot_floor, self.grace_until) = (applied, Monotonic(0));
         self.state =
             ReplicationState::Snapshot { id: None, offset: 0, requested, sent: 0, since: now };
         self.clear_inflight();
@@ -180,7 +188,7 @@ impl Progress {
     /// Stops sending to the peer, which must be replaced.
     pub(crate) fn become_refused(&mut self) {
         self.state = ReplicationState::Refused;
-        self.matched = Index(0);
+        (self.matched, self.grace_until) = (Index(0), Monotonic(0));
         self.clear_inflight();
     }
 
@@ -306,8 +314,9 @@ impl Progress {
             unanswered,
             catching_up,
             awaits_spilled,
-            // The models run without spills, where these two have no effect.
+            // The models run without spills, where these three have no effect.
             snapshot_floor: _,
+            grace_until: _,
             last_sent: _,
             inflight,
             inflight_bytes: _,

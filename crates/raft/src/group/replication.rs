@@ -12,7 +12,7 @@
 
 use ringfort_types::{Entry, Index, ReplicaId};
 
-use super::snapshot::SENT_MAX;
+use super::snapshot::{SENT_MAX, grace_until};
 use super::{Group, State};
 use crate::config::Settings;
 use crate::configuration::Configuration;
@@ -41,6 +41,8 @@ impl Group {
                 let Some(term) = self.log.term_at(before) else {
                     let patience = SENT_MAX * settings.election_timeout;
                     if settings.spills && peer.needs_log(self.now, patience) {
+                        // A peer that has fallen behind within its grace may read the spill to its end.
+                        peer.catching_up = true;
                         if !std::mem::replace(&mut peer.awaits_spilled, true) {
                             let read = SnapshotEffect::ReadSpilled { to: peer.id, after: before };
                             self.snapshots.push(read);
@@ -81,7 +83,7 @@ impl Group {
 
     pub(super) fn handle_append_ack(&mut self, from: ReplicaId, index: Index) {
         let (now, last, base) = (self.now, self.log.last().index, self.log.base().index);
-        let Settings { trailing_bytes: trailing, spills, .. } = self.config.settings;
+        let settings @ Settings { trailing_bytes: trailing, spills, .. } = self.config.settings;
         let Some(peer) = self.record_contact(from) else { return };
         if index > last {
             self.counters.dropped_impossible += 1;
@@ -93,13 +95,14 @@ impl Group {
                 peer.become_probe(index.next());
                 peer.acknowledge(index, now);
             }
-            ReplicationState::Snapshot { .. }
+            ReplicationState::Snapshot { offset, .. }
                 if index >= base
                     || spills && index >= peer.snapshot_floor && index > peer.matched =>
             {
                 // The peer has enough entries, no matter from where, or the host may have the rest.
                 peer.become_probe(index.next());
                 (peer.catching_up, peer.snapshot_floor) = (true, index);
+                peer.grace_until = grace_until(now, offset, &settings);
                 peer.acknowledge(index, now);
                 self.snapshots.push(SnapshotEffect::Release { to: from });
             }

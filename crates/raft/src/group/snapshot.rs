@@ -11,12 +11,13 @@
 //!
 //! One chunk is in flight at a time. A lost one is sent again after a while. The follower answers
 //! with the offset that it expects. A transfer therefore continues where it stopped, after lost
-//! messages, broken connections, and elections that the same leader wins.
+//! messages and broken connections.
 
 use bytes::Bytes;
 use ringfort_types::{Index, Monotonic, ReplicaId};
 
 use super::{Group, State};
+use crate::config::Settings;
 use crate::effects::SnapshotEffect;
 use crate::guard::Guard;
 use crate::message::{Body, SnapshotId, SnapshotMeta};
@@ -48,6 +49,20 @@ impl Incoming {
     }
 }
 
+/// Until when a leader waits for a peer that has received `bytes` of a snapshot. The time grows with the snapshot, because an installation
+/// may block the peer's thread, and keeps the peer's disk busy afterwards. With a fixed time, a large snapshot could repeat for ever.
+pub(super) fn grace_until(now: Monotonic, bytes: u64, settings: &Settings) -> Monotonic {
+    let parts = bytes / bytes_worth_keeping(settings).max(1);
+    if parts == 0 || !settings.spills {
+        return Monotonic(0);
+    }
+    now + settings.election_timeout * (SENT_MAX + u32::from(parts.try_into().unwrap_or(u16::MAX)))
+}
+
+fn bytes_worth_keeping(settings: &Settings) -> u64 {
+    (settings.snapshot_chunk_bytes as u64).saturating_mul(CHUNKS_WORTH_KEEPING)
+}
+
 impl Group {
     // --- leader ---
 
@@ -57,14 +72,13 @@ impl Group {
     pub fn is_feeding_peer(&self) -> bool {
         let State::Leader(leader) = &self.state else { return false };
         let settings = &self.config.settings;
-        let much = (settings.snapshot_chunk_bytes as u64).saturating_mul(CHUNKS_WORTH_KEEPING);
         let patience = SENT_MAX * settings.election_timeout;
         let mut working = leader.peers.iter().filter(|peer| {
-            peer.answers(self.now, patience)
+            peer.is_awaited(self.now, patience)
                 && self.now.since(peer.progressed) < STUCK_TIMEOUTS * settings.election_timeout
         });
         working.any(|peer| match peer.state {
-            ReplicationState::Snapshot { offset, .. } => offset >= much,
+            ReplicationState::Snapshot { offset, .. } => offset >= bytes_worth_keeping(settings),
             _ => peer.trails_snapshot(self.commit),
         })
     }
@@ -130,13 +144,14 @@ impl Group {
     pub(super) fn handle_snapshot_ack(&mut self, from: ReplicaId, id: SnapshotId, wanted: u64) {
         let now = self.now;
         let bytes_max = self.config.settings.snapshot_chunk_bytes;
+        let grace_until = grace_until(now, wanted, &self.config.settings);
         let Some(peer) = self.record_contact(from) else { return };
         match &mut peer.state {
             ReplicationState::Snapshot { id: known, offset, requested, sent, since }
                 if *known == Some(id) && *offset != wanted =>
             {
                 (*offset, *requested, *sent, *since) = (wanted, true, 0, now);
-                peer.progressed = now;
+                (peer.progressed, peer.grace_until) = (now, grace_until);
             }
             _ => {
                 self.counters.dropped_stale += 1;
@@ -148,9 +163,9 @@ impl Group {
     }
 
     /// Requests chunks again that were not acknowledged, and resends probes. If a peer is silent
-    /// for longer, its snapshot is released, because the log after it would keep growing; the peer
-    /// gets a new one when it answers. Chunks that the host has not returned yet are not requested
-    /// again.
+    /// for longer and its [grace](grace_until) has ended, its snapshot is released, because the log
+    /// after it would keep growing; the peer gets a new one when it answers. Chunks that the host
+    /// has not returned yet are not requested again.
     pub(super) fn resend_lost(&mut self) {
         let settings = self.config.settings;
         let base = self.log.base().index;
@@ -159,7 +174,7 @@ impl Group {
         for peer in &mut leader.peers {
             let to = peer.id;
             peer.retry_probe(self.now, settings.election_timeout);
-            let heard = peer.answers(self.now, SENT_MAX * settings.election_timeout);
+            let heard = peer.is_awaited(self.now, SENT_MAX * settings.election_timeout);
             let ReplicationState::Snapshot { id, offset, requested, sent, since } = &mut peer.state
             else {
                 continue;

@@ -15,6 +15,11 @@ const WRITES: usize = 60;
 
 /// The memory of the leader keeps about three entries, and four appends may be in flight.
 fn with_learner() -> (Cluster, ReplicaId) {
+    with_chunks_of(40)
+}
+
+/// A snapshot has 96 bytes. In chunks of one byte, it counts as large, and earns a grace of ten election timeouts.
+fn with_chunks_of(snapshot_chunk_bytes: usize) -> (Cluster, ReplicaId) {
     let mut cluster = Cluster::new(ClusterOptions {
         voters: (1..=3).map(ReplicaId).collect(),
         settings: Settings {
@@ -22,7 +27,7 @@ fn with_learner() -> (Cluster, ReplicaId) {
             catch_up_bytes: 500,
             spills: true,
             inflight_messages_max: 4,
-            snapshot_chunk_bytes: 40,
+            snapshot_chunk_bytes,
             ..Settings::default()
         },
         guards: Guards::default(),
@@ -120,6 +125,45 @@ fn a_learner_that_applies_nothing_holds_only_a_window_of_entries() {
     assert!((4..=8).contains(&(status.last.0 - status.applied.0)), "{status:?}");
     hold(&mut cluster, false);
     catches_up_with(&mut cluster, leader, LEARNER, 1);
+}
+
+/// Silences the learner for so many heartbeats, beside writes. Returns how many further snapshots the learner then needs.
+fn snapshots_after_silence(cluster: &mut Cluster, leader: ReplicaId, heartbeats: u32) -> u64 {
+    let before = group(cluster, leader).counters().snapshots_begun;
+    pass_without(cluster, heartbeats, &[LEARNER]);
+    write(cluster, leader, &[LEARNER]);
+    let was_kept = group(cluster, leader).needs_spilled();
+    if matches!(sending(cluster, leader, LEARNER), ReplicationState::Snapshot { .. }) {
+        assert!(group(cluster, leader).is_feeding_peer(), "balancing would move the leader");
+    }
+    until(cluster, |cluster| applied(cluster, LEARNER) == applied(cluster, leader));
+    let further = group(cluster, leader).counters().snapshots_begun - before;
+    assert_eq!(was_kept, further == 0);
+    further
+}
+
+/// The memory engine decodes a whole snapshot on the worker's thread, which answers nothing meanwhile.
+#[test]
+fn a_large_snapshot_outlasts_a_longer_silence_of_its_receiver() {
+    for (chunk_bytes, heartbeats, further) in [(1, 80, 0), (1, 130, 1), (10, 80, 1)] {
+        let (mut cluster, leader) = with_chunks_of(chunk_bytes);
+        until(&mut cluster, |cluster| {
+            let state = sending(cluster, leader, LEARNER);
+            matches!(state, ReplicationState::Snapshot { offset: 90.., .. })
+        });
+        assert_eq!(snapshots_after_silence(&mut cluster, leader, heartbeats), further);
+    }
+}
+
+/// An engine on disk rewrites a snapshot after its installation, which delays the log.
+#[test]
+fn a_delay_soon_after_a_large_snapshot_costs_no_other_snapshot() {
+    for (heartbeats, further) in [(10, 0), (130, 1)] {
+        let (mut cluster, leader) = with_chunks_of(1);
+        catches_up_with(&mut cluster, leader, LEARNER, 1);
+        pass_without(&mut cluster, 5, &[]);
+        assert_eq!(snapshots_after_silence(&mut cluster, leader, heartbeats), further);
+    }
 }
 
 #[test]

@@ -1,13 +1,16 @@
 //! The counters of quotas, and the checks that every replica makes of an eviction.
 
-use ringfort_replica::Replica;
+use std::time::Duration;
+
 use ringfort_replica::command::{
     CacheEviction, CommandIdentity, CountedRange, PayloadBuilder, QuotaStep, Victim,
 };
+use ringfort_replica::{Demand, Pressure, Replica};
 use ringfort_request::quota::{Quota, Quotas, QuotasVersion};
 use ringfort_request::{Condition, Operation};
 use ringfort_types::{FeatureLevel, NamespaceId};
 
+use crate::replica::{Host, fresh};
 use crate::sessions::{hex, records};
 use crate::support::{Bench, delete, key, machine, put, put_if};
 use crate::transactions::{lock_of, prepare, resolve};
@@ -128,6 +131,30 @@ fn an_eviction_spares_foreign_internal_locked_and_rewritten_keys() {
     bench.quota_step(&[put(names[4], "2")], &evict("{redis0}", &names, 5));
     bench.step(&resolve(1, None), &[]);
     assert_eq!(names.map(|it| bench.value(it).is_some()), [false, true, true, true, true]);
+}
+
+#[test]
+fn a_forced_eviction_takes_a_rewritten_key_but_spares_a_key_that_was_read() {
+    let (mut host, names) = (fresh(), Vec::from_iter((10..70).map(|it| format!("c/{it}"))));
+    let (quotas, mut rows) = (define(0, 1, &[cache("c/")]).definitions.unwrap(), usize::MAX);
+    while !host.replica.advance_quotas((&mut host.engine, host.now), &quotas, &mut rows).unwrap() {
+        host.settle();
+    }
+    (0..).zip(&names).for_each(|(ticket, name)| host.write(ticket, put(name, "1")));
+    host.settle();
+    host.replica.take_usage(192, |_, _, _| {});
+    let mut demand = |host: &mut Host, bytes, pressure| {
+        let demand = Demand { bytes, pressure, ends_with_lap: false };
+        host.replica.work_on_cache((&mut host.engine, host.now), 0, demand, &mut rows).unwrap();
+        host.pass(Duration::from_secs(1));
+    };
+    // The hand chooses the oldest keys before they are used again.
+    demand(&mut host, 0, Pressure::Due);
+    host.replica.note_read(names[0].as_bytes(), host.now);
+    host.write(60, put(&names[1], "2"));
+    host.settle();
+    demand(&mut host, 1, Pressure::Stuck);
+    assert_eq!(Vec::from_iter(names.iter().filter(|it| host.reads(it).is_none())), [&names[1]]);
 }
 
 #[test]

@@ -108,7 +108,7 @@ impl Host {
         }
     }
 
-    fn write(&mut self, ticket: u64, operation: Operation) {
+    pub(crate) fn write(&mut self, ticket: u64, operation: Operation) {
         self.replica
             .enqueue(
                 &self.engine,

@@ -435,3 +435,30 @@ fn ingest(
         || tree.get_version_history_lock().maintenance(&tree.tree_config().path, SeqNo::MAX);
     guarded(forget)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::LsmOptions;
+
+    #[test]
+    fn no_leftover_is_deleted_while_the_disk_has_a_newer_list_of_files() {
+        let home = tempfile::tempdir().unwrap();
+        let shared = Arc::new(Shared::new(LsmOptions::default(), u64::MAX));
+        let directory = || OpenDirectory::new(&shared, &mut shared.lock(), home.path().to_owned());
+        let row = |key| std::iter::once(Change { key, value: Some(b"value") });
+        let store = LsmTree::create(directory(), TablesState::default(), &mut row(b"a")).unwrap();
+        directory::complete(home.path()).unwrap();
+
+        // If the last sync of a change fails, the disk has the new list, and the memory keeps the old list.
+        let old = store.tree.get_version_history_lock().latest_version();
+        ingest(&store.tree, None, &mut row(b"b")).unwrap();
+        store.tree.get_version_history_lock().replace_latest_version(old);
+        store.has_leftovers.store(true, Ordering::Release);
+        store.delete_leftovers();
+        drop(store);
+
+        let reopened = LsmStore(Arc::new(LsmTree::open(directory()).unwrap()));
+        assert_eq!([b"a", b"b"].map(|key| reopened.get(key).unwrap().is_some()), [true; 2]);
+    }
+}

@@ -246,6 +246,9 @@ impl Given<'_> {
         let (next, mut effect) = self.start_following(met)?;
         // A drill that is only resumed stays a drill.
         let is_drill = command.drill || self.record.is_drill && command.peer.is_empty();
+        if self.record.is_drill && !is_drill {
+            effect += ". The drill ends, so a promotion here then fences the primary";
+        }
         match (is_drill, met.record.knows(&self.own.origin.cluster_id)) {
             (true, true) => return Err(conflict(PAIRED_DRILL)),
             (true, false) => {

@@ -110,7 +110,13 @@ async fn start(
 ) -> Ended {
     let own_id = own.id().await;
     let start = Command { drill: *drill, ..order(Action::Start, &source.from) };
-    let status = told(own, &start, change.dry_run).await?;
+    // A dry run answers with the present status.
+    let ends_drill = !drill && !source.from.is_empty() && own.command(&start, true).await?.drill;
+    let status = match ends_drill {
+        true => confirmed(own, &start, change).await?,
+        false => Some(told(own, &start, change.dry_run).await?),
+    };
+    let Some(status) = status else { return Ok(None) };
     if change.dry_run {
         return Ok(Some(status));
     }

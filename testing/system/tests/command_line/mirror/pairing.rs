@@ -16,6 +16,8 @@ fn a_drill_leaves_the_pair_as_it_was_and_a_promotion_fences_over_a_one_way_link(
     for command in ["stop", "start", "resync --yes"] {
         assert_eq!(drill.ok(&format!("mirror {command} -o json")).json()["drill"], true);
     }
+    let unmarked = format!("mirror start --from {}", url(east.ports()[0]));
+    drill.run(&unmarked).exits(2).says("The drill ends").says("confirm with --yes");
     drill.becomes("following");
     drill.run("mirror switchover --yes").exits(3).says("for a drill");
     drill.ok("mirror promote --accept-loss").says("keeps serving");
@@ -45,6 +47,10 @@ fn both_doctors_report_a_displaced_mirror_until_it_is_paired_again() {
     for site in [&pair.east, &pair.west, &second] {
         until("the end of the warning", || site.mirror()["problem"].is_null());
     }
+    second
+        .ok(&format!("mirror start --yes --from {}", url(east.ports()[0])))
+        .says("The drill ends");
+    warns(&pair.west, "is not paired");
 }
 
 #[test]

@@ -1,9 +1,11 @@
 //! What goes wrong: each has its message and exit code, and harms nothing.
 
+use std::time::Duration;
+
 use prost::Message;
 use ringfort_request::{BACKUP_MEDIA_TYPE, BackupCall, BackupReport, BackupStep};
-use ringfort_testkit::Tmpfs;
 use ringfort_testkit::http::Request;
+use ringfort_testkit::{Process, Shim, ShimOptions, Tmpfs};
 
 use super::support::{Shell, cluster, single};
 
@@ -183,4 +185,24 @@ fn a_restore_warns_if_the_cluster_evicts() {
         let said = shell.ok("backup restore b.rfb --into undo/ --dry-run").stderr;
         assert_eq!(said.contains("evict"), when_full == "evict", "{said}");
     }
+}
+
+#[test]
+#[ignore = "slow: the command waits for five minutes"]
+fn slow_a_backup_whose_directory_hangs_exits_and_leaves_the_earlier_backup() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    shell.ok("backup create b/");
+    let shim = Shim::new(&home.path().join("b"), home.path()).unwrap();
+    let mut command = shell.command("backup create b/");
+    shim.apply(&mut command, &ShimOptions { hold_syncs: true, ..ShimOptions::default() }).unwrap();
+    let mut backup = Process::start(command, &home.path().join("backup.log")).unwrap();
+    let exit = backup.wait(Duration::from_secs(900)).unwrap();
+    assert!(
+        exit.code() == Some(3) && backup.log_text().contains("gives up"),
+        "{}",
+        backup.log_text()
+    );
+    assert_eq!(shell.backups("b").len(), 1);
+    shell.ok("backup verify b");
 }

@@ -9,7 +9,7 @@ use futures_util::{FutureExt, StreamExt};
 
 use crate::format::{Entry, Manifest, Reader, Start};
 use crate::{
-    EncryptionKey, Error, Event, Observer, Phase, Point, Target, Uncertainty, format_time,
+    EncryptionKey, Error, Event, Observer, Phase, Point, PointId, Target, Uncertainty, format_time,
     repository,
 };
 
@@ -83,13 +83,19 @@ pub async fn verify(
     observer: Observer<'_>,
 ) -> Result<Verified, Error> {
     let mut replay = Replay::new(target, point, keys, (observer, Phase::Verify));
-    match (replay.read_all().await, replay.intact_ms()) {
-        (Err(Error::Damaged(why)), Some(unix_ms)) => Err(Error::Damaged(format!(
-            "{why}. The last intact restore point of this backup is --at {}",
-            format_time(unix_ms)
+    match (replay.read_all().await, replay.intact()) {
+        (Err(Error::Damaged(why)), Some(Intact { remedy, .. })) => Err(Error::Damaged(format!(
+            "{why}. The last intact restore point of this backup {remedy}"
         ))),
         (read, _) => read.and_then(|()| replay.finish()),
     }
+}
+
+/// A point whose files were all read and are intact.
+pub(crate) struct Intact {
+    pub(crate) unix_ms: u64,
+    /// Completes the sentence "The point …". It names the point by its id, because a time can be ambiguous if a clock was wrong.
+    pub(crate) remedy: String,
 }
 
 pub(crate) struct Replay<'a> {
@@ -196,6 +202,16 @@ impl<'a> Replay<'a> {
     /// The label of the last point whose files were all read and are intact.
     pub(crate) fn intact_ms(&self) -> Option<u64> {
         self.last.as_ref().map(|(_, manifest)| manifest.unix_ms)
+    }
+
+    /// The same point, with the way to restore it.
+    pub(crate) fn intact(&self) -> Option<Intact> {
+        let (start, Manifest { unix_ms, .. }) = self.last.as_ref()?;
+        let id = PointId { backup: start.name.clone(), number: Some(start.sequence) };
+        let (time, file) =
+            (format_time(*unix_ms), self.target.name_of(&self.point.files.first()?.path));
+        let remedy = format!("is of {time}. To use that point, restore {file} --point {id}");
+        Some(Intact { unix_ms: *unix_ms, remedy })
     }
 
     /// Describes the last point that was read.

@@ -12,7 +12,7 @@ use ringfort_types::format_duration;
 
 use super::listing::{footer, horizon};
 use super::{Listed, Point, PointId, Problem, clocks, list, sequence_of};
-use crate::replay::Replay;
+use crate::replay::{Intact, Replay};
 use crate::target::Stored;
 use crate::{EncryptionKey, Error, Event, Observer, Phase, Target, Uncertainty, format_time};
 
@@ -130,11 +130,11 @@ impl Candidates {
         &self.best.point
     }
 
-    /// Adds the newest intact point to the error with which the best point has failed. `intact_ms` is the last intact point before the
+    /// Adds the newest intact point to the error with which the best point has failed. `newest` is the last intact point before the
     /// failure. The other backups are read completely, so that the operator is not sent to a second damaged point.
     pub(crate) async fn with_remedy(
         &self,
-        (error, intact_ms): (Error, Option<u64>),
+        (error, mut newest): (Error, Option<Intact>),
         target: &Target,
         keys: &[EncryptionKey],
         observer: Observer<'_>,
@@ -144,9 +144,9 @@ impl Candidates {
             Error::File(why) => (why, Error::File),
             other => return other,
         };
-        let mut newest = intact_ms.map(|unix_ms| (unix_ms, &self.best));
         for (number, other) in self.others.iter().enumerate() {
-            if newest.is_some_and(|(unix_ms, _)| unix_ms >= other.unix_ms) {
+            let newest_ms = newest.as_ref().map(|point| point.unix_ms);
+            if newest_ms >= Some(other.unix_ms) {
                 break;
             }
             if number == 0 {
@@ -161,16 +161,14 @@ impl Candidates {
                 }
                 Err(error) => observer(Event::Warning(error.to_string())),
             }
-            if replay.intact_ms() > newest.map(|(unix_ms, _)| unix_ms) {
-                newest = replay.intact_ms().map(|unix_ms| (unix_ms, other));
+            if replay.intact_ms() > newest_ms {
+                newest = replay.intact();
             }
         }
         kind(match newest {
-            Some((unix_ms, candidate)) => format!(
-                "{why}\nTo use the newest intact restore point, restore {} --at {}",
-                target.name_of(&candidate.point.files[0].path),
-                format_time(unix_ms)
-            ),
+            Some(Intact { remedy, .. }) => {
+                format!("{why}\nThe newest intact restore point {remedy}")
+            }
             None if target.file.is_some() => why,
             None => format!("{why}\nNo earlier restore point could be verified"),
         })

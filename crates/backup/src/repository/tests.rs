@@ -67,7 +67,7 @@ async fn read(target: &Target, at_ms: Option<u64>) -> (Result<u64, Error>, Strin
         let found = Candidates::find(target, &choice, NOW, &observer).await?;
         let mut replay = Replay::new(target, found.best(), &[], (&observer, Phase::Verify));
         let Err(error) = replay.read_all().await else { return Ok(replay.intact_ms().unwrap()) };
-        let error = found.with_remedy((error, replay.intact_ms()), target, &[], &observer).await;
+        let error = found.with_remedy((error, replay.intact()), target, &[], &observer).await;
         Err(error)
     };
     (read.await, warnings.take())
@@ -89,7 +89,8 @@ async fn damage_leads_to_the_newest_point_that_is_really_intact() {
     let (result, warnings) = read(&Target::in_memory(&store), None).await;
     let Err(Error::Damaged(why)) = result else { panic!("{result:?}") };
     assert!(why.starts_with(&newest) && warnings.contains(&second), "{why} {warnings}");
-    assert!(why.ends_with(&format!("restore {chain}.rfb --at {}", format_time(4000))), "{why}");
+    assert!(why.contains(&format_time(4000)), "{why}");
+    assert!(why.ends_with(&format!("restore {chain}.rfb --point {chain}:1")), "{why}");
     let named = Target::file_in_memory(&store, &path_of(&chain, 0));
     assert_eq!(read(&named, Some(4000)).await, (Ok(4000), String::new()));
 }

@@ -35,7 +35,7 @@ impl<'a> Input<'a> {
             match copy(restore, &mut replay, &restore.prefix, quotas).await {
                 Ok(read) => read,
                 Err(error) => {
-                    let failure = (error, replay.intact_ms());
+                    let failure = (error, replay.intact());
                     drop(replay);
                     return Err(found.with_remedy(failure, source, keys, observer).await);
                 }

@@ -201,7 +201,7 @@ fn the_remedy_for_a_damaged_backup_restores_the_newest_intact_one() {
     std::fs::write(home.path().join("b/notes.rfb"), "not a backup").unwrap();
     assert!(shell.ok("backup list b").text().contains("foreign"));
     let refused = shell.run("backup restore b --replace --yes").exits(1).says("is damaged");
-    let remedy = refused.stderr.rsplit_once("restore point, ").unwrap().1;
+    let remedy = refused.stderr.rsplit_once("that point, ").unwrap().1;
     shell.ok(&format!("backup {remedy} --replace --yes"));
     assert_eq!(shell.ok("kv get k").text(), "intact");
 

@@ -338,7 +338,7 @@ impl<'a> Copier<'a> {
         }
         let (shard, copy) = (u32::try_from(shard).unwrap_or(u32::MAX), lane.copy);
         for change in page.changes {
-            writer.add(&Entry { shard, copy, change }).await?;
+            writer.add(&Entry { shard, copy, change, whole_value: None }).await?;
         }
         Ok(())
     }

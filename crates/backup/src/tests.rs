@@ -44,6 +44,16 @@ async fn passes_without_key(path: &Path) -> bool {
     has_valid_checksums(source).await.unwrap()
 }
 
+/// Follows the remedy at the end of a message about damage, and returns the label of the point that it names.
+async fn follow_remedy(message: &str) -> u64 {
+    let remedy = message.rsplit_once(", restore ").and_then(|(_, it)| it.split_once(" --point "));
+    let (file, id) = remedy.expect(message);
+    let choice = Choice { point: Some(id.parse().unwrap()), ..Choice::default() };
+    let target = open(Path::new(file));
+    let point = choose(&target, &choice, crate::now_ms(), &|_| {}).await.unwrap();
+    verify(&target, &point, &[], &|_| {}).await.unwrap().unix_ms
+}
+
 /// Writes a backup whose points have these labels.
 pub(crate) async fn write(
     directory: &Path,
@@ -145,11 +155,8 @@ async fn a_missing_foreign_or_truncated_file_ends_the_usable_points() {
             .map_or_else(|| std::fs::remove_file(&third), |content| std::fs::write(&third, content))
             .unwrap();
         let error = read(home.path(), None, None).await.unwrap_err().to_string();
-        assert!(
-            error.contains(problem) && error.ends_with("--at 1970-01-01T00:00:02.000Z"),
-            "{error}"
-        );
-        // The remedy works.
+        assert!(error.contains(problem) && error.contains("1970-01-01T00:00:02.000Z"), "{error}");
+        assert_eq!(follow_remedy(&error).await, 2000, "{problem}");
         assert_eq!(read(home.path(), Some(2000), None).await.unwrap().unix_ms, 2000, "{problem}");
     }
     assert!(read(&foreign, None, None).await.unwrap_err().to_string().contains("has only changes"));
@@ -236,4 +243,22 @@ async fn a_file_states_how_far_the_clocks_differed() {
     let error = read(&path, Some(point.unix_ms + 599_999), None).await.unwrap_err().to_string();
     assert!(error.contains("No point is early enough by every clock"), "{error}");
     read(&path, Some(point.unix_ms + 600_000), None).await.unwrap();
+}
+
+#[tokio::test]
+async fn the_remedy_for_damage_works_although_clocks_differed() {
+    let (home, source) = (tempfile::tempdir().unwrap(), fixture("clocks-v1.rfb"));
+    let intact = read(&source, None, None).await.unwrap();
+    let [full, change] = [0, 1].map(|it| home.path().join(repository::path_of(&intact.name, it)));
+    std::fs::create_dir(change.parent().unwrap()).unwrap();
+    std::fs::copy(source, &full).unwrap();
+    std::fs::write(change, "damaged").unwrap();
+    let error = read(&full, None, None).await.unwrap_err().to_string();
+    assert_eq!(follow_remedy(&error).await, intact.unix_ms);
+}
+
+/// Version 0.3.0 wrote this backup, and cannot read it: values of 5 MB share their blocks with changes of job queues.
+#[tokio::test]
+async fn a_backup_with_large_values_beside_job_queues_is_read() {
+    assert_eq!(read(&fixture("large-v1.rfb"), None, None).await.unwrap().keys, 7);
 }

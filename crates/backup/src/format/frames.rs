@@ -34,7 +34,7 @@ pub(super) enum Kind {
     Manifest = 3,
     /// A block with changes of job queues. Ringfort 0.2.0 would take such changes for puts, and refuses this kind.
     QueueBlock = 4,
-    /// A block with a cancelled job or a long error of a job. Ringfort 0.3.0 cannot restore these, and refuses this kind.
+    /// A block with a cancelled job. Ringfort 0.3.0 would run that job, and refuses this kind.
     JobBlock = 5,
 }
 
@@ -117,7 +117,10 @@ impl Frames {
             payload = cipher.open_in_place(self.nonce(), Aad::from([kind as u8]), payload).ok()?;
         }
         let len = usize::try_from(zstd::zstd_safe::get_frame_content_size(payload).ok()??).ok()?;
-        let len_max = if kind == Kind::Block { PAYLOAD_BYTES_MAX } else { PAYLOAD_BYTES_MAX / 8 };
+        let len_max = match kind {
+            Kind::Block | Kind::QueueBlock | Kind::JobBlock => PAYLOAD_BYTES_MAX,
+            Kind::Start | Kind::Manifest => PAYLOAD_BYTES_MAX / 8,
+        };
         self.number += 1;
         Some((
             kind,

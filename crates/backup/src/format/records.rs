@@ -43,6 +43,10 @@ pub(crate) struct Entry {
     pub(crate) copy: u32,
     #[prost(message, required, tag = 3)]
     pub(crate) change: Change,
+    /// Only in a file: the value of a change with a [long error](Change::has_long_error). The change itself then lacks that error, so
+    /// that Ringfort 0.3.0 can restore it.
+    #[prost(bytes = "bytes", optional, tag = 4)]
+    pub(crate) whole_value: Option<Bytes>,
 }
 
 /// The restore point at the end of a file.
@@ -79,7 +83,13 @@ impl Block {
         }
 
         let count = Outline::decode(bytes.clone()).ok()?.entries.len();
-        (count <= ENTRIES_MAX).then(|| Self::decode(bytes).ok())?
+        let mut block = (count <= ENTRIES_MAX).then(|| Self::decode(bytes).ok())??;
+        for entry in &mut block.entries {
+            if let Some(value) = entry.whole_value.take() {
+                entry.change.value = value;
+            }
+        }
+        Some(block)
     }
 }
 

@@ -51,7 +51,7 @@ impl Mapping {
     pub(super) fn change(
         &self,
         manifest: &Manifest,
-        Entry { shard, copy, change }: Entry,
+        Entry { shard, copy, change, .. }: Entry,
     ) -> Option<Change> {
         let cut = manifest.cut.shards.get(shard as usize)?;
         if manifest.copies.get(shard as usize) != Some(&copy)

@@ -32,6 +32,7 @@ use quotas::QuotaNeeds;
 
 /// Nodes report space that has become free within this time.
 const FREED_SPACE_TIME: Duration = Duration::from_secs(5);
+const QUOTAS_NEED_UPGRADE: &str = "the quotas are not restored, because the cluster is below feature level 7: finish the upgrade, and then restore a small --prefix with --into and --with-users";
 
 /// What is restored, and where.
 #[derive(Clone)]
@@ -271,10 +272,16 @@ impl Prepared<'_> {
             }
             restored.keys = Some(self.load(&mapping, floor).await?);
             if self.plan.with_users {
-                let controls = self.verified.manifest.controls.clone();
+                let mut controls = self.verified.manifest.controls.clone();
+                // A node of version 0.3.0 would ignore the quotas without a remark.
+                if self.description.feature_level < FeatureLevel::QUOTAS.0.into()
+                    && !std::mem::take(&mut controls.quotas).is_empty()
+                {
+                    restored.remarks.push(QUOTAS_NEED_UPGRADE.into());
+                }
                 // A refusal must not keep the keys closed.
                 match calls.call(0, controls).await {
-                    Ok(remarks) => restored.remarks = remarks.lines,
+                    Ok(remarks) => restored.remarks.extend(remarks.lines),
                     Err(error) => restored.users_error = Some(error),
                 }
             }

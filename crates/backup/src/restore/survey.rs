@@ -1,6 +1,6 @@
 //! What a restore point needs of a cluster, and whether the cluster has it.
 
-use ringfort_request::{ChangeKind, Description};
+use ringfort_request::{Change, ChangeKind, Description};
 use ringfort_types::FeatureLevel;
 use ringfort_types::limits::KEY_BYTES_MAX;
 
@@ -8,7 +8,7 @@ use super::claims::CALL_BYTES;
 use super::mapping::Mapping;
 use super::quotas::QuotaNeeds;
 use super::range::Present;
-use super::redis::Collections;
+use super::redis::{Collections, has_consumer_groups};
 use super::spool::SpoolWriter;
 use crate::replay::Replay;
 use crate::{Error, Verified};
@@ -28,8 +28,8 @@ pub(super) struct Needs {
     entry_bytes_max: u64,
     /// The room of the items, without later changes.
     copied_bytes: u64,
-    /// The feature level that the entries of job queues need.
-    queue_level: Option<FeatureLevel>,
+    /// The highest feature level that an entry needs, and the function that needs it.
+    level: Option<(FeatureLevel, &'static str)>,
     pub(super) collections: Collections,
     pub(super) quotas: QuotaNeeds,
 }
@@ -50,7 +50,7 @@ pub(super) async fn read(
             let Some(rest) = change.key.strip_prefix(prefix).map(<[u8]>::len) else { continue };
             let (least, most) = needs.rests.unwrap_or((rest, rest));
             needs.rests = Some((least.min(rest), most.max(rest)));
-            needs.queue_level = needs.queue_level.max(queue_level(change));
+            needs.level = needs.level.max(level_of(change));
             if matches!(change.kind(), ChangeKind::Put | ChangeKind::Appended) {
                 needs.value_bytes_max = needs.value_bytes_max.max(change.value.len() as u64);
             }
@@ -64,11 +64,14 @@ pub(super) async fn read(
     Ok((replay.finish()?, needs))
 }
 
-fn queue_level(change: &ringfort_request::Change) -> Option<FeatureLevel> {
+fn level_of(change: &Change) -> Option<(FeatureLevel, &'static str)> {
     if change.is_cancellation() {
-        return Some(FeatureLevel::JOB_ERRORS);
+        return Some((FeatureLevel::JOB_ERRORS, "cancelled jobs"));
     }
-    change.kind().is_of_queue().then_some(FeatureLevel::QUEUES)
+    if has_consumer_groups(change) {
+        return Some((FeatureLevel::CONSUMER_GROUPS, "Redis streams with consumer groups"));
+    }
+    change.kind().is_of_queue().then_some((FeatureLevel::QUEUES, "job queues"))
 }
 
 impl Needs {
@@ -96,11 +99,11 @@ impl Needs {
                 "with --into, a key would have {bytes} bytes; keys have 1 to {KEY_BYTES_MAX}"
             )));
         }
-        if let Some(FeatureLevel(level)) = self.queue_level
+        if let Some((FeatureLevel(level), function)) = self.level
             && cluster.feature_level < level.into()
         {
             return Err(Error::Cluster(format!(
-                "the backup has job queues, which need feature level {level}: upgrade all nodes, and run `ringfort cluster upgrade finish` if the upgrade is held"
+                "the backup has {function}, which need feature level {level}: upgrade all nodes, and run `ringfort cluster upgrade finish` if the upgrade is held"
             )));
         }
         let value = self.value_bytes_max;

@@ -648,3 +648,12 @@ fn the_encoding_of_follows_and_messages_never_changes() {
         ]
     );
 }
+
+#[test]
+fn the_name_of_a_shard_channel_and_the_cursor_of_a_group_never_change() {
+    assert_eq!(ringfort_request::redis::keys::shard_channel(3, b"news"), "{redis3}~cnews");
+    for (text, time, id) in [("7", 0, 7), ("1500-7", 1500, 7)] {
+        let cursor = ringfort_request::GroupCursor { time, id };
+        assert_eq!((text.parse(), cursor.to_string()), (Ok(cursor), text.to_owned()));
+    }
+}

@@ -7,6 +7,7 @@ mod database;
 mod events;
 mod failover;
 mod features;
+mod fixtures;
 mod http;
 mod import;
 mod long;

@@ -1,0 +1,161 @@
+//! Data directories and a backup that have Redis databases and job queues.
+//!
+//! Version 0.3.0 wrote the directories at feature level 6. It made the same kinds of writes twice: the `flushed` writes are in the engine's
+//! files, and the `logged` writes are only in the log. Then the node was killed. Each archive lacks the files of the clocks, so no time has
+//! passed for its shards. The archive's `answers.json` has the digests of the scripts and the receipts that the client got.
+
+use anyhow::Result;
+use ringfort_testkit::Server;
+use serde_json::{Value, json};
+
+use super::database::Database;
+use super::support::{connect, expect, start};
+use crate::command_line::backup::support::{Shell, until};
+
+const MEMORY: &[u8] = include_bytes!("../../../../testkit/fixtures/data-level6-memory.tar.gz");
+const LSM: &[u8] = include_bytes!("../../../../testkit/fixtures/data-level6-lsm.tar.gz");
+const BACKUP: &[u8] = include_bytes!("../../../../../crates/backup/fixtures/level7-v1.rfb");
+const PARTS: [&str; 2] = ["flushed", "logged"];
+
+#[test]
+fn a_directory_of_level_6_in_memory_keeps_everything_through_the_upgrade() -> Result<()> {
+    upgrade(MEMORY, "memory")
+}
+
+#[test]
+fn a_directory_of_level_6_in_tables_keeps_everything_through_the_upgrade() -> Result<()> {
+    upgrade(LSM, "lsm")
+}
+
+fn upgrade(archive: &'static [u8], engine: &str) -> Result<()> {
+    let (mut server, port) = start(|it| it.held_with(archive).set("storage.engine", engine))?;
+    let old: Value =
+        serde_json::from_slice(&std::fs::read(server.data_dir().join("answers.json"))?)?;
+    let home = server.home().to_owned();
+    let shell = Shell::new(&home, vec![server.port()]);
+    let database = Database::of(&shell, 3);
+    check(&shell, port, &old, 120)?;
+    assert!(database.call("XGROUP CREATE stream g 0").contains("upgrade"));
+
+    shell.ok("cluster upgrade finish --yes");
+    until("the new level", || database.call("XGROUP CREATE stream g 0") == "+OK");
+    // The log gets these changes as patches of the earlier pages.
+    database.grow(1);
+    server.kill()?;
+    server.spawn()?;
+    server.await_ready()?;
+    check(&shell, port, &old, 121)?;
+    for part in PARTS {
+        let step = |name: &str, body| {
+            shell.post(&format!("/v1/streams/{part}/groups/g/{name}"), &body).json()
+        };
+        let done = json!([{"status": 200}]);
+        assert_eq!(step("ack", json!({"receipts": [old[part]["receipt"]]}))["results"], done);
+        assert_eq!(step("discard", json!({"ids": [6]}))["results"], done);
+        assert_eq!(step("retry", json!({"all": true}))["count"], 1);
+        let mut values = members(&step("claim?limit=9", json!({}))["items"], "value");
+        values.sort_by_key(Value::to_string);
+        assert_eq!(values, ["dead", "new"]);
+    }
+    Ok(())
+}
+
+/// Checks the collections, the strings, the scripts and the queues. Nothing is changed.
+fn check(shell: &Shell<'_>, port: u16, old: &Value, steps: usize) -> Result<()> {
+    assert_eq!(Database::of(shell, 3).audit(), steps);
+    let [mut client] = connect([port])?;
+    expect(&mut client, &[("SELECT 3", "+OK"), ("DBSIZE", ":9")])?;
+    for part in PARTS {
+        let script = format!("EVALSHA {} 0", old[part]["script"].as_str().unwrap());
+        assert!(client.call(&script)?.ends_with(part));
+        assert_eq!(client.call(&format!("HGET {part} field"))?, "$5 value");
+        assert_eq!(client.call(&format!("GET {part}.text"))?, "$4 kept");
+        assert!(client.call(&format!("TTL {part}.text"))?[1..].parse::<i64>()? > 6 * 86_400);
+        let info = shell.http().get(&format!("/v1/streams/{part}/info"))?.json();
+        let counts = ["backlog", "pending", "waiting", "dead", "missed", "max_deliveries"]
+            .map(|count| &info["groups"][0][count]);
+        assert_eq!(
+            json!([counts, info["messages"], info["delayed"], info["retain"]]),
+            json!([[2, 1, 1, 1, 1, 2], 5, 1, "unacknowledged"])
+        );
+    }
+    Ok(())
+}
+
+/// Database 3 has a small stream with a consumer group, and database 4 a stream with pages and a group. Database 5 has a stream with
+/// pages but without a group, and a script of the user `root`.
+#[test]
+fn the_first_backup_of_level_7_is_restored() -> Result<()> {
+    let (server, port) = start(|options| options)?;
+    let shell = with_backup(&server)?;
+    until("the feature level", || shell.run("backup restore b.rfb --dry-run").code == 0);
+    shell.ok("backup restore b.rfb --with-users");
+    let listed = |route: &str, member| -> Result<_> {
+        Ok(members(&shell.http().get(&format!("/v1/streams/{route}"))?.json()["items"], member))
+    };
+    assert_eq!(
+        listed("failed/groups/g/dead", "error")?,
+        ["the image is damaged", &"e".repeat(1024)]
+    );
+    assert_eq!(listed("cancelled/groups/g/delayed", "id")?, [2]);
+    assert_eq!(shell.http().get("/v1/streams/failed/info")?.json()["groups"][0]["jitter"], true);
+    for number in [3, 4] {
+        let pending = Database::of(&shell, number).call("XPENDING stream g");
+        assert_eq!(pending, "*4 :1 $3 1-7 $3 1-7 *1 *2 $3 ada $1 1");
+    }
+    let quotas = &shell.ok("quota list -o json").json()["quotas"];
+    assert_eq!(
+        json!(["prefix", "limit_bytes", "when_full"].map(|name| members(quotas, name))),
+        json!([["shop/", "{redis6}/"], [1 << 20, 2 << 20], ["refuse", "evict"]])
+    );
+    check_database_5(port)
+}
+
+#[test]
+fn a_cluster_of_level_6_refuses_or_names_what_it_cannot_restore() -> Result<()> {
+    let (server, port) = start(|options| options.held_with(MEMORY))?;
+    let shell = with_backup(&server)?;
+    let restore =
+        |prefix| shell.run(&format!("backup restore b.rfb --replace --yes --prefix {prefix}"));
+    for (prefix, cause) in [
+        ("{redis3}", "consumer groups"),
+        ("{redis4}", "consumer groups"),
+        ("cancelled", "cancelled jobs"),
+    ] {
+        restore(prefix).exits(3).says(cause).says("cluster upgrade finish");
+    }
+    assert_eq!(Database::of(&shell, 3).audit(), 120);
+    restore("shop/ --with-users")
+        .exits(0)
+        .says("quotas are not restored, because the cluster is below");
+    restore("failed").exits(0);
+    let dead = shell.http().get("/v1/streams/failed/groups/g/dead")?.json();
+    assert_eq!(members(&dead["items"], "id"), [1, 2]);
+    restore("{redis5}").exits(0);
+    check_database_5(port)?;
+
+    shell.ok("cluster upgrade finish --yes");
+    until("the restore after the upgrade", || restore("{redis4}").code == 0);
+    shell.ok("backup restore b.rfb --prefix shop/ --into other/ --with-users");
+    assert_eq!(
+        members(&shell.ok("quota list -o json").json()["quotas"], "name"),
+        ["shop", "pages"]
+    );
+    Ok(())
+}
+
+fn with_backup(server: &Server) -> Result<Shell<'_>> {
+    std::fs::write(server.home().join("b.rfb"), BACKUP)?;
+    Ok(Shell::new(server.home(), vec![server.port()]))
+}
+
+fn check_database_5(port: u16) -> Result<()> {
+    let [mut client] = connect([port])?;
+    let script = "EVALSHA 59b6ab2fbe0ee4b25733de0f62e6cda4899ef8e9 0";
+    expect(&mut client, &[("SELECT 5", "+OK"), ("XLEN stream", ":60"), (script, ":7")])
+}
+
+/// One member of each object in an array.
+fn members(objects: &Value, name: &str) -> Vec<Value> {
+    objects.as_array().into_iter().flatten().map(|object| object[name].clone()).collect()
+}

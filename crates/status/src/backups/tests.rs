@@ -233,6 +233,18 @@ fn a_backup_that_loses_a_file_is_replaced_with_growing_pauses() {
 }
 
 #[test]
+fn a_lost_backup_is_not_good_while_the_schedule_is_off() {
+    let mut pair = Pair::after_a_backup();
+    pair.pass(1);
+    pair.record.set_schedule(Schedule { enabled: false, ..Schedule::default() }, NOON);
+    pair.pass(4000);
+    assert_eq!(pair.good(), Some("first"));
+    pair.nodes[0].proof = Some(Proof::Lost("it is missing".into()));
+    pair.pass(65);
+    assert_eq!((pair.good(), pair.record.runner()), (None, None));
+}
+
+#[test]
 fn a_check_that_hangs_restarts_nothing_and_is_shown() {
     let mut pair = Pair::after_a_backup();
     (pair.nodes[0].proof, pair.nodes[1].proof) = (None, None);

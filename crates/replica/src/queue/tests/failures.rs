@@ -148,6 +148,24 @@ fn many_cancelled_jobs_hold_up_neither_a_page_nor_a_claim_and_never_return() {
 }
 
 #[test]
+fn an_interrupted_deletion_of_a_group_counts_its_dropped_jobs_and_spares_other_groups() {
+    let mut store = queue(1100, 1, 0);
+    store.step("", ConsumeStep::RemoveFinished(true));
+    store.step("other", ConsumeStep::Configure(GroupSettings::default()));
+    for _ in 0..2 {
+        let receipts = store.claim("g", 550, 1000);
+        fail(&mut store, &receipts, "");
+    }
+    let counts = |store: &mut Store| {
+        Vec::from_iter(store.info().groups.iter().map(|it| [it.backlog, it.dead, it.missed]))
+    };
+    assert!(StreamDeleted::from(store.step("g", None)).is_unfinished);
+    assert_eq!(counts(&mut store), [[0, 100, 1000], [1100, 0, 0]]);
+    assert!(!StreamDeleted::from(store.step("g", None)).is_unfinished);
+    assert_eq!((counts(&mut store), store.stored().len()), (vec![[1100, 0, 0]], 1100));
+}
+
+#[test]
 fn a_retry_of_all_dead_jobs_takes_each_job_once_although_jobs_die_again() {
     let mut store = queue(1100, 1, 0);
     let kill = |store: &mut Store| {

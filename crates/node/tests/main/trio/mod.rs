@@ -14,6 +14,7 @@ mod pace;
 mod padding;
 mod placement;
 mod quarantine;
+mod quotas;
 mod random;
 mod slow_disk;
 mod slow_links;

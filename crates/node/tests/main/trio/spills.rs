@@ -6,13 +6,13 @@ use ringfort_cluster::SlowNodes;
 use ringfort_disk::FileName;
 use ringfort_node::Laggards;
 use ringfort_node::host::Settings;
-use ringfort_proto::peer::Consensus;
 use ringfort_proto::peer::consensus::Body;
-use ringfort_raft::ReplicationState;
-use ringfort_types::{NodeNumber, ReplicaId};
+use ringfort_proto::peer::{Consensus, Frame};
+use ringfort_raft::{Message, ReplicationState};
+use ringfort_types::{GroupId, NodeNumber, ReplicaId};
 
 use super::placement::map_with;
-use super::{SHARDS, Trio, settings};
+use super::{SHARDS, Trio, replica, settings};
 
 const LAGGING: u16 = 2;
 
@@ -93,9 +93,39 @@ fn a_spill_gives_way_to_the_writes_of_other_shards() {
     let reports = trio.node(leader).worker().reports();
     let (_, report) = reports.into_iter().find(|(it, _)| it.shard() == Some(SHARDS[0])).unwrap();
     assert_eq!(report.unwrap().leading.unwrap().progress.lost_spill, None);
+    assert!(lags(&mut Laggards::default(), &trio, leader), "the status would say healthy");
     // A node that stays full gives up its leadership, and the new leader would send another snapshot.
     trio.node(leader).worker().set_growth_max(1 << 30);
     assert_eq!(catch_up(&mut trio, leader), 1);
+}
+
+#[test]
+fn a_spill_whose_last_reader_has_finished_is_given_up_without_a_message() {
+    for has_finished in [false, true] {
+        let (mut trio, leader) = with_spill();
+        let raft = trio.summary(leader, SHARDS[0]).unwrap().status.unwrap().raft;
+        let (now, worker) = (trio.now, trio.node(leader).worker());
+        worker.set_growth_max(100_000);
+        // The tick gives up the spill, and the replica learns that in the next turn.
+        worker.handle_tick(now);
+        if has_finished {
+            let body = ringfort_raft::Body::AppendAck { index: raft.commit };
+            let ack = Message {
+                from: replica(1, LAGGING),
+                to: replica(1, leader),
+                term: raft.term,
+                body,
+            };
+            let consensus = vec![(GroupId::of_shard(SHARDS[0]), ack).into()];
+            worker.handle_frame(now, NodeNumber(LAGGING), Frame { consensus, ..Frame::default() });
+        }
+        trio.settle();
+        assert_eq!(spill_of(&mut trio, leader), None);
+        let messages = std::iter::from_fn(|| trio.node(leader).poll_message());
+        let said = messages.filter(|message| message.contains("begins again")).count() as u64;
+        let counted = trio.look(leader).look().stats().spills_abandoned;
+        assert_eq!([said, counted], [u64::from(!has_finished); 2]);
+    }
 }
 
 #[test]
@@ -122,11 +152,6 @@ fn a_start_deletes_the_spill_of_the_last_process() {
 #[test]
 fn a_voter_lags_until_it_has_the_spill_and_its_former_leader_says_so_for_a_while() {
     let (mut trio, leader) = with_spill();
-    let lags = |laggards: &mut Laggards, trio: &Trio| {
-        (0..2)
-            .for_each(|_| laggards.handle_shards(trio.now, 0, &trio.look(leader).look().shards()));
-        laggards.nodes().contains(&NodeNumber(LAGGING))
-    };
     // The snapshot arrives, but no entry after it.
     trio.tamper = Some(Box::new(|_, to, frame| {
         let is_append = |message: &Consensus| matches!(message.body, Some(Body::Append(_)));
@@ -138,11 +163,11 @@ fn a_voter_lags_until_it_has_the_spill_and_its_former_leader_says_so_for_a_while
         peers.iter().all(|peer| peer.state == ReplicationState::Replicate)
     });
     let mut laggards = Laggards::default();
-    assert!(lags(&mut laggards, &trio));
+    assert!(lags(&mut laggards, &trio, leader));
     assert!(sheds(&mut trio, leader, true));
-    assert!(lags(&mut laggards, &trio));
+    assert!(lags(&mut laggards, &trio, leader));
     trio.run(Duration::from_secs(3));
-    assert!(!lags(&mut laggards, &trio));
+    assert!(!lags(&mut laggards, &trio, leader));
 }
 
 #[test]
@@ -175,6 +200,12 @@ fn a_rate_that_is_set_holds_while_the_spill_has_room() {
         trio.run(Duration::from_millis(100));
         assert_eq!(trio.look(leader).look().stats().chunks_urgent > 0, is_exceeded);
     }
+}
+
+/// Whether the leader names the lagging node in its status, which makes the cluster degraded.
+fn lags(laggards: &mut Laggards, trio: &Trio, leader: u16) -> bool {
+    (0..2).for_each(|_| laggards.handle_shards(trio.now, 0, &trio.look(leader).look().shards()));
+    laggards.nodes().contains(&NodeNumber(LAGGING))
 }
 
 /// Tells the leader that it is slow, and returns whether it hands over the first shard.

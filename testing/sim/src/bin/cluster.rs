@@ -84,7 +84,7 @@ struct Arguments {
     /// One or two faults stay, and the status and the liveness are checked meanwhile
     #[arg(long, conflicts_with_all = ["on_disk", "outages", "counters", "sites", "redis", "quotas", "full"])]
     lasting: bool,
-    /// With --lasting: check scheduled backups instead. Some faults of clocks and targets are known to fail these checks
+    /// With --lasting: check scheduled backups instead, while clocks step and targets fail
     #[arg(long, requires = "lasting")]
     backups: bool,
     /// Print how many rounds gossip takes in a cluster of 20 to 128 nodes, for each of --seeds

@@ -82,8 +82,16 @@ fn a_reader_that_ignores_the_fingerprints_of_the_history_is_caught() {
 #[test]
 #[ignore = "slow: a campaign for each mutant"]
 fn slow_a_mirror_without_its_fence_its_lag_or_its_generations_is_caught() {
-    for mutant in [Mutant::NoFence, Mutant::NoLag, Mutant::WallClockLag, Mutant::NoGenerations] {
+    for mutant in [Mutant::NoFence, Mutant::NoLag, Mutant::NoGenerations] {
         let caught = first_violation(mutant, 0..120);
         assert!(caught.is_some_and(|name| name != "liveness"), "{mutant:?}: {caught:?}");
     }
+}
+
+#[test]
+#[ignore = "slow: a campaign"]
+fn slow_a_lag_that_trusts_wall_clocks_is_caught() {
+    // Only these seeds have wrong clocks.
+    let caught = first_violation(Mutant::WallClockLag, (1..120).step_by(3));
+    assert!(caught.is_some_and(|name| name != "liveness"), "{caught:?}");
 }

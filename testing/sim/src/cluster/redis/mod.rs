@@ -366,7 +366,11 @@ impl Run {
         member.is_done = pipeline.is_last && checked == pipeline.tasks.len();
         if !member.is_done {
             member.socket = Some(socket).filter(|_| !is_closed && !redis.random.one_in(50));
-            self.wake_after(client, about(&mut redis.random, member.pause));
+            let pause = match member.role {
+                Role::Pusher => SECOND - self.now % SECOND,
+                _ => about(&mut redis.random, member.pause),
+            };
+            self.wake_after(client, pause);
         }
         Ok(())
     }

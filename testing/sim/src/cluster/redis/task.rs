@@ -30,6 +30,8 @@ pub(super) enum Role {
     MovesReader,
     Editor,
     Producer,
+    /// Pushes at the same moments as the other clients of this role, so that their requests can share a series.
+    Pusher,
     Consumer,
     /// A consumer of a consumer group.
     Worker,
@@ -41,7 +43,7 @@ pub(super) enum Role {
 }
 
 impl Role {
-    pub(super) const CLIENTS: [Self; 20] = [
+    pub(super) const CLIENTS: [Self; 24] = [
         Self::Writer,
         Self::Writer,
         Self::Writer,
@@ -62,6 +64,10 @@ impl Role {
         Self::Native,
         Self::Native,
         Self::Native,
+        Self::Pusher,
+        Self::Pusher,
+        Self::Pusher,
+        Self::Pusher,
     ];
 
     pub(super) fn sees_moves(self) -> bool {
@@ -85,6 +91,7 @@ impl Role {
             Self::MovesReader => &[T::ReadSize],
             Self::Editor => &[T::Edit, T::Edit, T::Look, cache],
             Self::Producer => return vec![T::Push, T::Enqueue],
+            Self::Pusher => return vec![T::Push],
             Self::Consumer => return vec![T::Pop],
             Self::Worker => return vec![T::Take],
             Self::Sleeper => return vec![T::Sleep],

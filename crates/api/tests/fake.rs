@@ -68,6 +68,9 @@ pub(crate) struct Fake {
     pub(crate) observed: RefCell<Vec<Observation>>,
     pub(crate) last_context: RefCell<Option<Context>>,
     pub(crate) writes_begun: Cell<u64>,
+    /// Each of the next single writes gets one of these refusals, the last one first.
+    pub(crate) refusals: RefCell<Vec<Refusal>>,
+    pub(crate) last_write: RefCell<Option<Operation>>,
     /// What comes alone is admitted whatever the room.
     pub(crate) one_fits: Cell<bool>,
     pub(crate) ready: Cell<bool>,
@@ -97,6 +100,8 @@ impl Fake {
             observed: RefCell::default(),
             last_context: RefCell::default(),
             writes_begun: Cell::new(0),
+            refusals: RefCell::default(),
+            last_write: RefCell::default(),
             one_fits: Cell::new(false),
             ready: Cell::new(true),
             clusters_formed: Cell::default(),
@@ -305,6 +310,8 @@ impl Keys for Fake {
     async fn write(&self, context: &Context, write: Write) -> Result<OperationResult, Refusal> {
         self.writes_begun.set(self.writes_begun.get() + 1);
         self.begin(context).await?;
+        *self.last_write.borrow_mut() = Some(write.operation.clone());
+        self.refusals.borrow_mut().pop().map_or(Ok(()), Err)?;
         self.execute_once(&write.operation, id_of(&write.identity))
     }
 

@@ -1,6 +1,6 @@
 //! Memory: a body is admitted before it is buffered, and a long answer is written while it is sent.
 
-use ringfort_request::Limits;
+use ringfort_request::{Code, ConsumeStep, Limits, Operation, Refusal};
 
 use crate::client::{House, run};
 
@@ -214,4 +214,35 @@ fn a_write_in_doubt_gets_no_code_that_denies_its_effect() {
             }
         }
     });
+}
+
+#[test]
+fn a_release_whose_long_error_finds_no_room_is_repeated_once_with_a_short_error() {
+    let busy = || Refusal::not_applied(Code::Overloaded, "busy");
+    for (refusals, status, writes, error_bytes) in [
+        (vec![], 200, 1, 1023),
+        (vec![busy()], 200, 2, 63),
+        (vec![Refusal::not_applied(Code::StorageFull, "full")], 200, 2, 63),
+        (vec![busy(), busy()], 429, 2, 63),
+        (vec![Refusal::unknown(Code::Overloaded, "busy")], 503, 1, 1023),
+    ] {
+        run(async {
+            let house = House::new();
+            *house.fake.refusals.borrow_mut() = refusals;
+            // Each of these characters has three bytes.
+            let body = format!(r#"{{"receipts":["1-1"],"error":"{}"}}"#, "€".repeat(400));
+            let (target, json) =
+                ("/v1/streams/a/groups/g/release", "Content-Type: application/json\r\n");
+            let answer = house.ask("POST", target, json, body.as_bytes()).await;
+            assert_eq!(
+                (answer.status, house.fake.writes_begun.get()),
+                (status, writes),
+                "{answer:?}"
+            );
+            let last = house.fake.last_write.take();
+            let Some(Operation::Consume { consume, .. }) = &last else { panic!("{last:?}") };
+            let Some(ConsumeStep::Release(release)) = &consume.step else { panic!("{last:?}") };
+            assert_eq!(release.error.len(), error_bytes);
+        });
+    }
 }

@@ -28,6 +28,7 @@
 //! - Memory depends on the number of shards and on the largest value, not on the amount of data.
 
 mod activity;
+mod call_time;
 mod calls;
 mod clock;
 mod continuous;
@@ -51,6 +52,7 @@ mod throttle;
 mod time;
 
 pub use activity::{Activity, Wait};
+pub use call_time::CallTime;
 pub use clock::Uncertainty;
 pub use continuous::{Continuous, continuously};
 pub use create::{Backup, KeySource, Made, create, create_partial};

@@ -59,7 +59,7 @@ impl Connection {
         self.timeout
     }
 
-    fn request_timeout(&self) -> Duration {
+    pub(crate) fn request_timeout(&self) -> Duration {
         self.timeout.unwrap_or(Options::default().timeout)
     }
 

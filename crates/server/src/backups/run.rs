@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use ringfort_backup::{
-    Activity, Backup, CallError, Cluster, Continuous, EncryptionKey, Error, Event, Reply,
+    Activity, Backup, CallError, CallTime, Cluster, Continuous, EncryptionKey, Error, Event, Reply,
     Retention, SystemHost, Target,
 };
 use ringfort_listener::clock;
@@ -81,23 +81,28 @@ pub(super) fn open_target(options: &BackupOptions) -> Result<Target, Error> {
 
 /// The backup has only a few calls at a time.
 async fn serve(host: Rc<Host>, mut asked: mpsc::Receiver<Asked>) {
+    let call_time = Rc::new(CallTime::default());
     while let Some((body, answer)) = asked.recv().await {
-        let host = Rc::clone(&host);
+        let (host, call_time) = (Rc::clone(&host), Rc::clone(&call_time));
         tokio::task::spawn_local(async move {
-            let arrived = clock::now();
-            let context = Context {
-                arrived,
-                deadline: arrived + CALL_TIME,
-                // With authentication on, other nodes refuse what is forwarded without a name.
-                principal: ringfort_request::Principal(Some("(backups)".into())),
-                trace: Default::default(),
-            };
-            let call = BackupCall::decode(body).unwrap_or_default();
-            let node = host.shared.info.node_id.as_str();
+            let send = |body, time| answer_within(&host, body, time);
             // The backup may have ended meanwhile.
-            drop(answer.send(calls::answer_for(Some(node), &host, &context, call).await));
+            drop(answer.send(call_time.limit(body, CALL_TIME, send).await));
         });
     }
+}
+
+async fn answer_within(host: &Host, body: Bytes, time: Duration) -> Result<Bytes, Refusal> {
+    let arrived = clock::now();
+    let context = Context {
+        arrived,
+        deadline: arrived + time,
+        // With authentication on, other nodes refuse what is forwarded without a name.
+        principal: ringfort_request::Principal(Some("(backups)".into())),
+        trace: Default::default(),
+    };
+    let call = BackupCall::decode(body).unwrap_or_default();
+    calls::answer_for(Some(host.shared.info.node_id.as_str()), host, &context, call).await
 }
 
 struct Work {

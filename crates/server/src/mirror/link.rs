@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfort_backup::CallTime;
 use ringfort_client::{Client, Credentials, Endpoint, Error, Failure, Options, Security, Tls};
 use ringfort_request::{Cause, Code, Refusal, sentences};
 use ringfort_types::text_file;
@@ -23,6 +24,7 @@ pub(super) struct Link {
     /// This node protects its own clients, so it sends and takes nothing in plain text.
     needs_tls: bool,
     connected: Mutex<Connected>,
+    call_time: CallTime,
 }
 
 fn invalid(detail: String) -> Refusal {
@@ -31,7 +33,7 @@ fn invalid(detail: String) -> Refusal {
 
 impl Link {
     pub(super) fn new(options: MirrorOptions, needs_tls: bool) -> Self {
-        Self { options, needs_tls, connected: Mutex::default() }
+        Self { options, needs_tls, connected: Mutex::default(), call_time: CallTime::default() }
     }
 
     /// Returns the addresses as they are stored.
@@ -61,8 +63,9 @@ impl Link {
         body: Bytes,
         time: Duration,
     ) -> Result<Bytes, Refusal> {
-        let answer = self.client(urls).await?.backup_call_within(body, time).await;
-        answer.map_err(|error| {
+        let client = self.client(urls).await?;
+        let send = |body, time| client.backup_call_within(body, time);
+        self.call_time.limit(body, time, send).await.map_err(|error| {
             if !error.is_transient() {
                 *self.connected() = None;
             }

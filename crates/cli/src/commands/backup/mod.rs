@@ -10,10 +10,13 @@ mod verify;
 mod watchdog;
 
 use std::cell::RefCell;
+use std::time::Duration;
 
 use bytes::Bytes;
 use indicatif::ProgressBar;
-use ringfort_backup::{CallError, Cluster, EncryptionKey, Error, Event, Phase, Reply, SystemHost};
+use ringfort_backup::{
+    CallError, CallTime, Cluster, EncryptionKey, Error, Event, Phase, Reply, SystemHost,
+};
 use ringfort_client::{Client, Failure as ClientFailure};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -53,18 +56,24 @@ impl From<Error> for Failure {
 }
 
 /// The cluster at the endpoints of a command.
-struct Remote(Client);
+struct Remote {
+    client: Client,
+    timeout: Duration,
+    call_time: CallTime,
+}
 
 impl Remote {
     fn of(connection: &Connection) -> Result<SystemHost<Self>, Failure> {
-        connection.client().map(Self).map(SystemHost::new)
+        let (client, timeout) = (connection.client()?, connection.request_timeout());
+        Ok(SystemHost::new(Self { client, timeout, call_time: CallTime::default() }))
     }
 }
 
 impl Cluster for Remote {
     fn call(&self, body: Bytes) -> Reply<'_> {
         Box::pin(async move {
-            self.0.backup_call(body).await.map_err(|error| {
+            let send = |body, time| self.client.backup_call_within(body, time);
+            self.call_time.limit(body, self.timeout, send).await.map_err(|error| {
                 let status = if let ClientFailure::Refused(rejection) = &error.failure {
                     Some(rejection.status)
                 } else {

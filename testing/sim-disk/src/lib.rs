@@ -37,19 +37,6 @@ use ringfort_sim_random::Random;
 use content::Content;
 use faults::Faults;
 
-/// How many operations were executed, including failed ones.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DiskCounts {
-    /// All operations.
-    pub operations: u64,
-    pub writes: u64,
-    pub bytes_written: u64,
-    pub reads: u64,
-    /// Syncs of files.
-    pub syncs: u64,
-    pub directory_syncs: u64,
-}
-
 /// What a power loss does to unsynced sectors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PowerLoss {
@@ -87,7 +74,7 @@ pub struct SimDisk {
     next_inode: Inode,
     lanes: [VecDeque<DiskRequest>; 2],
     faults: Faults,
-    counts: DiskCounts,
+    operations_executed: u64,
 }
 
 impl SimDisk {
@@ -103,7 +90,7 @@ impl SimDisk {
             next_inode: 1,
             lanes: [VecDeque::new(), VecDeque::new()],
             faults: Faults::default(),
-            counts: DiskCounts::default(),
+            operations_executed: 0,
         }
     }
 
@@ -112,10 +99,10 @@ impl SimDisk {
         self.random = Random::new(seed);
     }
 
-    /// The operations executed so far.
+    /// How many operations were executed so far, including failed ones.
     #[must_use]
-    pub fn counts(&self) -> DiskCounts {
-        self.counts
+    pub fn operations_executed(&self) -> u64 {
+        self.operations_executed
     }
 
     // Asynchronous interface.
@@ -238,20 +225,6 @@ impl SimDisk {
         Ok(self.contents.entry(inode).or_default())
     }
 
-    fn count(&mut self, operation: &DiskOperation) {
-        self.counts.operations += 1;
-        match operation {
-            DiskOperation::WriteAt { bytes, .. } => {
-                self.counts.writes += 1;
-                self.counts.bytes_written += bytes.len() as u64;
-            }
-            DiskOperation::Read { .. } => self.counts.reads += 1,
-            DiskOperation::SyncData(_) => self.counts.syncs += 1,
-            DiskOperation::SyncDirectory => self.counts.directory_syncs += 1,
-            _ => {}
-        }
-    }
-
     fn write(
         &mut self,
         operation: &DiskOperation,
@@ -339,7 +312,7 @@ impl SimDisk {
 
 impl Disk for SimDisk {
     fn execute(&mut self, operation: &DiskOperation) -> Result<DiskAnswer, DiskError> {
-        self.count(operation);
+        self.operations_executed += 1;
         self.strike(operation)?;
         self.perform(operation)
     }

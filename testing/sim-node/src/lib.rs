@@ -117,7 +117,7 @@ impl SimNode {
     ) -> Result<Self, Stopped> {
         let stopped = |error: &dyn std::error::Error| Stopped(error.to_string());
         // Different at each start, but equal in each run.
-        let seed = disk.counts().operations << 12 | u64::from(options.node.0);
+        let seed = disk.operations_executed() << 12 | u64::from(options.node.0);
         let (log, reopened) =
             reopen(&mut disk, options.log, now).map_err(|error| stopped(&error))?;
         let open_options = OpenOptions {

@@ -5,18 +5,7 @@ use ringfort_sim_raft::campaign;
 
 #[test]
 fn a_cluster_under_faults_keeps_its_promises_and_repeats_exactly() {
-    let options = RunOptions {
-        seed: 0,
-        seconds: 5,
-        mutant: None,
-        on_disk: false,
-        outages: false,
-        counters: true,
-        sites: false,
-        redis: false,
-        quotas: false,
-        trace: false,
-    };
+    let options = RunOptions { seed: 0, seconds: 5, counters: true, ..RunOptions::default() };
     let outcome = cluster::run(options);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
     assert!(outcome.history.len() > 100, "{} events", outcome.history.len());

@@ -262,13 +262,8 @@ pub fn try_mutant(mutant: Mutant, first: u64, seeds_max: u64, seconds: u64) -> T
             seed,
             seconds,
             mutant: Some(mutant),
-            on_disk: false,
-            outages: false,
             counters: mutant.needs_counters(),
-            sites: false,
-            redis: false,
-            quotas: false,
-            trace: false,
+            ..RunOptions::default()
         };
         if !mutant.may_show_in(&Run::new(options)) {
             continue;

@@ -75,18 +75,7 @@ fn cluster_with(seed: u64, nodes: usize, change: impl FnOnce(Mix) -> Mix) -> Run
         every: [0; Fault::ALL.len()],
         ..Mix::choose(&mut random)
     });
-    let options = RunOptions {
-        seed,
-        seconds: 0,
-        mutant: None,
-        on_disk: false,
-        outages: false,
-        counters: false,
-        sites: false,
-        redis: false,
-        quotas: false,
-        trace: false,
-    };
+    let options = RunOptions { seed, ..RunOptions::default() };
     let (buggify, operator) = (Buggify::none(seed), Operator::idle(nodes));
     let mut run = Run::of(options, random, mix, buggify, operator, DiskEngines::none());
     run.plan_start();

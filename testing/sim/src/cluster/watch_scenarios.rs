@@ -19,18 +19,8 @@ fn watchers_and_consumers_miss_nothing_under_faults() {
         Count::OldReceipts,
     ];
     for (seed, on_disk) in [(4, false), (5, true), (6, false)] {
-        let outcome = run(RunOptions {
-            seed,
-            seconds: 30,
-            mutant: None,
-            on_disk,
-            outages: false,
-            counters: true,
-            sites: false,
-            redis: false,
-            quotas: false,
-            trace: false,
-        });
+        let outcome =
+            run(RunOptions { seed, seconds: 30, on_disk, counters: true, ..RunOptions::default() });
         assert_eq!(outcome.violation, None);
         assert!(
             [Count::ChangesWatched, Count::WatchesResumed, Count::Deliveries]

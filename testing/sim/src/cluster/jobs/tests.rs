@@ -25,14 +25,9 @@ fn job_queues_keep_their_promises_under_faults() {
         let outcome = run(RunOptions {
             seed,
             seconds: SECONDS,
-            mutant: None,
             on_disk: seed % 2 == 1,
-            outages: false,
             counters: true,
-            sites: false,
-            redis: false,
-            quotas: false,
-            trace: false,
+            ..RunOptions::default()
         });
         assert_eq!(outcome.violation, None, "seed {seed}");
         situations.iter().for_each(|count| totals.add(*count, outcome.totals.of(*count)));

@@ -154,18 +154,7 @@ fn site(seed: u64, shards: u32, has_wrong_clocks: bool) -> Run {
     if has_wrong_clocks {
         mix.drift = 0;
     }
-    let options = RunOptions {
-        seed,
-        seconds: 0,
-        mutant: None,
-        on_disk: false,
-        outages: false,
-        counters: false,
-        sites: false,
-        redis: false,
-        quotas: false,
-        trace: false,
-    };
+    let options = RunOptions { seed, ..RunOptions::default() };
     let (operator, engines) = (Operator::idle(mix.nodes), DiskEngines::choose(&options));
     // Small tables fetch the keys of a page over and over, which takes long to simulate.
     let engines = match random.below(128) {

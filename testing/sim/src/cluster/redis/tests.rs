@@ -23,12 +23,8 @@ fn run_seed(seed: u64, without: Option<NodeGuard>) -> Outcome {
         seconds: 6,
         mutant: without.map(Mutant::WithoutNode),
         on_disk: seed == 1,
-        outages: false,
-        counters: false,
-        sites: false,
         redis: true,
-        quotas: false,
-        trace: false,
+        ..RunOptions::default()
     })
 }
 

@@ -20,7 +20,8 @@ pub struct CallTime {
 }
 
 impl CallTime {
-    /// Calls `send` with the time limit for the encoded call `body`.
+    /// Calls `send` with the encoded call `body`, its time limit, and whether the call is a cut. A cut must stay with one endpoint for that
+    /// whole time, because an abandoned cut still holds the shards, and lengthens the wait of the next one.
     ///
     /// # Errors
     /// `send` has failed.
@@ -28,15 +29,15 @@ impl CallTime {
         &self,
         body: Bytes,
         usual: Duration,
-        send: impl AsyncFnOnce(Bytes, Duration) -> Result<T, E>,
+        send: impl AsyncFnOnce(Bytes, Duration, bool) -> Result<T, E>,
     ) -> Result<T, E> {
         let step = BackupCall::decode(body.clone()).ok().and_then(|call| call.step);
-        if !matches!(step, Some(BackupStep::Cut(_))) {
-            return send(body, usual).await;
+        if !matches!(step, Some(BackupStep::Cut(_) | BackupStep::PartialCut(_))) {
+            return send(body, usual, false).await;
         }
         let failed = self.failed_cuts.load(Ordering::Relaxed);
         let doubled = usual.saturating_mul(2_u32.saturating_pow(failed));
-        let result = send(body, doubled.min(CUT_TIME_MAX).max(usual)).await;
+        let result = send(body, doubled.min(CUT_TIME_MAX).max(usual), true).await;
         let failed = if result.is_ok() { 0 } else { failed.saturating_add(1) };
         self.failed_cuts.store(failed, Ordering::Relaxed);
         result
@@ -53,8 +54,12 @@ mod tests {
     async fn a_cut_gets_more_time_until_its_turn_comes() {
         let (time, turn) = (CallTime::default(), Duration::from_secs(20));
         let limit_of = async |step| {
+            let expects_cut = matches!(step, BackupStep::Cut(_));
             let body = BackupCall { origin: None, shard: 0, step: Some(step) }.encode_to_vec();
-            let send = async |_, limit| if limit > turn { Ok(limit) } else { Err(limit) };
+            let send = async |_, limit, is_cut| {
+                assert_eq!(is_cut, expects_cut);
+                if limit > turn { Ok(limit) } else { Err(limit) }
+            };
             let (Ok(limit) | Err(limit)) =
                 time.limit(body.into(), Duration::from_secs(4), send).await;
             limit.as_secs()

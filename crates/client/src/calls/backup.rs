@@ -24,10 +24,21 @@ impl Client {
     /// The same with a timeout of its own.
     #[doc(hidden)]
     pub async fn backup_call_within(&self, body: Bytes, timeout: Duration) -> Result<Bytes, Error> {
+        self.backup_call_with(body, timeout, false).await
+    }
+
+    /// The same. If the call `is_slow`, an endpoint that does not answer gets the whole time instead of its share.
+    #[doc(hidden)]
+    pub async fn backup_call_with(
+        &self,
+        body: Bytes,
+        timeout: Duration,
+        is_slow: bool,
+    ) -> Result<Bytes, Error> {
         let call = Call::new(Method::POST, "/v1/backup".into(), RetrySafety::Read)
             .header(CONTENT_TYPE, HeaderValue::from_static(BACKUP_MEDIA_TYPE));
         let (call, bounds) =
-            (Call { body, bounded: true, ..call }, Bounds::new(self.options, timeout));
+            (Call { body, bounded: true, is_slow, ..call }, Bounds::new(self.options, timeout));
         Ok(self.execute_for(bounds, None, &call, is_success).await?.body)
     }
 

@@ -143,6 +143,17 @@ async fn an_endpoint_that_hangs_leaves_the_others_their_time() {
     assert_eq!((error.outcome(), error.attempts), (Some(Outcome::Unknown), 1));
 }
 
+/// Each further endpoint would take a cut of its own, and lengthen the wait of all other cuts.
+#[tokio::test]
+async fn a_slow_call_of_a_backup_stays_with_its_endpoint_and_the_next_call_moves_on() {
+    let hung = Fake::start(vec![Act::Hang]).await;
+    let good = Fake::start(vec![Act::Answer(200, "", "cut")]).await;
+    let client = crate::fake::client(&[hung.endpoint.clone(), good.endpoint.clone()]);
+    let call = |seconds| client.backup_call_with(Bytes::new(), Duration::from_secs(seconds), true);
+    assert_eq!(call(1).await.unwrap_err().attempts, 1);
+    assert_eq!(call(30).await.unwrap(), "cut");
+}
+
 #[tokio::test]
 async fn a_call_ends_at_its_bound_and_the_server_before() {
     let fake = Fake::start(vec![Act::Hang]).await;

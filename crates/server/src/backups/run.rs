@@ -85,7 +85,7 @@ async fn serve(host: Rc<Host>, mut asked: mpsc::Receiver<Asked>) {
     while let Some((body, answer)) = asked.recv().await {
         let (host, call_time) = (Rc::clone(&host), Rc::clone(&call_time));
         tokio::task::spawn_local(async move {
-            let send = |body, time| answer_within(&host, body, time);
+            let send = |body, time, _| answer_within(&host, body, time);
             // The backup may have ended meanwhile.
             drop(answer.send(call_time.limit(body, CALL_TIME, send).await));
         });

@@ -64,7 +64,7 @@ impl Link {
         time: Duration,
     ) -> Result<Bytes, Refusal> {
         let client = self.client(urls).await?;
-        let send = |body, time| client.backup_call_within(body, time);
+        let send = |body, time, is_cut| client.backup_call_with(body, time, is_cut);
         self.call_time.limit(body, time, send).await.map_err(|error| {
             if !error.is_transient() {
                 *self.connected() = None;

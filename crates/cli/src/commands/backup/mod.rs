@@ -72,7 +72,7 @@ impl Remote {
 impl Cluster for Remote {
     fn call(&self, body: Bytes) -> Reply<'_> {
         Box::pin(async move {
-            let send = |body, time| self.client.backup_call_within(body, time);
+            let send = |body, time, is_cut| self.client.backup_call_with(body, time, is_cut);
             self.call_time.limit(body, self.timeout, send).await.map_err(|error| {
                 let status = if let ClientFailure::Refused(rejection) = &error.failure {
                     Some(rejection.status)

@@ -49,6 +49,9 @@ impl Incoming {
     }
 }
 
+/// A peer that has died keeps its snapshot open for at most so many election timeouts.
+const GRACE_TIMEOUTS_MAX: u32 = 600;
+
 /// Until when a leader waits for a peer that has received `bytes` of a snapshot. The time grows with the snapshot, because an installation
 /// may block the peer's thread, and keeps the peer's disk busy afterwards. With a fixed time, a large snapshot could repeat for ever.
 pub(super) fn grace_until(now: Monotonic, bytes: u64, settings: &Settings) -> Monotonic {
@@ -56,7 +59,8 @@ pub(super) fn grace_until(now: Monotonic, bytes: u64, settings: &Settings) -> Mo
     if parts == 0 || !settings.spills {
         return Monotonic(0);
     }
-    now + settings.election_timeout * (SENT_MAX + u32::from(parts.try_into().unwrap_or(u16::MAX)))
+    let timeouts = u32::try_from(parts).unwrap_or(u32::MAX).saturating_add(SENT_MAX);
+    now + settings.election_timeout * timeouts.min(GRACE_TIMEOUTS_MAX)
 }
 
 fn bytes_worth_keeping(settings: &Settings) -> u64 {
@@ -338,5 +342,16 @@ impl Group {
             follower.matched = position.index;
             follower.ack_due = true;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_grace_of_a_huge_snapshot_is_bounded() {
+        let (now, settings) = (Monotonic(0), Settings { spills: true, ..Settings::default() });
+        assert_eq!(grace_until(now, 1 << 40, &settings), now + settings.election_timeout * 600);
     }
 }

@@ -30,6 +30,15 @@ use crate::reply::{Protocol, Reply};
 use crate::series::Series;
 use crate::{Leader, long, stream_changes};
 
+/// What a counter says about the size of a database.
+pub(crate) enum Size {
+    Known(u64),
+    /// The database has no counter yet, and the caller may write all its keys. A listing may lock the database.
+    Uncounted,
+    /// A listing must not lock the database. A reader could otherwise hold it again and again, and no key expires under the lock.
+    Unknown,
+}
+
 /// The work that a program may do without a pause, in nanoseconds. It is far below an election timeout.
 pub(crate) const WORK_MAX: u64 = 200_000_000;
 /// The estimated times of a call, a read, a listed key, and a first write, which also has to be logged and applied.
@@ -171,15 +180,22 @@ impl Db<'_> {
         Ok(listing)
     }
 
-    /// The number of keys that the caller may read. `None` means that they have to be listed.
-    pub(crate) fn size(&mut self) -> Result<Option<u64>> {
+    /// The number of keys that the caller may read.
+    pub(crate) fn size(&mut self) -> Result<Size> {
         self.select(keys::NAMES, b"");
         if !self.is_granted(false) {
-            return Ok(None);
+            return Ok(Size::Unknown);
         }
-        let DatabaseSize { keys, examined } = self.store.database_size(self.request.database)?;
+        let DatabaseSize { keys, examined, has_counter } =
+            self.store.database_size(self.request.database)?;
         self.spend(READ_WORK + LIST_WORK * examined + 10 * self.buffer.totals.effects as u64)?;
-        Ok(keys.map(|keys| keys.saturating_add_signed(self.buffer.added_keys(&self.key))))
+        Ok(match keys {
+            Some(keys) => {
+                Size::Known(keys.saturating_add_signed(self.buffer.added_keys(&self.key)))
+            }
+            None if !has_counter && self.is_granted(true) => Size::Uncounted,
+            None => Size::Unknown,
+        })
     }
 
     /// The prefixes of the names that the caller may read. No name has two of them.

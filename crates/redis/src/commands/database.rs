@@ -6,7 +6,7 @@ use super::lowered;
 use super::random_key::randomkey;
 use crate::command::Command;
 use crate::cursors::Pace;
-use crate::db::{Db, Mode};
+use crate::db::{Db, Mode, Size};
 use crate::error::{Error, Result};
 use crate::glob;
 use crate::long::{ITEM_BYTES, Large};
@@ -120,13 +120,14 @@ fn keys(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
 }
 
 fn dbsize(db: &mut Db<'_>, _: &[Bytes]) -> Result<Reply> {
-    if db.resumed_after().is_none()
-        && let Some(size) = db.size()?
-    {
-        return Ok(Reply::count(size));
+    if db.resumed_after().is_none() {
+        match db.size()? {
+            Size::Known(size) => return Ok(Reply::count(size)),
+            // The sum of several steps can be a number of keys that never existed, so the listing is one program if it may become long.
+            Size::Uncounted => db.running.is_alone &= db.mode == Mode::Short,
+            Size::Unknown => {}
+        }
     }
-    // The sum of several steps can be a number of keys that never existed. Only a command that cannot become long has no other way.
-    db.running.is_alone &= db.mode == Mode::Short || db.resumed_after().is_some();
     let prefixes = if db.can_work_in_steps() { vec![Bytes::new()] } else { db.readable_prefixes() };
     let mut count = 0;
     for prefix in prefixes {

@@ -180,6 +180,16 @@ fn a_delivery_fits_into_what_a_full_quota_or_a_cache_admits() {
 }
 
 #[test]
+fn a_read_that_adds_no_pending_entries_is_complete_on_a_full_node() {
+    let mut server = delivered(20);
+    server.run("XGROUP CREATE x late 0");
+    server.leader.spare_bytes = 0;
+    for line in ["XREADGROUP GROUP g a STREAMS x 0", "XREADGROUP GROUP late a NOACK STREAMS x >"] {
+        assert!(server.run(line).contains("20-0"), "{line}");
+    }
+}
+
+#[test]
 fn a_wrong_subcommand_is_refused_at_once_and_aborts_its_block() {
     for (line, error) in [
         ("XGROUP nope x", "unknown subcommand 'nope'. Try XGROUP HELP."),

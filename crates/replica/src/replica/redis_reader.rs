@@ -184,7 +184,7 @@ impl<'a> RedisReader<'a> {
             );
             // The cache may be too small for all these reads, and each attempt begins with the first. A listing always makes progress.
             if !is_in_memory && self.blocked > 0 {
-                return Ok(DatabaseSize { keys: None, examined });
+                return Ok(DatabaseSize { keys: None, examined, has_counter: true });
             }
             self.may_read(is_in_memory)?;
             let (range, mut rows) = (Range::new(&start, Some(&end)), 0);
@@ -204,7 +204,7 @@ impl<'a> RedisReader<'a> {
             examined += (rows + scanned.skipped) as u64;
         }
         self.is_expired(last_due)?;
-        Ok(DatabaseSize { keys: next.is_none().then_some(keys), examined })
+        Ok(DatabaseSize { keys: next.is_none().then_some(keys), examined, has_counter: true })
     }
 
     /// Meets an obstacle if a transaction may have changed a range of data keys.

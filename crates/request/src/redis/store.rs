@@ -60,6 +60,8 @@ pub struct DatabaseSize {
     pub keys: Option<u64>,
     /// The number of records that the store has read.
     pub examined: u64,
+    /// Whether the database has a counter, even if expired keys keep the store from using that counter now.
+    pub has_counter: bool,
 }
 
 /// A part of a listing.

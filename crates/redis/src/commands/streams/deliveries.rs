@@ -34,16 +34,18 @@ struct Budget {
 }
 
 impl Budget {
-    fn of(db: &Db<'_>, read: &Read<'_>, name: &[u8], consumer: &Bytes) -> Self {
+    /// Only a read that `adds` pending entries depends on the free space.
+    fn of(db: &Db<'_>, (read, adds): (&Read<'_>, bool), name: &[u8], consumer: &Bytes) -> Self {
         let quotas = &db.leader.quotas;
         let quota = quotas.position_of(&keys::key(db.number(), name)).map(|it| &quotas.list[it]);
-        let quota_bytes = quota.filter(|_| !read.is_noack).and_then(|quota| {
+        let quota_bytes = quota.filter(|_| adds).and_then(|quota| {
             let limit = quota.enforced_limit()?;
             Some(QUOTA_BYTES_MAX.min(if quota.evicts() { limit / CACHE_SHARE } else { u64::MAX }))
         });
         let (streams, pending_bytes) = (read.names.len(), PENDING_BYTES + consumer.len() as u64);
+        let spare_bytes = if adds { db.leader.spare_bytes } else { usize::MAX };
         Self {
-            bytes: (db.leader.long_bytes_max() / 2).min(db.leader.spare_bytes) / streams,
+            bytes: (db.leader.long_bytes_max() / 2).min(spare_bytes) / streams,
             delivery_bytes: DELIVERY_BYTES + ENTRY_COPIES * consumer.len(),
             count: quota_bytes.map_or(u64::MAX, |bytes| bytes / streams as u64 / pending_bytes),
         }
@@ -66,7 +68,8 @@ pub(super) fn xreadgroup(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> 
         let (mut stream, mut group) =
             Stream::open_group(db, name, group, " in XREADGROUP with GROUP option")?;
         let first = parse_first(id)?;
-        let limits = (&read, Budget::of(db, &read, name, consumer));
+        let adds = first.is_none() && !read.is_noack;
+        let limits = (&read, Budget::of(db, (&read, adds), name, consumer));
         let mut consumer = stream.see_consumer(db, (name, &group), consumer)?;
         let entries = match first {
             Some(first) => deliver_again(db, &mut stream, (&group, &consumer), first, limits)?,

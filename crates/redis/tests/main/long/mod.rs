@@ -77,21 +77,21 @@ fn replies_and_writes_beyond_the_request_limit_are_complete() {
 }
 
 #[test]
-fn a_size_that_has_to_be_listed_comes_from_one_state_of_the_database() {
+fn an_uncounted_size_comes_from_one_state_but_a_reader_locks_no_database() {
     let mut server = crate::keys::server_with_keys(3000);
     server.allows_long = true;
     for first_attempt in [Duration::from_millis(20), Duration::from_micros(500)] {
         server.leader.limits.first_attempt = first_attempt;
-        for (prefixes, expected) in [(&[""][..], ":3000\r\n"), (&["key:1", "key:29"], ":1222\r\n")]
-        {
-            let read = Vec::from_iter(prefixes.iter().map(|it| keys::key(0, it.as_bytes())));
-            let grants = Some(Grants { read, write: Vec::new() });
-            // Other clients could write between two requests, so the first answer has to be complete.
-            let answer = server.execute(&RedisRequest { grants, ..request(words("DBSIZE")) });
-            assert_eq!(answer.replies, expected);
-        }
+        // Other clients could write between two requests, so the first answer has to be complete.
+        assert_eq!(server.execute(&request(words("DBSIZE"))).replies, ":3000\r\n");
     }
-    assert!(server.slices > 0);
+    assert!(std::mem::take(&mut server.slices) > 0);
+    for prefix in ["", "key:1"] {
+        let grants =
+            Some(Grants { read: vec![keys::key(0, prefix.as_bytes())], write: Vec::new() });
+        let answer = server.execute(&RedisRequest { grants, ..request(words("DBSIZE")) });
+        assert!(answer.ending.is_some() && server.slices == 0, "{answer:?}");
+    }
 }
 
 #[test]

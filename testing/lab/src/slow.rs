@@ -15,6 +15,14 @@ use crate::programs::execute;
 use crate::{faults, jobs_test, redis, upgrade};
 
 const SEEDS_MAX: u64 = 100_000;
+/// The options of the simulator that share the seeds. A simulated second with Redis clients takes several times as long as other seconds.
+const KINDS_OF_RUNS: [&str; 5] = [
+    "--seconds 120",
+    "--seconds 120 --counters --quotas",
+    "--seconds 30 --redis --quotas",
+    "--lasting",
+    "--lasting --backups",
+];
 
 #[derive(Args, Debug)]
 pub(crate) struct Options {
@@ -120,11 +128,11 @@ fn all_tests(root: &Path) -> Command {
 fn campaign(root: &Path, seeds: u64) -> anyhow::Result<()> {
     let first = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_secs() * SEEDS_MAX;
     let jobs = std::thread::available_parallelism()?;
-    let (middle, end) = (first + seeds.div_ceil(2), first + seeds);
-    for (from, to, flag) in [(first, middle, " --counters"), (middle, end, "")] {
+    let start_of = |kind: u64| first + seeds * kind / KINDS_OF_RUNS.len() as u64;
+    for (kind, flags) in (0..).zip(KINDS_OF_RUNS) {
+        let (from, to) = (start_of(kind), start_of(kind + 1));
         if from < to {
-            let campaign =
-                format!("--campaign --seconds 120 --seeds {from}..{to} --jobs {jobs}{flag}");
+            let campaign = format!("--campaign --seeds {from}..{to} --jobs {jobs} {flags}");
             execute(&mut cargo(
                 root,
                 &format!("run --release -p ringfort-sim --bin cluster -- {campaign}"),

@@ -87,7 +87,8 @@ impl Tenant {
         let (value, result) = match caller.random.below(10) {
             0..3 => {
                 let Ok(answer) = caller.get(&target)? else { return Ok(()) };
-                return self.require_possible(key, (answer.status == 200).then(|| answer.text()));
+                return self
+                    .require_possible(key, (answer.status == 200).then(|| answer.text()).as_ref());
             }
             3 => (None, caller.delete(&target)?.map(drop)),
             _ if self.quota.prefix.starts_with("{redis") => {
@@ -109,10 +110,13 @@ impl Tenant {
     }
 
     /// Only a cache may lose a key. No key may have an earlier value, or one that was refused.
-    fn require_possible(&self, key: u64, found: Option<String>) -> Result<()> {
+    fn require_possible(&self, key: u64, found: Option<&String>) -> Result<()> {
         let is_possible = match self.keys.get(&key) {
             _ if found.is_none() && self.quota.evicts => true,
-            Some(writes) => writes.acknowledged == found || writes.in_doubt.contains(&found),
+            Some(writes) => [&writes.acknowledged]
+                .into_iter()
+                .chain(&writes.in_doubt)
+                .any(|it| it.as_ref() == found),
             None => found.is_none(),
         };
         ensure!(is_possible, "{}{key} has the wrong value {found:?}", self.quota.prefix);
@@ -125,7 +129,7 @@ impl Tenant {
         let caller = &mut site.caller(ENTRIES);
         let bytes = eventually("the usage of a quota", || {
             let state = caller.list(&listing(&self.quota.encoded()))?;
-            let found = |key| state.get(&format!("{prefix}{key}")).map(|(value, _)| value.clone());
+            let found = |key| state.get(&format!("{prefix}{key}")).map(|(value, _)| value);
             (0..KEYS)
                 .try_for_each(|key| self.require_possible(key, found(key)))
                 .context(Violation)?;
@@ -153,8 +157,8 @@ mod tests {
             let [earlier, last, in_doubt] = ["1", "2", "3"].map(|value| Some(value.to_owned()));
             let writes = Writes { acknowledged: last.clone(), in_doubt: vec![in_doubt.clone()] };
             let tenant = Tenant { quota, keys: BTreeMap::from([(0, writes)]) };
-            let passes =
-                [last, in_doubt, earlier, None].map(|it| tenant.require_possible(0, it).is_ok());
+            let passes = [last, in_doubt, earlier, None]
+                .map(|it| tenant.require_possible(0, it.as_ref()).is_ok());
             assert_eq!(passes, [true, true, false, quota.evicts]);
         }
     }

@@ -1,5 +1,6 @@
 //! Counts the usage of quotas again from the whole store, so that tests and simulations can check the counters.
 
+use prost::Message;
 use ringfort_engine::{Range, ScanControl, StorageEngine};
 use ringfort_request::MARKS_STREAM;
 use ringfort_request::quota::{plain_usage, usage_of};
@@ -7,12 +8,12 @@ use ringfort_request::quota::{plain_usage, usage_of};
 use super::{Machine, MachineError};
 use crate::database_sizes::range_of_names;
 use crate::layout::{self, DATA_PREFIX_BYTES, Head};
-use crate::messages::MessageHead;
+use crate::messages::{MessageHead, Parked};
 use crate::usage::Tally;
 
 impl Machine {
     /// For each quota, and then for each counted Redis database, returns its counter and what the counted part of the store really contains. Unlike the counters, the recount
-    /// adds up the single messages of a stream.
+    /// adds up the single messages of a stream, and their errors.
     ///
     /// # Errors
     /// The engine failed.
@@ -43,18 +44,21 @@ impl Machine {
 }
 
 fn usage_of_record<'a>(key: &'a [u8], value: &[u8]) -> Option<(&'a [u8], Tally)> {
-    let (name, value_len) = match *key.first()? {
+    let (name, stream_bytes) = match *key.first()? {
         layout::DATA => {
             let name = key.get(DATA_PREFIX_BYTES..)?;
             let key_bytes = usage_of(name, &value[Head::decode(value)?.1..]);
             return Some((name, Tally { keys: 1, key_bytes, stream_bytes: 0 }));
         }
-        layout::STREAM => (&key[1..], 0),
-        _ => (
-            layout::parse_message_key(key)?.1,
-            value.len() - MessageHead::decode(value).ok()?.len(),
-        ),
+        layout::STREAM => (&key[1..], plain_usage(key.len() - 1, 0)),
+        layout::PARKED => {
+            (layout::parse_parked_key(key)?.2, Parked::decode(value).ok()?.error_bytes())
+        }
+        _ => {
+            let name = layout::parse_message_key(key)?.1;
+            (name, plain_usage(name.len(), value.len() - MessageHead::decode(value).ok()?.len()))
+        }
     };
-    let tally = Tally { stream_bytes: plain_usage(name.len(), value_len), ..Tally::default() };
+    let tally = Tally { stream_bytes, ..Tally::default() };
     (name != MARKS_STREAM).then_some((name, tally))
 }

@@ -7,7 +7,7 @@ use ringfort_replica::command::{
 };
 use ringfort_replica::{Demand, Pressure, Replica};
 use ringfort_request::quota::{Quota, Quotas, QuotasVersion};
-use ringfort_request::{Condition, Operation};
+use ringfort_request::{Claim, Condition, Consume, ConsumeStep, Operation, Receipt, Release};
 use ringfort_types::{FeatureLevel, NamespaceId};
 
 use crate::replica::{Host, fresh};
@@ -88,6 +88,26 @@ fn writes_during_a_count_failed_batches_and_transactions_count_exactly_once() {
     assert_eq!(bench.quota_step(&[], &nothing), all + 132 + 134);
     assert_eq!(bench.quota_step(&[put("c/e", "1")], &define(0, 3, &[])), 0);
     assert_eq!(bench.quota_step(&[], &define(0, 4, &[cache("c/")])), 0);
+}
+
+#[test]
+fn the_error_of_a_job_counts_until_its_group_is_deleted() {
+    let (mut bench, nothing) = (Bench::new(), QuotaStep::default());
+    bench.quota_step(&[append()], &define(0, 1, &[cache("c/")]));
+    let before = bench.quota_step(&[], &count("c/", "c0"));
+    let consume = |step| Operation::Consume {
+        key: key("c/s"),
+        consume: Consume::new("g".into(), step).into(),
+    };
+    let claim = consume(Some(ConsumeStep::Claim(Claim { limit: 1, lease_ms: 5_000 })));
+    assert_eq!(bench.quota_step(&[claim], &nothing), before);
+    let receipts = vec![Receipt { id: 1, claim: bench.machine.revision().0 }];
+    let release = Release { receipts, error: "failed".into(), ..Release::default() };
+    assert_eq!(
+        bench.quota_step(&[consume(Some(ConsumeStep::Release(release)))], &nothing),
+        before + 6
+    );
+    assert_eq!(bench.quota_step(&[consume(None)], &nothing), before);
 }
 
 #[test]

@@ -125,7 +125,10 @@ pub(super) async fn settle(world: &World) -> usize {
                 ("serving", "serving") if site == 1 && own.generation == 1 => {
                     drop(command(world, site, Action::Start, false).await);
                 }
-                ("stopped", _) => drop(command(world, site, Action::Start, false).await),
+                // A mirror that was recovered without any data has to be told its role.
+                ("stopped", _) | ("unconfirmed", "serving") => {
+                    drop(command(world, site, Action::Start, false).await);
+                }
                 ("broken", _) => resync(world, site).await,
                 ("fenced", _) => drop(rejoin(world, site).await),
                 _ => {}

@@ -18,6 +18,8 @@ use crate::free_ports;
 const TTL: u32 = 3600;
 /// A TCP connection that is silent for this long is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
+/// A port that is free for TCP can be in use for UDP, because resolvers send their queries from random ports.
+const PORTS_TRIED: usize = 8;
 
 /// How a [`NameServer`] treats queries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -60,8 +62,8 @@ impl NameServer {
     /// # Errors
     /// No port is available.
     pub fn start() -> Result<Self> {
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports(1)?[0]));
-        let (udp, tcp) = (UdpSocket::bind(address)?, TcpListener::bind(address)?);
+        let (udp, tcp) = bind_first(&free_ports(PORTS_TRIED)?)?;
+        let address = tcp.local_addr()?;
         let state = Arc::new(Mutex::default());
         let (for_udp, for_tcp) = (Arc::clone(&state), Arc::clone(&state));
         let threads = vec![
@@ -115,6 +117,15 @@ impl Drop for NameServer {
             self.threads.drain(..).for_each(|thread| drop(thread.join()));
         }
     }
+}
+
+/// Binds the first of the ports that is free for both UDP and TCP.
+fn bind_first(ports: &[u16]) -> Result<(UdpSocket, TcpListener)> {
+    let bind = |port: &u16| {
+        let address = (Ipv4Addr::LOCALHOST, *port);
+        UdpSocket::bind(address).ok().zip(TcpListener::bind(address).ok())
+    };
+    ports.iter().find_map(bind).with_context(|| format!("none of the ports {ports:?} can be bound"))
 }
 
 fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
@@ -196,5 +207,19 @@ fn answer(state: &Mutex<State>, query: &[u8], is_udp: bool) -> Option<Vec<u8>> {
     match is_udp && bytes.len() > query.max_payload().into() {
         true => answer.truncate().to_vec().ok(),
         false => Some(bytes),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_that_is_in_use_for_udp_is_skipped() {
+        let (resolver, _) = bind_first(&free_ports(PORTS_TRIED).unwrap()).unwrap();
+        let taken = resolver.local_addr().unwrap().port();
+        let (udp, _) =
+            bind_first(&[vec![taken], free_ports(PORTS_TRIED).unwrap()].concat()).unwrap();
+        assert_ne!(udp.local_addr().unwrap().port(), taken);
     }
 }

@@ -98,6 +98,11 @@ impl Collection {
         self.tree.pager.freed_pages()
     }
 
+    /// The size of the stored pages that the changes replace or remove.
+    pub(crate) fn changed_bytes(&self) -> usize {
+        self.tree.pager.changed_bytes()
+    }
+
     /// The number of fields, members or entries, as clients count them.
     pub(crate) fn len(&self) -> u64 {
         match self.kind {

@@ -59,6 +59,8 @@ pub(super) struct Pager {
     slots: Large<BTreeMap<u64, Box<Slot>>>,
     /// The memory that has been counted for the pages, besides their values in the database.
     held_bytes: usize,
+    /// The stored size of the pages that have changed.
+    changed_bytes: usize,
     freed: Vec<u64>,
 }
 
@@ -91,6 +93,7 @@ impl Pager {
             first_new: ROOT,
             slots,
             held_bytes: 0,
+            changed_bytes: 0,
             freed: Vec::new(),
         }
     }
@@ -103,9 +106,9 @@ impl Pager {
         let last_number = root.last_number;
         let (page, elements) = decode(&stored, root.level, root.entries, last_number)?;
         let slots = Large(BTreeMap::from([(ROOT, Slot::new(page, stored))]));
-        let (first_new, freed) = (last_number + 1, Vec::new());
+        let (stored, first_new, freed) = (Some(pages), last_number + 1, Vec::new());
         Ok((
-            Self { stored: Some(pages), last_number, first_new, slots, held_bytes: 0, freed },
+            Self { stored, last_number, first_new, slots, held_bytes: 0, changed_bytes: 0, freed },
             elements,
         ))
     }
@@ -113,6 +116,10 @@ impl Pager {
     /// The size of the pages in the database.
     pub(super) fn stored_bytes(&self) -> u64 {
         self.stored.map_or(0, |pages| pages.bytes)
+    }
+
+    pub(super) fn changed_bytes(&self) -> usize {
+        self.changed_bytes
     }
 
     pub(super) fn freed_pages(&self) -> usize {
@@ -184,7 +191,9 @@ impl Pager {
     /// A page that is in memory. The caller also has to mark the entries that lead to this page as [changed](Child::CHANGED).
     pub(super) fn change(&mut self, number: u64) -> Result<&mut Page> {
         let slot = self.slots.get_mut(&number).ok_or(Error::DAMAGED)?;
-        slot.is_dirty = true;
+        if !std::mem::replace(&mut slot.is_dirty, true) {
+            self.changed_bytes += slot.stored.value.len();
+        }
         Ok(&mut slot.page)
     }
 

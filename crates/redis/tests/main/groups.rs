@@ -190,6 +190,24 @@ fn a_read_that_adds_no_pending_entries_is_complete_on_a_full_node() {
 }
 
 #[test]
+fn a_repeated_delivery_rewrites_no_more_than_a_full_disk_admits() {
+    for (spare_bytes, admitted) in [(0, 64 << 10), (200_000, 200_000)] {
+        let mut server = delivered(4000);
+        server.store.time.0 += 50;
+        server.leader.spare_bytes = spare_bytes;
+        let (mut round, mut rewritten) =
+            (Round::new(Moment { time: server.store.time, unix_ms: 1 << 41 }), 0);
+        let admit = &mut |growth: ringfort_redis::Growth| {
+            rewritten = growth.value_bytes;
+            Admission::Admit
+        };
+        let read = request(words("XREADGROUP GROUP g a STREAMS x 0"));
+        round.run((&mut server.store, &mut server.leader), &read, admit).unwrap();
+        assert!((admitted / 8..=admitted).contains(&rewritten), "{rewritten} of {admitted}");
+    }
+}
+
+#[test]
 fn a_wrong_subcommand_is_refused_at_once_and_aborts_its_block() {
     for (line, error) in [
         ("XGROUP nope x", "unknown subcommand 'nope'. Try XGROUP HELP."),

@@ -22,6 +22,8 @@ const PENDING_BYTES: u64 = 512;
 /// A full quota admits this much growth from one command that removes data, and a cache admits this share of its limit.
 const QUOTA_BYTES_MAX: u64 = 4 << 20;
 const CACHE_SHARE: u64 = 8;
+/// A full disk admits a rewrite of twice this size without a charge to its reserve.
+const REWRITTEN_BYTES_MIN: usize = 32 << 10;
 
 /// The limits of the deliveries from one stream. A backlog is delivered in parts if it exceeds the memory of a program, or the space that
 /// the nodes or a quota have for pending entries. A consumer that names no `COUNT` would otherwise fail for ever.
@@ -31,10 +33,12 @@ struct Budget {
     delivery_bytes: usize,
     /// The most entries in the reply.
     count: u64,
+    /// The size of the pages that repeated deliveries may rewrite. A rewrite takes space on a disk, although the data does not grow.
+    rewritten_bytes: usize,
 }
 
 impl Budget {
-    /// Only a read that `adds` pending entries depends on the free space.
+    /// Only a read that `adds` pending entries lets the data grow.
     fn of(db: &Db<'_>, (read, adds): (&Read<'_>, bool), name: &[u8], consumer: &Bytes) -> Self {
         let quotas = &db.leader.quotas;
         let quota = quotas.position_of(&keys::key(db.number(), name)).map(|it| &quotas.list[it]);
@@ -48,6 +52,7 @@ impl Budget {
             bytes: (db.leader.long_bytes_max() / 2).min(spare_bytes) / streams,
             delivery_bytes: DELIVERY_BYTES + ENTRY_COPIES * consumer.len(),
             count: quota_bytes.map_or(u64::MAX, |bytes| bytes / streams as u64 / pending_bytes),
+            rewritten_bytes: (db.leader.spare_bytes / 2).max(REWRITTEN_BYTES_MIN) / streams,
         }
     }
 
@@ -165,7 +170,8 @@ fn deliver_again(
                 }
                 None => Reply::Array(vec![Reply::bulk(id), Reply::NullArray]),
             };
-            if !budget.add(&mut entries, entry) {
+            let has_room = stream.collection.changed_bytes() < budget.rewritten_bytes;
+            if !budget.add(&mut entries, entry) || !has_room {
                 return Ok(entries);
             }
         }

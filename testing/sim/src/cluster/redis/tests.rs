@@ -351,6 +351,23 @@ fn a_consumer_without_a_count_empties_a_backlog_that_exceeds_the_reserve_of_a_fu
 }
 
 #[test]
+fn a_consumer_reads_its_pending_entries_again_on_a_full_disk() {
+    let read = format!("XREADGROUP GROUP g {} STREAMS jobs", "c".repeat(20_000));
+    let mut scene = Scene::new(0, 1, None);
+    let adds = String::from_iter((1..=500).map(|id| format!(";XADD jobs {id} f v")));
+    scene.call(0, &format!("XGROUP CREATE jobs g 0 MKSTREAM{adds}"));
+    assert!((0..500).any(|_| scene.call(0, &format!("{read} >")).contains("500-0")));
+    scene.run.sizes.set(0, Size::Disk(0));
+    scene.pass(3 * SECOND);
+    let mut seen = 0;
+    while seen < 500 {
+        let reply = scene.call(0, &format!("{read} {seen}"));
+        assert!(reply.starts_with(&format!("jobs {}-0", seen + 1)), "after {seen} jobs: {reply}");
+        seen += reply.split(' ').filter(|word| word.ends_with("-0")).count();
+    }
+}
+
+#[test]
 fn a_shard_that_has_had_room_again_returns_its_share_of_the_reserve() {
     let mut scene = Scene::new(0, 1, None);
     let rewrite = |scene: &mut Scene| {

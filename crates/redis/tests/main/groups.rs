@@ -190,8 +190,14 @@ fn a_read_that_adds_no_pending_entries_is_complete_on_a_full_node() {
 }
 
 #[test]
-fn a_repeated_delivery_rewrites_no_more_than_a_full_disk_admits() {
-    for (spare_bytes, admitted) in [(0, 64 << 10), (200_000, 200_000)] {
+fn a_repeated_delivery_or_a_claim_rewrites_no_more_than_a_full_disk_admits() {
+    let ids = String::from_iter((1..=4000).map(|id| format!(" {id}")));
+    for (line, spare_bytes, admitted) in [
+        ("XREADGROUP GROUP g a STREAMS x 0", 0, 64 << 10),
+        ("XREADGROUP GROUP g a STREAMS x 0", 200_000, 200_000),
+        ("XAUTOCLAIM x g b 0 0 COUNT 4000", 0, 64 << 10),
+        (&format!("XCLAIM x g b 0{ids}"), 0, 64 << 10),
+    ] {
         let mut server = delivered(4000);
         server.store.time.0 += 50;
         server.leader.spare_bytes = spare_bytes;
@@ -201,9 +207,45 @@ fn a_repeated_delivery_rewrites_no_more_than_a_full_disk_admits() {
             rewritten = growth.value_bytes;
             Admission::Admit
         };
-        let read = request(words("XREADGROUP GROUP g a STREAMS x 0"));
+        let read = request(words(line));
         round.run((&mut server.store, &mut server.leader), &read, admit).unwrap();
         assert!((admitted / 8..=admitted).contains(&rewritten), "{rewritten} of {admitted}");
+    }
+}
+
+#[test]
+fn claims_in_parts_pass_every_entry_once_and_a_forced_claim_is_complete() {
+    let mut server = delivered(1000);
+    server.leader.spare_bytes = 0;
+    let (mut cursor, mut parts) = ("0-0".to_owned(), 0);
+    while parts == 0 || cursor != "0-0" {
+        let reply = server.run(&format!("XAUTOCLAIM x g b 0 {cursor} COUNT 1000"));
+        (cursor, parts) = (reply.lines().nth(2).unwrap().to_owned(), parts + 1);
+        assert!(parts < 100);
+    }
+    let pending = server.run("XPENDING x g - + 1000 b");
+    assert!(parts > 1 && pending.matches(":2\r\n").count() == 1000, "{parts}: {pending}");
+    let ids = String::from_iter((1..=1000).map(|id| format!(" {id}")));
+    assert!(server.run(&format!("XCLAIM x g c 0{ids} FORCE JUSTID")).starts_with("*1000\r\n"));
+}
+
+#[test]
+fn a_reply_with_large_entries_fits_into_the_reserve_of_a_full_node() {
+    let mut server = Server::new(1);
+    server.allows_long = true;
+    for id in 1..=40 {
+        let add = ["XADD", "x", &id.to_string(), "f", &"v".repeat(500_000)].join(" ");
+        server.execute(&request(words(&add)));
+    }
+    server.run("XGROUP CREATE x g 0\nXGROUP CREATE x late 0\nXREADGROUP GROUP g a STREAMS x >");
+    server.leader.spare_bytes = 0;
+    for line in [
+        "XREADGROUP GROUP g a STREAMS x 0",
+        "XREADGROUP GROUP late a NOACK STREAMS x >",
+        "XAUTOCLAIM x g b 0 0",
+    ] {
+        let len = server.run(line).len();
+        assert!((4 << 20..16 << 20).contains(&len), "{line}: {len}");
     }
 }
 

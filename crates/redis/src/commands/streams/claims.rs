@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::budget::Budget;
 use super::groups::{Consumer, Group, Pending};
 use super::id::Id;
 use super::layout::{Stream, decode};
@@ -29,6 +30,10 @@ pub(super) fn xclaim(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     for id in ids {
         let pending = claim.stream.pending(db, &claim.group, id)?;
         claim.attempt(db, id, pending.as_ref())?;
+        // A program that forces claims restores a state, and may not expect a part of it.
+        if !claim.terms.is_forced && claim.budget.is_spent(&claim.stream) {
+            break;
+        }
     }
     claim.finish(db).map(|[claimed, _]| claimed)
 }
@@ -110,6 +115,7 @@ struct Claim {
     group: Group,
     consumer: Consumer,
     terms: Terms,
+    budget: Budget,
     claimed: Large<Vec<Reply>>,
     /// The ids that were pending although their entries are gone.
     deleted: Large<Vec<Reply>>,
@@ -126,6 +132,7 @@ impl Claim {
         Ok(Self {
             stream,
             group,
+            budget: Budget::without_growth(db, &consumer.name, 1),
             consumer,
             terms,
             claimed: Large::default(),
@@ -146,9 +153,15 @@ impl Claim {
                 self.stream.pending_at(db, &self.group, End::Front.take(rest, 0, wanted + 1))?;
             let following = if batch.len() as u64 > wanted { batch.pop() } else { None };
             self.stream.prefetch(db, batch.iter().map(|pending| pending.id))?;
-            batch.iter().try_for_each(|pending| self.attempt(db, pending.id, Some(pending)))?;
+            for pending in batch.iter() {
+                if attempts < count * ATTEMPTS && self.budget.is_spent(&self.stream) {
+                    return Ok(pending.id);
+                }
+                self.attempt(db, pending.id, Some(pending))?;
+                attempts -= 1;
+            }
             let Some(following) = following else { return Ok(Id::MIN) };
-            (next, attempts) = (following.id, attempts - wanted);
+            next = following.id;
         }
     }
 
@@ -167,7 +180,8 @@ impl Claim {
             )?;
             consumer.active_at = Some(db.unix_ms());
             let element = if terms.is_just_id { None } else { stream.element(db, id)? };
-            self.claimed.push(element.map_or_else(|| Ok(Reply::bulk(id)), |it| decode(db, it))?);
+            let entry = element.map_or_else(|| Ok(Reply::bulk(id)), |it| decode(db, it))?;
+            self.budget.add(&mut self.claimed, entry);
         }
         Ok(())
     }

@@ -1,8 +1,8 @@
 //! `XREADGROUP` and `XACK`.
 
 use bytes::Bytes;
-use ringfort_request::redis::keys;
 
+use super::budget::Budget;
 use super::groups::{Consumer, Group, Pending};
 use super::id::Id;
 use super::lag::Extent;
@@ -14,56 +14,6 @@ use crate::error::{Error, Result, shown};
 use crate::long::Large;
 use crate::reply::Reply;
 
-/// The memory that a delivery takes: so many times the size of the entry, and the elements and pages of a pending entry.
-const ENTRY_COPIES: usize = 4;
-const DELIVERY_BYTES: usize = 2048;
-/// What a pending entry adds to a quota, besides the name of its consumer.
-const PENDING_BYTES: u64 = 512;
-/// A full quota admits this much growth from one command that removes data, and a cache admits this share of its limit.
-const QUOTA_BYTES_MAX: u64 = 4 << 20;
-const CACHE_SHARE: u64 = 8;
-/// A full disk admits a rewrite of twice this size without a charge to its reserve.
-const REWRITTEN_BYTES_MIN: usize = 32 << 10;
-
-/// The limits of the deliveries from one stream. A backlog is delivered in parts if it exceeds the memory of a program, or the space that
-/// the nodes or a quota have for pending entries. A consumer that names no `COUNT` would otherwise fail for ever.
-struct Budget {
-    bytes: usize,
-    /// The cost of each delivery besides its entry.
-    delivery_bytes: usize,
-    /// The most entries in the reply.
-    count: u64,
-    /// The size of the pages that repeated deliveries may rewrite. A rewrite takes space on a disk, although the data does not grow.
-    rewritten_bytes: usize,
-}
-
-impl Budget {
-    /// Only a read that `adds` pending entries lets the data grow.
-    fn of(db: &Db<'_>, (read, adds): (&Read<'_>, bool), name: &[u8], consumer: &Bytes) -> Self {
-        let quotas = &db.leader.quotas;
-        let quota = quotas.position_of(&keys::key(db.number(), name)).map(|it| &quotas.list[it]);
-        let quota_bytes = quota.filter(|_| adds).and_then(|quota| {
-            let limit = quota.enforced_limit()?;
-            Some(QUOTA_BYTES_MAX.min(if quota.evicts() { limit / CACHE_SHARE } else { u64::MAX }))
-        });
-        let (streams, pending_bytes) = (read.names.len(), PENDING_BYTES + consumer.len() as u64);
-        let spare_bytes = if adds { db.leader.spare_bytes } else { usize::MAX };
-        Self {
-            bytes: (db.leader.long_bytes_max() / 2).min(spare_bytes) / streams,
-            delivery_bytes: DELIVERY_BYTES + ENTRY_COPIES * consumer.len(),
-            count: quota_bytes.map_or(u64::MAX, |bytes| bytes / streams as u64 / pending_bytes),
-            rewritten_bytes: (db.leader.spare_bytes / 2).max(REWRITTEN_BYTES_MIN) / streams,
-        }
-    }
-
-    /// Adds an entry to the reply, and returns whether another one may follow.
-    fn add(&mut self, entries: &mut Vec<Reply>, entry: Reply) -> bool {
-        self.bytes = self.bytes.saturating_sub(self.delivery_bytes + ENTRY_COPIES * entry.bytes());
-        entries.push(entry);
-        self.bytes > 0 && (entries.len() as u64) < self.count
-    }
-}
-
 pub(super) fn xreadgroup(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let read = Read::parse(db, arguments, true)?;
     let (group, consumer) =
@@ -73,8 +23,12 @@ pub(super) fn xreadgroup(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> 
         let (mut stream, mut group) =
             Stream::open_group(db, name, group, " in XREADGROUP with GROUP option")?;
         let first = parse_first(id)?;
-        let adds = first.is_none() && !read.is_noack;
-        let limits = (&read, Budget::of(db, (&read, adds), name, consumer));
+        let budget = if first.is_none() && !read.is_noack {
+            Budget::with_growth(db, name, consumer, read.names.len())
+        } else {
+            Budget::without_growth(db, consumer, read.names.len())
+        };
+        let limits = (&read, budget);
         let mut consumer = stream.see_consumer(db, (name, &group), consumer)?;
         let entries = match first {
             Some(first) => deliver_again(db, &mut stream, (&group, &consumer), first, limits)?,
@@ -138,7 +92,8 @@ fn deliver(
                 stream.put_pending(db, group, &consumer.owning(group.last_id, now, 1))?;
                 consumer.active_at = Some(now);
             }
-            if !budget.add(&mut entries, decode(db, element)?) {
+            budget.add(&mut entries, decode(db, element)?);
+            if budget.is_spent(stream) {
                 return Ok(entries);
             }
         }
@@ -170,8 +125,8 @@ fn deliver_again(
                 }
                 None => Reply::Array(vec![Reply::bulk(id), Reply::NullArray]),
             };
-            let has_room = stream.collection.changed_bytes() < budget.rewritten_bytes;
-            if !budget.add(&mut entries, entry) || !has_room {
+            budget.add(&mut entries, entry);
+            if budget.is_spent(stream) {
                 return Ok(entries);
             }
         }

@@ -6,6 +6,7 @@ use super::members;
 use super::positions::End;
 use crate::command::Command;
 
+mod budget;
 pub mod changes;
 mod claims;
 mod deliveries;

@@ -53,6 +53,12 @@ fn the_bytes_of_a_round_and_its_request_never_change() {
 }
 
 #[test]
+fn the_byte_of_a_discarded_answer_never_changes_and_is_no_answer() {
+    assert_eq!(hex(&RememberedAnswer::DISCARDED), "ff");
+    assert!(RedisAnswer::decode(RememberedAnswer::DISCARDED).is_err());
+}
+
+#[test]
 fn a_round_has_no_effect_in_an_entry_of_another_term() {
     let mut bench = Bench::new();
     apply(&mut bench, Term(2));

@@ -77,8 +77,7 @@ pub(super) async fn kill(
 /// Tells all nodes which keyspace events a user could not turn on. Without any events, the nodes forget the user's earlier refusals.
 pub(super) async fn deny_events(host: &Host, user: String, events: Events) -> Result<(), Refusal> {
     host.shared.redis.denied_events.note(&user, events);
-    let words = vec![DENY_EVENTS.into(), events.to_string().into()];
-    let question = ClientsQuestion { words, user: Some(user), after: 0 };
+    let question = denial(user, events);
     let tell = async |node| ask::<ClientsAnswer>(host, node, &question).await;
     for (node, result) in with_all(host, None, tell).await? {
         if let Err(refusal) = result {
@@ -86,6 +85,11 @@ pub(super) async fn deny_events(host: &Host, user: String, events: Events) -> Re
         }
     }
     Ok(())
+}
+
+fn denial(user: String, events: Events) -> ClientsQuestion {
+    let words = vec![DENY_EVENTS.into(), events.to_string().into()];
+    ClientsQuestion { words, user: Some(user), after: 0 }
 }
 
 /// Before the feature level allows these questions, the commands concern only this node.
@@ -129,4 +133,16 @@ pub(crate) async fn answer(host: &Host, question: ClientsQuestion) -> Option<Byt
         _ => return None,
     }
     Some(answer.encode_to_vec().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bytes_of_a_denial_never_change() {
+        let question = denial("ada".into(), Events::parse(b"Ex").unwrap());
+        let fixture = b"\xd2\x05\x0bdeny-events\xd2\x05\x02xE\xda\x05\x03ada";
+        assert_eq!(question.encode_to_vec(), fixture);
+    }
 }

@@ -46,7 +46,7 @@ impl CallTime {
 
 #[cfg(test)]
 mod tests {
-    use ringfort_request::{Intent, TakeCut};
+    use ringfort_request::{Intent, TakeCut, TakePartialCut};
 
     use super::*;
 
@@ -54,7 +54,7 @@ mod tests {
     async fn a_cut_gets_more_time_until_its_turn_comes() {
         let (time, turn) = (CallTime::default(), Duration::from_secs(20));
         let limit_of = async |step| {
-            let expects_cut = matches!(step, BackupStep::Cut(_));
+            let expects_cut = !matches!(step, BackupStep::Describe(_));
             let body = BackupCall { origin: None, shard: 0, step: Some(step) }.encode_to_vec();
             let send = async |_, limit, is_cut| {
                 assert_eq!(is_cut, expects_cut);
@@ -64,8 +64,9 @@ mod tests {
                 time.limit(body.into(), Duration::from_secs(4), send).await;
             limit.as_secs()
         };
-        for seconds in [4, 8, 16, 30, 4] {
-            assert_eq!(limit_of(BackupStep::Cut(TakeCut {})).await, seconds);
+        let cuts = [BackupStep::Cut(TakeCut {}), BackupStep::PartialCut(TakePartialCut::default())];
+        for (seconds, cut) in [4, 8, 16, 30, 4].into_iter().zip(cuts.into_iter().cycle()) {
+            assert_eq!(limit_of(cut).await, seconds);
             assert_eq!(limit_of(BackupStep::Describe(Intent::default())).await, 4);
         }
     }

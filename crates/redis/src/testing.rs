@@ -10,7 +10,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use ringfort_request::redis::{
-    Effect, Listing, Obstacle, RedisAnswer, RedisRequest, Store, Stored,
+    DatabaseSize, Effect, Listing, Obstacle, RedisAnswer, RedisRequest, Store, Stored,
 };
 use ringfort_types::limits::{REQUEST_BYTES_MAX_DEFAULT, VALUE_BYTES_MAX_DEFAULT};
 use ringfort_types::{Monotonic, ShardTime, Version};
@@ -27,6 +27,8 @@ pub struct MemoryStore {
     /// The messages that were published, each with its channel.
     pub messages: Vec<(Bytes, Bytes)>,
     pub time: ShardTime,
+    /// Whether the store acts as if too many expired keys kept its counters from giving a size.
+    pub has_mass_expiry: bool,
     revision: u64,
     /// The revision of the last effect on each key.
     touched: BTreeMap<Bytes, Version>,
@@ -63,6 +65,10 @@ impl MemoryStore {
 }
 
 impl Store for MemoryStore {
+    fn database_size(&mut self, _: u32) -> Result<DatabaseSize, Obstacle> {
+        Ok(DatabaseSize { has_counter: self.has_mass_expiry, ..DatabaseSize::default() })
+    }
+
     fn get(&mut self, key: &[u8]) -> Result<Option<Stored>, Obstacle> {
         Ok(self.keys.get(key).filter(|stored| self.is_alive(stored)).cloned())
     }

@@ -92,6 +92,10 @@ fn an_uncounted_size_comes_from_one_state_but_a_reader_locks_no_database() {
         let answer = server.execute(&RedisRequest { grants, ..request(words("DBSIZE")) });
         assert!(answer.ending.is_some() && server.slices == 0, "{answer:?}");
     }
+    // No key would expire under the lock.
+    server.store.has_mass_expiry = true;
+    let answer = server.execute(&request(words("DBSIZE")));
+    assert!(answer.ending.is_some() && server.slices == 0, "{answer:?}");
 }
 
 #[test]

@@ -53,6 +53,12 @@ fn slow_a_mirror_catches_up_although_few_changes_fit_into_the_cache() {
     assert_eq!(run(102, 6, None).err(), None);
 }
 
+/// In this seed, a mirror is recovered without any data, and refuses writes until the operator names its role.
+#[test]
+fn a_mirror_that_was_recovered_without_data_follows_again() {
+    assert!(passed(9_320_536).0.get("recoveries of a mirror") > Some(&0));
+}
+
 #[test]
 fn the_state_of_a_fenced_primary_is_a_restore_point_only_until_the_rejoin_clears_it() {
     let (mut journal, state) = (Journal::default(), State::new());

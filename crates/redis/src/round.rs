@@ -24,6 +24,8 @@ const _: () = assert!(SLOW_WORK.as_nanos() >= WORK_TARGET.as_nanos());
 const WARMED_PROGRAMS: usize = 32;
 /// Nodes accept no larger wait from each other.
 const WAIT_BYTES_MAX: usize = 30 << 10;
+/// Only a reply beyond this size needs admission.
+const SMALL_REPLY_BYTES: usize = 64 << 10;
 
 /// What a program would add to a round.
 #[derive(Clone, Debug, Default)]
@@ -37,6 +39,8 @@ pub struct Growth {
     pub freed_bytes: usize,
     /// The size of the values that the program adds to the round.
     pub value_bytes: usize,
+    /// The size of the reply, which the log stores for retries. 0: the reply is small.
+    pub reply_bytes: usize,
     /// Whether the program creates pages of a collection.
     pub adds_pages: bool,
     /// Whether the program's first write removes or moves something.
@@ -112,7 +116,8 @@ impl Round {
         (self.buffer.totals.bytes, self.buffer.totals.effects)
     }
 
-    /// Runs the first programs of a request, until the round is full. `admit` is asked for each program that writes.
+    /// Runs the first programs of a request, until the round is full. `admit` is asked for each program that writes, or
+    /// whose large reply goes into the log.
     ///
     /// # Errors
     /// The first program has met an obstacle, and the request has changed nothing.
@@ -166,7 +171,9 @@ impl Round {
                 {
                     return Err(Obstacle::Answers.into());
                 }
-                check_room(&mut db, program, admit).map(|()| ending)
+                let reply_bytes = Some(replies.len() - start)
+                    .filter(|bytes| *bytes > SMALL_REPLY_BYTES && request.is_write());
+                check_room(&mut db, program, reply_bytes, admit).map(|()| ending)
             });
             let work = Duration::from_nanos(db.work().min(WORK_MAX));
             self.work += work;
@@ -427,6 +434,7 @@ pub(crate) fn growth_of(db: &mut Db<'_>) -> Result<Option<Growth>> {
         freed_bytes: removed.saturating_sub(added),
         value_bytes: (after.bytes - after.key_bytes)
             .saturating_sub(before.bytes - before.key_bytes),
+        reply_bytes: 0,
         adds_pages: db.running.adds_pages,
         removes_first,
         is_tentative: false,
@@ -437,9 +445,14 @@ pub(crate) fn growth_of(db: &mut Db<'_>) -> Result<Option<Growth>> {
 fn check_room(
     db: &mut Db<'_>,
     program: &Program,
+    reply_bytes: Option<usize>,
     admit: &mut dyn FnMut(Growth) -> Admission,
 ) -> Result<()> {
-    match growth_of(db)?.map_or(Admission::Admit, &mut *admit) {
+    let mut growth = growth_of(db)?;
+    if let Some(bytes) = reply_bytes {
+        growth.get_or_insert_default().reply_bytes = bytes;
+    }
+    match growth.map_or(Admission::Admit, &mut *admit) {
         Admission::Admit => Ok(()),
         Admission::Wait => Err(Obstacle::Room.into()),
         Admission::Refuse(detail) => {

@@ -194,7 +194,8 @@ fn a_repeated_delivery_or_a_claim_rewrites_no_more_than_a_full_disk_admits() {
     let ids = String::from_iter((1..=4000).map(|id| format!(" {id}")));
     for (line, spare_bytes, admitted) in [
         ("XREADGROUP GROUP g a STREAMS x 0", 0, 64 << 10),
-        ("XREADGROUP GROUP g a STREAMS x 0", 200_000, 200_000),
+        ("XREADGROUP GROUP g a STREAMS x 0", 500_000, 200_000),
+        ("XREADGROUP GROUP g a STREAMS x 0", 200_000, 64 << 10),
         ("XAUTOCLAIM x g b 0 0 COUNT 4000", 0, 64 << 10),
         (&format!("XCLAIM x g b 0{ids}"), 0, 64 << 10),
     ] {

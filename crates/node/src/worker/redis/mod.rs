@@ -16,6 +16,7 @@ pub(super) mod counting;
 mod long;
 mod progress;
 mod queue;
+mod reply_pace;
 mod room;
 mod run;
 mod sight;
@@ -353,7 +354,9 @@ pub(super) fn wake(worker: &mut Worker, now: Monotonic) {
 }
 
 pub(super) fn tick(worker: &mut Worker, now: Monotonic) {
+    let flushing = room::flushing(worker, now);
     let rounds = &mut worker.redis;
+    rounds.exemptions.replies.handle_tick(now, flushing);
     let late = Vec::from_iter(rounds.queues.values_mut().flat_map(|queue| queue.handle_tick(now)));
     rounds.exemptions.handle_tick(worker.config.node, &worker.replicas, &worker.disk);
     rounds.unswept.retain(|group| {

@@ -14,6 +14,7 @@ use ringfort_replica::Replica;
 use ringfort_request::Code;
 use ringfort_types::{FeatureLevel, GroupId, Monotonic, NodeNumber};
 
+use super::reply_pace::{Flushing, Pace, ReplyPace};
 use crate::worker::admission::{DiskAdmission, Full, growth};
 use crate::worker::maintenance::compactions::backlog_refusal;
 use crate::worker::replicas::table::Replicas;
@@ -24,9 +25,13 @@ const EXEMPT_BYTES_MAX: u64 = 8 << 20;
 /// A pop rewrites a few pages. Beyond this size, what an exempt program writes to a full disk counts, even if the data does not grow.
 const REWRITTEN_BYTES_MAX: usize = 64 << 10;
 
-/// The growth that exempt programs have caused in each shard since there was last room for a program that adds data.
+/// What exempt programs have taken from full nodes.
 #[derive(Debug, Default)]
-pub(super) struct Exemptions(BTreeMap<GroupId, u64>);
+pub(super) struct Exemptions {
+    /// The growth in each shard since there was last room for a program that adds data.
+    growths: BTreeMap<GroupId, u64>,
+    pub(super) replies: ReplyPace,
+}
 
 impl Exemptions {
     /// Forgets the shards that have left this node, or have room again.
@@ -36,7 +41,7 @@ impl Exemptions {
         replicas: &Replicas,
         disk: &DiskAdmission,
     ) {
-        self.0.retain(|group, exempt| {
+        self.growths.retain(|group, exempt| {
             let Ok(open) = replicas.get(*group) else { return false };
             disk.full_for(node, *group, || Some(open.replica.configuration()), *exempt).is_some()
                 || backlog_refusal(replicas.engine.as_ref(), *group, 1).is_some()
@@ -134,7 +139,8 @@ impl<'a> Room<'a> {
         let Some(shard) = &self.shard else { return usize::MAX };
         let mut sizes = [512 << 20, 128 << 20, 32 << 20, 8 << 20].into_iter();
         let free = sizes.find(|bytes| !shard.has_backlog && !self.lacks(growth(*bytes)));
-        let reserve = || shard.exempt_bytes_max.saturating_sub(shard.exemptions.0.values().sum());
+        let reserve =
+            || shard.exempt_bytes_max.saturating_sub(shard.exemptions.growths.values().sum());
         usize::try_from(free.unwrap_or_else(reserve)).unwrap_or(usize::MAX)
     }
 
@@ -165,22 +171,57 @@ impl<'a> Room<'a> {
         let reserve =
             (disk.memory.smallest_reserve() / 2).min(disk.free / 4).max(2 * EXEMPT_BYTES_MAX);
         let fits = staged + rest.bytes as u64 + reply_bytes <= reserve;
-        match fits && (rest.effects == 0 || self.admit(rest, None) == Admission::Admit) {
-            true => Staging::Exempt,
-            false => Staging::Lacks(if lacks { all } else { next }),
+        let program = Growth { reply_bytes: outcome.reply_bytes(), ..rest.clone() };
+        match self.pace(&program) {
+            Some(Pace::Wait) if fits => Staging::Lacks(0),
+            _ if fits && self.admit(&program, None) == Admission::Admit => Staging::Exempt,
+            _ => Staging::Lacks(if lacks { all } else { next }),
         }
     }
 
     /// `lacks_room` explains why an earlier run of the program found no room, if that will not change by itself.
     pub(super) fn admit(&mut self, program: &Growth, lacks_room: Option<&str>) -> Admission {
+        let (pace, reply_bytes) = (self.pace(program), program.reply_bytes as u64);
+        let admitted = match pace {
+            // No node lacks room for a growth of 0, so the program runs again.
+            Some(Pace::Wait) => {
+                self.wanted = 0;
+                return Admission::Wait;
+            }
+            Some(Pace::Refuse) => Err(growth(reply_bytes)),
+            _ if program.effects == 0 => Ok(()),
+            _ => self.admit_effects(program),
+        };
+        if let Err(wanted) = admitted {
+            self.wanted = wanted;
+            return lacks_room.map_or(Admission::Wait, |it| Admission::Refuse(it.to_owned()));
+        }
+        if let Some(shard) = self.shard.as_mut().filter(|_| pace.is_some()) {
+            shard.exemptions.replies.count(reply_bytes);
+        }
+        Admission::Admit
+    }
+
+    /// `None`: the reply is small, or the disks have space for it.
+    fn pace(&self, program: &Growth) -> Option<Pace> {
+        let shard = self.shard.as_ref().filter(|_| program.reply_bytes > 0)?;
+        let (configuration, growth) =
+            (|| Some(shard.configuration), growth(program.reply_bytes as u64));
+        let full = shard.disk.full_for(shard.node, shard.group, configuration, growth)?;
+        let frees = program.freed_bytes >= program.reply_bytes / 2;
+        (!matches!(full, Full::Memory(_))).then(|| shard.exemptions.replies.decide(frees))
+    }
+
+    /// The error is the growth for which a node has no room.
+    fn admit_effects(&mut self, program: &Growth) -> Result<(), u64> {
         let growth = self.growth_of((program.bytes, program.effects));
-        let Some(shard) = &mut self.shard else { return Admission::Admit };
+        let Some(shard) = &mut self.shard else { return Ok(()) };
         let Shard { disk, node, group, configuration, .. } = *shard;
         let full = disk.full_for(node, group, || Some(configuration), growth);
         let is_disk_ready = !shard.has_backlog && !disk.awaits_segment(group, growth);
         if full.is_none() && is_disk_ready {
-            shard.exemptions.0.remove(&group);
-            return Admission::Admit;
+            shard.exemptions.growths.remove(&group);
+            return Ok(());
         }
         // An overwrite frees its memory at once, but not its space on a disk.
         let lacks_only_memory = matches!(full, Some(Full::Memory(_)))
@@ -189,14 +230,26 @@ impl<'a> Room<'a> {
         let rewritten = program.value_bytes.saturating_sub(REWRITTEN_BYTES_MAX);
         let is_counted = !lacks_only_memory && rewritten > program.freed_bytes;
         let charge = program.net_bytes.max(if is_counted { rewritten } else { 0 }) as u64;
-        let fits = charge + shard.exemptions.0.values().sum::<u64>() <= shard.exempt_bytes_max;
+        let fits =
+            charge + shard.exemptions.growths.values().sum::<u64>() <= shard.exempt_bytes_max;
         if lacks_only_memory && charge == 0 || program.removes_first && fits {
-            let exempt = shard.exemptions.0.entry(group).or_default();
+            let exempt = shard.exemptions.growths.entry(group).or_default();
             *exempt = (*exempt + charge).saturating_sub(program.freed_bytes as u64);
-            return Admission::Admit;
+            return Ok(());
         }
-        self.wanted = growth;
-        lacks_room.map_or(Admission::Wait, |detail| Admission::Refuse(detail.to_owned()))
+        Err(growth)
+    }
+}
+
+/// Finds out how the flushes of a worker keep up with its log.
+pub(super) fn flushing(worker: &Worker, now: Monotonic) -> Flushing {
+    let checkpoints = &worker.flushes.checkpoints;
+    if worker.disk.headroom().is_short() || worker.is_full() && checkpoints.is_stalled(now) {
+        Flushing::Stalled
+    } else if worker.is_full() && !checkpoints.is_idle() {
+        Flushing::CatchesUp
+    } else {
+        Flushing::KeepsUp
     }
 }
 

@@ -19,6 +19,8 @@ const QUOTA_BYTES_MAX: u64 = 4 << 20;
 const CACHE_SHARE: u64 = 8;
 /// A full disk admits a rewrite of twice this size without a charge to its reserve.
 const REWRITTEN_BYTES_MIN: usize = 32 << 10;
+/// Rewrites leave this much of the reserve for the growth of later commands, such as a new consumer or a split page.
+const KEPT_BYTES: usize = 256 << 10;
 /// A long program stores its reply, and a full node has room for a reply of twice this size.
 const REPLY_BYTES_MIN: usize = 8 << 20;
 
@@ -37,11 +39,12 @@ impl Budget {
     pub(super) fn without_growth(db: &Db<'_>, consumer: &[u8], streams: usize) -> Self {
         let spare_bytes = db.leader.spare_bytes;
         let bytes = spare_bytes.max(ENTRY_COPIES * REPLY_BYTES_MIN);
+        let rewritten_bytes = spare_bytes.saturating_sub(KEPT_BYTES) / 2;
         Self {
             bytes: (db.leader.long_bytes_max() / 2).min(bytes) / streams,
             delivery_bytes: DELIVERY_BYTES + ENTRY_COPIES * consumer.len(),
             count: u64::MAX,
-            rewritten_bytes: (spare_bytes / 2).max(REWRITTEN_BYTES_MIN) / streams,
+            rewritten_bytes: rewritten_bytes.max(REWRITTEN_BYTES_MIN) / streams,
         }
     }
 

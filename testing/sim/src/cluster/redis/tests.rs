@@ -368,6 +368,30 @@ fn a_consumer_reads_its_pending_entries_again_on_a_full_disk() {
 }
 
 #[test]
+fn large_replies_enter_the_log_of_a_full_disk_slowly_and_none_is_refused() {
+    let script = "EVAL \"return redis.call('XRANGE', 'jobs', '-', '+')\" 0";
+    for (read, first_attempt_us) in
+        [("XREADGROUP GROUP g a STREAMS jobs 0", 20_000), (script, 20_000), (script, 100)]
+    {
+        let mut scene = Scene::with(0, 1, |run| {
+            run.mix.limits.redis_programs.first_attempt = Duration::from_micros(first_attempt_us);
+        });
+        scene.call(0, "XGROUP CREATE jobs g 0 MKSTREAM");
+        scene.call(0, "EVAL \"redis.call('XADD', 'jobs', 2, 'f', string.rep('v', 900000))\" 0");
+        scene.call(0, "XREADGROUP GROUP g a STREAMS jobs >");
+        scene.run.sizes.set(0, Size::Disk(0));
+        scene.pass(3 * SECOND);
+        let began = scene.run.now;
+        for _ in 0..20 {
+            let client = scene.begin(0, read);
+            let reply = scene.reply(client, TIMEOUT).unwrap();
+            assert!(reply.len() > 900_000, "{read}: {reply:.200}");
+        }
+        assert!(scene.run.now - began > 2 * SECOND, "{read}");
+    }
+}
+
+#[test]
 fn a_shard_that_has_had_room_again_returns_its_share_of_the_reserve() {
     let mut scene = Scene::new(0, 1, None);
     let rewrite = |scene: &mut Scene| {

@@ -55,9 +55,8 @@ pub(super) async fn answer_for(
     let shard = ShardId(shard);
     let answer = match step {
         BackupStep::Describe(intent) => {
-            if let Some(status) = intent.restores.as_ref().and_then(|_| host.shared.mirror.status())
-            {
-                crate::mirror::state::refusal_of(&status).map_or(Ok(()), Err)?;
+            if intent.restores.is_some() {
+                Box::pin(crate::mirror::check_primary(host, context)).await?;
             }
             execute(host, context, KeyRequest::AwaitHistory).await?;
             describe(host, origin, intent.restores).await?.encode_to_vec()

@@ -79,6 +79,15 @@ pub(crate) async fn answer_call(
     }
 }
 
+/// Refuses a request that only a primary serves. The observed status would miss a change of roles that has just ended.
+pub(crate) async fn check_primary(host: &Host, context: &Context) -> Result<(), Refusal> {
+    if host.shared.mirror.status().is_none() {
+        return Ok(());
+    }
+    let status = ringfort_mirror::status(&Calls { host, deadline: Some(context.deadline) }).await?;
+    state::refusal_of(&status).map_or(Ok(()), Err)
+}
+
 /// Whether the cluster is known to be a mirror without a complete copy.
 pub(crate) async fn lacks_copy(host: &Host) -> bool {
     let status = ringfort_mirror::status(&Calls { host, deadline: None }).await;

@@ -31,6 +31,24 @@ fn a_drill_leaves_the_pair_as_it_was_and_a_promotion_fences_over_a_one_way_link(
 }
 
 #[test]
+fn a_restore_works_right_after_each_change_of_roles() {
+    let (home, east, west) = (tempfile::tempdir().unwrap(), single(), single());
+    let pair = Pair::start(home.path(), &east, &west);
+    pair.east.ok("kv put old/k v");
+    pair.east.ok("backup create b");
+    for (round, primary) in [&pair.west, &pair.east, &pair.west].into_iter().enumerate() {
+        primary.becomes("following");
+        primary.ok(if round < 2 {
+            "mirror switchover --yes"
+        } else {
+            "mirror promote --accept-loss"
+        });
+        primary.ok(&format!("backup restore b --prefix old/ --into {round}/"));
+        assert_eq!(primary.ok(&format!("kv get {round}/k")).text().trim(), "v");
+    }
+}
+
+#[test]
 fn both_doctors_report_a_displaced_mirror_until_it_is_paired_again() {
     let (home, east, west, third) = (tempfile::tempdir().unwrap(), single(), single(), single());
     let (pair, second) =

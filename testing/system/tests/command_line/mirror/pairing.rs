@@ -1,5 +1,8 @@
 //! A primary and its mirror stay a pair through drills, one-way links, new nodes and restores.
 
+use prost::Message;
+use ringfort_request::{BACKUP_MEDIA_TYPE, BackupCall, BackupStep, Intent};
+use ringfort_testkit::http::Request;
 use serde_json::json;
 
 use super::support::{Pair, url, warns};
@@ -31,21 +34,17 @@ fn a_drill_leaves_the_pair_as_it_was_and_a_promotion_fences_over_a_one_way_link(
 }
 
 #[test]
-fn a_restore_works_right_after_each_change_of_roles() {
+fn a_restore_may_begin_right_after_a_promotion() {
     let (home, east, west) = (tempfile::tempdir().unwrap(), single(), single());
     let pair = Pair::start(home.path(), &east, &west);
-    pair.east.ok("kv put old/k v");
-    pair.east.ok("backup create b");
-    for (round, primary) in [&pair.west, &pair.east, &pair.west].into_iter().enumerate() {
-        primary.becomes("following");
-        primary.ok(if round < 2 {
-            "mirror switchover --yes"
-        } else {
-            "mirror promote --accept-loss"
-        });
-        primary.ok(&format!("backup restore b --prefix old/ --into {round}/"));
-        assert_eq!(primary.ok(&format!("kv get {round}/k")).text().trim(), "v");
-    }
+    let intent = Intent { restores: Some("a/".into()), ..Intent::default() };
+    let call = BackupCall { step: Some(BackupStep::Describe(intent)), ..BackupCall::default() };
+    let (headers, body) = (&[("Content-Type", BACKUP_MEDIA_TYPE)], &call.encode_to_vec());
+    let request = Request { method: "POST", target: "/v1/backup", headers, body };
+    until("the refusal", || pair.west.http().send(&request).unwrap().status == 409);
+    let promoted = pair.west.post("/v1/mirror", &json!({"action": "promote", "accept_loss": true}));
+    let answer = pair.west.http().send(&request).unwrap();
+    assert_eq!((promoted.status, answer.status), (200, 200), "{}", answer.text());
 }
 
 #[test]

@@ -47,9 +47,9 @@ impl Checkpoints {
         self.wanted.is_empty() && self.under_way.is_empty()
     }
 
-    /// Whether the wanted flushes make no progress, because they have failed or do not fit on the disk.
-    pub(crate) fn is_stalled(&self, now: Monotonic) -> bool {
-        !self.wanted.is_empty() && self.under_way.is_empty() && now < self.not_before
+    /// Whether a flush is under way.
+    pub(crate) fn is_flushing(&self) -> bool {
+        !self.under_way.is_empty()
     }
 
     /// Whether a flush may start, if at most `most` may be under way.

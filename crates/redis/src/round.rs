@@ -24,8 +24,6 @@ const _: () = assert!(SLOW_WORK.as_nanos() >= WORK_TARGET.as_nanos());
 const WARMED_PROGRAMS: usize = 32;
 /// Nodes accept no larger wait from each other.
 const WAIT_BYTES_MAX: usize = 30 << 10;
-/// Only a reply beyond this size needs admission.
-const SMALL_REPLY_BYTES: usize = 64 << 10;
 
 /// What a program would add to a round.
 #[derive(Clone, Debug, Default)]
@@ -39,7 +37,7 @@ pub struct Growth {
     pub freed_bytes: usize,
     /// The size of the values that the program adds to the round.
     pub value_bytes: usize,
-    /// The size of the reply, which the log stores for retries. 0: the reply is small.
+    /// The size of the reply, which the log stores for retries. A small reply may count as 0.
     pub reply_bytes: usize,
     /// Whether the program creates pages of a collection.
     pub adds_pages: bool,
@@ -49,6 +47,11 @@ pub struct Growth {
     pub is_tentative: bool,
     /// The quotas in which the program has written keys.
     pub quotas: Vec<QuotaGrowth>,
+}
+
+impl Growth {
+    /// Only a reply beyond this size needs admission.
+    pub const SMALL_REPLY_BYTES: usize = 64 << 10;
 }
 
 /// Whether there is room for the effects of a program.
@@ -172,7 +175,7 @@ impl Round {
                     return Err(Obstacle::Answers.into());
                 }
                 let reply_bytes = Some(replies.len() - start)
-                    .filter(|bytes| *bytes > SMALL_REPLY_BYTES && request.is_write());
+                    .filter(|bytes| *bytes > Growth::SMALL_REPLY_BYTES && request.is_write());
                 check_room(&mut db, program, reply_bytes, admit).map(|()| ending)
             });
             let work = Duration::from_nanos(db.work().min(WORK_MAX));

@@ -354,9 +354,9 @@ pub(super) fn wake(worker: &mut Worker, now: Monotonic) {
 }
 
 pub(super) fn tick(worker: &mut Worker, now: Monotonic) {
-    let flushing = room::flushing(worker, now);
+    let is_flushing = worker.flushes.checkpoints.is_flushing() && worker.is_full();
     let rounds = &mut worker.redis;
-    rounds.exemptions.replies.handle_tick(now, flushing);
+    rounds.exemptions.replies.handle_tick(now, is_flushing);
     let late = Vec::from_iter(rounds.queues.values_mut().flat_map(|queue| queue.handle_tick(now)));
     rounds.exemptions.handle_tick(worker.config.node, &worker.replicas, &worker.disk);
     rounds.unswept.retain(|group| {
@@ -476,7 +476,9 @@ fn with_turn<T>(
                 if let Shortage::Lasting(detail) = room::shortage(worker, now, group, growth) {
                     waiting.lacks_room = Some(detail);
                 }
-                let pause = waiting.lacks_room.is_none().then_some(Pause::Room(growth));
+                // A request that waits for the pace of replies would wait again.
+                let pauses = waiting.lacks_room.is_none() || growth == 0;
+                let pause = pauses.then_some(Pause::Room(growth));
                 worker.redis.due |= pause.is_none();
                 worker.redis.queues.entry(group).or_default().push(waiting, pause);
             }

@@ -14,7 +14,7 @@ use ringfort_replica::Replica;
 use ringfort_request::Code;
 use ringfort_types::{FeatureLevel, GroupId, Monotonic, NodeNumber};
 
-use super::reply_pace::{Flushing, Pace, ReplyPace};
+use super::reply_pace::ReplyPace;
 use crate::worker::admission::{DiskAdmission, Full, growth};
 use crate::worker::maintenance::compactions::backlog_refusal;
 use crate::worker::replicas::table::Replicas;
@@ -172,44 +172,40 @@ impl<'a> Room<'a> {
             (disk.memory.smallest_reserve() / 2).min(disk.free / 4).max(2 * EXEMPT_BYTES_MAX);
         let fits = staged + rest.bytes as u64 + reply_bytes <= reserve;
         let program = Growth { reply_bytes: outcome.reply_bytes(), ..rest.clone() };
-        match self.pace(&program) {
-            Some(Pace::Wait) if fits => Staging::Lacks(0),
-            _ if fits && self.admit(&program, None) == Admission::Admit => Staging::Exempt,
+        match fits.then(|| self.admit(&program, None)) {
+            Some(Admission::Admit) => Staging::Exempt,
+            Some(_) if self.wanted == 0 => Staging::Lacks(0),
             _ => Staging::Lacks(if lacks { all } else { next }),
         }
     }
 
     /// `lacks_room` explains why an earlier run of the program found no room, if that will not change by itself.
     pub(super) fn admit(&mut self, program: &Growth, lacks_room: Option<&str>) -> Admission {
-        let (pace, reply_bytes) = (self.pace(program), program.reply_bytes as u64);
-        let admitted = match pace {
+        if self.pace_of(program).is_some_and(|pace| pace.is_exceeded()) {
             // No node lacks room for a growth of 0, so the program runs again.
-            Some(Pace::Wait) => {
-                self.wanted = 0;
-                return Admission::Wait;
-            }
-            Some(Pace::Refuse) => Err(growth(reply_bytes)),
-            _ if program.effects == 0 => Ok(()),
-            _ => self.admit_effects(program),
-        };
-        if let Err(wanted) = admitted {
+            self.wanted = 0;
+            return Admission::Wait;
+        }
+        if program.effects > 0
+            && let Err(wanted) = self.admit_effects(program)
+        {
             self.wanted = wanted;
             return lacks_room.map_or(Admission::Wait, |it| Admission::Refuse(it.to_owned()));
         }
-        if let Some(shard) = self.shard.as_mut().filter(|_| pace.is_some()) {
-            shard.exemptions.replies.count(reply_bytes);
+        if let Some(pace) = self.pace_of(program) {
+            pace.count(program.reply_bytes as u64);
         }
         Admission::Admit
     }
 
     /// `None`: the reply is small, or the disks have space for it.
-    fn pace(&self, program: &Growth) -> Option<Pace> {
-        let shard = self.shard.as_ref().filter(|_| program.reply_bytes > 0)?;
-        let (configuration, growth) =
-            (|| Some(shard.configuration), growth(program.reply_bytes as u64));
-        let full = shard.disk.full_for(shard.node, shard.group, configuration, growth)?;
-        let frees = program.freed_bytes >= program.reply_bytes / 2;
-        (!matches!(full, Full::Memory(_))).then(|| shard.exemptions.replies.decide(frees))
+    fn pace_of(&mut self, program: &Growth) -> Option<&mut ReplyPace> {
+        let shard =
+            self.shard.as_mut().filter(|_| program.reply_bytes > Growth::SMALL_REPLY_BYTES)?;
+        let Shard { disk, node, group, configuration, .. } = *shard;
+        let growth = growth(program.reply_bytes as u64);
+        let full = disk.full_for(node, group, || Some(configuration), growth)?;
+        (!matches!(full, Full::Memory(_))).then_some(&mut shard.exemptions.replies)
     }
 
     /// The error is the growth for which a node has no room.
@@ -238,18 +234,6 @@ impl<'a> Room<'a> {
             return Ok(());
         }
         Err(growth)
-    }
-}
-
-/// Finds out how the flushes of a worker keep up with its log.
-pub(super) fn flushing(worker: &Worker, now: Monotonic) -> Flushing {
-    let checkpoints = &worker.flushes.checkpoints;
-    if worker.disk.headroom().is_short() || worker.is_full() && checkpoints.is_stalled(now) {
-        Flushing::Stalled
-    } else if worker.is_full() && !checkpoints.is_idle() {
-        Flushing::CatchesUp
-    } else {
-        Flushing::KeepsUp
     }
 }
 

@@ -392,6 +392,22 @@ fn large_replies_enter_the_log_of_a_full_disk_slowly_and_none_is_refused() {
 }
 
 #[test]
+fn a_long_program_with_a_small_reply_does_not_wait_behind_large_replies() {
+    let mut scene = Scene::with(0, 1, |run| {
+        run.mix.limits.redis_programs.first_attempt = Duration::from_micros(100);
+    });
+    scene.call(0, "SETRANGE large 899999 x;SETRANGE small 9999 x");
+    scene.run.sizes.set(0, Size::Disk(0));
+    scene.pass(3 * SECOND);
+    let gets = ["redis.call('GET', 'large')"; 12].join(", ");
+    assert!(scene.call(0, &format!("EVAL \"return {{{gets}}}\" 0")).len() > 10_000_000);
+    let script = "EVAL \"redis.call('DEL', 'large') for i = 1, 200 do redis.call('GET', 'small') end \
+        return redis.call('GETDEL', 'small')\" 0";
+    let client = scene.begin(0, script);
+    assert_eq!(scene.reply(client, SECOND).map(|reply| reply.len()), Some(10_000));
+}
+
+#[test]
 fn a_shard_that_has_had_room_again_returns_its_share_of_the_reserve() {
     let mut scene = Scene::new(0, 1, None);
     let rewrite = |scene: &mut Scene| {

@@ -568,7 +568,7 @@ impl Run {
                 outcomes.iter().find(|it| is_check && **it == Outcome::Unknown).unwrap_or(outcome);
             let mut operation = operation.clone();
             if let Operation::Put { ttl_ms: Some(ttl), .. } = &mut operation {
-                let least = if self.sizes.evicts { 0 } else { *ttl - slack(*ttl) };
+                let least = if self.sizes.evicts { 0 } else { ttl.saturating_sub(slack(*ttl)) };
                 *ttl = least.saturating_sub(1).max(1);
             }
             let staleness_us = staleness_ms.map(|ms| (ms + slack(ms) + 1) * 1_000);

@@ -55,9 +55,6 @@ pub(super) async fn answer_for(
     let shard = ShardId(shard);
     let answer = match step {
         BackupStep::Describe(intent) => {
-            if intent.restores.is_some() {
-                Box::pin(crate::mirror::check_primary(host, context)).await?;
-            }
             execute(host, context, KeyRequest::AwaitHistory).await?;
             describe(host, origin, intent.restores).await?.encode_to_vec()
         }

@@ -57,12 +57,16 @@ pub(crate) async fn answer(
     Ok(status)
 }
 
-/// Answers `POST /v1/backup`. The calls that need the core of mirrors first pass the checks of all other calls.
+/// Answers `POST /v1/backup`. Only a primary lets a restore begin. The calls that need the core of mirrors first pass the checks of all
+/// other calls.
 pub(crate) async fn answer_call(
     host: &Host,
     context: &Context,
     call: BackupCall,
 ) -> Result<Bytes, Refusal> {
+    if matches!(&call.step, Some(BackupStep::Describe(intent)) if intent.restores.is_some()) {
+        Box::pin(check_primary(host, context)).await?;
+    }
     let answer = backups::calls::answer(host, context, call.clone()).await?;
     let calls = Calls { host, deadline: Some(context.deadline) };
     match call.step {
@@ -80,7 +84,7 @@ pub(crate) async fn answer_call(
 }
 
 /// Refuses a request that only a primary serves. The observed status would miss a change of roles that has just ended.
-pub(crate) async fn check_primary(host: &Host, context: &Context) -> Result<(), Refusal> {
+async fn check_primary(host: &Host, context: &Context) -> Result<(), Refusal> {
     if host.shared.mirror.status().is_none() {
         return Ok(());
     }

@@ -15,8 +15,9 @@ use crate::cluster::report::{Count, Violation};
 
 /// How often the subscriber looks for messages.
 pub(super) const PAUSE: u64 = 5 * MILLI;
-/// After the faults, the events of all changes have to arrive within this time.
-const CATCH_UP: u64 = 30 * SECOND;
+/// After the faults, a subscriber that is behind has to get its next event within this time. The whole backlog can take longer, because a
+/// read of the history returns only one or two events if the engine has a tiny cache.
+const SILENCE_MAX: u64 = 30 * SECOND;
 
 #[derive(Debug, Default)]
 pub(super) struct Subscriber {
@@ -115,6 +116,9 @@ impl Run {
             subscriber.watch = None;
         }
         self.plan_turns(node);
+        for Change { key, position, value, .. } in batch.changes.iter().map(AsRef::as_ref) {
+            self.trace(|| format!("the subscriber gets {value:?} of {key:?} at {position}"));
+        }
         self.totals.add(Count::RedisEvents, batch.changes.len() as u64);
         batch.changes.iter().try_for_each(|change| subscriber.handle_message(change))?;
         subscriber.token = batch.token.map(WatchFrom::Token).or(subscriber.token.take());
@@ -133,9 +137,13 @@ impl Run {
         mut subscriber: Subscriber,
         database: &Database,
     ) -> Result<(), Violation> {
-        let deadline = self.now + CATCH_UP;
+        let mut deadline = self.now + SILENCE_MAX;
         while subscriber.agrees_with(database).is_err() && self.now < deadline {
+            let positions = subscriber.positions.clone();
             self.poll_subscriber(&mut subscriber)?;
+            if subscriber.positions != positions {
+                deadline = self.now + SILENCE_MAX;
+            }
             self.idle(PAUSE)?;
         }
         subscriber.agrees_with(database)
@@ -151,6 +159,33 @@ mod tests {
     use super::*;
     use crate::cluster::redis::scene::Scene;
     use crate::cluster::sizes::Size;
+
+    #[test]
+    fn the_check_waits_for_a_long_backlog_but_not_for_a_lost_event() {
+        for loses_events in [false, true] {
+            let mut scene = Scene::with(0, 3, |run| {
+                let formed = Arc::get_mut(&mut run.mix.formed).unwrap();
+                formed.record.settings.keyspace_events = Events::parse(b"KA").unwrap().0;
+                run.mix.limits.watch_page_bytes = 1;
+            });
+            let mut subscriber = Subscriber::default();
+            for _ in 0..50 {
+                scene.run.poll_subscriber(&mut subscriber).unwrap();
+                scene.call(scene.leader, "SET key 1");
+            }
+            let (node, _, id) = subscriber.watch.take().unwrap();
+            scene.run.machines[node].process.as_mut().unwrap().close_watch(id);
+            subscriber.token.take_if(|_| loses_events);
+            for _ in 0..70 {
+                scene.call(scene.leader, &["INCR counter"; 100].join(";"));
+            }
+            scene.call(scene.leader, "DEL key");
+            scene.run.healed = true;
+            let (database, began) = (scene.run.swept_database().unwrap(), scene.run.now);
+            assert_eq!(scene.run.check_subscriber(subscriber, &database).is_err(), loses_events);
+            assert!(scene.run.now - began >= SILENCE_MAX);
+        }
+    }
 
     #[test]
     fn an_evicted_key_and_an_expired_key_have_events_of_their_own() {

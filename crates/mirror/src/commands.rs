@@ -411,7 +411,7 @@ impl Given<'_> {
         let record = self.record;
         let mut effect = if record.is_unconfirmed() {
             format!(
-                "this cluster becomes the primary. If {} has taken over, the writes there are lost. That cluster accepts writes until it reaches this cluster, so stop it or keep clients away from it",
+                "this cluster becomes the primary. If {} has taken over, the writes there are lost. That cluster fences itself only if it is still paired with this cluster and reaches this cluster, so stop it or keep clients away from it",
                 record.peer_url()
             )
         } else if record.has_unknown_age() {
@@ -426,7 +426,7 @@ impl Given<'_> {
             )
         } else {
             format!(
-                "this cluster becomes the primary. {loss}. The old primary {} accepts writes until it reaches this cluster, so stop it or keep clients away from it",
+                "this cluster becomes the primary. {loss}. The old primary {} fences itself only if it is still paired with this cluster and reaches this cluster, so stop it or keep clients away from it",
                 record.peer_url()
             )
         };

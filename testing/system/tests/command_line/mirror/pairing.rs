@@ -28,6 +28,7 @@ fn a_drill_leaves_the_pair_as_it_was_and_a_promotion_fences_over_a_one_way_link(
     assert_eq!((&drill.mirror()["peer"], pair.east.mirror()), (&json!([]), paired));
 
     pair.to_west.cut();
+    pair.west.run("mirror promote").exits(2).says("fences itself only if it is still paired");
     assert!(pair.west.ok("mirror promote --accept-loss").text().contains("has no backup schedule"));
     pair.east.becomes("fenced");
     assert_eq!(pair.east.put_with("k", &[]).status, 409);

@@ -293,7 +293,7 @@ impl Round {
     }
 }
 
-fn slow_us(work: Duration) -> Option<u64> {
+pub(crate) fn slow_us(work: Duration) -> Option<u64> {
     u64::try_from(work.as_micros()).ok().filter(|_| work >= SLOW_WORK)
 }
 

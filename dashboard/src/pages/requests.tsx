@@ -17,7 +17,7 @@ const MEANINGS: Record<string, string | undefined> = {
   find_leader: "an election, or attempts that failed",
   forward: "another node, or the way to it",
   read_disk: "reads from the disk",
-  queue: "earlier writes",
+  queue: "earlier writes, or a long Redis program",
   log_sync: "the leader's disk",
   replicate: "a majority of the replicas",
   apply: "the engine",

@@ -18,8 +18,8 @@ use crate::buffer::Buffer;
 use crate::command::{self, Command};
 use crate::db::{Db, Mode, WORK_MAX};
 use crate::error::{Error, Result};
-use crate::round::{growth_of, names_in, run_program};
-use crate::{Leader, Moment, ProgramLimits, Protocol, Reply, SLOW_WORK};
+use crate::round::{growth_of, names_in, run_program, slow_us};
+use crate::{Leader, Moment, ProgramLimits, Protocol, Reply};
 use fiber::Fiber;
 pub(crate) use fiber::{dispose, is_running, note_bytes, pace, pause_if_due};
 #[cfg(feature = "lua")]
@@ -92,13 +92,18 @@ impl Run {
         let began = cpu_time();
         let result = self.fiber.resume(self.stop.is_none().then_some(store), self.limits.slice);
         self.cpu_time += cpu_time().saturating_sub(began);
-        let time = self.cpu_time.max(Duration::from_nanos(self.fiber.usage.work));
+        let time = self.time();
         let result = result.inspect_err(|_| self.check_limits(time))?;
         Ok(self.stop.take().map_or(result, Err).map(|mut outcome| {
-            let slow_us = u64::try_from(time.as_micros()).ok().filter(|_| time >= SLOW_WORK);
-            outcome.answer.activity.get_or_insert_default().slow_us = slow_us;
+            outcome.answer.activity.get_or_insert_default().slow_us = slow_us(time);
             outcome
         }))
+    }
+
+    /// The processor time of the slices so far, or their estimated work if that is more.
+    #[must_use]
+    pub fn time(&self) -> Duration {
+        self.cpu_time.max(Duration::from_nanos(self.fiber.usage.work))
     }
 
     /// Gives a program whose result is not needed one slice to free its memory. Returns whether the program has ended.
@@ -150,6 +155,13 @@ pub fn answer_with(reply: &Reply) -> RedisAnswer {
     reply.encode(Protocol::Resp2, &mut encoded);
     let lengths = vec![u32::try_from(encoded.len()).unwrap_or(u32::MAX)];
     RedisAnswer { replies: encoded.into(), lengths, ..RedisAnswer::default() }
+}
+
+/// The answer to a program that has failed or was killed after it ran for `time`. The slow log lists such a program too.
+#[must_use]
+pub fn failure_after(error: Error, time: Duration) -> RedisAnswer {
+    let activity = slow_us(time).map(|us| Activity { slow_us: Some(us), ..Activity::default() });
+    RedisAnswer { activity, ..answer_with(&error.into()) }
 }
 
 /// Whether the first program of a request is `SCRIPT KILL`.

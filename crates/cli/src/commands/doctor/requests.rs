@@ -110,7 +110,7 @@ fn blame(request: &RequestRecord, findings: &[Finding]) -> String {
         ("replicate", true) => format!("the follower {node}: its disk, or the way to it"),
         ("replicate", false) => format!("the followers of {node}"),
         ("prepare", _) => "the other shards of the transaction, or locks in them".to_owned(),
-        ("queue", _) => format!("earlier writes on {node}"),
+        ("queue", _) => format!("earlier writes on {node}, or a long Redis program there"),
         ("confirm", _) => format!("{node} had to confirm that it may answer"),
         ("unknown", _) => "the client left before the stages were reported".to_owned(),
         _ => format!("work on {node}"),

@@ -16,7 +16,7 @@ use ringfort_request::redis::{Obstacle, PieceRequest, RedisAnswer, RedisRequest,
 use ringfort_request::{Cause, Code, Refusal};
 use ringfort_types::{FeatureLevel, Monotonic, Outcome, SessionId};
 
-use super::long::{LongPrograms, killed, owner_of};
+use super::long::{LongPrograms, owner_of};
 use super::progress::FETCHES_MAX;
 use super::queue::{Pause, Waiting};
 use super::room::Room;
@@ -288,9 +288,9 @@ impl<'a> Runner<'a> {
     fn await_other(&mut self, request: &RedisRequest) -> Option<Ran> {
         self.long.owners(self.replica, request.database).next()?;
         if long::is_kill(request) {
-            let reply = self.long.kill(request).map_or_else(Reply::from, |victim| {
+            let reply = self.long.kill(request).map_or_else(Reply::from, |(victim, answer)| {
                 // The entry that confirms the kill has to keep the next leader from running the program again.
-                self.remember(&victim, long::answer_with(&killed(&victim).into()));
+                self.remember(&victim, answer);
                 Reply::OK
             });
             return Some(self.remember(request, long::answer_with(&reply)));

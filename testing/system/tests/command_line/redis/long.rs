@@ -52,6 +52,10 @@ fn an_endless_script_holds_only_its_database_until_an_operator_kills_it() -> Res
     expect(&mut operator, &[("SELECT 0", "+OK"), ("SCRIPT KILL", "+OK")])?;
     assert_begins(&runner.reply()?, "-ERR Script killed");
     assert_eq!(waiter.reply()?, ":1");
+    let slow = runner.call("SLOWLOG GET")?;
+    assert!(slow.contains("EVALSHA"), "{slow}");
+    let slow = shell.ok("requests --slow").text();
+    assert!(slow.contains("a long Redis program"), "{slow}");
     let diagnostics = nodes.node(0).client().get("/v1/diagnostics")?.text();
     assert!(diagnostics.contains(r#""operation":"evalsha""#), "{diagnostics}");
     Ok(())
@@ -83,6 +87,9 @@ fn each_error_of_a_limit_names_its_setting() -> Result<()> {
         send_script(&mut client, script)?;
         let reply = client.reply()?;
         assert!(reply.contains(&format!("raise {setting}")), "{reply}");
+        if setting == "limits.redis_program_time" {
+            expect(&mut client, &[("SLOWLOG LEN", ":1")])?;
+        }
         expect(&mut client, &[("DBSIZE", ":0")])?;
         assert_eq!(metric(&server, "ringfort_redis_long_program_failures_total")?, 1);
     }

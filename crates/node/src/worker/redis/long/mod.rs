@@ -16,10 +16,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringfort_redis::Error;
-use ringfort_redis::long::{Run, shared_bytes};
+use ringfort_redis::long::{Run, failure_after, shared_bytes};
 use ringfort_replica::Replica;
 use ringfort_replica::command::ProgramOwner;
-use ringfort_request::redis::{RedisRequest, keys};
+use ringfort_request::redis::{RedisAnswer, RedisRequest, keys};
 use ringfort_types::{GroupId, Monotonic, Term};
 
 use super::ABANDONED_AFTER;
@@ -32,7 +32,7 @@ pub(super) use turn::poll;
 /// The most steps of one program that are in the log and not applied. Other writes of the shard wait behind these steps.
 const STEPS_MAX: usize = 4;
 
-pub(super) fn killed(victim: &RedisRequest) -> Error {
+fn killed(victim: &RedisRequest) -> Error {
     Error::of(match victim.programs.first().is_some_and(|it| it.is_block && !victim.has_script) {
         true => {
             "EXECABORT Transaction killed by user with SCRIPT KILL. The block has changed nothing."
@@ -126,8 +126,11 @@ impl LongPrograms {
         true
     }
 
-    /// Executes `SCRIPT KILL` in a database that has a long program. Returns the request of that program.
-    pub(super) fn kill(&mut self, request: &RedisRequest) -> Result<Arc<RedisRequest>, Error> {
+    /// Executes `SCRIPT KILL` in a database that has a long program. Returns the request of that program, and its answer.
+    pub(super) fn kill(
+        &mut self,
+        request: &RedisRequest,
+    ) -> Result<(Arc<RedisRequest>, RedisAnswer), Error> {
         let all = keys::key(request.database, b"");
         if request
             .grants
@@ -140,11 +143,13 @@ impl LongPrograms {
         }
         let program =
             self.programs.get(&request.database).filter(|it| !matches!(it.phase, Phase::Ending));
-        let victim = program.map(|it| Arc::clone(&it.request)).ok_or(Error::of(
+        let program = program.ok_or(Error::of(
             "UNKILLABLE the program has already ended, and the database is about to be unlocked",
         ))?;
+        let victim = Arc::clone(&program.request);
+        let answer = failure_after(killed(&victim), program.run_time);
         self.interrupt(request.database, Phase::Failing(killed(&victim)));
-        Ok(victim)
+        Ok((victim, answer))
     }
 
     pub(super) fn handle_shortage(

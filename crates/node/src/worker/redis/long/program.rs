@@ -101,6 +101,8 @@ pub(super) struct Program {
     pub(super) id: u64,
     pub(super) term: Term,
     pub(super) since: Monotonic,
+    /// The [time](Run::time) of the latest run.
+    pub(super) run_time: Duration,
     pub(super) phase: Phase,
     /// The step that has to enter the log before the program goes on.
     pub(super) step: Option<ProgramStep>,
@@ -124,6 +126,7 @@ impl Program {
             id,
             term,
             since: now,
+            run_time: Duration::ZERO,
             phase: Phase::Locking,
             step: None,
             progressed: now,
@@ -205,7 +208,7 @@ impl Program {
             }
             (Phase::Failing(error), _) => {
                 parts.stats.long_failures += 1;
-                let answer = long::answer_with(&error.clone().into());
+                let answer = long::failure_after(error.clone(), self.run_time);
                 Some(self.end(parts, answer, Vec::new()))
             }
             _ => None,
@@ -283,6 +286,7 @@ impl Program {
             store.freeze(ShardTime(record.time_ms));
         }
         let result = run.resume(&mut store);
+        self.run_time = run.time();
         if let Some(error) = store.failure {
             parts.events.push(Event::Failed(error));
             return Some(Phase::Ending);

@@ -28,6 +28,8 @@ jobs:
             apt: iproute2 nftables
           - part: memory
             apt: iproute2 nftables
+          - part: lasting
+            apt: iproute2 nftables
           - part: jobs
           - part: redis
             apt: haproxy iproute2 python3-venv ruby-sidekiq

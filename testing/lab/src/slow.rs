@@ -184,3 +184,18 @@ fn rocksdb(root: &Path) -> anyhow::Result<()> {
         .env("RINGFORT_TEST_BINARY", target.join("release/ringfort")),
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_nightly_workflow_runs_each_part() {
+        let path = workspace::root().join(".github/workflows/slow.yaml");
+        let workflow = std::fs::read_to_string(path).unwrap();
+        for part in Part::value_variants() {
+            let line = format!("- part: {}\n", part.to_possible_value().unwrap().get_name());
+            assert!(workflow.contains(&line), "the workflow lacks {part:?}");
+        }
+    }
+}

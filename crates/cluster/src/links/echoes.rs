@@ -110,7 +110,12 @@ impl Echoes {
     pub(super) fn round_trip(&self, time: Duration) -> Option<Duration> {
         self.unbroken_since
             .filter(|since| time >= *since + STEADY_AFTER && !self.is_silent(time))?;
-        Some(self.trips.front()?.0.max(self.median(|(trip, _)| trip)))
+        Some(self.trips.front()?.0.max(self.usual_round_trip()))
+    }
+
+    /// The median of the recent round trips, or `Duration::MAX` if none is known.
+    pub(super) fn usual_round_trip(&self) -> Duration {
+        self.median(|(trip, _)| trip)
     }
 
     /// The time that the network has certainly added to each recent round trip.

@@ -17,6 +17,7 @@ mod echoes;
 #[cfg(test)]
 mod full_relay_tests;
 mod path;
+mod tolerance;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,6 +31,7 @@ use crate::running_time::RunningTime;
 use echoes::{Echoes, micros};
 pub use path::LinkFault;
 use path::{Detour, Path, SLOWER_BY};
+use tolerance::{Basis, Tolerance};
 
 /// The lateness of this node's thread is remembered for one or two such periods, which covers the round trip of an echo.
 const LATE_PERIOD: Duration = Duration::from_millis(1_100);
@@ -61,8 +63,7 @@ struct Link {
     lags: Option<bool>,
     /// Whether the echoes alone suggest that, or suggest a round trip that is too long.
     seems_slow: bool,
-    /// The round trip above which the other node lags, as of the last moment at which the direct link was in use.
-    limit: Duration,
+    tolerance: Tolerance,
     /// Whether the round trip of the direct link is too long for the election timeout.
     is_too_long: bool,
     /// The nodes whose links the other node doubts, and since when.
@@ -82,6 +83,7 @@ pub struct Links {
     /// The nodes to which the link is bad, or may be.
     doubted: Vec<NodeNumber>,
     review_due: Duration,
+    basis: Basis,
     /// The longest lateness of this thread in the last period and in the present one.
     late: [Duration; 2],
     period_began: Duration,
@@ -264,6 +266,8 @@ impl Links {
     /// Finds the nodes that answer more slowly than the fastest other node of their zone. A node of this zone should be as near as any node.
     fn compare(&mut self, time: Duration, me: NodeNumber, map: &ClusterMap) {
         let zone = |node| map.member(node).map(|member| &member.info.zone);
+        let zones = map.members().map(|member| (member.number, member.info.zone.clone()));
+        let is_reconfigured = self.basis.update(map.timing().election_timeout, zones.collect());
         // A detour can be shorter than the usual way to a zone, so only direct links set the standard.
         let trips = self
             .links
@@ -284,18 +288,24 @@ impl Links {
             let excessive = others()
                 .next()
                 .map(|(fastest, _)| (map.timing().election_timeout / 3).max(*fastest * 3));
-            let limit = comparable.map(|(fastest, _)| *fastest + SLOWER_BY).or(excessive);
+            let of_zone = comparable.map(|(fastest, _)| *fastest + SLOWER_BY);
+            let limit = of_zone.or(excessive);
             let delay = link.echoes.lasting_delay();
             let seems_to_lag = limit.is_some_and(|limit| delay > limit);
             // The margin keeps the status from changing with each echo.
             let allowed = longest.saturating_sub(SLOWER_BY / 2 * u32::from(link.is_too_long));
             link.seems_slow = seems_to_lag || delay > allowed;
             if link.path.relay.is_none() {
-                // If only the other node finds the link slow, this node's limit is too high.
-                let own = limit.filter(|_| seems_to_lag || link.echoes.latest.lags != Some(true));
-                link.limit = own.unwrap_or_default();
+                let is_blamed = !seems_to_lag && link.echoes.latest.lags == Some(true);
+                link.tolerance = Tolerance {
+                    limit: limit.unwrap_or_default(),
+                    blamed_at: is_blamed.then(|| link.echoes.usual_round_trip()),
+                    was_slow: link.seems_slow || is_blamed,
+                };
+            } else if is_reconfigured {
+                (link.tolerance.limit, link.tolerance.blamed_at) = (limit.unwrap_or(longest), None);
             }
-            link.path.tolerated = link.limit.min(longest).saturating_sub(SLOWER_BY / 2);
+            link.path.tolerated = link.tolerance.round_trip(of_zone, longest);
             link.path.is_probed &= link.needs_probes(time);
             link.is_too_long = link.path.confirmed(delay) > allowed && !link.echoes.is_silent(time);
             let lags = limit.map(|limit| link.path.confirmed(delay) > limit);

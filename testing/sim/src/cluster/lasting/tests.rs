@@ -172,6 +172,36 @@ fn a_repaired_link_between_sites_is_used_again_although_the_detour_is_faster() {
 }
 
 #[test]
+fn a_node_whose_network_was_slow_leaves_its_detour_although_the_detour_is_faster() {
+    let mut run = Shape { nodes: 4, has_sites: true, ..THREE }.cluster(RunOptions::default());
+    run.mix.site_delays = [5, 50, 5].map(|millis| millis * MILLI);
+    let mut scene = Scene::begin(&mut run, vec![Lasting::SlowNetwork(0, 300 * MILLI)]).unwrap();
+    passes(scene.pass(20 * SECOND));
+    assert_eq!(scene.run.network.relay(0, 2), Some(1));
+    scene.run.end_faults();
+    passes(scene.pass(45 * SECOND));
+    assert_eq!((scene.run.network.relay(0, 2), scene.statuses.healthy_since.len()), (None, 4));
+}
+
+#[test]
+fn a_detour_between_distant_nodes_ends_when_the_nodes_get_their_own_zones() {
+    use ringfort_cluster::control::{Command, NodeChange};
+
+    use crate::cluster::{script::id, sites::zone_of};
+
+    let mut run = THREE.cluster(RunOptions::default());
+    let mut scene = Scene::begin(&mut run, vec![Lasting::SlowLink(0, 2, 100 * MILLI)]).unwrap();
+    passes(scene.pass(60 * SECOND));
+    assert!(scene.statuses.healthy_since.is_empty());
+    for node in 0..3 {
+        let change = NodeChange { node: id(node), zone: Some(zone_of(node)), capacity: None };
+        scene.run.command(Command::SetNode(change)).unwrap();
+    }
+    passes(scene.pass(60 * SECOND));
+    assert_eq!(scene.statuses.healthy_since.len(), 3);
+}
+
+#[test]
 fn a_node_that_is_too_late_for_cuts_degrades_the_cluster() {
     let mut run = THREE.cluster(RunOptions::default());
     let mut scene = Scene::begin(&mut run, vec![Lasting::Throttled(2, 160 * MILLI)]).unwrap();

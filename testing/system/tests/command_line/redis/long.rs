@@ -54,8 +54,8 @@ fn an_endless_script_holds_only_its_database_until_an_operator_kills_it() -> Res
     assert_eq!(waiter.reply()?, ":1");
     let slow = runner.call("SLOWLOG GET")?;
     assert!(slow.contains("EVALSHA"), "{slow}");
-    let slow = shell.ok("requests --slow").text();
-    assert!(slow.contains("a long Redis program"), "{slow}");
+    let slow = shell.ok("requests --slow");
+    assert!(slow.text().contains("a long Redis program"), "{}", slow.text());
     let diagnostics = nodes.node(0).client().get("/v1/diagnostics")?.text();
     assert!(diagnostics.contains(r#""operation":"evalsha""#), "{diagnostics}");
     Ok(())

@@ -25,6 +25,7 @@ systemctl start ringfort && exit 1
 # When the start returns, a request succeeds.
 sed 's/^engine = .*/engine = "lsm"/; s|^output = .*|output = "/var/log/ringfort/node.log"|' example.toml >/etc/ringfort/ringfort.toml
 sed --in-place 's/^redis = .*/redis = "127.0.0.1:6379"/' /etc/ringfort/ringfort.toml
+sed --in-place 's/^redis_program_time = .*/redis_program_time = "1s"/' /etc/ringfort/ringfort.toml
 systemctl enable --now ringfort ringfort-router
 ringfort health
 [ "$(stat --format '%U %a' /var/lib/ringfort)" = 'ringfort 700' ]

@@ -5,7 +5,7 @@
 //! | honest | If a node says `healthy` for 30 s, every kind of request succeeds through every node, also after any one node dies |
 //! | healing | If each group has a sound majority, and sound nodes connect through at most one relay, every request succeeds through them after 30 s |
 //! | named | A fault that fails a request gets a finding of the doctor, and no sound node is blamed |
-//! | calm | The rate of new leaders and new connections falls. Equally slow nodes move no leader |
+//! | calm | The rate of new leaders and new connections falls. Equally slow nodes move a leader only to even out their numbers of leaders |
 //!
 //! The cluster has the server's timeouts. After the checks, short random faults join the lasting ones. Then all faults end, the status has
 //! to return to `healthy`, and the clients' history is checked as in any other run.
@@ -113,7 +113,7 @@ pub fn run_lasting(options: RunOptions) -> Outcome {
 
 /// Checks the four properties.
 fn check(scene: &mut Scene<'_>) -> Result<(), Violation> {
-    let terms = scene.terms();
+    let (terms, imbalance) = (scene.terms(), scene.imbalance());
     let mut failures =
         if scene.run.clients.script_only { Vec::new() } else { scene.try_everything()? };
     scene.pass_until(2 * GRACE / 3)?;
@@ -128,7 +128,9 @@ fn check(scene: &mut Scene<'_>) -> Result<(), Violation> {
     // By now, a probation may have ended although its fault stays.
     scene.pass_until(3 * GRACE / 2)?;
     scene.judge(&mut failures)?;
-    if scene.faults.len() == scene.run.mix.nodes && scene.terms() > terms {
+    // While one node counts as slow, the others have other shares. The ordinary balancing may then find a node with too many leaders.
+    let balancing = imbalance.saturating_sub(scene.imbalance()) / 2;
+    if scene.faults.len() == scene.run.mix.nodes && scene.terms() > terms + balancing {
         return Err(scene.violation("calm", "leaders have moved between equally slow nodes"));
     }
     let node = scene.run.random.index(scene.run.mix.nodes);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ringfort_node::MemberInput;
+use ringfort_raft::Role;
 use ringfort_types::FeatureLevel;
 
 use super::faults::Lasting;
@@ -185,6 +186,16 @@ impl<'a> Scene<'a> {
             *term = status.term.0.max(*term);
         }
         highest.into_iter().sum()
+    }
+
+    /// The sum of the squares of the nodes' numbers of led shards. Each transfer that evens out these numbers lowers the sum by at least 2.
+    pub(super) fn imbalance(&self) -> u64 {
+        let led = |process: &ClusterNode| {
+            let shards = process.members().filter(|(group, ..)| group.shard().is_some());
+            shards.filter(|(.., status)| status.role == Role::Leader).count() as u64
+        };
+        let processes = self.run.machines.iter().filter_map(|machine| machine.process.as_ref());
+        processes.map(|process| led(process).pow(2)).sum()
     }
 
     /// The number of new leaders and broken connections so far.

@@ -35,6 +35,13 @@ fn random_lasting_faults_cause_no_violation() {
 }
 
 #[test]
+fn balancing_among_equally_slow_nodes_is_no_flight() {
+    // Five nodes lead 0, 2, 2, 0 and 2 shards. While one of them counts as slow, each of the others has a share of one shard.
+    let outcome = run_lasting(RunOptions { seed: 10_111_042, ..RunOptions::default() });
+    assert_eq!(outcome.violation, None);
+}
+
+#[test]
 fn the_death_the_pause_and_the_return_of_a_node_are_no_bad_link() {
     let mut run = THREE.cluster(RunOptions::default());
     let mut scene = Scene::begin(&mut run, Vec::new()).unwrap();

@@ -12,6 +12,7 @@ use ringfort_testkit::{Cluster, RedisClient, Server, free_ports, node_id};
 use super::support::{listening, metric, send_script};
 
 /// In each line, a name and a script. What follows `REPEAT` is written out 2,000 times, so that it needs no loop.
+/// A script that ends by itself has to need several times the time limit, also on a fast processor.
 const RUNAWAYS: &str = include_str!("runaways.txt");
 /// The manual allows one operation 200 ms. Even with half a processor, this much ends well before the default election timeout of 1 s.
 const CPU_TIME_MAX: Duration = Duration::from_millis(300);

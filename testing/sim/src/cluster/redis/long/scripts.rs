@@ -90,10 +90,16 @@ fn pass_a_deadline_within_a_program(scene: &mut Scene) -> Result<(), Violation> 
 
 /// The reports of progress have to reach a distant node.
 fn outlast_the_patience_of_a_connection(scene: &mut Scene) -> Result<(), Violation> {
-    let client = scene.hold();
-    scene.slow(80 * MILLI);
-    scene.release_after(40 * SECOND);
-    scene.expect(client, 2 * SECOND, "1 0", "redis_errors_have_no_effect")
+    // A late answer or a hand-over can put the request in doubt, and such a request waits for its database even without reports. One
+    // round may therefore not need the guard.
+    for count in 1..=4 {
+        scene.slow(0);
+        let client = scene.hold();
+        scene.slow(80 * MILLI);
+        scene.release_after(40 * SECOND);
+        scene.expect(client, 2 * SECOND, &format!("{count} 0"), "redis_errors_have_no_effect")?;
+    }
+    Ok(())
 }
 
 fn lose_the_leader_after_the_commit(scene: &mut Scene) -> Result<(), Violation> {

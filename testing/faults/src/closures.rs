@@ -30,6 +30,7 @@ pub(crate) struct Closure {
 pub(crate) enum Awaited {
     Commands,
     Script,
+    Subscription,
     Message,
 }
 
@@ -50,6 +51,8 @@ impl Closure {
         let may_be_cut_off = strikes.clone().any(|Strike { fault, period, .. }| {
             !matches!(fault, Fault::Kill | Fault::Stop) && period.end - period.start >= CUT_OFF_MIN
         });
+        let has_long_fault =
+            strikes.clone().any(|strike| strike.period.end - strike.period.start >= CUT_OFF_MIN);
         let faults = Vec::from_iter(strikes.map(|strike| (strike.fault, strike.host)));
         let is_full = |fault| matches!(fault, Fault::FullDisk | Fault::FullMemory);
         let has_ended = faults.iter().any(|&(fault, host)| match fault {
@@ -65,6 +68,9 @@ impl Closure {
                 Awaited::Commands => false,
                 // A node gives up a script that has lost two leaders. The end of one process takes only one leader.
                 Awaited::Script => !matches!(faults[..], [] | [(Fault::Kill | Fault::Stop, _)]),
+                // A subscription shares its node's wait for the leaders of all shards, which can have begun 30 s earlier. A long fault
+                // can take a shard's majority for that time, for example if another node has just lost its disk.
+                Awaited::Subscription => has_long_fault && error.starts_with("-LOADING"),
                 // A node closes a subscriber instead of skipping messages, and when it is cut off from the majority.
                 Awaited::Message => excuses.has_short_history || may_be_cut_off,
             };
@@ -79,7 +85,7 @@ impl Closure {
 
 #[cfg(test)]
 mod tests {
-    use super::Awaited::{Commands, Message, Script};
+    use super::Awaited::{Commands, Message, Script, Subscription};
     use super::*;
 
     #[test]
@@ -96,7 +102,7 @@ mod tests {
                 .check(&excuses)
                 .is_ok()
         };
-        for awaited in [Commands, Script, Message] {
+        for awaited in [Commands, Script, Subscription, Message] {
             assert!(passes(awaited, &[(Fault::Kill, 0, 9)]), "its own node was killed");
             assert!(!passes(awaited, &[]), "no fault");
             assert!(!passes(awaited, &[(Fault::Kill, 1, 9)]), "another node was killed");
@@ -105,5 +111,20 @@ mod tests {
             assert_eq!(passes(awaited, &two_leaders), awaited == Script);
             assert_eq!(passes(awaited, &[(Fault::Reset, 0, 9)]), awaited == Script);
         }
+    }
+
+    #[test]
+    fn only_a_long_fault_explains_a_refused_subscription() {
+        let start = Instant::now();
+        let passes = |awaited, seconds, error: &str| {
+            let period = start..start + Duration::from_secs(seconds);
+            let strikes = vec![Strike { fault: Fault::Kill, host: 1, period: period.clone() }];
+            let closure = Closure { node: 0, awaited, period, error: error.to_owned() };
+            closure.check(&Excuses { strikes, ..Excuses::default() }).is_ok()
+        };
+        assert!(passes(Subscription, 35, "-LOADING"));
+        assert!(!passes(Subscription, 3, "-LOADING"));
+        assert!(!passes(Subscription, 35, "the connection is closed"));
+        assert!(!passes(Commands, 35, "-LOADING"));
     }
 }

@@ -1,6 +1,6 @@
 //! `cargo xtask chart-test`: installs the chart in the cluster of `KUBECONFIG`, and changes it as the manual says while a client writes.
 //!
-//! The cluster needs the image `ringfort:VERSION`, twelve volumes, and a node whose ports this machine reaches. The test keeps to namespaces
+//! The cluster needs the image `ringfort:VERSION`, fifteen volumes, and a node whose ports this machine reaches. The test keeps to namespaces
 //! of its own, and deletes them.
 
 use std::path::Path;

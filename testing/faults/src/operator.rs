@@ -67,7 +67,7 @@ pub(crate) fn await_mirror(site: &Site, nodes: Range<usize>) -> Result<()> {
     eventually("the mirror", || {
         let (waited, status) = (began.elapsed(), mirror_status(site, &nodes)?);
         if status["state"] == "broken" {
-            if !site.excuses.has_full_node {
+            if !site.excuses.has_dropped_history {
                 return Err(anyhow!("the mirror is broken: {status}").context(Violation));
             }
             println!("  the mirror copies again: {}", status["problem"]);

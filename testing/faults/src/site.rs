@@ -57,8 +57,9 @@ const SETTINGS: [(&str, &str); 12] = [
 pub(crate) struct Excuses {
     /// A node that is short of disk space or memory may shorten its history.
     pub(crate) has_short_history: bool,
-    /// A full node drops its history at once, which is the only excuse for a broken mirror.
-    pub(crate) has_full_node: bool,
+    /// A full node drops its history at once, and so does a node with little memory that changes to the engine `memory`. Nothing else
+    /// excuses a broken mirror.
+    pub(crate) has_dropped_history: bool,
     /// The periods in which the clusters may have changed roles. A change ends all watches, and the leases of all messages.
     pub(crate) switchovers: Vec<Range<Instant>>,
     /// The faults, of which only some may cost a Redis client its connection.
@@ -141,8 +142,12 @@ impl Site {
 
     /// A low memory limit leaves the engine `memory` a history of only some seconds, even if no node is full.
     pub(crate) fn reset_excuses(&mut self) {
-        let has_short_history = self.memory_mib < AMPLE_MEMORY_MIB;
+        let has_short_history = self.has_little_memory();
         self.excuses = Excuses { has_short_history, ..Excuses::default() };
+    }
+
+    pub(crate) fn has_little_memory(&self) -> bool {
+        self.memory_mib < AMPLE_MEMORY_MIB
     }
 
     pub(crate) fn urls(&self, hosts: Range<usize>) -> Vec<String> {

@@ -82,6 +82,7 @@ mod large_scenarios;
 mod lasting;
 mod lease_attack;
 mod listings;
+mod long_snapshots;
 mod machine;
 mod maps;
 mod measurements;

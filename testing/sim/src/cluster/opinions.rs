@@ -4,15 +4,13 @@ use ringfort_placement::{MemberState, Placement, ShardPlacement, target_placemen
 use ringfort_status::{ConditionView, NodeState};
 use ringfort_types::FeatureLevel;
 
-use super::mix::{MILLI, SECOND};
+use super::mix::SECOND;
 use super::node::ClusterNode;
 use super::report::{Count, Violation};
 use super::{Run, number};
 
 /// A lost node is down on all others after this time, on their own clocks.
 pub(super) const DOWN_WITHIN: u64 = 5 * SECOND;
-/// A repair may exceed its deadline until this time after the last new chunk of a snapshot. Some seeds have chunks of only 512 bytes.
-const AFTER_LAST_CHUNK: u64 = 10 * SECOND;
 
 impl Run {
     /// The members whose processes run.
@@ -124,7 +122,7 @@ impl Run {
     }
 
     /// Waits until the replicas of a lost node are rebuilt, if the seed has short repairs and enough nodes.
-    pub(super) fn await_repair(&mut self, lost: usize, mut deadline: u64) -> Result<(), Violation> {
+    pub(super) fn await_repair(&mut self, lost: usize, deadline: u64) -> Result<(), Violation> {
         let Some(map) = self.newest.map() else { return Ok(()) };
         let others = map.placement_members();
         let others = others.as_slice().iter().filter(|member| {
@@ -134,56 +132,8 @@ impl Run {
         if map.settings().balancer.repair_after_ms.is_none() || !has_room {
             return Ok(());
         }
-        // Only a new maximum counts as progress, so a snapshot that begins again and again is still reported.
-        let mut most = 0;
-        while self.now <= deadline && self.holds_no_shard(lost).is_err() {
-            let staged = self.staged_bytes();
-            if staged > most {
-                (most, deadline) = (staged, deadline.max(self.now + AFTER_LAST_CHUNK));
-            }
-            self.idle(20 * MILLI)?;
-        }
-        self.run_until(deadline, |run| run.holds_no_shard(lost))?;
+        self.run_with_snapshots_until(deadline, |run| run.holds_no_shard(lost))?;
         self.totals.add(Count::NodesRebuilt, 1);
         Ok(())
-    }
-
-    /// The bytes that running nodes have received of unfinished snapshots.
-    fn staged_bytes(&self) -> u64 {
-        let processes = self.machines.iter().filter_map(|machine| machine.process.as_ref());
-        let replicas = processes.flat_map(ClusterNode::shards);
-        replicas.filter_map(|replica| replica.status?.raft.staged).sum()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use super::*;
-    use crate::cluster::redis::scene::Scene;
-
-    #[test]
-    fn the_check_of_a_repair_waits_for_a_slow_snapshot_but_not_for_a_stuck_one() {
-        for is_stuck in [false, true] {
-            let mut scene = Scene::with(0, 4, |run| {
-                let formed = Arc::get_mut(&mut run.mix.formed).unwrap();
-                formed.record.settings.balancer.repair_after_ms = Some(5_000);
-                run.mix.settings.snapshot_chunk_bytes = 512;
-            });
-            for key in 0..200 {
-                scene.call(scene.leader, &format!("SET {key} {:01000}", 1));
-            }
-            scene.slow(40 * MILLI);
-            scene.run.power_off(scene.leader);
-            scene.pass(15 * SECOND);
-            assert!(scene.run.staged_bytes() > 0);
-            if is_stuck {
-                scene.slow(100 * SECOND);
-            }
-            let began = scene.run.now;
-            assert_eq!(scene.run.await_repair(scene.leader, began).is_err(), is_stuck);
-            assert!(scene.run.now - began >= AFTER_LAST_CHUNK);
-        }
     }
 }

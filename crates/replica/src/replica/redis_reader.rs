@@ -48,6 +48,8 @@ pub struct RedisReader<'a> {
     replica: &'a Replica,
     engine: &'a mut dyn StorageEngine,
     now: ShardTime,
+    /// See [`Self::show_expired`].
+    sees_expired: bool,
     /// The time with which caches note the reads.
     read_at: Monotonic,
     pub reading: Reading,
@@ -74,6 +76,7 @@ impl<'a> RedisReader<'a> {
             replica,
             engine,
             now: replica.shard_time(now),
+            sees_expired: false,
             read_at: now,
             reading,
             data_key: Vec::new(),
@@ -88,6 +91,11 @@ impl<'a> RedisReader<'a> {
     /// Shows the keys as they were at the time of a long program's lock.
     pub fn freeze(&mut self, time: ShardTime) {
         self.now = time;
+    }
+
+    /// Lets [`Store::get`] find an expired key until the log has removed that key.
+    pub fn show_expired(&mut self) {
+        self.sees_expired = true;
     }
 
     /// Reads a piece of the reply of a long program. `None`: the shard has no such piece.
@@ -235,7 +243,7 @@ impl Store for RedisReader<'_> {
             return Ok(None);
         };
         self.replica.note_read(key, self.read_at);
-        Ok((!self.is_expired(due)?).then_some(Stored { version, due, value }))
+        Ok((self.sees_expired || !self.is_expired(due)?).then_some(Stored { version, due, value }))
     }
 
     fn replaces(&mut self, key: &[u8]) -> Result<Option<usize>, Obstacle> {

@@ -118,12 +118,13 @@ impl<'a> Runner<'a> {
 
     /// Lets the sweeper work, before any request runs. Returns the number of pages that it deletes.
     pub(super) fn sweep(&mut self, orphans: &mut Orphans) -> usize {
-        // A key counts as expired only if the log says so. Otherwise a mirror could have the key without its pages.
         let blocking_reads = (orphans.fruitless_fetches >= FETCHES_MAX).then_some(SWEEP_READS);
         let reading =
             Reading { is_round: false, blocking_reads, sees_locks: true, sees_removals: true };
         let (begun, before) = (self.engine.reads_begun(), (orphans.count(), orphans.walk.clone()));
         let mut store = RedisReader::new((self.replica, self.engine), self.now, reading);
+        // An expired key keeps its pages until the key is removed, because the key's deadline is later in a mirror and in its backups.
+        store.show_expired();
         let pages = sweep(&mut self.programs, (&mut store, self.leader), orphans);
         self.is_sweeper_behind = store.has_missed && orphans.owed_pages() > OWED_PAGES_MAX;
         self.failure = store.failure;

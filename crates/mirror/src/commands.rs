@@ -372,15 +372,22 @@ impl Given<'_> {
 
     fn promote(&self, met: Option<&Met>) -> Decision {
         let record = self.record;
+        let floor = ringfort_request::version_at(self.now);
+        let passed = met.map_or(0, |met| met.record.generation + 1);
+        let next = record.opening(record.promoted_generation().max(passed), floor, self.now);
+        if record.has_unknown_role() {
+            return Ok((
+                next,
+                "this empty cluster accepts writes. If it was a mirror, its primary is not fenced"
+                    .into(),
+            ));
+        }
         let lag = match (record.state(), self.present.lag_ms) {
             (State::Serving | State::Opening, _) => return Ok(self.unchanged("this cluster is the primary already")),
             (_, Some(lag_ms)) => seconds(lag_ms),
             (State::HandingOver, _) => return Err(self.wrong_state("`ringfort mirror stop` cancels the switchover")),
             _ => return Err(self.wrong_state("it has no complete copy, so it cannot be promoted. Let the copy end, or restore a backup")),
         };
-        let floor = ringfort_request::version_at(self.now);
-        let passed = met.map_or(0, |met| met.record.generation + 1);
-        let next = record.opening(record.promoted_generation().max(passed), floor, self.now);
         let loss = match self.present.lag_is_lower_bound {
             true => format!(
                 "Writes from at least the last {lag} may be lost: this cluster has not measured its lag since a restart"
@@ -393,13 +400,6 @@ impl Given<'_> {
                 record.peer_url()
             );
             return Ok((Record { peer: None, is_drill: false, ..next }, effect));
-        }
-        if record.has_unknown_role() {
-            return Ok((
-                next,
-                "this empty cluster accepts writes. If it was a mirror, its primary is not fenced"
-                    .into(),
-            ));
         }
         // The time only tells this promotion from others, and is never compared with a clock.
         let next = Record { promotion: self.now.max(1), ..next };

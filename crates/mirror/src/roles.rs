@@ -45,7 +45,15 @@ impl<H: Host> Shards<'_, H> {
 
     /// Fences all shards, and waits until their states no longer change.
     pub(crate) async fn fence(&self, record: &Record) -> Result<(), Refusal> {
-        self.each(|shard| self.set_role(shard, record, ShardRole::Fenced, None)).await?;
+        let fence = async |shard| {
+            // A fenced shard can be backed up. A shard that was recovered without data must not be, until it has its copy.
+            let role = match (record.state(), self.state(shard).await?.role()) {
+                (State::Starting, ShardRole::Copying) => ShardRole::Copying,
+                _ => ShardRole::Fenced,
+            };
+            self.set_role(shard, record, role, None).await
+        };
+        self.each(&fence).await?;
         self.settle().await
     }
 

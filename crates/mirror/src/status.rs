@@ -130,8 +130,8 @@ impl Status {
         };
         let promotable = record.is_promotable();
         let age_ms = first.age_ms_max.unwrap_or(first.age_ms);
-        let lag_ms =
-            promotable.then(|| unix_ms.saturating_sub(record.complete.as_of_unix_ms).max(age_ms));
+        let lag_ms = (promotable && !record.has_unknown_role())
+            .then(|| unix_ms.saturating_sub(record.complete.as_of_unix_ms).max(age_ms));
         let problem = problem(record, lag_ms.unwrap_or(0));
         let is_only_unpaired = problem.is_none() && record.is_unpaired;
         let peer_cluster_id = record.peer.as_ref().map(|peer| peer.origin.cluster_id.clone());

@@ -211,6 +211,8 @@ fn continued(last: &Record, is_any_intact: bool) -> Record {
 fn closed_as(record: &Record) -> Option<NewRole> {
     let role = match record.state() {
         State::Serving => return None,
+        // Empty shards must not pass for the data of a primary, in a backup or in a stale read.
+        _ if record.has_unknown_role() => ShardRole::Copying,
         State::Clearing | State::Copying | State::Following | State::HandedOver => {
             ShardRole::Copying
         }

@@ -105,7 +105,11 @@ fn the_role_of_a_shard_is_enough_without_any_record() {
 fn survivors_without_data_may_have_missed_the_start_of_a_mirror() {
     let empty = Survivors { could_start_mirror: true, ..Survivors::default() };
     let role = RecoveredRole::decide(&empty, NOW).unwrap().unwrap();
-    assert!(role.is_unknown() && role.closed_as.is_some());
+    assert!(role.is_unknown());
+    assert_eq!(role.closed_as.as_ref().map(NewRole::role), Some(ShardRole::Copying));
+    let record = Record::of(&role.record).unwrap();
+    let status = crate::Status::of(&record, NOW, &MirrorAnswer::default());
+    assert_eq!((status.lag_ms, status.lag_is_lower_bound, status.promotable), (None, false, true));
     assert_eq!(RecoveredRole::decide(&Survivors { is_any_intact: true, ..empty }, NOW), Ok(None));
 }
 

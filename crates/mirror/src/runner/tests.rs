@@ -125,7 +125,8 @@ impl Host for Model {
                 own.shard.is_resumable = self.resumes;
             }
             MirrorAction::Apply(cut) => (own.shard.label, own.shard.staged) = (cut.label, None),
-            other => panic!("{other:?}"),
+            MirrorAction::Role(new) => own.shard.role = new.role,
+            other @ MirrorAction::Load(_) => panic!("{other:?}"),
         }
         (own.shard.serial, own.shard.epoch) = (step.serial + 1, step.epoch);
         match is_lost {
@@ -157,6 +158,19 @@ fn a_long_cut_outlasts_failed_reads_and_lost_answers() {
     assert_eq!(round(&mut Runner::new(&model)), None);
     model.assert_each_page_is_staged_once();
     assert!(model.failing_reads.borrow().is_empty() && model.own.borrow().shard.label > 0);
+}
+
+#[test]
+fn the_start_of_a_mirror_fences_a_primary_shard_and_keeps_a_shard_without_data_closed() {
+    let record = Record::default().fenced(State::Starting, 1);
+    for (before, after) in
+        [(ShardRole::Primary, ShardRole::Fenced), (ShardRole::Copying, ShardRole::Copying)]
+    {
+        let model = Model::with_record(&record);
+        model.own.borrow_mut().shard.set_role(before);
+        Shards::new(&model).fence(&record).now_or_never().unwrap().unwrap();
+        assert_eq!(model.own.borrow().shard.role(), after);
+    }
 }
 
 #[test]

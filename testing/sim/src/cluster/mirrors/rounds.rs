@@ -223,7 +223,9 @@ impl Round<'_> {
                 self.work(2 * SECOND).await;
                 return Ok(());
             }
-            if !knows_role {
+            let status = ringfort_mirror::status(&Site::new(world, site)).await;
+            // Survivors without any data have no lag, and ask the operator for their role.
+            if !knows_role || status.is_ok_and(|it| it.promotable && it.lag_ms.is_none()) {
                 drop(operator::command(world, site, Action::Promote, false).await);
             }
             world.pause(200 * MILLI).await;

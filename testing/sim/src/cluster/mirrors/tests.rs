@@ -59,6 +59,23 @@ fn a_mirror_that_was_recovered_without_data_follows_again() {
     assert!(passed(9_320_536).0.get("recoveries of a mirror") > Some(&0));
 }
 
+/// In this seed, a backup asks for a cut before the operator names the role.
+#[test]
+fn a_mirror_that_was_recovered_without_data_gives_no_empty_backup() {
+    assert!(run(10_310_032, 20, None).unwrap().0.get("recoveries of a mirror") > Some(&0));
+}
+
+#[test]
+fn a_primary_that_was_recovered_without_data_serves_after_a_promotion() {
+    assert!(run(10_310_194, 20, None).unwrap().0.get("recoveries of a primary") > Some(&0));
+}
+
+/// In this seed, the sweeper looks at a collection whose key has expired, and the mirror takes a cut before the key is removed.
+#[test]
+fn a_backup_of_a_mirror_has_no_expired_collection_without_its_pages() {
+    assert_eq!(run(10_310_164, 20, None).err(), None);
+}
+
 #[test]
 fn the_state_of_a_fenced_primary_is_a_restore_point_only_until_the_rejoin_clears_it() {
     let (mut journal, state) = (Journal::default(), State::new());

@@ -92,6 +92,8 @@ fn a_survivor_from_before_the_start_of_a_mirror_accepts_no_writes_until_it_is_to
         let (said, left) = recover(home.path(), &mut west, &[2]);
         assert!(said.text().contains("may have missed that it became a mirror"), "{said:?}");
         assert_eq!(writes(&left), [409].into());
+        assert_eq!(left.stale("k").status, 503, "the key may exist in the primary");
+        assert_eq!(left.mirror()["lag_ms"], Value::Null);
         warns(&left, "`ringfort mirror start --from URL`");
         left.ok(&format!("mirror {remedy}"));
         left.becomes(state);

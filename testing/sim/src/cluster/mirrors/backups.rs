@@ -2,7 +2,7 @@
 //!
 //! Every point is restored into a [`Model`], which takes no simulated time. Some points are also restored into the primary.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::pending;
 use std::rc::Rc;
 use std::time::Duration;
@@ -140,7 +140,7 @@ pub(super) async fn restore_any(
 ) -> Result<Option<Items>, Violation> {
     let site = world.index(2);
     let Some(first_ms) = first_label(world, site).await? else { return Ok(None) };
-    let at_ms = first_ms + world.below(world.unix_ms().saturating_sub(first_ms) + 1);
+    let at_ms = &Cell::new(first_ms + world.below(world.unix_ms().saturating_sub(first_ms) + 1));
     let (cluster, source) = (Site::new(world, primary), faulty_target(world, site));
     let host = Process(world, async |call: BackupCall| cluster.own(call).await);
     let spool = (world.below(2) == 0).then(|| Target::in_memory(&MemoryStore::default()));
@@ -166,17 +166,20 @@ pub(super) async fn restore_any(
 }
 
 /// Restores the newest point at or before `at_ms`, and returns that point.
+///
+/// `at_ms` becomes the label of the point. An attempt can be interrupted after its last step, and the next attempt must then restore the
+/// same state, although a mirror's backup may have stored a newer point before `at_ms` meanwhile.
 async fn restore(
     host: &dyn Host,
     (source, spool): (&Target, Option<&Target>),
-    at_ms: u64,
+    at_ms: &Cell<u64>,
     resumes: bool,
 ) -> Result<Verified, Error> {
     let restore = Restore {
         host,
         source,
         spool,
-        choice: Choice { at_ms: Some(at_ms), ..Choice::default() },
+        choice: Choice { at_ms: Some(at_ms.get()), ..Choice::default() },
         keys: &[],
         prefix: Bytes::new(),
         into: None,
@@ -189,6 +192,7 @@ async fn restore(
     };
     let prepared = prepare(restore).await?;
     let point = prepared.verified.clone();
+    at_ms.set(point.unix_ms);
     prepared.run().await.map(|_| point)
 }
 
@@ -238,7 +242,8 @@ async fn read_point(
 ) -> Result<(Verified, Items), Violation> {
     let model = RefCell::new(Model::default());
     let host = Process(world, async |call: BackupCall| Ok(model.borrow_mut().answer(call)));
-    let point = restore(&host, (&Target::in_memory(&world.stores[site]), None), at_ms, false).await;
+    let source = Target::in_memory(&world.stores[site]);
+    let point = restore(&host, (&source, None), &Cell::new(at_ms), false).await;
     let point = point.map_err(|error| {
         violation("backups_can_be_read", format!("site {site} at {at_ms}: {error}"))
     })?;

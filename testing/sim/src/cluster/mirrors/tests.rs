@@ -76,6 +76,12 @@ fn a_backup_of_a_mirror_has_no_expired_collection_without_its_pages() {
     assert_eq!(run(10_310_164, 20, None).err(), None);
 }
 
+/// In this seed, a restore is interrupted after its last step, and a newer point is stored before the next attempt.
+#[test]
+fn a_repeated_restore_yields_the_same_state() {
+    assert_eq!(run(10_390_097, 20, None).err(), None);
+}
+
 #[test]
 fn the_state_of_a_fenced_primary_is_a_restore_point_only_until_the_rejoin_clears_it() {
     let (mut journal, state) = (Journal::default(), State::new());

@@ -71,6 +71,10 @@ impl Orphans {
 
     /// Removes a tree, and returns whether it was noted.
     pub fn forget(&mut self, tree: TreeId) -> bool {
+        // A restore can bring the tree back, with pages before the sweeper's position.
+        if self.position.0 == tree {
+            self.position.1 = None;
+        }
         self.trees.remove(&tree).inspect(|bytes| self.bytes -= bytes).is_some()
     }
 

@@ -82,6 +82,12 @@ fn a_repeated_restore_yields_the_same_state() {
     assert_eq!(run(10_390_097, 20, None).err(), None);
 }
 
+/// In this seed, a restore brings back an earlier state of the last collection that was swept.
+#[test]
+fn a_restored_collection_is_swept_from_its_beginning() {
+    assert_eq!(run(10_391_020, 20, None).err(), None);
+}
+
 #[test]
 fn the_state_of_a_fenced_primary_is_a_restore_point_only_until_the_rejoin_clears_it() {
     let (mut journal, state) = (Journal::default(), State::new());

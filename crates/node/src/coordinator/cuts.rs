@@ -315,7 +315,7 @@ impl Open {
             Round::Hold => {
                 if self.is_between_cuts() {
                     self.failure
-                        .get_or_insert("this mirror is between two cuts of its source, or has no complete copy: see `ringfort mirror status`".into());
+                        .get_or_insert("this cluster has no complete copy of a primary, or is between two cuts of its source: see `ringfort mirror status`".into());
                 }
                 // Holds are released also after a failure.
                 self.begin_round(now, Round::Release);

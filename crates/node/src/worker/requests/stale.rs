@@ -26,7 +26,8 @@ const BOUND_RENEW_QUIESCED: Duration = Duration::from_secs(1);
 
 /// A tenth of a read's limit, and at most this, is left for the time until its answer is sent.
 const HEADROOM_MAX: Duration = Duration::from_millis(50);
-const NO_COPY: &str = "this mirror has no complete copy yet: see `ringfort mirror status`";
+const NO_COPY: &str =
+    "this cluster has no complete copy of a primary: see `ringfort mirror status`";
 
 /// Reads that wait for a bound, by group. They are limited like all requests under way.
 #[derive(Debug, Default)]

@@ -3,14 +3,13 @@
 //! The reasons are those of the manual's page on Redis. A node also gives up on a database that has no leader for 30 s, but the campaign's
 //! clients leave long before that.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
 use crate::faults::Fault;
-use crate::site::{Excuses, MIRROR, NAMES, NODES};
+use crate::site::{Excuses, MIRROR, NAMES};
 
 /// A node closes its subscribers 10 s after the last renewal of its lease. That renewal can precede a fault, and connections take time to return.
 const CUT_OFF_MIN: Duration = Duration::from_secs(7);
@@ -31,7 +30,6 @@ pub(crate) struct Closure {
 pub(crate) enum Awaited {
     Commands,
     Script,
-    Subscription,
     Message,
 }
 
@@ -52,13 +50,7 @@ impl Closure {
         let may_be_cut_off = strikes.clone().any(|Strike { fault, period, .. }| {
             !matches!(fault, Fault::Kill | Fault::Stop) && period.end - period.start >= CUT_OFF_MIN
         });
-        let has_long_fault =
-            strikes.clone().any(|strike| strike.period.end - strike.period.start >= CUT_OFF_MIN);
         let faults = Vec::from_iter(strikes.map(|strike| (strike.fault, strike.host)));
-        // One fault on another node leaves every shard its majority. Only a partition can cut off several hosts.
-        let struck = faults.iter().filter(|(_, host)| NODES.contains(host));
-        let may_lack_majority = faults.iter().any(|it| it.0 == Fault::Partition || it.1 == *node)
-            || BTreeSet::from_iter(struck.map(|(_, host)| host)).len() > 1;
         let is_full = |fault| matches!(fault, Fault::FullDisk | Fault::FullMemory);
         let has_ended = faults.iter().any(|&(fault, host)| match fault {
             Fault::KillAll => *node != MIRROR,
@@ -73,10 +65,6 @@ impl Closure {
                 Awaited::Commands => false,
                 // A node gives up a script that has lost two leaders. The end of one process takes only one leader.
                 Awaited::Script => !matches!(faults[..], [] | [(Fault::Kill | Fault::Stop, _)]),
-                // A subscription shares its node's wait for the leaders of all shards, which can have begun 30 s earlier.
-                Awaited::Subscription => {
-                    has_long_fault && may_lack_majority && error.starts_with("-LOADING")
-                }
                 // A node closes a subscriber instead of skipping messages, and when it is cut off from the majority.
                 Awaited::Message => excuses.has_short_history || may_be_cut_off,
             };
@@ -91,7 +79,7 @@ impl Closure {
 
 #[cfg(test)]
 mod tests {
-    use super::Awaited::{Commands, Message, Script, Subscription};
+    use super::Awaited::{Commands, Message, Script};
     use super::*;
 
     #[test]
@@ -108,7 +96,7 @@ mod tests {
                 .check(&excuses)
                 .is_ok()
         };
-        for awaited in [Commands, Script, Subscription, Message] {
+        for awaited in [Commands, Script, Message] {
             assert!(passes(awaited, &[(Fault::Kill, 0, 9)]), "its own node was killed");
             assert!(!passes(awaited, &[]), "no fault");
             assert!(!passes(awaited, &[(Fault::Kill, 1, 9)]), "another node was killed");
@@ -117,25 +105,5 @@ mod tests {
             assert_eq!(passes(awaited, &two_leaders), awaited == Script);
             assert_eq!(passes(awaited, &[(Fault::Reset, 0, 9)]), awaited == Script);
         }
-    }
-
-    #[test]
-    fn only_a_long_loss_of_a_majority_explains_a_refused_subscription() {
-        let start = Instant::now();
-        let passes = |awaited, hosts: &[usize], seconds, error: &str| {
-            let period = start..start + Duration::from_secs(seconds);
-            let strike =
-                |host: &usize| Strike { fault: Fault::Pause, host: *host, period: period.clone() };
-            let strikes = Vec::from_iter(hosts.iter().map(strike));
-            let closure = Closure { node: 0, awaited, period, error: error.to_owned() };
-            closure.check(&Excuses { strikes, ..Excuses::default() }).is_ok()
-        };
-        assert!(passes(Subscription, &[1, 2], 35, "-LOADING"));
-        assert!(passes(Subscription, &[0], 35, "-LOADING"));
-        assert!(!passes(Subscription, &[1], 35, "-LOADING"));
-        assert!(!passes(Subscription, &[1, MIRROR], 35, "-LOADING"));
-        assert!(!passes(Subscription, &[1, 2], 3, "-LOADING"));
-        assert!(!passes(Subscription, &[1, 2], 35, "the connection is closed"));
-        assert!(!passes(Commands, &[1, 2], 35, "-LOADING"));
     }
 }

@@ -118,11 +118,8 @@ impl RedisCaller {
     fn exchange(&mut self, commands: &[&str]) -> Result<Reply> {
         let (connection, sent) =
             (self.connection.as_mut().context("no connection")?, Instant::now());
-        let awaited = match commands[0] {
-            first if first.starts_with("EVAL") => Awaited::Script,
-            first if first.starts_with("SUBSCRIBE") => Awaited::Subscription,
-            _ => Awaited::Commands,
-        };
+        let awaited =
+            if commands[0].starts_with("EVAL") { Awaited::Script } else { Awaited::Commands };
         let text = String::from_iter(commands.iter().map(|command| RedisClient::encode(command)));
         let replies: Result<Vec<String>> = connection
             .send(&text)

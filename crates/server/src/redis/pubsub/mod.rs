@@ -94,8 +94,14 @@ impl Broker {
                 drop(timeout_at(deadline, progress.changed()).await.map_err(late)?);
             } else {
                 self.wanted.notify_one();
-                drop(failure.changed().await);
-                failure.borrow().clone().map_or(Ok(()), Err)?;
+                let late = |_| relay::no_leader();
+                drop(timeout_at(deadline, failure.changed()).await.map_err(late)?);
+                // The relay's attempt may have begun long before this wait, and the relay tries again.
+                failure
+                    .borrow()
+                    .clone()
+                    .filter(|it| !it.code.is_transient())
+                    .map_or(Ok(()), Err)?;
                 has_asked = false;
             }
         }
@@ -138,5 +144,33 @@ impl Broker {
                 return Err(Refusal::new(Code::Unavailable, detail));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use ringfort_types::{Monotonic, NodeNumber};
+
+    use super::*;
+
+    /// How long a subscription waits if the relay fails after a second, and the code that the subscription then gets.
+    async fn wait_after(failure: Refusal) -> (Duration, Option<Code>) {
+        let broker = Broker::new(Peers::new(NodeNumber(1), 1, Monotonic(0)));
+        let began = Instant::now();
+        let fail = async {
+            tokio::time::sleep_until(began + Duration::from_secs(1)).await;
+            broker.failure.send_replace(Some(failure));
+        };
+        let (code, ()) = tokio::join!(async { broker.open().await.err().map(|it| it.code) }, fail);
+        (began.elapsed(), code)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_subscription_has_its_own_time_to_wait_for_leaders() {
+        assert_eq!(wait_after(relay::no_leader()).await, (PATIENCE, Some(Code::Unavailable)));
+        let lasting = Refusal::new(Code::NotPrimary, "this cluster is a mirror");
+        assert_eq!(wait_after(lasting).await, (Duration::from_secs(1), Some(Code::NotPrimary)));
     }
 }

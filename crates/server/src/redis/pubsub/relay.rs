@@ -38,6 +38,11 @@ pub(crate) fn queued_bytes_max(host: &Host) -> usize {
     (host.shared.inflight_bytes / 2).min(32 << 20)
 }
 
+/// Why the watch could not be opened in time.
+pub(super) fn no_leader() -> Refusal {
+    Refusal::new(Code::Unavailable, "pub/sub needs a leader of every shard")
+}
+
 /// Runs on the first worker, until the future is dropped.
 pub(crate) async fn run(host: Rc<Host>) {
     let broker = &host.shared.redis.broker;
@@ -139,8 +144,7 @@ impl Relay<'_> {
                 }
             }
         };
-        let late = |_| Refusal::new(Code::Unavailable, "pub/sub needs a leader of every shard");
-        timeout(PATIENCE, attempts).await.map_err(late)?
+        timeout(PATIENCE, attempts).await.map_err(|_| no_leader())?
     }
 
     async fn try_open(&self) -> Result<(NodeWatch, WatchBatch), Refusal> {

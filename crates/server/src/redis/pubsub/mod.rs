@@ -94,7 +94,7 @@ impl Broker {
                 drop(timeout_at(deadline, progress.changed()).await.map_err(late)?);
             } else {
                 self.wanted.notify_one();
-                let late = |_| relay::no_leader();
+                let late = |_| no_leader();
                 drop(timeout_at(deadline, failure.changed()).await.map_err(late)?);
                 // The relay's attempt may have begun long before this wait, and the relay tries again.
                 failure
@@ -147,6 +147,11 @@ impl Broker {
     }
 }
 
+/// Why the watch could not be opened in time.
+fn no_leader() -> Refusal {
+    Refusal::new(Code::Unavailable, "pub/sub needs a leader of every shard")
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -155,12 +160,12 @@ mod tests {
 
     use super::*;
 
-    /// How long a subscription waits if the relay fails after a second, and the code that the subscription then gets.
+    /// How long a subscription waits if the relay fails at once, and the code that the subscription then gets.
     async fn wait_after(failure: Refusal) -> (Duration, Option<Code>) {
         let broker = Broker::new(Peers::new(NodeNumber(1), 1, Monotonic(0)));
         let began = Instant::now();
         let fail = async {
-            tokio::time::sleep_until(began + Duration::from_secs(1)).await;
+            broker.wanted.notified().await;
             broker.failure.send_replace(Some(failure));
         };
         let (code, ()) = tokio::join!(async { broker.open().await.err().map(|it| it.code) }, fail);
@@ -169,8 +174,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_subscription_has_its_own_time_to_wait_for_leaders() {
-        assert_eq!(wait_after(relay::no_leader()).await, (PATIENCE, Some(Code::Unavailable)));
+        assert_eq!(wait_after(no_leader()).await, (PATIENCE, Some(Code::Unavailable)));
         let lasting = Refusal::new(Code::NotPrimary, "this cluster is a mirror");
-        assert_eq!(wait_after(lasting).await, (Duration::from_secs(1), Some(Code::NotPrimary)));
+        assert_eq!(wait_after(lasting).await, (Duration::ZERO, Some(Code::NotPrimary)));
     }
 }

@@ -9,12 +9,12 @@ use ringfort_api::Watching;
 use ringfort_redis::connection::PATIENCE;
 use ringfort_redis::pubsub::channel_of;
 use ringfort_request::redis::{Event, keys};
-use ringfort_request::{Change, Code, Note, Principal, Refusal, Watch, WatchBatch, WatchFrom};
+use ringfort_request::{Change, Note, Principal, Refusal, Watch, WatchBatch, WatchFrom};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::mailbox::Origin;
-use super::{Broker, Kind, barrier};
+use super::{Broker, Kind, barrier, no_leader};
 use crate::redis::leader::context;
 use crate::worker::backend::NodeBackend;
 use crate::worker::host::Host;
@@ -36,11 +36,6 @@ const TURN_TIME: Duration = Duration::from_millis(1);
 /// The most bytes that may wait in all mailboxes of a node.
 pub(crate) fn queued_bytes_max(host: &Host) -> usize {
     (host.shared.inflight_bytes / 2).min(32 << 20)
-}
-
-/// Why the watch could not be opened in time.
-pub(super) fn no_leader() -> Refusal {
-    Refusal::new(Code::Unavailable, "pub/sub needs a leader of every shard")
 }
 
 /// Runs on the first worker, until the future is dropped.

@@ -37,7 +37,7 @@ impl Run {
         self.run_until(deadline, |run| run.clients.consumers.are_done())?;
         self.run_until(deadline, Self::jobs_are_done)?;
         self.run_until(deadline, Self::redis_is_done)?;
-        self.finish_watchers(deadline)?;
+        let deadline = self.finish_watchers(deadline)?;
         self.run_with_snapshots_until(deadline, |run| {
             run.opinions_agree()?;
             run.replicas_agree()?;

@@ -32,6 +32,16 @@ fn watchers_and_consumers_miss_nothing_under_faults() {
     assert!(unseen.is_empty(), "{unseen:?}");
 }
 
+/// In this seed, a watcher at another site has pages with one record, and is still catching up at the usual deadline.
+#[test]
+#[ignore = "slow: two simulated minutes with a tiny cache"]
+fn slow_a_watcher_with_tiny_pages_catches_up() {
+    let usual = RunOptions { seed: 10_504_103, seconds: 120, ..RunOptions::default() };
+    let options = RunOptions { outages: true, counters: true, sites: true, quotas: true, ..usual };
+    let outcome = run(options);
+    assert_eq!(outcome.violation, None);
+}
+
 #[test]
 #[ignore = "slow: a campaign for each mutant"]
 fn slow_history_that_ends_early_and_streams_that_inherit_are_caught() {

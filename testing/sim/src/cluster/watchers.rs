@@ -1,5 +1,6 @@
 //! Clients that watch keys and channels. They pause, lose their connections in the middle of a batch, and resume at any node.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringfort_check::{Line, Watched, check_watches};
@@ -17,6 +18,8 @@ use super::{Run, calls, consumers};
 const WATCHERS: usize = 6;
 /// How long one waits for its first line.
 const FIRST_LINE_TIMEOUT: u64 = 5 * SECOND;
+/// A watcher that catches up may exceed its deadline until this time after its last new change.
+const AFTER_LAST_CHANGE: u64 = 30 * SECOND;
 
 #[derive(Clone, Copy, Debug)]
 struct Connection {
@@ -304,9 +307,10 @@ impl Run {
         }
     }
 
-    /// Waits until each watcher has all that is acknowledged, and ends them.
-    pub(super) fn finish_watchers(&mut self, deadline: u64) -> Result<(), Violation> {
+    /// Waits until each watcher has all that is acknowledged, and ends them. Returns the deadline, which may have been postponed.
+    pub(super) fn finish_watchers(&mut self, deadline: u64) -> Result<u64, Violation> {
         let now = self.now;
+        let deadline = self.await_catching_up(now, deadline)?;
         self.run_until(deadline, |run| {
             let behind = run.clients.watchers.active.iter().find(|watcher| watcher.confirmed < now);
             behind.map_or(Ok(()), |watcher| {
@@ -328,7 +332,29 @@ impl Run {
             }
             self.clients.watchers.ended[usize::from(watch.selector.is_channel)].push(seen);
         }
-        Ok(())
+        Ok(deadline)
+    }
+
+    /// Waits while a watcher is not confirmed up to `time`, and returns the deadline, which each new change for such a watcher postpones.
+    /// Some seeds have pages with one record, so a watcher at another site reads only a dozen records a second.
+    fn await_catching_up(&mut self, time: u64, mut deadline: u64) -> Result<u64, Violation> {
+        // Only a higher version counts as progress, so a watcher that begins again and again is still reported.
+        let mut newest = BTreeMap::new();
+        let is_behind = |watcher: &Watcher| watcher.confirmed < time;
+        while self.now <= deadline && self.clients.watchers.active.iter().any(is_behind) {
+            let all = self.clients.watchers.active.iter().enumerate();
+            for (number, watcher) in all.filter(|(_, watcher)| is_behind(watcher)) {
+                let Some((_, Line::Change(key, version, _))) = watcher.seen.lines.last() else {
+                    continue;
+                };
+                let known = newest.entry((number, key.clone())).or_insert(0);
+                if *version > *known {
+                    (*known, deadline) = (*version, deadline.max(self.now + AFTER_LAST_CHANGE));
+                }
+            }
+            self.idle(20 * MILLI)?;
+        }
+        Ok(deadline)
     }
 
     pub(super) fn check_watchers(&self) -> Result<(), Violation> {

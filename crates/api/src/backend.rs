@@ -352,6 +352,11 @@ pub trait Administration: Serving {
         std::future::ready(Err(no_shards()))
     }
 
+    /// Whether this node finds itself slow, so that backups and mirrors should call another node.
+    fn is_slow(&self) -> bool {
+        false
+    }
+
     /// Returns the record of the backups, after it has set the schedule if there is one. A router relays such requests instead.
     fn schedule(
         &self,

@@ -32,14 +32,14 @@ pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A client. It requires a tokio runtime with time and I/O enabled. Any number of calls can run concurrently.
 pub struct Client {
-    pools: Vec<Arc<Pool>>,
+    pub(crate) pools: Vec<Arc<Pool>>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) routing: Option<Arc<Routing>>,
     pub(crate) sessions: Option<Sessions>,
     pub(crate) current_trace: Option<Arc<CurrentTrace>>,
     pub(crate) on_call: Option<Arc<Hook>>,
     pub(crate) tokens: Option<Arc<Tokens>>,
-    retries: Arc<Retries>,
+    pub(crate) retries: Arc<Retries>,
     monitor: Option<Arc<Monitor>>,
     pub(crate) options: Options,
 }

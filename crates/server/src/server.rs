@@ -105,6 +105,7 @@ impl Server {
             refusals,
             mirror: crate::mirror::state::Mirror::new(options),
             quota_turn: tokio::sync::Mutex::default(),
+            is_slow: false.into(),
             laggards: Mutex::default(),
             catch_up: Mutex::default(),
             certificates: certificates.clone(),

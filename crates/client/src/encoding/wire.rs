@@ -132,6 +132,10 @@ fn retry_after(value: &str, now: SystemTime) -> Option<Duration> {
     Some(after.min(RETRY_AFTER_MAX))
 }
 
+pub(crate) fn is_of_slow_node(answer: &Answer) -> bool {
+    answer.header("ringfort-slow-node") == Some("true")
+}
+
 pub(crate) fn is_replayed(answer: &Answer) -> bool {
     answer.header("ringfort-replayed") == Some("true")
 }

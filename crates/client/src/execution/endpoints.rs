@@ -58,7 +58,10 @@ pub(crate) async fn execute(
         let attempts = u32::try_from(made).unwrap_or(u32::MAX).saturating_add(1);
         let failure = match attempt.run(|_| false).await {
             Ok(answer) if accepts(answer.status) => {
-                retries.handle_answer(endpoint);
+                // A late answer of a slow node must not lead back from a faster node.
+                if made > 0 || !wire::is_of_slow_node(&answer) {
+                    retries.handle_answer(endpoint);
+                }
                 let may_be_repeated = state.may_be_applied();
                 return Ok(Answer { may_be_repeated, attempts, ..answer });
             }

@@ -22,6 +22,8 @@ pub(crate) struct Retries {
     policy: Mutex<RetryPolicy>,
     /// The index of the endpoint that answered last.
     endpoint: AtomicUsize,
+    /// When the next search for a faster endpoint may begin, in milliseconds after `origin`.
+    search_due_ms: AtomicU64,
     /// The number of retries of routed calls.
     count: AtomicU64,
 }
@@ -35,6 +37,7 @@ impl Retries {
             origin: Instant::now(),
             policy: Mutex::new(policy),
             endpoint: AtomicUsize::new(0),
+            search_due_ms: AtomicU64::new(0),
             count: AtomicU64::new(0),
         }
     }
@@ -61,6 +64,13 @@ impl Retries {
     /// Handles a response from an endpoint.
     pub(crate) fn handle_answer(&self, endpoint: usize) {
         self.endpoint.store(endpoint, Ordering::Relaxed);
+    }
+
+    /// Whether a search for a faster endpoint may begin now. If so, the next search has to wait for `pause_ms`.
+    pub(crate) fn begin_search(&self, pause_ms: u64) -> bool {
+        let now_ms = u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let next = |due_ms| (due_ms <= now_ms).then(|| now_ms.saturating_add(pause_ms));
+        self.search_due_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
     }
 
     /// Makes the next call begin with another endpoint, if it would have begun with this silent one.

@@ -17,6 +17,7 @@ mod retries;
 mod routes;
 mod scan;
 mod sessions;
+mod slow_nodes;
 mod tls;
 mod tokens;
 mod watch;

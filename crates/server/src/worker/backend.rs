@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -316,6 +317,10 @@ impl Administration for NodeBackend {
     async fn backup(&self, context: &Context, call: BackupCall) -> Result<Bytes, Refusal> {
         let host = self.host()?;
         mirror::answer_call(host, context, call).await
+    }
+
+    fn is_slow(&self) -> bool {
+        self.host().is_ok_and(|host| host.shared.is_slow.load(Ordering::Relaxed))
     }
 
     async fn schedule(

@@ -124,6 +124,8 @@ pub(crate) struct Shared {
     pub(crate) quota_turn: tokio::sync::Mutex<()>,
     pub(crate) redis: crate::redis::Shared,
     pub(crate) laggards: Mutex<Laggards>,
+    /// Whether this node finds its disk, its processor or its network slow.
+    pub(crate) is_slow: AtomicBool,
     pub(crate) catch_up: Mutex<CatchUp>,
     pub(crate) disk_space: DiskSpace,
     /// The file with which the disk is probed.

@@ -6,6 +6,7 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
@@ -141,6 +142,9 @@ impl Turns {
             let warnings = host.shared.warnings();
             host.handle(Input::Member(MemberInput::Status { sync, warnings }));
             host.handle(Input::Member(MemberInput::WallClock(unix_ms())));
+            let is_slow =
+                host.with_driver(|driver| driver.member().is_some_and(|me| me.health().is_slow()));
+            host.shared.is_slow.store(is_slow, Ordering::Relaxed);
         }
     }
 

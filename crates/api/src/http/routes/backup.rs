@@ -1,8 +1,8 @@
 //! `POST /v1/backup`: the calls of backups and restores, in protobuf. `/v1/backup/schedule`: the schedule.
 
 use bytes::Bytes;
-use http::Method;
 use http::header::CONTENT_TYPE;
+use http::{HeaderName, Method};
 use prost::Message;
 use ringfort_auth::Verb;
 use ringfort_request::{BACKUP_MEDIA_TYPE, BackupCall, BackupStep, Code, Context, Refusal};
@@ -26,6 +26,10 @@ use crate::rules::restore;
 
 /// Each restore of a restored backup may raise the versions by twelve days of the clock. This is ten years.
 const FLOOR_AHEAD_SECONDS: u64 = 3650 * 24 * 3600;
+
+/// Asks the caller to continue at another endpoint. A mirror or a continuous backup that stayed with a slow node could fall behind the history.
+static SLOW_NODE: [(HeaderName, &str); 1] =
+    [(HeaderName::from_static("ringfort-slow-node"), "true")];
 
 pub(super) async fn serve<B: Administration>(
     backend: &B,
@@ -58,6 +62,7 @@ pub(super) async fn serve<B: Administration>(
     Ok(Reply {
         is_secret: true,
         is_relayed: backend.upstream().is_some(),
+        fixed: if backend.is_slow() { &SLOW_NODE } else { &[] },
         ..Reply::new(Content::Backup, body)
     })
 }

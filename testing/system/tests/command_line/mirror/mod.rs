@@ -9,6 +9,7 @@ mod recoveries;
 mod refusals;
 mod revocations;
 mod secured;
+mod slow_nodes;
 pub(crate) mod support;
 
 use ringfort_testkit::Router;

@@ -20,7 +20,7 @@ pub(crate) const GATEWAY_BUDGET: BudgetConfig = BudgetConfig { burst: 2048, ..BU
 pub(crate) struct Retries {
     origin: Instant,
     policy: Mutex<RetryPolicy>,
-    /// The index of the endpoint that answered last.
+    /// The index of the endpoint with which the next call begins.
     endpoint: AtomicUsize,
     /// When the next search for a faster endpoint may begin, in milliseconds after `origin`.
     search_due_ms: AtomicU64,

@@ -5,7 +5,7 @@ use ringfort_testkit::{ShimFaults, ShimOptions};
 use super::support::url;
 use crate::command_line::backup::support::{Shell, cluster, single, until};
 
-/// The number of successful requests to a node that are no operations on keys. Those include the calls of a mirror.
+/// Counts the successful requests that a node files under the operation `other`, such as the calls of a mirror.
 fn other_requests(node: &Shell<'_>) -> u64 {
     let metrics = node.http().get("/metrics").unwrap().text();
     let name = r#"ringfort_requests_total{operation="other",status="200"} "#;

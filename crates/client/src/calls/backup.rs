@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method};
 use prost::Message;
-use ringfort_request::{BACKUP_MEDIA_TYPE, BackupCall, BackupStep, Intent};
+use ringfort_request::{BACKUP_MEDIA_TYPE, BackupCall, BackupStep, ControlsRead};
 use ringfort_retry::RetrySafety;
 
 use crate::client::{Client, is_success};
@@ -59,8 +59,9 @@ impl Client {
         if origin.is_none() || !self.retries.begin_search(SEARCH_PAUSE_MS) {
             return;
         }
-        let probe =
-            BackupCall { origin, shard: 0, step: Some(BackupStep::Describe(Intent::default())) };
+        // This step needs a majority, so a node that is cut off from its cluster fails the probe.
+        let step = Some(BackupStep::GetControls(ControlsRead {}));
+        let probe = BackupCall { origin, shard: 0, step };
         let probe = backup_call(probe.encode_to_vec().into());
         let others = self.pools.iter().cloned().enumerate();
         let others = Vec::from_iter(others.filter(|(_, pool)| pool.endpoint() != slow));

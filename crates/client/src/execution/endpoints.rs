@@ -33,6 +33,8 @@ pub(crate) async fn execute(
     let mut pause = Duration::ZERO;
     let first = retries.endpoint();
     let mut mismatches = 0;
+    let fair_share = deadline.saturating_duration_since(Instant::now())
+        / u32::try_from(pools.len()).unwrap_or(u32::MAX).max(1);
     for made in 0..ROUNDS as usize * pools.len() {
         let turn = made % pools.len();
         let endpoint = (first + turn) % pools.len();
@@ -56,6 +58,7 @@ pub(crate) async fn execute(
             if call.needs_all_time() { deadline } else { deadline.min(Instant::now() + share) };
         let attempt = Attempt { until, ..Attempt::new(pool, call, bounds) };
         let attempts = u32::try_from(made).unwrap_or(u32::MAX).saturating_add(1);
+        let began = Instant::now();
         let failure = match attempt.run(|_| false).await {
             Ok(answer) if accepts(answer.status) => {
                 // A late answer of a slow node must not lead back from a faster node.
@@ -68,8 +71,13 @@ pub(crate) async fn execute(
             Ok(answer) => wire::refused(&answer, call.safety, call.checks),
             Err(failure) => failure,
         };
-        if matches!(failure, Failure::TimedOut { .. }) {
-            retries.handle_silence(endpoint, pools.len());
+        // A node without a majority refuses a cut just before the deadline. The other endpoints are not to blame if the rest is too short.
+        let has_stalled = match call.needs_all_time() {
+            true => began.elapsed() >= fair_share,
+            false => matches!(failure, Failure::TimedOut { .. }),
+        };
+        if has_stalled {
+            retries.handle_stall(first, endpoint, pools.len());
         }
         let decision = retries.handle_failure(&mut state, &failure);
         let retry_after = retry::retry_after(&failure);

@@ -73,14 +73,11 @@ impl Retries {
         self.search_due_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
     }
 
-    /// Makes the next call begin with another endpoint, if it would have begun with this silent one.
-    pub(crate) fn handle_silence(&self, endpoint: usize, endpoints: usize) {
-        let _ = self.endpoint.compare_exchange(
-            endpoint,
-            (endpoint + 1) % endpoints,
-            Ordering::Relaxed,
-            Ordering::Relaxed,
-        );
+    /// Makes the next call begin after the endpoint `stalled`, unless another call has found a better endpoint. The call that stalled
+    /// began with the endpoint `first`.
+    pub(crate) fn handle_stall(&self, first: usize, stalled: usize, endpoints: usize) {
+        let next = |now| (now == first || now == stalled).then_some((stalled + 1) % endpoints);
+        let _ = self.endpoint.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
     }
 
     /// Handles a failed attempt and decides what to do next.

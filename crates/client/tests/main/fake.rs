@@ -13,6 +13,8 @@ use tokio_rustls::TlsAcceptor;
 pub(crate) enum Act {
     /// Responds with a status, additional headers, and a body.
     Answer(u16, &'static str, &'static str),
+    /// Responds with a status and a body after a delay.
+    AnswerLate(std::time::Duration, u16, &'static str),
     /// Closes the connection without a response.
     Close,
     /// Never responds.
@@ -135,6 +137,10 @@ async fn serve(
         match act {
             Some(Act::Answer(status, headers, body)) => {
                 stream.write_all(render(status, headers, body).as_bytes()).await.unwrap();
+            }
+            Some(Act::AnswerLate(delay, status, body)) => {
+                tokio::time::sleep(delay).await;
+                stream.write_all(render(status, "", body).as_bytes()).await.unwrap();
             }
             Some(Act::Hang) => std::future::pending().await,
             Some(Act::AnswerEarly(..) | Act::Close) | None => return,

@@ -1,4 +1,4 @@
-//! The calls of backups and mirrors leave a node that finds itself slow.
+//! The calls of backups and mirrors leave a node that finds itself slow, or that uses up their time.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -45,7 +45,7 @@ async fn calls_move_only_to_a_fast_node_of_the_same_cluster() {
     reaches_the_fast_node(&client).await;
     for seen in fakes[1..4].iter().flat_map(Fake::seen) {
         let probe = BackupCall::decode(&seen.body[..]).unwrap();
-        assert!(matches!(probe.step, Some(BackupStep::Describe(_))), "{probe:?}");
+        assert!(matches!(probe.step, Some(BackupStep::GetControls(_))), "{probe:?}");
         assert_eq!(probe.origin, Some(origin()));
     }
 }
@@ -62,7 +62,7 @@ async fn calls_continue_at_a_slow_node_while_the_other_endpoint_hangs() {
     assert_eq!(call(&client, Some(origin())).await, "slow");
     for seen in hung.seen() {
         let probe = BackupCall::decode(&seen.body[..]).unwrap();
-        assert!(matches!(probe.step, Some(BackupStep::Describe(_))) && probe.origin.is_some());
+        assert!(matches!(probe.step, Some(BackupStep::GetControls(_))) && probe.origin.is_some());
     }
 }
 
@@ -75,4 +75,20 @@ async fn calls_leave_a_slow_node_again_after_the_fast_node_has_failed_once() {
     reaches_the_fast_node(&client).await;
     assert_eq!(call(&client, Some(origin())).await, "slow");
     reaches_the_fast_node(&client).await;
+}
+
+#[tokio::test]
+async fn the_next_cut_begins_after_the_node_that_has_used_up_the_time() {
+    const TIME: Duration = Duration::from_secs(2);
+    let down = always(Act::Close).await;
+    // A node without a majority refuses a cut shortly before the deadline.
+    let cut_off = always(Act::AnswerLate(TIME * 3 / 4, 503, r#"{"code":"no_leader"}"#)).await;
+    // The rest of the first call's time is too short for this node.
+    let distant = always(Act::Hang).await;
+    let client = client(&[&down, &cut_off, &distant].map(|fake| fake.endpoint.clone()));
+    for _ in 0..2 {
+        client.backup_call_with(Bytes::new(), TIME, true).await.unwrap_err();
+    }
+    assert_eq!([&down, &cut_off].map(|fake| fake.seen().len()), [1, 1]);
+    assert!(!distant.seen().is_empty());
 }

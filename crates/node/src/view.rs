@@ -175,6 +175,12 @@ impl<'a> WorkerView<'a> {
         self.0.reach(is_up)
     }
 
+    /// Whether the host should measure the disk before the regular time.
+    #[must_use]
+    pub fn wants_measurement(&self) -> bool {
+        self.0.wants_measurement()
+    }
+
     /// Nodes whose disks count as full, including this one.
     #[must_use]
     pub fn full_nodes(&self) -> Vec<NodeNumber> {

@@ -1435,6 +1435,9 @@ pub struct DiskSpace {
     /// The sender's log takes no more entries, so it refuses deletes too.
     #[prost(bool, tag = "31")]
     pub log_is_full: bool,
+    /// The sender's puts have used half of the space that the receiver has announced. The receiver should measure and announce its space now.
+    #[prost(bool, tag = "32")]
+    pub wants_measurement: bool,
 }
 /// By how much the data of a node may grow, including what it would evict, and the spare part of that which moves leave free.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

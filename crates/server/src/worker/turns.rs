@@ -36,7 +36,7 @@ const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 /// After a longer turn the thread yields its core: under the batch policy no other thread gets it before the next tick of the
 /// system's clock, and other nodes on the same machine, or the log's thread, would wait for that at each step of a write.
 const LONG_TURN: Duration = Duration::from_micros(500);
-/// How often free space and the size of the data are measured.
+/// How often free space and the size of the data are measured, unless the worker asks earlier.
 const SPACE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The turns of one worker.
@@ -111,11 +111,14 @@ impl Turns {
             ticks.tick().await;
             self.host.watchdog.handle_tick(self.host.number, &self.host.shared.ticks, TICK);
             since_space += TICK;
-            if since_space >= SPACE_INTERVAL {
-                since_space = Duration::ZERO;
+            let is_due = since_space >= SPACE_INTERVAL;
+            if is_due || self.host.with_worker(|worker| worker.wants_measurement()) {
                 let measure =
                     |worker: WorkerView<'_>| measurements::for_admission(&self.host, &worker);
                 self.host.handle(Input::Measured(self.host.with_worker(measure)));
+            }
+            if is_due {
+                since_space = Duration::ZERO;
                 queues::survey(&self.host);
                 self.announce_status();
             }

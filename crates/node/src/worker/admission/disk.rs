@@ -41,6 +41,10 @@ pub(in crate::worker) enum Full {
 pub(in crate::worker) struct DiskAdmission {
     /// How much this worker's shards may grow until the host measures the disk again.
     growth_max: u64,
+    /// The value of `growth_max` after the host's last measurement.
+    measured: u64,
+    /// Another node waits for the announcement of a new measurement.
+    is_asked: bool,
     /// Free space at the host's last measurement, including the reserve.
     pub(in crate::worker) free: u64,
     /// A store up to this size has a whole second copy reserved, for a snapshot from its leader.
@@ -65,6 +69,8 @@ impl Default for DiskAdmission {
     fn default() -> Self {
         Self {
             growth_max: u64::MAX,
+            measured: 0,
+            is_asked: false,
             free: u64::MAX,
             copy_bytes_max: u64::MAX,
             owned_at: None,
@@ -290,11 +296,21 @@ impl Worker {
     /// Sets how many bytes this worker's shards may grow until the next call. Returns whether this node's disk refused a put since the last
     /// call.
     pub fn set_growth_max(&mut self, bytes: u64) -> bool {
-        self.disk.change(|disk| disk.growth_max = bytes);
+        self.disk.change(|disk| (disk.growth_max, disk.measured) = (bytes, bytes));
+        if std::mem::take(&mut self.disk.is_asked) {
+            self.disk.announce_soon();
+        }
         if self.is_full() {
             self.flush_shrunk();
         }
         std::mem::take(&mut self.disk.refused)
+    }
+
+    /// Whether the host should measure the disk before the regular time. Otherwise, a burst of puts would use up the measured space, and be
+    /// refused although the disk is not full.
+    #[must_use]
+    pub fn wants_measurement(&self) -> bool {
+        self.disk.is_asked || self.disk.growth_max < self.disk.measured / 2
     }
 
     /// Sets the free space of the disk, including the reserve.
@@ -323,12 +339,24 @@ impl Worker {
 
     pub(in crate::worker) fn tick_disk(&mut self, now: Monotonic) {
         let nodes = self.placement.nodes();
+        let running_low = self.disk.peers.take_running_low();
+        if !running_low.is_empty() {
+            self.disk.announce_soon();
+        }
         let Some(announced) = self.disk.announcement(now, nodes) else { return };
         let (worker, workers) = (self.config.source.0.into(), self.config.workers.into());
         let room = (worker == 0).then(|| self.own_room().map(Into::into).unwrap_or_default());
         for node in nodes {
             let wanted_bytes = self.disk.eviction.wanted_of(now, *node);
-            let space = peer::DiskSpace { worker, workers, wanted_bytes, room, ..announced };
+            let wants_measurement = running_low.contains(node);
+            let space = peer::DiskSpace {
+                worker,
+                workers,
+                wanted_bytes,
+                room,
+                wants_measurement,
+                ..announced
+            };
             self.outbox.frame(*node, Channel::Consensus).disk_space = Some(space);
         }
     }
@@ -352,6 +380,7 @@ impl Worker {
         self.disk.eviction.handle_announced(now, from, space);
         self.disk.rooms.handle_announced(from, space);
         self.disk.peers.handle_stop(from, space.stops);
+        self.disk.is_asked |= space.wants_measurement;
     }
 
     /// Whether this node's disk counts as full: it has almost no space for growth, or less than a recently refused put needed.

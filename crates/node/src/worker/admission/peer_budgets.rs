@@ -30,6 +30,8 @@ const REFUSED_FOR: Duration = Duration::from_secs(10);
 pub(crate) struct PeerDiskSpace {
     /// Bytes of growth that this worker has admitted since its start.
     admitted: u64,
+    /// The value of `admitted` at the last call of [`Self::take_running_low`].
+    checked: u64,
     nodes: BTreeMap<NodeNumber, Workers>,
     /// The smallest limit of all nodes.
     lowest: u64,
@@ -53,7 +55,7 @@ struct Workers {
 
 impl Default for PeerDiskSpace {
     fn default() -> Self {
-        Self { admitted: 0, nodes: BTreeMap::new(), lowest: u64::MAX, refused: None }
+        Self { admitted: 0, checked: 0, nodes: BTreeMap::new(), lowest: u64::MAX, refused: None }
     }
 }
 
@@ -134,6 +136,23 @@ impl PeerDiskSpace {
     /// Counts an admitted growth.
     pub(crate) fn admit(&mut self, bytes: u64) {
         self.admitted = self.admitted.saturating_add(bytes);
+    }
+
+    /// The nodes of whose announced space more than half is used. The result is empty if nothing was admitted since the last call. A node
+    /// that has announced no space is left out, because it announces at once when it has space again.
+    pub(crate) fn take_running_low(&mut self) -> BTreeSet<NodeNumber> {
+        if std::mem::replace(&mut self.checked, self.admitted) == self.admitted {
+            return BTreeSet::new();
+        }
+        let runs_low = |workers: &Workers| {
+            workers
+                .until
+                .values()
+                .zip(workers.announced.values())
+                .any(|(until, [_, bytes])| until.saturating_sub(self.admitted) < bytes / 2)
+        };
+        let low = self.nodes.iter().filter(|(_, workers)| !workers.silent && runs_low(workers));
+        low.map(|(node, _)| *node).collect()
     }
 
     /// Whether every node with announcements has space for this many bytes.

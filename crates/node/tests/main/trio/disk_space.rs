@@ -310,3 +310,30 @@ fn a_full_log_keeps_space_for_its_compaction() {
     trio.until("the full node catches up", |trio| !lags(trio));
     trio.check_equal(SHARDS[0], &[0, 1, 2]);
 }
+
+#[test]
+fn a_burst_asks_for_measurements_before_it_has_used_up_the_space() {
+    const SPACE: u64 = 2_000_000;
+    for is_leader_small in [true, false] {
+        let (mut trio, leader, followers) = begin(79);
+        let small = if is_leader_small { vec![leader] } else { followers.to_vec() };
+        for node in &small {
+            trio.node(*node).worker().set_growth_max(SPACE);
+        }
+        trio.run(Duration::from_millis(1_100));
+        let mut measurements = 0;
+        // These puts are charged four times the space within a second. Flushes free the space as fast as the puts use it.
+        for _ in 0..20 {
+            put(&mut trio, leader, 200_000).unwrap();
+            trio.run(Duration::from_millis(40));
+            for node in &small {
+                if trio.node(*node).worker().wants_measurement() {
+                    trio.node(*node).worker().set_growth_max(SPACE);
+                    measurements += 1;
+                }
+            }
+        }
+        assert!(measurements <= 10 * small.len(), "{measurements}");
+        assert_eq!(trio.node(leader).worker().full_nodes(), []);
+    }
+}

@@ -1,6 +1,7 @@
 //! Disks that fail and disks that are full.
 
 mod btrfs;
+mod bursts;
 mod failing;
 pub(crate) mod full;
 mod quota;

@@ -72,9 +72,10 @@ pub(crate) async fn execute(
             Err(failure) => failure,
         };
         // A node without a majority refuses a cut just before the deadline. The other endpoints are not to blame if the rest is too short.
+        let is_silent = matches!(failure, Failure::TimedOut { .. });
         let has_stalled = match call.needs_all_time() {
-            true => began.elapsed() >= fair_share,
-            false => matches!(failure, Failure::TimedOut { .. }),
+            true => began.elapsed() >= fair_share || is_silent && made == 0,
+            false => is_silent,
         };
         if has_stalled {
             retries.handle_stall(first, endpoint, pools.len());

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prost::Message;
-use ringfort_client::Client;
+use ringfort_client::{Client, Options};
 use ringfort_request::{BackupCall, BackupStep, Origin, TakeCut};
 
 use crate::fake::{Act, Fake, client};
@@ -91,4 +91,21 @@ async fn the_next_cut_begins_after_the_node_that_has_used_up_the_time() {
     }
     assert_eq!([&down, &cut_off].map(|fake| fake.seen().len()), [1, 1]);
     assert!(!distant.seen().is_empty());
+}
+
+#[tokio::test]
+async fn the_next_cut_begins_after_an_endpoint_that_completes_no_connection() {
+    // One connection fills the queue of this listener, so the kernel answers no further one.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let listener = socket.listen(0).unwrap();
+    let silent = listener.local_addr().unwrap();
+    let _queued = tokio::net::TcpStream::connect(silent).await.unwrap();
+    let refusing = always(OTHER_CLUSTER).await;
+    let options = Options { connect_timeout: Duration::from_secs(1), ..Options::default() };
+    let client = Client::new(&[silent.into(), refusing.endpoint.clone()], options).unwrap();
+    for attempts in [2, 1] {
+        let cut = client.backup_call_with(Bytes::new(), Duration::from_secs(60), true).await;
+        assert_eq!(cut.unwrap_err().attempts, attempts);
+    }
 }

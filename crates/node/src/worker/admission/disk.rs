@@ -45,6 +45,8 @@ pub(in crate::worker) struct DiskAdmission {
     measured: u64,
     /// Another node waits for the announcement of a new measurement.
     is_asked: bool,
+    /// The nodes that the next announcement asks for a measurement.
+    to_ask: BTreeSet<NodeNumber>,
     /// Free space at the host's last measurement, including the reserve.
     pub(in crate::worker) free: u64,
     /// A store up to this size has a whole second copy reserved, for a snapshot from its leader.
@@ -71,6 +73,7 @@ impl Default for DiskAdmission {
             growth_max: u64::MAX,
             measured: 0,
             is_asked: false,
+            to_ask: BTreeSet::new(),
             free: u64::MAX,
             copy_bytes_max: u64::MAX,
             owned_at: None,
@@ -297,7 +300,10 @@ impl Worker {
     /// call.
     pub fn set_growth_max(&mut self, bytes: u64) -> bool {
         self.disk.change(|disk| (disk.growth_max, disk.measured) = (bytes, bytes));
-        if std::mem::take(&mut self.disk.is_asked) {
+        // Other nodes are asked only after a measurement, because the announcement that asks must not repeat used-up figures.
+        let running_low = self.disk.peers.take_running_low(self.growth_under_way());
+        self.disk.to_ask.extend(running_low);
+        if std::mem::take(&mut self.disk.is_asked) || !self.disk.to_ask.is_empty() {
             self.disk.announce_soon();
         }
         if self.is_full() {
@@ -310,7 +316,16 @@ impl Worker {
     /// refused although the disk is not full.
     #[must_use]
     pub fn wants_measurement(&self) -> bool {
-        self.disk.is_asked || self.disk.growth_max < self.disk.measured / 2
+        // A measurement does not show the puts that are under way, so it would grant their space a second time.
+        let (disk, under_way) = (&self.disk, self.growth_under_way());
+        disk.is_asked
+            || disk.growth_max.saturating_add(under_way) < disk.measured / 2
+            || disk.peers.running_low(under_way).next().is_some()
+    }
+
+    /// The growth of the commands that are admitted, but not yet applied.
+    fn growth_under_way(&self) -> u64 {
+        super::growth(self.replicas.load().bytes as u64)
     }
 
     /// Sets the free space of the disk, including the reserve.
@@ -339,16 +354,12 @@ impl Worker {
 
     pub(in crate::worker) fn tick_disk(&mut self, now: Monotonic) {
         let nodes = self.placement.nodes();
-        let running_low = self.disk.peers.take_running_low();
-        if !running_low.is_empty() {
-            self.disk.announce_soon();
-        }
         let Some(announced) = self.disk.announcement(now, nodes) else { return };
         let (worker, workers) = (self.config.source.0.into(), self.config.workers.into());
         let room = (worker == 0).then(|| self.own_room().map(Into::into).unwrap_or_default());
         for node in nodes {
             let wanted_bytes = self.disk.eviction.wanted_of(now, *node);
-            let wants_measurement = running_low.contains(node);
+            let wants_measurement = self.disk.to_ask.contains(node);
             let space = peer::DiskSpace {
                 worker,
                 workers,
@@ -359,6 +370,7 @@ impl Worker {
             };
             self.outbox.frame(*node, Channel::Consensus).disk_space = Some(space);
         }
+        self.disk.to_ask.clear();
     }
 
     /// Handles another node's announcement of its free space.

@@ -30,8 +30,8 @@ const REFUSED_FOR: Duration = Duration::from_secs(10);
 pub(crate) struct PeerDiskSpace {
     /// Bytes of growth that this worker has admitted since its start.
     admitted: u64,
-    /// The value of `admitted` at the last call of [`Self::take_running_low`].
-    checked: u64,
+    /// The value of `admitted` when nodes were last asked for a measurement.
+    asked_at: u64,
     nodes: BTreeMap<NodeNumber, Workers>,
     /// The smallest limit of all nodes.
     lowest: u64,
@@ -55,7 +55,7 @@ struct Workers {
 
 impl Default for PeerDiskSpace {
     fn default() -> Self {
-        Self { admitted: 0, checked: 0, nodes: BTreeMap::new(), lowest: u64::MAX, refused: None }
+        Self { admitted: 0, asked_at: 0, nodes: BTreeMap::new(), lowest: u64::MAX, refused: None }
     }
 }
 
@@ -138,21 +138,25 @@ impl PeerDiskSpace {
         self.admitted = self.admitted.saturating_add(bytes);
     }
 
-    /// The nodes of whose announced space more than half is used. The result is empty if nothing was admitted since the last call. A node
-    /// that has announced no space is left out, because it announces at once when it has space again.
-    pub(crate) fn take_running_low(&mut self) -> BTreeSet<NodeNumber> {
-        if std::mem::replace(&mut self.checked, self.admitted) == self.admitted {
-            return BTreeSet::new();
-        }
-        let runs_low = |workers: &Workers| {
-            workers
-                .until
-                .values()
-                .zip(workers.announced.values())
-                .any(|(until, [_, bytes])| until.saturating_sub(self.admitted) < bytes / 2)
+    /// The nodes that should measure their space early: more than half of it is used, without the growth that is still `under_way`. The result
+    /// is empty if nothing was admitted since nodes were last asked.
+    pub(crate) fn running_low(&self, under_way: u64) -> impl Iterator<Item = NodeNumber> {
+        let written = self.admitted.saturating_sub(under_way);
+        let runs_low = move |workers: &Workers| {
+            let mut figures = workers.until.values().zip(workers.announced.values());
+            figures.any(|(until, [_, bytes])| until.saturating_sub(written) < bytes / 2)
         };
-        let low = self.nodes.iter().filter(|(_, workers)| !workers.silent && runs_low(workers));
-        low.map(|(node, _)| *node).collect()
+        let nodes = self.nodes.iter().filter(|_| self.admitted > self.asked_at);
+        nodes.filter(move |(_, of)| !of.silent && runs_low(of)).map(|(node, _)| *node)
+    }
+
+    /// Returns the nodes of [`Self::running_low`], which the caller is going to ask.
+    pub(crate) fn take_running_low(&mut self, under_way: u64) -> BTreeSet<NodeNumber> {
+        let nodes = BTreeSet::from_iter(self.running_low(under_way));
+        if !nodes.is_empty() {
+            self.asked_at = self.admitted;
+        }
+        nodes
     }
 
     /// Whether every node with announcements has space for this many bytes.

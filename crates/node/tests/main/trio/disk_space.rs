@@ -311,29 +311,64 @@ fn a_full_log_keeps_space_for_its_compaction() {
     trio.check_equal(SHARDS[0], &[0, 1, 2]);
 }
 
+const SMALL: u64 = 2_000_000;
+
+/// Gives these nodes a small disk, and waits until they have announced that.
+fn set_small(trio: &mut Trio, nodes: &[u16]) {
+    for node in nodes {
+        trio.node(*node).worker().set_growth_max(SMALL);
+    }
+    trio.run(Duration::from_millis(1_100));
+}
+
 #[test]
 fn a_burst_asks_for_measurements_before_it_has_used_up_the_space() {
-    const SPACE: u64 = 2_000_000;
     for is_leader_small in [true, false] {
-        let (mut trio, leader, followers) = begin(79);
-        let small = if is_leader_small { vec![leader] } else { followers.to_vec() };
-        for node in &small {
-            trio.node(*node).worker().set_growth_max(SPACE);
-        }
-        trio.run(Duration::from_millis(1_100));
+        let (mut trio, leader, [one, other]) = begin(79);
+        let small = if is_leader_small { vec![leader] } else { vec![one, other] };
+        set_small(&mut trio, &small);
         let mut measurements = 0;
-        // These puts are charged four times the space within a second. Flushes free the space as fast as the puts use it.
+        // These puts are charged twice the space within a second. Flushes free the space as fast as the puts use it.
         for _ in 0..20 {
-            put(&mut trio, leader, 200_000).unwrap();
-            trio.run(Duration::from_millis(40));
-            for node in &small {
-                if trio.node(*node).worker().wants_measurement() {
-                    trio.node(*node).worker().set_growth_max(SPACE);
+            put(&mut trio, leader, 100_000).unwrap();
+            for node in [leader, one, other] {
+                let worker = trio.node(node).worker();
+                if worker.wants_measurement() {
+                    worker.set_growth_max(if small.contains(&node) { SMALL } else { u64::MAX });
                     measurements += 1;
                 }
             }
+            trio.run(Duration::from_millis(40));
         }
-        assert!(measurements <= 10 * small.len(), "{measurements}");
+        assert!(measurements <= 20, "{measurements} of 60 possible measurements");
         assert_eq!(trio.node(leader).worker().full_nodes(), []);
     }
+}
+
+#[test]
+fn puts_that_are_still_under_way_ask_for_no_measurement() {
+    let (mut trio, leader, _) = begin(79);
+    set_small(&mut trio, &[0, 1, 2]);
+    let (now, value) = (trio.now, Bytes::from(vec![7; 600_000]));
+    let operation = Operation::Put { key: a_key(), value, ttl: None, condition: Condition::Always };
+    trio.asked.insert(1_000, a_key());
+    let worker = trio.node(leader).worker();
+    worker
+        .write(now, &context(now), &Write { operation, identity: Identity::None }, 1_000)
+        .unwrap();
+    assert!(!worker.wants_measurement());
+    trio.settle();
+    assert!(trio.node(leader).worker().wants_measurement());
+}
+
+/// A leader judges the memory of a node by its last two announcements, one of which has to follow a measurement.
+#[test]
+fn a_leader_asks_other_nodes_only_after_its_own_measurement() {
+    let (mut trio, leader, [one, _]) = begin(79);
+    set_small(&mut trio, &[one]);
+    put(&mut trio, leader, 600_000).unwrap();
+    trio.run(Duration::from_millis(60));
+    assert!(!trio.node(one).worker().wants_measurement());
+    set_space(&mut trio, leader, u64::MAX);
+    assert!(trio.node(one).worker().wants_measurement());
 }

@@ -56,6 +56,7 @@ const SLEEPS: &[(&str, &str)] = &[
     ("crates/client/src/routing/primary.rs", "the pause before a retry"),
     ("crates/client/src/routing/execute.rs", "the pause before a retry"),
     ("crates/client/src/routing/monitor.rs", "the intervals of health checks and refreshes"),
+    ("crates/client/tests/main/fake.rs", "a late answer is the fault that a test injects"),
     ("crates/client/tests/main/nodes.rs", "polls a condition without blocking the runtime"),
     (
         "testing/system/tests/command_line/library/mod.rs",

@@ -142,9 +142,9 @@ pub struct MirrorAnswer {
     /// The newest position in the shard's own history.
     #[prost(uint64, tag = 6)]
     pub history_end: u64,
-    /// The present size of that history.
+    /// The part of that history which the shard would keep if a lack of room halved the budget of all histories.
     #[prost(uint64, tag = 7)]
-    pub history_bytes: u64,
+    pub history_safe_bytes: u64,
     /// The size that the history may reach however much the other shards record. 0 from a leader of version 0.3.0.
     #[prost(uint64, tag = 8)]
     pub history_share_bytes: u64,

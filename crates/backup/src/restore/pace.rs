@@ -92,9 +92,9 @@ impl<'a> Pace<'a> {
             let state = self.calls.call(shard, MirrorRead::default()).await?;
             let mut windows = self.windows.borrow_mut();
             let window = windows.entry(shard).or_default();
-            // A shard that records more than the others keeps more than its share.
+            // A shard that records more than the others may keep more than its share.
             window.bytes_max =
-                state.history_share_bytes.max(state.history_bytes) / HISTORY_PER_WINDOW;
+                state.history_share_bytes.max(state.history_safe_bytes) / HISTORY_PER_WINDOW;
             // A shard that records nothing has nothing to wait for.
             window.loads.extend((state.history_end > 0).then_some((state.history_end, bytes)));
         }

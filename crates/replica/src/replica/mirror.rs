@@ -61,7 +61,7 @@ impl Replica {
             age_ms: self.age_ms(now),
             age_ms_max: self.age_ms_max(now),
             history_end: machine.history().end,
-            history_bytes: self.history_bytes(),
+            history_safe_bytes: self.history_bytes(),
             ..MirrorAnswer::default()
         })
     }

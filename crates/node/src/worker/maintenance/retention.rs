@@ -47,6 +47,8 @@ pub(in crate::worker) struct Retention {
     trims: u64,
     /// The size that each history may reach, whatever the sizes of the other histories.
     pub(in crate::worker) share_bytes: u64,
+    /// The size to which the largest histories would be cut if the budget were halved now.
+    pub(in crate::worker) halved_bytes_max: u64,
 }
 
 pub(in crate::worker) fn tick(worker: &mut Worker, now: Monotonic) {
@@ -70,6 +72,8 @@ fn survey(retention: &mut Retention, worker: &mut Worker, now: Monotonic) {
     let mut sizes: Vec<_> = worker.replicas.groups().iter().filter_map(size_of).collect();
     let budget = budget(retention, worker, now, &sizes);
     retention.share_bytes = budget / worker.replicas.groups().len().max(1) as u64;
+    sizes.sort_unstable();
+    retention.halved_bytes_max = level(sizes.iter().map(|(bytes, _)| *bytes), budget / 2);
     let has_room = retention.halvings == 0;
     let spared = |replica: &Replica| if has_room { replica.spared_history_bytes(now) } else { 0 };
     for (bytes, group) in &mut sizes {

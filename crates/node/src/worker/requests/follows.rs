@@ -224,7 +224,10 @@ fn try_read(
                 match &mut **shard {
                     ShardAnswer::Backup(page) => page.restraint = worker.pace.restraint(now).0,
                     ShardAnswer::Mirror(state) => {
-                        state.history_share_bytes = worker.replicas.retention.share_bytes;
+                        let retention = &worker.replicas.retention;
+                        state.history_share_bytes = retention.share_bytes;
+                        state.history_safe_bytes =
+                            state.history_safe_bytes.min(retention.halved_bytes_max);
                     }
                     _ => {}
                 }

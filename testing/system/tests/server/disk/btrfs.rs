@@ -80,7 +80,9 @@ fn run(server: &mut Server, disk: &Path) -> Result<()> {
     let mut client = server.client();
     let warnings = warnings(&mut client)?;
     ensure!(is_cow(&warnings), "{warnings:?}");
-    ensure!(server.log_text().contains("chattr +C"), "the log says what helps");
+    wait_until("the log to say what helps", TIMEOUT, || {
+        Ok(server.log_text().contains("chattr +C").then_some(()))
+    })?;
     ensure!(server.terminate()?.success());
     Ok(())
 }

@@ -158,7 +158,10 @@ fn run(server: &mut Server, disk: &Path) -> Result<()> {
     fs::remove_file(disk.join("ballast"))?;
     await_room(&mut client, stored)?;
     expect_told(&mut client, false)?;
-    let log = server.log_text();
+    // Another thread writes the log, so a line can appear later than the status that it tells of.
+    let log = wait_until("the log to tell of the space", HEAL_DEADLINE, || {
+        Ok(Some(server.log_text()).filter(|log| log.contains("the disk has free space again")))
+    })?;
     let count = |text: &str| log.lines().filter(|line| line.contains(text)).count();
     ensure!(
         count("is full, puts that need this disk are refused") == 1

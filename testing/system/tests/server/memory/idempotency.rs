@@ -65,6 +65,7 @@ fn a_busy_counter_leaves_memory_for_the_answers_of_other_keys() -> Result<()> {
     let said = String::from_utf8(doctor.stdout)?;
     let (_, rest) = said.split_once(WARNING).with_context(|| said.clone())?;
     ensure!(rest.contains("remedy    use sessions"), "{said}");
-    ensure!(server.log_text().contains(WARNING));
-    Ok(())
+    wait_until("the warning in the log", TIMEOUT, || {
+        Ok(server.log_text().contains(WARNING).then_some(()))
+    })
 }

@@ -80,7 +80,10 @@ impl Episode {
     pub(crate) fn run(mut self, site: &mut Site, archive: Option<&Archive>) -> Result<()> {
         // A power loss has the most to lose while writes are served. Some meet nodes that are still starting.
         let is_patient = self.random.percent(80);
-        if self.kinds().any(|fault| fault > Fault::KillAll || fault == Fault::KillAll && is_patient)
+        // Without the struck node, a shard has a majority only if the repairs after earlier faults have ended.
+        let judges_mirror = is_patient && self.kinds().eq([Fault::Lasting]);
+        if judges_mirror
+            || self.kinds().any(|it| it > Fault::KillAll || it == Fault::KillAll && is_patient)
         {
             await_health(site)?;
         }
@@ -110,7 +113,7 @@ impl Episode {
         } else {
             std::thread::sleep(self.time);
         }
-        if self.kinds().eq([Fault::Lasting]) {
+        if judges_mirror {
             // The mirror needs a cut of all shards.
             await_mirror(site, MIRROR_NODES)
                 .context("during a lasting fault")

@@ -142,7 +142,7 @@ pub struct MirrorAnswer {
     /// The newest position in the shard's own history.
     #[prost(uint64, tag = 6)]
     pub history_end: u64,
-    /// The part of that history which the shard would keep if a lack of room halved the budget of all histories.
+    /// The part of that history which the shard would keep in the first second of a lack of room.
     #[prost(uint64, tag = 7)]
     pub history_safe_bytes: u64,
     /// The size that the history may reach however much the other shards record. 0 from a leader of version 0.3.0.

@@ -47,7 +47,7 @@ pub(in crate::worker) struct Retention {
     trims: u64,
     /// The size that each history may reach, whatever the sizes of the other histories.
     pub(in crate::worker) share_bytes: u64,
-    /// The size to which the largest histories would be cut if the budget were halved now.
+    /// The size to which the largest histories would be cut if a node lacked room now.
     pub(in crate::worker) halved_bytes_max: u64,
 }
 
@@ -70,10 +70,10 @@ fn survey(retention: &mut Retention, worker: &mut Worker, now: Monotonic) {
             .filter(|(bytes, _)| *bytes > 0)
     };
     let mut sizes: Vec<_> = worker.replicas.groups().iter().filter_map(size_of).collect();
-    let budget = budget(retention, worker, now, &sizes);
+    let (budget, squeezed) = budgets(retention, worker, now, &sizes);
     retention.share_bytes = budget / worker.replicas.groups().len().max(1) as u64;
     sizes.sort_unstable();
-    retention.halved_bytes_max = level(sizes.iter().map(|(bytes, _)| *bytes), budget / 2);
+    retention.halved_bytes_max = level(sizes.iter().map(|(bytes, _)| *bytes), squeezed);
     let has_room = retention.halvings == 0;
     let spared = |replica: &Replica| if has_room { replica.spared_history_bytes(now) } else { 0 };
     for (bytes, group) in &mut sizes {
@@ -114,32 +114,35 @@ fn survey(retention: &mut Retention, worker: &mut Worker, now: Monotonic) {
     }
 }
 
-/// The bytes for all histories of a worker, which have these sizes.
-fn budget(
+/// The bytes for all histories of a worker, which have these sizes: now, and after a lack of room.
+fn budgets(
     retention: &mut Retention,
     worker: &Worker,
     now: Monotonic,
     sizes: &[(u64, GroupId)],
-) -> u64 {
+) -> (u64, u64) {
     let memory = Some(worker.disk.memory.limit())
         .filter(|limit| *limit > 0 && worker.disk.memory.holds_data());
     let whole =
         worker.config.history.bytes_max.min(memory.map_or(u64::MAX, |limit| limit / MEMORY_SHARE))
             / u64::from(worker.config.workers);
     let least = whole.min(SQUEEZED_BYTES_MIN);
+    let total: u64 = sizes.iter().map(|(bytes, _)| bytes).sum();
+    // A lack of room halves the budget until the budget is below the present size.
+    let squeezing = (whole / total.max(1)).max(1).ilog2() + 1;
     if now.since(retention.decided) >= PAUSE {
-        let total: u64 = sizes.iter().map(|(bytes, _)| bytes).sum();
         let lacks_room = |(_, group): &(u64, GroupId)| {
             let configuration = || Some(worker.replicas.get(*group).ok()?.replica.configuration());
             worker.disk.lacks_room(worker.config.node, *group, configuration, total)
         };
         let halvings = match total > least && sizes.iter().any(lacks_room) {
-            true => (whole / total).max(1).ilog2() + 1,
+            true => squeezing,
             false => retention.halvings.saturating_sub(1),
         };
         (retention.halvings, retention.decided) = (halvings, now);
     }
-    (whole >> retention.halvings).max(least)
+    let after = |halvings| whole.unbounded_shr(halvings).max(least);
+    (after(retention.halvings), after(squeezing))
 }
 
 /// The size to which the largest of some ascending sizes have to be cut, so that their sum is within a budget.

@@ -350,23 +350,23 @@ fn a_cut_of_a_mirror_has_the_time_and_the_closed_range_of_its_source() {
 
 /// A restore runs ahead of the mirror by a part of this figure, so the figure must hold when a node gets short of room.
 #[test]
-fn a_shard_tells_a_restore_how_much_history_half_of_the_budget_would_keep() {
+fn a_shard_tells_a_restore_how_much_history_a_lack_of_room_would_leave() {
     let mut run = usual_cluster(6, 3, SHARDS, |formed| formed);
     run.clients.script_only = true;
-    run.clients.watchers.history.bytes_max = 64_000;
+    run.clients.watchers.history.bytes_max = 4_800_000;
     let mut scene = Scene::new(run);
     let mut safe_after = |shard: u32, kilobytes: usize| {
         scene.read(0, shard, None).unwrap();
-        for _ in 0..kilobytes / 2 {
-            scene.run.send_until_answered(0, key_in(shard), put(2_000, None));
+        for _ in 0..kilobytes / 20 {
+            scene.run.send_until_answered(0, key_in(shard), put(20_000, None));
             scene.run.await_calls();
         }
         scene.run.pass(SECOND);
         scene.ask(0, 0, MirrorRead::default()).unwrap().history_safe_bytes / 1_000
     };
-    let alone = safe_after(0, 28);
-    assert!((28..32).contains(&alone), "{alone}");
-    // Both histories fit into the budget. Half of the budget has to hold the smaller history too.
-    let beside_another = safe_after(1, 12);
-    assert!((18..=20).contains(&beside_another), "{beside_another}");
+    // The history fits into half of the budget, so a lack of room would leave a quarter.
+    assert_eq!(safe_after(0, 2_000), 1_200);
+    // Both histories together exceed half of the budget. That half has to hold the smaller history too.
+    let beside_another = safe_after(1, 800);
+    assert!((1_580..=1_600).contains(&beside_another), "{beside_another}");
 }

@@ -570,6 +570,12 @@ pub trait StorageEngine: Send {
         true
     }
 
+    /// Identifies the present write stall, in which changes wait for [room](StorageEngine::has_room). The number changes as soon as any
+    /// store has taken changes.
+    fn write_stall(&self) -> Option<u64> {
+        None
+    }
+
     /// Returns the next job. The host runs it on a thread that may wait for the disk.
     fn poll_job(&mut self) -> Option<Job> {
         None

@@ -118,6 +118,8 @@ pub struct TableEngine {
     buffered: usize,
     /// Groups whose writes wait for a flush.
     held: BTreeSet<GroupId>,
+    /// How often writes did not have to wait.
+    admissions: u64,
     guards: TableGuards,
     /// Reads that waited for the disk.
     blocked: Cell<u64>,
@@ -162,6 +164,7 @@ impl TableEngine {
             stats: EngineStats::default(),
             buffered: 0,
             held: BTreeSet::new(),
+            admissions: 0,
             guards: TableGuards::default(),
             blocked: Cell::new(0),
             scratch: Vec::new(),
@@ -530,6 +533,10 @@ impl StorageEngine for TableEngine {
 
     fn has_room(&mut self, group: GroupId) -> bool {
         self.admits(group)
+    }
+
+    fn write_stall(&self) -> Option<u64> {
+        (!self.held.is_empty()).then_some(self.admissions)
     }
 
     fn poll_job(&mut self) -> Option<Job> {

@@ -223,6 +223,7 @@ impl Driver {
                 }
                 self.meter.excuse(worker.take_redis_pause());
                 self.meter.handle_tick(self.now);
+                self.meter.handle_write_stall(worker.engine_mut().write_stall());
                 self.coordinator.handle_tick(now);
                 self.tick_member(now);
             }

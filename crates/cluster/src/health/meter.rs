@@ -1,4 +1,4 @@
-//! Measures how long one worker waits for the log and for the processor.
+//! Measures how long one worker waits for the log, for the flushes of its engine and for the processor.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,6 +14,8 @@ const TICK: Duration = Duration::from_millis(20);
 const WAITED_MAX: Duration = Duration::from_millis(500);
 /// Slow writes are forgotten after this time without a write.
 const IDLE: Duration = Duration::from_secs(10);
+/// The disk is slow when the engine has taken no changes for this long, because its buffers await their flushes.
+pub(super) const WRITE_STALL_MAX: Duration = Duration::from_secs(2);
 /// A late tick counts with at most this time: a single pause that is over says nothing about the future.
 const PAUSE_MAX: Duration = Duration::from_millis(400);
 /// The processor is slow when late ticks have taken this much more time than the others.
@@ -24,6 +26,8 @@ const LATE_MAX: Duration = Duration::from_millis(1_000);
 pub struct Vitals {
     /// The longest wait for the log or the processor.
     pub(crate) delay: Duration,
+    /// The longest write stall of the engine. Short stalls are the usual answer to a heavy load, and are left out.
+    pub(crate) write_stall: Option<Duration>,
     /// The longest time by which a tick was late.
     pub late: Duration,
     pub(crate) has_slow_disk: bool,
@@ -45,6 +49,8 @@ pub struct Meter {
     written: Duration,
     waited: Duration,
     late: Duration,
+    /// The present write stall of the engine, and when it began.
+    write_stall: Option<(u64, Duration)>,
     vitals: Vitals,
 }
 
@@ -91,6 +97,17 @@ impl Meter {
             self.vitals.has_slow_processor |= self.late >= LATE_MAX;
         } else {
             self.late = self.late.saturating_sub(gap);
+        }
+    }
+
+    /// Handles the number of the engine's present write stall, after each tick.
+    pub fn handle_write_stall(&mut self, stall: Option<u64>) {
+        let known = self.write_stall.filter(|(known, _)| Some(*known) == stall);
+        self.write_stall = known.or(stall.map(|stall| (stall, self.time)));
+        let age = known.map_or(Duration::ZERO, |(_, began)| self.time - began);
+        if age >= WRITE_STALL_MAX {
+            self.vitals.write_stall = self.vitals.write_stall.max(Some(age));
+            self.vitals.has_slow_disk = true;
         }
     }
 
@@ -177,6 +194,21 @@ mod tests {
             bench.run(20);
             assert_eq!(bench.found(), (true, false), "before the write has ended");
         });
+    }
+
+    #[test]
+    fn a_disk_is_slow_during_a_long_write_stall_but_not_during_many_short_ones() {
+        let mut bench = Bench::default();
+        let mut stall = |number, millis| {
+            for _ in 0..millis / 20 {
+                bench.run(20);
+                bench.meter.handle_write_stall(number);
+            }
+            bench.found().0
+        };
+        assert_eq!([1, 2, 3].map(|number| stall(Some(number), 1_900)), [false; 3]);
+        assert!(stall(Some(3), 200));
+        assert!(!stall(None, 3_000));
     }
 
     #[test]

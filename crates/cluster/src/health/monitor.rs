@@ -8,7 +8,7 @@ use ringfort_types::{Monotonic, NodeNumber};
 use super::clock::Clocks;
 use super::disk::{Disk, DiskWork};
 use super::grades::{Graded, Grades};
-use super::meter::{SLOW, Vitals};
+use super::meter::{SLOW, Vitals, WRITE_STALL_MAX};
 use super::report::Health;
 use crate::control::ClusterMap;
 use crate::links::{BadLink, LinkFault};
@@ -53,6 +53,8 @@ pub struct Monitor {
     period_began: Monotonic,
     /// The longest delay of the last period and of the present one.
     delays: [Duration; 2],
+    /// The length of the latest long write stall of an engine, and when that was reported.
+    write_stall: Option<(Duration, Monotonic)>,
     /// Requests of the present period.
     requests: u64,
     clocks: Clocks,
@@ -88,6 +90,7 @@ impl Monitor {
     pub fn handle_vitals(&mut self, now: Monotonic, worker: usize, vitals: Vitals) {
         self.workers.insert(worker, self.clock.at(now));
         self.delays[1] = self.delays[1].max(vitals.delay);
+        self.write_stall = vitals.write_stall.map(|length| (length, now)).or(self.write_stall);
         self.requests += vitals.requests;
         for (is_found, at) in [
             (vitals.has_slow_disk, &mut self.slow_disk),
@@ -148,12 +151,19 @@ impl Monitor {
             let requests = u128::from(std::mem::take(&mut self.requests));
             let rate = requests * 1_000 / period.as_millis();
             self.own.requests_per_second = u64::try_from(rate).unwrap_or(u64::MAX);
-            self.own.clock_offset_ms = unix_ms.map_or(0, |own| self.clocks.offset_ms(now, own));
+            let admits_offset =
+                |node| self.others.get(&node).is_some_and(|(it, _)| it.clock_offset_ms != 0);
+            self.own.clock_offset_ms =
+                unix_ms.map_or(0, |own| self.clocks.offset_ms(now, own, admits_offset));
             (self.period_began, self.delays) = (now, [self.delays[1], Duration::ZERO]);
         }
         let (of_disk, is_disk_slow) = self.disk.judge(time, self.rules);
         self.slow_disk = is_disk_slow.then_some(now).or(self.slow_disk);
-        self.delays[1] = self.delays[1].max(of_disk);
+        // A heavy load can cause write stalls too, so they make a node very slow, but never stuck.
+        // A stall counts until the next one can be reported.
+        let stall = self.write_stall.filter(|(_, at)| now.since(*at) < WRITE_STALL_MAX);
+        let stall = stall.map_or(Duration::ZERO, |(length, _)| length.min(election_timeout / 2));
+        self.delays[1] = self.delays[1].max(of_disk).max(stall);
         let within = |at: Option<Monotonic>, time| at.is_some_and(|at| now.since(at) < time);
         let own = &mut self.own;
         own.delay = self.delays[0].max(self.delays[1]);
@@ -232,5 +242,20 @@ mod tests {
             [later[5], later[10], later[109]],
             [(false, false), (true, false), (true, true)]
         );
+    }
+
+    #[test]
+    fn repeated_write_stalls_make_a_node_very_slow_but_not_stuck() {
+        let mut monitor = Monitor::default();
+        let mut meter = crate::Meter::default();
+        for tick in 0..1_500 {
+            let now = Monotonic(tick * 20_000_000);
+            meter.handle_tick(now);
+            // Each stall lasts for 5 s.
+            meter.handle_write_stall(Some(tick / 250));
+            monitor.handle_vitals(now, 0, meter.take(false));
+            monitor.handle_tick(now, None, Duration::from_secs(1));
+        }
+        assert_eq!((monitor.own().is_very_slow, monitor.own().is_stuck), (true, false));
     }
 }

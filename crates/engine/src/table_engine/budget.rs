@@ -38,6 +38,7 @@ impl TableEngine {
     pub(super) fn admits(&mut self, group: GroupId) -> bool {
         let is_flushing = || self.stores.values().any(|store| store.flushing.is_some());
         if self.buffered < 2 * self.options.buffer_bytes || !is_flushing() {
+            self.admissions += 1;
             return true;
         }
         self.held.insert(group);

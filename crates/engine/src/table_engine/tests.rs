@@ -270,6 +270,24 @@ fn writes_do_not_wait_for_the_flush_of_a_dropped_store() {
 }
 
 #[test]
+fn writes_between_two_write_stalls_tell_the_stalls_apart() {
+    let mut engine = engine_with(&ModelTables::default(), 1000);
+    engine.create(GROUP).unwrap();
+    let stalls = [1, 2].map(|number| {
+        assert!(engine.has_room(GROUP));
+        put(&mut engine, number, &[("a", &"v".repeat(3000))]);
+        engine.flush(GROUP, Generation(number)).unwrap();
+        assert_eq!(engine.write_stall(), None, "no write waits");
+        assert!(!engine.has_room(GROUP));
+        let stall = engine.write_stall().unwrap();
+        run_jobs(&mut engine);
+        assert_eq!(engine.write_stall(), None);
+        stall
+    });
+    assert_ne!(stalls[0], stalls[1]);
+}
+
+#[test]
 fn a_store_that_cannot_be_flushed_does_not_hold_up_others() {
     const OTHER: GroupId = GroupId(4);
     let tables = ModelTables::default();

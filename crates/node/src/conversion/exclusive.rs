@@ -289,6 +289,10 @@ impl StorageEngine for ExclusiveEngine {
         self.engine.has_room(group)
     }
 
+    fn write_stall(&self) -> Option<u64> {
+        self.engine.write_stall()
+    }
+
     fn poll_job(&mut self) -> Option<Job> {
         self.engine.poll_job()
     }

@@ -269,7 +269,7 @@ impl Worker {
         }
     }
 
-    /// The engine, for opening stores at start.
+    /// The engine, for opening stores at start and for measuring its write stalls.
     pub(crate) fn engine_mut(&mut self) -> &mut dyn StorageEngine {
         self.replicas.engine.as_mut()
     }

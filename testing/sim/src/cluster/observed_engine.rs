@@ -357,6 +357,10 @@ impl StorageEngine for ObservedEngine {
         self.inner.has_room(group)
     }
 
+    fn write_stall(&self) -> Option<u64> {
+        self.inner.write_stall()
+    }
+
     fn poll_job(&mut self) -> Option<Job> {
         self.inner.poll_job()
     }

@@ -129,7 +129,8 @@ fn check(scene: &mut Scene<'_>) -> Result<(), Violation> {
     scene.pass_until(3 * GRACE / 2)?;
     scene.judge(&mut failures)?;
     // While one node counts as slow, the others have other shares. The ordinary balancing may then find a node with too many leaders.
-    let balancing = imbalance.saturating_sub(scene.imbalance()) / 2;
+    // That node may pass a leadership on through another node, which takes two transfers.
+    let balancing = 2 * (imbalance.saturating_sub(scene.imbalance()) / 2);
     if scene.faults.len() == scene.run.mix.nodes && scene.terms() > terms + balancing {
         return Err(scene.violation("calm", "leaders have moved between equally slow nodes"));
     }

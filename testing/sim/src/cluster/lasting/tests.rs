@@ -37,7 +37,28 @@ fn random_lasting_faults_cause_no_violation() {
 #[test]
 fn balancing_among_equally_slow_nodes_is_no_flight() {
     // Five nodes lead 0, 2, 2, 0 and 2 shards. While one of them counts as slow, each of the others has a share of one shard.
-    let outcome = run_lasting(RunOptions { seed: 10_111_042, ..RunOptions::default() });
+    // In the second seed, the node without leaders gets its share through a chain of two transfers.
+    for seed in [10_111_042, 10_700_751] {
+        let outcome = run_lasting(RunOptions { seed, ..RunOptions::default() });
+        assert_eq!(outcome.violation, None, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_right_clock_is_not_blamed_when_only_a_wrong_one_is_left_to_compare_with() {
+    let mut run = THREE.cluster(RunOptions::default());
+    let mut scene = Scene::begin(&mut run, vec![Lasting::Clock(1, -400_000)]).unwrap();
+    passes(scene.pass(10 * SECOND));
+    scene.run.power_off(2);
+    passes(scene.pass(GRACE));
+    let clocks = scene.statuses.findings[&0].iter().filter(|it| it.check == "clock_offset");
+    assert_eq!(Vec::from_iter(clocks.map(|it| it.node.as_deref())), [Some("n1")]);
+}
+
+#[test]
+fn leaders_leave_a_node_whose_writes_wait_for_slow_flushes() {
+    // The flushes of one node take 5 s, but its log and its probes are fast.
+    let outcome = run_lasting(RunOptions { seed: 10_602_165, ..RunOptions::default() });
     assert_eq!(outcome.violation, None);
 }
 

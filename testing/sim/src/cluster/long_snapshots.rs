@@ -1,15 +1,17 @@
-//! Extends a deadline while snapshots are still arriving. Some seeds have chunks of only 512 bytes, so one snapshot can take minutes.
+//! Extends a deadline while replicas are still catching up. Some seeds send only 512 bytes of a snapshot or one entry in each round trip,
+//! so that can take minutes.
 
 use std::collections::BTreeMap;
 
+use ringfort_raft::Status;
 use ringfort_types::ShardId;
 
 use super::Run;
 use super::mix::{MILLI, SECOND};
 use super::report::Violation;
 
-/// A wait may exceed its deadline until this time after the last new chunk of a snapshot.
-const AFTER_LAST_CHUNK: u64 = 10 * SECOND;
+/// A wait may exceed its deadline until this time after the last progress of a replica.
+const AFTER_LAST_PROGRESS: u64 = 10 * SECOND;
 
 impl Run {
     /// Processes events until a condition holds that may need snapshots.
@@ -19,12 +21,19 @@ impl Run {
         condition: impl Fn(&Self) -> Result<(), String>,
     ) -> Result<(), Violation> {
         // Only a new maximum counts as progress, so a snapshot that begins again and again is still reported.
-        let mut maxima = BTreeMap::new();
+        let (mut maxima, mut minima) = (BTreeMap::new(), BTreeMap::new());
         while self.now <= deadline && condition(self).is_err() {
             for (replica, bytes) in self.staged_bytes() {
                 let most = maxima.entry(replica).or_insert(0);
                 if bytes > *most {
-                    (*most, deadline) = (bytes, deadline.max(self.now + AFTER_LAST_CHUNK));
+                    (*most, deadline) = (bytes, deadline.max(self.now + AFTER_LAST_PROGRESS));
+                }
+            }
+            // Likewise, a replica that follows the log without getting closer to its end is still reported.
+            for (replica, missing) in self.missing_entries() {
+                let least = minima.entry(replica).or_insert(missing);
+                if missing < *least {
+                    (*least, deadline) = (missing, deadline.max(self.now + AFTER_LAST_PROGRESS));
                 }
             }
             self.idle(20 * MILLI)?;
@@ -34,16 +43,32 @@ impl Run {
 
     /// The received bytes of each unfinished snapshot, by node and shard.
     fn staged_bytes(&self) -> BTreeMap<(usize, ShardId), u64> {
-        let mut staged = BTreeMap::new();
+        self.of_replicas(|status| status.staged)
+    }
+
+    /// How many entries each replica lacks of the longest log of its shard, by node and shard.
+    fn missing_entries(&self) -> BTreeMap<(usize, ShardId), u64> {
+        let ends = self.of_replicas(|status| Some(status.last.0));
+        let longest = |shard: ShardId| {
+            ends.iter().filter(|((_, of), _)| *of == shard).fold(0, |most, (_, end)| most.max(*end))
+        };
+        ends.iter().map(|(replica, end)| (*replica, longest(replica.1) - end)).collect()
+    }
+
+    fn of_replicas(
+        &self,
+        figure: impl Fn(&Status) -> Option<u64>,
+    ) -> BTreeMap<(usize, ShardId), u64> {
+        let mut figures = BTreeMap::new();
         for (node, machine) in self.machines.iter().enumerate() {
             let Some(process) = &machine.process else { continue };
             for replica in process.shards() {
-                if let Some(bytes) = replica.status.and_then(|status| status.raft.staged) {
-                    staged.insert((node, replica.shard), bytes);
+                if let Some(value) = replica.status.and_then(|status| figure(&status.raft)) {
+                    figures.insert((node, replica.shard), value);
                 }
             }
         }
-        staged
+        figures
     }
 }
 
@@ -74,7 +99,24 @@ mod tests {
             }
             let began = scene.run.now;
             assert_eq!(scene.run.await_repair(scene.leader, began).is_err(), is_stuck);
-            assert!(scene.run.now - began >= AFTER_LAST_CHUNK);
+            assert!(scene.run.now - began >= AFTER_LAST_PROGRESS);
         }
+    }
+
+    #[test]
+    fn the_check_waits_for_a_replica_that_gets_one_entry_in_each_round_trip() {
+        let mut scene = Scene::with(0, 3, |run| {
+            (run.mix.settings.append_entries_max, run.mix.settings.inflight_messages_max) = (1, 1);
+        });
+        let follower = (scene.leader + 1) % 3;
+        scene.run.pause_for(follower, 600 * SECOND);
+        for key in 0..200 {
+            scene.call(scene.leader, &format!("SET {key} 1"));
+        }
+        scene.run.end_faults();
+        scene.slow(40 * MILLI);
+        let began = scene.run.now;
+        scene.run.run_with_snapshots_until(began + 2 * SECOND, Run::replicas_agree).unwrap();
+        assert!(scene.run.now - began > AFTER_LAST_PROGRESS);
     }
 }

@@ -495,6 +495,10 @@ impl Run {
         let (script_only, pause) = (self.clients.script_only, self.think_time());
         let random = &mut self.clients.list[client].random;
         let pause = match (script_only, client < self.mix.clients) {
+            // Some seeds replicate only one entry in each round trip. Repeating at once could keep their logs growing for ever.
+            (true, _) if self.healed && in_doubt && until_answered => {
+                about(random, self.mix.timeout)
+            }
             (true, _) => 1,
             (false, true) => about(random, pause),
             (false, false) => about(random, 3 * MILLI),

@@ -13,7 +13,7 @@ use ringfort_request::{
 use ringfort_types::{Monotonic, NamespaceId};
 
 use super::Replica;
-use super::follow::{Attempt, Attempted, FETCH_KEYS, FETCH_TIME_MAX};
+use super::follow::{Attempt, Attempted, FETCH_KEYS};
 use super::history::SLACK;
 use crate::fetch::Fetcher;
 use crate::layout::{self, DATA, DATA_PREFIX_BYTES, Head, IDEMPOTENCY, MESSAGE, PARKED, STREAM};
@@ -156,7 +156,7 @@ impl Replica {
         let is_read = self.add_changes(engine, now, &history, attempt, &mut page)?;
         // Each page costs a round trip. With only the few changes that a small cache holds, a distant reader would never catch up.
         let bytes: usize = page.changes.iter().map(Change::bytes).sum();
-        let is_slow = now.since(attempt.asked) >= FETCH_TIME_MAX / 2;
+        let is_slow = now.since(attempt.asked) >= attempt.fetch_time() / 2;
         // The messages of channels cost reads too, although the page leaves them out.
         let has_advanced = page.through.saturating_sub(after) >= FETCH_KEYS as u64;
         if is_read || bytes >= COLLECTED_BYTES_MAX || is_slow && has_advanced {

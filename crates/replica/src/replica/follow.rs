@@ -14,7 +14,7 @@ use crate::read::ListQuery;
 use crate::{ProbeOutcome, layout};
 
 /// A read that has been fetched for this long waits for the disk, because the cache may be too small for it.
-pub(super) const FETCH_TIME_MAX: Duration = Duration::from_millis(500);
+const FETCH_TIME_MAX: Duration = Duration::from_millis(500);
 /// The values that one read has fetched at once.
 const FETCH_BYTES: usize = 1 << 20;
 /// The keys that are fetched together with a key that is not in memory.
@@ -25,6 +25,8 @@ pub(super) const FETCH_KEYS: usize = 128;
 pub struct Attempt {
     /// When the read arrived.
     pub asked: Monotonic,
+    /// The time from the read's arrival to its deadline, if it has one.
+    pub timeout: Option<Duration>,
     /// Whether the read may stay unanswered while there is nothing new.
     pub may_wait: bool,
     /// How long the shard records without a reader. `None`: no command is queued for this read, or no further one.
@@ -68,7 +70,12 @@ fn respond<R: ShardRequest>(attempted: Attempted<R::Answer>, _read: &R) -> Attem
 impl Attempt {
     /// Whether what was fetched may be read now.
     pub(super) fn may_read(&mut self, now: Monotonic, is_in_memory: bool) -> bool {
-        is_in_memory || now.since(*self.fetching.get_or_insert(now)) >= FETCH_TIME_MAX
+        is_in_memory || now.since(*self.fetching.get_or_insert(now)) >= self.fetch_time()
+    }
+
+    /// How long the read is fetched. A read with a short timeout would otherwise end first, however often its client repeats it.
+    pub(super) fn fetch_time(&self) -> Duration {
+        self.timeout.map_or(FETCH_TIME_MAX, |timeout| FETCH_TIME_MAX.min(timeout / 2))
     }
 }
 

@@ -155,6 +155,20 @@ fn a_page_for_a_backup_is_worth_its_round_trip_and_waits_for_few_reads() {
 }
 
 #[test]
+fn a_read_that_exceeds_the_cache_is_answered_within_a_short_timeout() {
+    for (timeout_ms, waited_ms, is_answered) in
+        [(400, 50, false), (400, 200, true), (5_000, 200, false), (5_000, 500, true)]
+    {
+        let (mut host, start) = with_history(300, 1);
+        host.engine.cached_keys = Some(0);
+        let mut attempt = waiting(&host, Duration::from_millis(waited_ms));
+        attempt.timeout = Some(Duration::from_millis(timeout_ms));
+        let page = backup_page(&mut host, Some(start), &mut attempt);
+        assert_eq!(page.is_some(), is_answered, "after {waited_ms} of {timeout_ms} ms");
+    }
+}
+
+#[test]
 fn a_history_on_disk_gives_full_pages_after_few_waits() {
     let (mut host, start) = with_history(1100, 1);
     let mut attempt = waiting(&host, Duration::ZERO);

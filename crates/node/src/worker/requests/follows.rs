@@ -90,7 +90,8 @@ pub(in crate::worker) fn serve(
         );
     }
     let keep = Some(worker.config.history.age_max).filter(|_| !worker.disk.is_exhausted());
-    let attempt = Attempt { asked: now, may_wait: true, keep, ..Attempt::default() };
+    let attempt =
+        Attempt { asked: now, timeout: Some(left), may_wait: true, keep, ..Attempt::default() };
     let waits_until = now + left.min(follow.wait);
     let mut read =
         Read { what: follow.what, attempt, waits_until, deadline: now + left, seen: None };

@@ -36,6 +36,21 @@ fn job_queues_keep_their_promises_under_faults() {
     assert!(has_seen_all, "{totals:?}");
 }
 
+/// This seed has a cache of 4 KiB, and timeouts of at most 535 ms.
+#[test]
+fn dead_jobs_are_listed_with_a_small_cache_and_a_short_timeout() {
+    let outcome = run(RunOptions {
+        seed: 11_111_741,
+        seconds: 60,
+        counters: true,
+        quotas: true,
+        sites: true,
+        outages: true,
+        ..RunOptions::default()
+    });
+    assert_eq!(outcome.violation, None);
+}
+
 #[test]
 #[ignore = "slow: a campaign for each mutant"]
 fn slow_each_defect_of_a_queue_breaks_its_guarantee() {

@@ -27,6 +27,7 @@ mod guard;
 mod loads;
 mod merge;
 mod opening;
+mod options;
 mod pieces;
 mod reading;
 mod scanning;
@@ -54,6 +55,7 @@ use self::errors::{engine_error, file_name};
 pub use self::guard::TableGuard;
 use self::guard::TableGuards;
 use self::loads::{LoadJob, Loads};
+pub use self::options::TableOptions;
 use self::pieces::Pieces;
 use self::skips::Skips;
 use self::snapshot::{SnapshotReader, lock};
@@ -68,28 +70,7 @@ use crate::store::{
     ScanControl, SnapshotId, Staging, StorageEngine, StoreSize, StreamError, Value, WriteBatch,
     WriteOperation,
 };
-use crate::tables::{TableStats, TableStore, TablesId, TablesState};
-
-/// Settings of a [`TableEngine`].
-#[derive(Clone)]
-pub struct TableOptions {
-    /// Where tables are kept. The engines of a node share it.
-    pub tables: Arc<dyn TableStore>,
-    /// The tables that existed at the start: see [`TableStore::list`].
-    pub existing: Arc<[TablesId]>,
-    /// Secret of the key hash, as in [`MemoryOptions`](crate::MemoryOptions).
-    pub hash_seed: u128,
-    /// Memory for changes that are not flushed. If there are more, [`StorageEngine::flush_wanted`]
-    /// names a store.
-    pub buffer_bytes: usize,
-    /// Memory for the rows of one snapshot that is being received. Then they are written.
-    pub part_bytes: usize,
-    /// Memory for records that were read or written recently. An eighth is for pieces of ranges.
-    pub cache_bytes: usize,
-    /// Stores whose damage the operator has accepted. They fail when a caller reads it, but not when
-    /// a compaction does.
-    pub known_damaged: BTreeSet<GroupId>,
-}
+use crate::tables::{TableStats, TablesId, TablesState};
 
 /// Flushes at the same time: a flush consists mostly of syncs, which share their cost.
 const FLUSHES_MAX: usize = 4;

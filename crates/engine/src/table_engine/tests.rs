@@ -6,6 +6,7 @@ use ringfort_types::Index;
 
 use super::*;
 use crate::suite::{self, Differential, Harness, MemoryDisk, ModelTables};
+use crate::tables::TableStore;
 
 fn engine(tables: &ModelTables) -> TableEngine {
     engine_with(tables, 1 << 20)

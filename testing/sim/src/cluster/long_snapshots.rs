@@ -114,6 +114,8 @@ mod tests {
             scene.call(scene.leader, &format!("SET {key} 1"));
         }
         scene.run.end_faults();
+        // A healed network has no delays.
+        scene.run.network.healed = false;
         scene.slow(40 * MILLI);
         let began = scene.run.now;
         scene.run.run_with_snapshots_until(began + 2 * SECOND, Run::replicas_agree).unwrap();

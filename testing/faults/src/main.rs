@@ -36,7 +36,7 @@ use ringfort_testkit::{Random, seed_from_environment};
 
 use crate::faults::Fault;
 use crate::round::Campaign;
-use crate::site::{MIRROR, NODES, Site};
+use crate::site::{DISK_BYTES, MIRROR, NODES, Site};
 
 /// The exit code for a broken promise. Any other failure has 3.
 const VIOLATED: u8 = 1;
@@ -62,7 +62,8 @@ struct Options {
     #[arg(long)]
     upgrade_from: Option<PathBuf>,
     /// Give every node this many MiB of memory, and add the fault `full-memory`
-    #[arg(long, value_parser = clap::value_parser!(u64).range(64..=256))]
+    // That fault writes twice the limit, which must fit into half of a disk.
+    #[arg(long, value_parser = clap::value_parser!(u64).range(64..=(DISK_BYTES >> 20) / 4))]
     memory_mib: Option<u64>,
     /// Run only rounds with lasting faults, of these kinds [default: all]
     #[arg(long, num_args = 0.., value_delimiter = ',', conflicts_with_all = ["only", "upgrade_from", "memory_mib"])]
@@ -128,6 +129,27 @@ fn campaign(site: &mut Site, options: &Options, seed: u64) -> Result<()> {
         if began.elapsed() >= Duration::from_secs(options.seconds) {
             println!("no violation under {:?}", campaign.faults);
             return Ok(());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_commands_of_the_manual_are_accepted() {
+        let manual = include_str!("../../../docs/internals/testing.md");
+        let commands = manual.lines().filter_map(|line| line.strip_prefix("cargo xtask faults "));
+        // The task itself handles the mutants.
+        let commands = Vec::from_iter(commands.filter(|line| !line.starts_with("--mutants")));
+        assert!(commands.iter().any(|line| line.starts_with("--memory-mib")));
+        for line in commands {
+            let words = line.split_whitespace().take_while(|word| *word != "#");
+            let required = ["faults", "--executable=ringfort", "--evidence=evidence"];
+            if let Err(error) = Options::try_parse_from(required.into_iter().chain(words)) {
+                panic!("{line}: {error}");
+            }
         }
     }
 }

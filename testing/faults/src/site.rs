@@ -30,7 +30,7 @@ pub(crate) const BAD_DISK: usize = NODES.end - 1;
 pub(crate) const NAMES: [&str; HOSTS.end] = ["a", "b", "c", "d", "e", "r1", "r2", "mirror"];
 /// A node shortens its history unless its disk has room for as much again, and the campaign excuses that only for a full disk. The engine
 /// `memory` has up to 400 MiB of history, which is in its snapshots, in its log and in its reserve.
-const DISK_BYTES: u64 = 2 << 30;
+pub(crate) const DISK_BYTES: u64 = 2 << 30;
 
 pub(crate) const REDIS_PORT: u16 = 6379;
 /// The memory limit of a node, unless the campaign is given a lower one. The engine `memory` uses an eighth for its history, which

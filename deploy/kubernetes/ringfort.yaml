@@ -6,8 +6,8 @@ metadata:
   labels:
     app.kubernetes.io/instance: ringfort
     app.kubernetes.io/name: ringfort
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: ringfort-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: ringfort-0.5.0
   name: ringfort-node
   namespace: ringfort
 spec:
@@ -24,8 +24,8 @@ metadata:
   labels:
     app.kubernetes.io/instance: ringfort
     app.kubernetes.io/name: ringfort
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: ringfort-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: ringfort-0.5.0
   name: ringfort-router
   namespace: ringfort
 spec:
@@ -45,8 +45,8 @@ metadata:
   labels:
     app.kubernetes.io/instance: ringfort
     app.kubernetes.io/name: ringfort
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: ringfort-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: ringfort-0.5.0
   name: ringfort-formation
   namespace: ringfort
 ---
@@ -56,8 +56,8 @@ metadata:
   labels:
     app.kubernetes.io/instance: ringfort
     app.kubernetes.io/name: ringfort
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: ringfort-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: ringfort-0.5.0
   name: ringfort-nodes
   namespace: ringfort
 spec:
@@ -83,8 +83,8 @@ metadata:
   labels:
     app.kubernetes.io/instance: ringfort
     app.kubernetes.io/name: ringfort
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: ringfort-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: ringfort-0.5.0
   name: ringfort
   namespace: ringfort
 spec:
@@ -105,8 +105,8 @@ metadata:
   labels:
     app.kubernetes.io/instance: ringfort
     app.kubernetes.io/name: ringfort
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: ringfort-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: ringfort-0.5.0
   name: ringfort-router
   namespace: ringfort
 spec:
@@ -163,7 +163,7 @@ spec:
         env:
         - name: TMPDIR
           value: /temporary
-        image: ringfort:0.4.0
+        image: ringfort:0.5.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 6
@@ -228,7 +228,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
-        image: ringfort:0.4.0
+        image: ringfort:0.5.0
         imagePullPolicy: IfNotPresent
         name: certificate
         resources:
@@ -300,8 +300,8 @@ metadata:
   labels:
     app.kubernetes.io/instance: ringfort
     app.kubernetes.io/name: ringfort
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: ringfort-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: ringfort-0.5.0
   name: ringfort-router
   namespace: ringfort
 spec:
@@ -325,8 +325,8 @@ metadata:
   labels:
     app.kubernetes.io/instance: ringfort
     app.kubernetes.io/name: ringfort
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: ringfort-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: ringfort-0.5.0
   name: ringfort
   namespace: ringfort
 spec:
@@ -420,7 +420,7 @@ spec:
           value: /password/password
         - name: TMPDIR
           value: /temporary
-        image: ringfort:0.4.0
+        image: ringfort:0.5.0
         imagePullPolicy: IfNotPresent
         lifecycle:
           preStop:
@@ -493,7 +493,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
-        image: ringfort:0.4.0
+        image: ringfort:0.5.0
         imagePullPolicy: IfNotPresent
         name: certificate
         resources:

@@ -79,7 +79,7 @@ pub use storage::engines::engine_warnings;
 pub use storage::memory::memory_limit;
 
 /// The version of the executable, which nodes and routers report. A test of the package `ringfort` compares it with its own.
-pub const VERSION: &str = "0.4.0";
+pub const VERSION: &str = "0.5.0";
 
 /// What `/version` and the metrics say about the executable.
 fn build_info() -> ringfort_api::BuildInfo {

@@ -69,7 +69,7 @@ impl FeatureLevel {
     /// Job queues keep the errors of failed jobs, cancel delayed jobs, and add jitter to a backoff.
     pub const JOB_ERRORS: Self = Self(7);
     /// The highest level that this version supports. It increases with every change that an earlier version could not apply.
-    pub const NEWEST: Self = Self(7);
+    pub const NEWEST: Self = Self(8);
 }
 
 /// The feature levels of a replica.

@@ -26,8 +26,8 @@ use crate::launcher::{Launcher, stop_nodes};
 use crate::options::{build_release, existing_file};
 
 /// The released commits, oldest first.
-const RELEASES: [&str; 4] = ["6e9fdf9", "277e179", "5705772a", LAST_RELEASE];
-pub(crate) const LAST_RELEASE: &str = "5ea8afa2";
+const RELEASES: [&str; 5] = ["6e9fdf9", "277e179", "5705772a", "5ea8afa2", LAST_RELEASE];
+pub(crate) const LAST_RELEASE: &str = "9d054a63";
 /// The feature level that has transactions and watches.
 const TRANSACTIONS_LEVEL: u64 = 5;
 /// The maximum time until the cluster has noticed a change of its nodes.

@@ -3,14 +3,44 @@ package ringfort
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 )
 
+// BatchError is the error of a batch that is not atomic, if an operation has failed for another reason than its condition.
+type BatchError struct {
+	// Results has a result for each operation. [Client.Batch] returns them too.
+	Results []Result
+	// Err has the code, the cause and the key of the first such failure. Its outcome is that of the whole batch: [Unknown] if any write
+	// was or may have been applied, so that a program does not repeat those writes.
+	Err *Error
+	_   struct{}
+}
+
+// Error counts the failures, and describes the first one.
+func (e *BatchError) Error() string {
+	failed := 0
+	for _, result := range e.Results {
+		if result.Err != nil {
+			failed++
+		}
+	}
+	text := fmt.Sprintf("%v; %d of the batch's %d operations failed", e.Err.withOutcome(false, false), failed, len(e.Results))
+	if e.Err.Outcome == Unknown {
+		text += ", and some writes may have happened: see the results"
+	}
+	return text
+}
+
+// Unwrap returns Err, so that [errors.Is] and [errors.As] work as with every other call.
+func (e *BatchError) Unwrap() error { return e.Err }
+
 // Batch sends up to 1,000 operations, and returns a result for each. Operations on one key take effect in order. It takes [Atomic] and
 // [IdempotencyKey].
 //
-// The error is that of the whole batch. Without one, and without [Atomic], each result has its own Err.
+// Without [Atomic], each result has its own Err. If one has another code than [ErrPreconditionFailed], the call returns the results
+// together with a [*BatchError]. If the request fails as a whole, there are no results.
 func (c *Client) Batch(ctx context.Context, ops []Op, options ...Option) ([]Result, error) {
 	chosen, err := choose(options, takesAtomic|takesIdempotencyKey)
 	if err == nil {
@@ -35,14 +65,32 @@ func (c *Client) Batch(ctx context.Context, ops []Op, options ...Option) ([]Resu
 	for _, call := range f.calls {
 		info.Attempts = max(info.Attempts, call.attempts)
 	}
+	var results []Result
 	// Without an answer, all calls have the same failure, but only a write has its outcome.
 	if own := new(Error); !f.wasAnswered && errors.As(f.calls[max(slices.IndexFunc(ops, Op.writes), 0)].result.Err, &own) {
 		info.Err = own.withKey("")
+	} else {
+		results = resultsInOrder(f.calls)
+		info.Err = batchError(ops, results)
 	}
-	if c.report(info, begun); info.Err != nil {
-		return nil, info.Err
+	c.report(info, begun)
+	return results, info.Err
+}
+
+// batchError returns nil if each operation has succeeded, or has failed only for its condition.
+func batchError(ops []Op, results []Result) error {
+	var first *Error
+	mayHaveWritten := false
+	for i, result := range results {
+		mayHaveWritten = mayHaveWritten || ops[i].writes() && (result.Err == nil || errors.Is(result.Err, ErrUnknownOutcome))
+		if own := new(Error); first == nil && errors.As(result.Err, &own) && own.Code != ErrPreconditionFailed {
+			first = own
+		}
 	}
-	return resultsInOrder(f.calls), nil
+	if first == nil {
+		return nil
+	}
+	return &BatchError{Results: results, Err: first.withOutcome(true, mayHaveWritten)}
 }
 
 // needsOrder reports whether a key is written and named twice.

@@ -1,6 +1,7 @@
 package ringfort
 
 import (
+	"container/list"
 	"context"
 	"crypto/tls"
 	"math/rand/v2"
@@ -27,6 +28,7 @@ type Client struct {
 	gets        queue
 	writes      queue
 	patience    patience
+	positions   positions
 	consumers   sync.Map // has each running *consumer as a key
 
 	life    context.Context // ends with Close
@@ -75,6 +77,8 @@ func WithPrefix(prefix string) ClientOption {
 //
 // The default port is 7400. The parameters are timeout (5 s by default, at most 60 s), ca, cert, key, password_file and token_file.
 //
+// With credentials, hosts without a scheme mean https, unless all of them are loopback: localhost, 127.0.0.0/8 or ::1.
+//
 // An empty URL stands for RINGFORT_URL, or else RINGFORT_ENDPOINT, or else 127.0.0.1:7400. Only then do RINGFORT_USER,
 // RINGFORT_PASSWORD_FILE, RINGFORT_TOKEN_FILE, RINGFORT_CA, RINGFORT_CERT and RINGFORT_KEY add what it lacks.
 func New(url string, options ...ClientOption) (*Client, error) {
@@ -89,7 +93,7 @@ func New(url string, options ...ClientOption) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	config, err := s.tlsConfig(o.tls)
+	config, err := s.tlsConfig(o.tls, o.token != nil)
 	if err != nil {
 		return nil, err
 	}
@@ -102,6 +106,7 @@ func New(url string, options ...ClientOption) (*Client, error) {
 	}
 	c.turn.Store(rand.Uint64N(uint64(len(c.endpoints))))
 	c.sessions.opening, c.sessions.current = make(chan struct{}, 1), map[*endpoint]*session{}
+	c.positions.byName = map[string]*list.Element{}
 	c.gets.client, c.writes.client = c, c
 	c.life, c.cancel = context.WithCancelCause(context.Background())
 	return c, nil

@@ -230,7 +230,7 @@ func TestAFailedRequirementDoesNotRunTheFunctionAgain(t *testing.T) {
 		return client.Transact(ctx, func(tx *Tx) error {
 			tx.Require(Check{"l", IfExists(true)})
 			tx.Publish("c", nil)
-			tx.Append("s", nil, TTL(time.Second))
+			tx.Append("s", []byte{}, TTL(time.Second))
 			_, _, err := tx.Get(ctx, "a")
 			return err
 		})

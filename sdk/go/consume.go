@@ -29,15 +29,9 @@ type patience struct {
 
 var patienceDefault = patience{answer: 6 * time.Second, reminder: time.Minute, shutdown: 10 * time.Second, closing: 3 * time.Second}
 
-// ConsumeOptions are the options of [Stream.Consume]. [ConsumerConfig] describes them, and has more.
-type ConsumeOptions struct {
-	Lease   time.Duration
-	OnError func(Delivery, error)
-}
-
-// ConsumerConfig has the settings of [Stream.ConsumeWith]. With a concurrency, its functions can be called concurrently.
+// ConsumeOptions has the settings of [Stream.Consume]. With a concurrency, its functions can be called concurrently.
 // If OnError or OnWarning panics, the loop ends, and the panic continues in the caller after the running jobs.
-type ConsumerConfig struct {
+type ConsumeOptions struct {
 	// Lease is the time after which the message of a consumer that has died is delivered again. Zero means 30 s.
 	Lease time.Duration
 	// Concurrency is the most handlers that run at once: up to 1,000. Zero means 1.
@@ -55,12 +49,10 @@ type ConsumerConfig struct {
 	_         struct{}
 }
 
-// Consume is [Stream.ConsumeWith] with one handler at a time, and the default timeout. It never returns nil.
-func (s *Stream) Consume(ctx context.Context, group string, options ConsumeOptions, handler func(context.Context, Delivery) error) error {
-	return s.ConsumeWith(ctx, group, ConsumerConfig{Lease: options.Lease, OnError: options.OnError}, handler)
-}
+// ConsumerConfig is another name of [ConsumeOptions].
+type ConsumerConfig = ConsumeOptions
 
-// ConsumeWith claims the messages of a group, and calls the handler for each. Delivery is at least once, so make the work safe to repeat.
+// Consume claims the messages of a group, and calls the handler for each. Delivery is at least once, so make the work safe to repeat.
 //
 // The lease is extended while the handler runs. If the handler succeeds, the message is acknowledged. If it fails, the message is
 // delivered again after the group's backoff. In a group without a backoff, that takes one lease, and doubles with each delivery up to an
@@ -71,23 +63,31 @@ func (s *Stream) Consume(ctx context.Context, group string, options ConsumeOptio
 // [ErrHandlersStuck]. It then waits for the handlers that are not stuck, and up to 10 s more for its last requests. If a handler fails
 // after the end of the call's context, the delivery does not count, and another consumer can take the job at once.
 //
+// The consumer creates its group if there is none, but only once. If the group or its stream is then deleted, the loop ends with
+// [ErrConflict] and the CauseName "group_deleted".
+//
 // With a concurrency of 1, the handler runs in the caller's goroutine. So the call waits for that handler even if it is stuck.
 //
 // Ringfort 0.2.0 cannot extend a lease. There a handler has no timeout, and an unfinished message is delivered again after its lease.
-func (s *Stream) ConsumeWith(ctx context.Context, group string, config ConsumerConfig, handler func(context.Context, Delivery) error) error {
+func (s *Stream) Consume(ctx context.Context, group string, config ConsumeOptions, handler func(context.Context, Delivery) error) error {
 	switch {
 	case config.Lease < 0:
 		return s.errNegative("lease")
 	case config.Timeout < 0:
 		return s.errNegative("timeout")
 	case config.Concurrency < 0 || config.Concurrency > concurrencyMax:
-		return invalid("the concurrency must be 1 to %d", concurrencyMax).withOutcome(true, false).withKey(s.name)
+		return s.refuse("the concurrency must be 1 to %d", concurrencyMax)
 	}
 	config.Lease, config.Concurrency = cmp.Or(config.Lease, leaseDefault), cmp.Or(config.Concurrency, 1)
 	config.Timeout = cmp.Or(config.Timeout, timeoutLeases*min(config.Lease, math.MaxInt64/timeoutLeases))
 	ctx, release := s.client.bind(ctx)
 	defer release()
 	return newConsumer(ctx, s, group, config, handler).run()
+}
+
+// ConsumeWith is another name of [Stream.Consume].
+func (s *Stream) ConsumeWith(ctx context.Context, group string, config ConsumeOptions, handler func(context.Context, Delivery) error) error {
+	return s.Consume(ctx, group, config, handler)
 }
 
 // closeConsumers interrupts the consumers while they can still send requests. The wait has a limit, because a handler may be the caller.

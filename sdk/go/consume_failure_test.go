@@ -38,12 +38,12 @@ func warningsOf(kind WarningKind) (func(Warning), <-chan Warning) {
 }
 
 func TestGoexitFailsItsJobAndEndsOnlyItsOwnGoroutine(t *testing.T) {
-	for _, config := range []ConsumerConfig{{OnError: ignoreError}, {Concurrency: 2}} {
+	for _, config := range []ConsumeOptions{{OnError: ignoreError}, {Concurrency: 2}} {
 		client, next := scripted(t)
 		ended := make(chan error, 1)
 		go func() {
 			defer close(ended)
-			ended <- client.Stream("jobs").ConsumeWith(ctx, "workers", config, func(context.Context, Delivery) error {
+			ended <- client.Stream("jobs").Consume(ctx, "workers", config, func(context.Context, Delivery) error {
 				runtime.Goexit()
 				return nil
 			})
@@ -62,10 +62,10 @@ func TestGoexitFailsItsJobAndEndsOnlyItsOwnGoroutine(t *testing.T) {
 func TestAPanicOfOnErrorContinuesAfterTheOtherJobs(t *testing.T) {
 	client, next := scripted(t)
 	proceed := make(chan struct{})
-	config := ConsumerConfig{Concurrency: 2, OnError: func(_ Delivery, err error) { panic(err.(*PanicError).Value) }}
+	config := ConsumeOptions{Concurrency: 2, OnError: func(_ Delivery, err error) { panic(err.(*PanicError).Value) }}
 	recovered := start(func() (value any) {
 		defer func() { value = recover() }()
-		return client.Stream("jobs").ConsumeWith(ctx, "workers", config, func(ctx context.Context, job Delivery) error {
+		return client.Stream("jobs").Consume(ctx, "workers", config, func(ctx context.Context, job Delivery) error {
 			if job.ID == 1 {
 				panic("boom")
 			}
@@ -85,7 +85,7 @@ func TestAPanicOfOnErrorContinuesAfterTheOtherJobs(t *testing.T) {
 func TestASlowOnErrorDoesNotStopExtensions(t *testing.T) {
 	client, next := scripted(t)
 	reported, proceed := make(chan struct{}), make(chan struct{})
-	startConsumer(ctx, client, ConsumerConfig{
+	startConsumer(ctx, client, ConsumeOptions{
 		Concurrency: 2, Lease: 30 * time.Millisecond, Timeout: time.Hour,
 		OnError: func(Delivery, error) {
 			close(reported)
@@ -109,7 +109,7 @@ func TestASingleHandlerBeginsAfterAllWarnings(t *testing.T) {
 		}
 	}))
 	stop := make(chan struct{})
-	config := ConsumerConfig{Stop: stop, OnWarning: func(Warning) {
+	config := ConsumeOptions{Stop: stop, OnWarning: func(Warning) {
 		expect(t, client.Ping(ctx), "ok")
 		close(stop)
 	}}
@@ -125,7 +125,7 @@ func TestASingleHandlerBeginsAfterAllWarnings(t *testing.T) {
 func TestJobsAfterAGapDoNotOvertakeASlowWarning(t *testing.T) {
 	client, next := scripted(t)
 	proceed := make(chan struct{})
-	config := ConsumerConfig{Concurrency: 2, Lease: 30 * time.Millisecond, OnWarning: func(Warning) { <-proceed }}
+	config := ConsumeOptions{Concurrency: 2, Lease: 30 * time.Millisecond, OnWarning: func(Warning) { <-proceed }}
 	startConsumer(ctx, client, config, failJob)
 	next().claimed(keepsErrors+`,"missed":1`, 1)
 	next().is(t, "release", `"unstarted":true`).results(applied)
@@ -152,7 +152,7 @@ func TestWhatAConsumerLeavesBehindIsLogged(t *testing.T) {
 	client, next := scripted(t)
 	client.patience.shutdown = time.Millisecond
 	proceed := make(chan struct{})
-	config := ConsumerConfig{Concurrency: 2, Lease: time.Millisecond, Timeout: time.Millisecond, OnWarning: func(Warning) { <-proceed }}
+	config := ConsumeOptions{Concurrency: 2, Lease: time.Millisecond, Timeout: time.Millisecond, OnWarning: func(Warning) { <-proceed }}
 	ended := startConsumer(ctx, client, config, func(context.Context, Delivery) error {
 		<-proceed
 		return nil
@@ -180,7 +180,7 @@ func TestAnyErrorBecomesValidText(t *testing.T) {
 		errors.New(strings.Repeat("é", 600)): `"*errors.errorString: ` + strings.Repeat("é", 501) + `"`,
 	} {
 		client, next := scripted(t)
-		ended := startConsumer(ctx, client, ConsumerConfig{}, func(context.Context, Delivery) error { return err })
+		ended := startConsumer(ctx, client, ConsumeOptions{}, func(context.Context, Delivery) error { return err })
 		next().claimed(keepsErrors, 1)
 		next().is(t, "release", want).results(applied)
 		within(t, ended)
@@ -189,7 +189,7 @@ func TestAnyErrorBecomesValidText(t *testing.T) {
 
 func TestAnOlderClusterOrRouterGetsAReleaseWithoutTheError(t *testing.T) {
 	client, next := scripted(t)
-	startConsumer(ctx, client, ConsumerConfig{OnError: ignoreError}, failJob)
+	startConsumer(ctx, client, ConsumeOptions{OnError: ignoreError}, failJob)
 	next().claimed(canExtend, 1)
 	next().is(t, "release", `{"delay":"30000ms","receipts":["r1"]}`).results(applied)
 	next().claimed(keepsErrors, 2)
@@ -203,7 +203,7 @@ func TestAStuckHandlerIsReportedAgainAndMayStillSucceed(t *testing.T) {
 		client.patience.reminder = time.Millisecond
 		onWarning, stuck := warningsOf(WarningStuck)
 		proceed := make(chan struct{})
-		config := ConsumerConfig{Concurrency: concurrency, Lease: time.Millisecond, Timeout: time.Millisecond, OnWarning: onWarning}
+		config := ConsumeOptions{Concurrency: concurrency, Lease: time.Millisecond, Timeout: time.Millisecond, OnWarning: onWarning}
 		startConsumer(ctx, client, config, func(context.Context, Delivery) error {
 			<-proceed
 			return nil
@@ -221,7 +221,7 @@ func TestAHangingHandlerExcludesOnlyItsOwnGeneration(t *testing.T) {
 	onWarning, timeouts := warningsOf(WarningTimeout)
 	proceed := make(chan struct{})
 	defer close(proceed)
-	config := ConsumerConfig{Concurrency: 2, Lease: time.Hour, Timeout: time.Millisecond, OnWarning: onWarning}
+	config := ConsumeOptions{Concurrency: 2, Lease: time.Hour, Timeout: time.Millisecond, OnWarning: onWarning}
 	startConsumer(ctx, client, config, func(context.Context, Delivery) error {
 		<-proceed
 		return nil
@@ -256,7 +256,7 @@ func TestAFailedClaimIsNotRepeatedAfterStop(t *testing.T) {
 	client, next := scripted(t)
 	client.patience.shutdown = time.Hour
 	ctx, cancel := context.WithCancel(ctx)
-	ended := startConsumer(ctx, client, ConsumerConfig{}, failJob)
+	ended := startConsumer(ctx, client, ConsumeOptions{}, failJob)
 	claim := next()
 	cancel()
 	claim.reply(503, unavailable)
@@ -266,7 +266,7 @@ func TestAFailedClaimIsNotRepeatedAfterStop(t *testing.T) {
 func TestCloseGivesJobsBack(t *testing.T) {
 	client, next := scripted(t)
 	client.patience.closing = time.Minute
-	ended := startConsumer(ctx, client, ConsumerConfig{OnError: ignoreError}, func(ctx context.Context, _ Delivery) error {
+	ended := startConsumer(ctx, client, ConsumeOptions{OnError: ignoreError}, func(ctx context.Context, _ Delivery) error {
 		go client.Close()
 		<-ctx.Done()
 		return errJob
@@ -280,7 +280,7 @@ func TestAHandlerCanCloseItsClient(t *testing.T) {
 	client, next := scripted(t)
 	client.patience.closing = time.Millisecond
 	onWarning, unsettled := warningsOf(WarningUnsettled)
-	ended := startConsumer(ctx, client, ConsumerConfig{OnWarning: onWarning}, func(context.Context, Delivery) error { return client.Close() })
+	ended := startConsumer(ctx, client, ConsumeOptions{OnWarning: onWarning}, func(context.Context, Delivery) error { return client.Close() })
 	next().claimed(keepsErrors, 1)
 	within(t, unsettled)
 	expect(t, within(t, ended), "cancelled")

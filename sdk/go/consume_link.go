@@ -17,6 +17,8 @@ type link struct {
 	warnings         *warner
 	outages          outages
 	acks, extensions receiptQueue
+	// hasSeenGroup keeps later claims from creating a group that somebody has deleted. Only the goroutine that claims uses it.
+	hasSeenGroup bool
 }
 
 func newLink(ctx context.Context, s *Stream, group string, lease time.Duration, warnings *warner) *link {
@@ -29,9 +31,10 @@ func newLink(ctx context.Context, s *Stream, group string, lease time.Duration, 
 // claim awaits its answer also after the end of claiming, because the answer may have messages.
 func (l *link) claim(claiming context.Context, limit int) (claimed wireClaim, err error) {
 	err = l.outages.outlast(l.ctx, claiming, "claim", func(ctx context.Context) (err error) {
-		claimed, err = l.stream.claim(ctx, l.group, ClaimOptions{Limit: limit, Lease: l.lease, Wait: consumeWait})
+		claimed, err = l.stream.claim(ctx, l.group, ClaimOptions{Limit: limit, Lease: l.lease, Wait: consumeWait}, !l.hasSeenGroup)
 		return err
 	})
+	l.hasSeenGroup = l.hasSeenGroup || claimed.GroupExists
 	if err == nil && len(claimed.Deliveries) > limit {
 		err = newError(ErrInvalidResponse, "a claim has returned more messages than its limit").withKey(l.stream.name)
 	}

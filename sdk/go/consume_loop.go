@@ -8,12 +8,12 @@ import (
 	"time"
 )
 
-// consumer is one call of ConsumeWith. One goroutine claims, and each job has a goroutine that supervises its handler. None of them
+// consumer is one call of Consume. One goroutine claims, and each job has a goroutine that supervises its handler. None of them
 // runs a handler or a callback. A consumer ends in these steps:
 //
 //	claiming ends ──> drained ──> the link is abandoned, if it is still busy after 10 s ──> settled
 type consumer struct {
-	ConsumerConfig
+	ConsumeOptions
 	client   *Client
 	handler  func(context.Context, Delivery) error
 	link     *link
@@ -38,9 +38,9 @@ type consumer struct {
 	panicked *PanicError
 }
 
-func newConsumer(ctx context.Context, s *Stream, group string, config ConsumerConfig, handler func(context.Context, Delivery) error) *consumer {
+func newConsumer(ctx context.Context, s *Stream, group string, config ConsumeOptions, handler func(context.Context, Delivery) error) *consumer {
 	c := &consumer{
-		ConsumerConfig: config, client: s.client, handler: handler,
+		ConsumeOptions: config, client: s.client, handler: handler,
 		warnings: &warner{stream: s.name, group: group, deliver: logWarning},
 		places:   places{taken: make(chan struct{}, config.Concurrency), overdue: map[jobID]int{}},
 		inline:   make(chan func()), drained: make(chan struct{}), settled: make(chan struct{}),
@@ -133,7 +133,7 @@ func (c *consumer) claimJobs() {
 			}
 			return
 		}
-		awaitsWarnings = c.warnAbout(claimed.ClaimDetails) || c.Concurrency == 1
+		awaitsWarnings = c.warnAbout(claimed.Claimed) || c.Concurrency == 1
 		if (!awaitsWarnings || c.flushWithinLease()) && c.start(claimed) {
 			free -= len(claimed.Deliveries)
 		} else if claimed.BackoffMs != nil && len(claimed.Deliveries) > 0 {
@@ -151,7 +151,7 @@ func (c *consumer) flushWithinLease() bool {
 }
 
 // warnAbout reports what a claim says about the stream and the group.
-func (c *consumer) warnAbout(claimed ClaimDetails) (hasGap bool) {
+func (c *consumer) warnAbout(claimed Claimed) (hasGap bool) {
 	if claimed.Generation != 0 && c.generation != 0 && claimed.Generation != c.generation {
 		c.missed, hasGap = 0, true
 		c.warnings.warn(Warning{Kind: WarningStreamReplaced})

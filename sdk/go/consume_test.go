@@ -35,13 +35,13 @@ func (r received) is(t *testing.T, route, part string) received {
 	return r
 }
 
-func startConsumer(ctx context.Context, client *Client, config ConsumerConfig, handler func(context.Context, Delivery) error) <-chan error {
-	return start(func() error { return client.Stream("jobs").ConsumeWith(ctx, "workers", config, handler) })
+func startConsumer(ctx context.Context, client *Client, config ConsumeOptions, handler func(context.Context, Delivery) error) <-chan error {
+	return start(func() error { return client.Stream("jobs").Consume(ctx, "workers", config, handler) })
 }
 
 func TestAClusterThatCannotExtendGetsOnlyClaimsAndAcknowledgements(t *testing.T) {
 	client, next := scripted(t)
-	config := ConsumerConfig{Lease: time.Nanosecond, OnError: func(Delivery, error) {}}
+	config := ConsumeOptions{Lease: time.Nanosecond, OnError: func(Delivery, error) {}}
 	startConsumer(ctx, client, config, func(ctx context.Context, job Delivery) error {
 		// This outlasts the timeout of 30 leases.
 		if !sleep(ctx, 20*time.Millisecond) || job.ID == 1 {
@@ -57,7 +57,7 @@ func TestAClusterThatCannotExtendGetsOnlyClaimsAndAcknowledgements(t *testing.T)
 func TestAHandlersErrorEndsTheLoopAfterTheOtherHandlers(t *testing.T) {
 	client, next := scripted(t)
 	proceed := make(chan struct{})
-	ended := startConsumer(ctx, client, ConsumerConfig{Concurrency: 2}, func(ctx context.Context, job Delivery) error {
+	ended := startConsumer(ctx, client, ConsumeOptions{Concurrency: 2}, func(ctx context.Context, job Delivery) error {
 		if job.ID == 1 {
 			return errJob
 		}
@@ -76,7 +76,7 @@ func TestAHandlersErrorEndsTheLoopAfterTheOtherHandlers(t *testing.T) {
 func TestATimeoutCancelsTheHandlerAndDoesNotEndTheLoop(t *testing.T) {
 	client, next := scripted(t)
 	warnings, causes := make(chan Warning, 1), make(chan error, 1)
-	config := ConsumerConfig{Timeout: time.Millisecond, OnWarning: func(w Warning) { warnings <- w }}
+	config := ConsumeOptions{Timeout: time.Millisecond, OnWarning: func(w Warning) { warnings <- w }}
 	startConsumer(ctx, client, config, func(ctx context.Context, _ Delivery) error {
 		<-ctx.Done()
 		causes <- context.Cause(ctx)
@@ -94,7 +94,7 @@ func TestATimeoutCancelsTheHandlerAndDoesNotEndTheLoop(t *testing.T) {
 func TestStopLetsAHandlerFinish(t *testing.T) {
 	client, next := scripted(t)
 	stop, extended := make(chan struct{}), make(chan struct{})
-	ended := startConsumer(ctx, client, ConsumerConfig{Lease: 30 * time.Millisecond, Timeout: time.Hour, Stop: stop}, func(ctx context.Context, _ Delivery) error {
+	ended := startConsumer(ctx, client, ConsumeOptions{Lease: 30 * time.Millisecond, Timeout: time.Hour, Stop: stop}, func(ctx context.Context, _ Delivery) error {
 		close(stop)
 		<-extended
 		return ctx.Err()
@@ -112,7 +112,7 @@ func TestAJobThatIsInterruptedOrNotBegunIsGivenBackAtOnce(t *testing.T) {
 		client, next := scripted(t)
 		ctx, cancel := context.WithCancel(ctx)
 		// The warning about missed messages comes between the claim and the handler.
-		ended := startConsumer(ctx, client, ConsumerConfig{OnWarning: func(Warning) { cancel() }}, func(ctx context.Context, _ Delivery) error {
+		ended := startConsumer(ctx, client, ConsumeOptions{OnWarning: func(Warning) { cancel() }}, func(ctx context.Context, _ Delivery) error {
 			if members != canExtend {
 				t.Error("a handler has begun after the end of the context")
 			}
@@ -170,39 +170,29 @@ func TestReceiptsThatArriveDuringARequestShareTheNextOne(t *testing.T) {
 	}
 }
 
-func TestAReaderNoticesANewStreamWithoutTheServersHelp(t *testing.T) {
+func TestAConsumerThatHasSeenItsGroupNeverCreatesItAgain(t *testing.T) {
 	client, next := scripted(t)
-	read := func(generation uint64) <-chan error {
-		return start(func() error {
-			_, err := client.Stream("jobs").ReadGeneration(ctx, generation, ReadOptions{After: 5})
-			return err
-		})
-	}
-	result := read(3)
-	next().reply(400, `{"code":"invalid_argument"}`)
-	next().reply(200, `{"items":[],"last_id":9,"generation":4}`)
-	expect(t, within(t, result), "history_gone")
-	result = read(0)
-	next().reply(200, `{"items":[],"last_id":2,"generation":4}`)
-	expect(t, within(t, result), "history_gone")
-}
-
-func TestAReaderNoticesThatItsLastMessageHasChanged(t *testing.T) {
-	client, next := scripted(t)
-	stream := client.Stream("jobs")
-	read := func(after uint64, items ...string) error {
-		result := start(func() error {
-			_, err := stream.ReadGeneration(ctx, 4, ReadOptions{After: after})
-			return err
-		})
-		for _, item := range items {
-			next().reply(200, `{"items":[`+item+`],"last_id":9,"generation":4}`)
+	proceed := make(chan struct{})
+	ended := startConsumer(ctx, client, ConsumeOptions{Concurrency: 2}, func(context.Context, Delivery) error {
+		<-proceed
+		return nil
+	})
+	claim := func(create string) received {
+		t.Helper()
+		r := next().is(t, "claim", "")
+		if got := r.URL.Query().Get("create"); got != create {
+			t.Errorf("the claim has create=%q, not %q", got, create)
 		}
-		return within(t, result)
+		return r
 	}
-	first, second := `{"id":1,"value_b64":"YQ=="}`, `{"id":2,"value_b64":"Yg=="}`
-	if read(0, first) != nil || read(1, second, first) != nil {
-		t.Fatal("an unchanged stream was refused")
+	claim("").claimed(canExtend)
+	claim("").claimed(canExtend + `,"group_exists":true`)
+	claim("false").claimed(canExtend, 1)
+	claim("false").reply(409, `{"code":"conflict","cause":"group_deleted","outcome":"not_applied"}`)
+	close(proceed)
+	next().is(t, "ack", "r1").results(applied)
+	err := within(t, ended)
+	if expect(t, err, "conflict not_applied"); err.(*Error).CauseName != "group_deleted" {
+		t.Errorf("the error is %#v", err)
 	}
-	expect(t, read(2, `{"id":3,"value_b64":""}`, `{"id":2,"value_b64":"Yw=="}`), "history_gone")
 }

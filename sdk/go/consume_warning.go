@@ -22,7 +22,7 @@ const (
 	WarningStuck          WarningKind = "stuck"           // a handler has outlasted its timeout by the longer of Timeout and Lease; each minute
 	WarningOutage         WarningKind = "outage"          // the cluster does not answer, and the consumer keeps trying; each minute
 	WarningUnsettled      WarningKind = "unsettled"       // the consumer has ended before it could acknowledge or give back a job
-	WarningStreamReplaced WarningKind = "stream_replaced" // the stream has a new generation, so the group's settings may be gone
+	WarningStreamReplaced WarningKind = "stream_replaced" // the stream has a new generation, for example after a restore
 	WarningGroupFull      WarningKind = "group_full"      // the group is at its limit of pending messages; at most once a minute
 )
 
@@ -61,7 +61,7 @@ func (w Warning) Error() string {
 	case WarningUnsettled:
 		text = fmt.Sprintf("the consumer has ended before it could acknowledge or give back message %d, which may be delivered again after its lease", id)
 	case WarningStreamReplaced:
-		text = "the stream was deleted or replaced, and the consumer goes on with the new one; check that the group still has its settings"
+		text = "the stream was restored or replaced, and the consumer goes on with the new one; finished jobs may be delivered again"
 	case WarningGroupFull:
 		text = "the group is at its limit of 1,000 pending messages, so further jobs wait until some are finished or their leases end"
 	}

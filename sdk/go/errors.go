@@ -37,7 +37,7 @@ const (
 
 // The codes of the client.
 const (
-	ErrTLS             Code = "tls"              // a certificate was refused
+	ErrTLS             Code = "tls"              // a certificate was refused, or the server does not speak TLS
 	ErrInvalidResponse Code = "invalid_response" // the answer is not one of Ringfort
 	ErrCancelled       Code = "cancelled"        // the context was cancelled, or the client closed
 	ErrLockHeld        Code = "lock_held"        // another holder has the lock, and the wait is over

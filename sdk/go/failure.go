@@ -104,6 +104,10 @@ func broken(ctx context.Context, host string, cause error, wasSent bool) *failur
 		f.err = interruption(nil, reason).err
 	case isRefusedHandshake(cause, wasSent):
 		f.err.Code, f.wasSent, f.mayApply = ErrTLS, false, false
+		if errors.As(cause, new(tls.RecordHeaderError)) {
+			f.err.Message = host + " does not speak TLS; enable TLS on the server, or write http:// before the hosts to send the " +
+				"credentials and all data unencrypted"
+		}
 	}
 	return f
 }

@@ -34,6 +34,7 @@ func (c *Client) GetJSON(ctx context.Context, key string, into any, options ...O
 }
 
 // Put sets a key, and returns its new version. It takes [TTL] or [KeepTTL], a condition, and [IdempotencyKey].
+// A nil value is refused; the empty value is []byte{}.
 func (c *Client) Put(ctx context.Context, key string, value []byte, options ...Option) (version uint64, err error) {
 	result := c.do(ctx, OpPut(key, value, options...))
 	return result.Version, result.Err

@@ -20,7 +20,7 @@ func (c *Client) GetMany(ctx context.Context, keys ...string) (map[string]Item, 
 	items := make(map[string]Item, len(keys))
 	for part := range c.split(ops) {
 		results, err := c.Batch(ctx, part)
-		if err != nil {
+		if results == nil {
 			return nil, err
 		}
 		for i, result := range results {
@@ -39,7 +39,8 @@ func (c *Client) GetMany(ctx context.Context, keys ...string) (map[string]Item, 
 	return items, nil
 }
 
-// PutMany sets any number of keys, in as many batches as they need. It takes [TTL] or [KeepTTL]. Each batch has its own timeout.
+// PutMany sets any number of keys, in as many batches as they need. It takes [TTL], or [KeepTTL] if all keys exist. Each batch has its
+// own timeout.
 //
 // It is not atomic, and ends with the first batch in which a put fails. The outcome is then unknown if any key may have been written.
 func (c *Client) PutMany(ctx context.Context, values map[string][]byte, options ...Option) error {

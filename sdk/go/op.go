@@ -79,6 +79,11 @@ func newOp(kind opKind, key string, value []byte, members string, options []Opti
 	if op.err = checkKey(key); op.err != nil {
 		return op
 	}
+	if value == nil && (kind == opPut || kind == opAppend) {
+		// A get of an absent key and a listing without values return nil, whereas a stored empty value is never nil.
+		op.err = invalid("the value is nil; write []byte{} to store an empty value")
+		return op
+	}
 	if op.err = checkValue(value); op.err != nil {
 		return op
 	}

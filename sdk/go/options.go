@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// Option changes an operation or a call. One that does not apply there, or is given twice, fails with [ErrInvalidArgument].
+// Option changes an operation or a call. One that does not apply there, is given twice, or is the zero value fails with
+// [ErrInvalidArgument].
 type Option struct {
 	kind   optionKind
 	name   string
@@ -42,6 +43,9 @@ func TTL(ttl time.Duration) Option {
 }
 
 // KeepTTL lets a put leave the deadline of its key as it is. Otherwise a put without [TTL] removes it.
+//
+// Without a condition, the put fails with [ErrPreconditionFailed] if the key is absent, so a key that has expired does not return for
+// ever. In a transaction, a check of the same key counts as a condition.
 func KeepTTL() Option {
 	return Option{kind: takesTTL | takesKeepTTL, name: "KeepTTL", member: `,"ttl":"keep"`}
 }
@@ -76,8 +80,11 @@ func IfExists(exists bool) Option {
 	return Option{kind: takesCondition, name: "IfExists", member: `,"if_exists":` + strconv.FormatBool(exists)}
 }
 
-// IfValue is the condition that the key exists with this value.
+// IfValue is the condition that the key exists with this value. A nil value is refused; the empty value is []byte{}.
 func IfValue(value []byte) Option {
+	if value == nil {
+		return Option{err: invalid("the value of IfValue is nil; use IfUnchanged(item), which also covers an absent key, or []byte{} for an empty value")}
+	}
 	if err := checkValue(value); err != nil {
 		return Option{err: err}
 	}
@@ -135,6 +142,8 @@ func choose(options []Option, allowed optionKind) (chosen, *Error) {
 		switch {
 		case option.err != nil:
 			return c, option.err
+		case option.kind == 0:
+			return c, invalid("an Option is empty; leave it out, or create it with a function such as IfUnchanged")
 		case option.kind&^allowed != 0:
 			return c, invalid("the option %s does not apply here", option.name)
 		case option.kind&c.kinds != 0:

@@ -65,7 +65,7 @@ func (r *request) header(auth *authorization, timeout time.Duration) http.Header
 			header[name] = []string{value}
 		}
 	}
-	if r.method == http.MethodPost || r.method == http.MethodPut {
+	if r.method == http.MethodPost || r.method == http.MethodPut || r.method == http.MethodPatch {
 		set("Content-Type", "application/json")
 	}
 	if auth != nil {

@@ -56,7 +56,7 @@ func TestAClientOfOnlyAMirrorFailsAtOnce(t *testing.T) {
 			t.Errorf("the primary is %q", err.(*Error).Primary)
 		}
 		s.take(&s.seen, "b1 b1 b2")
-		results, _ := client.Batch(ctx, []Op{OpGet("x"), OpPut("y", nil)})
+		results, _ := client.Batch(ctx, []Op{OpGet("x"), OpPut("y", []byte{})})
 		expect(t, results[0].Err, "not_primary")
 		expect(t, results[1].Err, "not_primary not_applied")
 		_, err = client.Watch(ctx, "k", WatchOptions{})
@@ -109,7 +109,7 @@ func TestAWriteInDoubtIsAppliedOnce(t *testing.T) {
 		for _, options := range all {
 			withSites(t, func(t *testing.T, s *sites) {
 				s.loses = loses
-				results, err := s.client(allNodes).Batch(ctx, []Op{OpPut("x", nil)}, options...)
+				results, err := s.client(allNodes).Batch(ctx, []Op{OpPut("x", []byte{})}, options...)
 				if expect(t, err, "ok"); err == nil {
 					expect(t, results[0].Err, "ok")
 				}
@@ -149,11 +149,11 @@ func TestAWriteWhoseClusterIsSilentIsUnknown(t *testing.T) {
 }
 
 func TestBatchesFollowASwitchover(t *testing.T) {
-	ordered := []Op{OpPut("y", nil), OpGet("y"), OpPut("y", nil)}
+	ordered := []Op{OpPut("y", []byte{}), OpGet("y"), OpPut("y", []byte{})}
 	for _, each := range []struct {
 		ops     []Op
 		applied string
-	}{{[]Op{OpPut("x", nil), OpPut("y", nil), OpGet("z")}, "x y"}, {ordered, "y y"}} {
+	}{{[]Op{OpPut("x", []byte{}), OpPut("y", []byte{}), OpGet("z")}, "x y"}, {ordered, "y y"}} {
 		withSites(t, func(t *testing.T, s *sites) {
 			s.fenceKey = "y"
 			results, err := s.client(allNodes).Batch(ctx, each.ops)

@@ -10,7 +10,9 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"unicode/utf16"
 	"unicode/utf8"
@@ -21,13 +23,16 @@ const (
 	pemBytesMax    = 16 << 20
 )
 
-// tlsConfig adds the files of the settings to a copy of base. It returns nil for plain HTTP.
-func (s *settings) tlsConfig(base *tls.Config) (*tls.Config, *Error) {
+// tlsConfig adds the files of the settings to a copy of base. It returns nil for plain HTTP. hasToken means that the program has given
+// a token function.
+func (s *settings) tlsConfig(base *tls.Config, hasToken bool) (*tls.Config, *Error) {
 	hasCA, hasPair := s.parameters["ca"] != "", s.parameters["cert"] != "" || s.parameters["key"] != ""
+	hasCredentials := hasToken || s.user != "" || s.parameters["token_file"] != ""
+	isHTTPS := s.scheme == "https" || s.scheme == "" && hasCredentials && slices.ContainsFunc(s.hosts, isRemote)
 	switch wanted := base != nil || hasCA || hasPair; {
 	case wanted && s.scheme == "http":
 		return nil, invalid("a CA, a certificate or a TLS configuration needs https://")
-	case !wanted && s.scheme != "https":
+	case !wanted && !isHTTPS:
 		return nil, nil
 	}
 	config := &tls.Config{}
@@ -53,6 +58,14 @@ func (s *settings) tlsConfig(base *tls.Config) (*tls.Config, *Error) {
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return pair, nil }
 	}
 	return config, nil
+}
+
+// isRemote reports whether a host with its port may be another machine. It resolves no name.
+func isRemote(authority string) bool {
+	if address, err := netip.ParseAddrPort(authority); err == nil {
+		return !address.Addr().IsLoopback()
+	}
+	return !strings.HasPrefix(strings.ToLower(authority), "localhost:")
 }
 
 func (s *settings) keyPair() (*tls.Certificate, *Error) {

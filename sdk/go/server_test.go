@@ -17,6 +17,7 @@ var ctx = context.Background()
 
 const (
 	applied     = `{"status":200,"version":7}`
+	absent      = `{"status":404,"code":"key_not_found"}`
 	unavailable = `{"status":503,"code":"unavailable","outcome":"not_applied"}`
 	full        = `{"status":507,"code":"storage_full","outcome":"not_applied"}`
 	expired     = `{"status":409,"code":"session_expired","outcome":"not_applied"}`
@@ -111,7 +112,7 @@ func start[T any](function func() T) <-chan T {
 
 func startPut(ctx context.Context, client *Client, key string, options ...Option) <-chan error {
 	return start(func() error {
-		_, err := client.Put(ctx, key, nil, options...)
+		_, err := client.Put(ctx, key, []byte{}, options...)
 		return err
 	})
 }

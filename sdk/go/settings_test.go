@@ -1,9 +1,13 @@
 package ringfort
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -12,15 +16,57 @@ import (
 
 func TestURLsNameEndpoints(t *testing.T) {
 	for url, want := range map[string]string{
-		"a":                               "http://a:7400",
-		"https://ada:s%40cret@a,b:1/x/y/": "https://a:7400/x/y,https://b:1/x/y",
-		"http://a:1/, http://[::1]":       "http://a:1,http://[::1]:7400",
-		"a,https://b?timeout=1.5s":        "https://a:7400,https://b:7400",
+		"a":                                      "http://a:7400",
+		"https://ada:s%40cret@a,b:1/x/y/":        "https://a:7400/x/y,https://b:1/x/y",
+		"http://a:1/, http://[::1]":              "http://a:1,http://[::1]:7400",
+		"ada:secret@a":                           "https://a:7400",
+		"ada:secret@localhost,10.0.0.7":          "https://localhost:7400,https://10.0.0.7:7400",
+		"ada:secret@localhost.example":           "https://localhost.example:7400",
+		"ada:secret@127.0.0.1.example":           "https://127.0.0.1.example:7400",
+		"ada:secret@LocalHost,127.8.0.1:1,[::1]": "http://LocalHost:7400,http://127.8.0.1:1,http://[::1]:7400",
+		"http://ada:secret@a":                    "http://a:7400",
+		"a,https://b?timeout=1.5s":               "https://a:7400,https://b:7400",
 	} {
 		client, err := New(url)
 		if got := fmt.Sprintf("%+v %#[1]v", client); err != nil || got != fmt.Sprintf("ringfort.Client(%s) ringfort.Client(%[1]s)", want) {
 			t.Errorf("%s: %s, %v", url, got, err)
 		}
+	}
+}
+
+func TestEachKindOfCredentialMeansTLS(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "secret")
+	if err := os.WriteFile(file, []byte("secret"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	check := func(url string, options ...ClientOption) {
+		t.Helper()
+		if client, err := New(url, options...); err != nil || client.endpoints[0].base != "https://a:7400" {
+			t.Errorf("%q: %v, %v", url, client, err)
+		}
+	}
+	check("a?token_file=" + file)
+	check("ada@a?password_file=" + file)
+	check("a", WithToken(func(context.Context) (string, error) { return "secret", nil }))
+	t.Setenv("RINGFORT_URL", "a")
+	t.Setenv("RINGFORT_TOKEN_FILE", file)
+	check("")
+}
+
+func TestAServerWithoutTLSGetsNoPassword(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("a request has arrived") }))
+	defer server.Close()
+	client, err := New("ada:secret@db.example?timeout=30s")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	client.endpoints[0].transport.DialContext = func(_ context.Context, network, _ string) (net.Conn, error) {
+		return net.Dial(network, server.Listener.Addr().String())
+	}
+	err = within(t, startPut(ctx, client, "a"))
+	if expect(t, err, "tls not_applied"); !strings.Contains(err.Error(), "write http://") {
+		t.Errorf("the error is %v", err)
 	}
 }
 

@@ -11,9 +11,11 @@ import (
 // errorBytesMax is the length of an error's text that the servers keep.
 const errorBytesMax = 1024
 
-// ClaimDetails is the result of [Stream.ClaimWithDetails]. What an older server does not report is zero.
-type ClaimDetails struct {
-	Claimed
+// Claimed is the result of [Stream.Claim]. What an older server does not report is zero.
+type Claimed struct {
+	Deliveries []Delivery `json:"items"`
+	// Expired has the ids of messages that have expired without an acknowledgement.
+	Expired []uint64 `json:"expired"`
 	// Full means that there are no deliveries because the group is at its limit of 1,000 pending messages.
 	Full bool `json:"full"`
 	// Missed is as in [GroupDetails].
@@ -36,29 +38,33 @@ type ReleaseOptions struct {
 	_         struct{}
 }
 
-// Claim hands messages to one consumer of a group, for a lease. The first claim creates the group.
+// Claim hands messages to one consumer of a group, for a lease. It creates the group if there is none.
 func (s *Stream) Claim(ctx context.Context, group string, options ClaimOptions) (Claimed, error) {
-	claimed, err := s.claim(ctx, group, options)
+	claimed, err := s.claim(ctx, group, options, true)
 	return claimed.Claimed, err
 }
 
-// ClaimWithDetails is [Stream.Claim], and also returns what the answer says about the group.
-func (s *Stream) ClaimWithDetails(ctx context.Context, group string, options ClaimOptions) (ClaimDetails, error) {
-	claimed, err := s.claim(ctx, group, options)
-	return claimed.ClaimDetails, err
+// ClaimWithDetails is another name of [Stream.Claim].
+func (s *Stream) ClaimWithDetails(ctx context.Context, group string, options ClaimOptions) (Claimed, error) {
+	return s.Claim(ctx, group, options)
 }
 
 // wireClaim is the answer to a claim.
 type wireClaim struct {
-	ClaimDetails
+	Claimed
 	// BackoffMs is nil if the cluster can neither extend nor release.
 	BackoffMs *uint64 `json:"backoff_ms"`
+	// GroupExists also means that the cluster takes claims that must not create the group.
+	GroupExists bool `json:"group_exists"`
 }
 
-func (s *Stream) claim(ctx context.Context, group string, options ClaimOptions) (wireClaim, error) {
+func (s *Stream) claim(ctx context.Context, group string, options ClaimOptions, mayCreate bool) (wireClaim, error) {
 	var claimed wireClaim
 	query := url.Values{"encoding": {"base64"}}
 	setUnlessZero(query, "limit", options.Limit)
+	if !mayCreate {
+		query.Set("create", "false")
+	}
 	if options.Lease < 0 {
 		return claimed, s.errNegative("lease")
 	} else if options.Lease > 0 {

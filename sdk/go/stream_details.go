@@ -34,20 +34,30 @@ type GroupDetails struct {
 	Missed uint64
 	// OldestWaiting says for how long the oldest deliverable message has been deliverable.
 	OldestWaiting time.Duration
-	// MaxDeliveries, Backoff and Jitter are as in [GroupConfig].
+	// MaxDeliveries, Backoff and Jitter are as in [GroupSettings].
 	MaxDeliveries uint64
 	Backoff       time.Duration
 	Jitter        bool
 	_             struct{}
 }
 
-// Describe returns all that the cluster knows about the stream and its groups. A stream that does not exist is not an error.
-func (s *Stream) Describe(ctx context.Context) (details StreamDetails, found bool, err error) {
+// Info returns all that the cluster knows about the stream and its groups. A stream that does not exist is not an error.
+func (s *Stream) Info(ctx context.Context) (details StreamDetails, found bool, err error) {
 	var wire wireStream
-	if found, err = s.info(ctx, decodeInto(&wire, func() bool { return wire.Groups != nil })); found {
-		details = wire.details(s.name)
+	decode := decodeInto(&wire, func() bool { return wire.Groups != nil })
+	err = s.execute(ctx, &request{operation: "info", mayBeAbsent: true, method: http.MethodGet, target: "/info", decode: decode}, 0)
+	switch {
+	case err == nil:
+		return wire.details(s.name), true, nil
+	case codeOf(err) == ErrKeyNotFound:
+		return StreamDetails{}, false, nil
 	}
-	return details, found, err
+	return StreamDetails{}, false, err
+}
+
+// Describe is another name of [Stream.Info].
+func (s *Stream) Describe(ctx context.Context) (details StreamDetails, found bool, err error) {
+	return s.Info(ctx)
 }
 
 // Streams lists the streams with a prefix, in the order of their names. Each page has its own timeout. An error is the last element.

@@ -3,8 +3,10 @@ package ringfort
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
+	"math"
 	"math/rand/v2"
 	"net/http"
 	"net/url"
@@ -20,17 +22,36 @@ func StartAtEnd() GroupStart { return GroupStart{"end"} }
 // StartAt lets a new group begin with the message that has this id.
 func StartAt(id uint64) GroupStart { return GroupStart{id} }
 
-// GroupConfig has the settings of a group.
+// These values of a [GroupConfig] remove a setting.
+const (
+	NoLimit   uint64        = math.MaxUint64 // as MaxDeliveries: a message is delivered until it is finished
+	NoBackoff time.Duration = -1             // as Backoff: the group does not delay the next delivery
+)
+
+// GroupConfig has the changes of [Stream.ConfigureGroup]. A field with its zero value keeps the group's setting. A new group has no limit,
+// no backoff and no jitter.
 type GroupConfig struct {
 	// Start applies only if the call creates the group.
 	Start GroupStart
-	// MaxDeliveries is the number of deliveries after which an unfinished message is dead. Zero means no limit.
+	// MaxDeliveries is the number of deliveries after which an unfinished message is dead. [NoLimit] removes the limit.
 	MaxDeliveries uint64
-	// Backoff is the delay before the second delivery of a message. It doubles with each delivery, up to an hour.
+	// Backoff is the delay before the second delivery of a message. It doubles with each delivery, up to an hour. [NoBackoff] removes it.
 	Backoff time.Duration
 	// Jitter spreads each backoff between half and all of its length, so that jobs that failed together do not return together.
-	Jitter bool
-	_      struct{}
+	// NoJitter turns that off.
+	Jitter, NoJitter bool
+	_                struct{}
+}
+
+// GroupSettings are the settings of a group after [Stream.ConfigureGroup].
+type GroupSettings struct {
+	// Created says whether the call has created the group. After a lost answer, it can be false although the call did.
+	Created bool
+	// MaxDeliveries, Backoff and Jitter are as in [GroupConfig]. Each is zero if the group lacks that setting.
+	MaxDeliveries uint64
+	Backoff       time.Duration
+	Jitter        bool
+	_             struct{}
 }
 
 // GroupMessage is an unfinished message of a group. To get its value, read the stream after ID-1.
@@ -47,28 +68,42 @@ type GroupMessage struct {
 	_        struct{}
 }
 
-// ConfigureGroup creates a group, or replaces its MaxDeliveries, Backoff and Jitter. It also creates the stream if there is none.
-// After a lost answer, created can be false although this call has created the group.
-func (s *Stream) ConfigureGroup(ctx context.Context, group string, config GroupConfig) (created bool, err error) {
+// ConfigureGroup changes the settings that config names, keeps the others, and returns all of them. It creates the group and the stream
+// if they do not exist. It needs Ringfort 0.5.0.
+func (s *Stream) ConfigureGroup(ctx context.Context, group string, config GroupConfig) (GroupSettings, error) {
 	body := map[string]any{}
 	if config.Start.wire != nil {
 		body["start"] = config.Start.wire
 	}
-	if config.MaxDeliveries > 0 {
+	if config.MaxDeliveries == NoLimit {
+		body["max_deliveries"] = "none"
+	} else if config.MaxDeliveries > 0 {
 		body["max_deliveries"] = config.MaxDeliveries
 	}
-	if config.Backoff < 0 {
-		return false, s.errNegative("backoff")
-	} else if config.Backoff > 0 {
-		body["backoff"] = milliseconds(config.Backoff)
+	if config.Backoff < 0 && config.Backoff != NoBackoff {
+		return GroupSettings{}, s.errNegative("backoff")
+	} else if config.Backoff != 0 {
+		body["backoff"] = milliseconds(max(config.Backoff, 0))
 	}
-	if config.Jitter {
-		body["jitter"] = true
+	if config.Jitter && config.NoJitter {
+		return GroupSettings{}, s.refuse("Jitter and NoJitter contradict each other")
+	} else if config.Jitter || config.NoJitter {
+		body["jitter"] = config.Jitter
 	}
-	var answer struct{ Created *bool }
+	var answer struct {
+		Created       *bool
+		MaxDeliveries uint64 `json:"max_deliveries"`
+		BackoffMs     uint64 `json:"backoff_ms"`
+		Jitter        bool
+	}
 	decode := decodeInto(&answer, func() bool { return answer.Created != nil })
-	err = s.write(ctx, &request{operation: "configure_group", method: http.MethodPut, decode: decode}, body, group)
-	return err == nil && *answer.Created, err
+	if err := s.write(ctx, &request{operation: "configure_group", method: http.MethodPatch, decode: decode}, body, group); err != nil {
+		if own := new(Error); errors.As(err, &own) && own.Code == ErrMethodNotAllowed {
+			own.Message += "; ConfigureGroup needs Ringfort 0.5.0, so upgrade the nodes and routers"
+		}
+		return GroupSettings{}, err
+	}
+	return GroupSettings{Created: *answer.Created, MaxDeliveries: answer.MaxDeliveries, Backoff: durationOf(answer.BackoffMs), Jitter: answer.Jitter}, nil
 }
 
 // Pending lists the leased messages of a group. An error is the last element; it has [ErrKeyNotFound] for an unknown stream or group.

@@ -37,9 +37,17 @@ func (s *Stream) TrimBefore(ctx context.Context, id uint64) (Trimmed, error) {
 	return s.trim(ctx, map[string]any{"before": id})
 }
 
-// TrimToLength keeps only this many of the newest messages. Otherwise it is like [Stream.TrimBefore].
+// TrimToLength keeps only this many of the newest messages, which must be at least 1. Otherwise it is like [Stream.TrimBefore].
 func (s *Stream) TrimToLength(ctx context.Context, length uint64) (Trimmed, error) {
+	if length == 0 {
+		return Trimmed{}, s.refuse("a length of 0 would remove all messages; call TrimAll if you mean that")
+	}
 	return s.trim(ctx, map[string]any{"keep": length})
+}
+
+// TrimAll removes all messages, and keeps the stream and its groups. Otherwise it is like [Stream.TrimBefore].
+func (s *Stream) TrimAll(ctx context.Context) (Trimmed, error) {
+	return s.trim(ctx, map[string]any{"keep": 0})
 }
 
 func (s *Stream) trim(ctx context.Context, body map[string]any) (Trimmed, error) {

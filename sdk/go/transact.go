@@ -2,6 +2,7 @@ package ringfort
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -52,25 +53,36 @@ func (c *Client) Transact(ctx context.Context, function func(tx *Tx) error) erro
 	})
 }
 
-// Update replaces the value of a key by the result of a function, and returns it. With keep false, the key is deleted and the result is
-// nil. The time to live stays. If the key has changed meanwhile, the function runs again, as in [Client.Transact].
-func (c *Client) Update(ctx context.Context, key string, function func(value []byte, found bool) (next []byte, keep bool, err error)) ([]byte, error) {
+// DeleteKey is returned, unwrapped, by the function of [Client.Update] to delete the key. No call fails with it.
+var DeleteKey = errors.New("ringfort: delete the key of this update")
+
+// Update replaces the value of a key by the result of a function, and returns that result. The time to live stays. If the key has
+// changed meanwhile, the function runs again, as in [Client.Transact].
+//
+// If the function returns the error [DeleteKey], the key is deleted and the result is nil. Any other error leaves the key as it is, and
+// is returned. A nil value without an error fails with [ErrInvalidArgument].
+func (c *Client) Update(ctx context.Context, key string, function func(value []byte, found bool) (next []byte, err error)) ([]byte, error) {
 	var written []byte
 	err := c.rerun(ctx, func() (bool, error) {
 		item, found, err := c.Get(ctx, key)
 		if own := new(Error); errors.As(err, &own) {
 			return false, own.withOutcome(true, false)
 		}
-		next, keep, err := function(item.Value, found)
-		if err != nil {
-			return false, err
-		}
-		if keep {
-			if _, err = c.Put(ctx, key, next, KeepTTL(), IfVersion(item.Version)); err == nil {
-				written = append([]byte{}, next...)
-			}
-		} else if found {
+		next, err := function(item.Value, found)
+		switch {
+		case err == DeleteKey && !found:
+			return false, nil
+		case err == DeleteKey:
 			_, err = c.Delete(ctx, key, IfVersion(item.Version))
+		case err != nil:
+			return false, err
+		case next == nil:
+			return false, invalid("the function of Update has returned nil, nil; return the new value, []byte{} for an empty value, "+
+				"or the error ringfort.DeleteKey to delete the key").withOutcome(true, false).withKey(key)
+		default:
+			if _, err = c.Put(ctx, key, next, KeepTTL(), IfVersion(item.Version)); err == nil {
+				written = bytes.Clone(next)
+			}
 		}
 		var own *Error
 		if !errors.As(err, &own) || own.Code != ErrPreconditionFailed || own.Outcome == Unknown {
@@ -151,7 +163,8 @@ func (tx *Tx) fetch(ctx context.Context, keys []string) ([]Result, error) {
 	return tx.client.Txn(ctx, nil, ops)
 }
 
-// Put sets a key at the commit. It takes [TTL] or [KeepTTL].
+// Put sets a key at the commit. It takes [TTL] or [KeepTTL]. With KeepTTL, the commit fails if the key is absent and this run has not
+// read it. The function does not run again for that.
 func (tx *Tx) Put(key string, value []byte, options ...Option) {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
@@ -165,14 +178,26 @@ func (tx *Tx) Put(key string, value []byte, options ...Option) {
 		}
 		op = OpPut(key, value, options...)
 	}
-	tx.writes[key] = txWrite{op, append([]byte{}, value...), slices.Clone(options)}
+	tx.replaceWrite(key, txWrite{op, append([]byte{}, value...), slices.Clone(options)})
 }
 
 // Delete removes a key at the commit.
 func (tx *Tx) Delete(key string) {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
-	tx.writes[key] = txWrite{op: OpDelete(key)}
+	tx.replaceWrite(key, txWrite{op: OpDelete(key)})
+}
+
+// replaceWrite needs the mutex. The condition of an earlier write of the key stays as a check, and its refusal still fails the commit.
+func (tx *Tx) replaceWrite(key string, write txWrite) {
+	earlier := tx.writes[key]
+	for _, option := range earlier.options {
+		if option.kind == takesCondition {
+			tx.required = append(tx.required, Check{key, option})
+		}
+	}
+	write.op.err = cmp.Or(earlier.op.err, write.op.err)
+	tx.writes[key] = write
 }
 
 // Publish sends a message to a channel at the commit.

@@ -48,9 +48,6 @@ func (c *Client) encodeChecks(checks []Check) (string, *Error) {
 		if err != nil {
 			return "", err
 		}
-		if condition.members == "" {
-			return "", invalid("a check needs a condition")
-		}
 		encoded[i] = `{"key_b64":"` + base64.StdEncoding.EncodeToString([]byte(c.prefix+check.Key)) + `"` + condition.members + "}"
 	}
 	return `{"checks":[` + strings.Join(encoded, ",") + "],", nil

@@ -23,8 +23,8 @@ func session(ctx context.Context, client *ringfort.Client) error {
 	if _, err := client.Expire(ctx, key, 30*time.Minute); err != nil {
 		return err
 	}
-	// The condition keeps an update from bringing back a session that has ended.
-	if _, err := client.PutJSON(ctx, key, data{"ada", "dark"}, ringfort.KeepTTL(), ringfort.IfExists(true)); err != nil {
+	// This put fails if the session has ended.
+	if _, err := client.PutJSON(ctx, key, data{"ada", "dark"}, ringfort.KeepTTL()); err != nil {
 		return err
 	}
 	var stored data

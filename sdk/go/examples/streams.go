@@ -24,12 +24,12 @@ func jobQueue(ctx context.Context, client *ringfort.Client) error {
 		return err
 	}
 	stop := make(chan struct{})
-	config := ringfort.ConsumerConfig{
+	config := ringfort.ConsumeOptions{
 		Concurrency: 4,
 		Stop:        stop,
 		OnError:     func(job ringfort.Delivery, err error) { log.Printf("job %d will be delivered again: %v", job.ID, err) },
 	}
-	return jobs.ConsumeWith(ctx, "workers", config, func(_ context.Context, job ringfort.Delivery) error {
+	return jobs.Consume(ctx, "workers", config, func(_ context.Context, job ringfort.Delivery) error {
 		if job.Deliveries == 1 {
 			return errors.New("the first try fails in this example")
 		}

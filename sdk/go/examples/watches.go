@@ -106,7 +106,7 @@ func (c *watchedCache) handle(event ringfort.Event) {
 		c.confirmed = time.Now().Add(-event.Behind)
 	case ringfort.EventReset:
 		clear(c.entries)
-	default:
+	case ringfort.EventPut, ringfort.EventDelete, ringfort.EventExpire:
 		delete(c.entries, event.Key)
 	}
 }

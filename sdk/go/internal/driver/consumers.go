@@ -23,7 +23,7 @@ func consume(ctx context.Context, stream *ringfort.Stream, c *command) (any, err
 	stopped, stop := context.WithCancel(ctx)
 	ctx, interrupt := context.WithCancel(ctx)
 	running := &consumer{command: c, stop: stop, interrupt: interrupt, done: make(chan struct{})}
-	config := ringfort.ConsumerConfig{
+	config := ringfort.ConsumeOptions{
 		Lease: duration(c.LeaseMs), Concurrency: c.Concurrency, Timeout: duration(c.TimeoutMs), Stop: stopped.Done(), OnWarning: running.warn,
 	}
 	if !c.NoOnError {
@@ -38,7 +38,7 @@ func consume(ctx context.Context, stream *ringfort.Stream, c *command) (any, err
 				running.report(fmt.Errorf("panic: %v", value))
 			}
 		}()
-		if err := stream.ConsumeWith(ctx, c.Group, config, running.handle); err != nil && ctx.Err() == nil {
+		if err := stream.Consume(ctx, c.Group, config, running.handle); err != nil && ctx.Err() == nil {
 			running.report(err)
 		}
 	}()

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -191,8 +192,14 @@ func deletePrefix(ctx context.Context, client *ringfort.Client, c *command) (any
 }
 
 func update(ctx context.Context, client *ringfort.Client, c *command) (any, error) {
-	return client.Update(ctx, string(c.Key), func(value []byte, _ bool) ([]byte, bool, error) {
-		return append(value, c.Suffix...), c.Suffix != nil, nil
+	return client.Update(ctx, string(c.Key), func(value []byte, _ bool) ([]byte, error) {
+		switch {
+		case c.ReturnsNothing:
+			return nil, nil
+		case c.Suffix == nil:
+			return nil, ringfort.DeleteKey
+		}
+		return bytes.Join([][]byte{value, c.Suffix}, nil), nil
 	})
 }
 

@@ -49,6 +49,7 @@ type command struct {
 	Cursor, Binary string
 	KeepTTL        bool `json:"keep_ttl"`
 	OnChange       bool `json:"on_change"`
+	ReturnsNothing bool `json:"returns_nothing"`
 
 	Generation, Keep *uint64
 	Before, Message  uint64
@@ -57,18 +58,19 @@ type command struct {
 	IDs              []uint64
 	Concurrency      int
 	Fails            bool
-	IsHeld           bool   `json:"is_held"`
-	MaxDeliveries    uint64 `json:"max_deliveries"`
-	BackoffMs        *int64 `json:"backoff_ms"`
-	DelayMs          *int64 `json:"delay_ms"`
-	TimeoutMs        *int64 `json:"timeout_ms"`
+	IsHeld           bool            `json:"is_held"`
+	MaxDeliveries    json.RawMessage `json:"max_deliveries"` // a number, or "none"
+	BackoffMs        *int64          `json:"backoff_ms"`
+	DelayMs          *int64          `json:"delay_ms"`
+	TimeoutMs        *int64          `json:"timeout_ms"`
 
-	Error, How                 string
-	Jitter, Details, Interrupt bool
-	IsDeaf                     bool `json:"is_deaf"`
-	NoOnError                  bool `json:"no_on_error"`
-	ByValue                    bool `json:"by_value"`
-	IsWarningHeld              bool `json:"is_warning_held"`
+	Error, How         string
+	Jitter             *bool
+	Details, Interrupt bool
+	IsDeaf             bool `json:"is_deaf"`
+	NoOnError          bool `json:"no_on_error"`
+	ByValue            bool `json:"by_value"`
+	IsWarningHeld      bool `json:"is_warning_held"`
 }
 
 type handler func(context.Context, *ringfort.Client, *command) (any, error)
@@ -105,7 +107,11 @@ func main() {
 		}
 		go func() {
 			if result, err := run(&c); err != nil {
-				write(object{"id": c.ID, "error": describe(err)})
+				described := describe(err)
+				if partial := new(ringfort.BatchError); errors.As(err, &partial) {
+					described["results"], _ = c.effects(partial.Results, nil)
+				}
+				write(object{"id": c.ID, "error": described})
 			} else {
 				write(object{"id": c.ID, "ok": result})
 			}
@@ -172,7 +178,7 @@ func describe(err error) object {
 		return object{"code": "driver", "message": err.Error()}
 	}
 	described := object{
-		"code": own.Code, "message": own.Error(), "current_version": own.CurrentVersion, "failed_op": own.FailedOp, "failed_check": own.FailedCheck,
+		"code": own.Code, "message": err.Error(), "current_version": own.CurrentVersion, "failed_op": own.FailedOp, "failed_check": own.FailedCheck,
 	}
 	if own.Key != "" {
 		described["key"] = []byte(own.Key)

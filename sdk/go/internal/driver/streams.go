@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"iter"
@@ -41,7 +42,7 @@ func read(ctx context.Context, stream *ringfort.Stream, c *command) (_ any, err 
 }
 
 func info(ctx context.Context, stream *ringfort.Stream, _ *command) (any, error) {
-	s, _, err := stream.Describe(ctx)
+	s, _, err := stream.Info(ctx)
 	groups := convert(s.Groups, func(g ringfort.GroupDetails) object {
 		return object{
 			"name": g.Name, "backlog": g.Backlog, "pending": g.Pending, "waiting": g.Waiting, "dead": g.Dead, "missed": g.Missed,
@@ -60,22 +61,43 @@ func setRetention(ctx context.Context, stream *ringfort.Stream, c *command) (any
 
 func trim(ctx context.Context, stream *ringfort.Stream, c *command) (_ any, err error) {
 	var trimmed ringfort.Trimmed
-	if c.Keep != nil {
-		trimmed, err = stream.TrimToLength(ctx, *c.Keep)
-	} else {
+	switch {
+	case c.Keep == nil:
 		trimmed, err = stream.TrimBefore(ctx, c.Before)
+	case *c.Keep == 0:
+		trimmed, err = stream.TrimAll(ctx)
+	default:
+		trimmed, err = stream.TrimToLength(ctx, *c.Keep)
 	}
 	return trimmed.Count, err
 }
 
 func configureGroup(ctx context.Context, stream *ringfort.Stream, c *command) (any, error) {
-	config := ringfort.GroupConfig{MaxDeliveries: c.MaxDeliveries, Backoff: duration(c.BackoffMs), Jitter: c.Jitter}
+	var config ringfort.GroupConfig
+	if string(c.MaxDeliveries) == `"none"` {
+		config.MaxDeliveries = ringfort.NoLimit
+	} else if c.MaxDeliveries != nil {
+		if err := json.Unmarshal(c.MaxDeliveries, &config.MaxDeliveries); err != nil {
+			return nil, err
+		}
+	}
+	if c.BackoffMs != nil {
+		config.Backoff = cmp.Or(duration(c.BackoffMs), ringfort.NoBackoff)
+	}
+	if c.Jitter != nil {
+		config.Jitter, config.NoJitter = *c.Jitter, !*c.Jitter
+	}
 	if id := uint64(0); json.Unmarshal(c.Start, &id) == nil {
 		config.Start = ringfort.StartAt(id)
 	} else if string(c.Start) == `"end"` {
 		config.Start = ringfort.StartAtEnd()
 	}
-	return stream.ConfigureGroup(ctx, c.Group, config)
+	settings, err := stream.ConfigureGroup(ctx, c.Group, config)
+	result := object{"created": settings.Created, "max_deliveries": nil, "backoff_ms": settings.Backoff.Milliseconds(), "jitter": settings.Jitter}
+	if settings.MaxDeliveries > 0 {
+		result["max_deliveries"] = settings.MaxDeliveries
+	}
+	return result, err
 }
 
 func claim(ctx context.Context, stream *ringfort.Stream, c *command) (any, error) {

@@ -4,6 +4,7 @@ import {
   type Bytes,
   type CallReport,
   Client,
+  DELETE,
   type Effect,
   type Operation,
   type WriteOptions,
@@ -16,6 +17,7 @@ import {
   defined,
   encode,
   fromEffect,
+  fromEffects,
   fromError,
   fromItem,
   type Json,
@@ -39,7 +41,7 @@ export async function interpret(line: string, write: (line: string) => void): Pr
     const ok = await run(clients.get(command.client) as Client, command, emit);
     write(JSON.stringify({ id, ok: ok ?? null }));
   } catch (error) {
-    write(JSON.stringify({ id, error: fromError(error) }));
+    write(JSON.stringify({ id, error: fromError(error, command.ops) }));
   }
 }
 
@@ -58,7 +60,7 @@ const COMMANDS: Record<string, Command> = {
         attempts,
         code: error?.code,
       });
-    const options = { prefix: decodeOptional(prefix), onCall: handle ? onCall : undefined };
+    const options = { prefix: decode(prefix ?? ""), onCall: handle ? onCall : undefined };
     const connect = () =>
       clients.set(client, new Client(url, { ...options, trace: () => ({ traceparent }) }));
     connectors.set(client, connect);
@@ -75,17 +77,18 @@ const COMMANDS: Record<string, Command> = {
   },
   async batch(client, { ops, atomic }) {
     const effects = await client.batch((ops as Json[]).map(toOperation), { atomic: !!atomic });
-    return effects.map((effect, at) => fromEffect(ops[at], effect));
+    return fromEffects(ops, effects);
   },
   async txn(client, { checks = [], ops }) {
     const effects = await client.txn({
       checks: checks.map(toCheck),
       ops: (ops as Json[]).map(toOperation),
     });
-    return effects.map((effect, at) => fromEffect(ops[at], effect));
+    return fromEffects(ops, effects);
   },
   async scan(client, { reverse, keys_only: keysOnly, page_size: pageSize, ...range }) {
-    const [prefix, start, end] = [range.prefix, range.start, range.end].map(decodeOptional);
+    const prefix = decode(range.prefix ?? "");
+    const [start, end] = [range.start, range.end].map(decodeOptional);
     const items = [];
     for await (const item of client.scan({ prefix, start, end, reverse, keysOnly, pageSize })) {
       items.push({ ...fromItem(item), ttl_ms: undefined });
@@ -115,10 +118,11 @@ const COMMANDS: Record<string, Command> = {
   },
   count: (client, { prefix }) => client.count({ prefix: decode(prefix) }),
   delete_prefix: (client, { prefix }) => client.deletePrefix(decode(prefix)),
-  async update(client, { key, suffix }) {
-    const value = await client.update(decode(key), (old) =>
-      suffix === undefined ? undefined : Uint8Array.of(...(old ?? []), ...decode(suffix)),
-    );
+  async update(client, { key, suffix, returns_nothing }) {
+    const value = await client.update(decode(key), (old) => {
+      if (returns_nothing) return undefined as never;
+      return suffix === undefined ? DELETE : Uint8Array.of(...(old ?? []), ...decode(suffix));
+    });
     return value && encode(value);
   },
   transfer,
@@ -169,7 +173,7 @@ const COMMANDS: Record<string, Command> = {
 
 function call(client: Client, operation: Operation, common: WriteOptions): Promise<Effect> {
   const { op, key, value, ttlMs, ...settings } = operation as Json & Pick<Operation, "op">;
-  const options = defined({ ...settings, ttlMs, ...common });
+  const options = { ...settings, ...defined({ ttlMs }), ...common };
   switch (op) {
     case "get":
       return client.get(key, options);

@@ -1,6 +1,12 @@
 // The commands for streams.
 
-import type { ListedMessage, Message, Stream, WaitingMessage } from "ringfort";
+import {
+  type ListedMessage,
+  type Message,
+  NO_LIMIT,
+  type Stream,
+  type WaitingMessage,
+} from "ringfort";
 import { consume } from "./consumer.js";
 import { type Command, type Emit, handles } from "./handles.js";
 import { decode, encode, type Json } from "./wire.js";
@@ -18,13 +24,12 @@ export const STREAM_COMMANDS: Record<string, Command> = {
   trim: onStream(async (stream, { before, keep }) => {
     return (await stream.trim(before === undefined ? { keep } : { before })).trimmed;
   }),
-  configure_group: onStream((stream, { group, start, max_deliveries, backoff_ms, jitter }) =>
-    stream.configureGroup(group, {
-      start,
-      maxDeliveries: max_deliveries,
-      backoffMs: backoff_ms,
-      jitter,
-    }),
+  configure_group: onStream(
+    async (stream, { group, start, max_deliveries, backoff_ms, jitter }) => {
+      const maxDeliveries = max_deliveries === "none" ? NO_LIMIT : max_deliveries;
+      const settings = { start, maxDeliveries, backoffMs: backoff_ms, jitter };
+      return { max_deliveries: null, ...snakeCase(await stream.configureGroup(group, settings)) };
+    },
   ),
   claim: onStream(async (stream, { group, limit, lease_ms: leaseMs }) =>
     (await stream.claim(group, { limit, leaseMs })).map(fromMessage),

@@ -1,6 +1,13 @@
 // The JSON of the driver's protocol: see sdk/conformance.md.
 
-import { type Condition, type Effect, type Item, type Operation, RingfortError } from "ringfort";
+import {
+  BatchError,
+  type Condition,
+  type Effect,
+  type Item,
+  type Operation,
+  RingfortError,
+} from "ringfort";
 
 // biome-ignore lint/suspicious/noExplicitAny: the suite is trusted, and each command has other members.
 export type Json = Record<string, any>;
@@ -22,27 +29,22 @@ export function encode(bytes: Uint8Array): string {
   return btoa(binary);
 }
 
+/** A condition that is `null` is passed on as `undefined`. */
 export function toCheck(check: Json): Condition & { key: Uint8Array } {
-  const { if_version: ifVersion, if_exists: ifExists } = check;
-  const ifValue = decodeOptional(check.if_value);
-  return { key: decode(check.key), ...defined({ ifVersion, ifExists, ifValue }) };
+  return {
+    key: decode(check.key),
+    ...("if_version" in check && { ifVersion: check.if_version ?? undefined }),
+    ...("if_exists" in check && { ifExists: check.if_exists ?? undefined }),
+    ...("if_value" in check && { ifValue: decodeOptional(check.if_value ?? undefined) }),
+  };
 }
 
 export function toOperation(op: Json): Operation {
   const [by, min, max] = [op.by, op.min, op.max].map((text) => text && BigInt(text));
   const ttlMs = op.ttl_ms ?? (op.op === "expire" ? null : undefined);
   const value = decodeOptional(op.value);
-  return defined({
-    op: op.op,
-    ...toCheck(op),
-    value,
-    ttlMs,
-    keepTtl: op.keep_ttl,
-    delayMs: op.delay_ms,
-    by,
-    min,
-    max,
-  }) as Operation;
+  const settings = { value, ttlMs, keepTtl: op.keep_ttl, delayMs: op.delay_ms, by, min, max };
+  return { op: op.op, ...toCheck(op), ...defined(settings) };
 }
 
 /** The client refuses a member that a call does not take, also without a value. */
@@ -63,7 +65,12 @@ export function fromEffect({ op }: Json, effect: Effect | RingfortError): Json |
   return op === "append" ? { id: effect } : { version: effect };
 }
 
-export function fromError(error: unknown): Json {
+export function fromEffects(ops: Json[], effects: (Effect | RingfortError)[]): (Json | null)[] {
+  return ops.map((op, at) => fromEffect(op, effects[at]));
+}
+
+/** `ops` are those of the command. */
+export function fromError(error: unknown, ops: Json[] = []): Json {
   if (!(error instanceof RingfortError)) return { code: "driver", message: String(error) };
   return {
     code: error.code,
@@ -74,5 +81,6 @@ export function fromError(error: unknown): Json {
     current_version: error.currentVersion,
     failed_op: error.failedOp,
     failed_check: error.failedCheck,
+    results: error instanceof BatchError ? fromEffects(ops, error.results) : undefined,
   };
 }

@@ -19,6 +19,7 @@ export async function cache(client: Client): Promise<string> {
   const apply = (event: WatchEvent) => {
     if (event.type === "progress") confirmedAt = Date.now() - event.behindMs;
     else if (event.type === "reset") entries.clear();
+    // The events `put`, `delete` and `expire` have a key.
     else if ("key" in event) entries.delete(event.key.text());
   };
   const lookUp = async (key: string) => {

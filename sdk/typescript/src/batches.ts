@@ -2,7 +2,7 @@
 
 import type { Part, WriteOptions } from "./call.js";
 import { BATCH, BATCH_PATH, type Core } from "./core.js";
-import { RingfortError, withKey } from "./errors.js";
+import { type Outcome, RingfortError, withKey } from "./errors.js";
 import { Malformed } from "./json.js";
 import {
   type Effect,
@@ -15,13 +15,50 @@ import {
 const OPERATIONS_MAX = 1000;
 /** Far above the largest request that a server can take, and below the longest string. */
 const BODY_BYTES_MAX = 64 << 20;
+const BRAND = Symbol.for("ringfort.batch-error");
 
-/** Returns a result or an error for each operation. Throws if no operation has got its own. */
+type Results = (Effect | RingfortError)[];
+
+/**
+ * An operation of a batch has failed for another reason than its condition. The code, the cause and
+ * the key are those of the first such failure. The outcome is `not_applied` only if no write of the
+ * batch can have happened.
+ */
+export class BatchError extends RingfortError {
+  /** A result or an error for each operation, in their order. */
+  declare readonly results: Results;
+
+  /** @internal */
+  constructor(first: RingfortError, outcome: Outcome, results: Results) {
+    const { code, causeName, key, primary, requestId, cause } = first;
+    const failed = results.filter((result) => result instanceof RingfortError).length;
+    const message = `${failed} of ${results.length} operations of the batch have failed: ${first.message}`;
+    super(code, message, { causeName, key, primary, requestId, cause, outcome });
+    // The member is not enumerable, so that a log of the error does not show the values of gets.
+    Object.defineProperty(this, "results", { value: results });
+  }
+
+  /** A program may load this package twice. */
+  static override [Symbol.hasInstance](value: unknown): boolean {
+    return value instanceof RingfortError && BRAND in value;
+  }
+
+  /** @internal */
+  get [BRAND](): true {
+    return true;
+  }
+}
+
+/**
+ * Returns a result or an error for each operation. Throws if no operation has got its own, and with
+ * `isStrict` also if an operation has failed for another reason than its condition.
+ */
 export async function batch(
   core: Core,
   operations: Prepared[],
   options: WriteOptions,
-): Promise<(Effect | RingfortError)[]> {
+  isStrict = false,
+): Promise<Results> {
   if (operations.length === 0) return [];
   if (operations.length > OPERATIONS_MAX) {
     throw new RingfortError("too_large", `a batch has at most ${OPERATIONS_MAX} operations`);
@@ -30,16 +67,36 @@ export async function batch(
   const call = core.call(options, operations.some(isWrite));
   const parts = operations.map((operation) => call.add(operation, isWrite(operation)));
   await call.run(() => void core.fly({ ...BATCH, isOrdered: isOrdered(operations) }, parts));
+  let error = failureOfWhole(parts);
+  const results = error ? [] : resultsOf(parts);
+  if (isStrict) error ??= failureOfPart(operations, results);
+  call.report("batch", () => undefined, error);
+  if (error) throw error;
+  return results;
+}
+
+function failureOfWhole(parts: Part<Prepared>[]): RingfortError | undefined {
   const hasFailed = parts.every(
     (it) => it.result instanceof RingfortError && !it.failure?.isPartial,
   );
   const worst = parts.find((part) => part.inDoubt) ?? parts.find((part) => part.writes) ?? parts[0];
-  call.report("batch", () => undefined, hasFailed ? worst?.result : undefined);
-  if (hasFailed) throw worst?.result;
+  return hasFailed ? (worst?.result as RingfortError) : undefined;
+}
+
+function resultsOf(parts: Part<Prepared>[]): Results {
   failOvertakenGets(parts);
   return parts.map(({ result, subject }) =>
     result instanceof RingfortError ? withKey(result, keyOf(subject)) : (result as Effect),
   );
+}
+
+function failureOfPart(operations: Prepared[], results: Results): BatchError | undefined {
+  const errors = results.map((result) => (result instanceof RingfortError ? result : undefined));
+  const first = errors.find((error) => error && error.code !== "precondition_failed");
+  const mayHaveWritten = operations.some(
+    (operation, at) => isWrite(operation) && errors[at]?.outcome !== "not_applied",
+  );
+  return first && new BatchError(first, mayHaveWritten ? "unknown" : "not_applied", results);
 }
 
 /** Sends an atomic batch, or with `checks` a transaction. */

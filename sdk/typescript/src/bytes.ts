@@ -62,8 +62,11 @@ export function toJson(value: unknown): string {
   return text;
 }
 
-/** `JSON.stringify` would write these objects as `{}`, or with a member for each byte. */
+/** `JSON.stringify` would write these values as `null`, as `{}`, or with a member for each byte. */
 function refuseLossy(_: string, value: unknown): unknown {
+  if (typeof value === "number" && !Number.isFinite(value)) {
+    throw new TypeError(`JSON cannot express ${value}; write null or a string instead`);
+  }
   const type = (value as Partial<Promise<unknown>> | undefined)?.[Symbol.toStringTag] ?? "";
   if (!["Promise", "Map", "Set", "Uint8Array"].includes(type)) return value;
   throw new TypeError(`JSON cannot express a ${type}`);

@@ -20,10 +20,11 @@ import { acquire, type LockOptions } from "./lock/acquire.js";
 import { candidateOf } from "./lock/holder.js";
 import type { Lock } from "./lock/lock.js";
 import { type Entries, getMany, putMany } from "./many.js";
-import { CALL, checkMembers, WRITE } from "./members.js";
+import { CALL, checkMembers, refuseMissing, WRITE } from "./members.js";
 import {
   type Check,
   type Condition,
+  type EachStrict,
   type Effect,
   type Expiry,
   type IncrementSettings,
@@ -32,9 +33,11 @@ import {
   type PutSettings,
   prepareCheck,
   prepareGiven,
+  type Strict,
 } from "./operations.js";
 import { type GetOptions, getStale } from "./stale.js";
 import { type ListedStream, listStreams } from "./stream/info.js";
+import { Positions } from "./stream/messages.js";
 import { Stream } from "./stream/stream.js";
 import { type Transaction, transact, type Updater, update } from "./transaction.js";
 import {
@@ -50,6 +53,10 @@ export type Effects<Ops extends readonly Operation[], Else = never> = {
   -readonly [At in keyof Ops]: Effect<Ops[At]> | Else;
 };
 
+type PutOptions = PutSettings & WriteOptions;
+type IncrementOptions = IncrementSettings & WriteOptions;
+type ConditionOptions = Condition & WriteOptions;
+
 /**
  * A client of a cluster. Create one, and share it: concurrent calls are gathered into batches.
  * A call is repeated on all endpoints until its deadline, and a write is applied at most once.
@@ -57,6 +64,7 @@ export type Effects<Ops extends readonly Operation[], Else = never> = {
  */
 export class Client implements Disposable {
   readonly #core: Core;
+  readonly #positions = new Positions();
 
   /**
    * Sends nothing. Throws `invalid_argument` for a wrong setting, or a file that cannot be read.
@@ -84,12 +92,14 @@ export class Client implements Disposable {
   }
 
   /** Returns the new version. Without `ttlMs` or `keepTtl`, it removes an earlier time to live. */
-  put(key: Data, value: Data, options: PutSettings & WriteOptions = {}): Promise<number> {
+  put<O extends Strict<O, PutOptions>>(key: Data, value: Data, options?: O): Promise<number>;
+  put(key: Data, value: Data, options: PutOptions = {}): Promise<number> {
     return this.#core.operate({ ...options, op: "put", key, value }, options);
   }
 
   /** As `put`, with the JSON of a value. Read it with `item.value.json()`. */
-  putJson(key: Data, value: unknown, options: PutSettings & WriteOptions = {}): Promise<number> {
+  putJson<O extends Strict<O, PutOptions>>(key: Data, value: unknown, options?: O): Promise<number>;
+  putJson(key: Data, value: unknown, options: PutOptions = {}): Promise<number> {
     return writing(() => this.put(key, toJson(value), options));
   }
 
@@ -112,17 +122,24 @@ export class Client implements Disposable {
   }
 
   /** Returns whether the key existed. */
-  delete(key: Data, options: Condition & WriteOptions = {}): Promise<boolean> {
+  delete<O extends Strict<O, ConditionOptions>>(key: Data, options?: O): Promise<boolean>;
+  delete(key: Data, options: ConditionOptions = {}): Promise<boolean> {
     return this.#core.operate({ ...options, op: "delete", key }, options);
   }
 
   /** Adds to a signed 64-bit number, and returns the sum. An absent key counts as 0. */
-  increment(key: Data, options: IncrementSettings & WriteOptions = {}): Promise<bigint> {
+  increment<O extends Strict<O, IncrementOptions>>(key: Data, options?: O): Promise<bigint>;
+  increment(key: Data, options: IncrementOptions = {}): Promise<bigint> {
     return this.#core.operate({ ...options, op: "increment", key }, options);
   }
 
   /** Sets the time to live; `null` removes it. Returns the new version, or throws `key_not_found`. */
-  expire(key: Data, ttlMs: number | null, options: Condition & WriteOptions = {}): Promise<number> {
+  expire<O extends Strict<O, ConditionOptions>>(
+    key: Data,
+    ttlMs: number | null,
+    options?: O,
+  ): Promise<number>;
+  expire(key: Data, ttlMs: number | null, options: ConditionOptions = {}): Promise<number> {
     return this.#core.operate({ ...options, op: "expire", key, ttlMs }, options);
   }
 
@@ -146,15 +163,16 @@ export class Client implements Disposable {
   }
 
   /** Applies all operations or none. Their keys need the same hash tag. */
-  batch<const Ops extends readonly Operation[]>(
+  batch<const Ops extends EachStrict<Ops, Operation>>(
     operations: Ops,
     options: WriteOptions & { atomic: true },
   ): Promise<Effects<Ops>>;
   /**
-   * Sends up to 1,000 operations, and returns a result or an error for each. Throws if the batch
-   * fails as a whole. Operations on one key take effect in order.
+   * Sends up to 1,000 operations, and returns a result for each, or the error `precondition_failed`.
+   * If an operation fails for another reason, it throws a `BatchError`, which has all results.
+   * Operations on one key take effect in order.
    */
-  batch<const Ops extends readonly Operation[]>(
+  batch<const Ops extends EachStrict<Ops, Operation>>(
     operations: Ops,
     options?: WriteOptions & { atomic?: boolean },
   ): Promise<Effects<Ops, RingfortError>>;
@@ -163,17 +181,19 @@ export class Client implements Disposable {
       checkMembers(options, [...WRITE, "atomic"]);
       const prepared = operations.map((it) => prepareGiven(it, this.#core.prefix));
       if (options.atomic) return atomic(this.#core, undefined, prepared, options);
-      return batch(this.#core, prepared, options);
+      return batch(this.#core, prepared, options, true);
     }, operations);
   }
 
   /** Applies all operations at one moment if all checks and conditions hold, and otherwise none. */
-  txn<const Ops extends readonly Operation[]>(
-    transaction: { checks?: readonly Check[]; ops: Ops },
-    options: WriteOptions = {},
-  ): Promise<Effects<Ops>> {
+  txn<
+    const Ops extends EachStrict<Ops, Operation>,
+    const Checks extends EachStrict<Checks, Check> = [],
+  >(transaction: { checks?: Checks; ops: Ops }, options?: WriteOptions): Promise<Effects<Ops>>;
+  txn(transaction: { checks?: Check[]; ops: Operation[] }, options: WriteOptions = {}) {
     const send = () => {
       checkMembers(transaction, ["checks", "ops"], "a transaction");
+      refuseMissing(transaction, ["checks"], "if you want no checks, leave it out or write []");
       checkMembers(options, WRITE);
       const { checks = [], ops } = transaction;
       const { prefix } = this.#core;
@@ -181,7 +201,7 @@ export class Client implements Disposable {
       const operations = ops.map((operation) => prepareGiven(operation, prefix));
       return atomic(this.#core, prepared, operations, options);
     };
-    return writing(send, transaction?.ops) as Promise<Effects<Ops>>;
+    return writing(send, transaction?.ops);
   }
 
   /**
@@ -194,8 +214,8 @@ export class Client implements Disposable {
   }
 
   /**
-   * As `transact`, for one key. The function gets the value and returns the new one, or `undefined`
-   * to delete the key. The time to live stays. Returns the new value.
+   * As `transact`, for one key. The function gets the value and returns the new one, or `DELETE`
+   * to delete the key. If it returns nothing, the call fails. The time to live stays. Returns the new value.
    */
   update(key: Data, updater: Updater, options: CallOptions = {}): Promise<Bytes | undefined> {
     return update(this.#core, key, updater, options);
@@ -233,7 +253,7 @@ export class Client implements Disposable {
 
   /** Sends nothing. */
   stream(name: Data): Stream {
-    return new Stream(this.#core, name);
+    return new Stream(this.#core, name, this.#positions);
   }
 
   /** Lists the streams that you may read, in the order of their names. */

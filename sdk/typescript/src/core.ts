@@ -33,7 +33,7 @@ import {
   readResults,
   SETTINGS,
 } from "./operations.js";
-import { Prefix } from "./prefix.js";
+import { Prefix, prefixOf } from "./prefix.js";
 import { Sessions } from "./sessions.js";
 import { readSettings, TIMEOUT_MAX_MS } from "./settings.js";
 import { duration } from "./time.js";
@@ -107,7 +107,7 @@ export class Core implements CallContext, FlightContext {
     this.hasPath = settings.endpoints.some((endpoint) => endpoint.split("/").length > 3);
     this.trace = trace;
     this.onCall = options.onCall;
-    this.prefix = new Prefix(options.prefix);
+    this.prefix = new Prefix(prefixOf(options));
     if (fetch && (settings.ca ?? settings.cert)) {
       throw invalid(
         "the option `fetch` excludes ca, cert and key: configure them in that function",

@@ -84,7 +84,11 @@ export function fromRefusal({ status, headers }: Response, body: string, url: st
 // Runtimes have no common errors. Node and Bun have codes, Deno has texts, and browsers hide the
 // cause. An error that matches neither pattern counts as a request that may have arrived.
 const REFUSED_CERTIFICATE =
-  /CERT|SELF_SIGNED|UNKNOWN_CA|INVALID_CA|UNABLE_TO_(GET|VERIFY)_|WRONG_VERSION_NUMBER|wrong version number|ALERT_(HANDSHAKE_FAILURE|DECRYPT_ERROR)|invalid peer certificate|fatal alert: (\w*Certificate|UnknownCA)|\(Connect\): received corrupt|TLS handshake failed/;
+  /CERT|SELF_SIGNED|UNKNOWN_CA|INVALID_CA|UNABLE_TO_(GET|VERIFY)_|ALERT_(HANDSHAKE_FAILURE|DECRYPT_ERROR)|invalid peer certificate|fatal alert: (\w*Certificate|UnknownCA)|TLS handshake failed/;
+const PLAIN_HTTP =
+  /WRONG_VERSION_NUMBER|wrong version number|PACKET_LENGTH_TOO_LONG|packet length too long|\(Connect\): received corrupt/;
+const PLAIN_HTTP_ADVICE =
+  "write http:// before the host to send all requests and credentials unencrypted";
 const NO_CONNECTION =
   /ECONNREFUSED|ConnectionRefused|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT|syscall:(connect|getaddrinfo)|client error \(Connect\)|before secure TLS connection|bad port/;
 
@@ -107,6 +111,10 @@ export function fromException(error: unknown, url: string, hasHead: boolean): Fa
   if (causes.some((cause) => cause.name === "NotCapable")) {
     return { code: "invalid_argument", message: reason, details, isUnsent: true };
   }
+  if (!hasHead && PLAIN_HTTP.test(traits)) {
+    const message = `TLS with ${url} has failed, because the server speaks plain HTTP; turn on TLS in the server, or ${PLAIN_HTTP_ADVICE}`;
+    return { code: "tls", message, details, isUnsent: true };
+  }
   if (!hasHead && REFUSED_CERTIFICATE.test(traits)) {
     return {
       code: "tls",
@@ -116,7 +124,8 @@ export function fromException(error: unknown, url: string, hasHead: boolean): Fa
     };
   }
   const isUnsent = !hasHead && NO_CONNECTION.test(traits);
-  const hint = isBrowser() ? "; check that security.allowed_origins has this page's origin" : "";
+  let hint = isBrowser() ? "; check that security.allowed_origins has this page's origin" : "";
+  if (hint && url.startsWith("https:")) hint += `. If the server has no TLS, ${PLAIN_HTTP_ADVICE}`;
   const message = `the connection to ${url} has failed: ${reason}${hint}`;
   return { code: "unavailable", message, details, isUnsent, mayBeApplied: !isUnsent };
 }

@@ -1,5 +1,6 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
+export { BatchError } from "./batches.js";
 export { Bytes, type Data } from "./bytes.js";
 export type { CallOptions, CallReport, TraceContext, WriteOptions } from "./call.js";
 export { Client, type Effects } from "./client.js";
@@ -17,18 +18,21 @@ export type {
   AppendSettings,
   Check,
   Condition,
+  EachStrict,
   Effect,
   Expiry,
   IncrementSettings,
   Item,
   Operation,
   PutSettings,
+  Strict,
 } from "./operations.js";
 export type { GetOptions } from "./stale.js";
 export type { ConsumeOptions, Job } from "./stream/consumer.js";
 export type {
   ClaimOptions,
   ClaimResult,
+  ConfiguredGroup,
   DeadMessage,
   DelayedMessage,
   Delivery,
@@ -38,10 +42,11 @@ export type {
   ReleaseOptions,
   WaitingMessage,
 } from "./stream/group.js";
+export { NO_LIMIT } from "./stream/group.js";
 export type { GroupInfo, ListedStream, Retention, StreamInfo } from "./stream/info.js";
 export type { Message, Page, ReadOptions } from "./stream/messages.js";
 export type { ConsumerWarning } from "./stream/reporter.js";
 export type { Stream, Trimmed } from "./stream/stream.js";
-export type { Transaction, Updater } from "./transaction.js";
+export { DELETE, type Deletion, type Transaction, type Updater } from "./transaction.js";
 export type { Fetch } from "./transport.js";
 export type { SubscribeOptions, Watch, WatchEvent, WatchOptions } from "./watch.js";

@@ -15,6 +15,7 @@ import { invalid, RingfortError } from "./errors.js";
 import * as json from "./json.js";
 import { CALL, checkMembers, whole } from "./members.js";
 import { type Item, readItem } from "./operations.js";
+import { prefixOf } from "./prefix.js";
 import { consistency, type GetOptions } from "./stale.js";
 
 export interface RangeOptions extends GetOptions {
@@ -173,7 +174,8 @@ function pageReader<T>(content: (page: json.Json) => T) {
 function rangeQuery(core: Core, options: RangeOptions): string {
   let query = consistency(options);
   if (query !== "") query += "&";
-  const { prefix = "", start = "", end = "" } = options;
+  const prefix = prefixOf(options);
+  const { start = "", end = "" } = options;
   const isEmpty = (data: Data, name: string) => toBytes(data, name).length === 0;
   // A key that equals the client's prefix has no name in this client.
   const skipsPrefix = !core.prefix.isEmpty && isEmpty(prefix, "prefix") && isEmpty(start, "start");

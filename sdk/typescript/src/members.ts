@@ -21,6 +21,16 @@ export function checkMembers(given: unknown, names: readonly string[], what = "t
   }
 }
 
+/** Refuses a member that is named but `undefined` or `null`, where its omission would do harm. */
+export function refuseMissing(given: object, names: readonly string[], advice: string): void {
+  for (const name of names) {
+    const value: unknown = Reflect.get(given, name);
+    if (name in given && (value === undefined || value === null)) {
+      throw invalid(`${name} is ${value}; ${advice}`);
+    }
+  }
+}
+
 /** Whether a function of the program has returned a promise, which may be of another realm. */
 export function isThenable(result: unknown): result is PromiseLike<unknown> {
   return typeof (result as PromiseLike<unknown> | undefined)?.then === "function";

@@ -4,23 +4,47 @@ import { Bytes, type Data, fromBase64, toBase64, toBytes } from "./bytes.js";
 import { invalid, RingfortError, withKey } from "./errors.js";
 import { fromProblem, type Result } from "./failure.js";
 import * as json from "./json.js";
-import { CALL, CONDITION, checkMembers, WRITE } from "./members.js";
+import { CALL, CONDITION, checkMembers, refuseMissing, WRITE } from "./members.js";
 import type { Prefix } from "./prefix.js";
 import { duration } from "./time.js";
-import { warnOnce } from "./warnings.js";
 
 const VALUE_BYTES_MAX = 8 << 20;
+const COMPARISONS = ["ifVersion", "ifExists", "ifValue"] as const;
+const NUMBERS = ["by", "min", "max"] as const;
 
 /** A write has at most one condition. If it does not hold, the code is `precondition_failed`. */
 export interface Condition {
   /** The key is as `get` has returned it. With `undefined` or `null`, the key is still absent. */
   ifUnchanged?: Pick<Item, "version"> | undefined | null;
-  /** The key is at this version; 0: it is absent. `undefined` is no condition. */
+  /** The key is at this version; 0: it is absent. */
   ifVersion?: number;
   ifExists?: boolean;
   /** The key exists with this value. */
   ifValue?: Data;
 }
+
+/**
+ * Lets the compiler refuse a condition or a number of an increment that may be `undefined`, which an
+ * optional member would accept. It also refuses members that `Known` lacks. Use it as the bound
+ * of a type parameter: `O extends Strict<O, PutSettings>`.
+ */
+export type Strict<Given, Known> = Known & Demands<Given, Known>;
+
+/** As `Strict`, for each operation or check of a list. */
+export type EachStrict<List, Known> = readonly Known[] & { [At in keyof List]: Demands<List[At]> };
+
+type Demands<Given, Known = Members & { op: unknown }> = {
+  // The name is `string` if the given type is `any`.
+  [Name in keyof Given]: Name extends keyof Known
+    ? Demand<Name>
+    : string extends Name
+      ? unknown
+      : never;
+};
+
+type Demand<Name> = Name extends (typeof COMPARISONS | typeof NUMBERS)[number]
+  ? NonNullable<unknown>
+  : unknown;
 
 /** A key with exactly one condition. */
 export interface Check extends Condition {
@@ -38,7 +62,10 @@ export interface AppendSettings extends Expiry {
 }
 
 export interface PutSettings extends Condition, Expiry {
-  /** Leaves the deadline of the key as it is. */
+  /**
+   * Leaves the deadline of the key as it is. Without a condition, or a check of the key in the same
+   * transaction, an absent key is `precondition_failed`.
+   */
   keepTtl?: boolean;
 }
 
@@ -140,7 +167,9 @@ function otherMembers(op: Operation["op"], members: Members): string {
   if (op === "put" || op === "publish" || op === "append") {
     text += `,"value_b64":"${encodeValue(members.value)}"`;
   }
-  for (const name of op === "increment" ? (["by", "min", "max"] as const) : []) {
+  const numbers = op === "increment" ? NUMBERS : [];
+  refuseMissing(members, numbers, "give it a number, or leave it out");
+  for (const name of numbers) {
     if (members[name] !== undefined) text += `,"${name}":"${counter(members[name], name)}"`;
   }
   const delayMs = duration(members.delayMs ?? 0, "delayMs", 0);
@@ -193,15 +222,15 @@ const EFFECTS: Record<Operation["op"], (result: json.Json, operation: Prepared) 
 };
 
 function condition(members: Condition): string {
+  refuseMissing(
+    members,
+    COMPARISONS,
+    "to write only if the key is as you have read it, also if it was absent, use " +
+      "{ ifUnchanged: item }. To write without a condition, leave the member out",
+  );
   const { ifVersion, ifExists, ifValue } = members;
   const seen = "ifUnchanged" in members ? versionOf(members.ifUnchanged) : undefined;
   const given = [seen, ifVersion, ifExists, ifValue].filter((it) => it !== undefined).length;
-  if (given === 0 && ("ifVersion" in members || "ifValue" in members)) {
-    warnOnce(
-      "ifVersion or ifValue is undefined, so the write has no condition. To write only if a key " +
-        "is as you have read it, also if it was absent, use { ifUnchanged: item }",
-    );
-  }
   if (given === 0) return "";
   if (given > 1) throw invalid("give only one of ifUnchanged, ifVersion, ifExists and ifValue");
   if (seen !== undefined) return `,"if_version":${seen}`;

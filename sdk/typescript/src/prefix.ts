@@ -1,13 +1,20 @@
 import { Bytes, type Data, toBytes } from "./bytes.js";
 import { invalid, RingfortError } from "./errors.js";
+import { refuseMissing } from "./members.js";
 
 const KEY_BYTES_MAX = 4096;
+
+/** The option `prefix`. An unset variable must not stand for all names. */
+export function prefixOf(options: { prefix?: Data }): Data {
+  refuseMissing(options, ["prefix"], 'if you want no prefix, leave it out or write ""');
+  return options.prefix ?? "";
+}
 
 /** The prefix of a client, which may be empty. Servers see names with it, and callers without it. */
 export class Prefix {
   readonly #bytes: Bytes;
 
-  constructor(prefix: Data = "") {
+  constructor(prefix: Data) {
     this.#bytes = new Bytes(toBytes(prefix, "prefix"));
   }
 

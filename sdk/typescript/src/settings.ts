@@ -8,6 +8,7 @@ export const TIMEOUT_MAX_MS = 60_000;
 const PARAMETERS = ["timeout", "ca", "cert", "key", "password_file", "token_file"] as const;
 const SCHEME = /^([a-z]+):\/\//i;
 const HOST = /^(?:([a-z]+):\/\/)?(\[[\da-f:.]+\]|[\w.-]+)(?::(\d+))?(\/[^\s\\]*)?$/i;
+const LOOPBACK = /^(localhost|127(\.\d+){3}|\[::1\])$/;
 
 type Named = Partial<Record<(typeof PARAMETERS)[number] | "user" | "password", string>>;
 
@@ -24,9 +25,8 @@ export function readSettings(url: string | undefined, hasTokenFunction = false):
   if (url === undefined) addVariables(named, hasTokenFunction);
   const { user, password, password_file, token_file, ca, cert, key } = named;
   const passwords = [password, password_file].filter((it) => it !== undefined).length;
-  if ([user !== undefined, token_file !== undefined, hasTokenFunction].filter(Boolean).length > 1) {
-    throw invalid("give only one of a user, token_file and a token function");
-  }
+  const logins = [user !== undefined, token_file !== undefined, hasTokenFunction].filter(Boolean);
+  if (logins.length > 1) throw invalid("give only one of a user, token_file and a token function");
   if (user === "" || user?.includes(":")) throw invalid("the user is empty, or has a colon");
   if (passwords !== (user === undefined ? 0 : 1)) {
     throw invalid("a user needs either a password or password_file, and those need a user");
@@ -34,7 +34,7 @@ export function readSettings(url: string | undefined, hasTokenFunction = false):
   if ((cert === undefined) !== (key === undefined)) throw invalid("cert and key need each other");
   return {
     ...named,
-    endpoints: parseHosts(hosts, ca !== undefined || cert !== undefined),
+    endpoints: parseHosts(hosts, ca !== undefined || cert !== undefined, logins.length > 0),
     timeoutMs: parseTimeout(named.timeout ?? "5s"),
   };
 }
@@ -83,16 +83,18 @@ function addVariables(named: Named, hasTokenFunction: boolean): void {
   named.key ??= variable("RINGFORT_KEY");
 }
 
-function parseHosts(text: string, hasTlsFiles: boolean): string[] {
+function parseHosts(text: string, hasTlsFiles: boolean, hasCredentials: boolean): string[] {
   const hosts = text.split(",").map((host) => {
     const [, scheme, name, port = "7400", path] = HOST.exec(host.trim()) ?? [];
     if (!name || Number(port) === 0 || !URL.canParse(`http://${name}:${port}`)) {
       throw invalid("the URL has a malformed host or port; write it as http://host:7400,host:7410");
     }
-    return { scheme: scheme?.toLowerCase(), address: `${name}:${port}`, path };
+    const isLoopback = LOOPBACK.test(new URL(`http://${name}`).hostname);
+    return { scheme: scheme?.toLowerCase(), address: `${name}:${port}`, path, isLoopback };
   });
   const schemes = new Set(hosts.flatMap((host) => host.scheme ?? []));
-  const [scheme = hasTlsFiles ? "https" : "http"] = schemes;
+  const sendsSecrets = hasCredentials && !hosts.every((host) => host.isLoopback);
+  const [scheme = hasTlsFiles || sendsSecrets ? "https" : "http"] = schemes;
   if (schemes.size > 1 || (scheme !== "http" && scheme !== "https")) {
     throw invalid("the hosts of the URL need one scheme, http or https");
   }

@@ -4,7 +4,7 @@ import { atomic } from "./batches.js";
 import { Bytes, type Data, ownName, toBytes } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import type { Core } from "./core.js";
-import { hasCode, invalid, RingfortError, unsent } from "./errors.js";
+import { hasCode, invalid, RingfortError, unsent, withKey } from "./errors.js";
 import { CALL, checkMembers } from "./members.js";
 import {
   type AppendSettings,
@@ -17,6 +17,7 @@ import {
   type PutSettings,
   prepare,
   prepareCheck,
+  type Strict,
 } from "./operations.js";
 import { Scope } from "./signals.js";
 import { now, sleep } from "./time.js";
@@ -35,7 +36,7 @@ export interface Transaction {
   publish(channel: Data, value: Data): void;
   append(stream: Data, value: Data, settings?: AppendSettings): void;
   /** Lets the commit fail unless the check holds. The function does not run again for that. */
-  require(check: Check): void;
+  require<C extends Strict<C, Check>>(check: C): void;
 }
 
 /** Why a run was not committed: the error's key has changed, or has stayed locked. */
@@ -43,7 +44,13 @@ interface Conflict {
   error: RingfortError;
 }
 
-export type Updater = (value: Bytes | undefined) => Data | undefined | Promise<Data | undefined>;
+/** The result with which the function of `update` deletes its key. */
+export const DELETE = Symbol.for("ringfort.delete") as Deletion;
+
+/** The compiler would widen a `unique symbol` that an asynchronous function returns. */
+export type Deletion = symbol & { readonly description: "ringfort.delete" };
+
+export type Updater = (value: Bytes | undefined) => Data | Deletion | Promise<Data | Deletion>;
 
 export function transact<T>(
   core: Core,
@@ -75,7 +82,11 @@ export async function update(
     const result = await updater(item?.value);
     const ifVersion = item?.version ?? 0;
     try {
-      const value = result === undefined ? undefined : new Bytes(toBytes(result, "value"));
+      if (result === undefined || result === null) {
+        const message = `the function of update has returned ${result}; return the new value, the old value to keep it, or the export DELETE to delete the key`;
+        throw withKey(invalid(message), new Bytes(toBytes(key, "key")));
+      }
+      const value = result === DELETE ? undefined : new Bytes(toBytes(result as Data, "value"));
       if (value) await core.operate({ op: "put", key, value, keepTtl: true, ifVersion }, limits);
       else if (item) await core.operate({ op: "delete", key, ifVersion }, limits);
       return { value };
@@ -168,7 +179,11 @@ class Run implements Transaction {
     });
   }
 
-  delete(key: Data): void {
+  delete(key: Data, settings?: unknown): void {
+    // `forEach` passes an index here, which is no attempt to set a condition.
+    if (typeof settings === "object") {
+      throw invalid("a delete in a transaction takes no options; give its condition to require");
+    }
     const operation = this.#prepare({ op: "delete", key });
     this.#writes.set(operation.key, { operation });
   }

@@ -26,7 +26,7 @@ export interface Connections {
 }
 
 export interface Request<T> {
-  method: "GET" | "POST" | "PUT" | "DELETE";
+  method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
   path: string;
   body?: string;
   /** Until when the server may wait for messages. The path must have a query then. */
@@ -87,7 +87,7 @@ export class Transport {
     const serverMs = Math.max(1, Math.floor(timeoutMs - Math.min(timeoutMs / 10, 100)));
     const headers = { ...attempt.headers };
     headers["ringfort-timeout-ms"] = String(serverMs);
-    if (method === "POST" || method === "PUT") headers["content-type"] = "application/json";
+    if (method !== "GET" && method !== "DELETE") headers["content-type"] = "application/json";
 
     const controller = new AbortController();
     const { signal } = controller;

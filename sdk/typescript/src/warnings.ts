@@ -2,16 +2,8 @@
 
 import { isThenable } from "./members.js";
 
-const given = new Set<string>();
-
 export function warn(message: string, ...causes: unknown[]): void {
   console.warn("ringfort: %s", message, ...causes);
-}
-
-/** The message must be a constant. */
-export function warnOnce(message: string): void {
-  if (!given.has(message)) warn(message);
-  given.add(message);
 }
 
 /**

@@ -68,11 +68,14 @@ test("only a write that is not in doubt moves to a new session", async () => {
 
 test("a get fails if it may have seen a later write of its batch", async () => {
   const { client } = mock(() => results(OK, { ...OK, replayed: true }));
-  const [got, version] = await client.batch([
-    { op: "get", key: "k" },
-    { op: "put", key: "k", value: "" },
-  ]);
-  assert.deepEqual([(got as RingfortError).code, version], ["unavailable", 1]);
+  const error = await client
+    .batch([
+      { op: "get", key: "k" },
+      { op: "put", key: "k", value: "" },
+    ])
+    .catch((it) => it);
+  const [got, version] = error.results;
+  assert.deepEqual([got.code, version, error.outcome], ["unavailable", 1, "unknown"]);
 });
 
 test("a delete of a stream is not repeated in doubt", async () => {
@@ -319,7 +322,7 @@ test("options that are no plain object or have an unknown member are refused", a
     await assert.rejects(call({ ttl: 1 } as never), { code, message: /"ttl"/ }, `${call}`);
   }
   await assert.rejects(client.get("k", { stale: true, ttl: 1 } as never), { code });
-  const ops = [{ op: "put", key: "k", value: "v", if_exists: false }] as const;
+  const ops = [{ op: "put", key: "k", value: "v", if_exists: false }] as never[];
   const refused = { code, message: /"if_exists"/, outcome: "not_applied" };
   await assert.rejects(client.batch(ops), refused);
   await assert.rejects(client.txn({ ops }), refused);

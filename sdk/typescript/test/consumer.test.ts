@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { test } from "node:test";
 import type { Job } from "../src/index.js";
 import { claimed, consumer, fail, failWhenCancelled, STALE } from "./consumer.js";
-import { mock, refuse, results, type Seen, until } from "./mock.js";
+import { mock, refusal, refuse, results, type Seen, until } from "./mock.js";
 
 test("handlers share claims, extensions and acknowledgements", async () => {
   const work = () => until(() => it.sent("extend").length >= 2);
@@ -122,6 +122,20 @@ test("without the new routes, leases run out and no handler is cancelled", async
   }
 });
 
+test("a consumer that has seen its group never creates it again", async () => {
+  const deleted = { ...refusal("conflict", 409), cause: "group_deleted" };
+  const claims = [claimed([]), claimed([1], { backoff_ms: 0, group_exists: true }), claimed([])];
+  const work = () => until(() => it.sent("claim").length === 4);
+  const claim = () => Response.json(deleted, { status: 409 });
+  const it = consumer(claims, work, { concurrency: 2, onError: () => {} }, { claim });
+  await assert.rejects(it.loop, { code: "conflict", causeName: "group_deleted" });
+  assert.deepEqual(
+    it.sent("claim").map(({ url }) => url.searchParams.get("create")),
+    [null, null, "false", "false"],
+  );
+  assert.deepEqual(it.bodies("ack"), [{ receipts: ["1"] }]);
+});
+
 test("a read notices another stream, also where the server refuses the parameter", async () => {
   const { client } = mock(({ url }) =>
     url.searchParams.has("generation")
@@ -129,10 +143,10 @@ test("a read notices another stream, also where the server refuses the parameter
       : Response.json({ items: [], first_id: 1, last_id: 3, generation: 7 }),
   );
   const stream = client.stream("s");
-  for (const same of [{ after: 3, generation: 7 }, { generation: 0 }, { after: 4 }]) {
+  for (const same of [{ after: 3, generation: 7 }, { generation: 0 }, { after: 3 }]) {
     assert.equal((await stream.read(same)).generation, 7);
   }
-  for (const other of [{ generation: 6 }, { after: 4, generation: 7 }]) {
+  for (const other of [{ generation: 6 }, { after: 4, generation: 7 }, { after: 4 }]) {
     await assert.rejects(stream.read(other), { code: "history_gone" });
   }
 });

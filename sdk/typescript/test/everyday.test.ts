@@ -13,8 +13,7 @@ test("a value converts to its text, and binary data to its codes", () => {
   assert.throws(() => bytes("hi").toString("hex"), TypeError);
 });
 
-test("ifUnchanged takes an absent item, and an undefined ifVersion warns once", async (t) => {
-  const log = t.mock.method(console, "warn", () => {});
+test("ifUnchanged takes an absent item", async () => {
   const { client, seen } = mock(succeed);
   await client.put("k", "", { ifUnchanged: undefined });
   await client.put("k", "", { ifUnchanged: { version: 7 } });
@@ -27,9 +26,6 @@ test("ifUnchanged takes an absent item, and an undefined ifVersion warns once", 
   for (const wrong of [{ ifUnchanged: unawaited }, { ifUnchanged: undefined, ifExists: true }]) {
     await assert.rejects(client.put("k", "", wrong), { code: "invalid_argument" });
   }
-  assert.equal(log.mock.callCount(), 0);
-  for (const key of ["a", "b"]) await client.put(key, "", { ifVersion: undefined });
-  assert.equal(log.mock.callCount(), 1);
 });
 
 test("putMany splits its work, and throws with the key that has failed", async () => {

@@ -3,6 +3,7 @@
 import { Client, type ClientOptions, type Fetch } from "../src/index.js";
 
 export interface Seen {
+  method: string;
   url: URL;
   headers: Record<string, string>;
   body: string;
@@ -17,13 +18,20 @@ type Answer = (request: Seen, count: number) => Response | Promise<Response>;
 export function mock(answer: Answer, options: ClientOptions = {}, url = "http://a") {
   const seen: Seen[] = [];
   let sessions = 0;
-  const fetch: Fetch = async (target, { headers, body = "{}", signal }) => {
+  const fetch: Fetch = async (target, { method, headers, body = "{}", signal }) => {
     if (target.endsWith("/v1/sessions")) return Response.json({ session: `s${++sessions}` });
     const hang = () =>
       new Promise<Response>((_, reject) => {
         signal.addEventListener("abort", () => reject(signal.reason));
       });
-    const request = { url: new URL(target), headers, body, ops: JSON.parse(body).ops, hang };
+    const request = {
+      method,
+      url: new URL(target),
+      headers,
+      body,
+      ops: JSON.parse(body).ops,
+      hang,
+    };
     return answer(request, seen.push(request));
   };
   return { client: new Client(url, { ...options, fetch }), seen };

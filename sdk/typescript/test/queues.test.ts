@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { NO_LIMIT } from "../src/index.js";
 import { errorText } from "../src/stream/error-text.js";
 import { mock } from "./mock.js";
 
@@ -29,12 +30,23 @@ test("a listing goes on after an empty page, and leaves out an unknown error", a
   assert.deepEqual(dead, [plain, plain, { ...plain, error: "e", failedAt: new Date(time) }]);
 });
 
-test("jitter is sent only if it is on, because version 0.3.0 refuses the member", async () => {
-  const { client, seen } = mock(() => Response.json({ created: true }));
-  for (const jitter of [false, true]) await client.stream("s").configureGroup("g", { jitter });
+test("configureGroup changes only the settings that it is given, and returns all", async () => {
+  const answer = { created: false, backoff_ms: 1000, jitter: true };
+  const { client, seen } = mock((_, count) =>
+    Response.json({ ...answer, max_deliveries: count === 1 ? 5 : null }),
+  );
+  const stream = client.stream("s");
+  const rest = { created: false, backoffMs: 1000, jitter: true };
+  const changed = await stream.configureGroup("g", { backoffMs: 1000, maxDeliveries: undefined });
+  assert.deepEqual(changed, { ...rest, maxDeliveries: 5 });
+  const removals = { maxDeliveries: NO_LIMIT, backoffMs: 0, jitter: false } as const;
+  assert.deepEqual(await stream.configureGroup("g", removals), rest);
   assert.deepEqual(
-    seen.map(({ body }) => body),
-    ["{}", '{"jitter":true}'],
+    seen.map(({ method, headers, body }) => `${method} ${headers["content-type"]} ${body}`),
+    [
+      'PATCH application/json {"backoff":"1000ms"}',
+      'PATCH application/json {"max_deliveries":"none","backoff":"0ms","jitter":false}',
+    ],
   );
 });
 

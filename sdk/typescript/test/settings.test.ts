@@ -1,5 +1,8 @@
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
@@ -19,6 +22,34 @@ test("a URL names endpoints, a user and a timeout", () => {
   }
   const { user, password, timeoutMs } = readSettings("http://a%40b:p%2F:w+@h?timeout=1.1s");
   assert.deepEqual([user, password, timeoutMs], ["a@b", "p/:w+", 1100]);
+});
+
+test("with credentials, hosts without a scheme mean TLS unless all are loopback", (t) => {
+  const schemeOf = (url?: string, hasToken?: boolean) =>
+    readSettings(url, hasToken).endpoints[0]?.split(":")[0];
+  for (const [scheme, list] of Object.entries({
+    https: "db 10.0.0.1 localhost,db 127.0.0.1.example.org localhost.example.org [::2] 0.0.0.0",
+    http: "localhost LOCALHOST:1 127.0.0.1,127.9.8.7 [::1] [0:0:0:0:0:0:0:1]",
+  })) {
+    for (const hosts of list.split(" ")) {
+      const schemes = [`ada:secret@${hosts}`, `${hosts}?token_file=x`].map((it) => schemeOf(it));
+      assert.deepEqual([...schemes, schemeOf(hosts, true)], [scheme, scheme, scheme], hosts);
+      assert.deepEqual([schemeOf(hosts), schemeOf(`http://ada:secret@${hosts}`)], ["http", "http"]);
+    }
+  }
+  const { env } = process;
+  t.after(() => Object.assign(process, { env }));
+  process.env = { RINGFORT_ENDPOINT: "db", RINGFORT_TOKEN_FILE: "x" };
+  assert.equal(schemeOf(), "https");
+});
+
+test("TLS with a server of plain HTTP fails at once, and says what to write", async (t) => {
+  const server = createServer().listen(0, "127.0.0.1");
+  t.after(() => server.close());
+  await once(server, "listening");
+  const { port } = server.address() as AddressInfo;
+  using client = new Client(`https://ada:secret@127.0.0.1:${port}`);
+  await assert.rejects(client.get("k"), { code: "tls", message: /write http:.*unencrypted/ });
 });
 
 test("a wrong URL is refused, and its password is not shown", () => {

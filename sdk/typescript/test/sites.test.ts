@@ -1,7 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { isTransient } from "../src/errors.js";
-import type { RingfortError } from "../src/index.js";
 import { mock, refuse } from "./mock.js";
 import { testSites } from "./sites.js";
 
@@ -30,8 +29,7 @@ testSites("a client of only a mirror fails at once", async (sites) => {
   const error = { code: "not_primary", primary: sites.url("a1") };
   await assert.rejects(client.put("x", ""), { ...error, outcome: "not_applied" });
   assert.deepEqual(sites.seen, ["b1", "b1", "b2"]);
-  const results = (await client.batch([get("x"), put("y")])) as RingfortError[];
-  assert.equal(String(results.map(({ code }) => code)), "not_primary,not_primary");
+  await assert.rejects(client.batch([get("x"), put("y")]), error);
   await assert.rejects(client.watch({ key: "k" }), error);
   await assert.rejects(client.stream("s").consume("g", String), error);
   assert.deepEqual([...new Set(sites.seen)], ["b1", "b2"]);

@@ -70,6 +70,8 @@ export class Consumer {
   /** The places of those jobs, and of the jobs that are being acknowledged or released. */
   #occupied = 0;
   readonly #waiters: (() => void)[] = [];
+  /** Once the group has existed, no claim may create it: somebody would have deleted it. */
+  #hasSeenGroup = false;
   /** The first error that ends the loop. */
   #failure?: { error: unknown };
 
@@ -141,9 +143,10 @@ export class Consumer {
     const { leaseMs } = this.#rules;
     const claimed = await this.#link.outlast((group, limits) => {
       const limit = this.#concurrency - this.#occupied;
-      return group.claim({ ...limits, limit, leaseMs, waitMs: WAIT_MS });
+      return group.claim({ ...limits, limit, leaseMs, waitMs: WAIT_MS }, !this.#hasSeenGroup);
     }, signal);
     if (!claimed) return;
+    this.#hasSeenGroup ||= claimed.groupExists;
     const { deliveries, ...claim } = claimed;
     // Where jobs cannot be given back, those that have arrived before the stop still run.
     const mustRun = claim.backoffMs === undefined && !signal.aborted;

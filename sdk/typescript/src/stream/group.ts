@@ -13,6 +13,8 @@ import { type Route, reading } from "./route.js";
 export const LEASE_MS = 30_000;
 /** The most messages of a claim, and the most receipts or ids of another request. */
 export const MESSAGES_MAX = 1000;
+/** The `maxDeliveries` that removes the limit of a group. */
+export const NO_LIMIT = "none" as const;
 
 export interface Delivery extends Message {
   /** Acknowledges, extends or releases the message, until its next claim. */
@@ -44,15 +46,26 @@ export interface PendingMessage extends ListedMessage {
   leaseMs: number;
 }
 
+/** A setting that you leave out keeps its value. A new group has no limit, backoff or jitter. */
 export interface GroupSettings {
   /** The first message of a new group, which can be an id. `beginning` by default. */
   start?: "beginning" | "end" | number;
-  /** After so many deliveries without an acknowledgement, a message is dead. By default never. */
-  maxDeliveries?: number;
-  /** The delay after the first failed delivery. It doubles with each further one, up to an hour. */
+  /** After so many deliveries without an acknowledgement, a message is dead. `NO_LIMIT`: never. */
+  maxDeliveries?: number | typeof NO_LIMIT;
+  /** The delay after the first failed delivery; 0: none. It doubles with each further one, up to an hour. */
   backoffMs?: number;
   /** Spreads each backoff between half and all of its length. */
   jitter?: boolean;
+}
+
+/** All settings of a group, after a change. */
+export interface ConfiguredGroup {
+  /** Whether the group is new. */
+  created: boolean;
+  /** It is absent if the group has no limit. */
+  maxDeliveries?: number;
+  backoffMs: number;
+  jitter: boolean;
 }
 
 export interface ReleaseOptions extends WriteOptions {
@@ -83,6 +96,8 @@ export interface Claimed extends ClaimResult {
   /** The group's backoff. It is present only if the cluster can extend and release. */
   backoffMs?: number;
   missed: number;
+  /** The group exists, and the cluster accepts claims that must not create it. */
+  groupExists: boolean;
 }
 
 /** For each receipt or id, whether it was accepted. `wasInDoubt`: an earlier attempt may have used it. */
@@ -95,24 +110,31 @@ export class Group {
     this.#route = route;
   }
 
-  async configure(options: GroupSettings & CallOptions): Promise<boolean> {
+  async configure(options: GroupSettings & CallOptions): Promise<ConfiguredGroup> {
     const names = [...CALL, "start", "maxDeliveries", "backoffMs", "jitter"];
     const { value } = await this.#route.write(options, names, () => {
-      const { start, maxDeliveries: max, backoffMs } = options;
+      const { start, maxDeliveries: max, backoffMs, jitter } = options;
       const body = JSON.stringify({
         start: typeof start === "number" ? whole(start, "start") : start,
-        max_deliveries: max === undefined ? undefined : whole(max, "maxDeliveries", 1),
+        max_deliveries:
+          max === undefined || max === NO_LIMIT ? max : whole(max, "maxDeliveries", 1),
         backoff: optionalDuration(backoffMs, "backoffMs", 0),
-        // A server of version 0.3.0 refuses the member.
-        jitter: options.jitter || undefined,
+        jitter,
       });
-      const read = reading((answer) => json.boolean(answer.created));
-      return { ...this.#route.to("configureGroup"), method: "PUT", body, read };
+      const read = reading((answer) =>
+        json.present({
+          created: json.boolean(answer.created),
+          maxDeliveries: json.optional(json.number, answer.max_deliveries),
+          backoffMs: json.number(answer.backoff_ms),
+          jitter: json.boolean(answer.jitter),
+        }),
+      );
+      return { ...this.#route.to("configureGroup"), method: "PATCH", body, read };
     });
     return value;
   }
 
-  async claim(options: ClaimOptions): Promise<Claimed> {
+  async claim(options: ClaimOptions, mayCreate = true): Promise<Claimed> {
     const read = reading((answer) => ({
       deliveries: json.objects(answer.items).map((item) => ({
         ...readMessage(item),
@@ -124,12 +146,14 @@ export class Group {
       generation: json.optional(json.number, answer.generation),
       keepsErrors: answer.keeps_errors === true,
       full: answer.full === true,
+      groupExists: answer.group_exists === true,
     }));
     const names = [...CALL, "limit", "waitMs", "leaseMs"];
     const { value } = await this.#route.write(options, names, () => {
       const leaseMs = duration(options.leaseMs ?? LEASE_MS, "leaseMs");
       const { query, waitsUntil } = waiting(options);
-      const target = this.#route.to("claim", `/claim?lease=${leaseMs}ms&${query}`);
+      const create = mayCreate ? "" : "create=false&";
+      const target = this.#route.to("claim", `/claim?lease=${leaseMs}ms&${create}${query}`);
       return { ...target, method: "POST", waitsUntil, read };
     });
     return value;

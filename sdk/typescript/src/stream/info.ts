@@ -6,6 +6,7 @@ import type { Core } from "../core.js";
 import * as json from "../json.js";
 import { pages } from "../listings.js";
 import { CALL, checkMembers } from "../members.js";
+import { prefixOf } from "../prefix.js";
 
 /** With `unacknowledged`, a message is removed once every group has finished it. */
 export type Retention = "all" | "unacknowledged";
@@ -52,7 +53,7 @@ export async function* listStreams(
   options: { prefix?: Data } & CallOptions,
 ): AsyncGenerator<ListedStream, void> {
   checkMembers(options, [...CALL, "prefix"]);
-  const prefix = percentEncode(core.prefix.add(options.prefix ?? "", "prefix"));
+  const prefix = percentEncode(core.prefix.add(prefixOf(options), "prefix"));
   const path = `/v1/streams?prefix=${prefix}&encoding=base64&`;
   const nameOf = ({ name, name_b64 }: json.Json) =>
     json.optional(json.bytes, name_b64) ?? new Bytes(toBytes(json.string(name), "name"));

@@ -1,14 +1,15 @@
 // Reads of a stream, without a group.
 
-import type { Bytes } from "../bytes.js";
+import { type Bytes, toBinary, toBytes } from "../bytes.js";
 import type { CallOptions } from "../call.js";
-import { hasCode, RingfortError, withKey } from "../errors.js";
+import { type ErrorDetails, hasCode, RingfortError, withKey } from "../errors.js";
 import * as json from "../json.js";
 import { CALL, checkMembers, whole } from "../members.js";
 import { duration, now } from "../time.js";
 import { type Route, reading } from "./route.js";
 
 const WAIT_MAX_MS = 60_000;
+const POSITIONS_MAX = 1024;
 
 export interface Message {
   id: number;
@@ -19,7 +20,7 @@ export interface Page {
   messages: Message[];
   firstId: number;
   lastId: number;
-  /** It changes when the stream is deleted and created again. Pass it to the next read. */
+  /** It changes when the stream is created again or restored. Store it with a position. */
   generation: number;
 }
 
@@ -33,38 +34,102 @@ export interface WaitOptions extends CallOptions {
 export interface ReadOptions extends WaitOptions {
   /** The id of the last message that is not returned. */
   after?: number;
-  /** That of the page before. The read throws `history_gone` if the stream is another one now. */
+  /** The generation to which `after` belongs. By default that of the previous read; 0 accepts any. */
   generation?: number;
 }
 
-/** Reads pages, and notices a cluster that was put back to earlier disks between two of them. */
-export class Reader {
-  #last: { id: number; value: Uint8Array; generation: number } | undefined;
+/** What a read has shown of its stream. */
+interface Position {
+  generation: number;
+  last?: { id: number; checksum: number };
+  /** The `after` of a read that was refused. It stays refused when the stream grows beyond it. */
+  refused?: number;
+}
 
-  async read(route: Route, options: ReadOptions): Promise<Page> {
-    const page = await readPage(route, options);
-    const [last, newest] = [this.#last, page.messages.at(-1)];
-    if (newest === undefined) return page;
-    if (last && last.generation === options.generation && last.id === options.after) {
-      // A rollback keeps the generation, and gives the lost ids to other messages.
-      const again = await readPage(route, { ...options, after: last.id - 1, limit: 1, waitMs: 0 });
-      const differs = ({ value }: Message) =>
-        value.length !== last.value.length || value.some((byte, at) => byte !== last.value[at]);
-      if (again.messages.some((now) => now.id === last.id && differs(now))) throw replaced(route);
-    }
-    // The caller may change or transfer the bytes that it gets.
-    this.#last = {
-      id: newest.id,
-      value: new Uint8Array(newest.value),
-      generation: page.generation,
-    };
-    return page;
+/** The positions of the streams that a client has read last. */
+export class Positions {
+  /** The oldest read is first. */
+  readonly #byName = new Map<string, Position>();
+
+  get(name: string): Position | undefined {
+    return this.#byName.get(name);
+  }
+
+  set(name: string, position: Position): void {
+    this.#byName.delete(name);
+    this.#byName.set(name, position);
+    const [oldest = name] = this.#byName.keys();
+    if (this.#byName.size > POSITIONS_MAX) this.#byName.delete(oldest);
   }
 }
 
-async function readPage(route: Route, options: ReadOptions): Promise<Page> {
-  checkMembers(options, [...CALL, "limit", "waitMs", "after", "generation"]);
-  const after = Number(options.after ?? 0);
+/** Reads pages, and notices if the stream's history changes between two of them. */
+export class Reader {
+  readonly #route: Route;
+  readonly #positions: Positions;
+  #position?: Position;
+
+  constructor(route: Route, positions: Positions) {
+    this.#route = route;
+    this.#positions = positions;
+  }
+
+  async read(options: ReadOptions): Promise<Page> {
+    checkMembers(options, [...CALL, "limit", "waitMs", "after", "generation"]);
+    const name = toBinary(toBytes(this.#route.stream, "key"));
+    this.#position ??= this.#positions.get(name);
+    const after = Number(options.after ?? 0);
+    const isImplied = after > 0 && options.generation === undefined;
+    if (isImplied && after === this.#position?.refused) throw replaced(this.#route);
+    try {
+      const { page, position } = await this.#continue(after, options);
+      this.#position = position;
+      this.#positions.set(name, position);
+      return page;
+    } catch (error) {
+      if (isImplied && hasCode(error, "history_gone")) {
+        this.#position ??= { generation: 0 };
+        this.#position.refused = after;
+        if (!this.#positions.get(name)) this.#positions.set(name, this.#position);
+      }
+      throw error;
+    }
+  }
+
+  async #continue(
+    after: number,
+    options: ReadOptions,
+  ): Promise<{ page: Page; position: Position }> {
+    const known = after > 0 ? this.#position : undefined;
+    const { generation = known?.generation ?? 0 } = options;
+    const request = { ...options, after, generation: whole(generation, "generation") };
+    const page = await readPage(this.#route, request);
+    const newest = page.messages.at(-1);
+    const last = known?.generation === generation ? known.last : undefined;
+    if (newest && last?.id === after) {
+      // A rollback to earlier disks keeps the generation, and gives the lost ids to other messages.
+      const again = await readPage(this.#route, {
+        ...request,
+        after: after - 1,
+        limit: 1,
+        waitMs: 0,
+      });
+      const differs = ({ id, value }: Message) => id === after && checksum(value) !== last.checksum;
+      if (again.messages.some(differs)) throw replaced(this.#route);
+    }
+    const position = {
+      generation: page.generation,
+      last: newest ? { id: newest.id, checksum: checksum(newest.value) } : last,
+    };
+    return { page, position };
+  }
+}
+
+async function readPage(
+  route: Route,
+  options: WaitOptions & { after: number; generation: number },
+): Promise<Page> {
+  const { after, generation } = options;
   const { query, waitsUntil } = waiting(options);
   const read = reading((page) => ({
     messages: json.objects(page.items).map(readMessage),
@@ -76,22 +141,28 @@ async function readPage(route: Route, options: ReadOptions): Promise<Page> {
     const target = route.to("read", `?after=${after}&${condition}${query}`);
     return route.core.request({ ...target, method: "GET", waitsUntil, read }, options);
   };
-  if (options.generation === undefined) return send("");
-
   // A stream that does not exist has the generation 0, and its creation is no loss of history.
-  const generation = whole(options.generation, "generation");
   const page = await send(generation === 0 ? "" : `generation=${generation}&`).catch((error) => {
+    const { code, causeName, requestId } = error as RingfortError;
+    if (code === "history_gone") throw replaced(route, { causeName, requestId, cause: error });
     // A server of version 0.2.0 refuses the parameter, so only its answer can be compared.
-    if (generation === 0 || !hasCode(error, "invalid_argument")) throw error;
+    if (generation === 0 || code !== "invalid_argument") throw error;
     return send("");
   });
   if (page.lastId >= after && (generation === 0 || generation === page.generation)) return page;
   throw replaced(route);
 }
 
-function replaced(route: Route) {
-  const message = "the stream was deleted, created again or restored; read it from its beginning";
-  return withKey(new RingfortError("history_gone", message), route.to("read").key?.());
+function replaced(route: Route, details?: ErrorDetails): RingfortError {
+  const message =
+    "the stream was deleted, created again or restored, or has never reached this position; the " +
+    "read fails until you start again with after: 0, or pass the stream's present generation";
+  return withKey(new RingfortError("history_gone", message, details), route.to("read").key?.());
+}
+
+/** FNV-1a. A client keeps no copy of a message, which may have megabytes. */
+function checksum(bytes: Uint8Array): number {
+  return bytes.reduce((hash, byte) => Math.imul(hash ^ byte, 0x01000193), 0x811c9dc5);
 }
 
 /** The end of the query of a request that may wait for messages. */

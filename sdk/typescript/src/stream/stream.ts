@@ -9,6 +9,7 @@ import { type ConsumeOptions, Consumer, type Job } from "./consumer.js";
 import {
   type ClaimOptions,
   type ClaimResult,
+  type ConfiguredGroup,
   type DeadMessage,
   type DelayedMessage,
   type Delivery,
@@ -20,7 +21,7 @@ import {
   type WaitingMessage,
 } from "./group.js";
 import { type Retention, readInfo, type StreamInfo } from "./info.js";
-import { type Page, Reader, type ReadOptions } from "./messages.js";
+import { type Page, type Positions, Reader, type ReadOptions } from "./messages.js";
 import { Route, reading } from "./route.js";
 
 export interface Trimmed {
@@ -37,11 +38,12 @@ export interface Trimmed {
  */
 export class Stream {
   readonly #route: Route;
-  readonly #reader = new Reader();
+  readonly #reader: Reader;
 
   /** @internal */
-  constructor(core: Core, name: Data) {
+  constructor(core: Core, name: Data, positions: Positions) {
     this.#route = new Route(core, ownName(name));
+    this.#reader = new Reader(this.#route, positions);
   }
 
   /** Returns the id of the message. The first append creates the stream. */
@@ -50,16 +52,20 @@ export class Stream {
     return core.operate({ ...options, op: "append", key, value }, options);
   }
 
-  /** A stream that does not exist is empty. */
+  /**
+   * A stream that does not exist is empty. Throws `history_gone` if `after` is beyond the stream's
+   * end, or if the stream was deleted, created again or restored since the previous read.
+   */
   read(options: ReadOptions = {}): Promise<Page> {
-    return this.#reader.read(this.#route, options);
+    return this.#reader.read(options);
   }
 
   /**
    * Runs the handler for each message of a group, and extends the lease meanwhile. The message is
    * acknowledged if the handler succeeds, and otherwise given back for a later delivery. It outlasts
    * outages, and returns when the signal aborts or the client is closed. Running handlers are awaited
-   * unless they are stuck. Throws `stuck` if stuck handlers have taken all of `concurrency`.
+   * unless they are stuck. Throws `stuck` if stuck handlers have taken all of `concurrency`, and
+   * `conflict` with the cause `group_deleted` if the group or the stream is deleted.
    */
   async consume(
     group: string,
@@ -69,8 +75,11 @@ export class Stream {
     return new Consumer(this.#routeOf(group), handler, options).run();
   }
 
-  /** Creates a group, or replaces all its settings but `start`. Returns whether it is new. */
-  configureGroup(group: string, options: GroupSettings & CallOptions = {}): Promise<boolean> {
+  /** Creates a group, or changes the settings that you name. Returns all its settings. */
+  configureGroup(
+    group: string,
+    options: GroupSettings & CallOptions = {},
+  ): Promise<ConfiguredGroup> {
     return this.#group(group).configure(options);
   }
 
@@ -215,7 +224,7 @@ export class Stream {
     return remove(this.#route, "deleteStream", options);
   }
 
-  /** Returns whether the group existed. Stop its consumers first: a claim creates it again. */
+  /** Returns whether the group existed. Its running consumers end with `group_deleted`. */
   deleteGroup(group: string, options: CallOptions = {}): Promise<boolean> {
     return remove(this.#routeOf(group), "deleteGroup", options);
   }

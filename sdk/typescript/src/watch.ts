@@ -123,6 +123,9 @@ export class Watch implements AsyncIterableIterator<WatchEvent>, Disposable {
     options: SubscribeOptions,
     onRefusal?: (error: unknown) => void,
   ): Promise<Watch> {
+    if (options.from === "") {
+      throw invalid("from is empty; pass a token, or leave it out to begin with the next change");
+    }
     const watch = new Watch(core, target, options, onRefusal);
     try {
       await watch.#connect();

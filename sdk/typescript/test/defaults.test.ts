@@ -103,6 +103,9 @@ test("other missing values that would widen a call or lose data are refused", as
   for (const missing of [undefined, null] as never[]) {
     for (const [name, call] of [
       ["checks", () => client.txn({ checks: missing, ops: [PUT] })],
+      ["retain", () => client.stream("s").setRetention(missing)],
+      ["from", () => client.watch({ key: "k" }, { from: "" })],
+      ["from", () => client.subscribe({ channel: "c" }, { from: "" })],
       ["by", () => client.increment("k", { by: missing })],
       ["min", () => client.increment("k", { min: missing })],
       ["max", () => client.batch([{ op: "increment", key: "k", max: missing }])],

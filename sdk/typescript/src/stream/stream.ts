@@ -3,7 +3,7 @@ import type { CallOptions, WriteOptions } from "../call.js";
 import type { Core } from "../core.js";
 import { invalid } from "../errors.js";
 import * as json from "../json.js";
-import { CALL, checkMembers, WRITE, whole } from "../members.js";
+import { CALL, checkMembers, refuseMissing, WRITE, whole } from "../members.js";
 import type { AppendSettings } from "../operations.js";
 import { type ConsumeOptions, Consumer, type Job } from "./consumer.js";
 import {
@@ -182,12 +182,12 @@ export class Stream {
 
   /** Chooses which messages the stream keeps. After a `timeout` on a long stream, call it again. */
   async setRetention(retain: Retention, options: CallOptions = {}): Promise<void> {
-    await this.#route.write(options, CALL, () => ({
-      ...this.#route.to("setRetention", "/settings"),
-      method: "PUT",
-      body: JSON.stringify({ retain: retain ?? null }),
-      read: reading((answer) => json.string(answer.retain)),
-    }));
+    await this.#route.write(options, CALL, () => {
+      refuseMissing({ retain }, ["retain"], 'write "all" or "unacknowledged"');
+      const body = JSON.stringify({ retain });
+      const read = reading((answer) => json.string(answer.retain));
+      return { ...this.#route.to("setRetention", "/settings"), method: "PUT", body, read };
+    });
   }
 
   /**

@@ -14,6 +14,8 @@ from conformance import messages
 from conformance.messages import Json, effect, emit, fields, operation, select
 from conformance.on_asyncio import Hold, Interrupter, cancel_after, join, lines, pause, spawn
 from ringfort import (
+    DELETE,
+    NO_LIMIT,
     AsyncClient,
     AsyncLock,
     AsyncTransaction,
@@ -23,6 +25,7 @@ from ringfort import (
     ConsumerStuckError,
     ConsumerWarning,
     Delivery,
+    InvalidArgumentError,
     Item,
     RingfortError,
 )
@@ -64,7 +67,8 @@ class Consumer:
             hold.finish(command.get("how", "fail" if command.get("fails") else "succeed"))
 
     async def stop(self) -> None:
-        with suppress(ClosedError):
+        # A stop that precedes `consume` takes effect, but is an error beside another consumer.
+        with suppress(ClosedError, InvalidArgumentError):
             await self._stream.stop_consuming()
 
     def interrupt(self) -> None:
@@ -119,7 +123,7 @@ class Driver:
             client = self._clients.get(command.get("client", ""))
             answer = {"ok": await getattr(self, "do_" + command["do"])(client, command)}
         except Exception as error:
-            answer = {"error": messages.error(error)}
+            answer = {"error": messages.error(error, command.get("ops", ()))}
         messages.write({"id": command["id"], **answer})
 
     async def _open(self, command: Json, manager: Any) -> tuple[Any, AsyncExitStack]:
@@ -207,10 +211,12 @@ class Driver:
         return await client.delete_prefix(command["prefix"])
 
     async def do_update(self, client: AsyncClient, command: Json) -> bytes | None:
-        suffix = command.get("suffix")
-        return await client.update(
-            command["key"], lambda value: None if suffix is None else (value or b"") + suffix
-        )
+        def change(value: bytes | None) -> Any:
+            if command.get("returns_nothing"):
+                return None
+            return (value or b"") + command["suffix"] if "suffix" in command else DELETE
+
+        return await client.update(command["key"], change)
 
     async def do_transfer(self, client: AsyncClient, command: Json) -> bool:
         keys, amount = [b64decode(command[name]) for name in ("from", "to")], int(command["amount"])
@@ -274,9 +280,12 @@ class Driver:
     async def do_trim(self, client: AsyncClient, command: Json) -> int:
         return await client.stream(command["stream"]).trim(**select(command, "before", "keep"))
 
-    async def do_configure_group(self, client: AsyncClient, command: Json) -> bool:
+    async def do_configure_group(self, client: AsyncClient, command: Json) -> Json:
         keywords = select(command, "group", "start", "max_deliveries", "backoff", "jitter")
-        return await client.stream(command["stream"]).configure_group(**keywords)
+        if keywords.get("max_deliveries") == "none":
+            keywords["max_deliveries"] = NO_LIMIT
+        settings = await client.stream(command["stream"]).configure_group(**keywords)
+        return fields(settings, "created", "max_deliveries", "backoff_ms", "jitter")
 
     async def do_claim(self, client: AsyncClient, command: Json) -> list[Json]:
         keywords = select(command, "group", "limit", "lease")

@@ -4,6 +4,7 @@ import json
 import sys
 import threading
 from base64 import b64decode, b64encode
+from collections.abc import Sequence
 from datetime import timedelta
 from typing import Any
 
@@ -105,11 +106,15 @@ def fields(source: object, *names: str) -> Json:
     return {name: getattr(source, name) for name in names}
 
 
-def error(failure: BaseException) -> Json:
+def error(failure: BaseException, ops: Sequence[Json] = ()) -> Json:
+    """`ops` are those of the command that has failed."""
     if not isinstance(failure, ringfort.RingfortError):
         return {"code": "driver", "message": repr(failure)}
     names = ("code", "cause_name", "outcome", "key", "current_version", "failed_op", "failed_check")
-    return {"message": str(failure), **fields(failure, *names)}
+    described = {"message": str(failure), **fields(failure, *names)}
+    if isinstance(failure, ringfort.BatchError):
+        described["results"] = list(map(effect, ops, failure.results))
+    return described
 
 
 def _decode(members: Any) -> Any:
@@ -120,8 +125,9 @@ def _decode(members: Any) -> Any:
     decoded: Json = {}
     for name, value in members.items():
         if value is None:
-            continue
-        if name.endswith("_ms"):
+            if name.startswith("if_"):
+                decoded[name] = None
+        elif name.endswith("_ms"):
             decoded[name.removesuffix("_ms")] = timedelta(milliseconds=value)
         elif name in _BINARY:
             decoded[name] = b64decode(value)

@@ -21,7 +21,7 @@ async def session(client: AsyncClient) -> str:
     # Each visit extends it.
     await client.expire(key, life)
     if item := await client.get(key):
-        # The condition keeps this write from undoing another update, or the end of the session.
+        # The condition keeps this write from undoing another update.
         update = item.json() | {"theme": "dark"}
         await client.put_json(key, update, keep_ttl=True, if_unchanged=item)
     item = await client.get(key)
@@ -85,7 +85,7 @@ async def cache(client: AsyncClient) -> str:
             while event := await changes.poll(wait):
                 if event.type == "reset":
                     cached.clear()
-                elif event.key:
+                elif event.type in ("put", "delete", "expire"):
                     cached.pop(event.key, None)
                     wait = 0
 

@@ -106,7 +106,7 @@ class _Handler(BaseHTTPRequestHandler):
         self.server.arrivals.put(batch)
         self._send(self.server.reply(batch))
 
-    do_GET = do_PUT = do_DELETE = do_POST
+    do_GET = do_PUT = do_PATCH = do_DELETE = do_POST
 
     def log_message(self, format: str, *args: Any) -> None:
         """Keeps the output of the tests free of requests."""

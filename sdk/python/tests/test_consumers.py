@@ -7,7 +7,14 @@ from typing import Any
 
 import pytest
 
-from ringfort import AsyncClient, Client, ConsumerWarning, Delivery
+from ringfort import (
+    AsyncClient,
+    Client,
+    ConflictError,
+    ConsumerWarning,
+    Delivery,
+    InvalidArgumentError,
+)
 from tests.server import WAIT_MAX, Reply, Request, Server, refusal, results
 
 OK, REFUSED = {"status": 200}, {"status": 412, "code": "precondition_failed"}
@@ -203,24 +210,39 @@ def test_a_delivery_can_be_passed_to_another_process() -> None:
     assert pickle.loads(pickle.dumps(delivery)) == delivery
 
 
-def test_a_stop_on_another_object_warns_and_leaves_the_consumer_running(
-    server: Server, client: Client, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_stop_on_another_object_is_refused(server: Server, client: Client) -> None:
     stream = client.stream("s")
 
-    def work(job: Delivery) -> None:
-        if job.deliveries == 1:
+    def work(_: Delivery) -> None:
+        with pytest.raises(InvalidArgumentError, match="same object"):
             client.stream("s").stop_consuming()
-            client.stream("other").stop_consuming()
-            offer(server, deliveries=2, backoff_ms=0)
-        else:
-            stream.stop_consuming()
+        client.stream("other").stop_consuming()
+        stream.stop_consuming()
 
     offer(server, backoff_ms=0)
     stream.consume("g", work)
     client.stream("s").stop_consuming()
-    assert len(sent(server, "ack")) == 2
-    assert caplog.text.count("has stopped no consumer") == 1
+    assert len(sent(server, "ack")) == 1
+
+
+@pytest.mark.parametrize("concurrency", [1, 2])
+def test_a_consumer_ends_with_its_group_and_does_not_create_it_again(
+    server: Server, client: Client, concurrency: int
+) -> None:
+    item = {"id": 1, "value": "", "receipt": "r1", "deliveries": 1}
+    claims: list[Reply] = [
+        (200, {"items": []}),
+        (200, {"items": [], "group_exists": True}),
+        (200, {"items": [item], "backoff_ms": 0}),
+        (409, refusal("conflict") | {"cause": "group_deleted"}),
+    ]
+    server.routes["claim"] = lambda _: claims.pop(0)
+    server.routes["ack"] = lambda _: (404, refusal("key_not_found"))
+    with pytest.raises(ConflictError) as raised:
+        client.stream("s").consume("g", lambda _: None, concurrency=concurrency)
+    assert (raised.value.cause_name, raised.value.outcome) == ("group_deleted", "not_applied")
+    creates = [it.query.get("create") for it in server.requests if it.path.endswith("claim")]
+    assert creates == [None, None, "false", "false"]
 
 
 def test_a_stop_does_not_wait_for_an_engine_that_waits_for_the_caller(client: Client) -> None:

@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from ringfort import AsyncClient, Client, DeadlineError, Get, Put, RingfortError
+from ringfort import AsyncClient, BatchError, Client, DeadlineError, Get, Put, RingfortError
 from ringfort._engine.budget import Budget
 from ringfort._engine.sessions import WINDOW, Session
 from tests.server import STORED, Server, refusal, results
@@ -40,15 +40,18 @@ def test_only_a_remembered_answer_ends_the_doubt(
 
 def test_a_write_moves_to_a_new_session_twice(server: Server, client: Client) -> None:
     server.script(results(refusal("session_expired")))
-    assert verdicts(client.batch([Put("a", "")])) == [("session_expired", "not_applied")]
+    with pytest.raises(BatchError) as raised:
+        client.batch([Put("a", "")])
+    assert verdicts(raised.value.results) == [("session_expired", "not_applied")]
     assert [batch.session for batch in server.batches] == ["s1, 1, 1", "s2, 1, 1", "s3, 1, 1"]
 
 
 def test_a_batch_with_an_order_is_not_repeated_for_a_part(server: Server, client: Client) -> None:
     found = STORED | {"value_b64": ""}
     server.script(None, results(found, STORED | {"replayed": True}, refusal("overloaded")))
-    outcomes = client.batch([Get("a"), Put("a", ""), Put("b", "")])
-    assert verdicts(outcomes) == [("unavailable", None), 1, ("overloaded", "unknown")]
+    with pytest.raises(BatchError) as raised:
+        client.batch([Get("a"), Put("a", ""), Put("b", "")])
+    assert verdicts(raised.value.results) == [("unavailable", None), 1, ("overloaded", "unknown")]
     assert len(server.batches) == 2
 
 
@@ -56,7 +59,9 @@ def test_no_write_is_repeated_after_a_long_suspension(
     server: Server, client: Client, suspend: Callable[[float], None]
 ) -> None:
     server.reply = lambda _: suspend(7200)
-    assert verdicts(client.batch([Put("a", "")])) == [("unavailable", "unknown")]
+    with pytest.raises(RingfortError) as raised:
+        client.batch([Put("a", "")])
+    assert verdicts([raised.value]) == [("unavailable", "unknown")]
     assert len(server.batches) == 1
 
 
@@ -90,7 +95,9 @@ def test_each_operation_keeps_its_own_error_at_the_deadline(server: Server) -> N
 
     async def main() -> object:
         async with AsyncClient(server.url, token=token, timeout=0.5) as client:
-            return verdicts(await client.batch([Put("a", ""), Put("b", "")]))
+            with pytest.raises(BatchError) as raised:
+                await client.batch([Put("a", ""), Put("b", "")])
+            return verdicts(raised.value.results)
 
     server.script(results(refusal("unauthenticated"), refusal("storage_full")))
     assert asyncio.run(main()) == [
@@ -115,7 +122,9 @@ def test_an_answer_has_a_limit(
 ) -> None:
     monkeypatch.setattr("ringfort._engine.transport._ANSWER_BYTES_MAX", 1000)
     server.script(results(STORED | {"padding": "x" * 1000}))
-    assert verdicts(client.batch([Put("a", "")])) == [("invalid_response", "unknown")]
+    with pytest.raises(RingfortError) as raised:
+        client.batch([Put("a", "")])
+    assert verdicts([raised.value]) == [("invalid_response", "unknown")]
 
 
 def test_a_failed_read_gives_an_update_and_a_transaction_their_outcome(
@@ -123,7 +132,7 @@ def test_a_failed_read_gives_an_update_and_a_transaction_their_outcome(
 ) -> None:
     server.script(results(refusal("permission_denied")))
     with pytest.raises(RingfortError) as update:
-        client.update("a", lambda value: value)
+        client.update("a", lambda _: "")
     with pytest.raises(RingfortError) as transact:
         client.transact(lambda txn: txn.get("a"))
     assert verdicts([update.value, transact.value]) == [("permission_denied", "not_applied")] * 2

@@ -1,10 +1,12 @@
+import socket
 import ssl
+import threading
 import traceback
 from pathlib import Path
 
 import pytest
 
-from ringfort import Client, InvalidArgumentError
+from ringfort import Client, InvalidArgumentError, TlsError
 from ringfort._settings import read_secret, read_settings
 
 
@@ -27,6 +29,53 @@ def test_a_ca_of_the_user_needs_no_key_usage(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(ssl, "create_default_context", lambda cafile: context)
     assert read_settings("a?ca=ca.pem", {}).tls is context
     assert ssl.VERIFY_X509_STRICT not in context.verify_flags
+
+
+@pytest.mark.parametrize(
+    ("hosts", "scheme"),
+    [
+        ("db", "https"),
+        ("10.0.0.1", "https"),
+        ("localhost,db", "https"),
+        ("localhost.example.test", "https"),
+        ("127.0.0.1.example.test", "https"),
+        ("LocalHost:1,127.8.0.1,[::1]:2", "http"),
+        ("http://db", "http"),
+    ],
+)
+def test_credentials_go_to_other_machines_over_tls(tmp_path: Path, hosts: str, scheme: str) -> None:
+    (tmp_path / "p").write_text("b")
+    url, password = {"RINGFORT_URL": hosts}, {"RINGFORT_PASSWORD_FILE": str(tmp_path / "p")}
+    for settings in (
+        read_settings(f"a:b@{hosts}", {}),
+        read_settings(f"{hosts}?token_file=t", {}),
+        read_settings(hosts, {}, has_token_function=True),
+        read_settings(None, url | password | {"RINGFORT_USER": "a"}),
+        read_settings(None, url | {"RINGFORT_TOKEN_FILE": "t"}),
+    ):
+        assert {endpoint.partition(":")[0] for endpoint in settings.endpoints} == {scheme}
+    assert read_settings(hosts, {}).tls is None
+
+
+def test_a_server_without_tls_gets_no_password(monkeypatch: pytest.MonkeyPatch) -> None:
+    received: list[bytes] = []
+
+    def refuse() -> None:
+        with listener.accept()[0] as connection:
+            received.append(connection.recv(1 << 16))
+            connection.sendall(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        address = listener.getsockname()
+        found = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", address)]
+        monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: found)
+        threading.Thread(target=refuse, daemon=True).start()
+        with (
+            Client(f"a:b@db.example.test:{address[1]}", timeout=20) as client,
+            pytest.raises(TlsError, match=r"write http://.*unencrypted"),
+        ):
+            client.ping()
+    assert [b"Basic" in data for data in received] == [False]
 
 
 def test_a_repr_shows_no_password() -> None:

@@ -13,6 +13,7 @@ from ringfort import (
     InvalidArgumentError,
     NotPrimaryError,
     Put,
+    RingfortError,
     TransientError,
     UnauthenticatedError,
 )
@@ -65,10 +66,9 @@ def test_a_client_of_only_a_mirror_fails_at_once(sites: Sites) -> None:
             client.put("x", "")
         assert (raised.value.outcome, raised.value.primary) == ("not_applied", sites.url("a1"))
         assert sites.seen == ["b1", "b1", "b2"]
-        assert verdicts(client.batch([Get("x"), Put("y", "")])) == [
-            ("not_primary", None),
-            ("not_primary", "not_applied"),
-        ]
+        with pytest.raises(RingfortError) as batch:
+            client.batch([Get("x"), Put("y", "")])
+        assert verdicts([batch.value]) == [("not_primary", "not_applied")]
         with pytest.raises(NotPrimaryError), client.watch("k"):
             pass
         with pytest.raises(NotPrimaryError):

@@ -2,11 +2,13 @@
 
 import dataclasses
 import json
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
+from typing import Any
 
 import pytest
 
 from ringfort import (
+    NO_LIMIT,
     Check,
     Client,
     Delivery,
@@ -40,6 +42,40 @@ def test_info_and_deletes_have_their_routes(server: Server, client: Client) -> N
         ("DELETE", "/v1/streams/a%2Fb/groups/g%2Fh"),
         ("DELETE", "/v1/streams/a%2Fb"),
     ]
+
+
+@pytest.mark.parametrize(
+    ("given", "sent"),
+    [
+        ({}, {}),
+        ({"max_deliveries": None, "backoff": None, "jitter": None}, {}),
+        ({"backoff": 5}, {"backoff": "5000ms"}),
+        ({"max_deliveries": 3, "jitter": True}, {"max_deliveries": 3, "jitter": True}),
+        (
+            {"max_deliveries": NO_LIMIT, "backoff": 0, "jitter": False},
+            {"max_deliveries": "none", "backoff": "0s", "jitter": False},
+        ),
+    ],
+)
+def test_a_group_gets_only_the_settings_that_are_named(
+    server: Server, client: Client, given: dict[str, Any], sent: dict[str, Any]
+) -> None:
+    server.others = [(200, {"created": True, "backoff_ms": 0, "jitter": False})]
+    client.stream("s").configure_group("g", **given)
+    (request,) = server.requests
+    assert (request.method, request.body) == ("PATCH", {"start": "beginning", **sent})
+
+
+@pytest.mark.parametrize("created", [False, True])
+def test_the_settings_of_a_group_are_true_if_it_was_created(
+    server: Server, client: Client, created: bool
+) -> None:
+    answer = {"created": created, "max_deliveries": 5, "backoff_ms": 1000, "jitter": True}
+    server.others = [(200, answer)]
+    settings = client.stream("s").configure_group("g")
+    assert (dataclasses.asdict(settings), settings.backoff) == (answer, timedelta(seconds=1))
+    assert (bool(settings), settings == created, settings != created) == (created, True, False)
+    assert settings == dataclasses.replace(settings) != dataclasses.replace(settings, jitter=False)
 
 
 def test_a_delete_is_repeated_only_while_it_is_not_in_doubt(server: Server, client: Client) -> None:
@@ -140,7 +176,7 @@ def test_a_reader_notices_a_new_stream_on_a_server_without_the_parameter(
     refused = (400, refusal("invalid_argument"))
     server.routes["s"] = lambda request: refused if "generation" in request.query else (200, page)
     stream = client.stream("s")
-    assert stream.read(3, generation=7) == stream.read(after)
+    assert stream.read(3, generation=7) == stream.read(0)
     with pytest.raises(HistoryGoneError):
         stream.read(after, generation=generation)
 

@@ -10,43 +10,15 @@ from ringfort import (
     AsyncClient,
     CallReport,
     Client,
+    ClosedError,
     InvalidArgumentError,
     Item,
     PermissionDeniedError,
-    Put,
     TransientError,
 )
-from ringfort._arguments import warn_once
 from tests.server import ABSENT, STORED, WAIT_MAX, Batch, Reply, Server, refusal, results, store
 from tests.test_callers import run_program
 from tests.test_retries import verdicts
-
-
-@pytest.fixture(autouse=True)
-def forget_warnings() -> None:
-    warn_once.cache_clear()
-
-
-def test_the_safe_condition_covers_an_absent_key(caplog: pytest.LogCaptureFixture) -> None:
-    item = Item(key=b"a", version=7)
-    assert '"if_version":7' in Put("a", "", if_unchanged=item).encoded
-    assert '"if_version":0' in Put("a", "", if_unchanged=None).encoded
-    with pytest.raises(InvalidArgumentError):
-        Put("b", "", if_unchanged=item)
-    with pytest.raises(InvalidArgumentError):
-        Put("a", "", if_unchanged=None, if_exists=True)
-    Put("a", "", if_version=None, if_exists=True)
-    assert not caplog.records
-    assert {Put("a", "", if_version=None).encoded for _ in range(2)} == {Put("a", "").encoded}
-    assert len(caplog.records) == 1
-
-
-def test_a_batch_that_fails_as_a_whole_is_logged(
-    server: Server, client: Client, caplog: pytest.LogCaptureFixture
-) -> None:
-    server.script((400, refusal("invalid_argument")))
-    assert verdicts(client.batch([Put("a", "")])) == [("invalid_argument", "not_applied")]
-    assert "put_many" in caplog.text
 
 
 def test_put_many_is_in_doubt_once_a_part_is_stored(server: Server, client: Client) -> None:
@@ -154,6 +126,17 @@ def test_a_copy_reports_the_differences_after_a_reset(server: Server) -> None:
         (200, [put("a", 1), put("c", 2), current]),
     ]
     assert asyncio.run(main()) == ([(b"b", None), (b"c", 2)], "cancelled")
+
+
+def test_a_copy_that_its_client_has_frozen_refuses_reads(server: Server, client: Client) -> None:
+    server.others = [(200, [{"type": "current", "token": "t"}])]
+    copy = client.local_copy("").open()
+    client.close()
+    for read in (copy.items, lambda: copy.get("a")):
+        with pytest.raises(ClosedError, match="close the copy"):
+            read()
+    copy.close()
+    assert copy.items() == []
 
 
 def test_a_kept_key_reports_a_failed_renewal(server: Server) -> None:

@@ -15,6 +15,8 @@ from conformance import messages
 from conformance.messages import Json, effect, emit, fields, operation, select
 from conformance.on_threads import Hold, Interrupter, cancel_after, join, lines, pause, spawn
 from ringfort import (
+    DELETE,
+    NO_LIMIT,
     CallReport,
     Check,
     Client,
@@ -22,6 +24,7 @@ from ringfort import (
     ConsumerStuckError,
     ConsumerWarning,
     Delivery,
+    InvalidArgumentError,
     Item,
     Lock,
     RingfortError,
@@ -65,7 +68,8 @@ class Consumer:
             hold.finish(command.get("how", "fail" if command.get("fails") else "succeed"))
 
     def stop(self) -> None:
-        with suppress(ClosedError):
+        # A stop that precedes `consume` takes effect, but is an error beside another consumer.
+        with suppress(ClosedError, InvalidArgumentError):
             self._stream.stop_consuming()
 
     def interrupt(self) -> None:
@@ -120,7 +124,7 @@ class Driver:
             client = self._clients.get(command.get("client", ""))
             answer = {"ok": getattr(self, "do_" + command["do"])(client, command)}
         except Exception as error:
-            answer = {"error": messages.error(error)}
+            answer = {"error": messages.error(error, command.get("ops", ()))}
         messages.write({"id": command["id"], **answer})
 
     def _open(self, command: Json, manager: Any) -> tuple[Any, ExitStack]:
@@ -208,10 +212,12 @@ class Driver:
         return client.delete_prefix(command["prefix"])
 
     def do_update(self, client: Client, command: Json) -> bytes | None:
-        suffix = command.get("suffix")
-        return client.update(
-            command["key"], lambda value: None if suffix is None else (value or b"") + suffix
-        )
+        def change(value: bytes | None) -> Any:
+            if command.get("returns_nothing"):
+                return None
+            return (value or b"") + command["suffix"] if "suffix" in command else DELETE
+
+        return client.update(command["key"], change)
 
     def do_transfer(self, client: Client, command: Json) -> bool:
         keys, amount = [b64decode(command[name]) for name in ("from", "to")], int(command["amount"])
@@ -275,9 +281,12 @@ class Driver:
     def do_trim(self, client: Client, command: Json) -> int:
         return client.stream(command["stream"]).trim(**select(command, "before", "keep"))
 
-    def do_configure_group(self, client: Client, command: Json) -> bool:
+    def do_configure_group(self, client: Client, command: Json) -> Json:
         keywords = select(command, "group", "start", "max_deliveries", "backoff", "jitter")
-        return client.stream(command["stream"]).configure_group(**keywords)
+        if keywords.get("max_deliveries") == "none":
+            keywords["max_deliveries"] = NO_LIMIT
+        settings = client.stream(command["stream"]).configure_group(**keywords)
+        return fields(settings, "created", "max_deliveries", "backoff_ms", "jitter")
 
     def do_claim(self, client: Client, command: Json) -> list[Json]:
         keywords = select(command, "group", "limit", "lease")

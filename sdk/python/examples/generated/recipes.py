@@ -21,7 +21,7 @@ def session(client: Client) -> str:
     # Each visit extends it.
     client.expire(key, life)
     if item := client.get(key):
-        # The condition keeps this write from undoing another update, or the end of the session.
+        # The condition keeps this write from undoing another update.
         update = item.json() | {"theme": "dark"}
         client.put_json(key, update, keep_ttl=True, if_unchanged=item)
     item = client.get(key)
@@ -85,7 +85,7 @@ def cache(client: Client) -> str:
             while event := changes.poll(wait):
                 if event.type == "reset":
                     cached.clear()
-                elif event.key:
+                elif event.type in ("put", "delete", "expire"):
                     cached.pop(event.key, None)
                     wait = 0
 

@@ -3,7 +3,7 @@
 `Client` serves threads, and `AsyncClient` serves asyncio. Both have the same calls.
 """
 
-from ringfort._arguments import Data, Duration
+from ringfort._arguments import DELETE, NO_LIMIT, Data, DeleteType, Duration, NoLimitType
 from ringfort._asyncio.blocks import AsyncAcquirer, AsyncOpener
 from ringfort._asyncio.client import AsyncClient
 from ringfort._asyncio.kept_key import AsyncKeptKey
@@ -12,6 +12,7 @@ from ringfort._asyncio.stream import AsyncStream
 from ringfort._asyncio.transaction import AsyncTransaction
 from ringfort._asyncio.watch import AsyncLocalCopy, AsyncWatch
 from ringfort.errors import (
+    BatchError,
     ClosedError,
     ConflictError,
     ConsumerStuckError,
@@ -65,6 +66,7 @@ from ringfort.results import (
     Delivery,
     Event,
     GroupInfo,
+    GroupSettings,
     Item,
     Message,
     Messages,
@@ -74,6 +76,8 @@ from ringfort.results import (
 )
 
 __all__ = [
+    "DELETE",
+    "NO_LIMIT",
     "Acquirer",
     "Append",
     "AsyncAcquirer",
@@ -85,6 +89,7 @@ __all__ = [
     "AsyncStream",
     "AsyncTransaction",
     "AsyncWatch",
+    "BatchError",
     "CallReport",
     "Check",
     "Claim",
@@ -97,12 +102,14 @@ __all__ = [
     "Data",
     "DeadlineError",
     "Delete",
+    "DeleteType",
     "Delivery",
     "Duration",
     "Event",
     "Expire",
     "Get",
     "GroupInfo",
+    "GroupSettings",
     "HandlerAbortedError",
     "HistoryGoneError",
     "Increment",
@@ -121,6 +128,7 @@ __all__ = [
     "LockRefusedError",
     "Message",
     "Messages",
+    "NoLimitType",
     "NotPrimaryError",
     "Opener",
     "Operation",

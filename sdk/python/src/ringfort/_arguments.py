@@ -5,8 +5,10 @@ import inspect
 import json
 import logging
 import math
+from collections.abc import Iterable
 from datetime import timedelta
-from typing import TypeVar
+from enum import Enum
+from typing import Final, TypeVar
 
 from ringfort.errors import InvalidArgumentError, TooLargeError
 
@@ -20,6 +22,24 @@ VALUE_BYTES_MAX = 8 << 20
 TIMEOUT_MAX = 60
 
 T = TypeVar("T")
+
+
+class DeleteType(Enum):
+    """The type of `DELETE`, for annotations."""
+
+    DELETE = "DELETE"
+
+
+class NoLimitType(Enum):
+    """The type of `NO_LIMIT`, for annotations."""
+
+    NO_LIMIT = "NO_LIMIT"
+
+
+DELETE: Final = DeleteType.DELETE
+"""The function of `update` returns this value to delete the key."""
+NO_LIMIT: Final = NoLimitType.NO_LIMIT
+"""Removes the `max_deliveries` of a group, and stands for no `min` or `max` of an increment."""
 
 
 def invalid(message: str) -> InvalidArgumentError:
@@ -44,6 +64,12 @@ def as_key(data: Data) -> bytes:
     if len(key) > KEY_BYTES_MAX:
         raise TooLargeError("a key or name has at most 4,096 bytes", "not_applied")
     return key
+
+
+def as_keys(keys: Iterable[Data]) -> list[bytes]:
+    if isinstance(keys, str | bytes):
+        raise TypeError("get_many takes a list of keys")
+    return [as_key(key) for key in keys]
 
 
 def as_value(data: Data) -> bytes:

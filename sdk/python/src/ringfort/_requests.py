@@ -125,4 +125,6 @@ def _body(operations: Sequence[Operation[object]], members: str = "") -> bytes:
 def _result(operation: Operation[T], result: Document) -> T | RingfortError:
     if result["status"] == 200 or (result["code"] == "key_not_found" and not operation.writes):
         return operation.decode(result)
-    return _wire.refusal(result)
+    error = _wire.refusal(result)
+    error._is_of_operation = True
+    return error

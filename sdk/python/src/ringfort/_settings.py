@@ -57,13 +57,16 @@ def read_settings(
     given = _parameters(query) | _login(login)
     given = _defaults(given, variables, has_token_function) | given
     has_files = not given.keys().isdisjoint(("ca", "cert", "key"))
-    scheme = schemes.pop() if schemes else "https" if has_files else "http"
+    has_credentials = has_token_function or not given.keys().isdisjoint(("user", "token_file"))
+    addresses = [_host(host) for host in hosts.split(",")]
+    needs_tls = has_files or (has_credentials and not all(map(_is_loopback, addresses)))
+    scheme = schemes.pop() if schemes else "https" if needs_tls else "http"
     if has_files and scheme == "http":
         raise invalid("ca, cert and key need https")
     if sum(("user" in given, "token_file" in given, has_token_function)) > 1:
         raise invalid("only one of a user, a token file and a token function is allowed")
     return Settings(
-        endpoints=[f"{scheme}://{_host(host)}" for host in hosts.split(",")],
+        endpoints=[f"{scheme}://{address}" for address in addresses],
         path=f"/{path}".rstrip("/"),
         timeout=_timeout(given.get("timeout", "5s")),
         tls=_tls(given) if scheme == "https" else None,
@@ -132,6 +135,14 @@ def _host(text: str) -> str:
         except ValueError:
             raise invalid("an IP address of the URL is malformed") from None
     return f"{match[1]}:{match[2] or 7400}"
+
+
+def _is_loopback(address: str) -> bool:
+    host = address.rpartition(":")[0].strip("[]")
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host.lower() == "localhost"
 
 
 def _timeout(text: str) -> float:

@@ -25,6 +25,7 @@ from ringfort.results import (
     Claim,
     Delivery,
     GroupInfo,
+    GroupSettings,
     Message,
     Messages,
     StreamInfo,
@@ -64,7 +65,11 @@ def read(
     return Request("GET", path, decode, wait=wait, key=route.stream)
 
 
-def claim(route: Route, limit: int, lease: str, wait: float) -> Request[Claim]:
+def claim(
+    route: Route, limit: int, lease: str, wait: float, *, creates: bool = True
+) -> Request[Claim]:
+    """Without `creates`, the claim fails if the group does not exist."""
+
     def decode(answer: Answer) -> Claim:
         page = answer.json()
         items = [
@@ -84,10 +89,12 @@ def claim(route: Route, limit: int, lease: str, wait: float) -> Request[Claim]:
             full=page.get("full") is True,
             generation=optional(page, "generation", int),
             keeps_errors=page.get("keeps_errors") is True,
+            group_exists=page.get("group_exists") is True,
         )
 
-    query = target(route.path + "/claim", {"limit": limit, "lease": lease, "encoding": "base64"})
-    return Request("POST", query, decode, writes=True, wait=wait, key=route.stream)
+    query = {"lease": lease, "create": None if creates else "false", "encoding": "base64"}
+    path = target(route.path + "/claim", {"limit": limit, **query})
+    return Request("POST", path, decode, writes=True, wait=wait, key=route.stream)
 
 
 def ack(route: Route, receipts: Sequence[str]) -> Request[list[bool]]:
@@ -130,8 +137,16 @@ def all_dead(route: Route, action: str) -> Request[int]:
     return _write("POST", route, f"/{action}", {"all": True}, lambda it: member(it, "count", int))
 
 
-def configure_group(route: Route, settings: Document) -> Request[bool]:
-    return _write("PUT", route, "", settings, lambda it: member(it, "created", bool))
+def configure_group(route: Route, settings: Document) -> Request[GroupSettings]:
+    def decode(answer: Document) -> GroupSettings:
+        return GroupSettings(
+            created=member(answer, "created", bool),
+            max_deliveries=optional(answer, "max_deliveries", int),
+            backoff_ms=member(answer, "backoff_ms", int),
+            jitter=member(answer, "jitter", bool),
+        )
+
+    return _write("PATCH", route, "", settings, decode)
 
 
 def set_retention(route: Route, retain: str) -> Request[str]:

@@ -1,6 +1,6 @@
 """The errors of the SDK. Programs can tell them apart by their class or by their `code`."""
 
-from typing import Literal
+from typing import Any, Literal
 
 Outcome = Literal["not_applied", "unknown"]
 
@@ -31,6 +31,8 @@ class RingfortError(Exception):
     """The seconds that the server has asked to wait."""
     replayed: bool = False
     """Whether this is the remembered answer to an earlier request."""
+    _is_of_operation: bool = False
+    """Whether the server has refused one operation of a batch, and not the request."""
 
     def __init__(self, message: str, outcome: Outcome | None = None) -> None:
         super().__init__(message)
@@ -41,6 +43,17 @@ class RingfortError(Exception):
         name = repr((self.key or b"")[:_SHOWN_KEY_BYTES_MAX].decode(errors="backslashreplace"))
         place = f", on the key {name}" if self.key and name not in self.args[0] else ""
         return f"{self.code}: {self.args[0]}{place}{doubt}"
+
+
+class BatchError(RingfortError):
+    """An operation of a batch has failed for another reason than its condition.
+
+    `code`, `cause_name` and `key` are those of the first such failure, which is the `__cause__`.
+    The `outcome` is `not_applied` only if no write of the batch was applied or is in doubt.
+    """
+
+    results: list[Any]
+    """The result or the error of each operation, in the order of the batch."""
 
 
 class InvalidArgumentError(RingfortError, ValueError):
@@ -128,7 +141,7 @@ class InternalError(TransientError):
 
 
 class TlsError(RingfortError):
-    """A certificate was refused."""
+    """A certificate was refused, or the server does not use TLS."""
 
     code = "tls"
 

@@ -6,15 +6,16 @@ from typing import Generic, Self, TypedDict, TypeVar, Unpack
 
 from ringfort import _wire
 from ringfort._arguments import (
+    NO_LIMIT,
     Data,
     Duration,
+    NoLimitType,
     as_integer,
     as_key,
     as_milliseconds,
     as_seconds,
     as_value,
     invalid,
-    warn_once,
 )
 from ringfort._wire import Document, base64, member
 from ringfort.results import Item
@@ -27,10 +28,10 @@ class Condition(TypedDict, total=False):
 
     if_unchanged: Item | None
     """The key is still as a get has returned it: at the item's version, or absent for None."""
-    if_version: int | None
-    """The key is at this version. 0: it is absent. None is no condition at all."""
-    if_exists: bool | None
-    if_value: Data | None
+    if_version: int
+    """The key is at this version. 0: it is absent."""
+    if_exists: bool
+    if_value: Data
 
 
 class _Keyed:
@@ -89,7 +90,11 @@ class _Versioned(Operation[int]):
 
 
 class Put(_Versioned):
-    """Sets a key. Its result is the new version."""
+    """Sets a key. Its result is the new version.
+
+    With `keep_ttl`, the key must exist, unless the put has a condition or its transaction has a
+    check of the key.
+    """
 
     def __init__(
         self,
@@ -124,16 +129,12 @@ class Increment(Operation[int]):
         key: Data,
         by: int = 1,
         *,
-        min: int | None = None,
-        max: int | None = None,
+        min: int | NoLimitType = NO_LIMIT,
+        max: int | NoLimitType = NO_LIMIT,
         ttl: Duration | None = None,
         **condition: Unpack[Condition],
     ) -> None:
-        numbers = "".join(
-            f',"{name}":"{as_integer(name, number)}"'
-            for name, number in (("by", by), ("min", min), ("max", max))
-            if number is not None
-        )
+        numbers = f',"by":"{as_integer("by", by)}"' + _bound("min", min) + _bound("max", max)
         super().__init__("increment", key, numbers + _ttl(ttl) + _condition(key, condition))
 
     def decode(self, result: Document) -> int:
@@ -188,6 +189,12 @@ def _value(value: Data) -> str:
     return f',"value_b64":"{base64(as_value(value))}"'
 
 
+def _bound(name: str, bound: int | NoLimitType | None) -> str:
+    if bound is None:
+        raise invalid(f"{name} is None: pass a number, or ringfort.NO_LIMIT for no bound")
+    return "" if bound is NO_LIMIT else f',"{name}":"{as_integer(name, bound)}"'
+
+
 def _ttl(ttl: Duration | None) -> str:
     return "" if ttl is None else f',"ttl":"{as_milliseconds("ttl", ttl)}"'
 
@@ -196,6 +203,12 @@ def _condition(key: Data, condition: Condition) -> str:
     if not condition:
         return ""
     given: Document = dict(condition)
+    for name in ("if_version", "if_exists", "if_value"):
+        if name in given and given[name] is None:
+            raise invalid(
+                f"{name} is None: pass the result of your get as if_unchanged, which also covers "
+                f"an absent key, or leave {name} out to write without a condition"
+            )
     if "if_unchanged" in given:
         item = given.pop("if_unchanged")
         if _members(**given):
@@ -203,13 +216,7 @@ def _condition(key: Data, condition: Condition) -> str:
         if item is not None and not (isinstance(item, Item) and item.key == as_key(key)):
             raise invalid("if_unchanged takes what a get of the same key has returned")
         return _members(if_version=0 if item is None else item.version)
-    members = _members(**given)
-    if not members and given.keys() & {"if_version", "if_value"}:
-        warn_once(
-            "A write with if_version=None or if_value=None has no condition, so it overwrites the "
-            "changes of other clients. Pass the result of your get as if_unchanged instead."
-        )
-    return members
+    return _members(**given)
 
 
 def _members(

@@ -2,7 +2,7 @@
 
 import json
 import threading
-from dataclasses import dataclass, field
+from dataclasses import astuple, dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any, Literal
 
@@ -166,7 +166,10 @@ class ConsumerWarning:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UnfinishedMessage:
-    """A message that a group has not finished. `read(id - 1, limit=1)` returns its value."""
+    """A message that a group has not finished.
+
+    `read(id - 1, limit=1, generation=0)` returns its value.
+    """
 
     id: int
     deliveries: int
@@ -194,7 +197,7 @@ class Messages:
     first_id: int
     last_id: int
     generation: int
-    """Pass it to the next read, which then notices if the stream was deleted or replaced."""
+    """Store it with your last id, and pass both to `read` to continue in another process."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -214,6 +217,32 @@ class Claim:
     """The stream's generation. None: there is no item, or the feature level is below 7."""
     keeps_errors: bool = field(default=False, compare=False)
     """Whether `release` accepts an error for these items."""
+    group_exists: bool = field(default=False, compare=False)
+    """The group exists, and the cluster can tell a consumer if the group is deleted later."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class GroupSettings:
+    """All settings of a group after `configure_group`. As a boolean, it stands for `created`."""
+
+    created: bool
+    max_deliveries: int | None
+    """None if the group has no limit."""
+    backoff_ms: int
+    jitter: bool
+
+    @property
+    def backoff(self) -> timedelta:
+        """The time after which a failed message first comes again."""
+        return timedelta(milliseconds=self.backoff_ms)
+
+    def __bool__(self) -> bool:
+        return self.created
+
+    def __eq__(self, other: object) -> bool:
+        if isinstance(other, bool):
+            return self.created == other
+        return isinstance(other, GroupSettings) and astuple(self) == astuple(other)
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,9 +14,14 @@ from pathlib import Path
 import pytest
 
 from ringfort import (
+    NO_LIMIT,
     AsyncClient,
+    BatchError,
     Check,
     Client,
+    ConflictError,
+    HistoryGoneError,
+    Increment,
     InvalidArgumentError,
     LockHeldError,
     PreconditionFailedError,
@@ -125,6 +130,60 @@ def test_keep_ttl_counts_the_earlier_writes_of_its_transaction(ringfort_client: 
     ringfort_client.transact(write)
     items = ringfort_client.get_many(["old", "new", "deleted"])
     assert [item and item.ttl is not None for item in items] == [True, True, False]
+
+
+def test_keep_ttl_alone_creates_no_key(ringfort_client: Client) -> None:
+    with pytest.raises(PreconditionFailedError):
+        ringfort_client.put("a", "", keep_ttl=True)
+    with pytest.raises(PreconditionFailedError):
+        ringfort_client.transact(lambda txn: txn.put("a", "", keep_ttl=True))
+    assert ringfort_client.update("a", lambda _: "new") == b"new"
+    ringfort_client.transact(lambda txn: txn.put("b", txn.get("b") or "", keep_ttl=True))
+    assert ringfort_client.count() == 2
+
+
+def test_a_batch_raises_a_refused_operation(ringfort_client: Client) -> None:
+    ringfort_client.put("text", "no number")
+    with pytest.raises(BatchError) as raised:
+        ringfort_client.batch([Increment("number"), Increment("text")])
+    error = raised.value
+    assert (error.key, error.outcome, error.results[0]) == (b"text", "unknown", 1)
+
+
+def test_a_group_keeps_the_settings_that_are_left_out(ringfort_client: Client) -> None:
+    jobs = ringfort_client.stream("jobs")
+    steps = [
+        jobs.configure_group("g", max_deliveries=3, jitter=True),
+        jobs.configure_group("g", backoff=5),
+        jobs.configure_group("g", max_deliveries=NO_LIMIT, backoff=0, jitter=False),
+    ]
+    assert [(it.created, it.max_deliveries, it.backoff_ms, it.jitter) for it in steps] == [
+        (True, 3, 0, True),
+        (False, 3, 5000, True),
+        (False, None, 0, False),
+    ]
+
+
+@pytest.mark.parametrize("concurrency", [1, 2])
+def test_a_consumer_ends_with_its_group(ringfort_client: Client, concurrency: int) -> None:
+    jobs = ringfort_client.stream("jobs")
+    jobs.append("")
+    with pytest.raises(ConflictError) as raised:
+        jobs.consume("g", lambda _: jobs.delete_group("g"), concurrency=concurrency)
+    info = jobs.info()
+    assert (raised.value.cause_name, info and info.groups) == ("group_deleted", [])
+
+
+def test_a_reader_notices_a_new_stream(ringfort_client: Client) -> None:
+    writer = ringfort_client.stream("events")
+    writer.append("old")
+    last = ringfort_client.stream("events").read().items[-1].id
+    writer.delete()
+    for value in ("first", "second"):
+        writer.append(value)
+    with pytest.raises(HistoryGoneError, match="from 0"):
+        ringfort_client.stream("events").read(last)
+    assert len(ringfort_client.stream("events").read().items) == 2
 
 
 def test_get_many_splits_an_answer_that_is_too_large() -> None:

@@ -12,7 +12,7 @@ from ringfort._asyncio.kept_key import AsyncKeptKey, keep
 from ringfort._asyncio.keys import AsyncKeys
 from ringfort._asyncio.lock import AsyncLock, acquire
 from ringfort._asyncio.stream import AsyncStream
-from ringfort._asyncio.transaction import AsyncTransaction, Conflict, run_once, update_once
+from ringfort._asyncio.transaction import AsyncTransaction, Conflict, Updater, run_once, update_once
 from ringfort._asyncio.watch import AsyncLocalCopy, AsyncWatch, OnChange, open_copy, open_watch
 from ringfort._engine import clock
 from ringfort._engine.feed import STATE, Selector
@@ -91,13 +91,12 @@ class AsyncClient(AsyncKeys):
         return await self._despite_conflicts(lambda: run_once(self, function, timeout))
 
     async def update(
-        self,
-        key: Data,
-        function: Callable[[bytes | None], Data | Awaitable[Data | None] | None],
-        *,
-        timeout: Duration | None = None,
+        self, key: Data, function: Updater, *, timeout: Duration | None = None
     ) -> bytes | None:
-        """Replaces a value by the function's result, and returns that. None is an absent key.
+        """Replaces a value by the function's result, and returns the new value.
+
+        The function receives None for an absent key. If it returns `ringfort.DELETE`, the key is
+        deleted, and the call returns None. If it returns None, the call fails and changes nothing.
 
         The time to live stays. After a conflict the function runs again, as in `transact`.
         """
@@ -116,6 +115,7 @@ class AsyncClient(AsyncKeys):
         """Watches a key or a prefix. No change after the start of the block is missed.
 
         `with_state` begins with the existing items, and `after` behind the token of an event.
+        Handle the events `expire` and `reset` too, or use `local_copy`, which does that for you.
         """
         if with_state and after is not None:
             raise invalid("a watch takes with_state or after, not both")

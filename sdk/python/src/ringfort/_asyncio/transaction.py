@@ -4,7 +4,18 @@ from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from typing import TypeVar
 
-from ringfort._arguments import Data, Duration, as_json, as_key, as_value, finished
+from ringfort._arguments import (
+    DELETE,
+    Data,
+    DeleteType,
+    Duration,
+    as_json,
+    as_key,
+    as_keys,
+    as_value,
+    finished,
+    invalid,
+)
 from ringfort._asyncio.keys import AsyncKeys
 from ringfort._on_asyncio import AsyncRuntime
 from ringfort.errors import ConflictError, PreconditionFailedError, RingfortError
@@ -12,6 +23,7 @@ from ringfort.operations import Append, Check, Delete, Get, Operation, Publish, 
 from ringfort.results import Item
 
 T = TypeVar("T")
+Updater = Callable[[bytes | None], Data | DeleteType | Awaitable[Data | DeleteType]]
 
 
 @dataclass(frozen=True)
@@ -46,7 +58,7 @@ class AsyncTransaction:
 
     async def get_many(self, keys: Iterable[Data]) -> list[bytes | None]:
         """Like `get`, in one request."""
-        names = [as_key(key) for key in keys]
+        names = as_keys(keys)
         if missing := sorted(set(names) - self._values.keys()):
             items = await self._keys.txn(map(Get, missing), timeout=self._timeout)
             for name, item in zip(missing, items, strict=True):
@@ -56,7 +68,11 @@ class AsyncTransaction:
     def put(
         self, key: Data, value: Data, *, ttl: Duration | None = None, keep_ttl: bool = False
     ) -> None:
-        """Sets a key at the commit. Without `ttl` or `keep_ttl`, the key never expires."""
+        """Sets a key at the commit. Without `ttl` or `keep_ttl`, the key never expires.
+
+        With `keep_ttl`, an absent key fails the commit, unless this transaction has read, checked
+        or written the key.
+        """
         name = as_key(key)
         if keep_ttl and ttl is None and name in self._ttls:
             # This put replaces an earlier write of the transaction, whose time to live counts.
@@ -134,16 +150,21 @@ async def run_once(
 
 
 async def update_once(
-    keys: AsyncKeys,
-    key: bytes,
-    function: Callable[[bytes | None], Data | Awaitable[Data | None] | None],
-    timeout: Duration | None,
+    keys: AsyncKeys, key: bytes, function: Updater, timeout: Duration | None
 ) -> tuple[bytes | None] | Conflict:
     """Like `run_once`, for one key."""
     item = await keys.get(key, timeout=timeout)
     version = item.version if item else 0
-    result: Data | None = await AsyncRuntime.resolve(function(item.value if item else None))
-    value = None if result is None else as_value(result)
+    result: Data | DeleteType | None
+    result = await AsyncRuntime.resolve(function(item.value if item else None))
+    if result is None:
+        refusal = invalid(
+            "the function of update has returned None: return the value that the key should "
+            "have, or ringfort.DELETE to delete the key"
+        )
+        refusal.key = key
+        raise refusal
+    value = None if result is DELETE else as_value(result)
     try:
         if value is not None:
             await keys.put(key, value, keep_ttl=True, if_version=version, timeout=timeout)

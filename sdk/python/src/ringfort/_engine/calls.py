@@ -83,6 +83,7 @@ class Call(Generic[T]):
         """Copies an error that calls may share, with the outcome of all attempts."""
         if error.code == "session_expired" and self.in_doubt:
             own: RingfortError = UnavailableError("the session has expired before an answer came")
+            own._is_of_operation = error._is_of_operation
         else:
             own = copy.copy(error)
         own.__cause__ = error.__cause__ if error is self.error else error.__cause__ or self.error

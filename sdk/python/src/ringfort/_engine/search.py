@@ -78,7 +78,7 @@ class Search:
             return error
         self._refusal = error
         passing = UnavailableError(message, error.outcome)
-        passing.__cause__ = error
+        passing.__cause__, passing._is_of_operation = error, error._is_of_operation
         return passing
 
     def leave(self, *, was_sent: bool, goes_alone: bool = False) -> None:

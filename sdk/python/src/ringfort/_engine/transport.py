@@ -27,6 +27,8 @@ _LINE_BYTES_MAX = 40 << 20
 """A server can be set to take values of 28 MiB. This holds one in base64."""
 _ANSWER_BYTES_MAX = 1 << 30
 _CERTIFICATE_ALERT = re.compile("ALERT_.*(CERTIFICATE|UNKNOWN_CA|ACCESS_DENIED|DECRYPT_ERROR)")
+_NOT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG")
+"""The reasons that the versions of OpenSSL give for an answer in plain HTTP."""
 # Watches keep their connections, so a limit on all would let them block calls.
 _LIMITS = httpx2.Limits(max_connections=None, max_keepalive_connections=64, keepalive_expiry=60)
 _WATCH_LIMITS = httpx2.Limits(max_connections=None, max_keepalive_connections=0)
@@ -227,7 +229,13 @@ def _failure(url: httpx2.URL, error: Exception, *, is_sent: bool) -> RingfortErr
             _CERTIFICATE_ALERT.search(str(cause))
             or (not is_sent and cause.errno == ssl.SSL_ERROR_SSL)
         ):
-            return TlsError(f"the handshake with {url} has failed: {cause}", "not_applied")
+            message = f"the handshake with {url} has failed: {cause}"
+            if getattr(cause, "reason", None) in _NOT_TLS:
+                message = (
+                    f"{url} does not use TLS: turn on TLS in the server, or write http:// before "
+                    "the hosts to send the requests and any credentials unencrypted"
+                )
+            return TlsError(message, "not_applied")
         cause = cause.__cause__ or cause.__context__
     what = f"the connection to {url} was lost" if is_sent else f"{url} cannot be reached"
     return UnavailableError(f"{what}: {str(error) or type(error).__name__}", outcome)

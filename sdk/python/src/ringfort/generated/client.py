@@ -16,7 +16,7 @@ from ringfort.generated.kept_key import KeptKey, keep
 from ringfort.generated.keys import Keys
 from ringfort.generated.lock import Lock, acquire
 from ringfort.generated.stream import Stream
-from ringfort.generated.transaction import Conflict, Transaction, run_once, update_once
+from ringfort.generated.transaction import Conflict, Transaction, Updater, run_once, update_once
 from ringfort.generated.watch import LocalCopy, OnChange, Watch, open_copy, open_watch
 from ringfort.operations import Publish
 from ringfort.results import CallReport, StreamInfo
@@ -92,13 +92,12 @@ class Client(Keys):
         return self._despite_conflicts(lambda: run_once(self, function, timeout))
 
     def update(
-        self,
-        key: Data,
-        function: Callable[[bytes | None], Data | None],
-        *,
-        timeout: Duration | None = None,
+        self, key: Data, function: Updater, *, timeout: Duration | None = None
     ) -> bytes | None:
-        """Replaces a value by the function's result, and returns that. None is an absent key.
+        """Replaces a value by the function's result, and returns the new value.
+
+        The function receives None for an absent key. If it returns `ringfort.DELETE`, the key is
+        deleted, and the call returns None. If it returns None, the call fails and changes nothing.
 
         The time to live stays. After a conflict the function runs again, as in `transact`.
         """
@@ -117,6 +116,7 @@ class Client(Keys):
         """Watches a key or a prefix. No change after the start of the block is missed.
 
         `with_state` begins with the existing items, and `after` behind the token of an event.
+        Handle the events `expire` and `reset` too, or use `local_copy`, which does that for you.
         """
         if with_state and after is not None:
             raise invalid("a watch takes with_state or after, not both")

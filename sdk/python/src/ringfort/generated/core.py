@@ -15,6 +15,7 @@ from ringfort._arguments import Duration, as_timeout
 from ringfort._engine.scope import closed
 from ringfort._on_threads import Runtime
 from ringfort._options import Options, Tally, trace_headers
+from ringfort._positions import Positions
 from ringfort._settings import read_settings
 from ringfort._wire import Request
 from ringfort.errors import ClosedError, KeyNotFoundError, RingfortError
@@ -49,6 +50,7 @@ class Core:
         """Each new runtime calls these functions, which continue local copies after a fork."""
         self.consumed_streams: list[bytes] = []
         """The name of the stream of each running `consume`."""
+        self.positions = Positions()
         if url is None:
             clients_without_url.add(self)
 

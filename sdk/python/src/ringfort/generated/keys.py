@@ -10,19 +10,27 @@ from typing import TypeVar, Unpack, cast
 from ringfort import _requests
 from ringfort._arguments import (
     KEY_BYTES_MAX,
+    NO_LIMIT,
     Data,
     Duration,
+    NoLimitType,
     as_bytes,
     as_integer,
     as_json,
     as_key,
+    as_keys,
     as_milliseconds,
     invalid,
-    warn_once,
 )
 from ringfort._options import Options
 from ringfort._wire import changes_in_path
-from ringfort.errors import RingfortError, TooLargeError, TransientError
+from ringfort.errors import (
+    BatchError,
+    Outcome,
+    PreconditionFailedError,
+    RingfortError,
+    TooLargeError,
+)
 from ringfort.generated.core import Core
 from ringfort.operations import Check, Condition, Delete, Expire, Get, Increment, Operation, Put
 from ringfort.results import Item, Page
@@ -66,9 +74,7 @@ class Keys:
 
         The items are not a snapshot. The timeout applies to each request.
         """
-        if isinstance(keys, str | bytes):
-            raise TypeError("get_many takes a list of keys")
-        return self._all("get_many", [Get(key) for key in keys], timeout)
+        return self._all("get_many", [Get(key) for key in as_keys(keys)], timeout)
 
     def put(
         self,
@@ -81,7 +87,10 @@ class Keys:
         timeout: Duration | None = None,
         **condition: Unpack[Condition],
     ) -> int:
-        """Sets a key, and returns its new version. Without `ttl` or `keep_ttl`, it stays."""
+        """Sets a key, and returns its new version. Without `ttl` or `keep_ttl`, it stays.
+
+        With `keep_ttl` and no condition, an absent key raises `PreconditionFailedError`.
+        """
         operation = Put(key, value, ttl=ttl, keep_ttl=keep_ttl, **condition)
         return self._core.call(operation, timeout, idempotency_key)
 
@@ -138,8 +147,8 @@ class Keys:
         key: Data,
         by: int = 1,
         *,
-        min: int | None = None,
-        max: int | None = None,
+        min: int | NoLimitType = NO_LIMIT,
+        max: int | NoLimitType = NO_LIMIT,
         ttl: Duration | None = None,
         idempotency_key: str | None = None,
         timeout: Duration | None = None,
@@ -294,10 +303,13 @@ class Keys:
         idempotency_key: str | None = None,
         timeout: Duration | None = None,
     ) -> list[T | RingfortError]:
-        """Sends up to 1,000 operations, and returns a result or an error for each.
+        """Sends up to 1,000 operations, and returns their results.
 
-        An atomic batch needs keys with one hash tag. It raises its error, and has no other. Any
-        other batch raises no error, even if it fails as a whole. `get_many` and `put_many` do.
+        An operation whose condition does not hold has a `PreconditionFailedError` as its result.
+        If an operation fails in another way, the call raises `BatchError`, which has all results.
+        If the request fails as a whole, the call raises that error.
+
+        An atomic batch needs keys with one hash tag. It applies all operations, or raises an error.
         """
         listed = [operation._within(self._prefix) for operation in operations]
         if not listed:
@@ -306,19 +318,9 @@ class Keys:
             request = _requests.atomic_batch(listed)
             return [*self._core.send("batch", request, timeout, idempotency_key)]
         runtime, options = self._core.runtime(), self._core.options(timeout, idempotency_key)
-        results: list[T | RingfortError] = []
-        try:
-            with self._core.reported("batch", options) as counted:
-                results = runtime.run(runtime.engine.batch, listed, counted)
-                if failure := _whole_failure(results):
-                    raise failure
-        except RingfortError:
-            if not results:
-                raise
-            warn_once(
-                "A batch has failed as a whole. The call returns its errors as its results, "
-                "and raises none. Check each result, or use get_many or put_many, which raise."
-            )
+        with self._core.reported("batch", options) as counted:
+            results = runtime.run(runtime.engine.batch, listed, counted)
+            _raise_failure(listed, results)
         return results
 
     def txn(
@@ -399,13 +401,24 @@ def _parts(operations: list[Operation[T]]) -> Iterator[list[Operation[T]]]:
         yield part
 
 
-def _whole_failure(results: Sequence[object]) -> RingfortError | None:
-    """Returns the error of a batch that was refused as a whole, or has reached no server."""
+def _raise_failure(operations: list[Operation[T]], results: list[T | RingfortError]) -> None:
+    """Raises the error of a batch, unless each operation has succeeded or failed its condition."""
     errors = [result for result in results if isinstance(result, RingfortError)]
-    is_whole = all(
-        error.status is not None or isinstance(error, TransientError) for error in errors
-    )
-    return errors[0] if is_whole and len(errors) == len(results) else None
+    failures = [error for error in errors if not isinstance(error, PreconditionFailedError)]
+    if not failures:
+        return
+    first = failures[0]
+    writes = [result for op, result in zip(operations, results, strict=True) if op.writes]
+    is_untouched = all(isinstance(it, RingfortError) and it.outcome != "unknown" for it in writes)
+    outcome: Outcome = "not_applied" if is_untouched else "unknown"
+    if len(failures) == len(results) and not any(it._is_of_operation for it in failures):
+        first.key, first.outcome = None, outcome if writes else None
+        raise first
+    summary = f"{len(failures)} of {len(results)} operations have failed, the first with"
+    error = BatchError(f"{summary}: {first.args[0]}", outcome)
+    error.code, error.cause_name, error.key = first.code, first.cause_name, first.key
+    error.results = results
+    raise error from first
 
 
 def _key_of_cursor(cursor: str) -> bytes:

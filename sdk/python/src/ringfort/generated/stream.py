@@ -1,16 +1,18 @@
 # Generated from src/ringfort/_asyncio/stream.py by `task generate`.
 """Durable streams of messages, and their groups of consumers."""
 
-import logging
 import uuid
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
+from http import HTTPStatus
 from typing import Literal, TypeVar
 
 from ringfort import _stream_requests
 from ringfort._arguments import (
+    NO_LIMIT,
     Data,
     Duration,
+    NoLimitType,
     as_delay,
     as_integer,
     as_key,
@@ -22,9 +24,10 @@ from ringfort._engine.consumers.consumer import Consumer
 from ringfort._engine.consumers.terms import Terms
 from ringfort._engine.scope import Scope
 from ringfort._failures import describe
+from ringfort._positions import Position
 from ringfort._stream_requests import ITEMS_MAX, Route
 from ringfort._wire import Document, Request
-from ringfort.errors import HistoryGoneError, InvalidArgumentError
+from ringfort.errors import HistoryGoneError, InvalidArgumentError, RingfortError
 from ringfort.generated.consume import Workers
 from ringfort.generated.core import Core
 from ringfort.operations import Append
@@ -32,7 +35,7 @@ from ringfort.results import (
     Claim,
     ConsumerWarning,
     Delivery,
-    Message,
+    GroupSettings,
     Messages,
     Retention,
     StreamInfo,
@@ -43,6 +46,10 @@ T = TypeVar("T")
 
 _WAIT_MAX = 60
 _LEASES_PER_JOB = 30
+_HISTORY_GONE = (
+    "the stream was deleted, replaced or restored, or has not reached that id: read it again "
+    "from 0, or pass the generation to which the id belongs (0 accepts any generation)"
+)
 
 
 class Stream:
@@ -58,7 +65,7 @@ class Stream:
         self._consuming = Scope()
         self._is_stopped = False
         self._has_consumed = False
-        self._last: tuple[int, Message] | None = None
+        self._position: Position | None = None
 
     def append(
         self,
@@ -84,13 +91,39 @@ class Stream:
     ) -> Messages:
         """Returns the messages after an id, and waits if there is none.
 
-        With the `generation` of your previous read, the call raises `HistoryGoneError` if the
-        stream was deleted, created again, restored or recovered since. If you know only an id,
-        pass 0: the call then raises that error if the stream has not reached the id. If you
-        continue after the last message that this object has returned, the call also notices a
-        cluster that was put back to earlier disks.
+        The call raises `HistoryGoneError` if the stream has not reached the id, or was deleted,
+        created again, restored, recovered or put back to earlier disks since the previous read.
+        That is the previous read of this object, or else the client's latest read of the stream.
+        The call keeps failing until you read from 0, or pass a generation.
+
+        Pass the `generation` that you have stored with the id to continue in another process.
+        Pass 0 to look up an id in whatever generation the stream has now.
         """
+        after = as_integer("after", after, 0, 2**64 - 1)
+        known = self._position = self._position or self._core.positions.get(self.name)
+        is_implied = generation is None and after > 0
+        expected = known.generation if is_implied else generation or 0
         request = partial(_stream_requests.read, self._route(), after, limit, _wait(wait))
+        try:
+            if is_implied and known.is_lost and known.id == after:
+                raise HistoryGoneError(_HISTORY_GONE)
+            page = self._read_generation(request, expected, timeout)
+            if page.last_id < after or self._is_rolled_back(known, after, page, timeout):
+                raise HistoryGoneError(_HISTORY_GONE)
+        except HistoryGoneError as error:
+            if is_implied:
+                self._remember(Position(known.generation, after, is_lost=True))
+            error.args, error.key = (_HISTORY_GONE,), self.name
+            raise
+        self._remember(known.after_read(after, page))
+        return page
+
+    def _read_generation(
+        self,
+        request: Callable[[int | None], Request[Messages]],
+        generation: int,
+        timeout: Duration | None,
+    ) -> Messages:
         try:
             page = self._core.send("read", request(generation or None), timeout)
         except InvalidArgumentError:
@@ -98,28 +131,23 @@ class Stream:
                 raise
             # A server of version 0.2.0 refuses the parameter, but names its generation.
             page = self._core.send("read", request(None), timeout)
-        if generation is not None and (
-            generation not in (0, page.generation)
-            or page.last_id < after
-            or self._is_rolled_back(after, page, timeout)
-        ):
-            error = HistoryGoneError("the stream was deleted or replaced: read it again from 0")
-            error.key = self.name
-            raise error
-        if page.items:
-            self._last = (page.generation, page.items[-1])
+        if generation not in (0, page.generation):
+            raise HistoryGoneError(_HISTORY_GONE)
         return page
 
-    def _is_rolled_back(self, after: int, page: Messages, timeout: Duration | None) -> bool:
+    def _is_rolled_back(
+        self, known: Position, after: int, page: Messages, timeout: Duration | None
+    ) -> bool:
         """A rollback keeps the generation, and gives the lost ids to other messages."""
-        if not page.items or self._last is None:
-            return False
-        generation, last = self._last
-        if (generation, last.id) != (page.generation, after):
+        if not (page.items and known.has_message(page.generation, after)):
             return False
         request = _stream_requests.read(self._route(), after - 1, 1, 0, None)
         again = self._core.send("read", request, timeout)
-        return any(now.id == after and now.value != last.value for now in again.items)
+        return any(map(known.contradicts, again.items))
+
+    def _remember(self, position: Position) -> None:
+        self._position = position
+        self._core.positions.set(self.name, position)
 
     def consume(
         self,
@@ -148,6 +176,7 @@ class Stream:
             on_warning: Receives the problems that do not end the loop. By default they are logged.
 
         Raises:
+            ConflictError: The group was deleted. The `cause_name` is `group_deleted`.
             ConsumerStuckError: All handlers still run long after their timeout.
         """
         lease_seconds = _positive("lease", lease)
@@ -173,43 +202,59 @@ class Stream:
             self._core.consumed_streams.remove(self.name)
 
     def stop_consuming(self) -> None:
-        """Ends each `consume` of this object when its running handlers end, also a later one."""
+        """Ends each `consume` of this object when its running handlers end, also a later one.
+
+        Raises `InvalidArgumentError` if only another object of the client consumes this stream.
+        """
         self._is_stopped = True
         # A signal may interrupt the creation of the runtime, which must then not begin again.
         if self._has_consumed:
             self._core.runtime().post(self._consuming.end_waits)
         elif self.name in self._core.consumed_streams:
-            logging.getLogger("ringfort").warning(
-                "stop_consuming has stopped no consumer of the stream %r. "
-                "Call it on the same object as consume.",
-                self.name.decode(errors="replace"),
+            error = invalid(
+                "stop_consuming has stopped no consumer: call it on the same object as consume"
             )
+            error.key = self.name
+            raise error
 
     def configure_group(
         self,
         group: str,
         *,
         start: Literal["beginning", "end"] | int = "beginning",
-        max_deliveries: int | None = None,
-        backoff: Duration = 0,
-        jitter: bool = False,
+        max_deliveries: int | NoLimitType | None = None,
+        backoff: Duration | None = None,
+        jitter: bool | None = None,
         timeout: Duration | None = None,
-    ) -> bool:
-        """Creates a group, or replaces its settings. Returns whether the group was created.
+    ) -> GroupSettings:
+        """Creates a group, or changes the settings that you name. Returns all its settings.
+
+        A setting that is left out or None keeps its value. The servers need version 0.5.0.
 
         Args:
             start: The first message of a new group. It has no effect on an existing group.
-            max_deliveries: A message that has failed so often is dead. None is no limit.
+            max_deliveries: A message that has failed so often is dead. `NO_LIMIT` removes
+                the limit.
             backoff: The time after which a failed message comes again. It doubles each time.
-            jitter: Spreads each backoff between half and all of its length.
+                0 removes the backoff.
+            jitter: Whether each backoff is spread between half and all of its length.
         """
-        settings: Document = {"start": start, "backoff": as_delay("backoff", backoff)}
-        if jitter:
-            settings["jitter"] = True
-        if max_deliveries is not None:
+        settings: Document = {"start": start}
+        if max_deliveries is NO_LIMIT:
+            settings["max_deliveries"] = "none"
+        elif max_deliveries is not None:
             settings["max_deliveries"] = as_integer("max_deliveries", max_deliveries, 1)
+        if backoff is not None:
+            settings["backoff"] = as_delay("backoff", backoff)
+        if jitter is not None:
+            settings["jitter"] = bool(jitter)
         request = _stream_requests.configure_group(self._route(group), settings)
-        return self._core.send("configure_group", request, timeout)
+        try:
+            return self._core.send("configure_group", request, timeout)
+        except RingfortError as error:
+            if error.status == HTTPStatus.METHOD_NOT_ALLOWED:
+                error.add_note("configure_group needs nodes and routers of version 0.5.0 or later.")
+            raise
 
     def claim(
         self,

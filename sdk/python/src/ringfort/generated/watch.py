@@ -10,10 +10,11 @@ from datetime import timedelta
 from functools import partial
 from typing import Self
 
-from ringfort._arguments import Data, Duration, as_bytes, as_wait, warn_once
+from ringfort._arguments import Data, Duration, as_bytes, as_wait, invalid, warn_once
 from ringfort._engine import clock
 from ringfort._engine.copier import Copier
 from ringfort._engine.feed import STATE, Feed, Selector
+from ringfort._engine.scope import closed
 from ringfort._engine.watcher import Watcher
 from ringfort._on_threads import Runtime
 from ringfort._options import Options
@@ -67,7 +68,8 @@ class Watch:
 class LocalCopy:
     """A prefix in memory. Its reads send no request, and go on while no server answers.
 
-    It may show a part of a transaction before the rest.
+    It may show a part of a transaction before the rest. If its client is closed while the copy is
+    open, reads raise `ClosedError`.
     """
 
     def __init__(
@@ -119,8 +121,11 @@ class LocalCopy:
 
     def _items(self) -> dict[bytes, Item]:
         copier = self._own_copier()
-        if isinstance(copier.error, ClosedError):
-            warn_once("A local copy is read after its client has ended, so its values may be old.")
+        if isinstance(copier.error, ClosedError) and not copier.is_closed:
+            raise closed(
+                "the client of this local copy or its event loop has ended: keep the client open "
+                "while you use the copy, or close the copy to read its last state"
+            )
         return copier.items
 
     def _own_copier(self) -> Copier:
@@ -162,6 +167,8 @@ class LocalCopy:
 
 
 def open_watch(core: Core, selector: Selector, token: str | None) -> Watch:
+    if token == "":
+        raise invalid("after is empty: pass the token of an event, or None to begin now")
     runtime = core.runtime()
     feed = Feed(runtime.engine, selector, token or "now", core.options(None))
     watcher = Watcher(feed, runtime.engine.scope)

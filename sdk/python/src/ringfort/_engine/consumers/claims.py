@@ -25,14 +25,18 @@ class Claims:
         self._reporter = reporter
         self._options = replace(terms.options, forbids_retry=has_stopped)
         self._generation: int | None = None
+        self._has_seen_group = False
         self._missed = 0
         self._reported_full = -math.inf
 
     async def take(self, limit: int) -> tuple[list[ClaimedJob], bool]:
         """Returns the jobs, and whether messages were missed before them."""
         lease = as_milliseconds("lease", self._terms.lease)
-        request = _stream_requests.claim(self._terms.route, limit, lease, _WAIT)
+        request = _stream_requests.claim(
+            self._terms.route, limit, lease, _WAIT, creates=not self._has_seen_group
+        )
         claim = await self._sender.send(request, self._options)
+        self._has_seen_group |= claim.group_exists
         follows_gap = self._report(claim)
         jobs = [
             ClaimedJob(delivery, claim.backoff, claim.generation, claim.keeps_errors)

@@ -92,6 +92,7 @@ def test_transact_does_not_repeat_a_put_that_finds_no_ttl_to_keep(
         lambda client: client.increment("a", max=None),
         lambda client: client.stream("s").read(None),
         lambda client: client.stream("s").trim(keep=None),
+        lambda client: client.stream("s").set_retention(None),
         lambda client: client.delete_prefix(""),
         lambda client: client.watch("a", after="").open(),
         lambda client: client.subscribe("a", after="").open(),

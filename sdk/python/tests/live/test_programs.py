@@ -20,6 +20,7 @@ from ringfort import (
     Check,
     Client,
     ConflictError,
+    Delivery,
     HistoryGoneError,
     Increment,
     InvalidArgumentError,
@@ -168,8 +169,15 @@ def test_a_group_keeps_the_settings_that_are_left_out(ringfort_client: Client) -
 def test_a_consumer_ends_with_its_group(ringfort_client: Client, concurrency: int) -> None:
     jobs = ringfort_client.stream("jobs")
     jobs.append("")
+    deleted: list[int] = []
+
+    def work(job: Delivery) -> None:
+        assert not deleted, "the group was created again"
+        deleted.append(job.id)
+        jobs.delete_group("g")
+
     with pytest.raises(ConflictError) as raised:
-        jobs.consume("g", lambda _: jobs.delete_group("g"), concurrency=concurrency)
+        jobs.consume("g", work, concurrency=concurrency)
     info = jobs.info()
     assert (raised.value.cause_name, info and info.groups) == ("group_deleted", [])
 

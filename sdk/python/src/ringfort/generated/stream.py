@@ -5,7 +5,7 @@ import uuid
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from http import HTTPStatus
-from typing import Literal, TypeVar
+from typing import Literal, TypeVar, get_args
 
 from ringfort import _stream_requests
 from ringfort._arguments import (
@@ -360,6 +360,8 @@ class Stream:
 
     def set_retention(self, retain: Retention, *, timeout: Duration | None = None) -> None:
         """With `unacknowledged`, the stream removes a message once all groups have finished it."""
+        if retain not in get_args(Retention):
+            raise invalid('retain must be "all" or "unacknowledged"')
         request = _stream_requests.set_retention(self._route(), retain)
         self._core.send("set_retention", request, timeout)
 

@@ -6,7 +6,8 @@ Changes of the cluster are dry runs.
 
 import argparse
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Generator
+from contextlib import closing
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
@@ -133,20 +134,42 @@ def transaction(kv: KVStub) -> None:
         kv.Delete(kv_pb2.DeleteRequest(key=key), timeout=TIMEOUT)
 
 
+def follow(
+    kv: KVStub, prefix: bytes, copy: dict[bytes, bytes], start: str = "state"
+) -> Generator[kv_pb2.WatchResponse, None, None]:
+    """Keeps a copy of a prefix up to date, and yields each line after applying it."""
+    while True:
+        if start == "state":
+            copy.clear()
+        lines = kv.Watch(kv_pb2.WatchRequest(prefix=prefix, start=start), timeout=TIMEOUT)
+        try:
+            for line in lines:
+                if line.type == line.TYPE_PUT:
+                    copy[line.key] = line.value
+                elif line.type in (line.TYPE_DELETE, line.TYPE_EXPIRE):
+                    copy.pop(line.key, None)
+                start = line.token
+                yield line
+        except grpc.RpcError as error:
+            if error_info(error).get("code") != "history_gone":
+                raise
+            # Changes were missed, so the copy is reset and filled again.
+            start = "state"
+        finally:
+            lines.cancel()
+
+
 def watch(kv: KVStub) -> None:
     """Watches a prefix, and resumes with a token."""
-    request = kv_pb2.WatchRequest(prefix=b"tour/flags/", start="state")
-    first = kv.Watch(request, timeout=TIMEOUT)
-    token = next(line for line in first if line.type == line.TYPE_CURRENT).token
-    first.cancel()
+    flags: dict[bytes, bytes] = {}
+    with closing(follow(kv, b"tour/flags/", flags)) as lines:
+        token = next(line for line in lines if line.type == line.TYPE_CURRENT).token
     kv.Put(kv_pb2.PutRequest(key=b"tour/flags/dark", value=b"on"), timeout=TIMEOUT)
     kv.Delete(kv_pb2.DeleteRequest(key=b"tour/flags/dark"), timeout=TIMEOUT)
 
-    request.start = token
-    resumed = kv.Watch(request, timeout=TIMEOUT)
-    changes = (line for line in resumed if line.type != line.TYPE_PROGRESS)
-    put, delete = next(changes), next(changes)
-    resumed.cancel()
+    with closing(follow(kv, b"tour/flags/", flags, token)) as lines:
+        changes = (line for line in lines if line.key)
+        put, delete = next(changes), next(changes)
     print("watched:", put.key, put.value, kv_pb2.WatchResponse.Type.Name(delete.type))
 
 

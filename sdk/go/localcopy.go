@@ -102,7 +102,7 @@ func (l *LocalCopy) Staleness() time.Duration {
 	return stamp{l.confirmed, l.confirmed.Round(0)}.age()
 }
 
-// Err says why the copy is not kept current: the servers refuse the watch, or it is closed. An outage is no error.
+// Err says why the copy is not kept current: the servers refuse the watch, or the copy or its client is closed. An outage is no error.
 func (l *LocalCopy) Err() error {
 	l.mu.RLock()
 	defer l.mu.RUnlock()

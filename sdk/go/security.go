@@ -63,7 +63,7 @@ func (s *settings) tlsConfig(base *tls.Config, hasToken bool) (*tls.Config, *Err
 // isRemote reports whether a host with its port may be another machine. It resolves no name.
 func isRemote(authority string) bool {
 	if address, err := netip.ParseAddrPort(authority); err == nil {
-		return !address.Addr().IsLoopback()
+		return !address.Addr().IsLoopback() || address.Addr().Is4In6()
 	}
 	return !strings.HasPrefix(strings.ToLower(authority), "localhost:")
 }

@@ -24,6 +24,7 @@ func TestURLsNameEndpoints(t *testing.T) {
 		"ada:secret@localhost.example":           "https://localhost.example:7400",
 		"ada:secret@127.0.0.1.example":           "https://127.0.0.1.example:7400",
 		"ada:secret@LocalHost,127.8.0.1:1,[::1]": "http://LocalHost:7400,http://127.8.0.1:1,http://[::1]:7400",
+		"ada:secret@[::ffff:127.0.0.1]":          "https://[::ffff:127.0.0.1]:7400",
 		"http://ada:secret@a":                    "http://a:7400",
 		"a,https://b?timeout=1.5s":               "https://a:7400,https://b:7400",
 	} {

@@ -54,7 +54,7 @@ type GroupSettings struct {
 	_             struct{}
 }
 
-// GroupMessage is an unfinished message of a group. To get its value, read the stream after ID-1.
+// GroupMessage is an unfinished message of a group. To get its value, read after ID-1 with [Stream.ReadGeneration] and the generation 0.
 type GroupMessage struct {
 	ID         uint64
 	Deliveries uint64

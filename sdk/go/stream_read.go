@@ -1,7 +1,6 @@
 package ringfort
 
 import (
-	"cmp"
 	"container/list"
 	"context"
 	"errors"
@@ -45,59 +44,90 @@ type ReadOptions struct {
 // A Stream without a read of its own starts from its client's last read of the same name. Give each reader its own Stream, because a
 // read from 0 accepts the new generation for all users of that Stream.
 func (s *Stream) Read(ctx context.Context, options ReadOptions) (Page, error) {
-	return s.ReadGeneration(ctx, 0, options)
+	if options.After == 0 {
+		return s.ReadGeneration(ctx, 0, options)
+	}
+	known := s.known()
+	if options.After == known.refusedAfter {
+		return Page{}, s.errGone(Error{})
+	}
+	page, err := s.readFrom(ctx, known, known.generation, options)
+	if err == nil {
+		s.remember(known.advance(options.After, page))
+	} else if codeOf(err) == ErrHistoryGone {
+		refused := known
+		refused.refusedAfter = options.After
+		s.position.Store(&refused)
+		s.client.positions.change(s.name, func(p *position) {
+			// Another reader may have begun again, and this refusal does not concern it.
+			if *p == known {
+				*p = refused
+			}
+		})
+	}
+	return page, err
 }
 
 // ReadGeneration is [Stream.Read] for a position that you have stored, for example in an earlier process. It fails with
-// [ErrHistoryGone] unless the stream has this generation. With the generation 0, it is the same as Read.
+// [ErrHistoryGone] unless the stream has this generation.
+//
+// Pass the generation 0 to look up an id in the stream as it is now. Such a look-up does not affect other reads, and fails only if the
+// stream ends before After.
 func (s *Stream) ReadGeneration(ctx context.Context, generation uint64, options ReadOptions) (Page, error) {
-	known := s.client.positions.get(s.name)
-	s.position.CompareAndSwap(nil, &known)
-	var last position
-	if options.After > 0 {
-		last = *s.position.Load()
+	known := s.known()
+	last, isLookUp := known, generation == 0 && options.After > 0
+	if isLookUp {
+		last = position{}
 	}
 	page, err := s.readFrom(ctx, last, generation, options)
-	if own := new(Error); errors.As(err, &own) && own.Code == ErrHistoryGone {
-		if generation == 0 {
-			last.refusedAfter = options.After
-			s.position.Store(&last)
-			s.client.positions.change(s.name, func(p *position) { p.refusedAfter = options.After })
-		}
-		gone := own.withKey(s.name)
-		gone.Message += "; this read keeps failing until you read from the beginning, with After 0, or pass the stream's new generation to ReadGeneration"
-		err = gone
+	if err == nil && (!isLookUp || known == position{}) {
+		s.remember(known.advance(options.After, page))
 	}
-	if err != nil {
-		return Page{}, err
-	}
-	next := last.advance(page)
-	s.position.Store(&next)
-	s.client.positions.change(s.name, func(p *position) { *p = next })
-	return page, nil
+	return page, err
 }
 
-// readFrom reads the page that follows a position. A generation other than 0 takes the place of the position's.
+// known returns the position of this Stream, which its first read takes from the client.
+func (s *Stream) known() position {
+	inherited := s.client.positions.get(s.name)
+	s.position.CompareAndSwap(nil, &inherited)
+	return *s.position.Load()
+}
+
+func (s *Stream) remember(next position) {
+	s.position.Store(&next)
+	s.client.positions.change(s.name, func(p *position) { *p = next })
+}
+
+// readFrom reads the page that follows a position. The generation 0 stands for any.
 func (s *Stream) readFrom(ctx context.Context, last position, generation uint64, options ReadOptions) (Page, error) {
-	if generation == 0 && options.After > 0 && options.After == last.refusedAfter {
-		return Page{}, newError(ErrHistoryGone, "an earlier read has found that the stream no longer continues after the id %d", options.After)
-	}
-	generation = cmp.Or(generation, last.generation)
 	page, err := s.read(ctx, generation, options)
 	if generation != 0 && codeOf(err) == ErrInvalidArgument {
 		// Ringfort 0.2.0 refuses the parameter, but has the generation in its answer.
 		page, err = s.read(ctx, 0, options)
 	}
+	if err == nil {
+		err = s.checkHistory(ctx, generation, options.After, last, page)
+	} else if own := new(Error); errors.As(err, &own) && own.Code == ErrHistoryGone {
+		err = s.errGone(*own)
+	}
 	if err != nil {
 		return Page{}, err
 	}
-	return page, s.checkHistory(ctx, generation, options.After, last, page)
+	return page, nil
+}
+
+// errGone returns the error of a read that cannot continue. It keeps the details of the server's refusal, if there is one.
+func (s *Stream) errGone(refusal Error) error {
+	refusal.Code = ErrHistoryGone
+	refusal.Message = "the stream was deleted, replaced or restored, or has not reached this id; read from the beginning, with After 0, " +
+		"or pass the generation 0 to ReadGeneration to read after this id in the stream as it is now"
+	return refusal.withKey(s.name)
 }
 
 // checkHistory fails if a page does not continue what its reader has seen.
 func (s *Stream) checkHistory(ctx context.Context, generation, after uint64, last position, page Page) error {
 	if generation != 0 && page.Generation != generation || page.LastID < after {
-		return newError(ErrHistoryGone, "the stream was deleted or replaced, or ends before the id %d", after)
+		return s.errGone(Error{})
 	}
 	if after == 0 || len(page.Messages) == 0 || last.generation != page.Generation || last.id != after {
 		return nil
@@ -105,7 +135,7 @@ func (s *Stream) checkHistory(ctx context.Context, generation, after uint64, las
 	// A rollback keeps the generation and gives the lost ids to other messages, so the message before the page is read again.
 	again, err := s.read(ctx, 0, ReadOptions{After: after - 1, Limit: 1})
 	if now := again.Messages; err == nil && len(now) > 0 && now[0].ID == after && crc32.ChecksumIEEE(now[0].Value) != last.checksum {
-		return newError(ErrHistoryGone, "the cluster was put back to an earlier state, and the id %d belongs to another message", after)
+		return s.errGone(Error{})
 	}
 	return err
 }
@@ -130,12 +160,12 @@ type position struct {
 }
 
 // advance returns the position after a page.
-func (p position) advance(page Page) position {
+func (p position) advance(after uint64, page Page) position {
 	next := position{generation: page.Generation}
 	if count := len(page.Messages); count > 0 {
 		newest := page.Messages[count-1]
 		next.id, next.checksum = newest.ID, crc32.ChecksumIEEE(newest.Value)
-	} else if p.generation == page.Generation {
+	} else if after > 0 && p.generation == page.Generation {
 		next.id, next.checksum = p.id, p.checksum
 	}
 	return next

@@ -2,6 +2,7 @@ package ringfort
 
 import (
 	"fmt"
+	"math"
 	"strings"
 	"testing"
 	"time"
@@ -13,9 +14,16 @@ func emptyPage(generation int) string {
 	return fmt.Sprintf(`{"items":[],"last_id":9,"generation":%d}`, generation)
 }
 
+// plain makes startRead call Read, without a generation.
+const plain = math.MaxUint64
+
 func startRead(stream *Stream, generation, after uint64) <-chan error {
-	return start(func() error {
-		_, err := stream.ReadGeneration(ctx, generation, ReadOptions{After: after})
+	return start(func() (err error) {
+		if generation == plain {
+			_, err = stream.Read(ctx, ReadOptions{After: after})
+		} else {
+			_, err = stream.ReadGeneration(ctx, generation, ReadOptions{After: after})
+		}
 		return err
 	})
 }
@@ -28,20 +36,28 @@ func TestAReadPassesTheGenerationOfTheLastRead(t *testing.T) {
 		generation, after uint64
 		sent, answer      string
 	}{
-		{own, 0, 0, "", emptyPage(3)},
-		{own, 0, 5, "3", emptyPage(3)},
-		{client.Stream("mails"), 0, 5, "", emptyPage(8)},
-		{client.Stream("jobs"), 0, 5, "3", emptyPage(3)},
-		{other, 0, 6, "3", historyGone},
+		{own, plain, 0, "", emptyPage(3)},
+		{own, plain, 5, "3", emptyPage(3)},
+		{client.Stream("mails"), plain, 5, "", emptyPage(8)},
+		{client.Stream("jobs"), plain, 5, "3", emptyPage(3)},
+		{other, plain, 6, "3", historyGone},
 		// A third reader accepts the new generation, which does not help the first two.
-		{client.Stream("jobs"), 0, 0, "", emptyPage(4)},
-		{client.Stream("jobs"), 0, 6, "4", emptyPage(4)},
-		{own, 0, 5, "3", historyGone},
-		{other, 0, 7, "3", historyGone},
-		{own, 0, 0, "", emptyPage(4)},
-		{own, 0, 5, "4", emptyPage(4)},
+		{client.Stream("jobs"), plain, 0, "", emptyPage(4)},
+		{client.Stream("jobs"), plain, 6, "4", emptyPage(4)},
+		{own, plain, 5, "3", historyGone},
+		{other, plain, 7, "3", historyGone},
+		// Their failures do not concern the third reader.
+		{client.Stream("jobs"), plain, 7, "4", emptyPage(4)},
+		// A look-up in any generation works, and hides nothing from the reader.
+		{own, 0, 5, "", emptyPage(4)},
+		{own, plain, 6, "3", historyGone},
+		// A reader that resumes in any generation notices a later restore.
+		{client.Stream("logs"), 0, 5, "", emptyPage(8)},
+		{client.Stream("logs"), plain, 5, "8", historyGone},
+		{own, plain, 0, "", emptyPage(4)},
+		{own, plain, 5, "4", emptyPage(4)},
 		{other, 4, 7, "4", emptyPage(4)},
-		{other, 0, 7, "4", emptyPage(4)},
+		{other, plain, 7, "4", emptyPage(4)},
 	} {
 		result := startRead(step.stream, step.generation, step.after)
 		r := next()
@@ -63,9 +79,9 @@ func TestAReadPassesTheGenerationOfTheLastRead(t *testing.T) {
 func TestAReadBeyondTheEndKeepsFailingWhenTheStreamGrows(t *testing.T) {
 	client, next := scripted(t)
 	stream := client.Stream("jobs")
-	result := startRead(stream, 0, 5)
+	result := startRead(stream, plain, 5)
 	next().reply(410, historyGone)
-	for _, result := range []error{within(t, result), within(t, startRead(stream, 0, 5)), within(t, startRead(client.Stream("jobs"), 0, 5))} {
+	for _, result := range []error{within(t, result), within(t, startRead(stream, plain, 5)), within(t, startRead(client.Stream("jobs"), plain, 5))} {
 		expect(t, result, "history_gone")
 	}
 }

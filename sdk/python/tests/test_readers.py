@@ -36,9 +36,8 @@ def log(server: Server) -> Log:
 
 @pytest.mark.parametrize("keeps_object", [False, True])
 @pytest.mark.parametrize("generation", [7, 8], ids=["earlier disks", "restore"])
-@pytest.mark.parametrize("way_out", [{"after": 0}, {"after": 2, "generation": 0}])
 def test_a_plain_read_fails_until_the_program_begins_again(
-    client: Client, log: Log, keeps_object: bool, generation: int, way_out: dict[str, int]
+    client: Client, log: Log, keeps_object: bool, generation: int
 ) -> None:
     kept = client.stream("s")
 
@@ -48,10 +47,12 @@ def test_a_plain_read_fails_until_the_program_begins_again(
     assert [len(stream().read(after).items) for after in (0, 2)] == [2, 0]
     log.values, log.generation = "axy", generation
     for _ in range(2):
+        # A look-up in any generation works, and hides nothing from the reader.
+        assert stream().read(2, generation=0).items[0].text() == "y"
         with pytest.raises(HistoryGoneError, match=r"from 0.*generation") as raised:
             stream().read(2)
         assert raised.value.key == b"s"
-    assert stream().read(**way_out).items[-1].text() == "y"
+    assert stream().read().items[-1].text() == "y"
     assert not stream().read(3).items
 
 
@@ -88,3 +89,36 @@ def test_a_client_remembers_the_streams_that_it_has_read_last(
     for name in "st":
         client.stream(name).read(2)
     assert [request.query.get("generation") for request in server.requests[4:]] == ["7", None]
+
+
+def test_a_reader_that_resumes_in_any_generation_notices_a_later_restore(
+    client: Client, log: Log
+) -> None:
+    client.stream("s").read(1, generation=0)
+    log.generation = 8
+    with pytest.raises(HistoryGoneError):
+        client.stream("s").read(2)
+
+
+def test_an_outdated_reader_does_not_fail_one_that_has_begun_again(
+    client: Client, log: Log
+) -> None:
+    outdated = client.stream("s")
+    outdated.read()
+    log.generation = 8
+    client.stream("s").read()
+    with pytest.raises(HistoryGoneError):
+        outdated.read(2)
+    assert client.stream("s").read(2).generation == 8
+
+
+@pytest.mark.parametrize("after", [2, 9])
+def test_a_refusal_does_not_end_the_check_for_earlier_disks(
+    client: Client, log: Log, after: int
+) -> None:
+    stream = client.stream("s")
+    stream.read()
+    log.values = "axy"
+    for position, generation in ((after, None), (2, 7)):
+        with pytest.raises(HistoryGoneError):
+            stream.read(position, generation=generation)

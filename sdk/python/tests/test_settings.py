@@ -37,6 +37,7 @@ def test_a_ca_of_the_user_needs_no_key_usage(monkeypatch: pytest.MonkeyPatch) ->
         ("db", "https"),
         ("10.0.0.1", "https"),
         ("localhost,db", "https"),
+        ("[::ffff:127.0.0.1]", "https"),
         ("localhost.example.test", "https"),
         ("127.0.0.1.example.test", "https"),
         ("LocalHost:1,127.8.0.1,[::1]:2", "http"),

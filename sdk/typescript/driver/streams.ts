@@ -13,7 +13,7 @@ import { decode, encode, type Json } from "./wire.js";
 
 export const STREAM_COMMANDS: Record<string, Command> = {
   streams: (client) => collect(client.listStreams(), ({ name }) => ({ key: encode(name) })),
-  read: onStream(async (stream, { after, limit, wait_ms: waitMs, generation }) =>
+  read: onStream(async (stream, { after = 0, limit, wait_ms: waitMs, generation }) =>
     (await stream.read({ after, limit, waitMs, generation })).messages.map(fromMessage),
   ),
   info: onStream(async (stream) => {

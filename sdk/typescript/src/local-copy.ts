@@ -1,7 +1,7 @@
 import { type Bytes, type Data, toBinary, toBytes } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import type { Core } from "./core.js";
-import type { RingfortError } from "./errors.js";
+import { RingfortError } from "./errors.js";
 import { CALL, checkMembers } from "./members.js";
 import type { Item } from "./operations.js";
 import { cancelled, onAbort } from "./signals.js";
@@ -20,6 +20,7 @@ type State = { items: Map<string, Item>; confirmed: number };
 /**
  * A prefix in memory, which a watch keeps current. Its reads send no request, and go on while no
  * server answers. It may show a part of a transaction before the rest. Do not modify its bytes.
+ * If its client is closed while the copy is open, reads throw `cancelled`.
  */
 export class LocalCopy implements Disposable {
   readonly #waiters = new Set<() => void>();
@@ -28,19 +29,24 @@ export class LocalCopy implements Disposable {
   #next?: State = this.#shown;
   #isComplete = false;
   #hasEnded = false;
+  #isClosed = false;
   #error?: RingfortError;
   #watch?: Watch;
 
+  readonly #core: Core;
+  readonly #signal?: AbortSignal;
   readonly #onChange: LocalCopyOptions["onChange"];
 
-  private constructor(onChange: LocalCopyOptions["onChange"]) {
+  private constructor(core: Core, { signal, onChange }: LocalCopyOptions) {
+    this.#core = core;
+    this.#signal = signal;
     this.#onChange = onChange;
   }
 
   /** @internal */
   static async open(core: Core, prefix: Data, options: LocalCopyOptions): Promise<LocalCopy> {
     checkMembers(options, [...CALL, "onChange"]);
-    const copy = new LocalCopy(options.onChange);
+    const copy = new LocalCopy(core, options);
     const onRefusal = (error: unknown) => {
       if (!copy.#isComplete) throw error;
       copy.#error = error as RingfortError;
@@ -55,12 +61,12 @@ export class LocalCopy implements Disposable {
   }
 
   get(key: Data): Bytes | undefined {
-    return this.#shown.items.get(toBinary(toBytes(key, "key")))?.value;
+    return this.#items().get(toBinary(toBytes(key, "key")))?.value;
   }
 
   /** All items, in the order of their keys. */
   items(): Item[] {
-    const { items } = this.#shown;
+    const items = this.#items();
     return [...items.keys()].sort().map((key) => items.get(key) as Item);
   }
 
@@ -96,11 +102,22 @@ export class LocalCopy implements Disposable {
 
   /** Ends the watch. The items stay as they are. */
   close(): void {
+    this.#isClosed = true;
     this.#watch?.close();
   }
 
   [Symbol.dispose](): void {
     this.close();
+  }
+
+  #items(): State["items"] {
+    if (this.#core.closing.aborted && !this.#isClosed && !this.#signal?.aborted) {
+      const message =
+        "the client of this local copy is closed; keep the client open while you use the copy, " +
+        "or close the copy to read its last state";
+      throw new RingfortError("cancelled", message);
+    }
+    return this.#shown.items;
   }
 
   async #follow(watch: Watch): Promise<void> {

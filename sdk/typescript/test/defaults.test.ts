@@ -166,3 +166,28 @@ test("a batch that fails as a whole throws a plain error", async () => {
   const error = await client.batch([PUT]).catch((it) => it);
   assert.deepEqual([error.code, error instanceof BatchError], ["permission_denied", false]);
 });
+
+test("an open local copy refuses reads once its client is closed", async () => {
+  const lines = [
+    { type: "put", key_b64: btoa("k"), value_b64: btoa("v"), version: 1 },
+    { type: "current" },
+  ].map((line) => `${JSON.stringify({ token: "t", ...line })}\n`);
+  const { client } = mock(({ url, hang }) =>
+    url.searchParams.get("from") === "state" ? new Response(lines.join("")) : hang(),
+  );
+  const copy = await client.localCopy("");
+  client.close();
+  for (const read of [() => copy.get("k"), () => copy.items()]) {
+    assert.throws(read, { code: "cancelled", message: /close the copy/ });
+  }
+  copy.close();
+  assert.equal(copy.get("k")?.text(), "v");
+});
+
+test("configureGroup names the version that an older server lacks", async () => {
+  const { client } = mock(() => refuse("method_not_allowed", 405));
+  await assert.rejects(client.stream("s").configureGroup("g"), {
+    code: "method_not_allowed",
+    message: /0\.5\.0/,
+  });
+});

@@ -39,6 +39,14 @@ for (const keepsObject of [true, false]) {
     }
   });
 
+  test(`${reader} looks up a message in any generation, and still notices a restore`, async () => {
+    const { stream, state } = open();
+    await stream().read({ after: 1, generation: 0 });
+    state.generation = 8;
+    assert.equal((await stream().read({ after: 2, generation: 0 })).generation, 8);
+    await assert.rejects(stream().read({ after: 2 }), GONE);
+  });
+
   test(`${reader} keeps refusing a position that was beyond the end`, async () => {
     const { stream, state } = open();
     await assert.rejects(stream().read({ after: 4 }), GONE);
@@ -74,4 +82,21 @@ test("a client remembers the 1,024 streams that it has read last", async () => {
   state.generation = 8;
   for (const name of ["0", "2"]) await assert.rejects(client.stream(name).read({ after: 1 }), GONE);
   await client.stream("1").read({ after: 1 });
+});
+
+test("a position that is missing by accident does not read from the beginning", async () => {
+  const stream = streams().client.stream("s");
+  for (const after of [undefined, null as never]) {
+    await assert.rejects(stream.read({ after }), { code: "invalid_argument", message: /after: 0/ });
+  }
+});
+
+test("a refused reader does not make another stream object forget its own refusal", async () => {
+  const { client, state } = streams();
+  await client.stream("s").read();
+  const [first, second] = [client.stream("s"), client.stream("s")];
+  await assert.rejects(first.read({ after: 4 }), GONE);
+  await assert.rejects(second.read({ after: 5 }), GONE);
+  state.values = [..."abcdef"];
+  await assert.rejects(first.read({ after: 4 }), GONE);
 });

@@ -19,8 +19,8 @@ class Position:
     id: int = 0
     digest: bytes | None = None
     """The hash of the message with that id, if the read has returned the message."""
-    is_lost: bool = False
-    """A read after the id has failed. It must fail again, even if the stream has grown since."""
+    refused: int | None = None
+    """A read after this id has failed. It must fail again, even if the stream has grown since."""
 
     def has_message(self, generation: int, id: int) -> bool:
         return self.digest is not None and (self.generation, self.id) == (generation, id)
@@ -31,7 +31,9 @@ class Position:
     def after_read(self, after: int, page: Messages) -> "Position":
         if page.items:
             return Position(page.generation, page.items[-1].id, _digest(page.items[-1]))
-        return self if self.has_message(page.generation, after) else Position(page.generation)
+        if after > 0 and page.generation == self.generation:
+            return Position(self.generation, self.id, self.digest)
+        return Position(page.generation)
 
 
 class Positions:

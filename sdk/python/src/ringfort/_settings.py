@@ -140,9 +140,11 @@ def _host(text: str) -> str:
 def _is_loopback(address: str) -> bool:
     host = address.rpartition(":")[0].strip("[]")
     try:
-        return ipaddress.ip_address(host).is_loopback
+        ip = ipaddress.ip_address(host)
     except ValueError:
         return host.lower() == "localhost"
+    # The versions of Python disagree about `is_loopback` for ::ffff:127.0.0.1.
+    return ip.is_loopback if ip.version == 4 else int(ip) == 1
 
 
 def _timeout(text: str) -> float:

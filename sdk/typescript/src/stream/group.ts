@@ -23,6 +23,7 @@ export interface Delivery extends Message {
   deliveries: number;
 }
 
+/** `read({ after: id - 1, limit: 1, generation: 0 })` returns its value. */
 export interface ListedMessage {
   id: number;
   deliveries: number;
@@ -112,7 +113,7 @@ export class Group {
 
   async configure(options: GroupSettings & CallOptions): Promise<ConfiguredGroup> {
     const names = [...CALL, "start", "maxDeliveries", "backoffMs", "jitter"];
-    const { value } = await this.#route.write(options, names, () => {
+    const sent = this.#route.write(options, names, () => {
       const { start, maxDeliveries: max, backoffMs, jitter } = options;
       const body = JSON.stringify({
         start: typeof start === "number" ? whole(start, "start") : start,
@@ -130,6 +131,12 @@ export class Group {
         }),
       );
       return { ...this.#route.to("configureGroup"), method: "PATCH", body, read };
+    });
+    const { value } = await sent.catch((error) => {
+      if (hasCode(error, "method_not_allowed")) {
+        error.message += "; configureGroup needs nodes and routers of version 0.5.0 or later";
+      }
+      throw error;
     });
     return value;
   }

@@ -4,7 +4,7 @@ import { type Bytes, toBinary, toBytes } from "../bytes.js";
 import type { CallOptions } from "../call.js";
 import { type ErrorDetails, hasCode, RingfortError, withKey } from "../errors.js";
 import * as json from "../json.js";
-import { CALL, checkMembers, whole } from "../members.js";
+import { CALL, checkMembers, refuseMissing, whole } from "../members.js";
 import { duration, now } from "../time.js";
 import { type Route, reading } from "./route.js";
 
@@ -34,7 +34,10 @@ export interface WaitOptions extends CallOptions {
 export interface ReadOptions extends WaitOptions {
   /** The id of the last message that is not returned. */
   after?: number;
-  /** The generation to which `after` belongs. By default that of the previous read; 0 accepts any. */
+  /**
+   * The generation to which `after` belongs. By default that of the previous read. With 0, the read
+   * looks up an id in the stream as it is now, and does not affect other reads.
+   */
   generation?: number;
 }
 
@@ -46,13 +49,15 @@ interface Position {
   refused?: number;
 }
 
+const UNKNOWN: Position = { generation: 0 };
+
 /** The positions of the streams that a client has read last. */
 export class Positions {
   /** The oldest read is first. */
   readonly #byName = new Map<string, Position>();
 
-  get(name: string): Position | undefined {
-    return this.#byName.get(name);
+  get(name: string): Position {
+    return this.#byName.get(name) ?? UNKNOWN;
   }
 
   set(name: string, position: Position): void {
@@ -76,36 +81,42 @@ export class Reader {
 
   async read(options: ReadOptions): Promise<Page> {
     checkMembers(options, [...CALL, "limit", "waitMs", "after", "generation"]);
+    refuseMissing(options, ["after"], "pass an id, or write after: 0 to read from the beginning");
     const name = toBinary(toBytes(this.#route.stream, "key"));
     this.#position ??= this.#positions.get(name);
+    const known = this.#position;
     const after = Number(options.after ?? 0);
     const isImplied = after > 0 && options.generation === undefined;
-    if (isImplied && after === this.#position?.refused) throw replaced(this.#route);
+    const isLookUp = after > 0 && options.generation === 0;
+    if (isImplied && after === known.refused) throw replaced(this.#route);
     try {
-      const { page, position } = await this.#continue(after, options);
-      this.#position = position;
-      this.#positions.set(name, position);
+      const from = after === 0 || isLookUp ? UNKNOWN : known;
+      const { page, position } = await this.#continue(from, after, options);
+      if (!isLookUp || known === UNKNOWN) {
+        this.#position = position;
+        this.#positions.set(name, position);
+      }
       return page;
     } catch (error) {
       if (isImplied && hasCode(error, "history_gone")) {
-        this.#position ??= { generation: 0 };
-        this.#position.refused = after;
-        if (!this.#positions.get(name)) this.#positions.set(name, this.#position);
+        this.#position = { ...known, refused: after };
+        // Another reader may have begun again, and this refusal does not concern it.
+        if (this.#positions.get(name) === known) this.#positions.set(name, this.#position);
       }
       throw error;
     }
   }
 
   async #continue(
+    known: Position,
     after: number,
     options: ReadOptions,
   ): Promise<{ page: Page; position: Position }> {
-    const known = after > 0 ? this.#position : undefined;
-    const { generation = known?.generation ?? 0 } = options;
+    const { generation = known.generation } = options;
     const request = { ...options, after, generation: whole(generation, "generation") };
     const page = await readPage(this.#route, request);
     const newest = page.messages.at(-1);
-    const last = known?.generation === generation ? known.last : undefined;
+    const last = known.generation === generation ? known.last : undefined;
     if (newest && last?.id === after) {
       // A rollback to earlier disks keeps the generation, and gives the lost ids to other messages.
       const again = await readPage(this.#route, {
@@ -155,8 +166,8 @@ async function readPage(
 
 function replaced(route: Route, details?: ErrorDetails): RingfortError {
   const message =
-    "the stream was deleted, created again or restored, or has never reached this position; the " +
-    "read fails until you start again with after: 0, or pass the stream's present generation";
+    "the stream was deleted, created again or restored, or has never reached this position; start " +
+    "again with after: 0, or pass generation: 0 to read after this id in the stream as it is now";
   return withKey(new RingfortError("history_gone", message, details), route.to("read").key?.());
 }
 

@@ -2,6 +2,7 @@
 
 import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from dataclasses import replace
 from functools import partial
 from http import HTTPStatus
 from typing import Literal, TypeVar, get_args
@@ -47,7 +48,7 @@ _WAIT_MAX = 60
 _LEASES_PER_JOB = 30
 _HISTORY_GONE = (
     "the stream was deleted, replaced or restored, or has not reached that id: read it again "
-    "from 0, or pass the generation to which the id belongs (0 accepts any generation)"
+    "from 0, or pass generation=0 to read after this id in the stream as it is now"
 )
 
 
@@ -93,28 +94,36 @@ class AsyncStream:
         The call raises `HistoryGoneError` if the stream has not reached the id, or was deleted,
         created again, restored, recovered or put back to earlier disks since the previous read.
         That is the previous read of this object, or else the client's latest read of the stream.
-        The call keeps failing until you read from 0, or pass a generation.
+        The call keeps failing until you read from 0, or pass the stream's new generation.
 
         Pass the `generation` that you have stored with the id to continue in another process.
-        Pass 0 to look up an id in whatever generation the stream has now.
+        Pass 0 to look up an id in the stream as it is now, which does not affect other reads.
         """
         after = as_integer("after", after, 0, 2**64 - 1)
         known = self._position = self._position or self._core.positions.get(self.name)
         is_implied = generation is None and after > 0
+        is_look_up = generation == 0 and after > 0
         expected = known.generation if is_implied else generation or 0
         request = partial(_stream_requests.read, self._route(), after, limit, _wait(wait))
         try:
-            if is_implied and known.is_lost and known.id == after:
+            if is_implied and known.refused == after:
                 raise HistoryGoneError(_HISTORY_GONE)
             page = await self._read_generation(request, expected, timeout)
-            if page.last_id < after or await self._is_rolled_back(known, after, page, timeout):
+            if page.last_id < after or (
+                not is_look_up and await self._is_rolled_back(known, after, page, timeout)
+            ):
                 raise HistoryGoneError(_HISTORY_GONE)
         except HistoryGoneError as error:
             if is_implied:
-                self._remember(Position(known.generation, after, is_lost=True))
+                self._position = replace(known, refused=after)
+                # Another reader may have begun again, and this refusal does not concern it.
+                if self._core.positions.get(self.name) == known:
+                    self._core.positions.set(self.name, self._position)
             error.args, error.key = (_HISTORY_GONE,), self.name
             raise
-        self._remember(known.after_read(after, page))
+        if not is_look_up or known == Position():
+            self._position = known.after_read(after, page)
+            self._core.positions.set(self.name, self._position)
         return page
 
     async def _read_generation(
@@ -143,10 +152,6 @@ class AsyncStream:
         request = _stream_requests.read(self._route(), after - 1, 1, 0, None)
         again = await self._core.send("read", request, timeout)
         return any(map(known.contradicts, again.items))
-
-    def _remember(self, position: Position) -> None:
-        self._position = position
-        self._core.positions.set(self.name, position)
 
     async def consume(
         self,

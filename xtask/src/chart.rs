@@ -13,7 +13,11 @@ const ALL_PARTS: &str = "--set serviceMonitor.enabled=true,networkPolicy.enabled
                          --set alerts.enabled=true,dashboard.enabled=true,serviceAccount.create=true,redis.enabled=true --set 'gateway.parentRefs[0].name=edge'";
 
 /// Flags of Helm, and a text in the result.
-const RENDERED: [(&str, &str); 29] = [
+const RENDERED: [(&str, &str); 30] = [
+    (
+        "--set 'auth.enabled=false,gateway.parentRefs[0].name=g,gateway.http.enabled=true,gateway.http.hostnames={db.example,*.example}'",
+        "allowed_origins = [\"https://db.example\"]\n",
+    ),
     ("--set nodes.config.cluster.shards=256", "shards = 256\n"),
     (
         "--set-json 'nodes.config.limits={\"inflight_bytes\": 300000000}'",

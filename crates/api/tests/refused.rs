@@ -280,6 +280,46 @@ fn a_listener_off_loopback_answers_to_any_name() {
 }
 
 #[test]
+fn without_authentication_a_browser_needs_a_known_name() {
+    const CHROME: &str = "User-Agent: Mozilla/5.0 (X11; Linux x86_64) Chrome/140.0";
+    const COMMON: &str = "Accept-Language: *\r\nAccept-Encoding: gzip, deflate";
+    run(async {
+        let house = House::with(HttpOptions {
+            hosts: Hosts::Network(vec!["node1".to_owned()]),
+            allowed_origins: vec!["https://app.example".to_owned()],
+            ..HttpOptions::default()
+        });
+        let ask = async |host: &str, headers: &str| {
+            let mut client = house.connect();
+            let head = format!("GET /livez HTTP/1.1\r\nHost: {host}\r\n{headers}\r\n\r\n");
+            client.send(head.as_bytes()).await;
+            client.answer().await
+        };
+        for host in ["localhost:7400", "192.0.2.1", "[2001:db8::1]:80", "node1:7400", "app.example"]
+        {
+            assert_eq!(ask(host, CHROME).await.status, 200, "{host}");
+        }
+        for (headers, status) in [
+            (CHROME, 421),
+            ("Origin: http://db.example:7400", 421),
+            ("Sec-Fetch-Site: same-origin", 421),
+            (&format!("User-Agent: curl/8\r\n{COMMON}"), 421),
+            (&format!("User-Agent: node\r\nSec-Fetch-Mode: cors\r\n{COMMON}"), 200),
+            (&format!("Origin: https://app.example\r\n{CHROME}"), 200),
+            ("User-Agent: python-requests/2\r\nAccept-Encoding: gzip, deflate", 200),
+            ("User-Agent: Mozilla/5.0 (Windows NT 10.0) PowerShell/7.4", 200),
+        ] {
+            assert_eq!(ask("db.example:7400", headers).await.status, status, "{headers}");
+        }
+        let refused = ask("db.example:7400", CHROME).await;
+        let remedy = "\"http://db.example:7400\" to the setting security.allowed_origins";
+        assert!(refused.detail().contains(remedy), "{refused:?}");
+        assert_eq!(house.post("/v1/auth/enable", r#"{"password":"r"}"#).await.status, 200);
+        assert_eq!(ask("db.example:7400", CHROME).await.status, 200);
+    });
+}
+
+#[test]
 fn a_health_listener_serves_nothing_else() {
     run(async {
         let surface = Surface::Health;

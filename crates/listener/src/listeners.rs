@@ -22,7 +22,7 @@ pub struct ListenerOptions {
     pub client: SocketAddr,
     /// `listen.health`. `None`: off.
     pub health: Option<SocketAddr>,
-    /// `listen.advertise_client`. A listener on loopback answers its host too.
+    /// `listen.advertise_client`. Its host is one of the names that a listener always answers.
     pub advertised: Option<String>,
     /// `None`: plain text.
     pub tls: Option<ClientTlsOptions>,
@@ -139,7 +139,11 @@ impl ClientListeners {
         let names = advertised.map(|(host, _)| host.to_owned()).collect();
         Ok(HttpOptions {
             surface,
-            hosts: if address.ip().is_loopback() { Hosts::Loopback(names) } else { Hosts::Any },
+            hosts: if address.ip().is_loopback() {
+                Hosts::Loopback(names)
+            } else {
+                Hosts::Network(names)
+            },
             request_id_seed: random::u64()?,
             ..self.options.http.clone()
         })

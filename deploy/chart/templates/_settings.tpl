@@ -36,6 +36,15 @@
 {{- fail "authentication needs TLS: choose another tls.mode, or set auth.enabled=false" -}}
 {{- end -}}
 insecure: {{ not .Values.auth.enabled }}
+{{- /* Without authentication, a browser is answered only under a known host name. */}}
+{{- if and (not .Values.auth.enabled) .Values.gateway.http.enabled }}
+allowed_origins:
+{{- range .Values.gateway.http.hostnames }}
+{{- if not (contains "*" .) }}
+  - https://{{ . }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- if ne .Values.tls.mode "none" }}
 health_tls: false
 peer_ca: /ca/ca.pem

@@ -152,7 +152,7 @@ impl<B: Backend> Arrival<B> {
     /// The method, if this API serves it now.
     fn served_method(&self) -> Result<MethodInfo, Refusal> {
         let options = &self.api.options;
-        host::check(&self.parts, &options.hosts)?;
+        host::check(&self.parts, options, &*self.api.backend)?;
         let info =
             self.info.filter(|info| options.surface != Surface::Health || info.method.is_health());
         let info = info.ok_or_else(|| method::unknown(self.parts.uri.path()))?;

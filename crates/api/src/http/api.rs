@@ -64,7 +64,7 @@ impl<B: Backend> HttpApi<B> {
         cors: &Cors,
         body: &mut Arriving,
     ) -> Result<Reply, Refusal> {
-        host::check(call.parts, &self.options.hosts)?;
+        host::check(call.parts, &self.options, &*self.backend)?;
         call.refuse_cut_target()?;
         let path = call.parts.uri.path();
         let route = Route::find(path).or_else(|unknown| {

@@ -16,11 +16,11 @@ pub enum Surface {
 }
 
 /// Which host names a request may be addressed to.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Hosts {
-    /// Any: for listeners that are not on loopback.
-    #[default]
-    Any,
+    /// For listeners that are not on loopback. Programs may use any name. While authentication is off, a browser has to use an IP
+    /// address, `localhost`, one of these names, or the host of an allowed origin.
+    Network(Vec<String>),
     /// `localhost`, 127.0.0.0/8 and `[::1]` with any port, and these names (without port, compared without case). For a
     /// listener on loopback: a web page that has its own name resolve to 127.0.0.1 is refused with 421.
     Loopback(Vec<String>),
@@ -85,7 +85,7 @@ impl Default for HttpOptions {
     fn default() -> Self {
         Self {
             surface: Surface::Client,
-            hosts: Hosts::Any,
+            hosts: Hosts::Network(Vec::new()),
             allowed_origins: Vec::new(),
             has_dashboard: true,
             build: BuildInfo::default(),

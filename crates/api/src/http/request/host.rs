@@ -4,18 +4,26 @@
 //! the browser considers the server part of the page's origin. The name it was reached by stands in `Host`.
 //!
 //! A reverse proxy on the same machine sends a name of its own, too. The refusal says which setting allows it.
+//!
+//! The same DNS rebinding reaches a server on any other address, such as a container's published port. Programs call such a server by
+//! names that it cannot know, so there only browsers are checked, and only while authentication is off.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use http::request::Parts;
-use http::{HeaderValue, Version, header};
+use http::{HeaderMap, HeaderValue, Version, header};
 use ringfort_request::{Code, Refusal};
 
 use super::query::shown;
-use crate::http::options::Hosts;
+use crate::Serving;
+use crate::http::options::{Hosts, HttpOptions};
 
 /// Refuses a request without exactly one host, or one that is meant for another.
-pub(crate) fn check(parts: &Parts, hosts: &Hosts) -> Result<(), Refusal> {
+pub(crate) fn check(
+    parts: &Parts,
+    options: &HttpOptions,
+    backend: &impl Serving,
+) -> Result<(), Refusal> {
     let mut lines = parts.headers.get_all(header::HOST).iter();
     let line = lines.next();
     if lines.next().is_some() {
@@ -27,14 +35,67 @@ pub(crate) fn check(parts: &Parts, hosts: &Hosts) -> Result<(), Refusal> {
         let detail = "an HTTP/1.1 request needs a Host header";
         return Err(Refusal::new(Code::InvalidArgument, detail));
     }
-    let Hosts::Loopback(names) = hosts else {
-        return Ok(());
+    let mut named =
+        [line.map(HeaderValue::as_bytes), authority.map(str::as_bytes)].into_iter().flatten();
+    let refusal = match &options.hosts {
+        Hosts::Loopback(names) => named.find(|host| !allowed(host, names)).map(misdirected),
+        Hosts::Network(names) if is_foreign_page(&parts.headers, &options.allowed_origins) => named
+            .find(|host| !allowed(host, names) && !is_trusted(host, &options.allowed_origins))
+            .and_then(|host| refuse_page(host, backend)),
+        Hosts::Network(_) => None,
     };
-    let named = [line.map(HeaderValue::as_bytes), authority.map(str::as_bytes)];
-    match named.into_iter().flatten().find(|host| !allowed(host, names)) {
-        Some(host) => Err(misdirected(host)),
-        None => Ok(()),
+    refusal.map_or(Ok(()), Err)
+}
+
+/// Whether a browser has sent the request, for another page than those of the allowed origins.
+///
+/// Over plain HTTP, a page's GET of its own origin has neither `Origin` nor `Sec-Fetch-*`, and Firefox lets the page replace
+/// `User-Agent`. But a page can neither remove `Accept-Language`, nor change `Accept-Encoding`, nor add `Sec-Fetch-Mode`. The `fetch` of
+/// Node.js sends that last header, and Deno sends other encodings.
+fn is_foreign_page(headers: &HeaderMap, origins: &[String]) -> bool {
+    if let Some(origin) = headers.get(header::ORIGIN) {
+        return !origins.iter().any(|allowed| allowed == origin);
     }
+    let text = |name: header::HeaderName| {
+        headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+    };
+    let agent = text(header::USER_AGENT);
+    if agent.starts_with("Mozilla/") && !agent.contains("PowerShell/") {
+        return true;
+    }
+    headers.contains_key("sec-fetch-site")
+        || headers.contains_key(header::ACCEPT_LANGUAGE)
+            && !headers.contains_key("sec-fetch-mode")
+            && ["gzip, deflate", "identity"]
+                .iter()
+                .any(|first| text(header::ACCEPT_ENCODING).starts_with(first))
+}
+
+/// Whether a host is an IP address, which no name server can redirect, or belongs to an allowed origin.
+fn is_trusted(host: &[u8], origins: &[String]) -> bool {
+    let Some(name) = std::str::from_utf8(host).ok().and_then(without_port) else { return false };
+    let mut known = origins.iter().filter_map(|origin| without_port(origin.split_once("://")?.1));
+    name.parse::<Ipv4Addr>().is_ok()
+        || name.trim_matches(['[', ']']).parse::<Ipv6Addr>().is_ok()
+        || known.any(|known| known.eq_ignore_ascii_case(name))
+}
+
+/// The refusal of a browser that has used an unknown name. With authentication there is none, because a foreign page has no credentials.
+fn refuse_page(host: &[u8], backend: &impl Serving) -> Option<Refusal> {
+    let authenticator = backend.authenticator();
+    if authenticator.accounts().is_enabled {
+        return None;
+    }
+    if let Some(why) = authenticator.distrust(backend.now()) {
+        return Some(Refusal::new(Code::Unavailable, why));
+    }
+    let (shown, value) = (shown(host), setting_for(host).unwrap_or_else(|| "HOST:PORT".to_owned()));
+    let detail = format!(
+        "authentication is off, so this server does not answer a browser under the host name {shown}, which may belong to a \
+         foreign web page (DNS rebinding). Use the server's IP address or localhost. If the name is yours, add \
+         \"http://{value}\" to the setting security.allowed_origins, or turn authentication on"
+    );
+    Some(Refusal::new(Code::Misdirected, detail))
 }
 
 fn misdirected(host: &[u8]) -> Refusal {

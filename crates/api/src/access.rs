@@ -23,6 +23,7 @@ use ringfort_types::{Key, Monotonic, Outcome};
 use crate::notes::{Notes, Subject};
 use crate::rules::listing::continues_after;
 use crate::rules::range_delete::common_prefix;
+use crate::rules::writes;
 use crate::{Keys, OperationKind, Serving, walks};
 
 /// What a route requires.
@@ -269,17 +270,23 @@ impl<'a> Access<'a> {
         &self,
         backend: &B,
         context: &Context,
-        write: Write,
+        mut write: Write,
     ) -> Result<OperationResult, Refusal> {
         self.note_subject(Subject::Key(write.operation.key().clone()));
-        if backend.upstream().is_some() {
+        let is_implied = writes::prepare(&mut write.operation, &[])?;
+        let mut result = if backend.upstream().is_some() {
             let call = async |context: &Context| {
                 self.noted(backend, backend.write(context, write.clone()).await)
             };
-            return Box::pin(self.forward(backend, context, call)).await;
+            Box::pin(self.forward(backend, context, call)).await
+        } else {
+            self.check_operation(backend, &write.operation)?;
+            self.noted(backend, backend.write(context, write).await)
+        };
+        if is_implied && let Err(refusal) = &mut result {
+            writes::explain(refusal);
         }
-        self.check_operation(backend, &write.operation)?;
-        self.noted(backend, backend.write(context, write).await)
+        result
     }
 
     /// Executes a batch if all of its operations are allowed.
@@ -287,18 +294,20 @@ impl<'a> Access<'a> {
         &self,
         backend: &B,
         context: &Context,
-        batch: Batch,
+        mut batch: Batch,
     ) -> Result<BatchResults, Refusal> {
         self.note_operations(&batch.operations);
+        let implied = writes::prepare_all(&mut batch.operations)?;
         let results = if backend.upstream().is_some() {
             let call = async |context: &Context| {
                 self.noted(backend, backend.batch(context, batch.clone()).await)
             };
-            Box::pin(self.forward(backend, context, call)).await?
+            Box::pin(self.forward(backend, context, call)).await
         } else {
             self.check_operations(backend, &batch.operations)?;
-            self.noted(backend, backend.batch(context, batch).await)?
+            self.noted(backend, backend.batch(context, batch).await)
         };
+        let results = implied.explain(results)?;
         if let Some(notes) = self.notes {
             results
                 .iter()
@@ -313,17 +322,18 @@ impl<'a> Access<'a> {
         &self,
         backend: &B,
         context: &Context,
-        txn: Batch,
+        mut txn: Batch,
     ) -> Result<BatchResults, Refusal> {
         self.note_operations(&txn.operations);
+        let implied = writes::prepare_all(&mut txn.operations)?;
         if backend.upstream().is_some() {
             let call = async |context: &Context| {
                 self.noted(backend, backend.txn(context, txn.clone()).await)
             };
-            return Box::pin(self.forward(backend, context, call)).await;
+            return implied.explain(Box::pin(self.forward(backend, context, call)).await);
         }
         self.check_operations(backend, &txn.operations)?;
-        self.noted(backend, backend.txn(context, txn).await)
+        implied.explain(self.noted(backend, backend.txn(context, txn).await))
     }
 
     /// Lists the keys that the caller may read. Others are never looked at, so neither a cursor nor the size of a page reveals them.

@@ -65,7 +65,7 @@ fn null_members_are_absent() {
         let house = House::new();
         let operation = |op: &str, value: Option<&str>| {
             json!({"op": op, "key": "a", "key_b64": null, "value": value, "value_b64": null,
-                "ttl": null, "ttl_ms": null, "if_version": null})
+                "ttl": null, "ttl_ms": null})
         };
         let ops = [operation("put", Some("1")), operation("get", None), operation("delete", None)];
         let batch = json!({"ops": ops, "atomic": null}).to_string();
@@ -78,5 +78,32 @@ fn null_members_are_absent() {
         let after = house.ask("PATCH", "/v1/cluster/settings", json, change).await.json();
         assert_eq!(after["moves_max"], 7);
         assert_eq!(after["replication_factor"], before["replication_factor"]);
+    });
+}
+
+#[test]
+fn a_condition_that_is_null_or_empty_is_refused() {
+    run(async {
+        let house = House::new();
+        house.put("/v1/kv/a", b"1").await;
+        for condition in ["if_version", "if_exists", "if_value", "if_value_b64"] {
+            let delete = json!({"op": "delete", "key": "a", condition: null});
+            for (route, body) in [
+                ("/v1/batch", json!({"ops": [delete]})),
+                ("/v1/txn", json!({"ops": [delete]})),
+                ("/v1/txn", json!({"checks": [{"key": "a", condition: null}]})),
+            ] {
+                let refused = house.post(route, &body.to_string()).await;
+                assert!(refused.detail().contains(&format!("[0].{condition} is null")), "{body}");
+                assert_eq!(refused.status, 400);
+            }
+        }
+        for header in
+            ["If-Match:", "If-None-Match:", "If-None-Match: \"\"", "If-None-Match: \"null\""]
+        {
+            let refused = house.ask("DELETE", "/v1/kv/a", &format!("{header}\r\n"), b"").await;
+            assert_eq!(refused.status, 400, "{header}");
+        }
+        assert_eq!(house.get("/v1/kv/a").await.status, 200);
     });
 }

@@ -87,7 +87,7 @@ pub(super) async fn delete_range<B: Keys>(call: &mut Call<'_, B>) -> Result<(), 
     let position = [request.session, request.sequence, request.lowest_open];
     let identity = fields::identity(&request.idempotency_key, position)?;
     let v1::DeleteRangeRequest { prefix, start, end, all, dry_run, after, .. } = request;
-    let delete = Asked { prefix, start, end, all, dry_run }.check(identity)?;
+    let delete = Asked { prefix, start, end, all, dry_run, is_forwarded: false }.check(identity)?;
     let last = Some(after).filter(|after| !after.is_empty()).map(fields::key).transpose()?;
     let rest = range_delete::after(delete, last.as_ref())?;
     let context = call.hand_over().await?;

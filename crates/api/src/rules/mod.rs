@@ -17,3 +17,4 @@ pub(crate) mod restore;
 pub(crate) mod staleness;
 pub(crate) mod streams;
 pub(crate) mod txn;
+pub(crate) mod writes;

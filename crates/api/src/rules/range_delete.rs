@@ -1,6 +1,7 @@
 //! The delete of a range: which bounds are accepted, and which prefix its permission has to cover.
 
 use bytes::Bytes;
+use ringfort_request::redis::keys::{self, INTERNAL, NAMES, PAGES};
 use ringfort_request::{Code, DeleteRange, Identity, Refusal, end_of_prefix, successor};
 use ringfort_types::Key;
 
@@ -16,12 +17,15 @@ pub(crate) struct Asked {
     pub(crate) end: Option<Bytes>,
     pub(crate) all: bool,
     pub(crate) dry_run: bool,
+    /// The request has the form in which a router passes on a range that it has checked (`docs/formats/gateway.md`). Its `start` may be
+    /// the position of a cursor.
+    pub(crate) is_forwarded: bool,
 }
 
 impl Asked {
     /// The request. A bound that is empty by mistake must not delete more than was meant.
     pub(crate) fn check(self, identity: Identity) -> Result<DeleteRange, Refusal> {
-        let Self { prefix, start, end, all, dry_run } = self;
+        let Self { prefix, start, end, all, dry_run, is_forwarded } = self;
         let is_everything = prefix.is_empty() && start.is_empty() && end.is_none();
         let mistake = match (is_everything, all) {
             _ if end.as_ref().is_some_and(Bytes::is_empty) => {
@@ -34,6 +38,7 @@ impl Asked {
             _ => {
                 let (prefix, start) = (bound(prefix, "prefix")?, bound(start, "start")?);
                 let end = end.map(|end| bound(end, "end")).transpose()?;
+                check_pages(&prefix, if is_forwarded { &[] } else { &start[..] }, end.as_deref())?;
                 return Ok(DeleteRange {
                     prefix,
                     start,
@@ -46,6 +51,25 @@ impl Asked {
         };
         Err(Refusal::not_applied(Code::InvalidArgument, mistake))
     }
+}
+
+/// Refuses a range that has pages of a Redis database, but not all keys that may own those pages. The keys sort before the pages, so
+/// only the database in which the range begins can be divided in that way.
+fn check_pages(prefix: &[u8], start: &[u8], end: Option<&[u8]>) -> Result<(), Refusal> {
+    let Some((database, first)) = keys::split(prefix.max(start)) else { return Ok(()) };
+    let pages = [&keys::tag(database)[..], &[INTERNAL, PAGES]].concat();
+    let has_pages = first < &[INTERNAL, PAGES + 1][..]
+        && (pages.starts_with(prefix) || prefix.starts_with(&pages))
+        && end.is_none_or(|end| end > &pages[..]);
+    if !has_pages || first <= &[NAMES][..] {
+        return Ok(());
+    }
+    let detail = format!(
+        "the range covers the pages of Redis database {database} but not all of its keys, so the delete would destroy large collections. \
+         Use the prefix {{redis{database}}} for the whole database, or a prefix that begins with {{redis{database}}}/ for some of its \
+         keys, whose pages are then freed in the background"
+    );
+    Err(Refusal::not_applied(Code::InvalidArgument, detail))
 }
 
 /// The rest of a delete behind a key.
@@ -81,7 +105,7 @@ mod tests {
     ) -> Result<DeleteRange, Refusal> {
         let bytes = Bytes::copy_from_slice;
         let (prefix, start, end) = (bytes(prefix), bytes(start), end.map(bytes));
-        Asked { prefix, start, end, all, dry_run: false }.check(Identity::None)
+        Asked { prefix, start, end, all, dry_run: false, is_forwarded: false }.check(Identity::None)
     }
 
     #[test]
@@ -90,6 +114,29 @@ mod tests {
         assert!(delete(b"", b"", None, false).is_err());
         assert!(delete(b"a", b"", None, true).is_err());
         assert!(delete(b"", b"a", Some(b""), false).is_err());
+    }
+
+    #[test]
+    fn pages_of_redis_are_deleted_only_with_all_keys_of_their_database() {
+        for (prefix, start, end, is_allowed) in [
+            ("{redis3}", "", None, true),
+            ("{redis", "", None, true),
+            ("{redis3}/jobs", "", None, true),
+            ("{redis3}/", "{redis3}/m", None, true),
+            ("{redis3}~s", "", None, true),
+            ("", "{redis3}/", Some("{redis3}~p5"), true),
+            ("", "{redis3}/m", Some("{redis3}0"), true),
+            ("", "{redis3}~q", None, true),
+            ("{redis3}~", "", None, false),
+            ("{redis3}~p00ab", "", None, false),
+            ("{redis3}", "{redis3}/m", None, false),
+            ("", "{redis3}/m", None, false),
+            ("", "{redis3}~p1", Some("{redis3}~p2"), false),
+        ] {
+            let checked =
+                delete(prefix.as_bytes(), start.as_bytes(), end.map(str::as_bytes), false);
+            assert_eq!(checked.is_ok(), is_allowed, "{prefix} {start} {end:?}");
+        }
     }
 
     #[test]

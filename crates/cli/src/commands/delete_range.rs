@@ -70,8 +70,9 @@ fn range_of(arguments: &DelArguments) -> Result<(RangeDelete, String), Failure> 
     let end = bound(&arguments.end, "--end", " before ")?;
     let range = match arguments.all {
         true => RangeDelete::all(),
-        false => RangeDelete::prefix(prefix.unwrap_or_default()).start(start.unwrap_or_default()),
+        false => prefix.map(RangeDelete::prefix).unwrap_or_default(),
     };
+    let range = start.into_iter().fold(range, RangeDelete::start);
     Ok((end.into_iter().fold(range, RangeDelete::end), described))
 }
 

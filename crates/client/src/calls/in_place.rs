@@ -111,7 +111,7 @@ impl Client {
         self.write(&Operation::Expire { key, ttl, condition }, options).await.map(written)
     }
 
-    /// Sets a key, and keeps its deadline. A key that is created has none.
+    /// Sets a key, and keeps its deadline. Without a condition, the key has to exist.
     ///
     /// # Errors
     /// As [`Client::put`].

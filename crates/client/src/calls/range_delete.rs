@@ -18,22 +18,24 @@ use crate::encoding::call::Call;
 use crate::encoding::{wire, write_wire};
 use crate::error::Error;
 
-/// The keys that [`Client::delete_range`] removes. The server refuses an empty `end`, and a range without a bound unless it is
-/// [`RangeDelete::all`].
+/// The keys that [`Client::delete_range`] removes. The server refuses an empty bound, and a range without a bound unless it is
+/// [`RangeDelete::all`]. A range without a prefix begins with [`RangeDelete::default`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct RangeDelete {
-    prefix: Bytes,
-    start: Bytes,
+    prefix: Option<Bytes>,
+    start: Option<Bytes>,
     end: Option<Bytes>,
     all: bool,
     dry_run: bool,
+    /// A router has checked the range, and shows that by naming every member.
+    is_forwarded: bool,
 }
 
 impl RangeDelete {
     /// The keys with a prefix.
     pub fn prefix(prefix: impl Into<Bytes>) -> Self {
-        Self { prefix: prefix.into(), ..Self::default() }
+        Self { prefix: Some(prefix.into()), ..Self::default() }
     }
 
     /// All keys.
@@ -43,7 +45,7 @@ impl RangeDelete {
 
     /// Only the keys from this one on.
     pub fn start(self, start: impl Into<Bytes>) -> Self {
-        Self { start: start.into(), ..self }
+        Self { start: Some(start.into()), ..self }
     }
 
     /// Only the keys before this one.
@@ -59,18 +61,21 @@ impl RangeDelete {
     pub(crate) fn of(delete: &ringfort_request::DeleteRange) -> Self {
         let ringfort_request::DeleteRange { prefix, start, end, dry_run, .. } = delete.clone();
         let all = prefix.is_empty() && start.is_empty() && end.is_none();
-        Self { prefix, start, end, all, dry_run }
+        Self { prefix: Some(prefix), start: Some(start), end, all, dry_run, is_forwarded: true }
     }
 
     fn body(&self, cursor: Option<&str>) -> Bytes {
-        let document = json!({
-            "prefix_b64": STANDARD.encode(&self.prefix),
-            "start_b64": STANDARD.encode(&self.start),
-            "end_b64": self.end.as_ref().map(|end| STANDARD.encode(end)),
-            "all": self.all,
-            "dry_run": self.dry_run,
-            "cursor": cursor,
-        });
+        let mut document = json!({ "dry_run": self.dry_run, "cursor": cursor });
+        for (name, bound) in
+            [("prefix_b64", &self.prefix), ("start_b64", &self.start), ("end_b64", &self.end)]
+        {
+            if bound.is_some() || self.is_forwarded {
+                document[name] = json!(bound.as_ref().map(|bound| STANDARD.encode(bound)));
+            }
+        }
+        if self.all || self.is_forwarded {
+            document["all"] = self.all.into();
+        }
         document.to_string().into()
     }
 }

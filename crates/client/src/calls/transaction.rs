@@ -106,6 +106,7 @@ impl Transaction<'_> {
     }
 
     /// Sets a key at the commit, and keeps its deadline. After an earlier write of this transaction, that write's deadline stays.
+    /// The commit fails if the key is absent, unless the transaction has read or written the key.
     pub fn put_keeping_ttl(&self, key: &Key, value: impl Into<Bytes>) {
         let (value, mut state) = (value.into(), self.state());
         let put = match state.writes.get(key) {

@@ -132,7 +132,7 @@ impl<'a, K> Request<'a, K> {
         })
     }
 
-    /// Lets a put keep the deadline of its key.
+    /// Lets a put keep the deadline of its key. Without a condition, the key has to exist.
     pub fn keep_ttl(self) -> Self {
         self.change("keep_ttl", |operation| {
             let Operation::Put { key, value, ttl: None, condition } = operation.clone() else {

@@ -223,6 +223,20 @@ pub fn page_of(key: &[u8]) -> Option<(u32, u64, bool)> {
     Some((database, u64::from_str_radix(str::from_utf8(id).ok()?, 16).ok()?, number.is_empty()))
 }
 
+/// Why the key API must not write this key, or must not store this value under any key. `None`: the write damages no collection.
+#[inline]
+#[must_use]
+pub fn write_fault(key: &[u8], value: Option<&[u8]>) -> Option<&'static str> {
+    if page_of(key).is_some() {
+        return Some(
+            "the key is a page of a large Redis collection, and writing or deleting it would destroy that collection. Use Redis commands to change the collection, or delete the collection's own key, which frees its pages",
+        );
+    }
+    CollectionHead::decode(value?)?.0.pages.map(|_| {
+        "the value only refers to the pages of a large Redis collection, and does not contain its elements. Move the collection with the Redis command RENAME, or copy its database with `ringfort backup`"
+    })
+}
+
 /// What follows the marker in the value of a page. `None`: the value is no page.
 #[must_use]
 pub fn page_content(value: &[u8]) -> Option<&[u8]> {

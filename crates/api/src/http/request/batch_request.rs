@@ -1,5 +1,6 @@
 //! The JSON of a batch or a transaction, parsed strictly: a member that is unknown, given twice, or of no use to its operation is
-//! refused, since what a client meant by it would otherwise silently not happen. A member that is `null` is absent.
+//! refused, since what a client meant by it would otherwise silently not happen. A member that is `null` is absent, unless it
+//! is a condition.
 //!
 //! Texts without escapes are not copied: keys and values are slices of the body.
 
@@ -18,7 +19,7 @@ use ringfort_types::limits::BATCH_OPERATIONS_MAX;
 use serde::de::{Deserialize, Deserializer, Error, SeqAccess, Visitor};
 
 use super::json_body;
-use super::member::Member;
+use super::member::{Member, named};
 use super::object::{Object, refuse_text};
 use crate::http::routes::{kv, messages};
 use crate::rules::operation::{
@@ -120,9 +121,9 @@ impl<'de: 'a, 'a, const ARE_CHECKS: bool, const MAX: usize> Deserialize<'de>
                 loop {
                     let position = operations.len();
                     let next = list.next_element();
-                    let named =
+                    let located =
                         |error| A::Error::custom(format_args!("{}[{position}]: {error}", self.0));
-                    let Some(Object(operation)) = next.map_err(named)? else {
+                    let Some(Object(operation)) = next.map_err(located)? else {
                         return Ok(operations);
                     };
                     if operations.len() == MAX {
@@ -156,13 +157,13 @@ struct OperationMembers<'a> {
     ttl_ms: Option<Member<'a>>,
     #[serde(borrow)]
     delay: Option<Member<'a>>,
-    #[serde(borrow)]
+    #[serde(borrow, default, deserialize_with = "named")]
     if_version: Option<Member<'a>>,
-    #[serde(borrow)]
+    #[serde(borrow, default, deserialize_with = "named")]
     if_exists: Option<Member<'a>>,
-    #[serde(borrow)]
+    #[serde(borrow, default, deserialize_with = "named")]
     if_value: Option<Member<'a>>,
-    #[serde(borrow)]
+    #[serde(borrow, default, deserialize_with = "named")]
     if_value_b64: Option<Member<'a>>,
     #[serde(borrow)]
     by: Option<Member<'a>>,
@@ -170,6 +171,22 @@ struct OperationMembers<'a> {
     min: Option<Member<'a>>,
     #[serde(borrow)]
     max: Option<Member<'a>>,
+}
+
+impl OperationMembers<'_> {
+    /// The name of a condition that is `null`. Encoders write that for the version or the value of an absent key.
+    fn null_condition(&self) -> Option<&'static str> {
+        let conditions = [
+            ("if_version", &self.if_version),
+            ("if_exists", &self.if_exists),
+            ("if_value", &self.if_value),
+            ("if_value_b64", &self.if_value_b64),
+        ];
+        conditions
+            .iter()
+            .find(|(_, given)| matches!(given, Some(Member::Null)))
+            .map(|(name, _)| *name)
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -207,6 +224,12 @@ impl<'a> OperationRequest<'a> {
     /// Checks the types of the members of the operation at this position.
     fn of(members: OperationMembers<'a>, is_check: bool, position: usize) -> Result<Self, Refusal> {
         let list = list_name(is_check);
+        if let Some(condition) = members.null_condition() {
+            return Err(invalid(format!(
+                "{list}[{position}].{condition} is null: write \"if_exists\":false to require that the key is absent, or leave \
+                 {condition} out"
+            )));
+        }
         let text = |member: &str, given: Option<Member<'a>>| {
             given.map(|given| given.text(format_args!("{list}[{position}].{member}"))).transpose()
         };

@@ -117,9 +117,14 @@ impl<'a> Head<'a> {
         once(self.authorizations <= 1, "Authorization")
     }
 
-    /// The condition of a write.
-    pub(crate) fn condition(&mut self) -> Condition {
-        tags::condition(self.if_match.take(), self.if_none_match.take())
+    /// The condition of a write. An `If-None-Match` without a version, such as `""` from an empty variable, would always hold.
+    pub(crate) fn condition(&mut self) -> Result<Condition, Refusal> {
+        if matches!(&self.if_none_match, Some(Tags::Versions(versions)) if versions.is_empty()) {
+            return Err(invalid(
+                "If-None-Match names no version such as \"17\": write If-None-Match: * to require that the key is absent, or leave the header out",
+            ));
+        }
+        Ok(tags::condition(self.if_match.take(), self.if_none_match.take()))
     }
 
     /// Says in the refusal of a condition why a tag did not match that names the present version.

@@ -22,8 +22,17 @@ pub(crate) enum Member<'a> {
     Negative(i64),
     /// `true` or `false`.
     Bool(bool),
+    /// `null`. An optional member has this value only with [`named`].
+    Null,
     /// Anything else, as a message shows it.
     Other(Cow<'static, str>),
+}
+
+/// Reads an optional member for which `null` must not mean that the member is absent.
+pub(crate) fn named<'de: 'a, 'a, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Member<'a>>, D::Error> {
+    Member::deserialize(deserializer).map(Some)
 }
 
 impl<'a> Member<'a> {
@@ -49,7 +58,7 @@ impl<'a> Member<'a> {
             Self::Whole(number) => i64::try_from(*number).ok(),
             Self::Negative(number) => Some(*number),
             Self::Text(text) => text.parse().ok(),
-            Self::Bool(_) | Self::Other(_) => None,
+            Self::Bool(_) | Self::Null | Self::Other(_) => None,
         };
         number.ok_or_else(|| self.refuse(name, "a whole number of 64 bits"))
     }
@@ -84,6 +93,7 @@ impl<'a> Member<'a> {
             Self::Whole(number) => number.to_string().into(),
             Self::Negative(number) => number.to_string().into(),
             Self::Bool(value) => value.to_string().into(),
+            Self::Null => "null".into(),
             Self::Other(shown) => shown.as_ref().into(),
         };
         let detail = format!("{name} is {expected}; got {got}");
@@ -127,7 +137,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Member<'a> {
             }
 
             fn visit_unit<E>(self) -> Result<Self::Value, E> {
-                Ok(Member::Other("null".into()))
+                Ok(Member::Null)
             }
 
             fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
@@ -163,7 +173,7 @@ mod tests {
             ("17.0", Member::Other("17.0".into())),
             ("1e3", Member::Other("1000.0".into())),
             ("18446744073709551616", Member::Other("1.8446744073709552e19".into())),
-            ("null", Member::Other("null".into())),
+            ("null", Member::Null),
             ("[[[]],{}]", Member::Other("a list".into())),
             (r#"{"a":[1]}"#, Member::Other("an object".into())),
         ] {

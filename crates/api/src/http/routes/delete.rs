@@ -1,14 +1,14 @@
 //! `POST /v1/delete`: the delete of a range, part by part.
 
 use bytes::Bytes;
-use ringfort_request::Refusal;
+use ringfort_request::{Code, Refusal};
 
 use super::list::write_end;
 use crate::http::request::batch_request::one_of;
 use crate::http::request::call::Call;
 use crate::http::request::head::Head;
 use crate::http::request::json_body;
-use crate::http::request::member::Member;
+use crate::http::request::member::{Member, named};
 use crate::http::request::object::Object;
 use crate::http::request::query::Query;
 use crate::http::request::upload::Arriving;
@@ -24,13 +24,20 @@ const LIMIT: Limit = Limit { part: "body", bytes_max: 128 << 10, setting: "fixed
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields, bound(deserialize = "'de: 'a"))]
 struct Members<'a> {
+    #[serde(default, deserialize_with = "named")]
     prefix: Option<Member<'a>>,
+    #[serde(default, deserialize_with = "named")]
     prefix_b64: Option<Member<'a>>,
+    #[serde(default, deserialize_with = "named")]
     start: Option<Member<'a>>,
+    #[serde(default, deserialize_with = "named")]
     start_b64: Option<Member<'a>>,
+    #[serde(default, deserialize_with = "named")]
     end: Option<Member<'a>>,
+    #[serde(default, deserialize_with = "named")]
     end_b64: Option<Member<'a>>,
     all: Option<Member<'a>>,
+    #[serde(default, deserialize_with = "named")]
     dry_run: Option<Member<'a>>,
     cursor: Option<Member<'a>>,
 }
@@ -64,18 +71,34 @@ pub(super) async fn serve<B: Keys>(
 /// The request, and its cursor.
 fn parse<'a>(body: &'a Bytes) -> Result<(Asked, Option<String>), Refusal> {
     let Object(members): Object<Members<'a>> = json_body::parse(body, "the body is not a range")?;
-    let text = |name: &str, member: Option<Member<'a>>| member.map(|it| it.text(name)).transpose();
-    let bytes = |name, plain, encoded| {
-        one_of(name, text(name, plain)?, text(&format!("{name}_b64"), encoded)?, body)
+    let is_forwarded = [&members.prefix_b64, &members.start_b64, &members.end_b64, &members.all]
+        .iter()
+        .all(|member| member.is_some());
+    let text = |name: &str, member: Option<Member<'a>>| {
+        member.filter(|it| *it != Member::Null).map(|it| it.text(name)).transpose()
     };
     let flag =
         |name: &str, member: Option<Member<'a>>| member.map_or(Ok(false), |it| it.bool(name));
+    let all = flag("all", members.all)?;
+    let bound = |name: &'static str, plain: Option<Member<'a>>, encoded: Option<Member<'a>>| {
+        let is_needed = (plain.is_some() || encoded.is_some()) && !is_forwarded && !all;
+        let given = one_of(name, text(name, plain)?, text(&format!("{name}_b64"), encoded)?, body)?;
+        if is_needed && given.as_ref().is_none_or(Bytes::is_empty) {
+            let detail = format!(
+                "{name} is empty or null, which would widen the delete: leave {name} out if the range has no such bound, or set all to \
+                 delete all keys"
+            );
+            return Err(Refusal::not_applied(Code::InvalidArgument, detail));
+        }
+        Ok(given)
+    };
     let asked = Asked {
-        prefix: bytes("prefix", members.prefix, members.prefix_b64)?.unwrap_or_default(),
-        start: bytes("start", members.start, members.start_b64)?.unwrap_or_default(),
-        end: bytes("end", members.end, members.end_b64)?,
-        all: flag("all", members.all)?,
+        prefix: bound("prefix", members.prefix, members.prefix_b64)?.unwrap_or_default(),
+        start: bound("start", members.start, members.start_b64)?.unwrap_or_default(),
+        end: bound("end", members.end, members.end_b64)?,
+        all,
         dry_run: flag("dry_run", members.dry_run)?,
+        is_forwarded,
     };
     Ok((asked, text("cursor", members.cursor)?.filter(|it| !it.is_empty()).map(Into::into)))
 }

@@ -27,7 +27,7 @@ pub(super) async fn serve<B: Keys>(
 ) -> Result<Reply, Refusal> {
     let mut head = Head::parse(&call.parts.headers)?;
     let query = Query::parse(call.parts.uri.query(), parameters)?;
-    let operation = operation_of(key_of_path(raw_key)?, &query, head.condition())?;
+    let operation = operation_of(key_of_path(raw_key)?, &query, head.condition()?)?;
     let write = Write { operation, identity: head.identity()? };
     // A web page of another origin must not be able to send this.
     json_body::expect_empty(backend, &head, body, call.deadline(&head)).await?;

@@ -89,7 +89,7 @@ async fn put<B: Keys>(
     let keeps_ttl = text == Some("keep");
     let text = text.filter(|_| !keeps_ttl);
     let ttl = text.map(|text| parse_ttl(text, "the query parameter ttl")).transpose()?;
-    let condition = head.condition();
+    let condition = head.condition()?;
     let identity = head.identity()?;
     let upload =
         body.read(backend, Limit::of_value(backend.limits()), call.deadline(&head)).await?;
@@ -123,7 +123,7 @@ async fn delete<B: Keys>(
     key: Key,
     body: &mut Arriving,
 ) -> Result<Reply, Refusal> {
-    let condition = head.condition();
+    let condition = head.condition()?;
     let identity = head.identity()?;
     body.expect_none(backend, call.deadline(&head)).await?;
     let context = call.hand_over(backend, &head).await?;

@@ -1,5 +1,6 @@
 //! Checks the whole input before anything is written.
 
+use ringfort_request::redis::keys::write_fault;
 use ringfort_types::limits::VALUE_BYTES_MAX_DEFAULT;
 use serde_json::{Value, json};
 
@@ -74,6 +75,8 @@ fn examine(input: &Input, hints: &Hints, mut rows: Rows<'_>) -> Result<Findings,
             Ok(Some(row)) => {
                 keys += 1;
                 duplicates.add(row.key.as_bytes(), row.line).map_err(|error| no_room(&error))?;
+                let fault = write_fault(row.key.as_bytes(), Some(&row.value[..]));
+                problems.extend(fault.map(|cause| Problem { line: row.line, cause: cause.into() }));
                 if row.value.len() > VALUE_BYTES_MAX_DEFAULT {
                     let most = output::human_size(VALUE_BYTES_MAX_DEFAULT as u64);
                     let note =

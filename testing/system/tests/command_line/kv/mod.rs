@@ -241,6 +241,8 @@ fn counters_and_times_to_live_change_in_place() {
     let ttl_ms =
         || target.run(&["kv", "get", "n", "-o", "json"]).exits(0).json()["ttl_ms"].as_u64();
     target.run(&["kv", "expire", "n", "1h"]).exits(1);
+    target.run(&["kv", "put", "n", "text", "--ttl", "keep"]).exits(1).says("To create the key");
+    target.run(&["kv", "put", "n", "text", "--if-version", ""]).exits(2);
     assert_eq!(target.run(&["kv", "incr", "n", "--ttl", "1h"]).exits(0).text(), "1\n");
     let lowered = target.run(&["kv", "incr", "n", "--by", "-3", "--min", "-2", "-o", "json"]);
     assert_eq!(lowered.exits(0).json()["value"], "-2");

@@ -10,6 +10,7 @@ mod features;
 mod fixtures;
 mod http;
 mod import;
+mod key_api;
 mod long;
 mod memory;
 mod order;

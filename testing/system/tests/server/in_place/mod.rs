@@ -109,6 +109,24 @@ fn batches(client: &mut HttpClient, key: &str) -> Result<()> {
     Ok(())
 }
 
+fn keeping_creates_no_key(client: &mut HttpClient, key: &str) -> Result<()> {
+    let put = json!({"op": "put", "key": key, "value": "1", "ttl": "keep"});
+    let target = &format!("/v1/kv/{key}?ttl=keep");
+    let other = json!({"key": "other", "if_exists": false});
+    for refused in [
+        client.send(&Request { method: "PUT", target, headers: &[], body: b"1" })?.json(),
+        send(client, "POST", "/v1/batch", &json!({"ops": [put]}))?.json()["results"][0].take(),
+        send(client, "POST", "/v1/batch", &json!({"ops": [put], "atomic": true}))?.json(),
+        send(client, "POST", "/v1/txn", &json!({"checks": [other], "ops": [put]}))?.json(),
+    ] {
+        assert_eq!([&refused["status"], &refused["current_version"]], [412, 0], "{refused}");
+        assert!(refused["detail"].to_string().contains("To create the key"), "{refused}");
+    }
+    let checked = json!({"checks": [{"key": key, "if_version": 0}], "ops": [put]});
+    assert_eq!(send(client, "POST", "/v1/txn", &checked)?.status, 200);
+    Ok(())
+}
+
 #[test]
 fn each_node_and_a_router_answer_as_the_contract_says() -> Result<()> {
     let cluster = mixed_cluster()?;
@@ -116,6 +134,7 @@ fn each_node_and_a_router_answer_as_the_contract_says() -> Result<()> {
     for (number, server) in (0..3).map(|node| cluster.node(node)).chain([&*router]).enumerate() {
         single_requests(&mut server.client(), &format!("single/{number}"))?;
         batches(&mut server.client(), &format!("batch/{number}"))?;
+        keeping_creates_no_key(&mut server.client(), &format!("absent{number}"))?;
     }
     Ok(())
 }

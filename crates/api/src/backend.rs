@@ -10,7 +10,7 @@ use ringfort_request::{
     GetResult, Limits, List, OperationResult, Page, QuotaChange, RangeDeleted, ReadyCheck, Refusal,
     Scan, SettingsUpdate, Stages, StreamAnswer, StreamRead, Watch, WatchBatch, Write,
 };
-use ringfort_status::backups::{BackupsView, Schedule};
+use ringfort_status::backups::{BackupsView, ScheduleUpdate};
 use ringfort_status::diagnostics::{LocksView, QueuesView};
 use ringfort_status::{ClusterReport, Resources};
 use ringfort_types::{ClusterId, Key, Monotonic, NodeId, NodeNumber, Outcome, SessionId, ShardId};
@@ -357,11 +357,11 @@ pub trait Administration: Serving {
         false
     }
 
-    /// Returns the record of the backups, after it has set the schedule if there is one. A router relays such requests instead.
+    /// Returns the record of the backups, after it has applied the update of the schedule, if any. A router relays such requests instead.
     fn schedule(
         &self,
         _context: &Context,
-        _new: Option<Schedule>,
+        _new: Option<ScheduleUpdate>,
     ) -> impl Future<Output = Result<BackupsView, Refusal>> {
         std::future::ready(Err(no_shards()))
     }

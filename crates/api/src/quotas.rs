@@ -48,7 +48,7 @@ fn of_one(QuotaStatus { quota, used_bytes, .. }: &QuotaStatus) -> Option<QuotaWa
         QuotaWarning::new(
             "cache_paused",
             format!(
-                "the cache \"{name}\" is paused after a recovery, a promotion or a restore, so it refuses writes at its limit instead of evicting keys: run `ringfort quota set` again if all its keys may still be evicted, or else delete the quota"
+                "the cache \"{name}\" is paused after a recovery, a promotion or a restore, so it refuses writes at its limit instead of evicting keys: run `ringfort quota set {name} --evict` if all its keys may still be evicted, or else delete the quota"
             ),
         )
     } else if !quota.is_cache

@@ -256,7 +256,9 @@ fn refusals(path: &str, method: &str) -> Vec<Code> {
                 Code::StorageFull,
             ];
         }
-        "/v1/backup/schedule" if method == "PUT" => return vec![Code::Unavailable, Code::Conflict],
+        "/v1/backup/schedule" if matches!(method, "PUT" | "PATCH") => {
+            return vec![Code::Unavailable, Code::Conflict];
+        }
         "/v1/mirror" if method == "POST" => return vec![Code::Unavailable, Code::Conflict],
         "/v1/quotas/{name}" => return vec![Code::Unavailable, Code::Conflict, Code::NotPrimary],
         "/v1/backup/schedule" | "/v1/mirror" | "/v1/quotas" => return vec![Code::Unavailable],

@@ -406,8 +406,9 @@ impl Administration for Fake {
     async fn schedule(
         &self,
         context: &Context,
-        schedule: Option<ringfort_status::backups::Schedule>,
+        update: Option<ringfort_status::backups::ScheduleUpdate>,
     ) -> Result<ringfort_status::backups::BackupsView, Refusal> {
+        let schedule = update.map(|update| update.applied_to(None));
         self.begin(context)
             .await
             .map(|()| ringfort_status::backups::BackupsView { schedule, ..Default::default() })

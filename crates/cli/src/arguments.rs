@@ -27,7 +27,8 @@ pub(crate) mod redis;
 pub(crate) mod txn;
 
 pub(crate) use auth::{
-    AuthCommand, KeyCommand, Named, RoleArguments, RoleCommand, UserArguments, UserCommand,
+    AuthCommand, KeyCommand, Named, RoleArguments, RoleCommand, RoleSetArguments, UserArguments,
+    UserCommand,
 };
 pub(crate) use certs::{
     AuthorityArguments, CertsCommand, IssueArguments, RevokeArguments, ShowArguments,
@@ -374,7 +375,7 @@ pub(crate) struct PutArguments {
     /// The value; - reads it from standard input
     #[arg(allow_negative_numbers = true)]
     pub(crate) value: OsString,
-    /// Expire the key after this time: 250ms, 30s, 1h30m, 7d; keep: do not change its expiry time
+    /// Expire the key after this time: 250ms, 30s, 1h30m, 7d; keep: change only the value of an existing key
     #[arg(long, value_name = "TIME", value_parser = in_place::time_or("keep"))]
     pub(crate) ttl: Option<in_place::TimeOrWord>,
     /// Only if the key is at this version; 0: only if it is absent

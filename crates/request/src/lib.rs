@@ -72,7 +72,7 @@ pub use mirror::{
     ShardRole, StoredRecord,
 };
 pub use operation::{Condition, Done, Operation, OperationResult, Step};
-pub use quota_change::{EvictionRisk, QuotaChange};
+pub use quota_change::{EvictionRisk, QuotaChange, QuotaUpdate};
 pub use range::{DeleteRange, ListedKeys, RangeDeleted, end_of_prefix, successor};
 pub use refusal::{AtFault, Refusal};
 pub use request::{Batch, Context, Get, List, Request, Write};

@@ -12,6 +12,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use bytes::Bytes;
+
 use crate::quota::{self, PREFIX_BYTES_MAX, QUOTAS_MAX, Quota, Quotas, QuotasVersion};
 use crate::{Code, Refusal};
 
@@ -24,6 +26,8 @@ const LIMIT_BYTES_MAX: u64 = 1 << 53;
 pub enum QuotaChange {
     /// Creates a quota, or changes its limit. A paused cache evicts again.
     Set(Quota),
+    /// Creates a quota, or changes some of its settings and keeps the others.
+    Update(QuotaUpdate),
     /// Ends the effect of the quota with this name.
     Remove(String),
     /// Forgets the removed quotas if the definitions are not newer than this version, which all shards have applied.
@@ -34,6 +38,54 @@ pub enum QuotaChange {
     Mirror(Vec<Quota>),
     /// Adds the quotas of a backup that conflict with no existing quota. Its caches begin paused.
     Restore(Vec<Quota>),
+}
+
+impl QuotaChange {
+    /// The name of the quota that an operator sets or updates.
+    #[must_use]
+    pub fn defined_name(&self) -> Option<&str> {
+        match self {
+            Self::Set(Quota { name, .. }) | Self::Update(QuotaUpdate { name, .. }) => Some(name),
+            _ => None,
+        }
+    }
+}
+
+/// Some settings of a quota. `None` keeps a setting.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct QuotaUpdate {
+    pub name: String,
+    /// A new quota needs a prefix, and an existing quota cannot get another one.
+    pub prefix: Option<Bytes>,
+    /// `Some(None)` removes the limit.
+    pub limit_bytes: Option<Option<u64>>,
+    /// `Some(true)` also resumes a paused cache. `Some(false)` turns a cache into a quota that refuses writes.
+    pub evicts: Option<bool>,
+}
+
+impl QuotaUpdate {
+    /// The definition after this update of an existing quota, or of none.
+    ///
+    /// # Errors
+    /// `invalid_argument` if the resulting definition is invalid.
+    pub fn applied_to(&self, old: Option<&Quota>) -> Result<Quota, Refusal> {
+        let name = self.name.clone();
+        if old.is_none() && self.prefix.is_none() {
+            return Err(invalid(format!(
+                "there is no quota {name:?}: to create it, give its prefix"
+            )));
+        }
+        let old = old.cloned().unwrap_or_default();
+        let new = Quota {
+            name,
+            prefix: self.prefix.clone().unwrap_or(old.prefix),
+            limit_bytes: self.limit_bytes.unwrap_or(old.limit_bytes),
+            is_cache: self.evicts.unwrap_or(old.is_cache),
+            is_paused: old.is_paused && self.evicts.is_none(),
+            is_removing: false,
+        };
+        new.check().map(|()| new)
+    }
 }
 
 /// How setting a cache could evict keys that are safe so far. Such a change needs confirmation.
@@ -61,7 +113,10 @@ impl Quotas {
     pub fn changed(&self, change: &QuotaChange) -> Result<Self, Refusal> {
         let mut next = self.clone();
         match change {
-            QuotaChange::Set(quota) => next.set(quota)?,
+            QuotaChange::Set(quota) => next.set(quota, false)?,
+            QuotaChange::Update(update) => {
+                next.set(&update.applied_to(self.named(&update.name))?, true)?;
+            }
             QuotaChange::Remove(name) => {
                 next.list.iter_mut().for_each(|quota| quota.is_removing |= quota.name == *name);
             }
@@ -89,7 +144,7 @@ impl Quotas {
     /// The risk of setting a quota. `used_bytes` is its present usage, if all shards have reported that.
     #[must_use]
     pub fn risk_of(&self, new: &Quota, used_bytes: Option<u64>) -> Option<EvictionRisk> {
-        let limit = new.limit_bytes.filter(|_| new.is_cache)?;
+        let limit = new.limit_bytes.filter(|_| new.evicts())?;
         match (self.named(&new.name), used_bytes) {
             (None, _) => Some(EvictionRisk::NewCache),
             (Some(old), _) if old.evicts() && old.limit_bytes <= new.limit_bytes => None,
@@ -118,16 +173,21 @@ impl Quotas {
         is_valid.then_some(()).ok_or_else(|| invalid("the quotas overlap, or are too many"))
     }
 
-    fn set(&mut self, new: &Quota) -> Result<(), Refusal> {
+    fn set(&mut self, new: &Quota, may_end_eviction: bool) -> Result<(), Refusal> {
         new.check()?;
         let name = &new.name;
         match self.list.iter_mut().find(|old| old.name == *name) {
             Some(old) if old.is_removing => Err(conflict(format!(
                 "the quota \"{name}\" is being removed: set it again when all shards have applied the removal"
             ))),
-            Some(old) if old.prefix != new.prefix || old.is_cache != new.is_cache => {
+            Some(old) if old.prefix != new.prefix || new.is_cache && !old.is_cache => {
                 Err(conflict(format!(
-                    "the {old} exists, and only its limit can change: delete it first, which keeps its keys"
+                    "the {old} exists, and can neither get another prefix nor become a cache: delete it first, which keeps its keys"
+                )))
+            }
+            Some(old) if old.is_cache && !new.is_cache && !may_end_eviction => {
+                Err(conflict(format!(
+                    "the {old} exists: add \"when_full\":\"evict\" to keep it a cache, or turn its eviction off with PATCH"
                 )))
             }
             Some(old) => {
@@ -189,9 +249,9 @@ impl Quota {
         let problem = if quota::is_exempt(&self.prefix) {
             "the keys below this prefix are internal to a Redis database, and belong to no quota: use a prefix such as {redis0}/"
         } else if self.limit_bytes.is_some_and(|limit| !(1..=LIMIT_BYTES_MAX).contains(&limit)) {
-            "a limit is 1 to 2^53 bytes: leave it out for a quota that only counts"
+            "a limit is 1 to 2^53 bytes: a quota without a limit only counts"
         } else if self.is_cache && self.limit_bytes.is_none() {
-            "a cache needs a limit"
+            "a cache needs a limit: give one, or turn eviction off (--no-evict, or \"when_full\":\"refuse\" in the API)"
         } else if self.is_cache && !matches!(self.prefix.last(), Some(b'/' | b':' | b'}')) {
             "the prefix of a cache must end with '/', ':' or '}', so that a cache for user1 cannot evict the keys of user10"
         } else {
@@ -222,6 +282,19 @@ impl fmt::Display for QuotaChange {
                 Some(limit) => write!(f, "set the {quota} to {limit} bytes"),
                 None => write!(f, "set the {quota} without a limit"),
             },
+            Self::Update(QuotaUpdate { name, prefix, limit_bytes, evicts }) => {
+                let kind = if *evicts == Some(true) { "cache" } else { "quota" };
+                write!(f, "set the {kind} {name:?}")?;
+                if let Some(prefix) = prefix {
+                    write!(f, " with the prefix {:?}", String::from_utf8_lossy(prefix))?;
+                }
+                match limit_bytes {
+                    Some(Some(limit)) => write!(f, " to {limit} bytes")?,
+                    Some(None) => f.write_str(" without a limit")?,
+                    None => {}
+                }
+                f.write_str(if *evicts == Some(false) { ", without eviction" } else { "" })
+            }
             Self::Remove(name) => write!(f, "delete the quota {name:?}"),
             Self::DropRemoved(_) => f.write_str("forget the deleted quotas"),
             Self::Pause => f.write_str("pause all caches"),
@@ -241,7 +314,7 @@ fn conflict(detail: String) -> Refusal {
 
 #[cfg(test)]
 mod tests {
-    use super::QuotaChange::{DropRemoved, Mirror, Pause, Remove, Restore, Set};
+    use super::QuotaChange::{DropRemoved, Mirror, Pause, Remove, Restore, Set, Update};
     use super::*;
 
     fn quota(name: &str, prefix: &str) -> Quota {
@@ -339,6 +412,33 @@ mod tests {
     fn a_paused_cache_evicts_again_when_it_is_set() {
         assert!(!after(&[Pause]).unwrap()[0].evicts());
         assert_eq!(after(&[Pause, Set(cache("pages", "pages/"))]), after(&[]));
+    }
+
+    #[test]
+    fn an_update_keeps_what_it_does_not_name() {
+        let update = |name: &str, limit_bytes, evicts| {
+            Update(QuotaUpdate { name: name.into(), prefix: None, limit_bytes, evicts })
+        };
+        let pages = |changes: &[QuotaChange]| after(changes).map(|list| list[0].clone());
+        let larger = Quota { limit_bytes: Some(2000), ..cache("pages", "pages/") };
+        let [raise, resume] =
+            [update("pages", Some(Some(2000)), None), update("pages", None, Some(true))];
+        assert_eq!(pages(&[Pause, raise.clone()]), Ok(Quota { is_paused: true, ..larger.clone() }));
+        assert_eq!(pages(&[Pause, raise, resume]), Ok(larger));
+        assert_eq!(
+            pages(&[Pause, update("pages", None, Some(false))]),
+            Ok(quota("pages", "pages/"))
+        );
+        assert_eq!(after(&[update("shop", None, None)]), after(&[]));
+        assert_eq!(after(&[update("shop", Some(None), None)]).unwrap()[1].limit_bytes, None);
+        for (refused, code) in [
+            (update("pages", Some(None), None), Code::InvalidArgument),
+            (update("new", Some(Some(1)), None), Code::InvalidArgument),
+            (update("shop", None, Some(true)), Code::Conflict),
+            (Set(quota("pages", "pages/")), Code::Conflict),
+        ] {
+            assert_eq!(after(&[refused]), Err(code));
+        }
     }
 
     #[test]

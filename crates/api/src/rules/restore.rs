@@ -147,7 +147,7 @@ async fn put_quotas<B: Administration>(
         let mut present = present.iter().map(|it| &it.quota);
         match present.find(|it| Quota { is_paused: it.is_paused, ..wanted.clone() } == **it) {
             Some(quota) => quota.is_paused.then(|| format!(
-                "the {quota} is paused: if all its keys may still be evicted, run `ringfort quota set` again"
+                "the {quota} is paused: if all its keys may still be evicted, run `ringfort quota set` with its name and --evict"
             )),
             None => Some(format!(
                 "the {wanted} is not restored, because a restore changes no existing quota: see `ringfort quota list`"

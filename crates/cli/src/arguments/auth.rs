@@ -71,8 +71,8 @@ pub(crate) enum RoleCommand {
     Show(Named<Connection>),
     /// Create a role; exits 1 if it exists
     Add(Named<RoleArguments>),
-    /// Replace all grants of a role; exits 1 if it does not exist
-    Set(Named<RoleArguments>),
+    /// Change the grants of a role; exits 1 if it does not exist
+    Set(Named<RoleSetArguments>),
     /// Remove a role
     #[command(visible_alias = "rm")]
     Remove(Named<ChangeArguments>),
@@ -145,4 +145,16 @@ pub(crate) struct RoleArguments {
     pub(crate) no_grants: bool,
     #[command(flatten)]
     pub(crate) connection: Connection,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RoleSetArguments {
+    /// Keep the role's read, write and --allow grants, as far as this command names none of the same kind
+    #[arg(long, conflicts_with_all = ["replace", "no_grants"])]
+    pub(crate) keep_others: bool,
+    /// Remove all grants that this command does not name
+    #[arg(long)]
+    pub(crate) replace: bool,
+    #[command(flatten)]
+    pub(crate) role: RoleArguments,
 }

@@ -155,7 +155,7 @@ pub(crate) struct ScheduleArguments {
     /// Also store every change, for point-in-time recovery with `restore --at`; =false turns this off
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) continuous: Option<bool>,
-    /// Turn the schedule on; each of the flags above does too
+    /// Turn the schedule on
     #[arg(long)]
     pub(crate) on: bool,
     /// Turn the schedule off

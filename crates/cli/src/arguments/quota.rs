@@ -1,6 +1,6 @@
 //! The arguments of `ringfort quota`.
 
-use clap::{ArgGroup, Args, Subcommand};
+use clap::{Args, Subcommand};
 
 use super::Connection;
 use crate::config::value::parse_size;
@@ -9,12 +9,13 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   ringfort quota set shop --prefix shop/ --limit 2GiB
   ringfort quota set pages --redis 1 --limit 256MiB --evict
+  ringfort quota set pages --limit 512MiB
   ringfort quota list
   ringfort quota delete shop";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
-    /// Create a quota or a cache, change its limit, or resume a paused cache
+    /// Create a quota or a cache, or change some of its settings and keep the others
     Set(SetArguments),
     /// Show the quotas and their usage
     List(Connection),
@@ -28,22 +29,24 @@ pub(crate) enum QuotaCommand {
 }
 
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("keys").required(true).args(["prefix", "redis"])))]
 pub(crate) struct SetArguments {
     /// The name of the quota: letters, digits, '-', '_' and '.'
     pub(crate) name: String,
-    /// Cover the keys and streams with this prefix
+    /// Cover the keys and streams with this prefix; a new quota needs this or --redis
     #[arg(long)]
     pub(crate) prefix: Option<String>,
     /// Cover this Redis database
-    #[arg(long, value_name = "DATABASE")]
+    #[arg(long, value_name = "DATABASE", conflicts_with = "prefix")]
     pub(crate) redis: Option<u8>,
-    /// The limit for one copy of the data, such as 2GiB; without a limit, the quota only counts
+    /// The limit for one copy of the data, such as 2GiB; none: the quota only counts
     #[arg(long, value_name = "SIZE", value_parser = limit)]
-    pub(crate) limit: Option<u64>,
-    /// Make a cache: evict the least recently used keys instead of refusing writes
-    #[arg(long, requires = "limit")]
+    pub(crate) limit: Option<Limit>,
+    /// Create a cache, which evicts the least recently used keys instead of refusing writes, or resume a paused cache
+    #[arg(long)]
     pub(crate) evict: bool,
+    /// Turn a cache into a quota that refuses writes at its limit
+    #[arg(long, conflicts_with = "evict")]
+    pub(crate) no_evict: bool,
     /// Do not ask for confirmation if existing keys may be evicted
     #[arg(short, long)]
     pub(crate) yes: bool,
@@ -51,6 +54,17 @@ pub(crate) struct SetArguments {
     pub(crate) connection: Connection,
 }
 
-fn limit(text: &str) -> Result<u64, &'static str> {
-    parse_size(text).filter(|bytes| *bytes > 0).ok_or("give a size above zero, such as 256MiB")
+/// The value of `--limit`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Limit {
+    Bytes(u64),
+    None,
+}
+
+fn limit(text: &str) -> Result<Limit, &'static str> {
+    if text == "none" {
+        return Ok(Limit::None);
+    }
+    let bytes = parse_size(text).filter(|bytes| *bytes > 0);
+    bytes.map(Limit::Bytes).ok_or("give a size above zero, such as 256MiB, or none")
 }

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::confirm::{self, Decision};
 use crate::arguments::Connection;
-use crate::arguments::quota::{QuotaCommand, SetArguments};
+use crate::arguments::quota::{Limit, QuotaCommand, SetArguments};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format, grouped, human_size};
 
@@ -48,14 +48,20 @@ pub(super) fn import_warning(
 async fn set(arguments: &SetArguments) -> Result<Exit, Failure> {
     let SetArguments { name, connection, .. } = arguments;
     let prefix = match arguments.redis {
-        Some(database) => String::from_utf8_lossy(&keys::key(database.into(), b"")).into_owned(),
-        None => arguments.prefix.clone().unwrap_or_default(),
+        Some(database) => {
+            Some(String::from_utf8_lossy(&keys::key(database.into(), b"")).into_owned())
+        }
+        None => arguments.prefix.clone(),
     };
-    let options = match arguments.limit {
-        Some(limit) if arguments.evict => QuotaOptions::cache(prefix, limit),
-        Some(limit) => QuotaOptions::limit(prefix, limit),
-        None => QuotaOptions::count(prefix),
+    let options = prefix.map(QuotaOptions::count).unwrap_or_default();
+    let mut options = match arguments.limit {
+        Some(Limit::Bytes(bytes)) => options.with_limit(bytes),
+        Some(Limit::None) => options.without_limit(),
+        None => options,
     };
+    if arguments.evict || arguments.no_evict {
+        options = options.evict(arguments.evict);
+    }
     let client = connection.client()?;
     let put = async |confirm| {
         let options = options.clone().confirm(confirm);

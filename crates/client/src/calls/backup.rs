@@ -105,13 +105,13 @@ impl Client {
         Ok(self.execute(&Call { body, bounded: true, ..call }, is_success).await?.body)
     }
 
-    /// Sets the schedule of backups, and returns their record.
+    /// Changes the given settings of the schedule of backups, and returns their record.
     #[doc(hidden)]
-    pub async fn put_schedule<T: serde::de::DeserializeOwned>(
+    pub async fn update_schedule<T: serde::de::DeserializeOwned>(
         &self,
         schedule: &serde_json::Value,
     ) -> Result<T, Error> {
-        let call = Call::new(Method::PUT, "/v1/backup/schedule".into(), RetrySafety::Idempotent)
+        let call = Call::new(Method::PATCH, "/v1/backup/schedule".into(), RetrySafety::Idempotent)
             .header(CONTENT_TYPE, HeaderValue::from_static(wire::JSON));
         let call = Call { body: schedule.to_string().into(), bounded: true, ..call };
         let answer = self.execute(&call, is_success).await?;

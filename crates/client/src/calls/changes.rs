@@ -228,8 +228,22 @@ impl Client {
         update: &SettingsUpdate,
         dry_run: bool,
     ) -> Result<ChangeOutcome, Error> {
+        Ok(self.update_settings(update, dry_run).await?.0)
+    }
+
+    /// Changes settings like [`Client::change_settings`], and also returns all settings after the change. A dry run returns no settings.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn update_settings(
+        &self,
+        update: &SettingsUpdate,
+        dry_run: bool,
+    ) -> Result<(ChangeOutcome, Option<ClusterSettings>), Error> {
         let call = call_of_settings(update, dry_run);
-        self.change_outcome(&call, &self.execute(&call, is_success).await?)
+        let answer = self.execute(&call, is_success).await?;
+        let settings = serde_json::from_slice(&answer.body).ok().filter(|_| !dry_run);
+        Ok((self.change_outcome(&call, &answer)?, settings))
     }
 
     /// Changes the zone or the capacity of a node. `None`: the value stays as it is. Otherwise as [`Client::change_cluster`].

@@ -4,37 +4,53 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method};
 use ringfort_retry::RetrySafety::Idempotent;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::client::{Client, is_success};
 use crate::encoding::call::Call;
 use crate::encoding::wire;
 use crate::error::Error;
 
-/// The definition of a quota, for [`Client::set_quota`].
-#[derive(Clone, Debug, Serialize)]
+/// Settings of a quota, for [`Client::set_quota`]. An existing quota keeps every setting that is not named here, and the default value
+/// names none.
+#[derive(Clone, Debug, Default, Serialize)]
 #[must_use]
 pub struct QuotaOptions {
-    prefix: String,
-    limit_bytes: Option<u64>,
-    when_full: &'static str,
+    prefix: Option<String>,
+    limit_bytes: Value,
+    when_full: Option<&'static str>,
     confirm: bool,
 }
 
 impl QuotaOptions {
-    /// A quota that counts the keys and streams below a prefix, and has no limit.
+    /// Names only the prefix. A new quota then counts the keys and streams below the prefix, and has no limit.
     pub fn count(prefix: impl Into<String>) -> Self {
-        Self { prefix: prefix.into(), limit_bytes: None, when_full: "refuse", confirm: false }
+        Self { prefix: Some(prefix.into()), ..Self::default() }
     }
 
-    /// A quota that refuses growth at its limit.
+    /// Names the prefix and the limit. A new quota then refuses growth at its limit.
     pub fn limit(prefix: impl Into<String>, limit_bytes: u64) -> Self {
-        Self { limit_bytes: Some(limit_bytes), ..Self::count(prefix) }
+        Self::count(prefix).with_limit(limit_bytes)
     }
 
     /// A cache, which evicts its least recently used keys at its limit. The prefix must end with `/`, `:` or `}`.
     pub fn cache(prefix: impl Into<String>, limit_bytes: u64) -> Self {
-        Self { when_full: "evict", ..Self::limit(prefix, limit_bytes) }
+        Self::limit(prefix, limit_bytes).evict(true)
+    }
+
+    /// Sets the limit.
+    pub fn with_limit(self, limit_bytes: u64) -> Self {
+        Self { limit_bytes: limit_bytes.into(), ..self }
+    }
+
+    /// Removes the limit, so that the quota only counts.
+    pub fn without_limit(self) -> Self {
+        Self { limit_bytes: "none".into(), ..self }
+    }
+
+    /// `true` creates a cache or resumes a paused cache. `false` turns a cache into a quota that refuses writes.
+    pub fn evict(self, evict: bool) -> Self {
+        Self { when_full: Some(if evict { "evict" } else { "refuse" }), ..self }
     }
 
     /// Confirms that a new or smaller cache may evict existing keys.
@@ -93,7 +109,7 @@ impl Client {
         self.document("/v1/quotas").await
     }
 
-    /// Creates a quota, changes its limit, or resumes a paused cache.
+    /// Creates a quota, or changes the settings that the options name. Returns all settings.
     ///
     /// # Errors
     /// `conflict` if the prefix overlaps with another quota, or if the change needs [`QuotaOptions::confirm`].
@@ -103,7 +119,7 @@ impl Client {
         options: &QuotaOptions,
     ) -> Result<QuotaReceipt, Error> {
         let call =
-            change(Method::PUT, name).header(CONTENT_TYPE, HeaderValue::from_static(wire::JSON));
+            change(Method::PATCH, name).header(CONTENT_TYPE, HeaderValue::from_static(wire::JSON));
         let call = Call { body: json!(options).to_string().into(), ..call };
         let answer = self.execute(&call, is_success).await?;
         self.decode(&call, &answer, |answer| wire::json(&answer.body))

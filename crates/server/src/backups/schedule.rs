@@ -5,27 +5,27 @@ use ringfort_api::diagnostics::Inquiry;
 use ringfort_backup::now_ms;
 use ringfort_listener::clock;
 use ringfort_request::{Context, Refusal};
-use ringfort_status::backups::{BackupsView, Schedule};
+use ringfort_status::backups::{BackupsView, ScheduleUpdate};
 
 use super::record;
 use crate::cluster::inquiries;
 use crate::worker::host::Host;
 
-/// Sets the schedule if one is given, and returns the record of the backups. A schedule that no node can follow yet is stored, and the
+/// Changes the schedule if an update is given, and returns the record of the backups. A schedule that no node can follow yet is stored, and the
 /// answer says so.
 pub(crate) async fn answer(
     host: &Host,
     context: &Context,
-    new: Option<Schedule>,
+    new: Option<ScheduleUpdate>,
 ) -> Result<BackupsView, Refusal> {
     let set = |record: &mut BackupsView, now_ms| {
-        if let Some(schedule) = new {
-            record.set_schedule(schedule, now_ms);
+        if let Some(update) = new {
+            record.set_schedule(update.applied_to(record.schedule), now_ms);
         }
     };
     let record = record::change(host, context.deadline, set).await?;
     let record = record::clock(host).await?.view(clock::now(), now_ms(), record);
-    let is_enabled = new.is_some_and(|schedule| schedule.enabled);
+    let is_enabled = new.is_some() && record.active().is_some();
     Ok(BackupsView { lacks_target: is_enabled && !may_have_target(host, context).await?, ..record })
 }
 

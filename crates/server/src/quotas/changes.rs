@@ -146,7 +146,7 @@ async fn drop_removed(
     store(host, deadline, &QuotaChange::DropRemoved(applied), async |_| Ok(())).await
 }
 
-async fn await_applied(
+pub(super) async fn await_applied(
     host: &Host,
     deadline: Monotonic,
     version: QuotasVersion,

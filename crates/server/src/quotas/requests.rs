@@ -13,7 +13,7 @@ use ringfort_request::{
 use ringfort_status::text::human_size;
 use ringfort_types::Outcome;
 
-use super::changes::{await_status, finish_removal, local, store};
+use super::changes::{await_applied, await_status, finish_removal, local, store};
 use super::view::status;
 use crate::cluster::catalog_waits::wait;
 use crate::cluster::cluster_changes::{self, not_shown};
@@ -42,12 +42,15 @@ pub(crate) async fn change(
     is_confirmed: bool,
 ) -> Result<bool, Refusal> {
     let deadline = cluster_changes::before(context.deadline);
-    let check = async |present: &Quotas| match change {
-        QuotaChange::Set(new) if !is_confirmed => {
-            let checked = check_risk(host, keys, context, present, new).await;
-            checked.map_err(|refusal| refusal.with_outcome(Outcome::NotApplied))
+    let check = async |present: &Quotas| {
+        let next = present.changed(change)?;
+        match change.defined_name().and_then(|name| next.named(name)) {
+            Some(new) if !is_confirmed => {
+                let checked = check_risk(host, keys, context, present, new).await;
+                checked.map_err(|refusal| refusal.with_outcome(Outcome::NotApplied))
+            }
+            _ => Ok(()),
         }
-        _ => Ok(()),
     };
     let storing = store(host, deadline, change, check);
     let mut is_changed = mirror::accounts::on_primary(host, context, storing).await?;
@@ -55,11 +58,15 @@ pub(crate) async fn change(
         is_changed |= finish_removal(host, deadline, name).await?;
     }
     wait(host, Wait::Visible, deadline).await.map_err(|why| not_shown(&why))?;
-    if let QuotaChange::Set(new) = change {
+    if let Some(name) = change.defined_name() {
         let version = local(host).await?.version;
+        // The operator may store permanent data next, so no shard may still evict.
+        if matches!(change, QuotaChange::Update(update) if update.evicts == Some(false)) {
+            await_applied(host, deadline, version).await?;
+        }
         let is_in_force = |status: &QuotasStatus| {
             status.applied >= version
-                && status.quotas.iter().all(|it| it.is_counted || it.quota.name != new.name)
+                && status.quotas.iter().all(|it| it.is_counted || it.quota.name != name)
         };
         await_status(host, deadline.min(clock::now() + COUNT_TIME), is_in_force).await?;
     }

@@ -20,7 +20,7 @@ use ringfort_request::{
     ReadyCheck, Refusal, RequestResult, Response, Scan, SettingsUpdate, ShardRequest, Stages,
     StreamAnswer, StreamRead, Watch, Write,
 };
-use ringfort_status::backups::{BackupsView, Schedule};
+use ringfort_status::backups::{BackupsView, ScheduleUpdate};
 use ringfort_status::diagnostics::{LocksView, QueuesView};
 use ringfort_status::{ClusterReport, Resources, Room};
 use ringfort_types::{ClusterId, Key, Monotonic, NodeNumber, Outcome, SessionId, ShardId};
@@ -326,7 +326,7 @@ impl Administration for NodeBackend {
     async fn schedule(
         &self,
         context: &Context,
-        new: Option<Schedule>,
+        new: Option<ScheduleUpdate>,
     ) -> Result<BackupsView, Refusal> {
         let host = self.host()?;
         backups::schedule::answer(host, context, new).await

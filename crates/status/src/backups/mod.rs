@@ -23,7 +23,8 @@ pub use changes::Change;
 pub use clock::BackupClock;
 pub use proof::Proof;
 pub use record::{
-    BackupRun, BackupsView, GoodBackup, ManualBackup, Schedule, ScheduledBackup, WantedBackup,
+    BackupRun, BackupsView, GoodBackup, ManualBackup, Schedule, ScheduleUpdate, ScheduledBackup,
+    WantedBackup,
 };
 pub use reports::Reporter;
 pub use scheduler::{

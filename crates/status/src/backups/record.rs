@@ -75,6 +75,49 @@ pub struct Schedule {
     pub continuous: bool,
 }
 
+/// Some settings of a [`Schedule`]. `None` keeps a setting.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct ScheduleUpdate {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub enabled: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub every_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub continuous: Option<bool>,
+}
+
+impl ScheduleUpdate {
+    /// The schedule after this update. Without an earlier schedule, the other settings have their defaults.
+    #[must_use]
+    pub fn applied_to(self, old: Option<Schedule>) -> Schedule {
+        let old = old.unwrap_or_default();
+        Schedule {
+            enabled: self.enabled.unwrap_or(old.enabled),
+            every_ms: self.every_ms.unwrap_or(old.every_ms),
+            start_ms: self.start_ms.unwrap_or(old.start_ms),
+            keep: self.keep.unwrap_or(old.keep),
+            continuous: self.continuous.unwrap_or(old.continuous),
+        }
+    }
+}
+
+impl From<Schedule> for ScheduleUpdate {
+    fn from(Schedule { enabled, every_ms, start_ms, keep, continuous }: Schedule) -> Self {
+        Self {
+            enabled: Some(enabled),
+            every_ms: Some(every_ms),
+            start_ms: Some(start_ms),
+            keep: Some(keep),
+            continuous: Some(continuous),
+        }
+    }
+}
+
 /// One run of the schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]

@@ -6,8 +6,7 @@ use http::{HeaderName, Method};
 use prost::Message;
 use ringfort_auth::Verb;
 use ringfort_request::{BACKUP_MEDIA_TYPE, BackupCall, BackupStep, Code, Context, Refusal};
-use ringfort_status::backups::Schedule;
-use serde::Deserialize;
+use ringfort_status::backups::ScheduleUpdate;
 
 use super::change::{LIMIT, invalid};
 use super::cluster::render;
@@ -135,36 +134,20 @@ pub(super) async fn schedule<B: Administration>(
     head: &Head<'_>,
     body: &mut Arriving,
 ) -> Result<Reply, Refusal> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Given {
-        enabled: Option<bool>,
-        every_ms: Option<u64>,
-        start_ms: Option<u64>,
-        keep: Option<u32>,
-        continuous: Option<bool>,
-    }
-
     head.refuse_conditions()?;
-    if call.parts.method != Method::PUT {
+    if call.parts.method.is_safe() {
         body.expect_none(backend, call.deadline(head)).await?;
         let context = call.hand_over(backend, head).await?;
         return Ok(Reply::json(render(&backend.schedule(&context, None).await?)));
     }
     let upload = json_body::read(backend, head, body, LIMIT, call.deadline(head)).await?;
-    let Object::<Given>(given) = json_body::parse(&upload.bytes, "the body is not a schedule")?;
-    let usual = Schedule::default();
-    let schedule = Schedule {
-        enabled: given.enabled.unwrap_or(usual.enabled),
-        every_ms: given.every_ms.unwrap_or(usual.every_ms),
-        start_ms: given.start_ms.unwrap_or(usual.start_ms),
-        keep: given.keep.unwrap_or(usual.keep),
-        continuous: given.continuous.unwrap_or(usual.continuous),
-    };
-    schedule.check().map_err(invalid)?;
+    let Object::<ScheduleUpdate>(given) =
+        json_body::parse(&upload.bytes, "the body is not a schedule")?;
+    let with_defaults = given.applied_to(None);
+    with_defaults.check().map_err(invalid)?;
+    let update = if call.parts.method == Method::PUT { with_defaults.into() } else { given };
     let context = call.hand_over(backend, head).await?;
-    let attempt = call
-        .access
-        .audit(format!("set the schedule of backups to {}", serde_json::json!(schedule)));
-    Ok(Reply::json(render(&attempt.end(backend.schedule(&context, Some(schedule)).await)?)))
+    let attempt =
+        call.access.audit(format!("set the schedule of backups to {}", serde_json::json!(update)));
+    Ok(Reply::json(render(&attempt.end(backend.schedule(&context, Some(update)).await)?)))
 }

@@ -1,9 +1,10 @@
 //! `/v1/quotas`: lists, sets and deletes quotas.
 
+use bytes::Bytes;
 use http::Method;
 use ringfort_auth::Verb;
 use ringfort_request::quota::{Quota, QuotaStatus};
-use ringfort_request::{QuotaChange, Refusal};
+use ringfort_request::{Context, QuotaChange, QuotaUpdate, Refusal};
 use ringfort_status::QuotaWarning;
 use ringfort_types::Outcome;
 use serde::{Deserialize, Serialize};
@@ -13,6 +14,7 @@ use super::cluster::render;
 use crate::http::request::call::Call;
 use crate::http::request::head::Head;
 use crate::http::request::json_body;
+use crate::http::request::member::Member;
 use crate::http::request::object::Object;
 use crate::http::request::upload::Arriving;
 use crate::http::response::reply::Reply;
@@ -23,9 +25,10 @@ const LIMIT: Limit = Limit { part: "body", bytes_max: 4096, setting: "fixed" };
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Definition {
-    prefix: String,
-    limit_bytes: Option<u64>,
+struct Definition<'a> {
+    prefix: Option<String>,
+    #[serde(borrow)]
+    limit_bytes: Option<Member<'a>>,
     when_full: Option<WhenFull>,
     #[serde(default)]
     confirm: bool,
@@ -64,40 +67,55 @@ pub(super) async fn change<B: Administration>(
 ) -> Result<Reply, Refusal> {
     head.refuse_conditions()?;
     Quota::check_name(name)?;
-    let answer = if call.parts.method == Method::PUT {
-        let upload = json_body::read(backend, head, body, LIMIT, call.deadline(head)).await?;
-        let Object(given) = json_body::parse(&upload.bytes, "the body is not a quota")?;
-        set(backend, call, head, name, given).await?
-    } else {
+    let answer = if call.parts.method == Method::DELETE {
         body.expect_none(backend, call.deadline(head)).await?;
         delete(backend, call, head, name).await?
+    } else {
+        let upload = json_body::read(backend, head, body, LIMIT, call.deadline(head)).await?;
+        let (update, is_confirmed) = parse(name, &upload.bytes)?;
+        set(backend, call, head, update, is_confirmed).await?
     };
     Ok(Reply::json(render(&answer)))
 }
 
+/// The settings that a body names, and whether it confirms evictions.
+fn parse(name: &str, body: &Bytes) -> Result<(QuotaUpdate, bool), Refusal> {
+    let Object(given): Object<Definition<'_>> = json_body::parse(body, "the body is not a quota")?;
+    let limit = |member: Member<'_>| match member {
+        Member::Whole(bytes) => Ok(Some(bytes)),
+        other => other.choice("limit_bytes, unless it is a whole number,", &[("none", None)]),
+    };
+    let update = QuotaUpdate {
+        name: name.into(),
+        prefix: given.prefix.map(Into::into),
+        limit_bytes: given.limit_bytes.map(limit).transpose()?,
+        evicts: given.when_full.map(|when_full| when_full == WhenFull::Evict),
+    };
+    Ok((update, given.confirm))
+}
+
+/// A PUT replaces all settings, and a PATCH keeps those that it does not name.
 async fn set<B: Administration>(
     backend: &B,
     call: &Call<'_>,
     head: &Head<'_>,
-    name: &str,
-    given: Definition,
+    update: QuotaUpdate,
+    is_confirmed: bool,
 ) -> Result<Value, Refusal> {
-    let quota = Quota {
-        name: name.into(),
-        prefix: given.prefix.into(),
-        limit_bytes: given.limit_bytes,
-        is_cache: given.when_full == Some(WhenFull::Evict),
-        ..Quota::default()
-    };
-    quota.check()?;
     let context = call.hand_over(backend, head).await?;
+    let (quota, change) = if call.parts.method == Method::PUT {
+        let quota = update.applied_to(Some(&Quota::default()))?;
+        (quota.clone(), QuotaChange::Set(quota))
+    } else {
+        let old = changeable(backend, call, &context, &update.name).await?;
+        (update.applied_to(old.as_ref())?, QuotaChange::Update(update))
+    };
     check_cache(call, &quota)?;
-    let change = QuotaChange::Set(quota.clone());
     let attempt = call.access.audit(change.to_string());
-    attempt.end(backend.change_quotas(&context, change, given.confirm).await)?;
+    attempt.end(backend.change_quotas(&context, change, is_confirmed).await)?;
     let in_doubt = |refusal| Refusal { outcome: Some(Outcome::Unknown), ..refusal };
     let mut report = backend.quotas(&context).await.map_err(in_doubt)?;
-    report.quotas.retain(|it| it.quota.name == name);
+    report.quotas.retain(|it| it.quota.name == quota.name);
     // Another request may have deleted the quota already.
     let uncounted = QuotaStatus { quota, ..QuotaStatus::default() };
     let mut answer = document(report.quotas.first().unwrap_or(&uncounted));
@@ -112,16 +130,25 @@ async fn delete<B: Administration>(
     name: &str,
 ) -> Result<Value, Refusal> {
     let context = call.hand_over(backend, head).await?;
-    let not_applied = |refusal| Refusal { outcome: Some(Outcome::NotApplied), ..refusal };
-    let known = backend.quotas(&context).await.map_err(not_applied)?.quotas;
-    known
-        .iter()
-        .filter(|it| it.quota.name == name)
-        .try_for_each(|it| check_cache(call, &it.quota))?;
+    changeable(backend, call, &context, name).await?;
     let change = QuotaChange::Remove(name.into());
     let attempt = call.access.audit(change.to_string());
     let deleted = attempt.end(backend.change_quotas(&context, change, false).await)?;
     Ok(json!({ "deleted": deleted }))
+}
+
+/// The quota with this name. Refuses a caller who may not change it.
+async fn changeable<B: Administration>(
+    backend: &B,
+    call: &Call<'_>,
+    context: &Context,
+    name: &str,
+) -> Result<Option<Quota>, Refusal> {
+    let not_applied = |refusal| Refusal { outcome: Some(Outcome::NotApplied), ..refusal };
+    let known = backend.quotas(context).await.map_err(not_applied)?.quotas;
+    let quota = known.into_iter().map(|it| it.quota).find(|quota| quota.name == name);
+    quota.iter().try_for_each(|quota| check_cache(call, quota))?;
+    Ok(quota)
 }
 
 /// A cache deletes keys, so only a caller who may delete those keys can change it.

@@ -47,7 +47,9 @@ async fn run_role(command: &RoleCommand) -> Ran<'_> {
         RoleCommand::List(connection) => (role::list(connection).await, connection),
         RoleCommand::Show(Named { name, rest }) => (role::show(name, rest).await, rest),
         RoleCommand::Add(Named { name, rest }) => (role::add(name, rest).await, &rest.connection),
-        RoleCommand::Set(Named { name, rest }) => (role::set(name, rest).await, &rest.connection),
+        RoleCommand::Set(Named { name, rest }) => {
+            (role::set(name, rest).await, &rest.role.connection)
+        }
         RoleCommand::Remove(Named { name, rest }) => {
             (role::remove(name, rest).await, &rest.connection)
         }

@@ -1,7 +1,7 @@
 //! Reports a change: what was done, and which nodes enforce it.
 
 use ringfort_client::Confirmation;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::arguments::Connection;
 use crate::exit::Exit;
@@ -12,6 +12,28 @@ pub(super) fn print(connection: &Connection, done: &str, confirmation: &Confirma
     match connection.output {
         Format::Json => output::print_answer(&json!(confirmation)),
         Format::Table => output::say(&text(done, confirmation)),
+    }
+    Exit::Done
+}
+
+/// Prints a receipt with the whole user or role after the change: as the member `kind` of the document, or as a table.
+pub(super) fn print_with(
+    connection: &Connection,
+    done: &str,
+    confirmation: &Confirmation,
+    (kind, document): (&str, Value),
+    table: &str,
+) -> Exit {
+    match connection.output {
+        Format::Json => {
+            let mut answer = json!(confirmation);
+            answer[kind] = document;
+            output::print_answer(&answer);
+        }
+        Format::Table => {
+            output::print_answer(&table.trim_end());
+            output::say(&text(done, confirmation));
+        }
     }
     Exit::Done
 }

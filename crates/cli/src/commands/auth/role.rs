@@ -6,7 +6,7 @@ use ringfort_client::{AccountChange, Client, Grant, Role};
 use serde_json::json;
 
 use super::receipt;
-use crate::arguments::{ChangeArguments, Connection, RoleArguments};
+use crate::arguments::{ChangeArguments, Connection, RoleArguments, RoleSetArguments};
 use crate::commands::confirm::{Decision, decide};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
@@ -15,7 +15,7 @@ pub(super) async fn list(connection: &Connection) -> Result<Exit, Failure> {
     let roles = connection.ask(Client::roles).await?;
     match connection.output {
         Format::Json => output::print_json(&json!({ "roles": roles }))?,
-        Format::Table => print_table(&roles)?,
+        Format::Table => output::print(table(&roles).as_bytes())?,
     }
     Ok(Exit::Done)
 }
@@ -24,7 +24,7 @@ pub(super) async fn show(name: &str, connection: &Connection) -> Result<Exit, Fa
     let role = existing(name, connection).await?;
     match connection.output {
         Format::Json => output::print_json(&json!(role))?,
-        Format::Table => print_table(&[role])?,
+        Format::Table => output::print(table(&[role]).as_bytes())?,
     }
     Ok(Exit::Done)
 }
@@ -41,13 +41,40 @@ pub(super) async fn add(name: &str, arguments: &RoleArguments) -> Result<Exit, F
     Ok(receipt::print(connection, &format!("role {name:?} is added"), &receipt))
 }
 
-pub(super) async fn set(name: &str, arguments: &RoleArguments) -> Result<Exit, Failure> {
-    let (grants, connection) = (grants(arguments)?, &arguments.connection);
-    existing(name, connection).await?;
+pub(super) async fn set(name: &str, arguments: &RoleSetArguments) -> Result<Exit, Failure> {
+    let (mut grants, connection) = (grants(&arguments.role)?, &arguments.role.connection);
+    let mut role = existing(name, connection).await?;
+    let others = of_other_kinds(&role.grants, &grants);
+    if arguments.keep_others {
+        grants.extend(others);
+    } else if !(others.is_empty() || arguments.replace || arguments.role.no_grants) {
+        // Neither guess is safe: keeping could defeat a revocation, and removing could stop an application.
+        let others = Vec::from_iter(others.iter().map(grant_text)).join("; ");
+        return Err(Failure::usage(format_args!(
+            "role {name:?} also allows {others}. Add --keep-others to keep that, or --replace to remove it. Nothing was changed"
+        )));
+    }
     let receipt = connection
         .ask(async |client| client.change_accounts(AccountChange::PutRole(name, &grants)).await)
         .await?;
-    Ok(receipt::print(connection, &format!("role {name:?} has only these grants now"), &receipt))
+    role.grants = grants;
+    let (done, document) =
+        (format!("role {name:?} has only these grants now"), ("role", json!(role)));
+    Ok(receipt::print_with(connection, &done, &receipt, document, &table(&[role])))
+}
+
+/// The present grants, without the kinds that the new grants name. The kinds are `read`, `write`, and all verbs that do not concern keys.
+fn of_other_kinds(present: &[Grant], new: &[Grant]) -> Vec<Grant> {
+    let is_named = |verb: &String| match verb.as_str() {
+        "read" | "write" => new.iter().any(|grant| grant.allow.contains(verb)),
+        _ => new.iter().any(|grant| grant.prefix.is_none()),
+    };
+    let mut others = present.to_vec();
+    others.retain_mut(|grant| {
+        grant.allow.retain(|verb| !is_named(verb));
+        !grant.allow.is_empty()
+    });
+    others
 }
 
 pub(super) async fn remove(name: &str, change: &ChangeArguments) -> Result<Exit, Failure> {
@@ -104,7 +131,7 @@ async fn existing(name: &str, connection: &Connection) -> Result<Role, Failure> 
     role.ok_or_else(|| Failure::new(Exit::No, format_args!("there is no role {name:?}")))
 }
 
-fn print_table(roles: &[Role]) -> std::io::Result<()> {
+fn table(roles: &[Role]) -> String {
     let mut table = output::unbroken_table(["ROLE", "GRANT"]);
     for role in roles {
         let none = role.grants.is_empty().then(|| "-".to_owned());
@@ -112,5 +139,5 @@ fn print_table(roles: &[Role]) -> std::io::Result<()> {
             table.add_row([output::escape(role.name.as_bytes()), grant]);
         }
     }
-    output::print_table(table)
+    output::table_text(table)
 }

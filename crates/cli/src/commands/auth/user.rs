@@ -1,6 +1,6 @@
 //! `ringfort auth user`.
 
-use ringfort_client::{AccountChange, Client, User, UserChange};
+use ringfort_client::{AccountChange, Client, Confirmation, User, UserChange};
 use serde_json::json;
 
 use super::receipt;
@@ -15,7 +15,7 @@ pub(super) async fn list(connection: &Connection) -> Result<Exit, Failure> {
     match connection.output {
         Format::Json => output::print_json(&json!(all))?,
         Format::Table => {
-            print_table(&all.users)?;
+            output::print(table(&all.users).as_bytes())?;
             if !all.revoked.is_empty() {
                 output::print_line(&format!("\nbarred: {}", output::list(&all.revoked)))?;
             }
@@ -28,7 +28,7 @@ pub(super) async fn show(name: &str, connection: &Connection) -> Result<Exit, Fa
     let user = existing(name, connection).await?;
     match connection.output {
         Format::Json => output::print_json(&json!(user))?,
-        Format::Table => print_table(&[user])?,
+        Format::Table => output::print(table(&[user]).as_bytes())?,
     }
     Ok(Exit::Done)
 }
@@ -38,7 +38,8 @@ pub(super) async fn add(name: &str, arguments: &UserArguments) -> Result<Exit, F
         let what = format!("user {name:?} exists already; `ringfort auth user set` changes it");
         return Err(Failure::new(Exit::No, what));
     }
-    put(name, arguments, arguments.ask_password || !is_external(name), "added").await
+    let receipt = put(name, arguments, arguments.ask_password || !is_external(name)).await?;
+    Ok(receipt::print(&arguments.connection, &format!("user {name:?} is added"), &receipt))
 }
 
 pub(super) async fn set(name: &str, arguments: &UserArguments) -> Result<Exit, Failure> {
@@ -49,8 +50,16 @@ pub(super) async fn set(name: &str, arguments: &UserArguments) -> Result<Exit, F
             "say what to change: --role, --no-roles, --new-password-file, --ask-password or --no-password",
         ));
     }
-    existing(name, connection).await?;
-    put(name, arguments, *ask_password, "set").await
+    let mut user = existing(name, connection).await?;
+    let receipt = put(name, arguments, *ask_password).await?;
+    // The change may have revoked this command's own credentials, so the user is not read again.
+    if *no_roles || !roles.is_empty() {
+        user.roles.clone_from(roles);
+    }
+    user.has_password =
+        !no_password && (user.has_password || *ask_password || new_password_file.is_some());
+    let (done, document) = (format!("user {name:?} is set"), ("user", json!(user)));
+    Ok(receipt::print_with(connection, &done, &receipt, document, &table(&[user])))
 }
 
 pub(super) async fn remove(name: &str, change: &ChangeArguments) -> Result<Exit, Failure> {
@@ -76,12 +85,7 @@ pub(super) async fn remove(name: &str, change: &ChangeArguments) -> Result<Exit,
     })
 }
 
-async fn put(
-    name: &str,
-    arguments: &UserArguments,
-    asks: bool,
-    done: &str,
-) -> Result<Exit, Failure> {
+async fn put(name: &str, arguments: &UserArguments, asks: bool) -> Result<Confirmation, Failure> {
     let mut change = UserChange::default();
     if arguments.no_roles || !arguments.roles.is_empty() {
         change = change.with_roles(&arguments.roles);
@@ -93,11 +97,10 @@ async fn put(
         let remedy = "--new-password-file or --no-password";
         change = change.with_password(secret::new_password(name, file, remedy)?);
     }
-    let connection = &arguments.connection;
-    let receipt = connection
+    arguments
+        .connection
         .ask(async |client| client.change_accounts(AccountChange::PutUser(name, &change)).await)
-        .await?;
-    Ok(receipt::print(connection, &format!("user {name:?} is {done}"), &receipt))
+        .await
 }
 
 async fn existing(name: &str, connection: &Connection) -> Result<User, Failure> {
@@ -113,7 +116,7 @@ fn is_external(name: &str) -> bool {
     name.starts_with("jwt:")
 }
 
-fn print_table(users: &[User]) -> std::io::Result<()> {
+fn table(users: &[User]) -> String {
     let mut table = output::unbroken_table(["USER", "PASSWORD", "ROLES"]);
     for user in users {
         let password = if user.has_password { "yes" } else { "no" };
@@ -123,5 +126,5 @@ fn print_table(users: &[User]) -> std::io::Result<()> {
             output::list(&user.roles),
         ]);
     }
-    output::print_table(table)
+    output::table_text(table)
 }

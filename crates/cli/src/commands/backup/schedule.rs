@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringfort_backup::{format_time, now_ms};
-use ringfort_status::backups::{BackupsView, Schedule};
+use ringfort_status::backups::{BackupsView, Schedule, ScheduleUpdate};
 use ringfort_types::format_duration;
 use serde_json::json;
 
@@ -13,22 +13,19 @@ use crate::output::{self, Format, span};
 
 pub(super) async fn run(arguments: &ScheduleArguments) -> Result<Exit, Failure> {
     let &ScheduleArguments { every, start, keep, continuous, on, off, ref connection } = arguments;
-    let mut record: BackupsView =
-        connection.ask(async |client| client.document("/v1/backup/schedule").await).await?;
-    if on || off || every.is_some() || start.is_some() || keep.is_some() || continuous.is_some() {
-        let present = record.schedule.unwrap_or_default();
-        let schedule = Schedule {
-            enabled: !off,
-            every_ms: every.map_or(present.every_ms, |every| {
-                u64::try_from(every.as_millis()).unwrap_or(u64::MAX)
-            }),
-            start_ms: start.unwrap_or(present.start_ms),
-            keep: keep.unwrap_or(present.keep),
-            continuous: continuous.unwrap_or(present.continuous),
-        };
-        schedule.check().map_err(Failure::usage)?;
-        record = connection.ask(async |client| client.put_schedule(&json!(schedule)).await).await?;
-    }
+    let update = ScheduleUpdate {
+        enabled: (on || off).then_some(on),
+        every_ms: every.map(|every| u64::try_from(every.as_millis()).unwrap_or(u64::MAX)),
+        start_ms: start,
+        keep,
+        continuous,
+    };
+    update.applied_to(None).check().map_err(Failure::usage)?;
+    let record: BackupsView = if update == ScheduleUpdate::default() {
+        connection.ask(async |client| client.document("/v1/backup/schedule").await).await?
+    } else {
+        connection.ask(async |client| client.update_schedule(&json!(update)).await).await?
+    };
     match connection.output {
         Format::Json => output::print_answer(&json!(record)),
         Format::Table => output::print_answer(&text(&record)),
@@ -62,12 +59,7 @@ pub(in crate::commands) fn summary(record: &BackupsView) -> String {
             ),
         }
     });
-    let schedule = record.active().map_or("not scheduled".into(), |schedule| {
-        let every = format_duration(Duration::from_millis(schedule.every_ms));
-        let (hour, minute) = (schedule.start_ms / 3_600_000, schedule.start_ms / 60_000 % 60);
-        let kind = if schedule.continuous { "continuous, with a full backup " } else { "" };
-        format!("{kind}every {every} from {hour:02}:{minute:02} UTC, keeping {}", schedule.keep)
-    });
+    let schedule = record.active().map_or("not scheduled".into(), settings);
     let none = if record.losses.is_some() || record.last_scheduled.is_some() {
         "there is no good backup"
     } else {
@@ -85,8 +77,18 @@ pub(in crate::commands) fn summary(record: &BackupsView) -> String {
     lines.join("\n")
 }
 
+fn settings(schedule: Schedule) -> String {
+    let every = format_duration(Duration::from_millis(schedule.every_ms));
+    let (hour, minute) = (schedule.start_ms / 3_600_000, schedule.start_ms / 60_000 % 60);
+    let kind = if schedule.continuous { "continuous, with a full backup " } else { "" };
+    format!("{kind}every {every} from {hour:02}:{minute:02} UTC, keeping {}", schedule.keep)
+}
+
 fn text(record: &BackupsView) -> String {
     let (mut lines, now_ms) = (vec![summary(record)], now_of(record));
+    lines.extend(record.schedule.filter(|schedule| !schedule.enabled).map(|schedule| {
+        format!("off until you run `ringfort backup schedule --on`: {}", settings(schedule))
+    }));
     lines.extend(record.last_good.as_ref().map(|good| format!("last good: {}", good.name)));
     let by_hand = record.last_good.as_ref().filter(|good| good.is_manual && !good.is_continuous);
     lines.extend(by_hand.map(|_| {

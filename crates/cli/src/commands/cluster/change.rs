@@ -25,9 +25,22 @@ pub(super) async fn set(arguments: &SetArguments) -> Result<Exit, Failure> {
         return show_settings(change).await;
     }
     let client = change.connection.client()?;
-    let call = async || client.change_settings(&request, change.dry_run).await;
-    let outcome = change.connection.call(&client, call).await?;
-    print_outcome(change, &outcome)?;
+    let call = async || client.update_settings(&request, change.dry_run).await;
+    match (change.connection.call(&client, call).await?, change.connection.output) {
+        ((outcome, None), _) => print_outcome(change, &outcome)?,
+        ((outcome, Some(all)), Format::Json) => {
+            let mut answer = document(&outcome);
+            answer["settings"] = json!(all);
+            output::print_answer(&answer);
+        }
+        ((outcome, Some(all)), Format::Table) => {
+            output::print_answer(&format!(
+                "{}\n{}",
+                text(&outcome),
+                settings::text(&all).trim_end()
+            ));
+        }
+    }
     Ok(Exit::Done)
 }
 

@@ -54,6 +54,11 @@ fn a_change_sends_only_what_was_given_and_names_unreachable_nodes() {
         ("user set a --no-roles --token-file /dev/stdin", json!({"roles": []})),
         ("user set a --no-password", json!({"password": null})),
         ("role set r --read= --allow auth,metrics", json!({"grants": grants})),
+        ("role set r --allow auth --replace", json!({"grants": [{"allow": ["auth"]}]})),
+        (
+            "role set r --allow auth --keep-others",
+            json!({"grants": [{"allow": ["auth"]}, {"prefix_b64": "/wo=", "allow": ["read"]}]}),
+        ),
         ("user remove jwt:new --yes", Value::Null),
     ] {
         let (ran, changes) = auth(line);
@@ -80,7 +85,7 @@ fn nothing_is_changed_by_mistake() {
     {
         unchanged(line, 1);
     }
-    for line in ["enable", "user add new", "user set a", "role set r"] {
+    for line in ["enable", "user add new", "user set a", "role set r", "role set r --allow auth"] {
         unchanged(line, 2);
     }
 }

@@ -117,6 +117,9 @@ fn a_schedule_needs_a_target_on_some_node() {
     let warning = "warning: no node has the setting backup.target";
     assert!(shell.ok("backup schedule --continuous").text().contains(warning));
     assert!(!shell.ok("backup schedule --off").text().contains(warning));
+    let schedule = shell.ok("backup schedule --keep 3 -o json").json()["schedule"].take();
+    assert_eq!([&schedule["enabled"], &schedule["continuous"]], [false, true]);
+    assert!(shell.ok("backup schedule").text().contains("keeping 3"));
     let directory = home.path().join("b");
     nodes.node_mut(1).kill().unwrap();
     let with_target = |options: ringfort_testkit::ServerOptions| {
@@ -124,7 +127,7 @@ fn a_schedule_needs_a_target_on_some_node() {
     };
     nodes.node_mut(1).restart_with(with_target).unwrap();
     until("the schedule", || {
-        let set = shell.run("backup schedule --continuous");
+        let set = shell.run("backup schedule --on");
         set.code == 0 && !set.text().contains(warning)
     });
     until("a backup", || shell.ok("cluster status").text().contains("backup is at most"));

@@ -53,7 +53,7 @@ fn a_narrowed_role_ends_waiting_requests_and_hides_remembered_answers() {
     assert_eq!(increments(), [200; 2]);
     let waiting = Waiting::start(&client);
 
-    root.ok("auth role set app --write=");
+    root.ok("auth role set app --replace --write=");
     for line in ["kv put idle secret", "publish idle secret", "stream add idle secret"] {
         root.ok(line);
     }
@@ -81,7 +81,7 @@ fn a_narrowed_role_stops_locks_backups_imports_and_mirrors() {
     until("the contender", || contender.log_text().contains("waiting"));
     app.ok("kv export keys.jsonl --prefix key");
 
-    root.ok("auth role set app --read other");
+    root.ok("auth role set app --replace --read other");
     root.ok("kv put key later");
     app.run("kv import keys.jsonl").exits(3).says("permission_denied");
     for mut process in [backup, holder, contender] {
@@ -95,7 +95,7 @@ fn a_narrowed_role_stops_locks_backups_imports_and_mirrors() {
     root.ok("backup restore b --prefix key --into restored");
     assert_eq!(root.ok("kv get restored").text(), "earlier");
 
-    root.ok("auth role set app --allow backup");
+    root.ok("auth role set app --replace --allow backup");
     until("the mirror to follow again", || mirror.ok("kv get key --stale").text() == "later");
 }
 
@@ -115,7 +115,7 @@ fn an_export_fails_if_its_role_is_narrowed_meanwhile() {
     let mut export = command.stdout(std::process::Stdio::piped()).spawn().unwrap();
     let mut rows = std::io::BufReader::new(export.stdout.take().unwrap()).lines();
     rows.next().unwrap().unwrap();
-    root.ok("auth role set app --read kept/");
+    root.ok("auth role set app --replace --read kept/");
     assert!(rows.count() < 20);
     assert_eq!(export.wait().unwrap().code(), Some(3));
 }

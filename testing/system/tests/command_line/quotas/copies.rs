@@ -73,6 +73,7 @@ fn a_recovery_pauses_a_cache_until_it_is_set_again() {
     shell.ok(&format!("cluster recover --yes --data-dir {}", nodes.node(0).data_dir().display()));
     nodes.spawn(0).unwrap();
     nodes.await_ready(0).unwrap();
+    shell.ok("quota set pages --limit 2MiB");
     assert_eq!(shell.of_quotas("state"), json!(["paused"]));
     assert!(shell.run("doctor -o json").text().contains("cache_paused"));
     until("the usage to be known", || shell.run(CACHE).code == 0);

@@ -53,6 +53,15 @@ fn quotas_are_set_shown_and_deleted_through_a_router() {
         assert!(metrics.contains(&format!("ringfort_quota_{line}\n")), "{line}");
     }
 
+    let settings = |flags: &str| {
+        let quota = shell.ok(&format!("quota set pages {flags} -o json")).json();
+        json!([quota["limit_bytes"], quota["when_full"]])
+    };
+    assert_eq!(settings("--limit 2MiB"), json!([2 << 20, "evict"]));
+    shell.run("quota set pages --limit none").says("--no-evict");
+    assert_eq!(settings("--prefix pages/ --no-evict"), json!([2 << 20, "refuse"]));
+    assert_eq!(settings("--limit none"), json!([null, "refuse"]));
+
     shell.ok("quota delete shop");
     assert_eq!(node.of_quotas("name"), json!(["pages"]));
     shell.run("quota delete shop").exits(1);

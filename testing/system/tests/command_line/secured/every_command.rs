@@ -108,7 +108,7 @@ const CONNECTING: &[(&str, &str, Needs, i32)] = &[
     ("auth whoami", "", Identity, 0),
     ("auth token", "", Password, 0),
     ("auth role add", "r --read a/", Permission, 0),
-    ("auth role set", "r --write a/ --allow metrics", Permission, 0),
+    ("auth role set", "r --replace --write a/ --allow metrics", Permission, 0),
     ("auth role show", "r", Permission, 0),
     ("auth role list", "", Permission, 0),
     ("auth user add", "u --no-password", Permission, 0),

@@ -11,6 +11,7 @@ fn a_cache_needs_write_and_a_tenant_sees_only_its_own_quotas() {
     let cache = "quota set pages --prefix pages/ --limit 1000000GiB --evict";
     secured.run(APP, cache).exits(3).says("write");
     secured.run(ROOT, cache).exits(0);
+    secured.run(APP, "quota set pages --limit 1MiB").exits(3).says("write");
     secured.run(APP, "quota delete pages").exits(3).says("write");
     secured.run(APP, "quota set shop --prefix shop/").exits(0);
     until("the audit line", || secured.server.log_text().contains("set the cache"));
@@ -20,6 +21,6 @@ fn a_cache_needs_write_and_a_tenant_sees_only_its_own_quotas() {
         ["quotas", "warnings"].map(|member| list[member].as_array().unwrap().len())
     };
     assert_eq!(counts(), [2, 1]);
-    secured.run(ROOT, "auth role set app --read shop/ --read pages/own/").exits(0);
+    secured.run(ROOT, "auth role set app --replace --read shop/ --read pages/own/").exits(0);
     assert_eq!(counts(), [1, 0]);
 }

@@ -209,8 +209,8 @@ pub(super) const BACKUP: RouteInfo = post("/v1/backup", Permission::Verb(Verb::B
 pub(super) const SCHEDULE: RouteInfo = RouteInfo {
     path: "/v1/backup/schedule",
     permission: FOR_CLUSTER,
-    allow: "GET, HEAD, PUT",
-    methods: &[("GET", &[]), ("HEAD", &[]), ("PUT", &[])],
+    allow: "GET, HEAD, PUT, PATCH",
+    methods: &[("GET", &[]), ("HEAD", &[]), ("PUT", &[]), ("PATCH", &[])],
 };
 
 pub(super) const MIRROR: RouteInfo = RouteInfo {
@@ -221,8 +221,12 @@ pub(super) const MIRROR: RouteInfo = RouteInfo {
 };
 
 pub(super) const QUOTAS: RouteInfo = get("/v1/quotas", Permission::Identity, PLAIN);
-pub(super) const QUOTA: RouteInfo =
-    RouteInfo { path: "/v1/quotas/{name}", permission: FOR_CLUSTER, ..GROUP };
+pub(super) const QUOTA: RouteInfo = RouteInfo {
+    path: "/v1/quotas/{name}",
+    permission: FOR_CLUSTER,
+    allow: "PUT, PATCH, DELETE",
+    methods: &[("PUT", &[]), ("PATCH", &[]), ("DELETE", &[])],
+};
 
 pub(super) const DELETE_RANGE: RouteInfo = post("/v1/delete", Permission::Keys);
 pub(super) const SESSIONS: RouteInfo = post("/v1/sessions", Permission::Identity);

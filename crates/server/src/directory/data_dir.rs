@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
+use crate::directory::nested_data;
 use crate::storage::disk_cow;
 
 /// The file in the data directory that exists while the cluster has authentication on. The check of the configuration looks for it.
@@ -41,6 +42,9 @@ pub enum DataDirError {
         /// ` (process 123)`, as far as it is known.
         holder: String,
     },
+    /// It is new, and the data of another node lies just below or above it.
+    #[error("{0}")]
+    Misplaced(String),
 }
 
 /// The lock on a data directory, until it is dropped.
@@ -53,6 +57,9 @@ impl DataDir {
     /// Creates the directory durably if it does not exist, closes it to other users, and locks it.
     pub(crate) fn hold(path: &Path) -> Result<Self, DataDirError> {
         let unusable = |source| DataDirError::Unusable { path: path.to_owned(), source };
+        if let Some(reason) = nested_data::refusal(path) {
+            return Err(DataDirError::Misplaced(reason));
+        }
         make(path).map_err(unusable)?;
         disk_cow::prepare(path);
         let lock_path = path.join(LOCK);

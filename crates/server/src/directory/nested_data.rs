@@ -1,4 +1,4 @@
-//! Warns about data that lies just below or above a data directory, as `ringfort dev` leaves it. A node would silently start without it.
+//! Finds data that lies just below or above a data directory, as `ringfort dev` leaves it. A node would not serve that data.
 
 use std::path::{Path, PathBuf};
 
@@ -7,12 +7,16 @@ use crate::directory::identity;
 /// The nodes of `ringfort dev` have the directories `n0` to `n9`.
 const DEV_NODES: usize = 10;
 
+/// Why a new node must not start in a directory. A node that already has data there starts with the [`warning`].
+pub(crate) fn refusal(data_dir: &Path) -> Option<String> {
+    warning(data_dir).filter(|_| !has_node(data_dir))
+}
+
 /// The warning about a data directory, if there is one. The directory need not exist yet.
 pub(crate) fn warning(data_dir: &Path) -> Option<String> {
     let of_dev = |parent: &Path| -> Vec<PathBuf> {
         (0..DEV_NODES).map(|node| parent.join(format!("n{node}"))).collect()
     };
-    let has_node = |path: &Path| path.join(identity::FILE).is_file();
     let directory = data_dir.display();
     if let Some(below) = of_dev(data_dir).into_iter().find(|path| has_node(path)) {
         return Some(format!(
@@ -31,9 +35,30 @@ pub(crate) fn warning(data_dir: &Path) -> Option<String> {
     })
 }
 
+fn has_node(path: &Path) -> bool {
+    path.join(identity::FILE).is_file()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::directory::data_dir::{DataDir, DataDirError};
+
+    #[test]
+    fn no_empty_node_starts_beside_the_data_of_another_node() {
+        for (used, empty) in [("d/n0", "d"), ("d", "d/n0")] {
+            let home = tempfile::tempdir().unwrap();
+            let [used, empty] = [used, empty].map(|name| home.path().join(name));
+            let fill = |path: &Path| {
+                std::fs::create_dir_all(path).unwrap();
+                std::fs::write(path.join(identity::FILE), "").unwrap();
+            };
+            fill(&used);
+            assert!(matches!(DataDir::hold(&empty), Err(DataDirError::Misplaced(_))));
+            fill(&empty);
+            assert!(DataDir::hold(&empty).is_ok() && DataDir::hold(&used).is_ok());
+        }
+    }
 
     #[test]
     fn data_below_and_above_is_named() {

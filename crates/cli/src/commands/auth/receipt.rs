@@ -7,13 +7,14 @@ use crate::arguments::Connection;
 use crate::exit::Exit;
 use crate::output::{self, Format};
 
-/// Prints a receipt. The change is done also if nodes are unreachable, because they cannot ignore it for long.
+/// Prints a receipt. The change is done also if nodes are unreachable, because they cannot ignore it for long. A mirror can, so
+/// the outcome of a revocation is unknown until the mirror has confirmed it.
 pub(super) fn print(connection: &Connection, done: &str, confirmation: &Confirmation) -> Exit {
     match connection.output {
         Format::Json => output::print_answer(&json!(confirmation)),
         Format::Table => output::say(&text(done, confirmation)),
     }
-    Exit::Done
+    if confirmation.mirror_lacking.is_empty() { Exit::Done } else { Exit::Unknown }
 }
 
 /// Prints a receipt with the whole user or role after the change: as the member `kind` of the document, or as a table.
@@ -46,8 +47,10 @@ pub(super) fn print_removal(
 ) -> Exit {
     let receipt = &confirmation.receipt;
     if receipt.deleted == Some(false) && !receipt.may_be_repeated {
-        print(connection, &format!("there is no {what}"), confirmation);
-        return Exit::No;
+        return match print(connection, &format!("there is no {what}"), confirmation) {
+            Exit::Done => Exit::No,
+            unconfirmed => unconfirmed,
+        };
     }
     print(connection, &format!("{what} is removed"), confirmation)
 }
@@ -72,7 +75,7 @@ fn text(done: &str, confirmation: &Confirmation) -> String {
     }
     if !mirror_lacking.is_empty() {
         text += &format!(
-            "\nwarning: the mirror at {} has not confirmed this change, and may still allow what was revoked. If `ringfort mirror status` there shows that it does not follow, make the change there too: `ringfort auth enable`, or `ringfort auth user remove` for each affected user",
+            "\nthe mirror at {} has not confirmed this change, and may still allow what was revoked. If `ringfort mirror status` there shows that it does not follow, make the change there too: `ringfort auth enable`, or `ringfort auth user remove` for each affected user",
             output::list(mirror_lacking)
         );
     }

@@ -42,8 +42,9 @@ fn a_receipt_names_a_mirror_that_lacks_it_and_the_user_can_be_shut_out_there() {
 
     west.ok("mirror stop");
     let mirror = url(west.ports[0]);
-    assert_eq!(east.ok("auth user remove ada --yes -o json").json()["mirror_lacking"][0], mirror);
-    east.run("auth user remove ada --yes").says(&format!("the mirror at {mirror}"));
+    let receipt = east.run("auth user remove ada --yes -o json").exits(4).json();
+    assert_eq!(receipt["mirror_lacking"][0], mirror);
+    east.run("auth user remove ada --yes").exits(4).says(&format!("the mirror at {mirror}"));
     for user in ["ada", "bob"] {
         assert!(reads(user));
         let receipt = west.ok(&format!("auth user remove {user} --yes -o json")).json();
@@ -81,5 +82,5 @@ fn turning_authentication_on_and_restoring_users_name_a_mirror_that_lacks_the_ch
     let warning = format!("the mirror at {}", pair.to_west.url());
     pair.east.ok("backup restore b --into copy/ --with-users --yes").says(&warning);
     std::fs::write(home.path().join("password"), "the password of root").unwrap();
-    pair.east.ok("auth enable --password-file password").says(&warning);
+    pair.east.run("auth enable --password-file password").exits(4).says(&warning);
 }

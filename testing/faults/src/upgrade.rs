@@ -42,7 +42,9 @@ pub(crate) fn run(site: &mut Site, campaign: &mut Campaign, old: &Path) -> Resul
 fn features_of(executable: &Path) -> Result<Features> {
     let output = Command::new(executable).arg("--version").output();
     let version = output.with_context(|| format!("cannot run {}", executable.display()))?.stdout;
-    Ok(if version.starts_with(b"ringfort 0.2.") { Features::Level5 } else { Features::Level6 })
+    let earlier = [("ringfort 0.2.", Features::Level5), ("ringfort 0.3.", Features::Level6)];
+    let found = earlier.into_iter().find(|(name, _)| version.starts_with(name.as_bytes()));
+    Ok(found.map_or(Features::All, |(_, features)| features))
 }
 
 fn released(options: ServerOptions, executable: &Path, features: Features) -> ServerOptions {

@@ -215,7 +215,7 @@ mod tests {
         let error = settings.check().unwrap_err();
         assert_eq!(error, SettingsError::FeatureLevel(newer));
         assert!(
-            error.to_string().contains("supports levels 1 to 7; start a newer version"),
+            error.to_string().contains("supports levels 1 to 8; start a newer version"),
             "{error}"
         );
     }

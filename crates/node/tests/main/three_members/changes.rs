@@ -14,8 +14,8 @@ use ringfort_types::{BootId, Epoch, FeatureLevel, Monotonic, NodeId, NodeNumber}
 use super::{BEHIND, Members, all_led, one_behind};
 use crate::control::{SHARDS, formation};
 
-/// The highest level that version 0.3.0 supports.
-const PREVIOUS: FeatureLevel = FeatureLevel(6);
+/// The highest level that version 0.4.0 supports.
+const PREVIOUS: FeatureLevel = FeatureLevel(7);
 
 fn id(node: u16) -> NodeId {
     NodeId::parse(&format!("n{node}")).unwrap()
@@ -69,11 +69,8 @@ fn the_previous_release_reads_all_that_is_written_until_the_upgrade_is_finished(
     let moves_max = SettingsChange { moves_max: Some(7), ..SettingsChange::default() };
     members.command(Command::Set(moves_max), false).unwrap();
     members.command(set_zone(), false).unwrap();
-    let events = SettingsChange { keyspace_events: Some(0xff), ..SettingsChange::default() };
-    let reason = members.command(Command::Set(events), false).unwrap_err().reason;
-    assert!(reason.contains("cluster upgrade finish"), "{reason}");
     let plan = members.command(Command::FinishUpgrade, true).unwrap();
-    assert!(plan.detail.contains("rises from 6 to 7"), "{}", plan.detail);
+    assert!(plan.detail.contains("rises from 7 to 8"), "{}", plan.detail);
     assert_eq!(members.write_everywhere(), SHARDS as usize);
     members.pass_seconds(5);
     assert!(!members.has_closed_shards());
@@ -93,8 +90,16 @@ fn the_previous_release_reads_all_that_is_written_until_the_upgrade_is_finished(
 }
 
 #[test]
+fn keyspace_events_need_their_level() {
+    let mut members = held(2, false);
+    let events = SettingsChange { keyspace_events: Some(0xff), ..SettingsChange::default() };
+    let reason = members.command(Command::Set(events), false).unwrap_err().reason;
+    assert!(reason.contains("cluster upgrade finish"), "{reason}");
+}
+
+#[test]
 fn quotas_need_their_level_and_a_late_repetition_revives_no_removed_quota() {
-    let mut members = held(2, true);
+    let mut members = held(2, false);
     let quota = Quota { name: "a".into(), prefix: "a/".into(), ..Quota::default() };
     let set = Command::Quotas(Quotas::default().changed(&QuotaChange::Set(quota)).unwrap());
     let reason = members.command(set.clone(), false).unwrap_err().reason;
@@ -113,7 +118,7 @@ fn quotas_need_their_level_and_a_late_repetition_revives_no_removed_quota() {
 
 #[test]
 fn a_cordon_needs_its_level_and_outlasts_other_changes_of_its_node() {
-    let mut members = held(3, true);
+    let mut members = held(3, false);
     let cordon = |is_cordoned| Command::Cordon { node: id(2), is_cordoned };
     let reason = members.command(cordon(true), false).unwrap_err().reason;
     assert!(reason.contains("needs feature level 7"), "{reason}");

@@ -13,7 +13,7 @@ fn a_cluster_of_one_tells_the_truth_about_itself() {
     // A busy machine is shown as a problem of the node for a while.
     let status = wait_until("a status without problems", Duration::from_secs(120), || {
         let status = target.run(&["cluster", "status"]).exits(0);
-        let has_level = status.text().contains("\nfeature level 7\n");
+        let has_level = status.text().contains("\nfeature level 8\n");
         Ok((has_level && !status.text().contains("\na: it")).then_some(status))
     })
     .unwrap();

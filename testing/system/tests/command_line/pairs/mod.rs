@@ -22,7 +22,7 @@ use probes::{ALL_HANDLES, Handle, Probes, check_login, read, write};
 use ringfort_testkit::command_line::executable;
 use waiting::Waiting;
 
-/// The executable of an earlier release, with which the tests of rolling upgrades begin. Without one, they hold this build at feature level 6.
+/// The executable of an earlier release, with which the tests of rolling upgrades begin. Without one, they hold this build at feature level 7.
 pub(super) fn earlier_executable() -> Option<PathBuf> {
     std::env::var_os("RINGFORT_TEST_EARLIER_BINARY").map(PathBuf::from)
 }
@@ -133,20 +133,17 @@ fn features_continue_after_a_rolling_upgrade() {
     .unwrap();
     let shell = Shell::new(home.path(), nodes.ports());
     let level = || read(&shell, "cluster")["upgrade"]["feature_level"].as_u64();
-    until("the earlier feature level", || matches!(level(), Some(5 | 6)));
+    until("the earlier feature level", || level() == Some(7));
     let probes = Probes::set_up(&shell);
+    tenants::set_up(&shell);
     start_backups(&shell);
     let mirror = Mirror::start(&shell);
     for node in 0..3 {
-        if node == 2 {
-            tenants::check_refusals(&shell);
-        }
         let node = nodes.node_mut(node);
         assert!(node.terminate().unwrap().success());
         node.restart_with(|options| options.binary(executable()).unset(HOLD)).unwrap();
     }
     nodes.await_feature_level().unwrap();
-    tenants::set_up(&shell);
     assert_eq!(probes.check(&shell), ALL_HANDLES);
     tenants::check(&shell, "active");
     probes.grow(&shell);

@@ -4,7 +4,7 @@
 
 use serde_json::{Value, json};
 
-use super::probes::{attempt, column, read, send, write};
+use super::probes::{column, read, send, write};
 use crate::command_line::backup::support::{Shell, until};
 
 const QUOTA: &str = "quota set shop --prefix t.shop/ --limit 4KiB --timeout 60s";
@@ -25,15 +25,6 @@ pub(super) fn set_up(shell: &Shell<'_>) {
     let receipts = column(&claim(shell), "receipt");
     write(shell, &format!("{GROUP}/release"), &json!({"receipts": receipts, "error": "broken"}));
     write(shell, &format!("{GROUP}/discard"), &json!({"ids": [3]}));
-}
-
-/// Checks that a cluster at feature level 6 refuses these features, and cordons.
-pub(super) fn check_refusals(shell: &Shell<'_>) {
-    for line in [QUOTA, CACHE, "cluster cordon n0"] {
-        shell.run(line).exits(3).says("upgrade");
-    }
-    let refusal = attempt(shell, "streams/p.jobs/groups/g/retry", &json!({"all": true}));
-    assert_eq!(refusal.status, 409, "{}", refusal.text());
 }
 
 /// Checks the usage and the jobs, and retries the dead jobs. `cache_state` is `active` or `paused`.

@@ -19,13 +19,13 @@ fn await_status(target: &Target, holds: impl Fn(&str) -> bool) -> String {
 #[test]
 fn a_held_upgrade_survives_a_restart_and_ends_by_the_command() {
     let mut target = Target::with(|options| options.set("cluster.hold_upgrade", "true"));
-    await_status(&target, |text| text.contains("feature level 6 of 7"));
+    await_status(&target, |text| text.contains("feature level 7 of 8"));
     assert!(target.server.terminate().unwrap().success());
     target.server.spawn().unwrap();
     target.server.await_ready().unwrap();
     target.run(&["cluster", "upgrade", "finish"]).exits(2).says("confirm with --yes");
     let plan = target.run(&["cluster", "upgrade", "finish", "--dry-run"]).exits(0);
-    assert!(plan.text().contains("from 6 to 7"), "{plan:?}");
+    assert!(plan.text().contains("from 7 to 8"), "{plan:?}");
     let status = target.run(&["cluster", "status"]).exits(0);
     assert!(
         status.text().contains("held by a until `ringfort cluster upgrade finish`"),
@@ -34,13 +34,13 @@ fn a_held_upgrade_survives_a_restart_and_ends_by_the_command() {
 
     target.run(&["cluster", "upgrade", "finish", "--yes"]).exits(0);
     let status = target.run(&["cluster", "status", "-o", "json"]).exits(0).json();
-    assert_eq!(status["upgrade"]["feature_level"], 7, "{status}");
+    assert_eq!(status["upgrade"]["feature_level"], 8, "{status}");
     assert_eq!(status["nodes"][0]["version"], ringfort_server::VERSION);
     wait_until("the log to say that the way back has closed", Duration::from_secs(60), || {
         Ok(target
             .server
             .log_text()
-            .contains("rose from 6 to 7: there is no way back")
+            .contains("rose from 7 to 8: there is no way back")
             .then_some(()))
     })
     .unwrap();

@@ -100,7 +100,7 @@ impl Probes {
         )
     }
 
-    pub(super) fn check_at_level_6(self) -> Result<()> {
+    fn check_at_level_6(self) -> Result<()> {
         assert_eq!(self.database().audit(), STEPS);
         assert!(!self.pushed()?.is_empty());
         self.push_together(|| ())?;

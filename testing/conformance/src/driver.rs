@@ -196,7 +196,7 @@ impl Inbox {
     }
 }
 
-/// Changes the strings that are bytes, and drops members that are `null`.
+/// Changes the strings that are bytes, and drops members that are `null`, except conditions.
 fn convert(
     value: &mut Value,
     has_bytes: bool,
@@ -209,7 +209,7 @@ fn convert(
             items.iter_mut().try_for_each(|item| convert(item, false, is_bytes, change))?;
         }
         Value::Object(members) => {
-            members.retain(|_, member| !member.is_null());
+            members.retain(|name, member| !member.is_null() || name.starts_with("if_"));
             for (name, member) in members {
                 convert(member, is_bytes(name), is_bytes, change)?;
             }

@@ -94,7 +94,7 @@ fn selected(
 ) -> impl Iterator<Item = (String, &'static Scenario, bool)> {
     let runs = ALL.iter().flat_map(|scenario| [(scenario, false), (scenario, true)]);
     runs.filter(move |(scenario, is_routed)| match scenario.kind {
-        _ if language == Language::Cli && !scenario.name.contains("consumer") => false,
+        _ if language == Language::Cli && !has_command_line(scenario) => false,
         Kind::Both | Kind::Kills => true,
         Kind::Direct | Kind::Waits => !is_routed,
         Kind::Hangs => !is_routed && !matches!(language, Language::Rust | Language::Cli),
@@ -106,6 +106,10 @@ fn selected(
         (format!("{}{}", it.name, if is_routed { " (router)" } else { "" }), it, is_routed)
     })
     .filter(move |(name, ..)| name.contains(only))
+}
+
+fn has_command_line(scenario: &Scenario) -> bool {
+    ["consumer", "safe_defaults"].iter().any(|word| scenario.name.contains(word))
 }
 
 #[derive(Default)]

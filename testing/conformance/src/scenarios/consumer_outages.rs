@@ -55,22 +55,34 @@ pub(super) fn silence_from_the_start(scene: &Scene<'_>) -> Result<()> {
     consumer.stop()
 }
 
-/// First the group is deleted under a running handler, and then the stream.
+/// The group is deleted under a running handler, and then the stream under the handler of a second consumer.
 pub(super) fn deletions(scene: &Scene<'_>) -> Result<()> {
     let (queue, client) = (Queue::with_jobs(scene, 1)?, scene.client()?);
-    let delete = |suffix: &str| {
+    for suffix in ["/groups/workers", ""] {
+        let consumer = Consumer::start(scene, &client, &queue, json!({"lease_ms": 6000}))?;
+        consumer.expect(&["delivery 1 1"])?;
         let answer = HttpClient::new(scene.ports[0]).call("DELETE", &(queue.path() + suffix))?;
         assert_eq!(answer.json()["deleted"], true);
-        anyhow::Ok(())
-    };
-    let consumer = Consumer::start(scene, &client, &queue, json!({"lease_ms": 6000}))?;
+        queue.append()?;
+        consumer.expect(&["lease_lost 1"])?;
+        let end = consumer.expect_end()?;
+        assert!(end["error"].to_string().contains("deleted"), "{end}");
+        assert_eq!(queue.numbers()?, None);
+    }
+    Ok(())
+}
+
+/// The stream is deleted, and its group is configured again before the consumer's next claim.
+pub(super) fn replaced_stream(scene: &Scene<'_>) -> Result<()> {
+    let (queue, client) = (Queue::with_jobs(scene, 1)?, scene.client()?);
+    let consumer = Consumer::start(scene, &client, &queue, json!({"lease_ms": 600_000}))?;
     consumer.expect(&["delivery 1 1"])?;
-    delete("/groups/workers")?;
-    consumer.expect(&["lease_lost 1", "delivery 1 1"])?;
-    delete("")?;
-    consumer.expect(&["lease_lost 1"])?;
+    let answer = HttpClient::new(scene.ports[0]).call("DELETE", &queue.path())?;
+    assert_eq!(answer.json()["deleted"], true);
+    queue.call("configure_group", json!({}))?;
     queue.append()?;
-    consumer.expect(&["stream_replaced", "delivery 1 1"])?;
+    consumer.succeed(1)?;
+    consumer.expect(&["ack_refused 1", "stream_replaced", "delivery 1 1"])?;
     consumer.succeed(1)?;
     queue.reaches([0; 4])?;
     consumer.stop()

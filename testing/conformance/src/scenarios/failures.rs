@@ -38,10 +38,13 @@ pub(super) fn lost_answers(scene: &Scene<'_>) -> Result<()> {
     assert_eq!(lossy(json!({"op": "delete", "key": a}))?["deleted"], true);
     assert_eq!(proxy.faults(), 18);
     // A repeated get must not show the write that follows it.
-    let batch = lossy(
-        json!({"do": "batch", "ops": [{"op": "get", "key": n}, increment(&n)], "atomic": false}),
-    )?;
-    assert!(batch[0]["value"] == "0" || batch[0]["error"]["code"] == "unavailable", "{batch}");
+    proxy.disturb_writes([Fault::LoseAnswer, Fault::LoseAnswer]);
+    let ops = json!([{"op": "get", "key": n}, increment(&n)]);
+    let sent = client.send(json!({"do": "batch", "ops": ops, "atomic": false}))?;
+    match scene.driver.answer(sent)? {
+        Ok(results) => assert_eq!(results[0]["value"], "0"),
+        Err(error) => assert_eq!(error["results"][0]["error"]["code"], "unavailable", "{error}"),
+    }
     // A remembered refusal ends the doubt.
     proxy.disturb_writes([Fault::LoseAnswer, Fault::LoseAnswer]);
     let refused = json!({"op": "put", "key": n, "value": "x", "if_exists": false});
@@ -62,11 +65,11 @@ pub(super) fn full_quota(scene: &Scene<'_>) -> Result<()> {
         Ok(quotas.any(|it| it["prefix"] == scene.prefix && it["state"] == "active").then_some(()))
     })?;
     let put = json!({"op": "put", "key": scene.key("a"), "value": "x".repeat(2000)});
-    let batch = client.ok(json!({"do": "batch", "ops": [put], "atomic": false}))?;
+    let batch = client.error(json!({"do": "batch", "ops": [put], "atomic": false}))?;
     let transaction = client.error(json!({"do": "txn", "checks": [], "ops": [put]}))?;
     // A second attempt would get another code.
     proxy.disturb_writes([Fault::None, Fault::refusal(403, "permission_denied")]);
-    for error in [&batch[0]["error"], &transaction, &client.error(put)?] {
+    for error in [&batch, &batch["results"][0]["error"], &transaction, &client.error(put)?] {
         assert_eq!(verdict(error), "storage_full not_applied");
         assert_eq!(error["cause_name"], "quota_exceeded");
     }

@@ -32,12 +32,11 @@ pub(super) fn streams(scene: &Scene<'_>) -> Result<()> {
     let (client, stream) = (scene.client()?, scene.key("jobs"));
     let read = |after: u64, wait_ms: u64| json!({"do": "read", "stream": stream, "after": after, "limit": 1, "wait_ms": wait_ms});
     assert_eq!(client.ok(read(0, 0))?, json!([]));
+    let append = |id| json!({"op": "append", "key": stream, "value": format!("job {id}")});
+    assert_eq!(client.ok(append(1))?["id"], 1);
     let waiting = client.send(read(1, 50_000))?;
-    for id in 1..=3 {
-        assert_eq!(
-            client.ok(json!({"op": "append", "key": stream, "value": format!("job {id}")}))?["id"],
-            id
-        );
+    for id in 2..=3 {
+        assert_eq!(client.ok(append(id))?["id"], id);
     }
     assert_eq!(client.result(waiting)?, json!([{"id": 2, "value": "job 2"}]));
     // The wait does not count towards the timeout.

@@ -17,6 +17,7 @@ mod messages;
 mod mirrors;
 mod queues;
 mod recovery;
+mod safe_defaults;
 mod transactions;
 mod watches;
 
@@ -28,7 +29,7 @@ pub(crate) struct Scenario {
     pub(crate) run: fn(&Scene<'_>) -> anyhow::Result<()>,
 }
 
-/// Where a scenario runs. The command line runs only the scenarios with `consumer` in their name.
+/// Where a scenario runs. The command line runs only the safe defaults, and the scenarios with `consumer` in their name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// Against the nodes, and through the router.
@@ -64,6 +65,7 @@ pub(crate) const ALL: &[Scenario] = scenarios![
     Direct configuration::urls,
     Files configuration::variables,
     Direct configuration::trace_context,
+    Both safe_defaults::table,
     Both keys::reads_and_writes,
     Both keys::conditions,
     Both keys::times_to_live,
@@ -115,6 +117,7 @@ pub(crate) const ALL: &[Scenario] = scenarios![
     Waits consumer_outages::failing_requests,
     Waits consumer_outages::silence_from_the_start,
     Waits consumer_outages::deletions,
+    Direct consumer_outages::replaced_stream,
     Direct consumer_outages::full_group,
     Direct consumer_outages::lasting_refusal,
     Both locks::exclusion,

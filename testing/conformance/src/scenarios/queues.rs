@@ -13,8 +13,8 @@ use crate::scene::{Scene, TIMEOUT, column};
 pub(super) fn deliveries(scene: &Scene<'_>) -> Result<()> {
     let queue = Queue::with_jobs(scene, 4)?;
     let configure = json!({"start": 2, "max_deliveries": 2, "backoff_ms": 600_000});
-    assert_eq!(queue.call("configure_group", configure.clone())?, true);
-    assert_eq!(queue.call("configure_group", configure)?, false);
+    assert_eq!(queue.call("configure_group", configure.clone())?["created"], true);
+    assert_eq!(queue.call("configure_group", configure)?["created"], false);
     let claimed = queue.claim(3)?;
     assert_eq!(column(&claimed, "id"), json!([2, 3, 4]));
     assert_eq!(column(&queue.call("pending", json!({}))?, "id"), json!([2, 3, 4]));

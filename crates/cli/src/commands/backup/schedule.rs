@@ -21,11 +21,17 @@ pub(super) async fn run(arguments: &ScheduleArguments) -> Result<Exit, Failure> 
         continuous,
     };
     update.applied_to(None).check().map_err(Failure::usage)?;
-    let record: BackupsView = if update == ScheduleUpdate::default() {
-        connection.ask(async |client| client.document("/v1/backup/schedule").await).await?
-    } else {
-        connection.ask(async |client| client.update_schedule(&json!(update)).await).await?
-    };
+    let mut record: BackupsView =
+        connection.ask(async |client| client.document("/v1/backup/schedule").await).await?;
+    if update != ScheduleUpdate::default() {
+        if update.enabled.is_none() && record.schedule.is_some_and(|schedule| !schedule.enabled) {
+            return Err(Failure::usage(
+                "the schedule is off, and nothing was changed. Add --on to make backups with these settings, or --off to only store them",
+            ));
+        }
+        record =
+            connection.ask(async |client| client.update_schedule(&json!(update)).await).await?;
+    }
     match connection.output {
         Format::Json => output::print_answer(&json!(record)),
         Format::Table => output::print_answer(&text(&record)),

@@ -117,7 +117,8 @@ fn a_schedule_needs_a_target_on_some_node() {
     let warning = "warning: no node has the setting backup.target";
     assert!(shell.ok("backup schedule --continuous").text().contains(warning));
     assert!(!shell.ok("backup schedule --off").text().contains(warning));
-    let schedule = shell.ok("backup schedule --keep 3 -o json").json()["schedule"].take();
+    shell.run("backup schedule --keep 3").exits(2).says("Add --on");
+    let schedule = shell.ok("backup schedule --keep 3 --off -o json").json()["schedule"].take();
     assert_eq!([&schedule["enabled"], &schedule["continuous"]], [false, true]);
     assert!(shell.ok("backup schedule").text().contains("keeping 3"));
     let directory = home.path().join("b");

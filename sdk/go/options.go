@@ -44,7 +44,7 @@ func TTL(ttl time.Duration) Option {
 
 // KeepTTL lets a put leave the deadline of its key as it is. Otherwise a put without [TTL] removes it.
 //
-// Without a condition, the put fails with [ErrPreconditionFailed] if the key is absent, so a key that has expired does not return for
+// Without a condition, the put fails with [ErrKeyNotFound] if the key is absent, so a key that has expired does not return for
 // ever. In a transaction, a check of the same key counts as a condition.
 func KeepTTL() Option {
 	return Option{kind: takesTTL | takesKeepTTL, name: "KeepTTL", member: `,"ttl":"keep"`}

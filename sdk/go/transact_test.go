@@ -90,8 +90,8 @@ func TestKeepTTLOfAnAbsentKeyIsNoConflict(t *testing.T) {
 		})
 	})
 	next().results(absent)
-	next().reply(412, `{"code":"precondition_failed","outcome":"not_applied","current_version":0,"failed_op":0,"key_b64":"Yg=="}`)
-	expect(t, within(t, done), "precondition_failed not_applied")
+	next().reply(404, `{"code":"key_not_found","outcome":"not_applied","current_version":0,"failed_op":0,"key_b64":"Yg=="}`)
+	expect(t, within(t, done), "key_not_found not_applied")
 }
 
 func TestALaterWriteOfAKeyKeepsTheConditionOfTheEarlierOne(t *testing.T) {

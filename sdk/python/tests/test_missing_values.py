@@ -14,7 +14,7 @@ from ringfort import (
     Increment,
     InvalidArgumentError,
     Item,
-    PreconditionFailedError,
+    KeyNotFoundError,
     Put,
 )
 from tests.server import ABSENT, STORED, Server, refusal, results
@@ -77,9 +77,9 @@ def test_if_unchanged_covers_an_absent_key() -> None:
 def test_transact_does_not_repeat_a_put_that_finds_no_ttl_to_keep(
     server: Server, client: Client
 ) -> None:
-    absent = refusal("precondition_failed") | {"failed_op": 0, "current_version": 0}
-    server.others = [(412, absent)]
-    with pytest.raises(PreconditionFailedError) as raised:
+    absent = refusal("key_not_found") | {"failed_op": 0, "current_version": 0}
+    server.others = [(404, absent)]
+    with pytest.raises(KeyNotFoundError) as raised:
         client.transact(lambda txn: txn.put("a", "", keep_ttl=True))
     assert (raised.value.key, len(server.requests)) == (b"a", 1)
 

@@ -64,7 +64,7 @@ export interface AppendSettings extends Expiry {
 export interface PutSettings extends Condition, Expiry {
   /**
    * Leaves the deadline of the key as it is. Without a condition, or a check of the key in the same
-   * transaction, an absent key is `precondition_failed`.
+   * transaction, an absent key is `key_not_found`.
    */
   keepTtl?: boolean;
 }

@@ -128,10 +128,10 @@ test("other missing values that would widen a call or lose data are refused", as
 });
 
 test("transact fails at once if keepTtl finds no key", async () => {
-  const absent = { ...refusal("precondition_failed", 412), failed_op: 0, current_version: 0 };
-  const { client, seen } = mock(() => Response.json(absent, { status: 412 }));
+  const absent = { ...refusal("key_not_found", 404), failed_op: 0, current_version: 0 };
+  const { client, seen } = mock(() => Response.json(absent, { status: 404 }));
   const done = client.transact((txn) => txn.put("k", "", { keepTtl: true }));
-  await assert.rejects(done, { code: "precondition_failed", currentVersion: 0 });
+  await assert.rejects(done, { code: "key_not_found", currentVersion: 0 });
   assert.equal(seen.length, 1);
 });
 

@@ -39,9 +39,11 @@ pub(crate) fn prepare(operation: &mut Operation, checks: &[Operation]) -> Result
     Ok(is_needed)
 }
 
-/// Explains the failure of a condition that the client has not written.
+/// Reports the failure of a condition that the client has not written as an absent key, because programs expect failed conditions, and
+/// pass over them.
 pub(crate) fn explain(refusal: &mut Refusal) {
     if refusal.code == Code::PreconditionFailed {
+        refusal.code = Code::KeyNotFound;
         refusal.detail = "the key does not exist, so it has no time to live to keep. To create the key, put it with a time to live, or \
             without ttl=keep (keep_ttl) if it should never expire"
             .into();

@@ -24,6 +24,7 @@ from ringfort import (
     HistoryGoneError,
     Increment,
     InvalidArgumentError,
+    KeyNotFoundError,
     LockHeldError,
     PreconditionFailedError,
     Put,
@@ -134,9 +135,9 @@ def test_keep_ttl_counts_the_earlier_writes_of_its_transaction(ringfort_client: 
 
 
 def test_keep_ttl_alone_creates_no_key(ringfort_client: Client) -> None:
-    with pytest.raises(PreconditionFailedError):
+    with pytest.raises(KeyNotFoundError):
         ringfort_client.put("a", "", keep_ttl=True)
-    with pytest.raises(PreconditionFailedError):
+    with pytest.raises(KeyNotFoundError):
         ringfort_client.transact(lambda txn: txn.put("a", "", keep_ttl=True))
     assert ringfort_client.update("a", lambda _: "new") == b"new"
     ringfort_client.transact(lambda txn: txn.put("b", txn.get("b") or "", keep_ttl=True))

@@ -89,7 +89,7 @@ class Keys:
     ) -> int:
         """Sets a key, and returns its new version. Without `ttl` or `keep_ttl`, it stays.
 
-        With `keep_ttl` and no condition, an absent key raises `PreconditionFailedError`.
+        With `keep_ttl` and no condition, an absent key raises `KeyNotFoundError`.
         """
         operation = Put(key, value, ttl=ttl, keep_ttl=keep_ttl, **condition)
         return self._core.call(operation, timeout, idempotency_key)

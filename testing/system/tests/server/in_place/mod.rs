@@ -119,7 +119,7 @@ fn keeping_creates_no_key(client: &mut HttpClient, key: &str) -> Result<()> {
         send(client, "POST", "/v1/batch", &json!({"ops": [put], "atomic": true}))?.json(),
         send(client, "POST", "/v1/txn", &json!({"checks": [other], "ops": [put]}))?.json(),
     ] {
-        assert_eq!([&refused["status"], &refused["current_version"]], [412, 0], "{refused}");
+        assert_eq!([&refused["status"], &refused["current_version"]], [404, 0], "{refused}");
         assert!(refused["detail"].to_string().contains("To create the key"), "{refused}");
     }
     let checked = json!({"checks": [{"key": key, "if_version": 0}], "ops": [put]});

@@ -58,6 +58,16 @@ pub async fn test_server() -> Result<()> {
     Ok(())
 }
 
+pub async fn update(store: &Store) -> Result<()> {
+    store
+        .update("order/1", |old| match old.as_deref() {
+            Some(b"cancelled") | None => Ok::<_, ringfort_client::Error>(Update::Delete),
+            Some(_) => Ok(Update::Put("paid")),
+        })
+        .await?;
+    Ok(())
+}
+
 pub async fn transact(store: &Store) -> Result<()> {
     store
         .transact(|txn| async move {

@@ -32,9 +32,9 @@ pub(crate) async fn main() -> Result<()> {
 async fn session(store: &Store) -> Result<String> {
     let key = "session/7f3a";
     store.put_json(key, &json!({"user": "ada"})).ttl(30 * MINUTE).await?;
-    // Each visit extends it. The condition keeps an update from bringing it back.
+    // Each visit extends it. A put that keeps the time to live cannot bring it back.
     store.expire(key, 30 * MINUTE).await?;
-    store.put_json(key, &json!({"user": "ada", "theme": "dark"})).keep_ttl().if_exists().await?;
+    store.put_json(key, &json!({"user": "ada", "theme": "dark"})).keep_ttl().await?;
     let data: HashMap<String, String> = store.get(key).await?.ok_or("no session")?.json()?;
     store.delete(key).await?;
     let state = match store.expire(key, 30 * MINUTE).await {

@@ -91,6 +91,8 @@ impl Client {
         shared: Shared,
         routing: Option<Settings>,
     ) -> Result<Self, Error> {
+        let (has_tls, has_credentials) = (shared.tls().is_some(), shared.credentials().is_some());
+        let endpoints = Endpoint::choose_schemes(endpoints, has_tls, has_credentials);
         if endpoints.iter().any(Endpoint::is_tls) {
             if let Some(plain) = endpoints.iter().find(|endpoint| !endpoint.is_tls()) {
                 let detail =

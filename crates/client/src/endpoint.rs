@@ -1,6 +1,8 @@
 //! The address of a server.
 
 use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::net::IpAddr;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -8,12 +10,16 @@ use std::sync::Arc;
 const PORT_DEFAULT: u16 = 7400;
 
 /// The address of a server: `http://host:port` or `https://host:port`. The host name is resolved for each connection.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+///
+/// For an endpoint without a scheme, the client chooses `https` if it has [TLS settings](crate::Tls), or if it has credentials and not all
+/// its endpoints are loopback. So credentials cross a network unencrypted only if you have written `http://`.
+#[derive(Clone, Debug)]
 pub struct Endpoint {
     /// An IPv6 address has no brackets here.
     host: Arc<str>,
     port: u16,
-    is_tls: bool,
+    /// `None`: it has no scheme, and counts as `http` until [`Endpoint::choose_schemes`] decides otherwise.
+    is_tls: Option<bool>,
 }
 
 /// A text is not a valid endpoint.
@@ -25,22 +31,55 @@ pub struct EndpointError {
 }
 
 impl Endpoint {
-    /// Creates an `http` endpoint. The host is a name or an address; IPv6 addresses have no brackets.
+    /// Creates an endpoint without a scheme. The host is a name or an address; IPv6 addresses have no brackets.
     #[must_use]
     pub fn new(host: impl Into<String>, port: u16) -> Self {
-        Self { host: host.into().into(), port, is_tls: false }
+        Self { host: host.into().into(), port, is_tls: None }
     }
 
     /// The same address with `https`, or with `http`.
     #[must_use]
     pub fn with_tls(self, is_tls: bool) -> Self {
-        Self { is_tls, ..self }
+        Self { is_tls: Some(is_tls), ..self }
+    }
+
+    /// The same address with the scheme of another endpoint, or without a scheme if that endpoint has none. It is for addresses that a
+    /// cluster advertises.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_scheme_of(self, other: &Self) -> Self {
+        Self { is_tls: other.is_tls, ..self }
+    }
+
+    /// Applies the rule of [`Endpoint`] to those endpoints of one cluster that have no scheme. A scheme that is written once counts for
+    /// the whole list. An endpoint that needs no TLS stays without a scheme, so that it never passes for a written `http://`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn choose_schemes(endpoints: &[Self], has_tls: bool, has_credentials: bool) -> Vec<Self> {
+        let needs_tls = has_tls || has_credentials && !endpoints.iter().all(Self::is_loopback);
+        let written = endpoints.iter().filter_map(|endpoint| endpoint.is_tls).max();
+        let chosen = written.or(needs_tls.then_some(true));
+        endpoints.iter().map(|it| Self { is_tls: it.is_tls.or(chosen), ..it.clone() }).collect()
+    }
+
+    /// Whether the scheme was written or chosen.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_scheme(&self) -> bool {
+        self.is_tls.is_some()
+    }
+
+    /// Whether the host is `localhost`, an address in 127.0.0.0/8, or `::1`.
+    #[must_use]
+    pub fn is_loopback(&self) -> bool {
+        self.host.eq_ignore_ascii_case("localhost")
+            || self.host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
     }
 
     /// Whether the scheme is `https`.
     #[must_use]
     pub fn is_tls(&self) -> bool {
-        self.is_tls
+        self.is_tls == Some(true)
     }
 
     /// The host. IPv6 addresses have no brackets.
@@ -66,6 +105,21 @@ impl Endpoint {
     }
 }
 
+/// An endpoint without a scheme equals the same address with `http`.
+impl PartialEq for Endpoint {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.host, self.port, self.is_tls()) == (&other.host, other.port, other.is_tls())
+    }
+}
+
+impl Eq for Endpoint {}
+
+impl Hash for Endpoint {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (&self.host, self.port, self.is_tls()).hash(state);
+    }
+}
+
 impl Default for Endpoint {
     fn default() -> Self {
         Self::new("127.0.0.1", PORT_DEFAULT)
@@ -74,7 +128,7 @@ impl Default for Endpoint {
 
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = if self.is_tls { "https" } else { "http" };
+        let scheme = if self.is_tls() { "https" } else { "http" };
         write!(f, "{scheme}://{}", self.authority())
     }
 }
@@ -105,9 +159,9 @@ fn without_secrets(text: &str) -> String {
 }
 
 fn parse(text: &str) -> Result<Endpoint, &'static str> {
-    let rest = match text.split_once("://") {
-        None => text,
-        Some(("http" | "https", rest)) => rest,
+    let (is_tls, rest) = match text.split_once("://") {
+        None => (None, text),
+        Some((scheme @ ("http" | "https"), rest)) => (Some(scheme == "https"), rest),
         Some(_) => return Err("only http:// and https:// are supported"),
     };
     let authority = rest.strip_suffix('/').unwrap_or(rest);
@@ -119,7 +173,7 @@ fn parse(text: &str) -> Result<Endpoint, &'static str> {
     if host.is_empty() || !host.bytes().all(known) {
         return Err("the host is missing or malformed");
     }
-    Ok(Endpoint::new(host, port).with_tls(text.starts_with("https://")))
+    Ok(Endpoint { is_tls, ..Endpoint::new(host, port) })
 }
 
 fn split_port(authority: &str) -> Result<(&str, u16), &'static str> {
@@ -163,6 +217,26 @@ mod tests {
             ("[::1]", "http://[::1]:7400"),
         ] {
             assert_eq!(text.parse::<Endpoint>().unwrap().to_string(), shown);
+        }
+    }
+
+    #[test]
+    fn credentials_need_tls_unless_all_hosts_are_loopback_or_http_is_written() {
+        for (list, has_tls, has_credentials, expected) in [
+            ("db", false, false, &[false][..]),
+            ("db", false, true, &[true]),
+            ("LocalHost,127.8.0.1,[::1]", false, true, &[false; 3]),
+            ("localhost,db", false, true, &[true; 2]),
+            ("localhost.example", false, true, &[true]),
+            ("0.0.0.0", false, true, &[true]),
+            ("localhost", true, false, &[true]),
+            ("http://a,b", false, true, &[false; 2]),
+            ("a,https://b", false, false, &[true; 2]),
+            ("http://a,https://b,c", false, true, &[false, true, true]),
+        ] {
+            let given = Vec::from_iter(list.split(',').map(|text| text.parse().unwrap()));
+            let chosen = Endpoint::choose_schemes(&given, has_tls, has_credentials);
+            assert_eq!(Vec::from_iter(chosen.iter().map(Endpoint::is_tls)), expected, "{list}");
         }
     }
 

@@ -24,6 +24,12 @@ impl Mismatch {
         Self("the server expects TLS at this port: use https://".into())
     }
 
+    /// The credentials would go unencrypted to another machine, although the user has not written `http://`.
+    pub(crate) fn scheme_expected() -> Self {
+        let text = "the endpoint has no scheme: use https://, or use http:// to send the credentials unencrypted";
+        Self(text.into())
+    }
+
     /// Finds the mismatch among the causes of an error.
     pub(crate) fn find<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a Self> {
         std::iter::successors(Some(error), |&error| error.source())
@@ -42,7 +48,8 @@ pub(crate) fn explain(error: io::Error, party: Party) -> io::Error {
     let text = match tls_error(&error) {
         Some(rustls::Error::InvalidCertificate(error)) => of_server_certificate(error, party),
         Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
-            "the server does not use TLS at this port: use http://, or set security.client_cert on the server".into()
+            "the server does not use TLS at this port: set security.client_cert on the server, or use http://, which sends the \
+             credentials unencrypted".into()
         }
         Some(_) => return explain_alert(error, party),
         // A server that stops or has too many connections does this too, so a retry may succeed.

@@ -27,6 +27,7 @@
 //! - **The map.** No failure discards it. A map with an older epoch, or that of another cluster, never replaces it.
 //! - **Connections.** A connection is reused only after its response was read completely.
 //! - **No downgrade.** A client with `https` endpoints makes no connection without TLS, also not to the nodes of the map.
+//!   Credentials reach another machine without TLS only if an endpoint says `http://`.
 //! - **Secrets.** No password, token or private key appears in an error or in `Debug` output.
 //!
 //! Not included: hedged requests.
@@ -77,6 +78,7 @@ pub use calls::auth::{
     AccountChange, Confirmation, Grant, Identity, Receipt, Role, SigningKey, Token, User,
     UserChange, Users,
 };
+pub use calls::batch_error::BatchError;
 pub use calls::batches::{Effect, Op};
 pub use calls::changes::{
     ClusterOverview, ClusterRecovery, ClusterSettings, ClusterTask, ClusterUpgrade, ClusterZone,
@@ -119,8 +121,11 @@ pub use options::Options;
 pub use routing::node_address::NodeAddress;
 pub use routing::{Health, NodeHealth};
 pub use security::{Credentials, Security};
+#[doc(hidden)]
+pub use store::Url;
 pub use store::{
-    Config, Entry, EntryPage, KeptKey, Listing, LockRequest, Request, Store, StoreTransaction, kind,
+    Config, Entry, EntryPage, KeptKey, Listing, LockRequest, Request, Store, StoreTransaction,
+    Update, kind,
 };
 pub use tls::Tls;
 pub use transport::protocol::Protocol;
@@ -130,5 +135,5 @@ pub use transport::stream::Stream;
 pub mod prelude {
     pub use ringfort_types::{Code, Outcome, Version};
 
-    pub use crate::{Effect, Entry, Event, Store, WatchOptions};
+    pub use crate::{Effect, Entry, Event, Store, Update, WatchOptions};
 }

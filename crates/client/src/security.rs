@@ -15,7 +15,7 @@ use crate::tls::Tls;
 pub struct Security {
     /// The settings for `https` endpoints. `None`: the CAs of the system, and no client certificate.
     pub tls: Option<Tls>,
-    /// The credentials of every request. An `http` endpoint receives them unencrypted.
+    /// The credentials of every request. With credentials, [an endpoint without a scheme](crate::Endpoint) means `https`.
     pub credentials: Option<Credentials>,
 }
 

@@ -9,6 +9,7 @@ use ringfort_types::request::{
 };
 use ringfort_types::{Key, Refusal, Version};
 
+use crate::calls::batch_error::{BatchError, complete};
 use crate::calls::requests::Requester;
 use crate::client::Client;
 use crate::encoding::listing::{ListPage, ListQuery};
@@ -146,24 +147,24 @@ impl Client {
         Ok(self.requester().list(query).await?.0)
     }
 
-    /// Executes several operations and returns their results in order. An atomic batch that was not executed is an error.
+    /// Executes several operations and returns their results in order. A result is an `Err` only if its condition did not hold.
     ///
     /// If the batch is not atomic, an idempotency key covers only its writes. A retry executes the reads again, so they can return values that
     /// later operations of the same batch wrote.
     ///
     /// # Errors
-    /// See [`Error`]. An operation of a batch only supports conditions on one version, or on whether the key exists.
+    /// See [`BatchError`]. An operation of a batch only supports conditions on one version, or on whether the key exists.
     pub async fn batch(
         &self,
         operations: &[Operation],
         atomic: bool,
         idempotency_key: Option<&str>,
-    ) -> Result<Vec<BatchResult>, Error> {
+    ) -> Result<Vec<BatchResult>, BatchError<Done>> {
         let operations: Vec<_> = operations.iter().cloned().map(Into::into).collect();
         let results =
             self.requester().batch(&operations, atomic, &identity(idempotency_key)).await?;
         let done = |result| OperationResult::from(result).done;
-        Ok(results.into_iter().map(|result| result.map(done)).collect())
+        complete(&operations, results.into_iter().map(|result| result.map(done)).collect(), 0)
     }
 }
 

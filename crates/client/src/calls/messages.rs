@@ -271,7 +271,7 @@ impl MessageStream<'_> {
         ttl: Option<Duration>,
         idempotency_key: Option<&str>,
     ) -> Result<u64, Error> {
-        let Op(operation) = Op::append_delayed(self.name.clone(), value, delay, ttl);
+        let Op(operation, _) = Op::append_delayed(self.name.clone(), value, delay, ttl);
         let Done::Appended(id) =
             self.client.requester().write(&operation, &identity(idempotency_key)).await?.done
         else {

@@ -5,6 +5,7 @@
 
 pub(crate) mod auth;
 mod backup;
+pub(crate) mod batch_error;
 pub(crate) mod batches;
 pub(crate) mod changes;
 mod cluster;

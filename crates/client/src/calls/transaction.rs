@@ -110,10 +110,10 @@ impl Transaction<'_> {
     pub fn put_keeping_ttl(&self, key: &Key, value: impl Into<Bytes>) {
         let (value, mut state) = (value.into(), self.state());
         let put = match state.writes.get(key) {
-            None | Some((Op(Operation::PutKeepingTtl { .. }), _)) => {
+            None | Some((Op(Operation::PutKeepingTtl { .. }, _), _)) => {
                 Op::put_keeping_ttl(key.clone(), value.clone())
             }
-            Some((Op(earlier), _)) => Op::put(key.clone(), value.clone(), earlier.ttl()),
+            Some((Op(earlier, _), _)) => Op::put(key.clone(), value.clone(), earlier.ttl()),
         };
         state.writes.insert(key.clone(), (put, Some(value)));
     }

@@ -7,7 +7,7 @@ use ringfort_retry::RetrySafety;
 use ringfort_types::request::Identity;
 use ringfort_types::{Key, NamespaceId, Version};
 
-use crate::calls::batches::{Effect, Op, effect_of};
+use crate::calls::batches::{Effect, Op, effect_of, surplus_condition};
 use crate::calls::keys::identity;
 use crate::calls::requests::Requester;
 use crate::client::{Client, is_success};
@@ -23,6 +23,8 @@ pub struct Txn {
     /// The checks come first.
     operations: Vec<Operation>,
     idempotency_key: Option<String>,
+    /// Whether an operation was given a condition that it cannot take.
+    has_surplus_condition: bool,
 }
 
 /// The part of a [`Txn`] for which it was refused, with its position among the checks or among the operations.
@@ -54,7 +56,7 @@ impl Txn {
     /// Checks followed by operations, with the server's own types. They may change.
     #[doc(hidden)]
     pub fn of(operations: Vec<Operation>) -> Self {
-        Self { operations, idempotency_key: None }
+        Self { operations, ..Self::default() }
     }
 
     /// Requires that a key is at this version. 0: that it is absent.
@@ -79,6 +81,7 @@ impl Txn {
 
     /// Adds an operation. If its condition does not hold, the transaction fails.
     pub fn op(mut self, operation: Op) -> Self {
+        self.has_surplus_condition |= operation.1;
         self.operations.push(operation.0);
         self
     }
@@ -116,6 +119,9 @@ impl Client {
     /// See [`Error`]. `precondition_failed`: a condition does not hold. `conflict`: a key stayed locked, or does not suit its operation.
     /// [`Txn::fault`] says which.
     pub async fn txn(&self, txn: &Txn) -> Result<Committed, Error> {
+        if txn.has_surplus_condition {
+            return Err(surplus_condition());
+        }
         let identity = identity(txn.idempotency_key.as_deref());
         let results = self.requester().txn(&txn.operations, &identity).await?;
         let replayed = results.iter().any(|result| result.replayed);

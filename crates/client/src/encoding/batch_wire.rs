@@ -164,6 +164,9 @@ impl OperationRequest {
             Operation::Append { delay, .. } => {
                 Self { op: "append", delay: delay.map(format_duration), ..base }
             }
+            Operation::Check { condition: Condition::Always, .. } => {
+                return Err("a check needs a condition, such as if_version or if_unchanged".into());
+            }
             Operation::Check { .. } => base,
             Operation::OnShard { .. } | Operation::Consume { .. } => {
                 return Err("a batch cannot have this operation".into());

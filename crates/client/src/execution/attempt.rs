@@ -63,6 +63,7 @@ impl<'a> Attempt<'a> {
 
     /// Makes the attempt. It ends early if `should_leave`, which is told whether the request was sent.
     pub(crate) async fn run(&self, should_leave: impl Fn(bool) -> bool) -> Result<Answer, Failure> {
+        self.pool.check_scheme()?;
         let Some(single) = &self.call.single else {
             return Box::pin(self.run_over_http(should_leave)).await;
         };

@@ -260,7 +260,7 @@ impl Map {
     fn node_at(&self, address: &str) -> Option<Arc<Node>> {
         let first = &self.seeds[0].pool;
         // The scheme is that of the given endpoints, whatever the map says.
-        let endpoint = address.parse::<Endpoint>().ok()?.with_tls(first.endpoint().is_tls());
+        let endpoint = address.parse::<Endpoint>().ok()?.with_scheme_of(first.endpoint());
         let known = self.nodes().find(|node| *node.pool.endpoint() == endpoint).cloned();
         known.or_else(|| Some(Node::new(Arc::new(first.sibling(endpoint)?))))
     }

@@ -6,13 +6,15 @@ use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::sync::Arc;
 
-use ringfort_types::{parse_duration, text_file};
+use ringfort_types::text_file;
 
 use super::Store;
 use super::url::Url;
 use crate::execution::tokens::{self, Fetch, Fetched, Tokens};
 use crate::hook::Hook;
-use crate::{Builder, CallReport, Client, Credentials, Error, Security, Tls, TraceContext};
+use crate::{
+    Builder, CallReport, Client, Credentials, Endpoint, Error, Security, Tls, TraceContext,
+};
 
 const FILE_BYTES_MAX: usize = 64 << 10;
 
@@ -92,10 +94,13 @@ impl Config {
     }
 
     /// Creates the client. It does not connect yet.
-    pub fn build(self) -> Result<Store, Error> {
+    pub fn build(mut self) -> Result<Store, Error> {
         if self.has_user && self.fetch.is_some() {
             return Err(Error::invalid("both a user and a token are given", false));
         }
+        // The builder does not know of the tokens.
+        self.builder.endpoints =
+            Endpoint::choose_schemes(&self.builder.endpoints, false, self.fetch.is_some());
         let mut client = self.builder.build()?;
         client.tokens = self.fetch.map(Tokens::new).map(Arc::new);
         client.on_call = self.on_call.map(Arc::new);
@@ -105,10 +110,8 @@ impl Config {
 
     fn of(url: &Url) -> Result<Self, Error> {
         let mut builder = Client::builder(&url.endpoints().map_err(malformed)?);
-        if let Some(timeout) = url.get("timeout") {
-            builder = builder.timeout(
-                parse_duration(timeout).map_err(|_| malformed("a timeout looks like 5s"))?,
-            );
+        if let Some(timeout) = url.timeout().map_err(malformed)? {
+            builder = builder.timeout(timeout);
         }
         let (tls, credentials) = (tls(url)?, credentials(url)?);
         let has_user = credentials.is_some();

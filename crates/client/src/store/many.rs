@@ -7,7 +7,7 @@ use ringfort_types::limits::BATCH_OPERATIONS_MAX;
 use ringfort_types::request::Consistency;
 
 use super::{Entry, Store, bytes_of, whole_ms};
-use crate::{Effect, Error, Op};
+use crate::{BatchError, Effect, Error, Op};
 
 /// A batch takes no further operation at this size of its keys and values, so that it is answered well within its timeout.
 const BATCH_BYTES: usize = 1 << 20;
@@ -25,8 +25,8 @@ impl Store {
         let gets = gets.collect::<Result<Vec<_>, _>>()?;
         let mut entries = Vec::with_capacity(gets.len());
         for batch in batches(&gets) {
-            for (get, result) in batch.iter().zip(self.client.run_batch(batch, false, None).await?)
-            {
+            let results = self.client.run_batch(batch, false, None).await;
+            for (get, result) in batch.iter().zip(results.or_else(BatchError::into_results)?) {
                 let key = get.0.key();
                 let found = match result {
                     Ok(Effect::Got(found)) => found,
@@ -55,22 +55,12 @@ impl Store {
             self.key(key, true).map(|key| Op::put(key, bytes_of(value), ttl.map(whole_ms)))
         });
         let puts = puts.collect::<Result<Vec<_>, _>>()?;
-        let mut has_written = false;
-        for batch in batches(&puts) {
-            let failure = match self.client.run_batch(batch, false, None).await {
-                Ok(results) => {
-                    has_written |= results.iter().any(|result| {
-                        !result.as_ref().is_err_and(|it| it.outcome == Some(Outcome::NotApplied))
-                    });
-                    batch.iter().zip(results).find_map(|(put, result)| {
-                        Some(self.name_key(Error::of_refusal(result.err()?), put.0.key()))
-                    })
-                }
-                Err(error) => Some(error),
-            };
-            if let Some(error) = failure {
-                let outcome = if has_written { Some(Outcome::Unknown) } else { error.outcome };
-                return Err(Error { outcome, ..error });
+        for (earlier, batch) in batches(&puts).into_iter().enumerate() {
+            if let Err(error) =
+                self.client.run_batch_below(self.prefix.len(), batch, false, None).await
+            {
+                let outcome = if earlier > 0 { Some(Outcome::Unknown) } else { error.outcome };
+                return Err(Error { outcome, ..error.into() });
             }
         }
         Ok(())
@@ -82,10 +72,11 @@ fn batches(mut operations: &[Op]) -> Vec<&[Op]> {
     let mut batches = Vec::new();
     while !operations.is_empty() {
         let mut bytes = 0;
-        let fitting = operations.iter().take(BATCH_OPERATIONS_MAX).take_while(|Op(operation)| {
-            bytes += operation.key().as_bytes().len() + operation.value_bytes();
-            bytes <= BATCH_BYTES
-        });
+        let fitting =
+            operations.iter().take(BATCH_OPERATIONS_MAX).take_while(|Op(operation, _)| {
+                bytes += operation.key().as_bytes().len() + operation.value_bytes();
+                bytes <= BATCH_BYTES
+            });
         let (batch, rest) = operations.split_at(fitting.count().max(1));
         batches.push(batch);
         operations = rest;

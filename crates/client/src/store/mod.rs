@@ -23,7 +23,8 @@ pub use self::kept::KeptKey;
 pub use self::listing::{EntryPage, Listing};
 pub use self::locks::LockRequest;
 pub use self::request::{Request, kind};
-pub use self::transact::StoreTransaction;
+pub use self::transact::{StoreTransaction, Update};
+pub use self::url::Url;
 use crate::{
     Client, Error, ListedStream, LocalCopy, MessageStream, RangeDelete, Watch, WatchOptions,
 };

@@ -12,7 +12,7 @@ use self::kind::{Batch, Get, Txn, Write};
 use super::{Entry, Pending, Store, bytes_of, whole_ms};
 use crate::calls::batches::effect_of;
 use crate::calls::keys::identity;
-use crate::{Effect, Error, Increment, Lock, Op};
+use crate::{BatchError, Effect, Error, Increment, Lock, Op};
 
 /// What a [`Request`] is, and so what it returns.
 pub mod kind {
@@ -21,7 +21,7 @@ pub mod kind {
     pub struct Get;
     /// One write, which returns a `T`.
     pub struct Write<T>(std::marker::PhantomData<T>);
-    /// A batch. It returns a result for each operation.
+    /// A batch. It returns a result for each operation, or a [`BatchError`](crate::BatchError).
     #[non_exhaustive]
     pub struct Batch;
     /// A transaction. It returns an effect for each operation.
@@ -98,7 +98,8 @@ impl Store {
         Request::new(self).add_json(key, value)
     }
 
-    /// Begins a batch of up to 1,000 operations. Each has its own result; [`Store::get_many`] and [`Store::put_many`] fail as a whole.
+    /// Begins a batch of up to 1,000 operations. Each has its own result, which is an `Err` only if its condition did not hold. Any other
+    /// failure of an operation is a [`BatchError`]. [`Store::get_many`] and [`Store::put_many`] take any number of keys.
     pub fn batch(&self) -> Request<'_, Batch> {
         Request::new(self)
     }
@@ -346,16 +347,14 @@ writes! {
 }
 
 impl<'a> IntoFuture for Request<'a, Batch> {
-    type Output = Result<Vec<Result<Effect, Refusal>>, Error>;
+    type Output = Result<Vec<Result<Effect, Refusal>>, BatchError>;
     type IntoFuture = Pending<'a, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let operations: Vec<_> = self.operations?.into_iter().map(Op).collect();
-            self.store
-                .client
-                .run_batch(&operations, self.is_atomic, self.idempotency_key.as_deref())
-                .await
+            let operations: Vec<_> = self.operations?.into_iter().map(Op::of).collect();
+            let (Store { client, prefix }, key) = (self.store, self.idempotency_key.as_deref());
+            client.run_batch_below(prefix.len(), &operations, self.is_atomic, key).await
         })
     }
 }

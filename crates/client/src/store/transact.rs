@@ -19,6 +19,16 @@ pub struct StoreTransaction<'a> {
     store: &'a Store,
 }
 
+/// What the function of [`Store::update`] does with the key. It is no `Option`, so that a value that is missing by accident deletes nothing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Update<V> {
+    /// Sets the key to this value.
+    Put(V),
+    /// Deletes the key.
+    Delete,
+}
+
 impl Store {
     /// Runs a function, and commits its writes if nothing that it has read has changed; see [`Client::transact`](crate::Client::transact).
     pub async fn transact<'a, T, E: From<Error>, F: Future<Output = Result<T, E>>>(
@@ -30,19 +40,30 @@ impl Store {
             .await
     }
 
-    /// Replaces the value of a key by a function's result, and returns that. `None` stands for an absent key. The time to live stays. If the
-    /// key changes meanwhile, the function runs again, for up to 30 s.
+    /// Changes a key as a function decides, and returns the new value, or `None` after a delete. The function gets `None` for an absent key.
+    /// The time to live stays. If the key changes meanwhile, the function runs again, for up to 30 s.
+    ///
+    /// A function that returns an `Option` does not compile:
+    ///
+    /// ```compile_fail,E0308
+    /// # async fn example(store: ringfort_client::Store) {
+    /// store.update("order", |old| Ok::<_, ringfort_client::Error>(old.map(|_| "paid"))).await;
+    /// # }
+    /// ```
     pub async fn update<V: AsRef<[u8]>, E: From<Error>>(
         &self,
         key: impl AsRef<[u8]>,
-        mut function: impl FnMut(Option<Bytes>) -> Result<Option<V>, E>,
+        mut function: impl FnMut(Option<Bytes>) -> Result<Update<V>, E>,
     ) -> Result<Option<V>, E> {
         let (key, mut conflicts) = (key.as_ref(), Conflicts::new());
         loop {
             let not_applied = |error| Error { outcome: Some(Outcome::NotApplied), ..error };
             let old = self.get(key).await.map_err(not_applied)?;
             let version = old.as_ref().map_or(Version::ABSENT, |entry| entry.version);
-            let new = function(old.map(|entry| entry.value))?;
+            let new = match function(old.map(|entry| entry.value))? {
+                Update::Put(value) => Some(value),
+                Update::Delete => None,
+            };
             let written = match &new {
                 Some(value) => self.put(key, value).keep_ttl().if_version(version).await.map(drop),
                 None if version == Version::ABSENT => Ok(()),

@@ -1,15 +1,18 @@
 //! The URL that has all settings of a client, and the variables that complete it. No error shows a part of it, since that may be a password.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
+use ringfort_types::parse_duration;
 
 use crate::Endpoint;
 
 const PARAMETERS: [&str; 6] = ["timeout", "ca", "cert", "key", "password_file", "token_file"];
 
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Url {
+/// A parsed URL. The command line reads `RINGFORT_URL` with it too.
+#[derive(Default)]
+pub struct Url {
     hosts: Vec<Endpoint>,
     /// `None`: it has no scheme.
     is_tls: Option<bool>,
@@ -18,7 +21,11 @@ pub(super) struct Url {
 }
 
 impl Url {
-    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
+    /// Parses a URL.
+    ///
+    /// # Errors
+    /// It is malformed.
+    pub fn parse(text: &str) -> Result<Self, &'static str> {
         let mut url = Self::default();
         let (rest, query) = text.trim().split_once('?').unwrap_or((text.trim(), ""));
         let rest = url.take_scheme(rest)?;
@@ -72,11 +79,25 @@ impl Url {
         Ok(url)
     }
 
-    pub(super) fn get(&self, name: &str) -> Option<&str> {
+    /// The value of a parameter, or of `user` or `password`.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&str> {
         self.settings.get(name).map(String::as_str)
     }
 
-    pub(super) fn endpoints(&self) -> Result<Vec<Endpoint>, &'static str> {
+    /// The parameter `timeout`.
+    ///
+    /// # Errors
+    /// It is no duration.
+    pub fn timeout(&self) -> Result<Option<Duration>, &'static str> {
+        self.get("timeout").map(parse_duration).transpose().map_err(|_| "a timeout looks like 5s")
+    }
+
+    /// The hosts, with the scheme of the URL if it has one.
+    ///
+    /// # Errors
+    /// The scheme contradicts a parameter.
+    pub fn endpoints(&self) -> Result<Vec<Endpoint>, &'static str> {
         let has_files = self.get("ca").or(self.get("cert")).is_some();
         if has_files && self.is_tls == Some(false) {
             return Err("a CA or a certificate needs https://");
@@ -84,7 +105,7 @@ impl Url {
         Ok(self
             .hosts
             .iter()
-            .map(|host| host.clone().with_tls(self.is_tls.unwrap_or(has_files)))
+            .map(|host| self.is_tls.into_iter().fold(host.clone(), Endpoint::with_tls))
             .collect())
     }
 
@@ -115,7 +136,9 @@ mod tests {
     use super::*;
 
     fn shown(url: &Url) -> String {
-        let endpoints: Vec<_> = url.endpoints().unwrap().iter().map(Endpoint::to_string).collect();
+        let has_ca = url.get("ca").is_some();
+        let endpoints = Endpoint::choose_schemes(&url.endpoints().unwrap(), has_ca, false);
+        let endpoints: Vec<_> = endpoints.iter().map(Endpoint::to_string).collect();
         format!("{} {:?}", endpoints.join(" "), url.settings)
     }
 

@@ -21,7 +21,8 @@ use hyper_util::rt::TokioIo;
 use tokio::time::Instant;
 
 use crate::endpoint::Endpoint;
-use crate::error::ConnectError;
+use crate::error::{ConnectError, Failure};
+use crate::handshake::Mismatch;
 use crate::security::Credentials;
 use crate::transport::arrivals::{Arrivals, READ_BUFFER_BYTES};
 use crate::transport::http2;
@@ -44,6 +45,8 @@ pub(crate) struct Connection {
 /// The connections to one endpoint.
 pub(crate) struct Pool {
     endpoint: Endpoint,
+    /// Whether the endpoint is on another machine, and has no TLS although the user has not written `http://`.
+    is_exposed: bool,
     authority: http::HeaderValue,
     shared: Arc<Shared>,
     idle: Mutex<Vec<Idle>>,
@@ -69,6 +72,7 @@ impl Pool {
         shared: Arc<Shared>,
     ) -> Result<Self, http::header::InvalidHeaderValue> {
         Ok(Self {
+            is_exposed: !endpoint.has_scheme() && !endpoint.is_loopback(),
             authority: http::HeaderValue::try_from(endpoint.authority())?,
             http2: http2::Connections::new(endpoint.clone(), Arc::clone(&shared)),
             pipes: Pipes::new(endpoint.clone(), Arc::clone(&shared)),
@@ -82,6 +86,17 @@ impl Pool {
     /// Creates an empty pool of the same client. `None`: the host name is not valid in a header.
     pub(crate) fn sibling(&self, endpoint: Endpoint) -> Option<Self> {
         Self::new(endpoint, Arc::clone(&self.shared)).ok()
+    }
+
+    /// Refuses to send credentials unencrypted to another machine by accident. That concerns credentials that a client gets after its
+    /// scheme was chosen, and the nodes that a loopback endpoint advertises.
+    pub(crate) fn check_scheme(&self) -> Result<(), Failure> {
+        if self.is_exposed && self.credentials().is_some() {
+            let error =
+                ConnectError::new(self.endpoint.clone(), Mismatch::scheme_expected().into());
+            return Err(Failure::NotSent(Box::new(error)));
+        }
+        Ok(())
     }
 
     /// The current credentials of the client.

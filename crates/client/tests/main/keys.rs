@@ -143,7 +143,10 @@ async fn a_batch_has_a_result_for_each_operation() {
         Fake::start(vec![Act::Answer(200, "", results), Act::Close, Act::Answer(200, "", results)])
             .await;
     let client = fake.client();
-    let sure = client.batch(&operations(), false, None).await.unwrap();
+    let sure = client.batch(&operations(), false, None).await.unwrap_err();
+    assert_eq!((sure.code(), sure.outcome()), (Some(Code::Overloaded), Some(Outcome::Unknown)));
+    assert_eq!(sure.key(), Some(&b"e"[..]));
+    let sure = sure.results().unwrap();
     assert_eq!(sure[0], Ok(Done::Put(Version(9))));
     assert!(matches!(&sure[1], Ok(Done::Got(Some(found))) if found.version == Version(3)));
     assert_eq!(sure[2], Ok(Done::Got(None)));
@@ -154,7 +157,8 @@ async fn a_batch_has_a_result_for_each_operation() {
     );
     assert_eq!(sure[4].as_ref().unwrap_err().outcome, Some(Outcome::NotApplied));
 
-    let after_doubt = client.batch(&operations(), false, Some("id")).await.unwrap();
+    let after_doubt = client.batch(&operations(), false, Some("id")).await.unwrap_err();
+    let after_doubt = after_doubt.results().unwrap();
     assert_eq!(after_doubt[3].as_ref().unwrap_err().outcome, Some(Outcome::NotApplied));
     assert_eq!(after_doubt[4].as_ref().unwrap_err().outcome, Some(Outcome::Unknown));
 
@@ -177,7 +181,7 @@ async fn a_batch_that_cannot_be_written_down_is_not_sent() {
     let operation = Operation::Delete { key: key(b"a"), condition };
     let error = fake.client().batch(&[operation], false, None).await.unwrap_err();
     assert_eq!((error.outcome(), error.attempts), (Some(Outcome::NotApplied), 0));
-    assert!(fake.seen().is_empty());
+    assert!(error.results().is_none() && fake.seen().is_empty());
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@
 mod auth;
 mod changes;
 mod consumer;
+mod defaults;
 mod failover;
 mod fake;
 mod gateway;

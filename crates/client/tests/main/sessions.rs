@@ -101,7 +101,7 @@ async fn only_the_expired_part_of_a_batch_is_repeated() {
     let sent = br#"{"ops":[{"op":"put","key":"b","value":"v"},{"op":"get","key":"b"}]}"#;
     assert_eq!(node.requests("POST /v1/batch")[1].body, sent);
 
-    let results = client.batch(&operations, false, None).await.unwrap();
+    let results = client.batch(&operations, false, None).await.unwrap_err().into_results().unwrap();
     assert_eq!(results[1].as_ref().unwrap_err().outcome, Some(Outcome::Unknown));
     assert_eq!(node.numbers(), ["1, 1, 1", "2, 1, 1", "2, 2, 2", "2, 2, 2"]);
 }
@@ -129,7 +129,8 @@ async fn a_repeated_read_never_shows_a_later_write_of_its_batch() {
     for key in [None, Some("own")] {
         let node = Node::start(&[Act::Close, ok(&again)]).await;
         let client = node.builder().build().unwrap();
-        let results = client.batch(&[get("a"), set("a"), get("a")], false, key).await.unwrap();
+        let results = client.batch(&[get("a"), set("a"), get("a")], false, key).await.unwrap_err();
+        let results = results.results().unwrap();
         assert_eq!(results.iter().map(Result::is_ok).collect::<Vec<_>>(), [false, true, true]);
     }
 }

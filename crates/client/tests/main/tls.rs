@@ -146,7 +146,7 @@ async fn the_wrong_scheme_fails_at_once() {
         }
     });
     fails_at_once(ca.put(&[plain.clone().with_tls(true)], ca.valid()).await, "use http://");
-    assert_eq!(ca.put(&[secure, plain], ca.valid()).await.unwrap_err().attempts, 0);
+    assert_eq!(ca.put(&[secure, plain.with_tls(false)], ca.valid()).await.unwrap_err().attempts, 0);
 }
 
 #[tokio::test]

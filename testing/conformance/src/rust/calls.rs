@@ -38,9 +38,10 @@ pub(super) async fn run(store: &Store, name: &str, command: &Value) -> Answer {
         "update" => {
             let suffix = optional_bytes(&command["suffix"]);
             let new = store.update(key, |old| {
-                Ok::<_, Error>(
-                    suffix.as_ref().map(|suffix| [&old.unwrap_or_default(), &suffix[..]].concat()),
-                )
+                Ok::<_, Error>(match &suffix {
+                    Some(suffix) => Update::Put([&old.unwrap_or_default(), &suffix[..]].concat()),
+                    None => Update::Delete,
+                })
             });
             new.await?.map(base64).into()
         }
@@ -123,14 +124,27 @@ fn with_options<'a, K>(request: Request<'a, K>, op: &Value) -> Request<'a, K> {
 
 async fn batch(store: &Store, command: &Value) -> Answer {
     let batch = if command["atomic"] == true { store.batch().atomic() } else { store.batch() };
-    let results = with_operations!(batch, command).await?.into_iter().map(|result| match result {
-        Ok(done) => effect(&done),
-        Err(it) => json!({"error": {
-            "code": it.code.as_str(), "outcome": it.outcome.map(Outcome::as_str), "current_version": it.current_version.map(|it| it.0),
-            "cause_name": ringfort_client::cause_name(&it),
-        }}),
+    let ended = with_operations!(batch, command).await;
+    let results = match &ended {
+        Ok(results) => Some(&results[..]),
+        Err(error) => error.results(),
+    };
+    let results: Option<Value> = results.map(|results| {
+        let shown = results.iter().map(|result| match result {
+            Ok(done) => effect(done),
+            Err(it) => json!({"error": {
+                "code": it.code.as_str(), "outcome": it.outcome.map(Outcome::as_str), "current_version": it.current_version.map(|it| it.0),
+                "cause_name": ringfort_client::cause_name(it),
+            }}),
+        });
+        shown.collect()
     });
-    Ok(results.collect())
+    let Err(error) = ended else { return Ok(results.into()) };
+    let Failed(mut error) = Error::from(error).into();
+    if let Some(results) = results {
+        error["results"] = results;
+    }
+    Err(Failed(error))
 }
 
 async fn txn(store: &Store, command: &Value) -> Answer {

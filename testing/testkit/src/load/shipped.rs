@@ -108,11 +108,11 @@ impl Access for Arc<Shipped> {
         let operations_sent =
             operations.iter().map(|(key, operation)| operation_of(key, operation));
         let operations_sent = operations_sent.collect::<Result<Vec<_>>>()?;
-        let results =
-            match self.runtime.block_on(self.client.batch(&operations_sent, atomic, identity)) {
-                Ok(results) => results,
-                Err(error) => return Ok(Some(vec![failed(&error)?; operations.len()])),
-            };
+        let ended = self.runtime.block_on(self.client.batch(&operations_sent, atomic, identity));
+        let results = match ended.or_else(ringfort_client::BatchError::into_results) {
+            Ok(results) => results,
+            Err(error) => return Ok(Some(vec![failed(&error)?; operations.len()])),
+        };
         let outcomes = results.into_iter().map(|result| match result {
             Ok(done) => Ok(answered(done)),
             Err(refusal) => {

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::time::Instant;
 
 use indicatif::ProgressBar;
-use ringfort_client::{BatchResult, Client, Error, Failure, PutOptions, Rejection};
+use ringfort_client::{BatchError, BatchResult, Client, Error, Failure, PutOptions, Rejection};
 use ringfort_request::is_transient;
 use ringfort_types::request::{Condition, Done, Operation};
 use ringfort_types::{Code, Outcome, Refusal};
@@ -116,7 +116,8 @@ impl Sender {
             ttl: row.ttl,
             condition: self.condition.clone(),
         }));
-        let batch = async || self.client.batch(&puts, false, None).await;
+        let batch =
+            async || self.client.batch(&puts, false, None).await.or_else(BatchError::into_results);
         self.connection.call_raw(&self.client, batch).await
     }
 

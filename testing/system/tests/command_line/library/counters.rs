@@ -26,7 +26,12 @@ async fn a_batch_takes_every_operation_and_condition() -> Result<(), Box<dyn Err
         Op::delete(k()).if_value([254]),
         Op::get(k()),
     ];
-    let results = client.run_batch(&operations, false, None).await?;
+    let failed = client.run_batch(&operations, false, None).await.unwrap_err();
+    assert_eq!(
+        (failed.code(), failed.outcome()),
+        (Some(Code::KeyNotFound), Some(ringfort_types::Outcome::Unknown))
+    );
+    let results = failed.into_results()?;
     let results: Vec<_> =
         results.into_iter().map(|it| it.map_err(|refusal| refusal.code)).collect();
     let [

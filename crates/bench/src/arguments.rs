@@ -87,8 +87,8 @@ pub enum Output {
 /// Arguments of `ringfort bench`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Arguments {
-    /// The server to test; repeat the option to spread connections over several [env: RINGFORT_ENDPOINT] [default: the default port of
-    /// the target on 127.0.0.1]
+    /// The server to test; repeat the option to spread connections over several [env: RINGFORT_URL, RINGFORT_ENDPOINT] [default: the
+    /// default port of the target on 127.0.0.1]
     #[arg(long = "endpoint", value_name = "URL")]
     pub endpoints: Vec<String>,
     /// The kind of server

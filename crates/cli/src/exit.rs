@@ -4,11 +4,12 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use ringfort_client::{Endpoint, Error, Failure as ClientFailure};
+use ringfort_client::{ConnectError, Endpoint, Error, Failure as ClientFailure};
 use ringfort_request::Cause;
 use ringfort_types::{Code, Outcome};
 use serde_json::json;
 
+use crate::access::why_withheld;
 use crate::output::Format;
 use crate::starting::is_refused_connection;
 
@@ -84,10 +85,15 @@ impl Failure {
             }))
         });
         let mut message = what.unwrap_or_else(|| error.to_string());
-        if let Some(hint) = error.code().and_then(hint) {
+        // A server that requires a client certificate refuses the handshake.
+        let is_not_admitted = error.code() == Some(Code::Unauthenticated)
+            || error.connect_error().is_some_and(ConnectError::is_tls_mismatch);
+        let withheld = why_withheld().filter(|_| is_not_admitted);
+        if let Some(hint) = withheld.or_else(|| hint(error.code()?)) {
             message += &format!("\n{hint}");
         }
-        Self { exit, message, document, cause: error.refusal_cause() }
+        let failure = Self { exit, message, document, cause: error.refusal_cause() };
+        withheld.into_iter().fold(failure, |failure, why| failure.with_member("hint", json!(why)))
     }
 
     pub(crate) fn into_message(self) -> String {

@@ -4,7 +4,6 @@
 //! this machine has certainly not executed is made again for a short time. A server elsewhere is not waited for: where it is not
 //! there, that is news.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use ringfort_client::{Client, ConnectError, Endpoint, Error, Readiness};
@@ -40,7 +39,7 @@ pub(crate) async fn call<T>(
 /// How long calls may go on to fail in this way before the failure counts.
 async fn retry_timeout(client: &Client, error: &Error) -> Duration {
     let is_safe = matches!(error.outcome(), None | Some(Outcome::NotApplied));
-    if !is_safe || !client.endpoints().all(is_local) {
+    if !is_safe || !client.endpoints().all(Endpoint::is_loopback) {
         return Duration::ZERO;
     }
     if is_refused_connection(error) {
@@ -67,13 +66,6 @@ async fn replays(client: &Client, endpoint: &Endpoint) -> bool {
 pub(crate) fn failed_checks(readiness: &Readiness) -> Vec<String> {
     let failed = readiness.checks.iter().filter(|check| !check.ok);
     ringfort_status::health::causes(failed.map(|check| (&*check.name, &*check.detail)))
-}
-
-/// Whether the endpoint is on this machine.
-pub(crate) fn is_local(endpoint: &Endpoint) -> bool {
-    let host = endpoint.host();
-    host.eq_ignore_ascii_case("localhost")
-        || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
 }
 
 /// Whether no program listens at the endpoint.

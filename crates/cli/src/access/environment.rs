@@ -6,11 +6,15 @@ use std::ffi::OsString;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
-use super::source::Source;
+use ringfort_client::Url;
+
+use super::bound::Bound;
+use super::source::{Password, Source};
 use crate::exit::Failure;
 use crate::paths;
 
 pub(super) const ENDPOINT: &str = "RINGFORT_ENDPOINT";
+const URL: &str = "RINGFORT_URL";
 
 /// Reads the variables for which the flags have no value.
 pub(super) fn source(mut flags: Source) -> Result<Source, Failure> {
@@ -28,10 +32,45 @@ pub(super) fn source(mut flags: Source) -> Result<Source, Failure> {
     Ok(source)
 }
 
+/// The settings of the URL that the SDKs read. They are empty if the variable is not set.
+pub(super) fn url() -> Result<Bound, Failure> {
+    // With an empty URL, the SDKs use these endpoints too.
+    let text = match text(URL) {
+        Err(_) if std::env::var_os(URL).is_some_and(|url| url.is_empty()) && is_set(ENDPOINT) => {
+            None
+        }
+        text => text?,
+    };
+    text.map_or_else(
+        || Ok(Bound::default()),
+        |text| parse_url(&text).map_err(|why| wrong(URL, why)),
+    )
+}
+
+fn parse_url(text: &str) -> Result<Bound, &'static str> {
+    let url = Url::parse(text)?;
+    let mut source = Source {
+        user: url.get("user").map(str::to_owned),
+        password: url.get("password").map(|password| Password(password.to_owned())),
+        ..Source::default()
+    };
+    for (name, file) in source.files() {
+        *file = url.get(name).map(PathBuf::from);
+    }
+    if source.password.is_some() && source.password_file.is_some() {
+        return Err("it has both a password and a password file");
+    }
+    Ok(Bound { name: URL.to_owned(), endpoints: url.endpoints()?, source, timeout: url.timeout()? })
+}
+
+fn is_set(name: &str) -> bool {
+    std::env::var_os(name).is_some()
+}
+
 /// The endpoints. `None`: the variable is not set.
 pub(super) fn endpoints() -> Result<Option<Vec<String>>, Failure> {
     let list = text(ENDPOINT)?;
-    if list.is_none() && std::env::var_os("RINGFORT_ENDPOINTS").is_some() {
+    if list.is_none() && is_set("RINGFORT_ENDPOINTS") {
         return Err(wrong(
             ENDPOINT,
             "it is not set, but RINGFORT_ENDPOINTS is: leave out the last S",

@@ -1,12 +1,15 @@
 //! Where a command connects to, and as which user.
 //!
 //! ```text
-//!   flags ► environment ► profile file ──► Access ──► endpoints, TLS, credentials
+//!   flags ► RINGFORT_URL ► other variables ► profile file ──► Access ──► endpoints, TLS, credentials
 //! ```
 //!
 //! The first source that has a setting decides. The identity is one setting: a source that names a user, a token or a certificate hides
-//! the users and tokens of later sources. No source contains a secret, only the names of files.
+//! the users and tokens of later sources. Only the URL can contain a secret; other sources have the names of files.
+//!
+//! The credentials of the URL and of the profile go only to the endpoints that the same source names.
 
+mod bound;
 mod environment;
 mod profile;
 mod resolve;
@@ -14,4 +17,5 @@ pub(crate) mod secret;
 mod source;
 mod token_file;
 
+pub(crate) use bound::why_withheld;
 pub(crate) use resolve::{Access, AccessArguments};

@@ -1,10 +1,13 @@
 //! The settings of one source, and how sources combine.
 
+use std::fmt;
 use std::path::PathBuf;
+
+use ringfort_client::Endpoint;
 
 use crate::paths;
 
-/// The settings of the flags, the environment or the profile.
+/// The settings of the flags, the URL, the other variables or the profile.
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
 pub(super) struct Source {
     /// Log in as this user; asks for the password unless a file has it [env: RINGFORT_USER]
@@ -13,6 +16,9 @@ pub(super) struct Source {
     /// The file with the user's password [env: RINGFORT_PASSWORD_FILE]
     #[arg(long, value_name = "FILE", value_parser = paths::parser(), help_heading = HEADING)]
     pub(super) password_file: Option<PathBuf>,
+    /// Only the URL has this. It takes precedence over `password_file`.
+    #[arg(skip)]
+    pub(super) password: Option<Password>,
     /// The file with a token of the cluster or of an identity provider [env: RINGFORT_TOKEN_FILE]
     #[arg(long, value_name = "FILE", value_parser = paths::parser(), help_heading = HEADING)]
     pub(super) token_file: Option<PathBuf>,
@@ -25,6 +31,16 @@ pub(super) struct Source {
     /// The private key of the client certificate [env: RINGFORT_KEY]
     #[arg(long = "key", value_name = "FILE", value_parser = paths::parser(), help_heading = HEADING)]
     pub(super) cert_key: Option<PathBuf>,
+}
+
+/// A password that `Debug` does not show.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Password(pub(super) String);
+
+impl fmt::Debug for Password {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Password").finish_non_exhaustive()
+    }
 }
 
 /// The title of these flags in the help.
@@ -48,13 +64,14 @@ impl Source {
         let has_other = self.token_file.is_some() || self.cert.is_some();
         let is_other_user = self.user.is_some() && lower.user.is_some() && self.user != lower.user;
         if is_other_user || (has_other && !has_password) {
-            (lower.user, lower.password_file) = (None, None);
+            (lower.user, lower.password, lower.password_file) = (None, None, None);
         }
         if has_password || has_other {
             lower.token_file = None;
         }
         Self {
             user: self.user.or(lower.user),
+            password: self.password.or(lower.password.filter(|_| self.password_file.is_none())),
             password_file: self.password_file.or(lower.password_file),
             token_file: self.token_file.or(lower.token_file),
             ca: self.ca.or(lower.ca),
@@ -66,6 +83,23 @@ impl Source {
     /// Whether a setting makes sense only with TLS.
     pub(super) fn has_tls(&self) -> bool {
         self.ca.is_some() || self.cert.is_some()
+    }
+
+    /// Whether requests carry a password or a token.
+    pub(super) fn has_secret(&self) -> bool {
+        self.user.is_some() || self.token_file.is_some()
+    }
+
+    /// Whether both have the same credentials.
+    pub(super) fn has_identity_of(&self, other: &Self) -> bool {
+        *self == Self { ca: self.ca.clone(), ..other.clone() }
+    }
+
+    /// The endpoints, or else the default one, with the schemes that these settings need.
+    pub(super) fn complete(&self, endpoints: &[Endpoint]) -> Vec<Endpoint> {
+        let default = [Endpoint::default()];
+        let endpoints = if endpoints.is_empty() { &default[..] } else { endpoints };
+        Endpoint::choose_schemes(endpoints, self.has_tls(), self.has_secret())
     }
 }
 

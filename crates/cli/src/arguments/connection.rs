@@ -1,21 +1,22 @@
 //! The arguments of every command that calls a server.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::Args;
-use ringfort_client::{Client, Error, Options, TraceContext};
+use ringfort_client::{Client, Endpoint, Error, Options, TraceContext};
 use ringfort_types::limits::TIMEOUT_MS_MAX;
 
 use crate::access::{Access, AccessArguments};
 use crate::exit::Failure;
-use crate::output::Format;
+use crate::output::{self, Format};
 use crate::starting;
 
 /// Which server, how long, and how to print.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Connection {
-    /// Address of the server; repeat it for others that are tried in order [env: RINGFORT_ENDPOINT]
+    /// Address of the server; repeat it for others that are tried in order [env: RINGFORT_URL, RINGFORT_ENDPOINT]
     /// [default: http://127.0.0.1:7400; https with --ca or --cert]
     #[arg(long = "endpoint", value_name = "URL")]
     // Text, because clap would repeat a URL with a password in its error.
@@ -30,28 +31,32 @@ pub(crate) struct Connection {
     access: AccessArguments,
     #[arg(skip)]
     resolved: OnceCell<Access>,
+    /// Whether the next client names its cluster.
+    #[arg(skip)]
+    names_cluster: Cell<bool>,
 }
 
 impl Connection {
     /// A client with the endpoints and credentials of the flags, the environment and the profile.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
-        self.client_with(self.request_timeout())
+        self.client_at(self.access()?)
     }
 
     /// As [`Connection::client`], for a command whose time limit is for many requests and may be longer than that of one.
     pub(crate) fn waiting_client(&self) -> Result<Client, Failure> {
-        self.client_with(self.request_timeout().min(Duration::from_millis(TIMEOUT_MS_MAX)))
+        let access = self.access()?;
+        self.client_of(access, self.timeout_of(access).min(Duration::from_millis(TIMEOUT_MS_MAX)))
     }
 
     /// A client for the user `root` with a new password, and that password.
     pub(crate) fn client_of_new_root(&self) -> Result<(Client, String), Failure> {
         let (access, password) = self.access.resolve_new_root(&self.endpoints)?;
-        Ok((self.client_of(&access, self.request_timeout())?, password))
+        Ok((self.client_at(&access)?, password))
     }
 
     /// A client with this access instead of that of the flags.
     pub(crate) fn client_at(&self, access: &Access) -> Result<Client, Failure> {
-        self.client_of(access, self.request_timeout())
+        self.client_of(access, self.timeout_of(access))
     }
 
     /// The time limit, if the user gave one.
@@ -59,8 +64,18 @@ impl Connection {
         self.timeout
     }
 
+    /// The time limit of a request. That of the URL counts once a client exists.
     pub(crate) fn request_timeout(&self) -> Duration {
-        self.timeout.unwrap_or(Options::default().timeout)
+        self.timeout_of(self.resolved.get().unwrap_or(&Access::default()))
+    }
+
+    fn timeout_of(&self, access: &Access) -> Duration {
+        self.timeout.or(access.timeout).unwrap_or(Options::default().timeout)
+    }
+
+    /// Lets the command name its cluster on standard error before its first request. A program that reads JSON there gets no such line.
+    pub(crate) fn name_cluster(&self) {
+        self.names_cluster.set(self.output == Format::Table || io::stderr().is_terminal());
     }
 
     /// The endpoints and credentials of the flags, the environment and the profile.
@@ -72,11 +87,22 @@ impl Connection {
         Ok(self.resolved.get_or_init(|| access))
     }
 
-    fn client_with(&self, timeout: Duration) -> Result<Client, Failure> {
-        self.client_of(self.access()?, timeout)
+    /// The access to another cluster, with those credentials that may go there.
+    pub(crate) fn access_at(&self, urls: &[String]) -> Result<Access, Failure> {
+        let endpoints = urls.iter().map(|url| url.parse::<Endpoint>()).collect::<Result<_, _>>();
+        let endpoints = endpoints
+            .map_err(|_| Failure::usage("an address looks like https://db1.example.org:7400"))?;
+        match self.access()? {
+            // Without any address, the sources would lead to the command's own cluster.
+            own if own.is_bound && !urls.is_empty() => self.access.resolve(urls),
+            own => Ok(Access { endpoints, ..own.clone() }),
+        }
     }
 
     fn client_of(&self, access: &Access, timeout: Duration) -> Result<Client, Failure> {
+        if self.names_cluster.take() {
+            output::say(&format!("cluster: {}", access.describe()));
+        }
         let options = Options { timeout, ..Options::default() };
         let client = Client::with_security(&access.endpoints, options, access.security.clone())
             .map_err(|error| Failure::of_call(&error, self.output))?

@@ -32,6 +32,20 @@ pub(crate) enum MirrorCommand {
     Stop(ChangeArguments),
 }
 
+impl MirrorCommand {
+    pub(crate) fn connection(&self) -> &Connection {
+        match self {
+            Self::Status(connection) => connection,
+            Self::Start(arguments) => &arguments.change.connection,
+            Self::Switchover(arguments) => &arguments.change.connection,
+            Self::Promote(arguments) => &arguments.change.connection,
+            Self::Rejoin(arguments) => &arguments.change.connection,
+            Self::Resync(arguments) => &arguments.change.connection,
+            Self::Stop(change) => &change.connection,
+        }
+    }
+}
+
 /// The addresses of the primary. They are text, because clap would repeat a URL with a password in its error.
 #[derive(Debug, Args)]
 pub(crate) struct MirrorSource {

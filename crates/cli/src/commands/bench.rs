@@ -1,7 +1,7 @@
 //! `ringfort bench`: the load generator.
 
 use ringfort_bench::{Output, TargetKind, UsageError};
-use ringfort_client::{Client, ConnectError, Error, Options, Security};
+use ringfort_client::{Client, ConnectError, Endpoint, Error, Options, Security};
 use ringfort_types::Code;
 
 use crate::access::{Access, AccessArguments};
@@ -18,7 +18,12 @@ pub(crate) fn run(arguments: BenchArguments) -> Result<Exit, Failure> {
     arguments.check().map_err(Failure::usage)?;
     let security = if arguments.target == TargetKind::Ringfort {
         let access = access.resolve(&arguments.endpoints)?;
-        arguments.endpoints = access.endpoints.iter().map(ToString::to_string).collect();
+        // A written `http://` would let the credentials go unencrypted to the nodes that a loopback endpoint advertises.
+        let text = |it: &Endpoint| match it.has_scheme() || access.security.credentials.is_none() {
+            true => it.to_string(),
+            false => it.authority(),
+        };
+        arguments.endpoints = access.endpoints.iter().map(text).collect();
         super::block_on(await_admission(&access))??;
         access.security
     } else if access == AccessArguments::default() {

@@ -10,6 +10,7 @@ mod completions;
 mod confirm;
 mod copy;
 mod delete_range;
+mod destructive;
 mod dev;
 mod dev_router;
 mod doctor;
@@ -34,6 +35,9 @@ use crate::exit::Failure;
 
 /// Runs a command to its end.
 pub(crate) fn run(command: Command) -> Result<ExitCode, Failure> {
+    if let Some(connection) = destructive::connection(&command) {
+        connection.name_cluster();
+    }
     let ended = match command {
         Command::Server(arguments) => server::run(&arguments),
         Command::Router(arguments) => server::run_router(&arguments),

@@ -73,6 +73,7 @@ impl Effective {
         for assignment in assignments {
             effective.assign(assignment, &mut problems);
         }
+        effective.settings.choose_scheme_of_nodes();
         check::check(&effective, &mut problems);
         (effective, problems)
     }

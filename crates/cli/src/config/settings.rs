@@ -36,6 +36,16 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    /// Gives each of `router.nodes` a scheme. The credentials of a router are its peer certificate.
+    pub(super) fn choose_scheme_of_nodes(&mut self) {
+        let (has_ca, has_certificate) =
+            (self.router.nodes_ca.is_some(), self.security.peer_cert.is_some());
+        let chosen = Endpoint::choose_schemes(&self.router.nodes, has_ca, has_certificate);
+        // Left open, the scheme would follow from CAs that the router has for its own clients.
+        self.router.nodes =
+            chosen.iter().map(|node| node.clone().with_tls(node.is_tls())).collect();
+    }
+
     /// The defaults.
     pub(crate) fn of(role: Role) -> Self {
         let mut settings = Self { role, ..Self::default() };

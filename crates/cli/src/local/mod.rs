@@ -31,6 +31,6 @@ pub(crate) fn access() -> Result<Access, Failure> {
     Ok(Access {
         endpoints: vec![Endpoint::from(address).with_tls(has_tls)],
         security,
-        token_file: None,
+        ..Access::default()
     })
 }

@@ -45,16 +45,21 @@ impl Link {
         if urls.len() > URLS_MAX {
             return Err(invalid(format!("the other cluster has at most {URLS_MAX} addresses")));
         }
-        let parse = |url: &String| match url.parse::<Endpoint>() {
-            Ok(endpoint) if endpoint.is_tls() || !self.needs_tls => Ok(endpoint),
-            Ok(endpoint) => Err(invalid(format!("{endpoint} has no TLS: use https://"))),
-            // The text may have a password.
-            Err(_) => Err(invalid(
+        let given = urls.iter().map(|url| url.parse()).collect::<Result<Vec<Endpoint>, _>>();
+        // The text may have a password.
+        let given = given.map_err(|_| {
+            invalid(
                 "an address looks like https://db1.example.org:7400, and has no user and no path"
                     .into(),
-            )),
-        };
-        urls.iter().map(parse).collect()
+            )
+        })?;
+        let MirrorOptions { user, ca, cert, .. } = &self.options;
+        let has_tls = self.needs_tls || ca.is_some() || cert.is_some();
+        let endpoints = Endpoint::choose_schemes(&given, has_tls, user.is_some());
+        match endpoints.iter().find(|endpoint| self.needs_tls && !endpoint.is_tls()) {
+            Some(endpoint) => Err(invalid(format!("{endpoint} has no TLS: use https://"))),
+            None => Ok(endpoints),
+        }
     }
 
     pub(super) async fn call(
@@ -129,5 +134,23 @@ fn refusal_of(error: &Error) -> Refusal {
         404 => refusal(Code::Conflict, "; it needs version 0.2 or later on all nodes and routers"),
         _ if error.is_transient() => refusal(Code::Unavailable, ""),
         _ => refusal(Code::Conflict, ""),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_password_of_a_mirror_needs_tls_unless_http_is_written() {
+        let options = MirrorOptions { user: Some("mirror".into()), ..MirrorOptions::default() };
+        let link = Link::new(options, false);
+        for (given, stored) in [
+            ("east1", "https://east1:7400"),
+            ("localhost", "http://localhost:7400"),
+            ("http://east1", "http://east1:7400"),
+        ] {
+            assert_eq!(link.check(&[given.into()]).unwrap(), [stored]);
+        }
     }
 }

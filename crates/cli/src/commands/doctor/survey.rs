@@ -116,7 +116,7 @@ fn questions(
         let own = node
             .client
             .parse::<Endpoint>()
-            .map(|own| own.with_tls(endpoints.iter().any(Endpoint::is_tls)));
+            .map(|own| endpoints.iter().take(1).fold(own, Endpoint::with_scheme_of));
         if reports().any(|(_, report)| report.node == node.id && report.role == "node") {
             continue;
         }

@@ -25,15 +25,7 @@ const PAIR_TIMEOUT: Duration = Duration::from_secs(15);
 type Ended = Result<Option<Status>, Failure>;
 
 pub(super) async fn run(command: &MirrorCommand) -> Result<Exit, Failure> {
-    let connection = match command {
-        MirrorCommand::Status(connection) => connection,
-        MirrorCommand::Start(arguments) => &arguments.change.connection,
-        MirrorCommand::Switchover(arguments) => &arguments.change.connection,
-        MirrorCommand::Promote(arguments) => &arguments.change.connection,
-        MirrorCommand::Rejoin(arguments) => &arguments.change.connection,
-        MirrorCommand::Resync(arguments) => &arguments.change.connection,
-        MirrorCommand::Stop(change) => &change.connection,
-    };
+    let connection = command.connection();
     let own = Site::own(connection)?;
     let ended = match command {
         MirrorCommand::Status(_) => own.status().await.map(Some),

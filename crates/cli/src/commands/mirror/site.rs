@@ -6,7 +6,6 @@ use ringfort_client::{Client, Endpoint};
 use ringfort_mirror::{Command, Status};
 use serde_json::json;
 
-use crate::access::Access;
 use crate::arguments::Connection;
 use crate::exit::{Exit, Failure};
 
@@ -24,12 +23,9 @@ impl<'a> Site<'a> {
         Ok(Self { connection, client: connection.client()? })
     }
 
-    /// The other cluster, with the same credentials: a mirror has the users of its source.
+    /// The other cluster, with the same credentials unless they belong to a URL or a profile: a mirror has the users of its source.
     pub(super) fn at(&self, urls: &[String]) -> Result<Self, Failure> {
-        let endpoints = urls.iter().map(|url| url.parse::<Endpoint>()).collect::<Result<_, _>>();
-        let endpoints = endpoints
-            .map_err(|_| Failure::usage("an address looks like https://db1.example.org:7400"))?;
-        let access = Access { endpoints, ..self.connection.access()?.clone() };
+        let access = self.connection.access_at(urls)?;
         Ok(Self { connection: self.connection, client: self.connection.client_at(&access)? })
     }
 
@@ -47,10 +43,22 @@ impl<'a> Site<'a> {
         command: &Command,
         dry_run: bool,
     ) -> Result<Status, Failure> {
-        let command = json!(command);
+        let command = json!(Command { peer: self.with_schemes(&command.peer)?, ..command.clone() });
         self.connection
             .call(&self.client, async || self.client.mirror_command(&command, dry_run).await)
             .await
+    }
+
+    /// Adds `https://` to addresses that need it for the credentials of this command, which later go to the addresses as they are stored.
+    fn with_schemes(&self, urls: &[String]) -> Result<Vec<String>, Failure> {
+        let has_credentials = self.connection.access()?.security.credentials.is_some();
+        // The server explains a malformed address.
+        let given: Vec<Endpoint> = urls.iter().filter_map(|url| url.parse().ok()).collect();
+        let chosen = Endpoint::choose_schemes(&given, false, has_credentials);
+        Ok(match chosen.len() == urls.len() && chosen.iter().all(Endpoint::is_tls) {
+            true => chosen.iter().map(Endpoint::to_string).collect(),
+            false => urls.to_vec(),
+        })
     }
 
     /// The id of the cluster, if it answers.

@@ -62,7 +62,8 @@ fn a_drain_is_followed_to_its_end() {
     let server = Server::start("drain", states);
     let ran = server.run(&["drain", "b", "--wait"]).exits(0);
     assert!(ran.text().contains("Node b is drained. Stop it"), "{ran:?}");
-    let lines: Vec<_> = ran.stderr.lines().collect();
+    let lines: Vec<_> =
+        ran.stderr.lines().skip_while(|line| line.starts_with("cluster: ")).collect();
     assert_eq!(
         lines,
         [

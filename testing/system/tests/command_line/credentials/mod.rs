@@ -1,5 +1,6 @@
 //! Where commands take their credentials from.
 
+mod endpoints;
 mod renewal;
 
 use std::fs::write;

@@ -147,7 +147,8 @@ fn nobody_there_is_not_done() {
         let expected = format!(
             "ringfort: No server is listening at {endpoint}. Start that node, or name another node with --endpoint.\n"
         );
-        assert_eq!(ran.stderr, expected, "{arguments:?}");
+        let named = format!("cluster: {endpoint} (RINGFORT_ENDPOINT)\n");
+        assert_eq!(ran.stderr.trim_start_matches(&named), expected, "{arguments:?}");
     }
     let ran = run(&["kv", "put", "k", "v", "--endpoint", &endpoint, "-o", "json"]).exits(3);
     let error: serde_json::Value = serde_json::from_str(&ran.stderr).unwrap();

@@ -3,12 +3,32 @@
 use std::process::Command;
 use std::time::Duration;
 
-use ringfort_testkit::certificates::CertificateFiles;
+use ringfort_testkit::certificates::{Authority, CertificateFiles};
 use ringfort_testkit::command_line::{Target, command_in, finish, run_in};
 use ringfort_testkit::tls::ClientTls;
 use ringfort_testkit::{Process, Signal, free_ports, wait_until};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+
+#[test]
+fn nodes_without_a_scheme_have_tls_if_the_router_has_a_certificate() {
+    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new().unwrap());
+    let own = authority.sign_router("r").unwrap();
+    let certificate = format!(
+        "[security]\npeer_ca = {:?}\npeer_cert = {:?}\npeer_key = {:?}",
+        own.ca, own.cert, own.key
+    );
+    for (node, security, expected) in [
+        ("a:1", "", "http://a:1"),
+        ("a:1", &*certificate, "https://a:1"),
+        ("localhost:1", &*certificate, "http://localhost:1"),
+    ] {
+        let text = format!("[router]\nnodes = [{node:?}]\n{security}");
+        std::fs::write(dir.path().join("r.toml"), text).unwrap();
+        let shown = run_in(dir.path(), "check-config r.toml -o json").exits(0).json();
+        assert_eq!(shown["settings"]["router.nodes"]["value"][0], expected);
+    }
+}
 
 #[test]
 fn check_config_knows_the_settings_and_rules_of_a_router() {

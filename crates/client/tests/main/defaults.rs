@@ -76,7 +76,8 @@ async fn a_condition_is_never_dropped() {
 
 #[tokio::test]
 async fn a_transaction_is_not_repeated_if_a_key_has_no_deadline_to_keep() {
-    let absent = r#"{"code":"key_not_found","outcome":"not_applied","current_version":0,"failed_op":0}"#;
+    let absent =
+        r#"{"code":"key_not_found","outcome":"not_applied","current_version":0,"failed_op":0}"#;
     let found = Act::Answer(200, "etag: \"1\"\r\n", "v");
     let fake = Fake::start(vec![found, Act::Answer(404, "", absent)]).await;
     let store = Store::from(fake.client());

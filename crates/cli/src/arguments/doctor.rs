@@ -22,7 +22,7 @@ Examples:
 
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArguments {
-    /// Also write what a bug report needs to this .tar.gz file, or with - to standard output: no values, keys or secrets
+    /// Also write what a bug report needs to this .tar.gz file, or with - to standard output: no values, keys, secrets or other text of applications
     #[arg(long, value_name = "FILE", value_parser = paths::parser())]
     pub(crate) bundle: Option<PathBuf>,
     #[command(flatten)]

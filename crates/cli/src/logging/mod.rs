@@ -24,5 +24,5 @@ mod sink;
 mod subscriber;
 
 pub(crate) use choice::{Filter, Format, Output};
-pub(crate) use latest::latest_lines;
+pub(crate) use latest::{keeps_text, latest_lines};
 pub(crate) use subscriber::{Logging, install};

@@ -1,4 +1,4 @@
-//! The file for a bug report: a compressed tar archive of the survey, without its keys.
+//! The file for a bug report: a compressed tar archive of the survey, without any text that an application has supplied.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,12 +6,14 @@ use std::time::SystemTime;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use ringfort_status::diagnostics::RequestRecord;
 use ringfort_status::doctor::{self, Survey};
+use ringfort_status::health::restore_warning;
 use serde_json::{json, to_vec_pretty};
 use tempfile::NamedTempFile;
 
 use crate::exit::Failure;
-use crate::output;
+use crate::{logging, output};
 
 /// A bundle that is not written yet.
 pub(super) enum Bundle {
@@ -44,12 +46,7 @@ impl Bundle {
     }
 
     pub(super) fn write(self, mut survey: Survey) -> Result<(), Failure> {
-        for report in &mut survey.reports {
-            report.keep_keys(|_| false);
-            // The names of streams are as private as keys.
-            let lines = report.metrics.split_inclusive('\n');
-            report.metrics = lines.filter(|line| !line.contains("{stream=\"")).collect();
-        }
+        remove_application_text(&mut survey);
         let (name, written) = match self {
             Self::File { path, file } => {
                 let synced = pack(file.as_file(), survey).and_then(|()| file.as_file().sync_all());
@@ -67,6 +64,54 @@ impl Bundle {
             "wrote {name}: it has names of nodes and users, addresses and paths, but no values, keys or secrets"
         ));
         Ok(())
+    }
+}
+
+fn remove_application_text(survey: &mut Survey) {
+    const HIDDEN: &str = "(left out)";
+    for report in &mut survey.reports {
+        report.keep_keys(|_| false);
+        for request in report.requests.slowest.iter_mut().chain(&mut report.requests.failed) {
+            *request = without_text(std::mem::take(request));
+        }
+        report.locks.redis_programs.iter_mut().for_each(|program| program.script = None);
+        // The names of streams are as private as keys.
+        let lines = report.metrics.split_inclusive('\n');
+        report.metrics = lines.filter(|line| !line.contains("{stream=\"")).collect();
+        // A process of another version may not remove the text from its lines.
+        if report.version != ringfort_server::VERSION {
+            report.log.retain(|line| logging::keeps_text(line));
+        }
+    }
+    if let Some(cluster) = &mut survey.cluster
+        && let Some(prefix) = cluster.restoring_prefix.as_mut().filter(|it| !it.is_empty())
+    {
+        let named = restore_warning(&std::mem::replace(prefix, HIDDEN.into()));
+        for warning in cluster.warnings.iter_mut().filter(|warning| **warning == named) {
+            *warning = restore_warning(HIDDEN);
+        }
+    }
+}
+
+/// Names each member that stays, so that a new member is left out. The explanation of a failure can quote the request.
+fn without_text(request: RequestRecord) -> RequestRecord {
+    RequestRecord {
+        node: request.node,
+        request_id: request.request_id,
+        began_unix_us: request.began_unix_us,
+        duration_us: request.duration_us,
+        operation: request.operation,
+        batch_size: request.batch_size,
+        protocol: request.protocol,
+        status: request.status,
+        code: request.code,
+        outcome: request.outcome,
+        user: request.user,
+        client: request.client,
+        shard: request.shard,
+        stages: request.stages,
+        blame: request.blame,
+        ..RequestRecord::default()
     }
 }
 

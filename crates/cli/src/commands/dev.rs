@@ -6,7 +6,9 @@
 //!                      └── one ends before: exit 3     └── one ends: reported, not restarted; the last: exit 3
 //! ```
 
+use std::fs::{DirBuilder, Permissions};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -80,12 +82,15 @@ impl DataDir {
         };
         match given {
             Some(path) => {
-                std::fs::create_dir_all(path).map_err(failed)?;
+                DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed)?;
                 // Children may not share our idea of where a relative path begins.
                 Ok(Self::Given(std::path::absolute(path).map_err(failed)?))
             }
             None => {
-                let made = tempfile::Builder::new().prefix("ringfort-dev-").tempdir();
+                let made = tempfile::Builder::new()
+                    .prefix("ringfort-dev-")
+                    .permissions(Permissions::from_mode(0o700))
+                    .tempdir();
                 Ok(Self::Temporary(made.map_err(failed)?))
             }
         }

@@ -60,6 +60,8 @@ fn run_from(sources: &Sources, stop_with_stdin: bool) -> Result<Exit, Failure> {
             return Ok(Exit::Usage);
         }
     };
+    // This covers the files that libraries create too. The log is open already, so its readers keep their access.
+    rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
     let of_security = crate::config::security::warnings(&effective.settings);
     let of_container = crate::config::container::warning(&effective);
     for warning in effective

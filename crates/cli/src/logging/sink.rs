@@ -56,8 +56,13 @@ impl Sink {
     /// Opens a file anew under its name, after it was moved away.
     pub(super) fn reopen(&mut self) -> io::Result<()> {
         if let Self::Stream(Stream { target: Target::File { path, file }, torn, .. }) = self {
+            let (is_new, permissions) = (!path.exists(), file.metadata()?.permissions());
             *file = named(path, open_file(path))?;
             *torn = false;
+            // The umask of a running server would lock out the readers of the log.
+            if is_new {
+                named(path, file.set_permissions(permissions))?;
+            }
         }
         Ok(())
     }

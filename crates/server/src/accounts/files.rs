@@ -2,14 +2,14 @@
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use ringfort_auth::{Accounts, PasswordHash};
 use ringfort_cluster::control::{CATALOG_FILE, CatalogCopy};
 
 use crate::directory::data_dir::{AUTH_MARKER, DataDir, DataDirError};
-use crate::directory::identity::node_id_of;
+use crate::directory::identity::{self, node_id_of};
 
 /// The hash of a new password of `root`, until a start has stored it in the catalog.
 pub(crate) const RESET_FILE: &str = "root.reset";
@@ -63,12 +63,18 @@ pub(super) fn read_reset(data_dir: &Path) -> Result<Option<PasswordHash>, String
     ))
 }
 
-/// Writes a file, atomically and durably.
+/// Writes a file, atomically and durably. Only the node can read its content.
 pub(crate) fn write(data_dir: &Path, name: &str, content: &str) -> io::Result<()> {
     let new = data_dir.join(format!("{name}.new"));
     let mut file = File::create(&new)?;
-    // The node may run as another user than the operator. The directory keeps others out.
-    file.set_permissions(Permissions::from_mode(0o644))?;
+    if !content.is_empty() {
+        // The node may run as another user than the operator.
+        let owner = data_dir.join(identity::FILE).metadata()?.uid();
+        if file.metadata()?.uid() != owner {
+            fchown(&file, Some(owner), None)?;
+        }
+        file.set_permissions(Permissions::from_mode(0o600))?;
+    }
     file.write_all(content.as_bytes())?;
     file.sync_all()?;
     fs::rename(new, data_dir.join(name))?;

@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
+use crate::cluster::recovery::rejoin::is_data;
 use crate::directory::nested_data;
 use crate::storage::disk_cow;
 
@@ -96,14 +97,26 @@ impl DataDir {
     }
 }
 
-/// Sets mode 0700. A sticky directory, such as `/tmp`, is shared on purpose and stays as it is.
+/// Sets mode 0700. A sticky directory, such as `/tmp`, is shared on purpose, so only the node's data in it is closed to other users.
+/// An old segment of the log may be open to them, and is used again for new values.
 fn make_private(path: &Path) -> io::Result<()> {
     const STICKY: u32 = 0o1000;
     let mode = path.metadata()?.permissions().mode();
-    if mode & STICKY != 0 || mode & 0o777 == 0o700 {
-        return Ok(());
+    if mode & STICKY == 0 {
+        let is_private = mode & 0o777 == 0o700;
+        return if is_private { Ok(()) } else { set_mode(path, 0o700) };
     }
-    std::fs::set_permissions(path, Permissions::from_mode(0o700))
+    for entry in path.read_dir()? {
+        let entry = entry?;
+        if entry.file_name().to_str().is_some_and(is_data) && !entry.file_type()?.is_symlink() {
+            set_mode(&entry.path(), entry.metadata()?.permissions().mode() & 0o700)?;
+        }
+    }
+    Ok(())
+}
+
+fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
+    std::fs::set_permissions(path, Permissions::from_mode(mode))
 }
 
 /// Creates a directory and its missing parents. Each new name is durable before anything is created under it: a

@@ -135,6 +135,6 @@ fn set_aside(
     Ok(())
 }
 
-pub(super) fn is_data(name: &str) -> bool {
+pub(crate) fn is_data(name: &str) -> bool {
     DATA_NAMES.contains(&name) || DATA_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }

@@ -84,6 +84,12 @@ fn the_data_directory_is_private_unless_it_is_sticky() -> Result<()> {
         }
         server.restart()?;
         assert_eq!(server.data_dir().metadata()?.permissions().mode() & 0o1777, after);
+        server.kill()?;
+        for entry in fs::read_dir(server.data_dir())? {
+            let (path, mode) =
+                entry.and_then(|it| Ok((it.path(), it.metadata()?.permissions().mode())))?;
+            assert_eq!(mode & 0o077, 0, "{path:?}");
+        }
     }
     Ok(())
 }

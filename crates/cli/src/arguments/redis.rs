@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 
 use super::Connection;
@@ -97,7 +98,7 @@ pub(crate) struct ExportArguments {
 #[derive(Debug, Args)]
 pub(crate) struct TransferArguments {
     /// Copy, compare and delete only the keys that match this pattern, which has the syntax of SCAN's MATCH
-    #[arg(long = "match", value_name = "PATTERN")]
+    #[arg(long = "match", value_name = "PATTERN", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) pattern: Option<String>,
     /// Overwrite keys that exist in the target, instead of keeping them
     #[arg(long)]

@@ -139,7 +139,9 @@ impl Report {
                 true => {
                     "They may also be from another source. To leave them alone, choose this source's keys with --match. To delete them, give --delete-extra and --only-source."
                 }
-                false => "To delete them, give --delete-extra.",
+                false => {
+                    "To delete them, give --delete-extra. To leave them alone, choose the keys to copy with --match."
+                }
             };
             output::say(&format!(
                 "The source lacks {} that {target} has. Such keys may be left from an earlier copy, and would bring back finished jobs or closed sessions. {remedy}",

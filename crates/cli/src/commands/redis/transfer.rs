@@ -25,7 +25,6 @@ pub(super) struct Transfer<'a> {
     /// The only database of the source that is copied, and its number in the target.
     only: Option<(u32, u32)>,
     is_only_source: bool,
-    follows: bool,
 }
 
 pub(crate) async fn run(command: &RedisCommand) -> Result<Exit, Failure> {
@@ -38,6 +37,7 @@ pub(crate) async fn run(command: &RedisCommand) -> Result<Exit, Failure> {
 
 async fn import(import: &ImportArguments) -> Result<Exit, Failure> {
     let (address, arguments) = (Address::parse(&import.url, "source")?, &import.transfer);
+    refuse_empty_database(&import.url, &address, arguments, import.follow)?;
     let only = chosen(&address, import.into, "--into")?;
     let cluster = Cluster::new(arguments)?;
     let first = Database { server: Server::Cluster(&cluster), number: only.map_or(0, |it| it.1) };
@@ -49,32 +49,48 @@ async fn import(import: &ImportArguments) -> Result<Exit, Failure> {
             "is a node of Ringfort. The URL names the Redis server to copy, and --endpoint names Ringfort. To copy keys between databases of Ringfort, give --match, and leave out --follow",
         ));
     }
-    let (direction, is_only_source, follows) =
-        (Direction::Import, import.only_source, import.follow);
-    let transfer =
-        Transfer { direction, arguments, remote, cluster, only, is_only_source, follows };
-    if follows { follow::run(&transfer).await } else { walk::run(&transfer).await }
+    let (direction, is_only_source) = (Direction::Import, import.only_source);
+    let transfer = Transfer { direction, arguments, remote, cluster, only, is_only_source };
+    if import.follow { follow::run(&transfer).await } else { walk::run(&transfer).await }
 }
 
 async fn export(export: &ExportArguments) -> Result<Exit, Failure> {
     let (address, arguments) = (Address::parse(&export.url, "target")?, &export.transfer);
+    refuse_empty_database(&export.url, &address, arguments, false)?;
     let only = chosen(&address, export.from, "--from")?.map(|(remote, own)| (own, remote));
     let cluster = Cluster::new(arguments)?;
-    let first = Database { server: Server::Cluster(&cluster), number: only.map_or(0, |it| it.0) };
-    // `SCAN` silently omits the keys that the user may not read. This fails without a grant on the whole database.
-    first.read_each("EXISTS", &[Vec::new()]).await?;
+    for number in only.map_or(0..DATABASES, |it| it.0..it.0 + 1) {
+        let database = Database { server: Server::Cluster(&cluster), number };
+        // `SCAN` silently omits the keys that the user may not read. This fails without a grant on the whole database.
+        if let Err(stop) = database.read_each("EXISTS", &[Vec::new()]).await {
+            let advice = "An export of all databases has to read each of them. To export one database, end the URL with its number, such as /0";
+            let failure = Failure::from(stop);
+            return Err(if number > 0 && only.is_none() {
+                failure.with_advice(advice)
+            } else {
+                failure
+            });
+        }
+    }
     let (direction, remote) =
         (Direction::Export, Remote::connect(&address, &export.credentials())?);
-    walk::run(&Transfer {
-        direction,
-        arguments,
-        remote,
-        cluster,
-        only,
-        is_only_source: true,
-        follows: false,
-    })
-    .await
+    walk::run(&Transfer { direction, arguments, remote, cluster, only, is_only_source: true }).await
+}
+
+/// A variable that is not set after the slash must not turn the overwriting of one database into that of all databases.
+fn refuse_empty_database(
+    url: &str,
+    address: &Address,
+    arguments: &TransferArguments,
+    follows: bool,
+) -> Result<(), Failure> {
+    let overwrites = arguments.replace || arguments.delete_extra || follows;
+    if overwrites && address.database.is_none() && url.ends_with('/') {
+        return Err(Failure::usage(
+            "the URL ends with a slash, but names no database. Add the number of a database, or remove the slash to overwrite keys in all databases",
+        ));
+    }
+    Ok(())
 }
 
 /// The database of the URL, and its number in Ringfort.
@@ -121,7 +137,7 @@ impl Transfer<'_> {
     /// The databases of the source that count even if they are empty, because the target may have keys that they have lost.
     pub(super) async fn known(&self) -> Result<Vec<u32>, Stop> {
         let mut known = Vec::from_iter(self.only.map(|it| it.0));
-        if self.only.is_some() || !(self.overwrites() || self.arguments.delete_extra) {
+        if self.only.is_some() {
             return Ok(known);
         }
         for number in 0..DATABASES {
@@ -147,14 +163,10 @@ impl Transfer<'_> {
         let source = Database { server: source, number };
         let number = self.only.map_or_else(|| existing(number, "--into"), |it| Ok(it.1))?;
         let target = Database { server: target, number };
-        if self.direction == Direction::Export {
-            source.read_each("EXISTS", &[Vec::new()]).await?;
-            if !self.remote.try_select(number)? {
-                let why = format!(
-                    "has no database {number}: export the databases one by one with --from"
-                );
-                return Err(self.remote.refusal(&why).into());
-            }
+        if self.direction == Direction::Export && !self.remote.try_select(number)? {
+            let why =
+                format!("has no database {number}: export the databases one by one with --from");
+            return Err(self.remote.refusal(&why).into());
         }
         if self.remote.is_ringfort {
             // Addresses cannot tell whether two nodes belong to one cluster.
@@ -174,8 +186,7 @@ impl Transfer<'_> {
     /// Records the source of an import, before any key is written. Returns what becomes of extra keys.
     pub(super) async fn begin(&self, Pair { source, target }: Pair<'_>) -> Result<Policy, Stop> {
         let deletes = self.arguments.delete_extra;
-        let mut policy =
-            Policy { deletes, is_strict: deletes || self.overwrites(), ..Policy::default() };
+        let mut policy = Policy { deletes, is_strict: true, ..Policy::default() };
         if self.direction == Direction::Export {
             let record = Record::load(&self.cluster, source.number).await?;
             let is_native = record.as_ref().is_some_and(|it| it.sources.is_empty());
@@ -263,10 +274,6 @@ impl Transfer<'_> {
             }
         }
         Ok(())
-    }
-
-    fn overwrites(&self) -> bool {
-        self.arguments.replace || self.follows
     }
 
     /// The source and the target.

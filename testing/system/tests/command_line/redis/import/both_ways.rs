@@ -54,7 +54,9 @@ fn a_second_import_fails_while_stale_keys_remain_and_deletes_no_key_of_another_s
     shell.ok(&valkey.import(""));
     shell.ok(&valkey.import("/1 --into 0 --match cart:* --replace")).says("imported 1 key");
     valkey.run("DEL job:1 session\nSELECT 1\nFLUSHDB");
-    assert_eq!(shell.run(&valkey.import(" --replace -o json")).exits(1).json()["stale"], 5);
+    for flags in [" -o json", " --replace -o json"] {
+        assert_eq!(shell.run(&valkey.import(flags)).exits(1).json()["stale"], 5);
+    }
     shell.ok(&valkey.import(" --delete-extra --match job:*"));
     assert_eq!(database.call("EXISTS job:1\nDBSIZE"), ":0 :3");
     shell.run(&valkey.import(" --delete-extra")).exits(1).says("deleted 3").says("--only-source");

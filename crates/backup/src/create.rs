@@ -41,6 +41,8 @@ pub struct Backup<'a> {
     pub target: &'a Target,
     /// Is asked before each full backup, so that a continuous backup takes up a new key.
     pub key: KeySource<'a>,
+    /// A backup without a key is made although the cluster or the target has encrypted backups.
+    pub allows_unencrypted: bool,
     /// The most bytes of keys and values that it copies in a second. Changes are not limited.
     pub rate: Option<u64>,
     /// Each full backup is verified, and then older ones are deleted that were made in this way.
@@ -161,12 +163,16 @@ pub(crate) async fn full<'a>(
     opened: &Opened<'a>,
     kind: Kind,
 ) -> Result<Full<'a>, Error> {
-    let Opened { calls, description: Description { origin, shards, .. }, clock } = opened.clone();
+    let Opened { calls, description: Description { origin, shards, encrypts_backups, .. }, clock } =
+        opened.clone();
     let Backup { host, target, observer, .. } = backup;
     let key = {
         let _wait = target.activity.wait("the key file");
         (backup.key)()?
     };
+    if key.is_none() && !backup.allows_unencrypted {
+        exposure::refuse_unencrypted(target, encrypts_backups).await?;
+    }
     let (is_continuous, is_partial) =
         (matches!(kind, Kind::Continuous), matches!(kind, Kind::Partial(_)));
     let is_automatic = backup.keep.is_some() && !is_partial;
@@ -178,10 +184,6 @@ pub(crate) async fn full<'a>(
     let sink = target.create(&path, target.file.is_none()).await?;
     let mut writer =
         Writer::new(sink, key.as_ref(), &start, salt_with(clock.uncertainty, host.random()?))?;
-    let lacks_encryption = key.is_none() && exposure::has_encrypted_backup(target).await;
-    if lacks_encryption {
-        observer(Event::Warning("this backup is not encrypted, although other backups in the same place are. Anyone who can read the file can read all keys, values and password hashes. To encrypt a backup, pass --key-file, or set backup.key_file for the schedule".into()));
-    }
     if clock.uncertainty.spread_ms() > 0 {
         observer(Event::Warning("the clocks of this machine and of the cluster differ, or have stepped within a day, so the time of this backup is uncertain".into()));
     }
@@ -221,7 +223,7 @@ pub(crate) async fn full<'a>(
         name,
         unix_ms,
         is_continuous,
-        lacks_encryption,
+        is_encrypted: key.is_some(),
         files,
         ..BackupReport::default()
     };

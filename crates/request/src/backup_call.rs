@@ -121,6 +121,15 @@ pub struct Description {
     /// Whether the cluster is known to make no scheduled backups.
     #[prost(bool, tag = 21)]
     pub lacks_backup_schedule: bool,
+    /// Whether the node has a key for backups, or the schedule is on and has encrypted its newest backup.
+    #[prost(bool, tag = 22)]
+    pub encrypts_backups: bool,
+    /// The name of the last good backup. Empty: none is known.
+    #[prost(string, tag = 23)]
+    pub last_backup: String,
+    /// The time of that backup's newest reported restore point. 0: it is unknown.
+    #[prost(uint64, tag = 24)]
+    pub last_backup_unix_ms: u64,
 }
 
 /// A quota, and the bytes that count against its limit.

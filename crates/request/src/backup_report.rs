@@ -24,7 +24,7 @@ pub struct BackupReport {
     /// The backup goes on, and stores more restore points than it reports.
     #[prost(bool, tag = 5)]
     pub is_continuous: bool,
-    /// The backup is not encrypted, although other backups in its target are.
+    /// The backup is not encrypted, although other backups in its target are. Only versions before 0.5.0 make such a backup unasked.
     #[prost(bool, tag = 6)]
     pub lacks_encryption: bool,
     /// The cause of a gap, for people.
@@ -42,6 +42,9 @@ pub struct BackupReport {
     /// restored prefix.
     #[prost(bytes = "bytes", optional, tag = 11)]
     pub restored: Option<Bytes>,
+    /// The backup is encrypted.
+    #[prost(bool, tag = 12)]
+    pub is_encrypted: bool,
 }
 
 /// The files of a restore point.

@@ -56,6 +56,8 @@ pub struct BackupOptions {
     pub target: Option<ringfort_backup::Place>,
     /// The key that encrypts them. It is read before each full backup.
     pub key_file: Option<PathBuf>,
+    /// Without a key, it makes backups although the cluster or the target has encrypted ones.
+    pub allow_unencrypted: bool,
     /// The most bytes that it copies in a second. 0: no limit.
     pub rate: u64,
     /// S3 without credentials asks the machine's metadata service for some.
@@ -69,6 +71,7 @@ impl Default for BackupOptions {
         Self {
             target: None,
             key_file: None,
+            allow_unencrypted: false,
             rate: 32 << 20,
             instance_role: false,
             point_every: Duration::from_secs(10),

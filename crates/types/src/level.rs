@@ -62,6 +62,8 @@ impl FeatureLevel {
     pub const TUNNELS: Self = Self(7);
     /// The record of the backups has their progress, the proof that their files exist, and the backups that were started by hand.
     pub const BACKUP_PROOF: Self = Self(7);
+    /// The record of the backups says whether a backup is encrypted.
+    pub const BACKUP_ENCRYPTION: Self = Self(8);
     /// The record of a mirror can mark a drill, and remembers promotions.
     pub const DRILLS: Self = Self(7);
     /// A cut of a mirror continues from the pages that an interrupted cut has staged.

@@ -46,6 +46,7 @@ history.max_age: text
 history.max_bytes: size
 backup.target: name
 backup.key_file: name
+backup.allow_unencrypted: boolean
 backup.rate: size
 backup.point_every: text
 backup.instance_role: boolean

@@ -42,6 +42,7 @@ impl<F: Fn(&mut State)> Site<F> {
             host: &self.model,
             target: &Target::in_memory(&self.store),
             key: &|| Ok(None),
+            allows_unencrypted: false,
             rate: None,
             keep: None,
             retry_timeout: Duration::from_secs(2),
@@ -175,6 +176,25 @@ fn full_backups_begin_at_their_times_and_each_takes_the_present_key() {
         .map(|unix_ms| Encryption::Encrypted(key_at(unix_ms).as_ref().map(KeyId::of)));
     assert_ne!(old, new);
     assert_eq!(chains, [("000000".into(), old), ("000003".into(), old), ("000007".into(), new)]);
+}
+
+#[test]
+fn no_kind_of_backup_is_stored_without_a_key_among_encrypted_ones_unless_that_is_allowed() {
+    let site = Site::new(|_: &mut State| {});
+    let key = || Ok(EncryptionKey::of(vec![0x80; 32]));
+    site.run(async |backup| {
+        create(Backup { key: &key, ..backup }).await.unwrap();
+        let stop = backup.host.sleep(Duration::from_secs(9));
+        for refused in [
+            create(backup).await.map(drop),
+            create_partial(backup).await.map(drop),
+            continuously(backup, every(100, 4_000), stop).await.map(drop),
+        ] {
+            assert!(matches!(refused, Err(Error::Usage(_))), "{refused:?}");
+        }
+        assert_eq!(site.store.files().len(), 1);
+        create(Backup { allows_unencrypted: true, ..backup }).await.unwrap();
+    });
 }
 
 #[test]

@@ -19,11 +19,11 @@ mod survey;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_request::{BackupReport, Description, Intent};
+use ringfort_request::{BackupReport, ControlsRead, Description, Intent};
 use ringfort_types::FeatureLevel;
 
 use crate::calls::Calls;
-use crate::{Choice, EncryptionKey, Error, Event, Host, Observer, Target, Verified};
+use crate::{Choice, EncryptionKey, Error, Event, Host, Observer, Target, Verified, format_time};
 use claims::{Claims, Plan, Stage};
 use input::Input;
 use loader::Loader;
@@ -32,7 +32,8 @@ use quotas::QuotaNeeds;
 
 /// Nodes report space that has become free within this time.
 const FREED_SPACE_TIME: Duration = Duration::from_secs(5);
-const QUOTAS_NEED_UPGRADE: &str = "the quotas are not restored, because the cluster is below feature level 7: finish the upgrade, and then restore a small --prefix with --into and --with-users";
+const QUOTAS_NEED_UPGRADE: &str =
+    "the quotas are not restored, because the cluster is below feature level 7: finish the upgrade";
 
 /// What is restored, and where.
 #[derive(Clone)]
@@ -94,7 +95,7 @@ pub struct Restored {
     pub keys: Option<u64>,
     /// What the operator should know about users and settings.
     pub remarks: Vec<String>,
-    /// Why users and settings are not restored, although that was asked for.
+    /// Why users, settings or quotas are not restored, although that was asked for.
     pub users_error: Option<Error>,
 }
 
@@ -134,6 +135,7 @@ pub async fn prepare(restore: Restore<'_>) -> Result<Prepared<'_>, Error> {
     let plan = match earlier {
         Some(plan) => plan,
         None => {
+            refuse_outdated(&restore, &verified, &description)?;
             needs.collections.check(&mapping)?;
             redis::check_cluster(&calls, description.shards, &mapping).await?;
             let present =
@@ -175,6 +177,35 @@ pub async fn prepare(restore: Restore<'_>) -> Result<Prepared<'_>, Error> {
         plan,
     };
     prepared.check_source().map(|()| prepared)
+}
+
+/// Refuses to replace keys with the newest point of a source if the cluster has reported a newer point, which is in another place.
+/// A point that the user has chosen is never refused, and neither is a backup of another cluster.
+fn refuse_outdated(
+    restore: &Restore<'_>,
+    point: &Verified,
+    cluster: &Description,
+) -> Result<(), Error> {
+    let Choice { at_ms, point: named, .. } = &restore.choice;
+    let is_chosen = at_ms.is_some() || named.is_some() || restore.source.file.is_some();
+    let (name, newest_ms) = (&cluster.last_backup, cluster.last_backup_unix_ms);
+    // The cluster dates a backup by its own clock, so the same point can have two times.
+    let doubt_ms = if *name == point.name { point.uncertainty.later_ms } else { 0 };
+    if !restore.replaces
+        || is_chosen
+        || point.cluster_id != cluster.origin.cluster_id
+        || newest_ms <= point.unix_ms.saturating_add(doubt_ms.saturating_mul(2))
+    {
+        return Ok(());
+    }
+    Err(Error::Usage(format!(
+        "the newest restore point in {} is of {}, but the cluster's last good backup {} is of {}, so --replace would discard writes that a backup has. Nothing was changed. Restore from the place that has the newer backup, which may be the disk of another node. To use the older point, add --point {}",
+        crate::repository::location(restore.source),
+        format_time(point.unix_ms),
+        name.escape_debug(),
+        format_time(newest_ms),
+        point.name.escape_debug()
+    )))
 }
 
 /// Checks that the point `fits`. The local copy may have taken space on the disk of a node, so a copy that is not needed gives way.
@@ -272,24 +303,38 @@ impl Prepared<'_> {
             }
             restored.keys = Some(self.load(&mapping, floor).await?);
             if self.plan.with_users {
-                let mut controls = self.verified.manifest.controls.clone();
-                // A node of version 0.3.0 would ignore the quotas without a remark.
-                if self.description.feature_level < FeatureLevel::QUOTAS.0.into()
-                    && !std::mem::take(&mut controls.quotas).is_empty()
-                {
-                    restored.remarks.push(QUOTAS_NEED_UPGRADE.into());
-                }
                 // A refusal must not keep the keys closed.
-                match calls.call(0, controls).await {
-                    Ok(remarks) => restored.remarks.extend(remarks.lines),
-                    Err(error) => restored.users_error = Some(error),
-                }
+                restored.users_error = self.put_controls(&mut restored.remarks).await.err();
             }
             self.claims.enter(&mut self.plan, Stage::Opening).await?;
         }
         self.claims.open(floor).await?;
         self.ask_for_backup().await;
         Ok(restored)
+    }
+
+    /// Restores users, roles, settings and quotas. Fails if the prefix of a quota is left without any quota.
+    async fn put_controls(&self, remarks: &mut Vec<String>) -> Result<(), Error> {
+        let (calls, wanted) = (&self.claims.calls, &self.verified.manifest.controls);
+        let has_quotas = self.description.feature_level >= FeatureLevel::QUOTAS.0.into();
+        let mut controls = wanted.clone();
+        // A node of version 0.3.0 would ignore the quotas without a remark.
+        controls.quotas.retain(|_| has_quotas);
+        remarks.extend(calls.call(0, controls).await?.lines);
+        if wanted.quotas.is_empty() {
+            return Ok(());
+        }
+        if !has_quotas {
+            return Err(Error::Cluster(QUOTAS_NEED_UPGRADE.into()));
+        }
+        let present = calls.call(0, ControlsRead {}).await?.quotas;
+        let mut wanted = wanted.quotas.iter();
+        match wanted.find(|quota| present.iter().all(|it| it.prefix != quota.prefix)) {
+            Some(quota) => {
+                Err(Error::Cluster(format!("the {quota} is missing: see `ringfort quota list`")))
+            }
+            None => Ok(()),
+        }
     }
 
     /// Tells the cluster that its backups lack the restored data. A restore of a prefix from the cluster's own backup tells nothing,

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::builder::{OsStringValueParser, TypedValueParser};
+use clap::builder::{NonEmptyStringValueParser, OsStringValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use ringfort_backup::{Place, PointId, now_ms, parse_time};
 use ringfort_types::parse_duration;
@@ -62,9 +62,12 @@ pub(crate) struct CreateArguments {
     /// Verify the new backup, and then keep only N of the backups of this cluster that were made with --keep or by the schedule
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) keep: Option<u16>,
-    /// If some shards have no leader, save the other shards as a partial backup instead of failing
+    /// If some shards have no leader, or a restore has closed a range, save the rest instead of failing
     #[arg(long, conflicts_with = "continuous")]
     pub(crate) partial: bool,
+    /// Make a backup without --key-file although the cluster or the target has encrypted backups
+    #[arg(long, conflicts_with = "key_file")]
+    pub(crate) allow_unencrypted: bool,
     #[command(flatten)]
     pub(crate) transfer: TransferArguments,
     #[command(flatten)]
@@ -116,11 +119,14 @@ pub(crate) struct RestoreArguments {
     #[arg(long, value_name = "NAME[:NUMBER]", conflicts_with = "at")]
     pub(crate) point: Option<PointId>,
     /// The cluster whose backup to restore, if the source has backups of several clusters
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) cluster: Option<String>,
     /// Delete the existing keys and streams of the range; asks for confirmation
     #[arg(long)]
     pub(crate) replace: bool,
+    /// Restore what the backup has, although it lacks some shards or a part of the range
+    #[arg(long)]
+    pub(crate) partial: bool,
     /// Also restore users, roles, settings and quotas
     #[arg(long)]
     pub(crate) with_users: bool,

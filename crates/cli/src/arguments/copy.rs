@@ -10,8 +10,8 @@ use super::{Connection, FileFormat, Hints};
 use crate::paths;
 
 pub(super) const EXPORT_HELP: &str = "\
-An export has keys, values and times to live. It is not a snapshot, so it omits large Redis
-collections. FILE is replaced only by a complete export.
+An export has keys, values and times to live. It cannot hold streams or large Redis collections, and
+fails if its range has any. FILE is replaced only if the export succeeds.
 
 Examples:
   ringfort kv export keys.jsonl
@@ -42,6 +42,9 @@ pub(crate) struct ExportArguments {
     /// The format of the file [default: csv if FILE ends with .csv, otherwise jsonl]
     #[arg(long, value_enum, ignore_case = true)]
     pub(crate) format: Option<FileFormat>,
+    /// Leave out streams and large Redis collections instead of failing
+    #[arg(long)]
+    pub(crate) partial: bool,
     #[command(flatten)]
     pub(crate) retries: RetryArguments,
     #[command(flatten)]

@@ -302,6 +302,11 @@ pub(crate) static SETTINGS: &[Setting] = &[
         show: |s| json!(s.backup.key_file),
     },
     Setting {
+        key: "backup.allow_unencrypted",
+        set: set!(backup.allow_unencrypted, |value| value.boolean()?),
+        show: |s| json!(s.backup.allow_unencrypted),
+    },
+    Setting {
         key: "backup.rate",
         set: set!(backup.rate, |value| value.size_or_zero(KIB..=1024 * GIB)?),
         show: |s| json!(format_size(s.backup.rate)),

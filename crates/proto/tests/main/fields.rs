@@ -5,11 +5,12 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-const FIXTURES: [&str; 4] = [
+const FIXTURES: [&str; 5] = [
     include_str!("../fixtures/fields-level5.txt"),
     include_str!("../fixtures/other-fields-level5.txt"),
     include_str!("../fixtures/fields-level6.txt"),
     include_str!("../fixtures/fields-level7.txt"),
+    include_str!("../fixtures/fields-level8.txt"),
 ];
 /// The directories with schemas, each with the prefix of its lines.
 const SCHEMAS: [(&str, &str); 3] = [

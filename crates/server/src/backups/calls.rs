@@ -167,6 +167,10 @@ async fn describe(
     quotas.retain(|it| restored.as_ref().is_some_and(|range| it.quota.overlaps(range)));
     let quotas =
         quotas.into_iter().map(|it| QuotaUsage { quota: it.quota, used_bytes: it.used_bytes });
+    // A damaged record must not prevent the backup or the restore that may be the way out.
+    let (_, backups) = record::read(host).await.unwrap_or_default();
+    let encrypts_backups = host.shared.info.has_backup_key || backups.is_encrypting();
+    let last_good = backups.last_good.unwrap_or_default();
     Ok(Description {
         origin,
         shards: host.shared.shards,
@@ -178,6 +182,9 @@ async fn describe(
         quotas: quotas.collect(),
         addresses: map.members().map(|member| member.info.client.clone()).collect(),
         lacks_backup_schedule: record::lacks_schedule(host).await,
+        encrypts_backups,
+        last_backup: last_good.name,
+        last_backup_unix_ms: last_good.unix_ms,
     })
 }
 

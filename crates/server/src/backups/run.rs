@@ -153,6 +153,7 @@ impl Work {
             host: &host,
             target: &target,
             key: &key,
+            allows_unencrypted: self.options.allow_unencrypted,
             rate,
             keep,
             retry_timeout: RETRY_TIMEOUT,

@@ -122,6 +122,7 @@ pub(crate) fn reopen_node(
         engine: options.storage.engine,
         evicts: options.storage.when_full == crate::options::WhenFull::Evict,
         has_backup_target: options.backup.target.is_some(),
+        has_backup_key: options.backup.key_file.is_some(),
         has_health_listener: options.listen.health.is_some(),
         shows_stream_names: options.server.stream_names_in_metrics,
         stream_spaces: StreamSpaces::default(),

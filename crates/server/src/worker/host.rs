@@ -89,6 +89,7 @@ pub(crate) struct NodeInfo {
     /// Whether this node evicts keys when it is full.
     pub(crate) evicts: bool,
     pub(crate) has_backup_target: bool,
+    pub(crate) has_backup_key: bool,
     pub(crate) has_health_listener: bool,
     /// Whether metrics have the names of streams and groups even if their reader may not read the streams.
     pub(crate) shows_stream_names: bool,

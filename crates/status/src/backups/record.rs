@@ -160,6 +160,9 @@ pub struct GoodBackup {
     /// The backup is not encrypted, although other backups in its target are. This is stored from feature level 6.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_encryption: bool,
+    /// The backup is encrypted. This is stored from feature level 8.
+    #[serde(rename = "encrypted", skip_serializing_if = "std::ops::Not::not")]
+    pub is_encrypted: bool,
     /// The backup has no keys and no messages. This is stored from feature level 7.
     #[serde(rename = "empty", skip_serializing_if = "std::ops::Not::not")]
     pub is_empty: bool,
@@ -252,6 +255,13 @@ impl BackupsView {
         self.schedule.filter(|schedule| schedule.enabled)
     }
 
+    /// Whether the schedule is on, and has encrypted its newest backup.
+    #[must_use]
+    pub fn is_encrypting(&self) -> bool {
+        self.active().is_some()
+            && self.last_scheduled.as_ref().is_some_and(|last| last.backup.is_encrypted)
+    }
+
     /// The node whose run is under way.
     #[must_use]
     pub fn runner(&self) -> Option<&str> {
@@ -342,6 +352,33 @@ mod tests {
             stored.parse::<serde_json::Value>().unwrap()
         );
         assert_eq!(serde_json::from_str::<BackupsView>(stored).unwrap(), after(Some(5), 1));
+    }
+
+    #[test]
+    fn the_encryption_of_the_schedule_is_stored_from_level_8() {
+        let files = Some(ringfort_request::ReportedFiles::default());
+        let report = ringfort_request::BackupReport {
+            name: "b".into(),
+            is_encrypted: true,
+            files,
+            ..Default::default()
+        };
+        for (level, stored) in [
+            (7, r#"{"name":"b","unix_ms":5}"#),
+            (8, r#"{"name":"b","unix_ms":5,"encrypted":true}"#),
+        ] {
+            let mut view =
+                BackupsView { schedule: Some(Schedule::default()), ..Default::default() };
+            let from = crate::backups::Reporter {
+                node: Some("a"),
+                level: ringfort_types::FeatureLevel(level),
+                mirror: None,
+            };
+            view.note(&report, from, 5);
+            assert_eq!(serde_json::to_string(&view.last_good).unwrap(), stored);
+            assert_eq!(view.is_encrypting(), level == 8);
+            assert!(!BackupsView { schedule: None, ..view }.is_encrypting());
+        }
     }
 
     #[test]

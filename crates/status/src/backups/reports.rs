@@ -67,6 +67,7 @@ impl BackupsView {
             unix_ms,
             is_continuous: report.is_continuous && has_details,
             lacks_encryption: report.lacks_encryption && has_details,
+            is_encrypted: report.is_encrypted && from.level >= FeatureLevel::BACKUP_ENCRYPTION,
             is_empty: files.is_some_and(|files| files.is_empty),
             is_manual: from.node.is_none() && has_proof,
         };

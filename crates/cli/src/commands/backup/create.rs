@@ -46,6 +46,7 @@ pub(super) async fn run(arguments: &CreateArguments) -> Result<Exit, Failure> {
         host: &cluster,
         target: &target,
         key: &key,
+        allows_unencrypted: arguments.allow_unencrypted,
         rate: transfer.rate,
         keep: keep.map(|count| Retention {
             count: count.into(),
@@ -124,6 +125,11 @@ async fn run_once(
     };
     let ended = announced(manual, Box::pin(async { Ok(unless_stopped(making).await) })).await??;
     let made = ended.ok_or_else(|| Failure::not_done(UNFINISHED))??;
+    if made.lacks_prefix.is_some() && !arguments.partial {
+        return Err(Failure::not_done(
+            "the backup is stored, but lacks a range that a restore has closed. Make another backup after the restore, or add --partial to accept such a backup",
+        ));
+    }
     Ok((made.retention_error.map_or(Exit::Done, |_| Exit::NotDone), None))
 }
 

@@ -23,6 +23,7 @@ use crate::output::{self, Format};
 const STOPPED: &str = "stopped, and the range may stay closed. Continue with `ringfort backup restore SOURCE --resume`, or abandon the restore with `ringfort backup restore --abandon`";
 
 pub(super) async fn run(arguments: &RestoreArguments) -> Result<Exit, Failure> {
+    refuse_empty_range(arguments)?;
     let connection = &arguments.change.connection;
     let (cluster, display) = (Remote::of(connection)?, Display::new(connection.output));
     // The empty component makes the path a directory, even if it does not exist.
@@ -39,6 +40,22 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<Exit, Failure> {
         true => Err(Failure::new(Exit::Unknown, STOPPED)),
         false => Err(Failure::not_done("stopped; nothing was changed")),
     })
+}
+
+/// A variable that is not set must not turn the deletion of one prefix into that of all keys.
+fn refuse_empty_range(arguments: &RestoreArguments) -> Result<(), Failure> {
+    let is_empty = |given: &Option<OsString>| given.as_ref().is_some_and(|text| text.is_empty());
+    if arguments.replace && is_empty(&arguments.into) {
+        return Err(Failure::usage(
+            "--into is empty, so --replace would delete all keys of the cluster. Give a prefix. To restore keys without their prefix, empty the cluster first, and leave out --replace",
+        ));
+    }
+    if arguments.replace && is_empty(&arguments.prefix) {
+        return Err(Failure::usage(
+            "--prefix is empty, and --replace deletes keys. Give a prefix, or leave out --prefix to restore all keys",
+        ));
+    }
+    Ok(())
 }
 
 /// Sets `has_begun` before the cluster is changed.
@@ -80,7 +97,7 @@ async fn restore(
     };
     let prepared = ringfort_backup::prepare(restore).await?;
     display.clear();
-    warn_of_missing_data(&prepared);
+    check_missing_data(&prepared, arguments.partial || arguments.resume)?;
     let may_evict = warn_of_eviction(&change.connection.client()?).await;
     // Scripts that were written for version 0.2.0 pass --yes only with --replace.
     let asks = arguments.replace || may_evict && std::io::stdin().is_terminal();
@@ -121,21 +138,33 @@ async fn write(prepared: Prepared<'_>, format: Format, display: &Display) -> Res
     Err(Failure::new(
         Exit::Unknown,
         format_args!(
-            "the keys are restored, but not all users and settings: {error}\nTo try those again, restore a small --prefix with --into and --with-users"
+            "the keys are restored, but not all users, settings and quotas: {error}\nTo try those again, restore a small --prefix with --into and --with-users"
         ),
     ))
 }
 
-fn warn_of_missing_data(prepared: &Prepared<'_>) {
-    if let Some(prefix) = &prepared.left_out {
-        output::say(&format!(
-            "warning: this point lacks {}, which were being restored at the time. They stay as they are",
+/// Refuses a point that lacks data, unless that `is_accepted`.
+fn check_missing_data(prepared: &Prepared<'_>, is_accepted: bool) -> Result<(), Failure> {
+    let of_range = prepared.left_out.iter().map(|prefix| {
+        format!(
+            "this point lacks {}, which were being restored at the time. They stay as they are",
             range(prefix)
-        ));
+        )
+    });
+    let lacking = prepared.verified.partial.iter();
+    let of_shards = lacking.map(|it| format!("this backup is partial. It lacks {}", lacks(it)));
+    for missing in of_range.chain(of_shards) {
+        if !is_accepted {
+            return Err(Failure::new(
+                Exit::No,
+                format_args!(
+                    "{missing}\nNothing was changed. Choose another backup, or add --partial to restore the rest"
+                ),
+            ));
+        }
+        output::say(&format!("warning: {missing}"));
     }
-    if let Some(lacking) = &prepared.verified.partial {
-        output::say(&format!("warning: this backup is partial. It lacks {}", lacks(lacking)));
-    }
+    Ok(())
 }
 
 /// Returns whether the restore may evict keys. The check of the free space counts evictable keys as free, because a cache is always full.

@@ -68,10 +68,10 @@ fn open(path: &Path) -> io::Result<(File, Option<(TempPath, PathBuf)>)> {
     fs::metadata(directory(&path))?;
     let (file, temporary) = tempfile::Builder::new()
         .prefix(".ringfort-export-")
-        .permissions(permissions.clone().unwrap_or_else(|| Permissions::from_mode(0o666)))
+        .permissions(permissions.clone().unwrap_or_else(|| Permissions::from_mode(0o600)))
         .tempfile_in(directory(&path))?
         .into_parts();
-    // The umask applies only to a new file.
+    // A file that is replaced keeps the mode that its owner has chosen, whatever the umask.
     permissions.map_or(Ok(()), |permissions| file.set_permissions(permissions))?;
     Ok((file, Some((temporary, path))))
 }

@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use super::destination::Destination;
 use super::file;
 use super::import::joined;
-use super::omitted::Omitted;
+use super::omitted::{self, Omitted};
 use super::retry::{Retries, Streak};
 use crate::arguments::{ExportArguments, FileFormat};
 use crate::commands::progress::{Progress, keys};
@@ -64,8 +64,8 @@ pub(crate) async fn run(arguments: ExportArguments) -> Result<Exit, Failure> {
     destination.finish(&file)?;
 
     let mut document = json!({ "exported": count });
-    match (omitted.report(), format) {
-        (Some((warning, _)), Format::Table) => output::say(&warning),
+    match (omitted.report().filter(|_| arguments.partial), format) {
+        (Some((note, _)), Format::Table) => output::say(&note),
         (Some((_, counts)), Format::Json) => document["omitted"] = counts,
         (None, _) => {}
     }
@@ -131,6 +131,9 @@ async fn list(
     };
     let (mut count, mut streak, mut omitted) = (0, Streak::default(), Omitted::default());
     let is_anonymous = is_anonymous(arguments)?;
+    if !arguments.partial {
+        omitted::refuse_streams(connection, client, &retries, &query.prefix).await?;
+    }
     loop {
         // A role can be narrowed at any time, so the rights are read after each page.
         let fetch = async || {
@@ -147,6 +150,9 @@ async fn list(
         }
         retries.handle_progress(&mut streak);
         omitted.take_from(&mut page.items);
+        if !arguments.partial {
+            omitted.refuse(&query.prefix)?;
+        }
         count += page.items.len() as u64;
         query.cursor = page.next_cursor;
         // A writer that has closed the queue returns its error.

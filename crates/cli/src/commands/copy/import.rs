@@ -41,6 +41,11 @@ pub(crate) async fn run(arguments: ImportArguments) -> Result<Exit, Failure> {
     let format = connection.output;
     let hints = arguments.hints;
     file::check_hints(&hints).map_err(Failure::usage)?;
+    if hints.prefix.as_ref().is_some_and(|prefix| prefix.is_empty()) && !arguments.if_absent {
+        return Err(Failure::usage(
+            "--prefix is empty, so the import would overwrite the keys that have the names in the file. Give a prefix, or leave out --prefix",
+        ));
+    }
     let progress = Progress::new(format);
     // Wrong flags and questions for a password come before a long check.
     let client = if arguments.dry_run { None } else { Some(connection.client()?) };

@@ -81,6 +81,7 @@ pub(super) async fn take(world: &Rc<World>, site: usize) {
             host: &host,
             target: &target,
             key: &|| Ok(None),
+            allows_unencrypted: false,
             rate: (world.below(2) == 0).then(|| 1_000 + world.below(10_000)),
             keep: None,
             retry_timeout: RETRY_TIMEOUT,

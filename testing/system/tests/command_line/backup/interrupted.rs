@@ -68,7 +68,11 @@ fn the_range_stays_closed_through_crashes_until_the_restore_is_resumed() {
     assert!(shell.ok("cluster status").text().starts_with("degraded: an unfinished restore"));
 
     // A backup meanwhile lacks the range, and says so.
-    shell.ok("backup create meanwhile.rfb").says("lacks the prefix \"r/\"");
+    shell
+        .run("backup create meanwhile.rfb")
+        .exits(3)
+        .says("--partial")
+        .says("lacks the prefix \"r/\"");
     shell.run("backup restore meanwhile.rfb --resume").exits(2).says("name the same source");
     shell.run("backup restore b.rfb --resume --into s/").exits(2).says("had other options");
     shell.ok("backup restore b.rfb --resume").says("restored 3,000 keys");
@@ -81,7 +85,10 @@ fn the_range_stays_closed_through_crashes_until_the_restore_is_resumed() {
         .run("backup restore meanwhile.rfb --prefix r/0 --into t/")
         .exits(1)
         .says("lacks the prefix");
-    shell.ok("backup restore meanwhile.rfb --replace --yes").says("They stay as they are");
+    shell.run("backup restore meanwhile.rfb --replace --yes").exits(1).says("--partial");
+    shell
+        .ok("backup restore meanwhile.rfb --replace --partial --yes")
+        .says("They stay as they are");
     assert_eq!(shell.items("").len(), 6000);
 }
 

@@ -57,18 +57,19 @@ fn a_backup_of_a_mirror_lacks_the_range_that_a_restore_has_closed_on_the_primary
     primary.ok("backup create good.rfb");
     let restore = primary.spawn("backup restore good.rfb --prefix r/ --replace --yes --rate 1KiB");
     until("a backup without the range", || {
-        mirror.ok("backup create probes/ -o json").json()["lacks_prefix"] == "r/"
+        mirror.ok("backup create probes/ --partial -o json").json()["lacks_prefix"] == "r/"
     });
     drop(restore);
     let before = last_good(&mirror);
     mirror
-        .ok("backup create b/ --keep 1")
+        .run("backup create b/ --keep 1")
+        .exits(3)
         .says("lacks the prefix \"r/\"")
         .says("on the primary")
         .says("backed up at most");
     assert_eq!(last_good(&mirror), before);
     primary.ok("backup restore good.rfb --resume --yes");
-    primary.ok("backup restore b --replace --yes");
+    primary.ok("backup restore b --replace --partial --yes");
     assert_eq!(primary.items("r/").len(), 500);
 }
 
@@ -135,7 +136,7 @@ fn a_schedule_needs_a_target_on_some_node() {
 }
 
 #[test]
-fn a_schedule_takes_up_a_new_key_and_a_backup_without_a_key_says_so() {
+fn a_schedule_takes_up_a_new_key_and_a_backup_without_a_key_is_refused() {
     let home = tempfile::tempdir().unwrap();
     let [directory, key] =
         ["b", "key"].map(|name| home.path().join(name).to_str().unwrap().to_owned());
@@ -157,14 +158,33 @@ fn a_schedule_takes_up_a_new_key_and_a_backup_without_a_key_says_so() {
         shell.ok("backup schedule -o json").json()["run"]["ended_unix_ms"].is_u64()
     });
 
-    for target in ["b", "b/by-hand.rfb"] {
-        shell.ok(&format!("backup create {target}")).says("this backup is not encrypted");
+    for target in ["b", "b/by-hand.rfb", "elsewhere/", "-", "elsewhere/ --continuous"] {
+        shell.run(&format!("backup create {target}")).exits(2).says("--allow-unencrypted");
     }
-    let is_warned = || shell.ok("cluster status").text().contains("is not encrypted");
-    assert!(is_warned());
+    assert!(!home.path().join("elsewhere").exists());
     shell.ok("backup create b --key-file key").says("encrypted with the key");
-    assert!(!is_warned());
-    assert!(!shell.ok("backup create elsewhere/").stderr.contains("encrypted"));
+    shell.ok("backup create b --allow-unencrypted");
+}
+
+#[test]
+fn a_schedule_without_the_key_of_its_target_needs_a_setting() {
+    let (home, mut nodes) = (tempfile::tempdir().unwrap(), single());
+    let (shell, directory) = (Shell::new(home.path(), nodes.ports()), home.path().join("b"));
+    std::fs::write(home.path().join("key"), "k".repeat(32)).unwrap();
+    shell.ok("backup create b/ --key-file key");
+    shell.run("backup create b/").exits(2).says("in the same place are encrypted");
+    let target = directory.to_str().unwrap();
+    nodes.kill(0).unwrap();
+    nodes.node_mut(0).restart_with(|options| options.set("backup.target", target)).unwrap();
+    until("the refusal", || {
+        shell.run("backup schedule --every 1s").text().contains("set backup.key_file")
+    });
+    assert_eq!(shell.backups("b").len(), 1);
+    let allowing =
+        |options: ringfort_testkit::ServerOptions| options.set("backup.allow_unencrypted", "true");
+    nodes.kill(0).unwrap();
+    nodes.node_mut(0).restart_with(allowing).unwrap();
+    until("a backup", || shell.backups("b").len() > 1);
 }
 
 #[test]
@@ -193,7 +213,7 @@ fn the_shards_with_a_leader_are_saved_only_on_request() {
     assert!(home.path().join(format!("b/{}.rfb", good["name"].as_str().unwrap())).exists());
 
     let to = Shell::new(home.path(), target.ports());
-    to.ok(&format!("backup restore {}", made["location"].as_str().unwrap()));
+    to.ok(&format!("backup restore {} --partial", made["location"].as_str().unwrap()));
     let saved = to.values("k/");
     assert!(made["keys"] == saved.len() && (1..60).contains(&saved.len()), "{made}");
     assert!(saved.iter().all(|(key, value)| all[key] == *value));

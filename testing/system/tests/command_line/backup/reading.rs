@@ -229,7 +229,7 @@ fn each_backup_shows_its_key_and_is_read_with_the_one_that_fits() {
     shell.ok("backup verify b --key-file new --key-file old");
     shell.ok("backup restore b --key-file old --key-file new --into r/");
     assert_eq!(shell.ok("kv get r/k").text(), "new");
-    create(&shell, "b/");
+    create(&shell, "b/ --allow-unencrypted");
     let table = shell.ok("backup list b");
     assert_eq!(table.text().matches("not encrypted").count(), 1);
     assert_eq!(table.text().lines().count(), 1 + shell.backups("b").len(), "{table:?}");
@@ -299,6 +299,7 @@ fn a_partial_backup_is_restored_only_by_name_and_never_replaces_keys() {
     let piped = std::fs::read(home.path().join(&file)).unwrap();
     finish(to.command("backup restore - --replace --yes"), &piped).exits(2).says("with --replace");
     assert_eq!(to.items("k/").len(), 60);
-    to.ok(&format!("backup restore {file} --into saved/")).says(lacks);
+    to.run(&format!("backup restore {file} --into saved/")).exits(1).says("--partial");
+    to.ok(&format!("backup restore {file} --into saved/ --partial")).says(lacks);
     assert!((1..60).contains(&to.items("saved/").len()));
 }

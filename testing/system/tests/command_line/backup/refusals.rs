@@ -206,3 +206,52 @@ fn slow_a_backup_whose_directory_hangs_exits_and_leaves_the_earlier_backup() {
     assert_eq!(shell.backups("b").len(), 1);
     shell.ok("backup verify b");
 }
+
+#[test]
+fn an_empty_flag_overwrites_nothing() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    shell.ok("kv put orders/1 old");
+    shell.ok("backup create b/");
+    shell.ok("kv export keys.jsonl");
+    shell.ok("kv put orders/1 new");
+    for flags in [
+        "--prefix=",
+        "--prefix= --into undo/",
+        "--prefix orders/ --into=",
+        "--at=",
+        "--point=",
+        "--cluster=",
+        "--key-file=",
+    ] {
+        shell.run(&format!("backup restore b/ --replace --yes {flags}")).exits(2);
+    }
+    shell.run("backup create b/ --key-file=").exits(2);
+    shell.run("kv import keys.jsonl --prefix=").exits(2).says("leave out --prefix");
+    let url = format!("redis://127.0.0.1:{}", nodes.ports()[0]);
+    for command in ["redis import", "redis export"] {
+        shell.run(&format!("{command} {url}/ --delete-extra")).exits(2).says("remove the slash");
+        shell.run(&format!("{command} {url}/0 --match=")).exits(2).says("--match");
+    }
+    assert_eq!(shell.ok("kv get orders/1").text(), "new");
+}
+
+#[test]
+fn an_older_backup_replaces_keys_only_if_it_is_chosen() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    let [old, new] = ["old", "new"].map(|name| {
+        shell.ok(&format!("kv put k/1 {name}"));
+        let made = shell.ok(&format!("backup create {name}/ -o json")).json();
+        made["name"].as_str().unwrap().to_owned()
+    });
+    let restore =
+        |source: &str| shell.run(&format!("backup restore {source} --prefix k/ --replace --yes"));
+    restore("old/").exits(2).says(&new).says(&format!("--point {old}"));
+    assert_eq!(shell.ok("kv get k/1").text(), "new");
+    shell.ok("backup restore old/ --into copy/");
+    restore("new/").exits(0);
+    for chosen in [format!("old/ --point {old}"), format!("old/{old}.rfb"), "old/ --at 0s".into()] {
+        restore(&chosen).exits(0);
+    }
+}

@@ -144,7 +144,7 @@ impl<'a> Shell<'a> {
 
     /// The items with a prefix, by their names behind it.
     pub(crate) fn items(&self, prefix: &str) -> BTreeMap<String, Value> {
-        let ran = self.ok(&format!("kv export --prefix={prefix}"));
+        let ran = self.ok(&format!("kv export --partial --prefix={prefix}"));
         let item = |line| {
             let item: Value = serde_json::from_str(line).unwrap();
             (

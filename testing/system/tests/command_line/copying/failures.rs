@@ -122,10 +122,20 @@ fn an_import_outlasts_a_restart() {
     assert_eq!(contents(&target).len(), 20_000);
 }
 
+/// A server without streams, whose other answers come from the script.
+fn without_streams(
+    mut script: impl FnMut(&str) -> (&'static str, String) + Send + 'static,
+) -> String {
+    scripted(move |line| match line.contains("/v1/streams") {
+        true => ("200 OK", json!({"streams": [], "next_cursor": null}).to_string()),
+        false => script(line),
+    })
+}
+
 #[test]
 fn an_export_repeats_a_page() {
     let mut failures = 5;
-    let endpoint = scripted(move |line| match line.contains("cursor=next") {
+    let endpoint = without_streams(move |line| match line.contains("cursor=next") {
         false => page("a", Some("next")),
         true if failures > 0 => {
             failures -= 1;
@@ -142,7 +152,7 @@ fn an_export_fails_if_all_rights_are_lost_during_its_last_page() {
     // Without authentication, the caller has no grant.
     for (kind, exit, message) in [("token", 3, "no longer read any key"), ("none", 0, "1 key")] {
         let mut grants = json!([{"prefix": "", "allow": ["read"]}]);
-        let endpoint = scripted(move |line| {
+        let endpoint = without_streams(move |line| {
             if line.contains("whoami") {
                 return (
                     "200 OK",
@@ -166,7 +176,7 @@ fn an_export_fails_if_all_rights_are_lost_during_its_last_page() {
 #[test]
 fn an_incomplete_export_fails_and_keeps_the_earlier_file() {
     let (asked, questions) = mpsc::channel();
-    let endpoint = scripted(move |line| {
+    let endpoint = without_streams(move |line| {
         if !line.contains("cursor=next") {
             return page("a", Some("next"));
         }
@@ -193,7 +203,7 @@ fn an_incomplete_export_fails_and_keeps_the_earlier_file() {
 
 #[test]
 fn an_export_fails_if_its_output_does() {
-    let endpoint = scripted(|_| page("a", None));
+    let endpoint = without_streams(|_| page("a", None));
     let export = ["kv", "export", "--endpoint", &endpoint];
     run(&[&export[..], &["absent/keys.csv"]].concat()).exits(2).says("absent/keys.csv");
     let (reader, writer) = std::io::pipe().unwrap();

@@ -161,3 +161,20 @@ fn the_manual_copies_a_cluster() {
     copy(&stopped, &target).exits(3);
     copy(&target, &stopped).exits(3);
 }
+
+#[test]
+fn an_export_is_private_and_fails_if_its_range_has_a_stream() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let (source, home) = (Target::start(), tempfile::tempdir().unwrap());
+    let file = home.path().join("keys.jsonl");
+    let export =
+        |flags: &[&str]| source.run(&[&["kv", "export", file.to_str().unwrap()], flags].concat());
+    import(&source, &[], &table(2)).exits(0);
+    source.run(&["stream", "add", "jobs", "resize"]).exits(0);
+    export(&["--prefix", "k1"]).exits(0);
+    assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    export(&[]).exits(3).says("\"jobs\"").says("--partial");
+    assert_eq!(std::fs::read_to_string(&file).unwrap().lines().count(), 1);
+    export(&["--partial"]).exits(0).says("exported 2 keys");
+}

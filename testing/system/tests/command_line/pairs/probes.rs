@@ -102,7 +102,7 @@ impl Probes {
         write(shell, CHANNEL, &json!(2));
         assert_eq!(subscription.find(is_news).unwrap()["value"], "2");
         assert_eq!(write(shell, "streams/p.jobs", &json!(4)).json()["id"], 4);
-        shell.ok("kv export p.jsonl --prefix p.");
+        shell.ok("kv export --partial p.jsonl --prefix p.");
         shell.ok("kv import p.jsonl --prefix copy.");
         assert_eq!(shell.values("copy.p."), shell.values("p."));
     }

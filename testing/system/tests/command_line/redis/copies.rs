@@ -1,12 +1,13 @@
 //! Large collections in backups, exports, mirrors and moves.
 
+use std::io::Read;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_backup::{Choice, Error, Place, Reply, Restore, SystemHost, Target};
 use ringfort_client::{Client, Options};
 use ringfort_testkit::command_line::executable;
-use ringfort_testkit::{Cluster, node_id};
+use ringfort_testkit::{Cluster, RedisClient, free_ports, node_id};
 use serde_json::Value;
 
 use super::database::{Database, STEPS};
@@ -155,8 +156,12 @@ fn an_export_has_small_collections_and_names_large_ones() {
     let [from, to] = [&source, &target].map(|nodes| Shell::new(home.path(), nodes.ports()));
     Database::of(&from, 3).grow(STEPS);
     Database::of(&from, 4).grow(2);
-    from.ok("kv export --prefix {redis3}/l").says("omits 1 large Redis collection ({redis3}/list)");
-    let summary = from.ok("kv export keys.jsonl -o json").json();
+    from.run("kv export --prefix {redis3}/l").exits(3).says("{redis3}/list").says("--partial");
+    from.run("kv export --prefix {redis3}~").exits(3).says("pages");
+    from.run("kv export keys.jsonl").exits(3);
+    assert!(!home.path().join("keys.jsonl").exists());
+    from.ok("kv export --prefix {redis4}");
+    let summary = from.ok("kv export keys.jsonl --partial -o json").json();
     assert_eq!([&summary["exported"], &summary["omitted"]["redis_collections"]], [5, 5]);
     to.ok("kv import keys.jsonl");
     assert_eq!([3, 4].map(|number| Database::of(&to, number).audit()), [0, 2]);
@@ -210,4 +215,19 @@ fn collections_move_whole_to_a_new_node_with_lsm() {
     nodes.kill_all().unwrap();
     nodes.start_node(new).unwrap();
     assert!(database.audit() == steps && steps > STEPS);
+}
+
+#[test]
+fn a_bundle_has_nothing_that_a_script_logs_or_a_refusal_quotes() {
+    let (home, port) = (tempfile::tempdir().unwrap(), free_ports(1).unwrap()[0]);
+    let nodes = cluster(1, |_, options| options.set("listen.redis", &format!("127.0.0.1:{port}")));
+    let shell = Shell::new(home.path(), nodes.ports());
+    let script = "EVAL redis.log(redis.LOG_WARNING,ARGV[1]) 0 c0ffee-token";
+    RedisClient::connect(port, None).unwrap().call(script).unwrap();
+    shell.http().get("/v1/kv/a?c0ffee-token=1").unwrap();
+    let mut text = String::new();
+    let bundle = shell.run("doctor --bundle -");
+    flate2::read::GzDecoder::new(&bundle.stdout[..]).read_to_string(&mut text).unwrap();
+    assert!(text.contains("redis::scripts: (text left out)") && text.contains("serving clients"));
+    assert!(!text.contains("c0ffee-token") && !text.contains("\"failure\""), "{text}");
 }

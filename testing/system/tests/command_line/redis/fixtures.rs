@@ -126,7 +126,7 @@ fn a_cluster_of_level_6_refuses_or_names_what_it_cannot_restore() -> Result<()> 
     }
     assert_eq!(Database::of(&shell, 3).audit(), 120);
     restore("shop/ --with-users")
-        .exits(0)
+        .exits(4)
         .says("quotas are not restored, because the cluster is below");
     restore("failed").exits(0);
     let dead = shell.http().get("/v1/streams/failed/groups/g/dead")?.json();

@@ -172,6 +172,7 @@ impl Runner {
                 host: &*process,
                 target: &target,
                 key: &|| Ok(key.clone()),
+                allows_unencrypted: false,
                 rate: None,
                 keep: Some(Retention { count: schedule.keep, every: Some(every) }),
                 retry_timeout: RETRY_TIMEOUT,

@@ -222,6 +222,9 @@ def job_queue(streams: StreamsStub) -> None:
     streams.SetRetention(retention, timeout=TIMEOUT)
     settings = streams_pb2.ConfigureGroupRequest(stream=stream, group=group, max_deliveries=1)
     streams.ConfigureGroup(settings, timeout=TIMEOUT)
+    update = streams_pb2.UpdateGroupRequest(stream=stream, group=group, jitter=True)
+    updated = streams.UpdateGroup(update, timeout=TIMEOUT)
+    print("max deliveries:", updated.max_deliveries, "jitter:", updated.jitter)
     for value, delay in ((b"soon", timedelta(milliseconds=50)), (b"later", timedelta(hours=1))):
         append = streams_pb2.AppendRequest(stream=stream, value=value)
         append.delay.FromTimedelta(delay)

@@ -10,11 +10,11 @@ use futures_util::future::join_all;
 use ringfort_auth::Verb;
 use ringfort_request::{
     Cause, Claim, Claimable, Claimed, Code, Configured, Consume, ConsumeStep, Context, DeadSettled,
-    GroupListing, GroupSettings, Identity, List, MESSAGES_BYTES, Matched, MessagesRead, Operation,
-    Refusal, RetryOf, SHORT_ERROR_BYTES, SettleDead, StreamAnswer, StreamDeleted, StreamInfo,
-    StreamPart, StreamRead, StreamState, Trim, Trimmed, Write,
+    GroupInfo, GroupListing, GroupSettings, GroupUpdate, Identity, List, MESSAGES_BYTES, Matched,
+    MessagesRead, Operation, Refusal, RetryOf, SHORT_ERROR_BYTES, SettleDead, StreamAnswer,
+    StreamDeleted, StreamInfo, StreamPart, StreamRead, StreamState, Trim, Trimmed, Write,
 };
-use ringfort_types::{Key, Monotonic};
+use ringfort_types::{Key, Monotonic, Outcome};
 
 use crate::Keys;
 use crate::access::Access;
@@ -39,14 +39,14 @@ pub(crate) struct Consumer<'a, B> {
 }
 
 impl<B: Keys> Consumer<'_, B> {
-    /// The messages behind an id. Unless `expected` is 0, the stream must have that generation.
+    /// The messages after an id that the stream has reached. Unless `expected` is 0, the stream must have that generation.
     pub(crate) async fn read(
         &self,
-        mut after: u64,
+        position: u64,
         limit: u32,
         expected: u64,
     ) -> Result<MessagesRead, Refusal> {
-        let mut generation = expected;
+        let (mut after, mut generation) = (position, expected);
         loop {
             let read: MessagesRead = self
                 .follow(StreamRead {
@@ -57,12 +57,18 @@ impl<B: Keys> Consumer<'_, B> {
                 })
                 .await?;
             let is_replaced = generation > 0 && generation != read.stream.generation;
-            if is_replaced && expected > 0 {
-                let detail = "the stream was deleted, created again or restored since that generation: read it from its beginning";
+            if is_replaced && (expected > 0 || position > 0) {
+                let detail = "the stream was deleted, created again or restored since the earlier read, so its ids mean other messages now: read from 0, or pass the new generation with a position in the new stream";
                 return Err(Refusal::new(Code::HistoryGone, detail));
             }
-            // A reader can be ahead of a stream only if that has begun anew, or was restored.
-            if is_replaced || read.stream.generation > 0 && after > read.stream.last_id {
+            let last_id = read.stream.last_id;
+            if position > last_id {
+                let detail = format!(
+                    "the position {position} is beyond the stream's last id {last_id}, so the stream was probably deleted or restored: read from 0"
+                );
+                return Err(Refusal::new(Code::HistoryGone, detail));
+            }
+            if is_replaced || after > last_id {
                 return Ok(read);
             }
             generation = read.stream.generation;
@@ -97,20 +103,36 @@ impl<B: Keys> Consumer<'_, B> {
         listed.group.is_some().then_some(listed).ok_or_else(no_group)
     }
 
-    pub(crate) async fn claim(&self, group: Bytes, claim: Claim) -> Result<Claimed, Refusal> {
+    /// Creates a missing group only if `may_create` is true, and only until the claim has seen the group.
+    pub(crate) async fn claim(
+        &self,
+        group: Bytes,
+        claim: Claim,
+        mut may_create: bool,
+    ) -> Result<Claimed, Refusal> {
         self.access.caller()?.check(Verb::Write, self.name.as_bytes())?;
         let (mut expired, mut has_tried) = (Vec::new(), false);
+        // A claim learns whether its group exists before it waits, so that it notices a delete during the wait.
+        let mut step = if may_create { Duration::ZERO } else { STEP };
         loop {
-            let part = Some(StreamPart::Claimable(group.clone()));
-            let state = self.follow(StreamRead { part, ..StreamRead::default() }).await;
-            let Claimable { stream, group: counts, has_work } = state.map_err(|refusal| {
-                Refusal { outcome: Some(ringfort_types::Outcome::NotApplied), ..refusal }
-            })?;
+            let part =
+                if may_create { StreamPart::Claimable } else { StreamPart::ClaimableExisting };
+            let read = StreamRead { part: Some(part(group.clone())), ..StreamRead::default() };
+            let state = self.follow_for(std::mem::replace(&mut step, STEP), read).await;
+            let Claimable { stream, group: counts, has_work, group_exists } =
+                state.map_err(|refusal| refusal.with_outcome(Outcome::NotApplied))?;
+            note_group(&mut may_create, group_exists)?;
             // Other consumers may be faster again and again, or the claim may have many expired messages to pass.
             let is_late =
                 self.backend.now() >= self.context.arrived + self.wait + self.timeout() / 2;
             if !has_work && self.wait_left().is_zero() {
-                return Ok(Claimed { stream, group: counts, expired, ..Claimed::default() });
+                return Ok(Claimed {
+                    stream,
+                    group: counts,
+                    expired,
+                    group_exists,
+                    ..Claimed::default()
+                });
             }
             if has_work && is_late && has_tried {
                 let detail = "the group may have messages, but the claim has run out of time before it got one: repeat the claim";
@@ -118,8 +140,10 @@ impl<B: Keys> Consumer<'_, B> {
             }
             if has_work {
                 let _reservation = self.reserve_for(&stream, claim).await?;
+                let take = if may_create { ConsumeStep::Claim } else { ConsumeStep::ClaimExisting };
                 let mut claimed: Claimed =
-                    self.step(group.clone(), ConsumeStep::Claim(claim), Identity::None).await?;
+                    self.step(group.clone(), take(claim), Identity::None).await?;
+                note_group(&mut may_create, claimed.group_exists)?;
                 expired.append(&mut claimed.expired);
                 if !claimed.items.is_empty() {
                     return Ok(Claimed { expired, ..claimed });
@@ -167,7 +191,7 @@ impl<B: Keys> Consumer<'_, B> {
         Ok(existed)
     }
 
-    /// Returns whether the group was created.
+    /// Replaces all settings of a group. Returns whether the group was created.
     pub(crate) async fn configure(
         &self,
         group: Bytes,
@@ -175,6 +199,26 @@ impl<B: Keys> Consumer<'_, B> {
     ) -> Result<bool, Refusal> {
         let configured = self.creating(group, ConsumeStep::Configure(settings)).await?;
         Ok(Configured::from(configured).is_created)
+    }
+
+    /// Changes some settings of a group. Returns whether the group was created, and all its settings.
+    pub(crate) async fn update(
+        &self,
+        group: Bytes,
+        update: GroupUpdate,
+    ) -> Result<(bool, GroupSettings), Refusal> {
+        match self.creating(group.clone(), ConsumeStep::Update(update)).await.map(Configured::from)
+        {
+            // Until the upgrade is finished, the shard cannot merge the settings itself.
+            Err(refusal) if refusal.has_cause(&Cause::NeedsUpgrade) => {
+                let info: Result<StreamInfo, _> = self.follow(StreamRead::default()).await;
+                let info = info.map_err(|refusal| refusal.with_outcome(Outcome::NotApplied))?;
+                let old = info.groups.iter().find(|known| known.name == group);
+                let settings = update.applied_to(old.map(GroupInfo::settings).unwrap_or_default());
+                Ok((self.configure(group, settings).await?, settings))
+            }
+            result => result.map(|done| (done.is_created, done.settings.unwrap_or_default())),
+        }
     }
 
     pub(crate) async fn set_retention(&self, removes_finished: bool) -> Result<(), Refusal> {
@@ -230,7 +274,7 @@ impl<B: Keys> Consumer<'_, B> {
                     if matches!(
                         refusal.code,
                         Code::StorageFull | Code::Overloaded | Code::IdempotencyMismatch
-                    ) && refusal.outcome != Some(ringfort_types::Outcome::Unknown) => {}
+                    ) && refusal.outcome != Some(Outcome::Unknown) => {}
                 result => return result,
             }
         }
@@ -327,7 +371,12 @@ impl<B: Keys> Consumer<'_, B> {
         // The repetition of a remembered command must have the same bytes. Such a release gets its time from the clock of the last claim.
         let may_fail = matches!(
             consume.step,
-            Some(ConsumeStep::Claim(_) | ConsumeStep::Extend(_) | ConsumeStep::Release(_))
+            Some(
+                ConsumeStep::Claim(_)
+                    | ConsumeStep::ClaimExisting(_)
+                    | ConsumeStep::Extend(_)
+                    | ConsumeStep::Release(_)
+            )
         );
         if may_fail && identity == Identity::None {
             let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
@@ -374,11 +423,20 @@ impl<B: Keys> Consumer<'_, B> {
 
     /// One step of a wait.
     async fn follow<T: From<StreamAnswer>>(&self, read: StreamRead) -> Result<T, Refusal> {
+        self.follow_for(STEP, read).await
+    }
+
+    /// A read that waits for at most `step`.
+    async fn follow_for<T: From<StreamAnswer>>(
+        &self,
+        step: Duration,
+        read: StreamRead,
+    ) -> Result<T, Refusal> {
         self.access.note_subject(Subject::Key(self.name.clone()));
         let read = StreamRead { name: self.name.to_bytes(), ..read };
         let mut gives_up = None;
         loop {
-            let wait = self.wait_left().min(STEP);
+            let wait = self.wait_left().min(step);
             let context = self.confirm_reader(wait).await?;
             let result = tokio::select! {
                 result = self.backend.read_stream(&context, &self.name, read.clone(), wait) => result,
@@ -428,6 +486,15 @@ pub(crate) async fn list_streams<B: Keys>(
         }
     }
     Ok((streams, listing::continues_after(&page)?.cloned()))
+}
+
+/// Handles what an answer says about the group of a claim. Once the group was seen, its absence means that it has been deleted.
+fn note_group(may_create: &mut bool, group_exists: bool) -> Result<(), Refusal> {
+    if !*may_create && !group_exists {
+        return Err(Refusal::of(Cause::GroupDeleted).with_outcome(Outcome::NotApplied));
+    }
+    *may_create = !group_exists;
+    Ok(())
 }
 
 fn no_group() -> Refusal {

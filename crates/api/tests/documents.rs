@@ -276,7 +276,7 @@ fn refusals(path: &str, method: &str) -> Vec<Code> {
             ("POST", "streams") => &[IdempotencyMismatch, StorageFull, KeyNotFound, HistoryGone],
             ("POST", "trim" | "retry" | "discard") => &[IdempotencyMismatch, KeyNotFound],
             ("POST", "ack" | "extend" | "release") => &[IdempotencyMismatch],
-            ("PUT", _) => &[StorageFull],
+            ("PUT" | "PATCH", _) => &[StorageFull],
             ("GET", "watch" | "channels" | "{name}") => &[HistoryGone],
             (_, "info" | "backlog" | "delayed" | "pending" | "waiting" | "dead") => &[KeyNotFound],
             _ => &[],

@@ -40,11 +40,13 @@ pub enum Cause {
     QuotaExceeded,
     /// A change of a cache could evict existing keys, and the request has not confirmed that.
     NeedsConfirmation,
+    /// The consumer group of a claim, or its stream, has been deleted.
+    GroupDeleted,
 }
 
 impl Cause {
     /// Every cause, without an address.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::NoLeader,
         Self::Restoring,
         Self::NotPrimary { address: None },
@@ -60,6 +62,7 @@ impl Cause {
         Self::DatabaseBusy,
         Self::QuotaExceeded,
         Self::NeedsConfirmation,
+        Self::GroupDeleted,
     ];
 
     /// The cause of a cluster that is not the primary. An empty address means that none is known.
@@ -115,6 +118,7 @@ impl Cause {
             Self::DatabaseBusy => ("database_busy", Code::Timeout),
             Self::QuotaExceeded => ("quota_exceeded", Code::StorageFull),
             Self::NeedsConfirmation => ("needs_confirmation", Code::Conflict),
+            Self::GroupDeleted => ("group_deleted", Code::Conflict),
         }
     }
 }

@@ -62,9 +62,9 @@ pub use history::{Change, ChangeKind, HistoryPage, HistoryRead, Selector};
 pub use jump::{VERSION_JUMP, version_at, version_floor};
 pub use messages::{
     Ack, BACKOFF_MS_MAX, Claim, Consume, ConsumeStep, ERROR_BYTES_MAX, Extend, GROUP_BYTES_MAX,
-    GROUPS_MAX, GroupCursor, GroupPage, GroupSettings, JobEnd, JobFailure, JobState, MARKS_STREAM,
-    MESSAGES_BYTES, MESSAGES_MAX, MessageIds, Receipt, Release, SHORT_ERROR_BYTES, SettleDead,
-    StreamPart, StreamRead, Trim,
+    GROUPS_MAX, GroupCursor, GroupPage, GroupSettings, GroupUpdate, JobEnd, JobFailure, JobState,
+    MARKS_STREAM, MESSAGES_BYTES, MESSAGES_MAX, MessageIds, Receipt, Release, SHORT_ERROR_BYTES,
+    SettleDead, StreamPart, StreamRead, Trim,
 };
 pub use mirror::{
     BETWEEN_CUTS, CompleteCut, MIRRORED_VERSION_LIMIT, MirrorAction, MirrorAnswer, MirrorPage,

@@ -32,7 +32,7 @@ pub struct StreamRead {
     #[prost(uint32, tag = 2)]
     pub limit: u32,
     /// `None`: the state of the stream and of its groups.
-    #[prost(oneof = "StreamPart", tags = "3, 4, 5, 6, 8, 9, 10")]
+    #[prost(oneof = "StreamPart", tags = "3, 4, 5, 6, 8, 9, 10, 11")]
     pub part: Option<StreamPart>,
     /// The read does not wait if the stream has another generation than this. 0 stands for any generation.
     #[prost(uint64, tag = 7)]
@@ -44,6 +44,7 @@ impl StreamRead {
     #[must_use]
     pub fn level(&self) -> FeatureLevel {
         match self.part {
+            Some(StreamPart::ClaimableExisting(_)) => FeatureLevel::GROUP_UPDATES,
             Some(StreamPart::Pending(_) | StreamPart::Dead(_)) => FeatureLevel::QUEUES,
             Some(StreamPart::Waiting(_) | StreamPart::Delayed(_) | StreamPart::Backlog(_)) => {
                 FeatureLevel::JOB_ERRORS
@@ -79,6 +80,9 @@ pub enum StreamPart {
     /// The messages that are ready for their first delivery by a group.
     #[prost(message, tag = 10)]
     Backlog(GroupPage),
+    /// As `Claimable`, but the read does not wait if the group does not exist.
+    #[prost(bytes = "bytes", tag = 11)]
+    ClaimableExisting(Bytes),
 }
 
 /// The states of a group's messages that can be listed.
@@ -143,7 +147,7 @@ pub struct Consume {
     #[prost(bytes = "bytes", tag = 1)]
     pub group: Bytes,
     /// The step to execute. `None` deletes the group, or the whole stream if `group` is empty.
-    #[prost(oneof = "ConsumeStep", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
+    #[prost(oneof = "ConsumeStep", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 15, 16")]
     pub step: Option<ConsumeStep>,
     /// The wall clock of the node that took the request, or 0. The time only labels failures, and decides nothing.
     #[prost(uint64, tag = 14)]
@@ -173,6 +177,9 @@ impl Consume {
     pub fn level(&self) -> FeatureLevel {
         match &self.step {
             None | Some(ConsumeStep::Claim(_) | ConsumeStep::Ack(_)) => FeatureLevel::OPERATIONS,
+            Some(ConsumeStep::ClaimExisting(_) | ConsumeStep::Update(_)) => {
+                FeatureLevel::GROUP_UPDATES
+            }
             Some(
                 ConsumeStep::SettleDead(_)
                 | ConsumeStep::Extend(Extend { has_timed_out: true, .. })
@@ -189,7 +196,7 @@ impl Consume {
 /// What a consumer or an operator does with a stream.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum ConsumeStep {
-    /// Claims messages for a consumer.
+    /// Claims messages for a consumer, and creates a missing group.
     #[prost(message, tag = 2)]
     Claim(Claim),
     /// Acknowledges claimed messages, which ends their deliveries.
@@ -199,7 +206,7 @@ pub enum ConsumeStep {
     Extend(Extend),
     #[prost(message, tag = 5)]
     Release(Release),
-    /// Creates or configures the group.
+    /// Creates the group, or replaces its settings.
     #[prost(message, tag = 6)]
     Configure(GroupSettings),
     /// Has dead messages delivered again.
@@ -222,6 +229,12 @@ pub enum ConsumeStep {
     Create(()),
     #[prost(message, tag = 13)]
     SettleDead(SettleDead),
+    /// As `Claim`, but does nothing if the group does not exist.
+    #[prost(message, tag = 15)]
+    ClaimExisting(Claim),
+    /// Creates the group, or changes some of its settings.
+    #[prost(message, tag = 16)]
+    Update(GroupUpdate),
 }
 
 /// Retries or discards the first dead messages in a range of ids.
@@ -330,6 +343,32 @@ impl GroupSettings {
     #[must_use]
     pub fn is_dead_after(&self, deliveries: u64) -> bool {
         self.max_deliveries > 0 && deliveries >= self.max_deliveries
+    }
+}
+
+/// A change of some [`GroupSettings`]. `None` keeps a setting.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct GroupUpdate {
+    #[prost(uint64, tag = 1)]
+    pub start: u64,
+    #[prost(uint64, optional, tag = 2)]
+    pub max_deliveries: Option<u64>,
+    #[prost(uint64, optional, tag = 3)]
+    pub backoff_ms: Option<u64>,
+    #[prost(bool, optional, tag = 4)]
+    pub has_jitter: Option<bool>,
+}
+
+impl GroupUpdate {
+    /// The settings after this change.
+    #[must_use]
+    pub fn applied_to(self, old: GroupSettings) -> GroupSettings {
+        GroupSettings {
+            start: self.start,
+            max_deliveries: self.max_deliveries.unwrap_or(old.max_deliveries),
+            backoff_ms: self.backoff_ms.unwrap_or(old.backoff_ms),
+            has_jitter: self.has_jitter.unwrap_or(old.has_jitter),
+        }
     }
 }
 

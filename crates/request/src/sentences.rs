@@ -56,6 +56,9 @@ pub fn of(cause: &Cause) -> Cow<'static, str> {
         Cause::DatabaseBusy => "a long command, MULTI block or script holds the Redis database",
         Cause::QuotaExceeded => "the write exceeds a quota",
         Cause::NeedsConfirmation => "the change needs confirmation",
+        Cause::GroupDeleted => {
+            "the consumer group or its stream has been deleted: to go on, create the group again, and restart its consumers"
+        }
         Cause::PeerDenied => {
             "set mirror.user and mirror.password_file to a user that has `backup` there"
         }
@@ -98,6 +101,7 @@ pub fn names(text: &str, cause: &Cause) -> bool {
         | Cause::DatabaseBusy
         | Cause::QuotaExceeded
         | Cause::NeedsConfirmation
+        | Cause::GroupDeleted
         | Cause::PeerDenied => text.contains(sentence),
     }
 }

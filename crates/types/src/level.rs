@@ -70,6 +70,8 @@ impl FeatureLevel {
     pub const RESUMED_CUTS: Self = Self(7);
     /// Job queues keep the errors of failed jobs, cancel delayed jobs, and add jitter to a backoff.
     pub const JOB_ERRORS: Self = Self(7);
+    /// A consumer group changes single settings, and a claim can require that its group exists.
+    pub const GROUP_UPDATES: Self = Self(8);
     /// The highest level that this version supports. It increases with every change that an earlier version could not apply.
     pub const NEWEST: Self = Self(8);
 }

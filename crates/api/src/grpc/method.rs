@@ -16,7 +16,7 @@ const PUBLIC_BYTES_MAX: usize = 1024;
 const FOR_CLUSTER: Permission = Permission::Verb(Verb::Cluster);
 
 /// Every gRPC method that a client listener serves.
-pub const METHODS: [MethodInfo; 49] = [
+pub const METHODS: [MethodInfo; 50] = [
     row("/ringfort.v1.KV/Get", Keys, Method::Get),
     row("/ringfort.v1.KV/Put", Keys, Method::Put),
     row("/ringfort.v1.KV/Delete", Keys, Method::Delete),
@@ -40,6 +40,7 @@ pub const METHODS: [MethodInfo; 49] = [
     row("/ringfort.v1.Streams/Trim", Keys, Method::ChangeStream),
     row("/ringfort.v1.Streams/DeleteStream", Keys, Method::ChangeStream),
     row("/ringfort.v1.Streams/ConfigureGroup", Keys, Method::ChangeStream),
+    row("/ringfort.v1.Streams/UpdateGroup", Keys, Method::ChangeStream),
     row("/ringfort.v1.Streams/DeleteGroup", Keys, Method::ChangeStream),
     row("/ringfort.v1.Streams/Claim", Keys, Method::ChangeStream),
     row("/ringfort.v1.Streams/Ack", Keys, Method::ChangeStream),

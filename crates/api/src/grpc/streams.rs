@@ -6,8 +6,8 @@ use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use prost::Message;
 use ringfort_request::{
-    Ack, Claim, Code, ConsumeStep, Context, Done, Extend, GroupSettings, JobState, MESSAGES_MAX,
-    Receipt, Refusal, Release, StreamInfo, Trim,
+    Ack, Claim, Code, ConsumeStep, Context, Done, Extend, GroupSettings, GroupUpdate, JobState,
+    MESSAGES_MAX, Receipt, Refusal, Release, StreamInfo, Trim,
 };
 use ringfort_types::Key;
 
@@ -150,6 +150,7 @@ impl<B: Keys> StreamsCaller<'_, B> {
                 .encode_to_vec()
             }
             "ConfigureGroup" => self.configure(decode(request)?).await?.encode_to_vec(),
+            "UpdateGroup" => self.update(decode(request)?).await?.encode_to_vec(),
             "ListBacklog" => self.list(decode(request)?, JobState::Backlog).await?.encode_to_vec(),
             "ListDelayed" => self.list(decode(request)?, JobState::Delayed).await?.encode_to_vec(),
             "ListPending" => self.list(decode(request)?, JobState::Pending).await?.encode_to_vec(),
@@ -194,8 +195,8 @@ impl<B: Keys> StreamsCaller<'_, B> {
 
     async fn claim(&self, request: v1::ClaimRequest) -> Result<v1::ClaimResponse, Refusal> {
         let claim = Claim { limit: limit(request.limit, 1)?, lease_ms: lease_ms(request.lease)? };
-        let claimed =
-            self.of(request.stream)?.claim(streams::group(request.group.into())?, claim).await?;
+        let name = streams::group(request.group.into())?;
+        let claimed = self.of(request.stream)?.claim(name, claim, !request.no_create).await?;
         let (group, full) = (claimed.group.as_ref(), claimed.is_group_full());
         let backoff =
             group.filter(|_| !claimed.items.is_empty()).map(|group| duration(group.backoff_ms));
@@ -213,6 +214,7 @@ impl<B: Keys> StreamsCaller<'_, B> {
             generation: claimed.stream.generation,
             keeps_errors: claimed.keeps_errors,
             full,
+            group_exists: claimed.group_exists,
         })
     }
 
@@ -273,6 +275,31 @@ impl<B: Keys> StreamsCaller<'_, B> {
             .configure(streams::group(request.group.into())?, settings)
             .await?;
         Ok(v1::ConfigureGroupResponse { created })
+    }
+
+    async fn update(
+        &self,
+        request: v1::UpdateGroupRequest,
+    ) -> Result<v1::UpdateGroupResponse, Refusal> {
+        use v1::update_group_request::Start;
+        let update = GroupUpdate {
+            start: match request.start {
+                None | Some(Start::AtEnd(false)) => 0,
+                Some(Start::AtEnd(true)) => GroupSettings::END,
+                Some(Start::AtId(id)) => streams::start(id)?,
+            },
+            max_deliveries: request.max_deliveries,
+            backoff_ms: pause_ms(request.backoff, "backoff")?,
+            has_jitter: request.jitter,
+        };
+        let group = streams::group(request.group.into())?;
+        let (created, settings) = self.of(request.stream)?.update(group, update).await?;
+        Ok(v1::UpdateGroupResponse {
+            created,
+            max_deliveries: settings.max_deliveries,
+            backoff: Some(duration(settings.backoff_ms)),
+            jitter: settings.has_jitter,
+        })
     }
 
     async fn list(

@@ -83,8 +83,8 @@ async fn try_method(stub: &Stub, path: &str) -> Code {
             stub.stream(path, v1::IdsRequest { stream, group, ids: vec![1], ..Default::default() })
                 .await
         }
-        "ConfigureGroup" | "DeleteGroup" | "Claim" | "ListPending" | "ListDead" | "ListWaiting"
-        | "ListDelayed" | "ListBacklog" | "RetryAll" | "DiscardAll" => {
+        "ConfigureGroup" | "UpdateGroup" | "DeleteGroup" | "Claim" | "ListPending" | "ListDead"
+        | "ListWaiting" | "ListDelayed" | "ListBacklog" | "RetryAll" | "DiscardAll" => {
             stub.stream(path, v1::GroupRequest { stream: "a".into(), group: "g".into() }).await
         }
         "ServerReflectionInfo" => stub.stream(path, super::reflection::list_services()).await,
@@ -108,7 +108,7 @@ fn every_method_requires_what_the_table_declares() {
         }
         for (grants, granted, methods) in [
             (json!([]), Permission::Identity, 8),
-            (json!([{"prefix": "a", "allow": ["read", "write"]}]), Permission::Keys, 44),
+            (json!([{"prefix": "a", "allow": ["read", "write"]}]), Permission::Keys, 45),
             (json!([{"allow": ["cluster"]}]), Permission::Verb(Verb::Cluster), 13),
         ] {
             grant(&house, grants).await;

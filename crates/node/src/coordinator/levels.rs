@@ -16,11 +16,12 @@ const LEVEL_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The pause between two questions about the level.
 const ASK_INTERVAL: Duration = Duration::from_millis(5);
 /// The levels that requests wait for, in ascending order.
-pub(super) const GATED: [FeatureLevel; 4] = [
+pub(super) const GATED: [FeatureLevel; 5] = [
     FeatureLevel::SESSIONS,
     FeatureLevel::OPERATIONS,
     FeatureLevel::QUEUES,
     FeatureLevel::JOB_ERRORS,
+    FeatureLevel::GROUP_UPDATES,
 ];
 pub(super) const NO_LEVEL: &str =
     "not all nodes are known to support sessions: start or upgrade them, or use an idempotency key";

@@ -38,8 +38,9 @@ impl Queue<'_> {
         let lapsed = pending.iter().filter(|pending| pending.due <= now.0).copied();
         let mut lapsed = Vec::from_iter(lapsed.take(claim.limit as usize + SEARCH_MAX)).into_iter();
         let (stream, keeps_errors) = (self.state(), self.at.has_job_errors());
-        let (mut answer, mut bytes) = (Claimed { stream, keeps_errors, ..Claimed::default() }, 0);
-        let (mut steps, mut foreign) = (claim.limit as usize + SEARCH_MAX, 0);
+        let group_exists = self.at.has_group_updates();
+        let mut answer = Claimed { stream, keeps_errors, group_exists, ..Claimed::default() };
+        let (mut steps, mut foreign, mut bytes) = (claim.limit as usize + SEARCH_MAX, 0, 0);
         while steps > 0 && foreign < FOREIGN_MAX {
             if answer.items.len() >= claim.limit as usize
                 || bytes >= ANSWER_BYTES

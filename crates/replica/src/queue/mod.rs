@@ -112,6 +112,11 @@ impl Context {
         self.level >= FeatureLevel::JOB_ERRORS
     }
 
+    /// Whether all replicas know claims that require their group to exist.
+    fn has_group_updates(&self) -> bool {
+        self.level >= FeatureLevel::GROUP_UPDATES
+    }
+
     /// The end of a lease or a delay. Time stamps are rounded down, and the additional millisecond keeps it from ending early.
     fn after(&self, ms: u64) -> u64 {
         self.now.0.saturating_add(ms).saturating_add(1)

@@ -44,7 +44,13 @@ impl Queue<'_> {
                     || self.first_due(Some(group))?.is_some()
                     || self.next_turn(group)?.is_some()
                     || self.first_due(None)?.is_some());
-        Ok(Claimable { stream: self.state(), group: Some(self.counts(group)), has_work })
+        let group_exists = known.is_some() && self.at.has_group_updates();
+        Ok(Claimable {
+            stream: self.state(),
+            group: Some(self.counts(group)),
+            has_work,
+            group_exists,
+        })
     }
 
     /// The state of a group, without the age of its oldest message.

@@ -45,7 +45,10 @@ impl Queue<'_> {
                 self.state().into()
             }
             _ if !exists => self.state().into(),
-            Some(ConsumeStep::Claim(claim)) => {
+            Some(ConsumeStep::ClaimExisting(_)) if !self.stream.groups.contains(name) => {
+                self.state().into()
+            }
+            Some(ConsumeStep::Claim(claim) | ConsumeStep::ClaimExisting(claim)) => {
                 let Some(group) = self.group_or_new(name)? else { return Ok(None) };
                 self.claim(group, *claim, consume.unix_ms)?.into()
             }
@@ -53,7 +56,14 @@ impl Queue<'_> {
                 let is_known = self.stream.groups.contains(name);
                 let Some(group) = self.group_or_new(name)? else { return Ok(None) };
                 self.configure(group, *settings, is_known)?;
-                Configured { stream: self.state(), is_created: !is_known }.into()
+                Configured { stream: self.state(), is_created: !is_known, settings: None }.into()
+            }
+            Some(ConsumeStep::Update(update)) => {
+                let is_known = self.stream.groups.contains(name);
+                let Some(group) = self.group_or_new(name)? else { return Ok(None) };
+                self.configure(group, update.applied_to(self.record(group).rules()), is_known)?;
+                let settings = Some(self.record(group).rules());
+                Configured { stream: self.state(), is_created: !is_known, settings }.into()
             }
             Some(ConsumeStep::RemoveFinished(removes)) => {
                 self.set_retention(*removes);

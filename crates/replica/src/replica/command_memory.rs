@@ -98,7 +98,7 @@ impl Replica {
         let is_remembered = *identity != CommandIdentity::None;
         let mut memory = CommandMemory::default();
         if let [Operation::Consume { consume, .. }] = operations
-            && matches!(consume.step, Some(ConsumeStep::Claim(_)))
+            && matches!(consume.step, Some(ConsumeStep::Claim(_) | ConsumeStep::ClaimExisting(_)))
         {
             memory.read = ANSWER_BYTES;
         }

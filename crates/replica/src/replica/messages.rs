@@ -41,6 +41,11 @@ impl Replica {
                     let has_work = claimable.has_work;
                     return Ok((claimable.into(), has_work));
                 }
+                Some(StreamPart::ClaimableExisting(group)) => {
+                    let claimable = queue.claimable(group)?;
+                    let has_news = claimable.has_work || !claimable.group_exists;
+                    return Ok((claimable.into(), has_news));
+                }
                 Some(StreamPart::Claimable(_) | StreamPart::After(_)) => {
                     return Ok((queue.state().into(), false));
                 }
@@ -55,9 +60,8 @@ impl Replica {
         let found = match read.part {
             Some(StreamPart::After(after)) => {
                 self.read_messages(engine, now, read, after, attempt)?.map(|answer| {
-                    // A reader can be ahead of a stream only if the stream was created again.
-                    let is_ahead = answer.stream.generation > 0 && after > answer.stream.last_id;
-                    let has_news = answer.through > after || is_ahead;
+                    // A reader can be ahead of a stream only if the stream was deleted or restored.
+                    let has_news = answer.through > after || after > answer.stream.last_id;
                     (StreamAnswer::from(answer), has_news)
                 })
             }
@@ -134,8 +138,9 @@ impl Replica {
         attempt: &mut Attempt,
         look: impl Fn(&mut Queue<'_>) -> Result<T, MachineError>,
     ) -> Result<Option<T>, MachineError> {
-        let context =
-            Context::of(self.clock.now(now), self.levels.active, &self.machine.intake.mirror);
+        // The node that sent the read has seen its level, also if this node's copy of the catalog is outdated.
+        let level = self.levels.active.max(read.level());
+        let context = Context::of(self.clock.now(now), level, &self.machine.intake.mirror);
         let mut may_block = false;
         loop {
             let mut fetcher = Fetcher::new(engine);

@@ -5,7 +5,7 @@ mod wire;
 use bytes::Bytes;
 pub use wire::StreamAnswer;
 
-use crate::messages::{GroupCursor, JobFailure, MESSAGES_MAX};
+use crate::messages::{GroupCursor, GroupSettings, JobFailure, MESSAGES_MAX};
 
 /// A message of a stream.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -56,7 +56,7 @@ pub struct GroupInfo {
     /// For how long the oldest message that could be delivered has been waiting. 0 if there is no such message.
     #[prost(uint64, tag = 7)]
     pub oldest_waiting_ms: u64,
-    /// As in [`GroupSettings`](crate::GroupSettings).
+    /// As in [`GroupSettings`].
     #[prost(uint64, tag = 8)]
     pub max_deliveries: u64,
     #[prost(uint64, tag = 9)]
@@ -66,6 +66,15 @@ pub struct GroupInfo {
     /// The part of the backlog whose delay has not ended. It is an estimate, except in the answer to a read with few such messages.
     #[prost(uint64, tag = 11)]
     pub delayed: u64,
+}
+
+impl GroupInfo {
+    /// The settings of the group, without its start.
+    #[must_use]
+    pub fn settings(&self) -> GroupSettings {
+        let Self { max_deliveries, backoff_ms, has_jitter, .. } = *self;
+        GroupSettings { start: 0, max_deliveries, backoff_ms, has_jitter }
+    }
 }
 
 /// The figures of a stream, which are all 0 if the stream does not exist. They are the answer to a creation, a sweep and a change of the retention.
@@ -118,6 +127,8 @@ pub struct Claimable {
     /// As in [`Claimed`].
     pub group: Option<GroupInfo>,
     pub has_work: bool,
+    /// As in [`Claimed`].
+    pub group_exists: bool,
 }
 
 /// The answer to a claim.
@@ -131,6 +142,8 @@ pub struct Claimed {
     pub expired: Vec<u64>,
     /// Whether the cluster has the feature level for a release with an error.
     pub keeps_errors: bool,
+    /// Whether the group exists, and the cluster has the feature level for a claim that requires this.
+    pub group_exists: bool,
 }
 
 impl Claimed {
@@ -156,6 +169,8 @@ pub struct Matched {
 pub struct Configured {
     pub stream: StreamState,
     pub is_created: bool,
+    /// The settings after an update. A step that replaces all settings does not repeat them.
+    pub settings: Option<GroupSettings>,
 }
 
 /// The answer to one step of a trim.

@@ -4,7 +4,7 @@ use super::{
     Claimable, Claimed, Configured, DeadSettled, GroupInfo, GroupListing, Matched, Message,
     MessagesRead, StreamDeleted, StreamInfo, StreamState, Trimmed,
 };
-use crate::messages::GroupCursor;
+use crate::messages::{GroupCursor, GroupSettings};
 
 /// An answer about a stream, as nodes send and remember it. Convert it to the answer type of the request, such as [`Claimed`].
 ///
@@ -49,6 +49,10 @@ pub struct StreamAnswer {
     number: Option<u64>,
     #[prost(uint64, tag = 19)]
     settled: u64,
+    #[prost(bool, tag = 20)]
+    group_exists: bool,
+    #[prost(message, optional, tag = 21)]
+    settings: Option<GroupSettings>,
 }
 
 impl StreamAnswer {
@@ -137,20 +141,33 @@ impl From<StreamAnswer> for MessagesRead {
 
 impl From<Claimable> for StreamAnswer {
     fn from(answer: Claimable) -> Self {
-        Self { groups: Vec::from_iter(answer.group), more: answer.has_work, ..answer.stream.into() }
+        let Claimable { stream, group, has_work, group_exists } = answer;
+        Self { groups: Vec::from_iter(group), more: has_work, group_exists, ..stream.into() }
     }
 }
 
 impl From<StreamAnswer> for Claimable {
     fn from(mut wire: StreamAnswer) -> Self {
-        Self { stream: wire.stream(), group: wire.groups.pop(), has_work: wire.more }
+        Self {
+            stream: wire.stream(),
+            group: wire.groups.pop(),
+            has_work: wire.more,
+            group_exists: wire.group_exists,
+        }
     }
 }
 
 impl From<Claimed> for StreamAnswer {
     fn from(answer: Claimed) -> Self {
-        let Claimed { stream, group, items, expired, keeps_errors } = answer;
-        Self { groups: Vec::from_iter(group), items, expired, keeps_errors, ..stream.into() }
+        let Claimed { stream, group, items, expired, keeps_errors, group_exists } = answer;
+        Self {
+            groups: Vec::from_iter(group),
+            items,
+            expired,
+            keeps_errors,
+            group_exists,
+            ..stream.into()
+        }
     }
 }
 
@@ -162,6 +179,7 @@ impl From<StreamAnswer> for Claimed {
             items: wire.items,
             expired: wire.expired,
             keeps_errors: wire.keeps_errors,
+            group_exists: wire.group_exists,
         }
     }
 }
@@ -180,13 +198,17 @@ impl From<StreamAnswer> for Matched {
 
 impl From<Configured> for StreamAnswer {
     fn from(answer: Configured) -> Self {
-        Self { found: vec![!answer.is_created], ..answer.stream.into() }
+        Self { found: vec![!answer.is_created], settings: answer.settings, ..answer.stream.into() }
     }
 }
 
 impl From<StreamAnswer> for Configured {
     fn from(wire: StreamAnswer) -> Self {
-        Self { stream: wire.stream(), is_created: wire.found.first() == Some(&false) }
+        Self {
+            stream: wire.stream(),
+            is_created: wire.found.first() == Some(&false),
+            settings: wire.settings,
+        }
     }
 }
 
@@ -288,8 +310,11 @@ mod tests {
         let stream = StreamState { first_id: 1, ..StreamState::default() };
         let (items, group) =
             (vec![Message { id: 7, ..Message::default() }], Some(GroupInfo::default()));
-        has_bytes(Configured { stream, is_created: true }, b"\x10\x01\x32\x01\x00");
-        has_bytes(Configured { stream, is_created: false }, b"\x10\x01\x32\x01\x01");
+        has_bytes(Configured { stream, is_created: true, settings: None }, b"\x10\x01\x32\x01\x00");
+        has_bytes(
+            Configured { stream, is_created: false, settings: None },
+            b"\x10\x01\x32\x01\x01",
+        );
         has_bytes(Matched { found: vec![true, false] }, b"\x32\x02\x01\x00");
         has_bytes(Trimmed { stream, count: 3, is_unfinished: true }, b"\x10\x01\x28\x01\x78\x03");
         has_bytes(StreamDeleted::default(), b"");
@@ -298,7 +323,7 @@ mod tests {
             b"\x28\x01\x32\x01\x01\x68\x01",
         );
         has_bytes(
-            Claimable { stream, group: group.clone(), has_work: true },
+            Claimable { stream, group: group.clone(), has_work: true, group_exists: false },
             b"\x10\x01\x28\x01\x52\x00",
         );
         has_bytes(
@@ -306,7 +331,7 @@ mod tests {
             b"\x0a\x02\x08\x07\x10\x01\x20\x08",
         );
         has_bytes(
-            Claimed { stream, group, items, expired: vec![2], keeps_errors: false },
+            Claimed { stream, group, items, expired: vec![2], ..Claimed::default() },
             b"\x0a\x02\x08\x07\x10\x01\x3a\x01\x02\x52\x00",
         );
         let page = StreamAnswer::decode(&b"\x0a\x02\x08\x07\x28\x01"[..]).unwrap();

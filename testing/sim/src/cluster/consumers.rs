@@ -254,7 +254,7 @@ impl Run {
                 ack,
             });
         }
-        let Claimable { stream, group, has_work } = messages.clone().into();
+        let Claimable { stream, group, has_work, .. } = messages.clone().into();
         let is_drained = group.iter().all(|group| group.pending + group.backlog == 0)
             && stream.last_id >= consumers.appended.0;
         Some(match step {

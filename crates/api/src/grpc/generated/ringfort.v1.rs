@@ -1235,6 +1235,45 @@ pub struct ConfigureGroupResponse {
     #[prost(bool, tag = "1")]
     pub created: bool,
 }
+/// The fields are as in ConfigureGroupRequest, but a setting that is not set keeps its value. 0 or false removes a setting.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UpdateGroupRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub stream: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(uint64, optional, tag = "5")]
+    pub max_deliveries: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "6")]
+    pub backoff: ::core::option::Option<::prost_types::Duration>,
+    #[prost(bool, optional, tag = "7")]
+    pub jitter: ::core::option::Option<bool>,
+    #[prost(oneof = "update_group_request::Start", tags = "3, 4")]
+    pub start: ::core::option::Option<update_group_request::Start>,
+}
+/// Nested message and enum types in `UpdateGroupRequest`.
+pub mod update_group_request {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Start {
+        #[prost(bool, tag = "3")]
+        AtEnd(bool),
+        #[prost(uint64, tag = "4")]
+        AtId(u64),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UpdateGroupResponse {
+    /// False: the group existed.
+    #[prost(bool, tag = "1")]
+    pub created: bool,
+    /// The settings after the change, as in GroupInfo.
+    #[prost(uint64, tag = "2")]
+    pub max_deliveries: u64,
+    #[prost(message, optional, tag = "3")]
+    pub backoff: ::core::option::Option<::prost_types::Duration>,
+    #[prost(bool, tag = "4")]
+    pub jitter: bool,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClaimRequest {
     #[prost(bytes = "bytes", tag = "1")]
@@ -1250,6 +1289,9 @@ pub struct ClaimRequest {
     /// As in ReadRequest.
     #[prost(message, optional, tag = "5")]
     pub wait: ::core::option::Option<::prost_types::Duration>,
+    /// Fails with the cause `group_deleted` instead of creating the group. A consumer sets it once a response has had `group_exists`.
+    #[prost(bool, tag = "6")]
+    pub no_create: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClaimResponse {
@@ -1273,6 +1315,9 @@ pub struct ClaimResponse {
     /// There is no delivery because the group has its limit of pending messages.
     #[prost(bool, tag = "7")]
     pub full: bool,
+    /// The group exists, and the cluster knows `no_create`.
+    #[prost(bool, tag = "8")]
+    pub group_exists: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Delivery {

@@ -113,6 +113,7 @@ pub(super) async fn serve<B: Backend>(
         }
         _ => Some(Change::parse(
             route,
+            &call.parts.method,
             &json_body::read(backend, &head, body, relay::LIMIT, deadline).await?.bytes,
         )?),
     };
@@ -130,7 +131,8 @@ pub(super) async fn serve<B: Backend>(
             let lease =
                 lease.map(|text| parse_ttl(text, "the query parameter lease")).transpose()?;
             let claim = Claim { limit: limit.unwrap_or(1), lease_ms: streams::lease_ms(lease) };
-            let claimed = consumer.claim(group, claim).await?;
+            let may_create = query.bytes("create").is_none() || query.flag("create")?;
+            let claimed = consumer.claim(group, claim, may_create).await?;
             let rest = rest_of_claim(&claimed);
             items(&backend.budget().overdrawn(), claimed.items, rest, base64).map_err(lost_answer)
         }
@@ -206,6 +208,7 @@ fn rest_of_claim(claimed: &Claimed) -> String {
         ),
         ("generation", (!claimed.items.is_empty()).then(|| json!(claimed.stream.generation))),
         ("keeps_errors", claimed.keeps_errors.then_some(json!(true))),
+        ("group_exists", claimed.group_exists.then_some(json!(true))),
         ("full", claimed.is_group_full().then_some(json!(true))),
         ("missed", group.filter(|group| group.missed > 0).map(|group| json!(group.missed))),
         ("expired", (!claimed.expired.is_empty()).then(|| json!(claimed.expired))),

@@ -1,9 +1,10 @@
 //! The JSON of the requests that change a job queue, and of their answers.
 
 use bytes::Bytes;
+use http::Method;
 use ringfort_request::{
-    Ack, Code, ConsumeStep, Extend, GroupListing, GroupSettings, Identity, JobState, Refusal,
-    Release, Trim,
+    Ack, Code, ConsumeStep, Extend, GroupListing, GroupSettings, GroupUpdate, Identity, JobState,
+    Refusal, Release, Trim,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -35,6 +36,7 @@ pub(super) enum Change {
         is_retry: bool,
     },
     Group(GroupSettings),
+    GroupUpdate(GroupUpdate),
     Retention(bool),
     Trim(Trim),
 }
@@ -122,7 +124,7 @@ impl Members<'_> {
         })
     }
 
-    fn group(&mut self) -> Result<GroupSettings, Refusal> {
+    fn group(&mut self) -> Result<GroupUpdate, Refusal> {
         let start = match self.start.take() {
             None => 0,
             Some(Member::Whole(id)) => streams::start(id)?,
@@ -131,17 +133,21 @@ impl Members<'_> {
                 &[("beginning", 0), ("end", GroupSettings::END)],
             )?,
         };
-        let max_deliveries = match whole(self.max_deliveries.take(), "max_deliveries")? {
-            Some(0) => {
-                return Err(invalid("max_deliveries is at least 1; leave it out for no limit"));
+        let max_deliveries = match self.max_deliveries.take() {
+            None => None,
+            Some(Member::Whole(0)) => {
+                return Err(invalid(r#"max_deliveries is at least 1; write "none" for no limit"#));
             }
-            max => max.unwrap_or(0),
+            Some(Member::Whole(max)) => Some(max),
+            Some(other) => {
+                Some(other.choice("max_deliveries, unless it is a whole number,", &[("none", 0)])?)
+            }
         };
-        Ok(GroupSettings {
+        Ok(GroupUpdate {
             start,
             max_deliveries,
-            backoff_ms: pause_ms(self.backoff.take(), "backoff")?.unwrap_or(0),
-            has_jitter: self.jitter.take().unwrap_or(false),
+            backoff_ms: pause_ms(self.backoff.take(), "backoff")?,
+            has_jitter: self.jitter.take(),
         })
     }
 
@@ -163,7 +169,11 @@ fn pause_ms(member: Option<Member<'_>>, name: &str) -> Result<Option<u64>, Refus
 }
 
 impl Change {
-    pub(super) fn parse(route: StreamRoute<'_>, body: &Bytes) -> Result<Self, Refusal> {
+    pub(super) fn parse(
+        route: StreamRoute<'_>,
+        method: &Method,
+        body: &Bytes,
+    ) -> Result<Self, Refusal> {
         let mut members = Members::default();
         if !body.is_empty() {
             Object(members) = json_body::parse(body, "the body does not suit this request")?;
@@ -185,7 +195,8 @@ impl Change {
                     members.retain.take().map(|retain| retain.choice("retain", &RETENTIONS));
                 Self::Retention(retain.transpose()?.unwrap_or(false))
             }
-            _ => Self::Group(members.group()?),
+            _ if method == Method::PATCH => Self::GroupUpdate(members.group()?),
+            _ => Self::Group(members.group()?.applied_to(GroupSettings::default())),
         };
         members.expect_taken().map(|()| change)
     }
@@ -199,6 +210,15 @@ impl Change {
         Ok(match self {
             Self::Group(settings) => {
                 reply(&json!({ "created": consumer.configure(group, settings).await? }))
+            }
+            Self::GroupUpdate(update) => {
+                let (created, settings) = consumer.update(group, update).await?;
+                reply(&json!({
+                    "created": created,
+                    "max_deliveries": Some(settings.max_deliveries).filter(|max| *max > 0),
+                    "backoff_ms": settings.backoff_ms,
+                    "jitter": settings.has_jitter,
+                }))
             }
             Self::Retention(removes_finished) => {
                 consumer.set_retention(removes_finished).await?;

@@ -38,7 +38,9 @@ impl Read {
     fn consumers(&self) -> Option<(&Bytes, &Bytes)> {
         match &self.what {
             Followed::Stream(StreamRead {
-                name, part: Some(StreamPart::Claimable(group)), ..
+                name,
+                part: Some(StreamPart::Claimable(group) | StreamPart::ClaimableExisting(group)),
+                ..
             }) => Some((name, group)),
             _ => None,
         }

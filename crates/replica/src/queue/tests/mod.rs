@@ -13,6 +13,7 @@ use ringfort_request::{
 use super::*;
 
 mod failures;
+mod groups;
 
 #[derive(Clone, Default)]
 struct Store {

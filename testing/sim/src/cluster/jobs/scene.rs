@@ -71,7 +71,10 @@ impl Scene {
     ) -> Result<(), String> {
         let returned_us = self.now / 1_000 + 1;
         match &call.task {
-            Task::Step(Some(group), ConsumeStep::Claim(claim)) => {
+            Task::Step(
+                Some(group),
+                ConsumeStep::Claim(claim) | ConsumeStep::ClaimExisting(claim),
+            ) => {
                 for item in Claimed::from(answer.clone()).items {
                     if item.value != item.id.to_string() || item.deliveries == 0 {
                         return Err(format!("the claim has delivered {item:?}"));

@@ -82,7 +82,7 @@ impl Role for Worker {
             ConsumeStep::Claim(Claim { limit: 100, lease_ms: 5_000 })
         } else {
             let limit = [1, 3, 10][scene.random.index(3)];
-            ConsumeStep::Claim(Claim { limit, lease_ms: scene.random.between(100, 1_500) })
+            ConsumeStep::ClaimExisting(Claim { limit, lease_ms: scene.random.between(100, 1_500) })
         };
         Next::Call(Task::Step(Some(self.group), step))
     }
@@ -95,7 +95,7 @@ impl Role for Worker {
     ) -> Result<u64, String> {
         match &call.task {
             Task::Read(_) => self.has_news = Claimable::from(answer).has_work,
-            Task::Step(_, ConsumeStep::Claim(_)) => {
+            Task::Step(_, ConsumeStep::Claim(_) | ConsumeStep::ClaimExisting(_)) => {
                 let items = Claimed::from(answer).items.into_iter();
                 self.held = items.map(|item| Receipt { id: item.id, claim: item.claim }).collect();
             }

@@ -234,14 +234,13 @@ fn a_restore_ends_the_wait_of_a_reader_who_is_ahead_of_it() {
         shell.ok(line);
     }
     let mut http = shell.http().with_timeout(std::time::Duration::from_secs(50));
-    let generation = http.get("/v1/streams/s").unwrap().json()["generation"].clone();
     let reader = std::thread::spawn(move || http.get("/v1/streams/s?after=2&wait=60s").unwrap());
     until("the reader to wait", || {
         shell.http().get("/metrics").unwrap().text().contains("\nringfort_watchers 1\n")
     });
     shell.ok("backup restore b/ --replace --yes");
     let read = reader.join().unwrap().json();
-    assert!(read["last_id"] == 1 && read["generation"] != generation, "{read}");
+    assert_eq!(read["code"], "history_gone", "{read}");
 }
 
 #[test]

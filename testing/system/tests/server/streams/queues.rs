@@ -70,7 +70,7 @@ fn a_failing_job_is_extended_given_back_dead_retried_and_removed() -> Result<()>
             (&json!(3), &Value::Null, &json!(50))
         );
         assert_eq!(jobs.with_receipt("extend", &first, json!({"lease": "1h"}))?, 200);
-        assert_eq!(jobs.claim("wait=200ms")?, json!({"items": []}));
+        assert_eq!(jobs.claim("wait=200ms")?, json!({"items": [], "group_exists": true}));
         assert!(jobs.get("/groups/g/pending")?["items"][0]["lease_ms"].as_u64() > Some(3_000_000));
         assert_eq!(
             [
@@ -104,7 +104,7 @@ fn a_failing_job_is_extended_given_back_dead_retried_and_removed() -> Result<()>
             jobs.send("POST", "trim", json!({"keep": 1}))?,
             json!({"trimmed": 1, "first_id": 2})
         );
-        assert_eq!(jobs.claim("")?, json!({"items": [], "missed": 1}));
+        assert_eq!(jobs.claim("")?, json!({"items": [], "group_exists": true, "missed": 1}));
         let generation = jobs.get("")?["generation"].clone();
         jobs.0.call("DELETE", "/v1/streams/jobs")?;
         assert_eq!(
@@ -148,7 +148,10 @@ fn a_repeated_trim_spares_later_jobs_and_an_idle_consumer_holds_its_jobs_back_fr
     let server = ServerOptions::new().start()?;
     let mut jobs = Jobs(server.client().with_timeout(TIMEOUT));
     jobs.send("PUT", "settings", json!({"retain": "unacknowledged"}))?;
-    assert_eq!((jobs.claim("")?, jobs.counts()?), (json!({"items": []}), json!([0, 0, 0, 0, 0])));
+    assert_eq!(
+        (jobs.claim("")?, jobs.counts()?),
+        (json!({"items": [], "group_exists": true}), json!([0, 0, 0, 0, 0]))
+    );
     for keep in [0, 3] {
         let mut keyed = Jobs(
             server
@@ -211,6 +214,9 @@ fn malformed_requests_are_refused_with_their_cause() -> Result<()> {
         ("PUT", "groups/g", json!({"start": "middle"}), "beginning"),
         ("PUT", "groups/g", json!({"start": 0}), "from 1"),
         ("PUT", "groups/g", json!({"max_deliveries": 0}), "at least 1"),
+        ("PATCH", "groups/g", json!({"max_deliveries": 0}), "none"),
+        ("PATCH", "groups/g", json!({"max_deliveries": "5"}), "none"),
+        ("POST", "groups/g/claim?create=", json!({}), "true or false"),
         ("PUT", "groups/g", json!({"backoff": 5}), "backoff is a string"),
         ("PUT", "groups/g", json!({"retain": "all"}), "retain has no meaning"),
         ("PUT", "settings", json!({"retain": "none"}), "unacknowledged"),

@@ -124,8 +124,8 @@ pub(super) const STREAM: RouteInfo = RouteInfo {
 pub(super) const STREAM_INFO: RouteInfo = get("/v1/streams/{name}/info", Permission::Keys, PLAIN);
 pub(super) const GROUP: RouteInfo = RouteInfo {
     path: "/v1/streams/{name}/groups/{group}",
-    allow: "PUT, DELETE",
-    methods: &[("PUT", &[]), ("DELETE", &[])],
+    allow: "PUT, PATCH, DELETE",
+    methods: &[("PUT", &[]), ("PATCH", &[]), ("DELETE", &[])],
     ..STREAM
 };
 pub(super) const STREAM_SETTINGS: RouteInfo = RouteInfo {
@@ -160,7 +160,7 @@ pub(super) const ACK: RouteInfo = post("/v1/streams/{name}/groups/{group}/ack", 
 
 pub(super) const CLAIM: RouteInfo = RouteInfo {
     path: "/v1/streams/{name}/groups/{group}/claim",
-    methods: &[("POST", &["limit", "lease", "wait", "encoding"])],
+    methods: &[("POST", &["limit", "lease", "wait", "create", "encoding"])],
     ..ACK
 };
 

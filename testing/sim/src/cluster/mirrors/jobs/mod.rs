@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use ringfort_node::KeyRequest;
 use ringfort_request::{
-    Ack, Claim, Claimed, Code, Consume, ConsumeStep, GroupSettings, Identity, MESSAGES_MAX,
-    MessageIds, Operation, OperationResult, Receipt, Refusal, Release, SettleDead, StreamAnswer,
-    Trim, Write,
+    Ack, Claim, Claimed, Code, Consume, ConsumeStep, GroupSettings, GroupUpdate, Identity,
+    MESSAGES_MAX, MessageIds, Operation, OperationResult, Receipt, Refusal, Release, SettleDead,
+    StreamAnswer, Trim, Write,
 };
 use ringfort_types::{Key, Outcome};
 
@@ -79,7 +79,12 @@ async fn act(world: &World, site: usize, last_id: u64) -> Result<StreamAnswer, R
                 generation: 0,
             })),
         ),
-        28..32 => (GROUPS[0], configure(0, 1 + world.below(2), 50)),
+        28..31 => (GROUPS[0], configure(0, 1 + world.below(2), 50)),
+        31 => {
+            let update =
+                GroupUpdate { max_deliveries: Some(1 + world.below(2)), ..GroupUpdate::default() };
+            (GROUPS[0], Some(ConsumeStep::Update(update)))
+        }
         32 => (GROUPS[2], configure([GroupSettings::END, recent][world.index(2)], 0, 0)),
         33 => (GROUPS[2], None),
         34 => (GROUPS[0], Some(ConsumeStep::Retry(ids()))),

@@ -1,7 +1,7 @@
 // The messages of streams.
 
 import { type Bytes, toPercent } from "../bytes";
-import { call, segment } from "./http";
+import { ApiError, call, segment } from "./http";
 
 export interface Message {
   id: number;
@@ -13,7 +13,13 @@ export function pathOf(name: Bytes, group?: Bytes): string {
   return group === undefined ? path : `${path}/groups/${segment(toPercent(group))}`;
 }
 
+/** A stream that was deleted or restored since the page has loaded may end before `after`, and then has no such messages. */
 export async function read(name: Bytes, after: number, limit: number): Promise<Message[]> {
   const query = `after=${after}&limit=${limit}&encoding=base64`;
-  return (await call<{ items: Message[] }>(`${pathOf(name)}?${query}`)).items;
+  try {
+    return (await call<{ items: Message[] }>(`${pathOf(name)}?${query}`)).items;
+  } catch (error) {
+    if (error instanceof ApiError && error.problem.code === "history_gone") return [];
+    throw error;
+  }
 }

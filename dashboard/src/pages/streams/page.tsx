@@ -151,8 +151,8 @@ function Groups({ name, info, reload }: StreamProps): JSX.Element {
           kind: "actions",
           cell: (group) => (
             <Removal name={name} group={fromText(group.name)} reload={reload}>
-              Stop its consumers first: their next claim creates it again, and they get all messages
-              once more.
+              Its consumers end with an error. A consumer that starts later creates the group again,
+              and gets all messages once more.
             </Removal>
           ),
         },

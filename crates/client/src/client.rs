@@ -9,6 +9,7 @@ use ringfort_retry::RetrySafety;
 use ringfort_types::Key;
 use ringfort_types::limits::TIMEOUT_MS_MAX;
 
+use crate::calls::stream_position::LastReads;
 use crate::encoding::answer::Answer;
 use crate::encoding::call::Call;
 use crate::encoding::trace::{CurrentTrace, TraceContext};
@@ -40,6 +41,7 @@ pub struct Client {
     pub(crate) on_call: Option<Arc<Hook>>,
     pub(crate) tokens: Option<Arc<Tokens>>,
     pub(crate) retries: Arc<Retries>,
+    pub(crate) last_reads: Arc<LastReads>,
     monitor: Option<Arc<Monitor>>,
     pub(crate) options: Options,
 }
@@ -131,6 +133,7 @@ impl Client {
             on_call: None,
             tokens: None,
             retries: Arc::new(retries),
+            last_reads: Arc::default(),
             options,
         })
     }
@@ -146,6 +149,7 @@ impl Client {
             on_call: self.on_call.clone(),
             tokens: self.tokens.clone(),
             retries: Arc::clone(&self.retries),
+            last_reads: Arc::clone(&self.last_reads),
             monitor: self.monitor.clone(),
             options: self.options,
         }

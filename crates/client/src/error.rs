@@ -313,7 +313,12 @@ impl fmt::Display for Failure {
             }
             Self::Malformed(detail) => write!(f, "the response is malformed: {detail}"),
             Self::Refused(rejection) => {
-                ringfort_request::Refusal::from(rejection.refusal.clone()).fmt(f)
+                let mut refusal = ringfort_request::Refusal::from(rejection.refusal.clone());
+                // The released codes lack `history_gone`, so only the status shows it.
+                if rejection.status == ringfort_request::Code::HistoryGone.status() {
+                    refusal.code = ringfort_request::Code::HistoryGone;
+                }
+                refusal.fmt(f)
             }
         }
     }

@@ -95,7 +95,9 @@ pub use calls::keys::{
 pub use calls::local_copy::LocalCopy;
 pub use calls::lock::{Lock, LockError, LockOptions};
 pub use calls::messages::{Claimed, Delivery, Message, MessageStream, Messages};
-pub use calls::queues::{GroupMessage, GroupOptions, GroupPage, GroupStart, Trim, Trimmed};
+pub use calls::queues::{
+    ConfiguredGroup, GroupMessage, GroupOptions, GroupPage, GroupStart, Trim, Trimmed,
+};
 pub use calls::quotas::{Quota, QuotaOptions, QuotaReceipt, Quotas};
 pub use calls::range_delete::{DeletedPart, RangeDelete};
 pub use calls::ranges::FolderPage;

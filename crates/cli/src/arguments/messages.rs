@@ -1,8 +1,10 @@
 //! The arguments of `kv watch`, `publish`, `subscribe` and `stream`.
 
 use std::ffi::OsString;
+use std::num::NonZeroU32;
 use std::time::Duration;
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use ringfort_client::GroupStart;
 
@@ -40,7 +42,7 @@ The lease is extended while the command runs. The command and its child processe
 --job-timeout, and if the lease is lost. After SIGTERM or SIGINT the consumer waits for the running
 commands; Ctrl-C reaches those commands too, and a job that it interrupts uses up no delivery. A
 process that has detached itself from the command is not killed, and a consumer that gets SIGKILL
-cannot kill anything.";
+cannot kill anything. If the group is deleted, the consumer exits with an error.";
 
 #[derive(Debug, Args)]
 pub(crate) struct Following {
@@ -102,7 +104,7 @@ pub(crate) struct NamedGroup {
     #[command(flatten)]
     pub(crate) stream: Named,
     /// The consumer group
-    #[arg(long, default_value = DEFAULT_GROUP)]
+    #[arg(long, default_value = DEFAULT_GROUP, value_parser = NonEmptyStringValueParser::new())]
     pub(crate) group: String,
 }
 
@@ -130,6 +132,13 @@ pub(crate) enum Retain {
     Unacknowledged,
     /// Keep a message until it expires or is trimmed
     All,
+}
+
+/// The value of `--max-deliveries`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Deliveries {
+    AtMost(NonZeroU32),
+    NoLimit,
 }
 
 #[derive(Debug, Subcommand)]
@@ -168,7 +177,7 @@ pub(crate) enum OneStreamCommand {
     Read {
         #[command(flatten)]
         stream: Named,
-        /// Start after this message id
+        /// Start after this message id; without --generation, an id beyond the end of the stream is an error
         #[arg(long, value_name = "ID", default_value_t = 0)]
         after: u64,
         /// Start from the beginning if the stream no longer has this generation, which `stream info -o json` shows
@@ -190,30 +199,36 @@ pub(crate) enum OneStreamCommand {
     Delete {
         #[command(flatten)]
         stream: Named,
-        /// Delete only this group
-        #[arg(long)]
+        /// Delete only this group, which ends its consumers
+        #[arg(long, value_parser = NonEmptyStringValueParser::new())]
         group: Option<String>,
     },
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum QueueCommand {
-    /// Create a consumer group, or replace its limit of deliveries, its backoff and its jitter
+    /// Create a consumer group, or change some of its settings, and print all of them
     Group {
         #[command(flatten)]
-        of: NamedGroup,
+        stream: Named,
+        /// The consumer group [default: default, unless the stream has only other groups]
+        #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+        group: Option<String>,
         /// The first message of a new group: beginning, end, or an id
         #[arg(long, default_value = "beginning", value_parser = parse_start)]
         start: GroupStart,
-        /// How often a message is delivered before it is dead [default: no limit]
-        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-        max_deliveries: Option<u32>,
-        /// The pause before a failed message is delivered again; it doubles with each delivery
-        #[arg(long, default_value = "0s", value_name = "TIME", value_parser = ringfort_types::parse_duration)]
-        backoff: Duration,
+        /// How often a message is delivered before it is dead; none removes the limit
+        #[arg(long, value_name = "N", value_parser = parse_deliveries)]
+        max_deliveries: Option<Deliveries>,
+        /// The pause before a failed message is delivered again; it doubles with each delivery; 0s removes it
+        #[arg(long, value_name = "TIME", value_parser = ringfort_types::parse_duration)]
+        backoff: Option<Duration>,
         /// Spread each backoff between half and all of its length
         #[arg(long)]
         jitter: bool,
+        /// Remove the jitter
+        #[arg(long, conflicts_with = "jitter")]
+        no_jitter: bool,
     },
     /// Print the messages that consumers hold: the id, the deliveries, and the rest of the lease
     Pending(GroupListing),
@@ -275,9 +290,9 @@ pub(crate) struct ConsumeArguments {
     /// The command and its arguments, after --
     #[arg(last = true, required = true)]
     pub(crate) command: Vec<OsString>,
-    /// The consumer group; each message goes to one consumer of the group
-    #[arg(long, default_value = DEFAULT_GROUP)]
-    pub(crate) group: String,
+    /// The consumer group; each message goes to one consumer of the group [default: default, unless the stream has only other groups]
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) group: Option<String>,
     /// How long a message stays reserved if this consumer stops responding
     #[arg(long, default_value = "30s", value_name = "TIME", value_parser = ringfort_types::parse_duration)]
     pub(crate) lease: Duration,
@@ -335,14 +350,15 @@ impl QueueCommand {
 
     pub(crate) fn stream(&self) -> &Named {
         match self {
-            Self::Group { of, .. }
-            | Self::Pending(GroupListing { of, .. })
+            Self::Pending(GroupListing { of, .. })
             | Self::Backlog(GroupListing { of, .. })
             | Self::Delayed(GroupListing { of, .. })
             | Self::Retry { of, .. }
             | Self::Discard { of, .. } => &of.stream,
             Self::Waiting(failed) | Self::Dead(failed) => &failed.listing.of.stream,
-            Self::Retain { stream, .. } | Self::Trim { stream, .. } => stream,
+            Self::Group { stream, .. }
+            | Self::Retain { stream, .. }
+            | Self::Trim { stream, .. } => stream,
         }
     }
 }
@@ -352,5 +368,12 @@ fn parse_start(text: &str) -> Result<GroupStart, &'static str> {
         "beginning" => Ok(GroupStart::Beginning),
         "end" => Ok(GroupStart::End),
         id => id.parse().map(GroupStart::Id).map_err(|_| "use beginning, end, or a message id"),
+    }
+}
+
+fn parse_deliveries(text: &str) -> Result<Deliveries, &'static str> {
+    match text {
+        "none" => Ok(Deliveries::NoLimit),
+        limit => limit.parse().map(Deliveries::AtMost).map_err(|_| "use a number from 1, or none"),
     }
 }

@@ -18,6 +18,7 @@ use crate::calls::batches::Op;
 use crate::calls::envelope::Envelope;
 use crate::calls::keys::identity;
 use crate::calls::stream_info::StreamInfo;
+use crate::calls::stream_position::LastReads;
 use crate::client::{Client, is_success};
 use crate::encoding::call::Call;
 use crate::encoding::{wire, write_wire};
@@ -34,6 +35,8 @@ const ERROR_BYTES_MAX: usize = 1024;
 pub struct MessageStream<'a> {
     pub(super) client: &'a Client,
     name: Key,
+    /// The clones of a stream object share it.
+    pub(super) last_read: Arc<LastReads>,
 }
 
 /// A message of a stream.
@@ -56,8 +59,7 @@ pub struct Messages {
     pub first_id: u64,
     /// The id of the latest append.
     pub last_id: u64,
-    /// If it has changed, the stream was deleted: read again from 0. It is 0 while the stream does not exist. [`MessageStream::reader`]
-    /// handles that for you.
+    /// It changes when the stream is created again or restored, and is 0 while the stream does not exist. Store it with your position.
     pub generation: u64,
 }
 
@@ -91,6 +93,8 @@ pub struct Claimed {
     pub generation: u64,
     /// Whether the cluster accepts [`MessageStream::release_with_error`] for these items.
     pub keeps_errors: bool,
+    /// Whether the group exists, and the cluster can refuse a later claim instead of creating the group again.
+    pub group_exists: bool,
 }
 
 /// A request below the path of a stream.
@@ -196,6 +200,7 @@ struct Answer {
     backoff_ms: Option<u64>,
     full: bool,
     keeps_errors: bool,
+    group_exists: bool,
     results: Vec<AckAnswer>,
     deleted: bool,
 }
@@ -247,7 +252,7 @@ impl Client {
     /// The stream with this name. Its first append creates it.
     #[must_use]
     pub fn stream(&self, name: &Key) -> MessageStream<'_> {
-        MessageStream { client: self, name: name.clone() }
+        MessageStream { client: self, name: name.clone(), last_read: Arc::default() }
     }
 }
 
@@ -280,14 +285,8 @@ impl MessageStream<'_> {
         Ok(id)
     }
 
-    /// Reads up to 1,000 messages after an id. If there is no such message, the call waits for up to 60 s.
-    pub async fn read(&self, after: u64, limit: u32, wait: Duration) -> Result<Messages, Error> {
-        self.read_generation(0, after, limit, wait).await
-    }
-
-    /// As [`MessageStream::read`], but fails with [`history_gone`](Error::is_history_gone) if the stream is no longer the one with this
-    /// [generation](Messages::generation). 0 accepts any stream.
-    pub async fn read_generation(
+    /// One request for messages, which neither uses nor changes what earlier reads have seen.
+    pub(super) async fn fetch(
         &self,
         generation: u64,
         after: u64,
@@ -332,6 +331,7 @@ impl MessageStream<'_> {
                 full: answer.full,
                 generation: answer.generation,
                 keeps_errors: answer.keeps_errors,
+                group_exists: answer.group_exists,
             })
         })
         .await
@@ -388,7 +388,7 @@ impl MessageStream<'_> {
         self.send(Route::new(Method::DELETE, ""), |answer: Answer| Ok(answer.deleted)).await
     }
 
-    /// Deletes a group. Returns whether it existed. A new group of this name begins with the first message.
+    /// Deletes a group, which ends its consumers. Returns whether it existed. A new group of this name begins with the first message.
     pub async fn delete_group(&self, group: &str) -> Result<bool, Error> {
         let route = Route::of_group(Method::DELETE, group, "");
         self.send(route, |answer: Answer| Ok(answer.deleted)).await
@@ -436,7 +436,7 @@ impl MessageStream<'_> {
         // A repeated step of a group or a repeated setting loses nothing. A repeated delete could hit a new stream.
         let safety = match method {
             Method::GET => RetrySafety::Read,
-            Method::POST | Method::PUT => RetrySafety::Idempotent,
+            Method::POST | Method::PUT | Method::PATCH => RetrySafety::Idempotent,
             _ => RetrySafety::NotIdempotent,
         };
         let target = format!("/v1/streams/{}{rest}", wire::encode_segment(self.name.as_bytes()));
@@ -466,7 +466,7 @@ impl MessageStream<'_> {
 }
 
 fn name_old_server(mut error: Error) -> Error {
-    // Version 0.2.0 has the path of a group, but only for a delete.
+    // Earlier versions have the path of a group, but with fewer methods.
     if let Failure::Refused(rejection) = &mut error.failure
         && rejection.refusal.code == Code::MethodNotAllowed
     {

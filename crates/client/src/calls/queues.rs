@@ -14,14 +14,34 @@ use crate::calls::stream_info::Retention;
 use crate::encoding::wire;
 use crate::error::Error;
 
-/// The settings of a group; see [`MessageStream::configure_group`].
+/// A change of a group's settings; see [`MessageStream::configure_group`]. A setting that is not given keeps its value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct GroupOptions {
     start: GroupStart,
-    max_deliveries: Option<u32>,
-    backoff: Duration,
-    jitter: bool,
+    max_deliveries: Option<Deliveries>,
+    backoff: Option<Duration>,
+    jitter: Option<bool>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Deliveries {
+    AtMost(u32),
+    NoLimit,
+}
+
+/// The result of [`MessageStream::configure_group`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct ConfiguredGroup {
+    /// Whether the group is new.
+    pub created: bool,
+    /// How often a message is delivered before it is dead. `None`: there is no limit.
+    pub max_deliveries: Option<u64>,
+    /// The pause before the second delivery of a message.
+    pub backoff_ms: u64,
+    /// Whether each backoff is spread between half and all of its length.
+    pub jitter: bool,
 }
 
 /// The first message of a new group.
@@ -43,20 +63,25 @@ impl GroupOptions {
         Self { start, ..self }
     }
 
-    /// How often a message is delivered before it is [dead](MessageStream::dead). Default: without a limit.
+    /// How often a message is delivered before it is [dead](MessageStream::dead). A new group has no limit.
     pub fn max_deliveries(self, deliveries: u32) -> Self {
-        Self { max_deliveries: Some(deliveries), ..self }
+        Self { max_deliveries: Some(Deliveries::AtMost(deliveries)), ..self }
     }
 
-    /// The pause before a failed message is delivered again. It doubles with each delivery, up to one hour. Default: 0.
+    /// Removes the limit of deliveries.
+    pub fn no_limit(self) -> Self {
+        Self { max_deliveries: Some(Deliveries::NoLimit), ..self }
+    }
+
+    /// The pause before a failed message is delivered again. It doubles with each delivery, up to one hour. 0 removes the backoff.
     pub fn backoff(self, backoff: Duration) -> Self {
-        Self { backoff, ..self }
+        Self { backoff: Some(backoff), ..self }
     }
 
     /// Spreads each backoff between half and all of its length, so that jobs that fail together do not return together. Needs feature
-    /// level 7. Default: false.
+    /// level 7. A new group has no jitter.
     pub fn jitter(self, jitter: bool) -> Self {
-        Self { jitter, ..self }
+        Self { jitter: Some(jitter), ..self }
     }
 }
 
@@ -115,34 +140,34 @@ pub struct Trimmed {
 }
 
 #[derive(Deserialize)]
-struct Configured {
-    created: bool,
-}
-
-#[derive(Deserialize)]
 struct Counted {
     count: u64,
 }
 
 #[expect(clippy::missing_errors_doc, reason = "the type documents them")]
 impl MessageStream<'_> {
-    /// Creates a group, or replaces its limit of deliveries, its backoff and its jitter. Returns whether the group is new.
-    pub async fn configure_group(&self, group: &str, options: GroupOptions) -> Result<bool, Error> {
+    /// Creates a group, or changes the settings that `options` names. Returns all settings of the group.
+    pub async fn configure_group(
+        &self,
+        group: &str,
+        options: GroupOptions,
+    ) -> Result<ConfiguredGroup, Error> {
         let start = match options.start {
             GroupStart::Beginning => json!("beginning"),
             GroupStart::End => json!("end"),
             GroupStart::Id(id) => json!(id),
         };
-        let mut body = json!({ "start": start, "backoff": format_duration(options.backoff) });
-        if let Some(deliveries) = options.max_deliveries {
-            body["max_deliveries"] = deliveries.into();
-        }
-        // Version 0.3.0 refuses this member.
-        if options.jitter {
-            body["jitter"] = true.into();
-        }
-        let route = Route::of_group(Method::PUT, group, "").with(body);
-        self.send(route, |answer: Configured| Ok(answer.created)).await
+        let max_deliveries = options.max_deliveries.map(|deliveries| match deliveries {
+            Deliveries::AtMost(limit) => json!(limit),
+            Deliveries::NoLimit => json!("none"),
+        });
+        let body = json!({
+            "start": start,
+            "max_deliveries": max_deliveries,
+            "backoff": options.backoff.map(format_duration),
+            "jitter": options.jitter,
+        });
+        self.send(Route::of_group(Method::PATCH, group, "").with(body), Ok).await
     }
 
     /// Lists up to 1,000 messages that consumers of a group have claimed and not finished.

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use ringfort_types::Code;
 
-use crate::calls::messages::{Message, MessageStream, Messages};
+use crate::calls::messages::{MessageStream, Messages};
+use crate::calls::stream_position::Digest;
 use crate::error::Error;
 
 /// See [`MessageStream::reader`].
@@ -13,7 +14,7 @@ pub struct StreamReader<'a> {
     stream: MessageStream<'a>,
     after: u64,
     /// The last message that was returned.
-    last: Option<Message>,
+    last: Option<Digest>,
     /// 0 while the stream is unknown or absent.
     generation: u64,
     /// Whether a server has confirmed the position. Until then no read waits, so that a wrong position is noticed at once.
@@ -66,12 +67,10 @@ impl StreamReader<'_> {
             if read.last_id < self.after || ![0, read.generation].contains(&self.generation) {
                 return Ok(self.start_over());
             }
-            if let Some(newest) = read.items.last() {
-                if self.has_last_changed().await? {
-                    return Ok(self.start_over());
-                }
-                self.last = Some(newest.clone());
-            }
+            self.last = match self.stream.check_continuation(self.last, &read).await {
+                Err(error) if error.is_history_gone() => return Ok(self.start_over()),
+                last => last?,
+            };
             (self.generation, self.is_confirmed) = (read.generation, true);
             self.after = read.items.last().map_or(self.after, |message| message.id);
             if waits || !read.items.is_empty() {
@@ -88,25 +87,18 @@ impl StreamReader<'_> {
 
     async fn read(&mut self, limit: u32, wait: Duration) -> Result<Messages, Error> {
         if self.sends_generation && self.generation > 0 {
-            match self.stream.read_generation(self.generation, self.after, limit, wait).await {
+            match self.stream.fetch(self.generation, self.after, limit, wait).await {
                 // The second code is that of a refusal which asks for an upgrade of the server.
                 Err(error)
                     if matches!(error.code(), Some(Code::InvalidArgument | Code::Conflict))
                         && !error.is_history_gone() => {}
                 result => return result,
             }
-            let read = self.stream.read(self.after, limit, wait).await?;
+            let read = self.stream.fetch(0, self.after, limit, wait).await?;
             self.sends_generation = false;
             return Ok(read);
         }
-        self.stream.read(self.after, limit, wait).await
-    }
-
-    /// A cluster that was put back to earlier disks keeps the generation, and gives the lost ids to other messages.
-    async fn has_last_changed(&self) -> Result<bool, Error> {
-        let Some(last) = &self.last else { return Ok(false) };
-        let again = self.stream.read(last.id.saturating_sub(1), 1, Duration::ZERO).await?;
-        Ok(again.items.first().is_some_and(|now| now.id == last.id && now.value != last.value))
+        self.stream.fetch(0, self.after, limit, wait).await
     }
 
     fn start_over(&mut self) -> StreamEvent {

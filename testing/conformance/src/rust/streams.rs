@@ -21,9 +21,12 @@ pub(super) async fn run(store: &Store, name: &str, command: &Value) -> Answer {
     Ok(match name {
         "read" => {
             let wait = duration(&command["wait_ms"]).unwrap_or_default();
-            let read = stream.read_generation(number("generation"), number("after"), limit, wait);
-            let items = read.await?.items;
-            items.iter().map(|it| json!({"id": it.id, "value": base64(&it.value)})).collect()
+            let after = number("after");
+            let read = match command["generation"].as_u64() {
+                Some(generation) => stream.read_generation(generation, after, limit, wait).await?,
+                None => stream.read(after, limit, wait).await?,
+            };
+            read.items.iter().map(|it| json!({"id": it.id, "value": base64(&it.value)})).collect()
         }
         "info" => json!(stream.info().await?),
         "set_retention" => {
@@ -36,7 +39,7 @@ pub(super) async fn run(store: &Store, name: &str, command: &Value) -> Answer {
             let trim = command["before"].as_u64().map_or(Trim::Keep(number("keep")), Trim::Before);
             stream.trim(trim).await?.trimmed.into()
         }
-        "configure_group" => stream.configure_group(group, group_options(command)).await?.into(),
+        "configure_group" => json!(stream.configure_group(group, group_options(command)).await?),
         "claim" => {
             let items = stream.claim(group, limit, lease, Duration::ZERO).await?.items.into_iter();
             items
@@ -71,9 +74,12 @@ fn group_options(command: &Value) -> GroupOptions {
         None if command["start"] == "end" => GroupStart::End,
         None => GroupStart::Beginning,
     };
-    let backoff = duration(&command["backoff_ms"]).unwrap_or_default();
-    let options =
-        GroupOptions::default().start(start).backoff(backoff).jitter(command["jitter"] == true);
+    let options = GroupOptions::default().start(start);
+    let options = duration(&command["backoff_ms"]).into_iter().fold(options, GroupOptions::backoff);
+    let options = command["jitter"].as_bool().into_iter().fold(options, GroupOptions::jitter);
+    if command["max_deliveries"] == "none" {
+        return options.no_limit();
+    }
     let limit = command["max_deliveries"].as_u64().and_then(|limit| limit.try_into().ok());
     limit.into_iter().fold(options, GroupOptions::max_deliveries)
 }

@@ -8,7 +8,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use super::error_writer::ErrorWriter;
 use super::signals::Signals;
 use super::{info, job};
-use crate::arguments::messages::ConsumeArguments;
+use crate::arguments::messages::{ConsumeArguments, DEFAULT_GROUP};
 use crate::commands::kv;
 use crate::exit::{Exit, Failure};
 
@@ -37,7 +37,7 @@ pub(super) async fn run(
     kv::positive(Some(arguments.lease), "--lease")?;
     job::check(&arguments.command[0])?;
     let mut consumer = stream
-        .consumer(&arguments.group)
+        .consumer(arguments.group.as_deref().unwrap_or(DEFAULT_GROUP))
         .lease(arguments.lease)
         .concurrency(arguments.concurrency.into())
         .limit(arguments.count.unwrap_or(u64::MAX));
@@ -58,10 +58,10 @@ pub(super) async fn run(
         () = signals.stopped() => return Ok(Exit::Done),
         state = connection.call(client, async || stream.info().await) => state?,
     };
-    if let Some(state) = state
-        && state.groups.iter().all(|group| group.name != arguments.group)
-    {
-        info::warn_of_further_group(&state, &arguments.group);
+    match (&arguments.group, &state) {
+        (None, state) => info::check_default_group(state.as_ref())?,
+        (Some(group), Some(state)) => info::warn_of_further_group(state, group),
+        (Some(_), None) => {}
     }
     let writer = ErrorWriter::start(arguments.concurrency.into())?;
     let handler = |delivery, note| work(arguments, &signals, &writer, delivery, note);

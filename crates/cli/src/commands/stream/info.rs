@@ -8,6 +8,7 @@ use ringfort_types::format_duration;
 use serde_json::json;
 
 use crate::arguments::Connection;
+use crate::arguments::messages::DEFAULT_GROUP;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format, grouped};
 
@@ -71,20 +72,34 @@ pub(super) fn describe(info: &StreamInfo) -> String {
     lines.join("\n")
 }
 
-/// Warns if a new group is not the only group of its stream, because a forgotten or mistyped `--group` runs every job twice.
+/// The quoted names of a stream's groups, if it has groups and `group` is not among them.
+pub(super) fn other_groups(info: &StreamInfo, group: &str) -> Option<String> {
+    let names = Vec::from_iter(info.groups.iter().map(|other| format!("{:?}", other.name)));
+    let is_known = info.groups.iter().any(|other| other.name == group);
+    (!is_known && !names.is_empty()).then(|| names.join(", "))
+}
+
+/// Refuses a command without `--group` that would create the default group beside other groups.
+pub(super) fn check_default_group(info: Option<&StreamInfo>) -> Result<(), Failure> {
+    let Some(others) = info.and_then(|info| other_groups(info, DEFAULT_GROUP)) else {
+        return Ok(());
+    };
+    Err(Failure::usage(format_args!(
+        "the stream has no group {DEFAULT_GROUP:?}, and a further group would get every message again; use --group with one of: {others}, \
+         or write --group {DEFAULT_GROUP} to create that group"
+    )))
+}
+
+/// Warns if a consumer creates its group beside other groups, because a mistyped `--group` runs every job twice.
 pub(super) fn warn_of_further_group(info: &StreamInfo, new: &str) {
-    let names = info.groups.iter().map(|group| &group.name).filter(|name| *name != new);
-    let others = Vec::from_iter(names.map(|name| format!("{name:?}"))).join(", ");
-    if others.is_empty() {
-        return;
-    }
+    let Some(others) = other_groups(info, new) else { return };
     let retention = match info.retain {
         Retention::Unacknowledged => ", and a message stays until every group has finished it",
         _ => "",
     };
     output::say(&format!(
         "ringfort: this command creates the further group {new:?} beside {others}. Each group gets every message{retention}. \
-         If you meant an existing group, name it with --group, and remove the new group with `ringfort stream delete NAME --group {new:?}`."
+         If you meant an existing group, remove the new group with `ringfort stream delete NAME --group {new:?}`."
     ));
 }
 
@@ -99,16 +114,20 @@ fn describe_group(group: &GroupInfo) -> Vec<String> {
         count(group.missed, "missed"),
     )];
     if group.max_deliveries.is_some() || group.backoff_ms > 0 || group.jitter {
-        let limit = group.max_deliveries.map_or("no limit".into(), |limit| limit.to_string());
-        let backoff = format_duration(Duration::from_millis(group.backoff_ms));
-        let jitter = if group.jitter { " with jitter" } else { "" };
-        lines.push(format!("  max deliveries: {limit}, backoff: {backoff}{jitter}"));
+        let settings = describe_settings(group.max_deliveries, group.backoff_ms);
+        lines.push(format!("  {settings}{}", if group.jitter { " with jitter" } else { "" }));
     }
     if group.oldest_waiting_ms >= 1000 {
         let waited = output::span(group.oldest_waiting_ms);
         lines.push(format!("  the oldest message has waited {waited} for a consumer"));
     }
     lines
+}
+
+pub(super) fn describe_settings(max_deliveries: Option<u64>, backoff_ms: u64) -> String {
+    let limit = max_deliveries.map_or("no limit".into(), |limit| limit.to_string());
+    let backoff = format_duration(Duration::from_millis(backoff_ms));
+    format!("max deliveries: {limit}, backoff: {backoff}")
 }
 
 fn count(number: u64, what: &str) -> String {

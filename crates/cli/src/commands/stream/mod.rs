@@ -9,6 +9,8 @@ mod read;
 mod relay;
 mod signals;
 
+use std::time::Duration;
+
 use serde_json::json;
 
 use super::kv;
@@ -60,7 +62,15 @@ async fn execute(command: &OneStreamCommand) -> Result<Exit, Failure> {
             });
         }
         OneStreamCommand::Read { after, generation, limit, follow, .. } => {
-            let reader = stream.reader(generation.unwrap_or(0), *after);
+            let generation = match generation {
+                // The server refuses a position beyond the end, where the reader would start over.
+                None if *after > 0 => {
+                    let probe = async || stream.read(*after, 1, Duration::ZERO).await;
+                    connection.call(&client, probe).await?.generation
+                }
+                given => given.unwrap_or(0),
+            };
+            let reader = stream.reader(generation, *after);
             read::run(connection, &client, reader, limit.unwrap_or(u64::MAX), *follow).await?;
         }
         OneStreamCommand::Consume(arguments) => {

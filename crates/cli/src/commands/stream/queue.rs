@@ -11,7 +11,9 @@ use serde_json::{Value, json};
 
 use super::info;
 use crate::arguments::Connection;
-use crate::arguments::messages::{DEFAULT_GROUP, GroupListing, Named, QueueCommand, Retain};
+use crate::arguments::messages::{
+    DEFAULT_GROUP, Deliveries, GroupListing, Named, QueueCommand, Retain,
+};
 use crate::commands::kv;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
@@ -53,15 +55,18 @@ pub(super) async fn run(command: &QueueCommand) -> Result<Exit, Failure> {
 async fn execute(queue: &Queue<'_>, command: &QueueCommand) -> Result<Exit, Failure> {
     let (connection, stream) = (queue.connection, &queue.stream);
     match command {
-        QueueCommand::Group { of, start, max_deliveries, backoff, jitter } => {
-            let options = GroupOptions::default().start(*start).backoff(*backoff).jitter(*jitter);
-            let options = max_deliveries.map_or(options, |limit| options.max_deliveries(limit));
-            let created =
-                queue.call(async || stream.configure_group(&of.group, options).await).await?;
-            queue.answer(if created { "created" } else { "updated" }, &json!({"created": created}));
-            if created && of.group == DEFAULT_GROUP {
-                queue.check_default_group().await;
-            }
+        QueueCommand::Group {
+            group, start, max_deliveries, backoff, jitter, no_jitter, ..
+        } => {
+            let options = GroupOptions::default().start(*start);
+            let options = match max_deliveries {
+                None => options,
+                Some(Deliveries::AtMost(limit)) => options.max_deliveries(limit.get()),
+                Some(Deliveries::NoLimit) => options.no_limit(),
+            };
+            let options = backoff.map_or(options, |backoff| options.backoff(backoff));
+            let options = if *jitter || *no_jitter { options.jitter(*jitter) } else { options };
+            queue.configure(group.as_deref(), options).await?;
         }
         QueueCommand::Pending(listing) => queue.print(List::Pending, listing, false).await?,
         QueueCommand::Backlog(listing) => queue.print(List::Backlog, listing, false).await?,
@@ -115,24 +120,30 @@ impl Queue<'_> {
     async fn explain_absent_group(&self, group: &str) {
         if self.connection.output == Format::Table
             && let Ok(Some(state)) = self.stream.info().await
-            && !state.groups.is_empty()
-            && state.groups.iter().all(|other| other.name != group)
+            && let Some(names) = info::other_groups(&state, group)
         {
-            let names =
-                Vec::from_iter(state.groups.iter().map(|it| format!("{:?}", it.name))).join(", ");
             output::say(&format!(
                 "ringfort: the stream has no group {group:?}; use --group with one of: {names}"
             ));
         }
     }
 
-    /// The group has been created, so a failure here does not change the exit code.
-    async fn check_default_group(&self) {
-        match self.stream.info().await {
-            Ok(Some(state)) => info::warn_of_further_group(&state, DEFAULT_GROUP),
-            Ok(None) => {}
-            Err(error) => output::say(&format!("ringfort: the other groups are unknown: {error}")),
+    async fn configure(&self, group: Option<&str>, options: GroupOptions) -> Result<(), Failure> {
+        if group.is_none() {
+            info::check_default_group(
+                self.call(async || self.stream.info().await).await?.as_ref(),
+            )?;
         }
+        let name = group.unwrap_or(DEFAULT_GROUP);
+        let group = self.call(async || self.stream.configure_group(name, options).await).await?;
+        let text = format!(
+            "{}\n{}, jitter: {}",
+            if group.created { "created" } else { "updated" },
+            info::describe_settings(group.max_deliveries, group.backoff_ms),
+            if group.jitter { "on" } else { "off" },
+        );
+        self.answer(&text, &json!(group));
+        Ok(())
     }
 
     async fn print(
@@ -173,7 +184,9 @@ impl Queue<'_> {
                 .push(format_duration(Duration::from_millis(lease_ms.or(delay_ms).unwrap_or(0))));
         }
         if list != List::Pending {
-            let read = async || self.stream.read(id.saturating_sub(1), 1, Duration::ZERO).await;
+            let read = async || {
+                self.stream.read_generation(0, id.saturating_sub(1), 1, Duration::ZERO).await
+            };
             // The message may have expired since it was listed.
             let found = self.call(read).await?.items.pop().filter(|found| found.id == id);
             columns.push(output::escape(found.as_ref().map_or(&[], |found| &found.value)));

@@ -148,7 +148,8 @@ impl<'a> Consumer<'a> {
     /// which the handler has spawned.
     ///
     /// # Errors
-    /// An option is invalid, or a refusal does not pass, such as a missing permission. The handlers that are running finish first.
+    /// An option is invalid, or a refusal does not pass, such as a missing permission. If the group is deleted, that refusal has the
+    /// [cause](Error::cause_name) `group_deleted`. The handlers that are running finish first.
     pub async fn process<E: Display, F: Future<Output = Result<(), E>>>(
         self,
         handler: impl FnMut(Delivery) -> F,

@@ -36,6 +36,8 @@ struct Target {
     lease: Duration,
     /// Keeps the client from repeating the last claim.
     is_ending: Arc<AtomicBool>,
+    /// Whether an answer has shown the group. Later claims must not create the group again.
+    has_seen_group: AtomicBool,
 }
 
 /// The end of a request.
@@ -52,6 +54,7 @@ impl Requests {
             group: group.to_owned(),
             lease: settings.lease,
             is_ending: Arc::default(),
+            has_seen_group: AtomicBool::new(false),
         });
         let jobs =
             Jobs::new(settings, stream.client.options.timeout, SwitchoverWait::new(stream.client));
@@ -118,11 +121,18 @@ impl Drop for Requests {
 
 impl Target {
     async fn claim(self: Arc<Self>, limit: u32, wait: Duration) -> Answered {
-        let route = Route {
+        let mut route = Route {
             withdrawal: Some(Arc::clone(&self.is_ending)),
             ..Route::of_claim(&self.group, limit, self.lease, wait)
         };
-        Answered::Claim(self.client.stream(&self.stream).send_claim(route).await)
+        if self.has_seen_group.load(Ordering::Relaxed) {
+            route.rest += "&create=false";
+        }
+        let result = self.client.stream(&self.stream).send_claim(route).await;
+        if result.as_ref().is_ok_and(|claimed| claimed.group_exists) {
+            self.has_seen_group.store(true, Ordering::Relaxed);
+        }
+        Answered::Claim(result)
     }
 
     async fn step(self: Arc<Self>, receipts: Receipts) -> Answered {

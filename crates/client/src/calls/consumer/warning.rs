@@ -31,7 +31,7 @@ pub enum ConsumerWarning {
     Retrying(Error),
     /// The handler of the message with this id has returned this error to [`Consumer::process`](crate::Consumer::process), or has panicked.
     Failed(u64, String),
-    /// The stream was deleted and created again, so the group may have lost its settings.
+    /// The stream was restored, or created again together with the group, so the group may have other settings.
     StreamReplaced,
     /// The group delivers no further message, because too many messages are pending. This is reported at most once a minute.
     GroupFull,

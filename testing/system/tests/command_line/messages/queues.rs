@@ -119,7 +119,7 @@ fn a_job_is_killed_with_its_children_at_its_timeout_and_when_its_lease_is_lost()
 #[test]
 fn dead_messages_are_listed_retried_and_discarded() {
     let target = Target::start();
-    assert_eq!(stream(&target, "group s --max-deliveries 2 --backoff 1ms").text(), "created\n");
+    stream(&target, "group s --max-deliveries 2 --backoff 1ms").exits(0);
     stream(&target, "retain s unacknowledged").exits(0);
     add(&target, &["a", "b", "c"]);
     consume(&target, "failing", "--count 6", "exit 1");
@@ -160,10 +160,8 @@ fn a_reader_notices_a_new_stream_at_its_start() {
     let generation = info(&target)["generation"].clone();
     stream(&target, "delete s").exits(0);
     add(&target, &["a", "b"]);
-    for position in ["--after 5".to_owned(), format!("--after 1 --generation {generation}")] {
-        let ran = stream(&target, &format!("read s {position}")).exits(0).says("replaced");
-        assert_eq!(ran.text(), "1\ta\n2\tb\n");
-    }
+    let ran = stream(&target, &format!("read s --after 1 --generation {generation}")).exits(0);
+    assert_eq!(ran.says("replaced").text(), "1\ta\n2\tb\n");
 }
 
 #[test]
@@ -203,19 +201,61 @@ fn a_failure_counts_unless_the_signal_has_reached_the_command_too() {
 }
 
 #[test]
-fn a_further_group_is_announced_unless_it_was_asked_for() {
+fn a_further_group_is_created_only_by_its_name() {
     let target = Target::start();
     add(&target, &["a"]);
     stream(&target, "group s --group workers").exits(0);
-    let warning = r#"further group "default" beside "workers""#;
-    assert!(consume(&target, "first", "--no-wait", "true").contains(warning));
-    assert_eq!(consume(&target, "second", "--no-wait", "true"), "");
-    stream(&target, "delete s --group default").exits(0);
-    // These commands create no group, so the last one is the first to do so.
+    for line in ["consume s --no-wait -- cat", "group s --backoff 1s"] {
+        assert_eq!(stream(&target, line).exits(2).says(r#"one of: "workers""#).text(), "");
+    }
     for line in ["retry s 1", "discard s 1", "backlog s", "dead s"] {
         stream(&target, line).exits(1).says(r#"one of: "workers""#);
     }
-    stream(&target, "group s").exits(0).says(warning);
+    for line in ["delete s --group=", "group s --group=", "consume s --group= -- cat"] {
+        stream(&target, line).exits(2).says("--group");
+    }
+    let printed = consume(&target, "first", "--group default --no-wait", "true");
+    assert!(printed.contains(r#"further group "default" beside "workers""#), "{printed}");
+    assert_eq!(consume(&target, "second", "--no-wait", "true"), "");
+}
+
+#[test]
+fn a_group_keeps_the_settings_that_the_command_does_not_name() {
+    let target = Target::start();
+    for (flags, printed) in [
+        ("--max-deliveries 3 --jitter", "created\nmax deliveries: 3, backoff: 0ms, jitter: on\n"),
+        ("--backoff 5s", "updated\nmax deliveries: 3, backoff: 5s, jitter: on\n"),
+        ("--max-deliveries none", "updated\nmax deliveries: no limit, backoff: 5s, jitter: on\n"),
+        (
+            "--backoff 0s --no-jitter",
+            "updated\nmax deliveries: no limit, backoff: 0ms, jitter: off\n",
+        ),
+    ] {
+        assert_eq!(stream(&target, &format!("group s {flags}")).exits(0).text(), printed);
+    }
+}
+
+#[test]
+fn a_consumer_whose_group_is_deleted_exits_with_an_error() {
+    let target = Target::start();
+    add(&target, &["a"]);
+    // The delete finds the consumer between two claims.
+    let mut process = consumer(&target, "log", "--lease 1s", "echo begun; sleep 600");
+    await_text(&process, "begun");
+    stream(&target, "delete s --group default").exits(0);
+    assert!(!process.wait(TIMEOUT).unwrap().success());
+    assert!(process.log_text().contains("has been deleted"), "{}", process.log_text());
+    assert_eq!(info(&target)["groups"], json!([]));
+}
+
+#[test]
+fn a_read_beyond_the_end_of_a_stream_fails() {
+    let target = Target::start();
+    add(&target, &["a"]);
+    assert_eq!(stream(&target, "read s --after 1").exits(0).text(), "");
+    assert_eq!(stream(&target, "read s --after 2").exits(3).says("read from 0").text(), "");
+    stream(&target, "read s --after 2").says("history_gone");
+    stream(&target, "read s --after 2 -o json").says(r#""code":"history_gone""#);
 }
 
 #[test]

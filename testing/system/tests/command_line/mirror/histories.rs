@@ -307,9 +307,12 @@ async fn a_stream_reader_continues_after_a_restart_and_starts_over_after_a_rollb
     take_images(&mut nodes, home.path());
     append("lost");
     assert_eq!(count().await, Some(1));
+    let plain = client.stream(&ringfort_types::Key::new("s").unwrap());
+    assert_eq!(plain.read(0, 10, Duration::ZERO).await.unwrap().last_id, 2);
     roll_back(&mut nodes, home.path());
     append("takes the lost id");
     append("follows it");
+    assert!(plain.read(2, 10, Duration::ZERO).await.unwrap_err().is_history_gone());
     assert_eq!([count().await, count().await], [None, Some(3)]);
 }
 

@@ -1,5 +1,6 @@
 //! Streams and their groups through nodes and routers.
 
+mod groups;
 mod jobs;
 mod listing;
 mod queues;

@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 use std::ffi::OsString;
-use std::io::IsTerminal;
 
 use bytes::Bytes;
 use ringfort_backup::{
@@ -99,9 +98,7 @@ async fn restore(
     display.clear();
     check_missing_data(&prepared, arguments.partial || arguments.resume)?;
     let may_evict = warn_of_eviction(&change.connection.client()?).await;
-    // Scripts that were written for version 0.2.0 pass --yes only with --replace.
-    let asks = arguments.replace || may_evict && std::io::stdin().is_terminal();
-    if asks && !arguments.resume || change.dry_run {
+    if (arguments.replace || may_evict) && !arguments.resume || change.dry_run {
         let (what, asked) = (plan(&prepared, arguments.replace), change.clone());
         // The question waits on another thread, so that a signal can end it.
         let decision = tokio::task::spawn_blocking(move || confirm::decide(&what, &asked));

@@ -175,7 +175,7 @@ fn users_return_on_request_and_each_step_needs_its_permission() {
 }
 
 #[test]
-fn a_restore_warns_if_the_cluster_evicts() {
+fn a_restore_needs_a_confirmation_if_the_cluster_evicts() {
     for when_full in ["evict", "refuse"] {
         let home = tempfile::tempdir().unwrap();
         let nodes = cluster(1, |_, options| options.set("storage.when_full", when_full));
@@ -184,6 +184,11 @@ fn a_restore_warns_if_the_cluster_evicts() {
         shell.ok("backup create b.rfb");
         let said = shell.ok("backup restore b.rfb --into undo/ --dry-run").stderr;
         assert_eq!(said.contains("evict"), when_full == "evict", "{said}");
+        shell.run("backup restore b.rfb --into undo/").exits(if when_full == "evict" {
+            2
+        } else {
+            0
+        });
     }
 }
 

@@ -43,7 +43,7 @@ fn of_auth(command: &AuthCommand) -> Option<&Connection> {
             &change.connection
         }
         AuthCommand::User(UserCommand::Set(it)) => &it.rest.connection,
-        AuthCommand::Role(RoleCommand::Set(it)) => &it.rest.connection,
+        AuthCommand::Role(RoleCommand::Set(it)) => &it.rest.role.connection,
         AuthCommand::User(UserCommand::Remove(it)) | AuthCommand::Role(RoleCommand::Remove(it)) => {
             &it.rest.connection
         }

@@ -56,6 +56,21 @@ test("settings and nodes change only after their dry run", async () => {
   await tab.sees("Losing this zone stops nothing.");
 });
 
+test("a drain that gives up the tolerance of a zone's loss has to be accepted", async () => {
+  await cluster.call("PATCH", "/v1/cluster/nodes/d", { zone: "rack-3" });
+  const tab = await open(`${cluster.url}/ui/#/nodes`);
+  tab.expect(409);
+  await tab.click("Drain b");
+  await tab.sees("no longer survives the loss");
+  await tab.click("Confirm");
+  await tab.sees("Accept the risk first");
+  await tab.fill({ "Accept that the loss of a zone stops the cluster": true });
+  await tab.finish("Confirm");
+  await tab.click("Cancel drain b");
+  await tab.finish("Confirm");
+  await cluster.call("PATCH", "/v1/cluster/nodes/d", { zone: "rack-4" });
+});
+
 test("a node is drained with its progress shown, and removed", async () => {
   const tab = await open(`${cluster.url}/ui/#/nodes`);
   tab.expect(409);

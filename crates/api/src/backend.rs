@@ -6,9 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_request::{
-    BackupCall, Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, DeleteRange, Get,
-    GetResult, Limits, List, OperationResult, Page, QuotaChange, RangeDeleted, ReadyCheck, Refusal,
-    Scan, SettingsUpdate, Stages, StreamAnswer, StreamRead, Watch, WatchBatch, Write,
+    BackupCall, Batch, BatchResults, ChangeOptions, ChangeOutcome, ClusterChange, Code, Context,
+    DeleteRange, Get, GetResult, Limits, List, OperationResult, Page, QuotaChange, RangeDeleted,
+    ReadyCheck, Refusal, Scan, SettingsUpdate, Stages, StreamAnswer, StreamRead, Watch, WatchBatch,
+    Write,
 };
 use ringfort_status::backups::{BackupsView, ScheduleUpdate};
 use ringfort_status::diagnostics::{LocksView, QueuesView};
@@ -302,7 +303,7 @@ pub trait Administration: Serving {
         &self,
         context: &Context,
         change: ClusterChange,
-        dry_run: bool,
+        options: ChangeOptions,
     ) -> impl Future<Output = Result<ChangeOutcome, Refusal>>;
 
     /// Changes settings.
@@ -313,7 +314,7 @@ pub trait Administration: Serving {
         &self,
         context: &Context,
         update: SettingsUpdate,
-        dry_run: bool,
+        options: ChangeOptions,
     ) -> impl Future<Output = Result<ChangeOutcome, Refusal>>;
 
     /// Changes a node, or finishes an upgrade.
@@ -324,7 +325,7 @@ pub trait Administration: Serving {
         &self,
         context: &Context,
         update: ClusterUpdate,
-        dry_run: bool,
+        options: ChangeOptions,
     ) -> impl Future<Output = Result<ChangeOutcome, Refusal>>;
 
     /// Forms a cluster of this node and those that it has met and that wait for one, and answers once it is formed.

@@ -15,10 +15,10 @@ use ringfort_auth::{
     Authenticator, Caller, Change, Receipt, SigningKey, Token, Trust, unix_seconds,
 };
 use ringfort_request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Condition, Context, DeadSettled,
-    DeleteRange, Done, Found, Get, GetResult, Identity, Item, Limits, List, Note, Operation,
-    OperationResult, Page, RangeDeleted, ReadyCheck, Refusal, SettingsUpdate, StreamAnswer,
-    StreamInfo, StreamRead, StreamState, Watch, WatchBatch, Write,
+    Batch, BatchResults, ChangeOptions, ChangeOutcome, ClusterChange, Code, Condition, Context,
+    DeadSettled, DeleteRange, Done, Found, Get, GetResult, Identity, Item, Limits, List, Note,
+    Operation, OperationResult, Page, RangeDeleted, ReadyCheck, Refusal, SettingsUpdate,
+    StreamAnswer, StreamInfo, StreamRead, StreamState, Watch, WatchBatch, Write,
 };
 use ringfort_status::{
     ClusterReport, ClusterSettingsView, ConditionView, NodeView, ReplicaView, ShardView, TablesView,
@@ -504,10 +504,10 @@ impl Administration for Fake {
         &self,
         context: &Context,
         change: ClusterChange,
-        dry_run: bool,
+        options: ChangeOptions,
     ) -> Result<ChangeOutcome, Refusal> {
         self.begin(context).await?;
-        self.changes.borrow_mut().push((change, dry_run));
+        self.changes.borrow_mut().push((change, options.dry_run));
         let under_replicated = vec![ShardId(1), ShardId(3)];
         Ok(ChangeOutcome { detail: "two shards move".to_owned(), under_replicated })
     }
@@ -516,20 +516,20 @@ impl Administration for Fake {
         &self,
         context: &Context,
         update: SettingsUpdate,
-        dry_run: bool,
+        options: ChangeOptions,
     ) -> Result<ChangeOutcome, Refusal> {
         self.repair_after_ms.set(update.repair_after_ms.or(self.repair_after_ms.get()));
-        self.change_cluster(context, ClusterChange::Set(update.placement), dry_run).await
+        self.change_cluster(context, ClusterChange::Set(update.placement), options).await
     }
 
     async fn update_cluster(
         &self,
         context: &Context,
         update: ringfort_api::ClusterUpdate,
-        dry_run: bool,
+        options: ChangeOptions,
     ) -> Result<ChangeOutcome, Refusal> {
         self.begin(context).await?;
-        self.updates.borrow_mut().push((update, dry_run));
+        self.updates.borrow_mut().push((update, options.dry_run));
         Ok(ChangeOutcome::default())
     }
 

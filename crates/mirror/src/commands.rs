@@ -51,10 +51,26 @@ pub struct Command {
     /// A start makes a mirror for a drill, which leaves the primary and its paired mirror as they are.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drill: bool,
+    /// A start or a pairing may end the pairing of a primary with another cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replace_mirror: bool,
+}
+
+impl Command {
+    /// A command that accepts no loss and replaces no mirror.
+    #[must_use]
+    pub fn new(action: Action, peer: Vec<String>) -> Self {
+        Self { action, peer, accept_loss: false, drill: false, replace_mirror: false }
+    }
 }
 
 fn conflict(detail: impl Into<String>) -> Refusal {
     Refusal::not_applied(Code::Conflict, detail.into())
+}
+
+fn needs_confirmation(why: &str) -> Refusal {
+    let cause = Cause::NeedsConfirmation;
+    conflict(format!("{}: {why}", sentences::of(&cause))).with_cause(cause)
 }
 
 /// Executes a command, and returns the status after it. A dry run returns the present one.
@@ -76,7 +92,7 @@ pub async fn command(
             "this can lose writes, so it needs accept_loss",
         ));
     }
-    check_drill(command, &own)?;
+    check_flags(command, &own)?;
     // After a recovery or a rollback, only the other cluster may know the latest generation.
     let may_be_outdated = record.recovery != own.origin.recovery
         || record.halt() != Halt::None
@@ -129,11 +145,17 @@ pub async fn command(
     Err(calls::overtaken())
 }
 
-fn check_drill(command: &Command, own: &Description) -> Result<(), Refusal> {
+fn check_flags(command: &Command, own: &Description) -> Result<(), Refusal> {
     if command.drill && command.action != Action::Start {
         return Err(Refusal::not_applied(
             Code::InvalidArgument,
             "drill belongs to the action start",
+        ));
+    }
+    if command.replace_mirror && !matches!(command.action, Action::Start | Action::Pair) {
+        return Err(Refusal::not_applied(
+            Code::InvalidArgument,
+            "replace_mirror belongs to the actions start and pair",
         ));
     }
     // A node of an earlier version would drop the mark from the record.
@@ -174,7 +196,7 @@ impl Given<'_> {
         let action = command.action;
         match (action, met) {
             (Action::Start, Some(met)) => self.start(met, command),
-            (Action::Pair, Some(met)) => self.pair(met),
+            (Action::Pair, Some(met)) => self.pair(met, command.replace_mirror),
             (Action::Switchover, Some(met)) => self.switchover(met),
             (Action::Fence | Action::Rejoin, Some(met)) => {
                 self.rejoin(met, action == Action::Rejoin)
@@ -249,18 +271,27 @@ impl Given<'_> {
         if self.record.is_drill && !is_drill {
             effect += ". The drill ends, so a promotion here then fences the primary";
         }
-        match (is_drill, met.record.knows(&self.own.origin.cluster_id)) {
-            (true, true) => return Err(conflict(PAIRED_DRILL)),
-            (true, false) => {
-                effect += ". This is a drill, so a promotion here does not affect the primary";
+        if let Some(own_mirror) = self.record.mirror_other_than(&met.peer.origin)
+            && !command.replace_mirror
+        {
+            return Err(needs_confirmation(&format!(
+                "this cluster is the primary of the mirror {own_mirror}, and would give up that mirror: check the endpoint, or {REPLACE}"
+            )));
+        }
+        if is_drill {
+            if met.record.knows(&self.own.origin.cluster_id) {
+                return Err(conflict(PAIRED_DRILL));
             }
-            (false, false) if met.record.peer.is_some() => {
-                let other = met.record.peer_url();
-                effect = format!(
-                    "{effect}. This mirror displaces the mirror {other}, whose promotion then no longer fences the primary. For a drill, use --drill"
-                );
+            effect += ". This is a drill, so a promotion here does not affect the primary";
+        } else if let Some(other) = met.record.mirror_other_than(&self.own.origin) {
+            if !command.replace_mirror {
+                return Err(needs_confirmation(&format!(
+                    "the primary is paired with the mirror {other}, whose promotion would no longer fence it. For a drill or a further mirror, add --drill. To take the place of that mirror, also if it is lost, {REPLACE}"
+                )));
             }
-            (false, _) => {}
+            effect = format!(
+                "{effect}. This mirror displaces the mirror {other}, whose promotion then no longer fences the primary"
+            );
         }
         Ok((Record { is_drill, ..next }, effect))
     }
@@ -304,7 +335,7 @@ impl Given<'_> {
         }
     }
 
-    fn pair(&self, met: &Met) -> Decision {
+    fn pair(&self, met: &Met, replaces_mirror: bool) -> Decision {
         if self.record.state() != State::Serving {
             return Err(self.wrong_state("only a primary that serves has a mirror"));
         }
@@ -317,6 +348,13 @@ impl Given<'_> {
             return Err(conflict(
                 "the other cluster is a mirror for a drill, which cannot take over: run `ringfort mirror start --from URL` there without --drill",
             ));
+        }
+        if let Some(other) = self.record.mirror_other_than(&met.peer.origin)
+            && !replaces_mirror
+        {
+            return Err(needs_confirmation(&format!(
+                "the primary is paired with another mirror, {other}. If the new mirror is to take its place, run `ringfort mirror start` on the new mirror, and {REPLACE}"
+            )));
         }
         let mut earlier = self.record.displaced.iter().chain(&self.record.peer);
         let next = Record {
@@ -334,7 +372,7 @@ impl Given<'_> {
         if is_under_way && self.record.knows(&met.peer.origin.cluster_id) {
             return Ok(self.unchanged("the switchover is under way"));
         }
-        let (paired, theirs) = (self.pair(met)?.0, &met.record);
+        let (paired, theirs) = (self.pair(met, false)?.0, &met.record);
         let follows = (theirs.state(), theirs.halt()) == (State::Following, Halt::None)
             && theirs.generation == paired.generation
             && theirs.peer()?.origin == self.own.origin;
@@ -531,7 +569,8 @@ impl Given<'_> {
     }
 }
 
-const PAIRED_DRILL: &str = "the primary is paired with this cluster: start a drill on another empty cluster, or first run `ringfort mirror start` on the mirror that is meant to take over";
+const REPLACE: &str = "add --replace-mirror (replace_mirror in the API)";
+const PAIRED_DRILL: &str = "the primary is paired with this cluster: start a drill on another empty cluster, or first run `ringfort mirror start --replace-mirror` on the mirror that is meant to take over";
 const COPIES_AGAIN: &str = "this cluster deletes all its keys and streams, and copies the primary. Until that has ended, it serves nothing and cannot be promoted";
 const UNKNOWN_ROLLBACK: &str = "The primary has discarded the history that would show whether it was put back to an earlier state. If it was, this mirror may have the only copy of the lost writes";
 const TRIES_AGAIN: &str = "this mirror tries again, and becomes broken again if the cause persists: see `ringfort mirror status`";

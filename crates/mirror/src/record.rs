@@ -317,6 +317,13 @@ impl Record {
         self.peer.as_ref().is_some_and(|peer| peer.origin.cluster_id == cluster_id)
     }
 
+    /// The address of the mirror with which this primary is paired, unless that mirror is the cluster `candidate`.
+    pub(crate) fn mirror_other_than(&self, candidate: &Origin) -> Option<String> {
+        // A recovery may leave an address without the id of a cluster.
+        let is_paired = self.role_name() == "primary" && self.peer.is_some() && !self.knows("");
+        (is_paired && !self.knows(&candidate.cluster_id)).then(|| self.peer_url())
+    }
+
     /// Whether the cluster is not the primary and has a complete state, so that it can be promoted.
     pub(crate) fn is_promotable(&self) -> bool {
         matches!(self.state(), State::Following | State::HandedOver | State::Superseded)

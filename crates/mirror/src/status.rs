@@ -15,7 +15,7 @@ pub(crate) const LAG_MS_MAX: u64 = 10_000;
 /// What an operator is told about a new primary without scheduled backups.
 pub const NO_BACKUP_SCHEDULE: &str = "has no backup schedule, because a mirror does not copy the schedule of its primary: see `ringfort backup schedule`";
 pub(crate) const UNKNOWN_ROLE: &str = "this cluster refuses reads and writes, and cannot be backed up, because its survivors have no data, and may have missed that it became a mirror: run `ringfort mirror start --from URL` here if it was a mirror, and otherwise `ringfort mirror promote --accept-loss`";
-const UNPAIRED: &str = "the primary is not paired with this mirror, so it would keep accepting writes after a promotion: run `ringfort mirror start` here to pair them. If another mirror is meant to take over, run `ringfort mirror start --drill` here instead";
+const UNPAIRED: &str = "the primary is not paired with this mirror, so it would keep accepting writes after a promotion: run `ringfort mirror start` here to pair them, with --replace-mirror if the primary has another mirror. If another mirror is meant to take over, run `ringfort mirror start --drill` here instead";
 
 /// A cluster's part in a mirror.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,8 +1,10 @@
 //! What happens to the groups if a node leaves: by draining it, or by removing it when it is dead.
 
+use std::collections::BTreeMap;
+
 use ringfort_types::{GroupId, NodeId, ShardId};
 
-use crate::member::{MemberState, Members, ReplicationFactor};
+use crate::member::{MemberState, Members, ReplicationFactor, Zone};
 use crate::placement::{Placement, ShardPlacement};
 
 /// Why a node cannot be drained.
@@ -35,6 +37,25 @@ pub fn drain_problem(
     let required = factor.get();
     let is_refused = member.state != MemberState::Draining && remaining < required;
     is_refused.then_some(DrainProblem::TooFewNodes { remaining, required })
+}
+
+/// Whether every group keeps a majority after the loss of any one zone, once its replicas are spread over nodes in these zones.
+/// `zones` has one item for each node.
+///
+/// Capacities have no influence, because the spread over zones has priority. The catalog survives whenever the shards do, because the
+/// shards need three zones for that.
+#[must_use]
+pub fn survives_zone_loss<'a>(
+    zones: impl IntoIterator<Item = &'a Zone>,
+    factor: ReplicationFactor,
+) -> bool {
+    let mut nodes = BTreeMap::<&Zone, usize>::new();
+    for zone in zones {
+        *nodes.entry(zone).or_default() += 1;
+    }
+    let copies = factor.get().min(nodes.values().sum());
+    let minority = copies.saturating_sub(1) / 2;
+    copies > 0 && nodes.values().map(|nodes| minority.min(*nodes)).sum::<usize>() >= copies
 }
 
 /// What the removal of a dead node means for the groups that have a voter on it.

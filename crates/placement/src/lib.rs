@@ -18,7 +18,8 @@
 //!
 //! [`next_step_with_room`] also respects the memory and the disks of the nodes that receive replicas.
 //!
-//! [`drain_problem`] and [`removal_report`] show beforehand what the loss of a node would mean.
+//! [`drain_problem`] and [`removal_report`] show beforehand what the loss of a node would mean, and
+//! [`survives_zone_loss`] what the loss of a zone would mean.
 //!
 //! All functions are pure: no clock, no randomness, no floating point. The same input gives the same
 //! result on every node.
@@ -79,7 +80,7 @@ mod share;
 mod step;
 
 pub use leaders::{LeaderTransfer, leader_transfers, zone_rank};
-pub use leave::{DrainProblem, RemovalReport, drain_problem, removal_report};
+pub use leave::{DrainProblem, RemovalReport, drain_problem, removal_report, survives_zone_loss};
 pub use member::{
     Capacity, CapacityError, DuplicateMember, Member, MemberState, Members, ReplicationFactor,
     ReplicationFactorError, Zone,

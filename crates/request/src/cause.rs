@@ -38,7 +38,7 @@ pub enum Cause {
     DatabaseBusy,
     /// The write does not fit into the quota of its prefix.
     QuotaExceeded,
-    /// A change of a cache could evict existing keys, and the request has not confirmed that.
+    /// The request has not confirmed that it may evict keys, replace a mirror, or give up the tolerance of a zone's loss.
     NeedsConfirmation,
     /// The consumer group of a claim, or its stream, has been deleted.
     GroupDeleted,

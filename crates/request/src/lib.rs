@@ -81,8 +81,8 @@ pub use restore::{
     FLOOR_LIMIT, LOAD_CHANGES_MAX, Load, RestoreClaim, RestoreRead, RestoreState, RestoreStep,
 };
 pub use ringfort_types::request::{
-    ChangeOutcome, ClusterChange, ClusterSettingsChange, Consistency, Found, Got as GetResult,
-    Identity, Item, Limits, Principal, ReadyCheck, SettingsUpdate,
+    ChangeOptions, ChangeOutcome, ClusterChange, ClusterSettingsChange, Consistency, Found,
+    Got as GetResult, Identity, Item, Limits, Principal, ReadyCheck, SettingsUpdate,
 };
 pub use shard::{Answer, Expected, ShardAnswer, ShardRequest, ShardStep, ShardWrite};
 pub use stages::{Stage, Stages};

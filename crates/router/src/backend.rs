@@ -18,9 +18,9 @@ use ringfort_client::{Endpoint, Envelope, Gateway, GatewayScan, WatchLines};
 use ringfort_listener::clock;
 use ringfort_listener::metrics::encoding;
 use ringfort_request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, Code, Context, DeleteRange, Get, GetResult,
-    Limits, List, OperationResult, Page, RangeDeleted, ReadyCheck, Refusal, Scan, SettingsUpdate,
-    Stage, Stages, Watch, WatchBatch, Write,
+    Batch, BatchResults, ChangeOptions, ChangeOutcome, ClusterChange, Code, Context, DeleteRange,
+    Get, GetResult, Limits, List, OperationResult, Page, RangeDeleted, ReadyCheck, Refusal, Scan,
+    SettingsUpdate, Stage, Stages, Watch, WatchBatch, Write,
 };
 use ringfort_status::{ClusterReport, Resources};
 use ringfort_types::request::Trace;
@@ -219,10 +219,10 @@ impl Administration for RouterBackend {
         &self,
         context: &Context,
         change: ClusterChange,
-        dry_run: bool,
+        options: ChangeOptions,
     ) -> Result<ChangeOutcome, Refusal> {
         self.forward(context, async |nodes, envelope| {
-            nodes.change_cluster(envelope, &change, dry_run).await
+            nodes.change_cluster(envelope, &change, options).await
         })
         .await
     }
@@ -231,10 +231,10 @@ impl Administration for RouterBackend {
         &self,
         context: &Context,
         update: SettingsUpdate,
-        dry_run: bool,
+        options: ChangeOptions,
     ) -> Result<ChangeOutcome, Refusal> {
         self.forward(context, async |nodes, envelope| {
-            nodes.change_settings(envelope, &update, dry_run).await
+            nodes.change_settings(envelope, &update, options).await
         })
         .await
     }
@@ -243,7 +243,7 @@ impl Administration for RouterBackend {
         &self,
         _: &Context,
         _: ringfort_api::ClusterUpdate,
-        _: bool,
+        _: ChangeOptions,
     ) -> Result<ChangeOutcome, Refusal> {
         Err(only_relayed())
     }

@@ -9,8 +9,8 @@ use bytes::Bytes;
 
 use crate::{Key, Monotonic, Refusal, ShardId, Version};
 pub use cluster::{
-    ChangeOutcome, ClusterChange, ClusterSettingsChange, ClusterSettingsView, ClusterView,
-    NodeView, ReplicaView, SettingsUpdate, ShardView, TablesView, TaskView,
+    ChangeOptions, ChangeOutcome, ClusterChange, ClusterSettingsChange, ClusterSettingsView,
+    ClusterView, NodeView, ReplicaView, SettingsUpdate, ShardView, TablesView, TaskView,
 };
 
 /// The context of a request: its sender, its deadline and its trace.

@@ -1,7 +1,7 @@
 //! `ringfort.v1.Cluster`.
 
 use ringfort_request::{
-    ChangeOutcome, ClusterChange, ClusterSettingsChange, Refusal, SettingsUpdate,
+    ChangeOptions, ChangeOutcome, ClusterChange, ClusterSettingsChange, Refusal, SettingsUpdate,
 };
 use ringfort_status::ShardView;
 use ringfort_types::{NamespaceId, NodeId};
@@ -52,16 +52,18 @@ pub(super) async fn change_node<B: Administration>(
     call: &mut Call<'_, B>,
     change_of: fn(NodeId) -> ClusterChange,
 ) -> Result<(), Refusal> {
-    let v1::NodeChangeRequest { node, dry_run } = call.request().await?;
+    let v1::NodeChangeRequest { node, dry_run, accept_zone_risk } = call.request().await?;
+    let options = ChangeOptions::from(dry_run).accepting_zone_risk(accept_zone_risk);
     let change = change_of(parse_node(&node)?);
     let context = call.hand_over().await?;
-    answer(call, execute(call.backend, call.access, &context, change, dry_run).await?)
+    answer(call, execute(call.backend, call.access, &context, change, options).await?)
 }
 
 pub(super) async fn update_settings<B: Administration>(
     call: &mut Call<'_, B>,
 ) -> Result<(), Refusal> {
-    let v1::UpdateSettingsRequest { settings, dry_run } = call.request().await?;
+    let v1::UpdateSettingsRequest { settings, dry_run, accept_zone_risk } = call.request().await?;
+    let options = ChangeOptions::from(dry_run).accepting_zone_risk(accept_zone_risk);
     let v1::Settings {
         replication_factor,
         balancer_paused,
@@ -86,7 +88,7 @@ pub(super) async fn update_settings<B: Administration>(
         return Err(invalid("the request sets no field of settings"));
     }
     let context = call.hand_over().await?;
-    answer(call, change_settings(call.backend, call.access, &context, update, dry_run).await?)
+    answer(call, change_settings(call.backend, call.access, &context, update, options).await?)
 }
 
 fn answer<B: Administration>(call: &Call<'_, B>, outcome: ChangeOutcome) -> Result<(), Refusal> {

@@ -1,6 +1,8 @@
 //! Requests about the cluster: the nodes and shards that they name, and the audit of changes.
 
-use ringfort_request::{ChangeOutcome, ClusterChange, Code, Context, Refusal, SettingsUpdate};
+use ringfort_request::{
+    ChangeOptions, ChangeOutcome, ClusterChange, Code, Context, Refusal, SettingsUpdate,
+};
 use ringfort_status::{ClusterReport, ShardView};
 use ringfort_types::{NodeId, ShardId};
 
@@ -26,13 +28,13 @@ pub(crate) async fn execute<B: Administration>(
     access: &Access<'_>,
     context: &Context,
     change: ClusterChange,
-    dry_run: bool,
+    options: ChangeOptions,
 ) -> Result<ChangeOutcome, Refusal> {
-    if dry_run {
-        return backend.change_cluster(context, change, true).await;
+    if options.dry_run {
+        return backend.change_cluster(context, change, options).await;
     }
-    let attempt = access.audit(action_of(&change));
-    attempt.end(backend.change_cluster(context, change, false).await)
+    let attempt = access.audit(with_risk(action_of(&change), options));
+    attempt.end(backend.change_cluster(context, change, options).await)
 }
 
 /// Changes settings, and writes that to the audit log.
@@ -41,13 +43,13 @@ pub(crate) async fn change_settings<B: Administration>(
     access: &Access<'_>,
     context: &Context,
     update: SettingsUpdate,
-    dry_run: bool,
+    options: ChangeOptions,
 ) -> Result<ChangeOutcome, Refusal> {
-    if dry_run {
-        return backend.change_settings(context, update, true).await;
+    if options.dry_run {
+        return backend.change_settings(context, update, options).await;
     }
-    let attempt = access.audit(action_of_settings(&update));
-    attempt.end(backend.change_settings(context, update, false).await)
+    let attempt = access.audit(with_risk(action_of_settings(&update), options));
+    attempt.end(backend.change_settings(context, update, options).await)
 }
 
 /// Changes a node or finishes an upgrade, and writes that to the audit log.
@@ -56,12 +58,12 @@ pub(crate) async fn update_cluster<B: Administration>(
     access: &Access<'_>,
     context: &Context,
     update: ClusterUpdate,
-    dry_run: bool,
+    options: ChangeOptions,
 ) -> Result<ChangeOutcome, Refusal> {
-    if dry_run {
-        return backend.update_cluster(context, update, true).await;
+    if options.dry_run {
+        return backend.update_cluster(context, update, options).await;
     }
-    let attempt = access.audit(match &update {
+    let action = match &update {
         ClusterUpdate::Node { node, zone, capacity } => {
             let zone = zone.iter().map(|zone| format!("zone {zone}"));
             let values = zone.chain(capacity.map(|capacity| format!("capacity {capacity}")));
@@ -70,8 +72,13 @@ pub(crate) async fn update_cluster<B: Administration>(
         ClusterUpdate::Cordon { node, is_cordoned: true } => format!("cordon node {node}"),
         ClusterUpdate::Cordon { node, is_cordoned: false } => format!("uncordon node {node}"),
         ClusterUpdate::FinishUpgrade => "finish the upgrade".to_owned(),
-    });
-    attempt.end(backend.update_cluster(context, update, false).await)
+    };
+    let attempt = access.audit(with_risk(action, options));
+    attempt.end(backend.update_cluster(context, update, options).await)
+}
+
+fn with_risk(action: String, options: ChangeOptions) -> String {
+    if options.accept_zone_risk { action + ", accepting the zone risk" } else { action }
 }
 
 fn action_of(change: &ClusterChange) -> String {

@@ -7,9 +7,9 @@ use prost::Message;
 use ringfort_auth::{Accounts, Change as AccountsChange};
 use ringfort_request::quota::{QUOTAS_MAX, Quota};
 use ringfort_request::{
-    Change, ChangeKind, ClusterSettingsChange, Code, Context, Controls, ERROR_BYTES_MAX,
-    FLOOR_LIMIT, GROUP_BYTES_MAX, GroupState, MARKS_STREAM, ParkedState, QuotaChange, Refusal,
-    Remarks, RestoreStep, SettingsUpdate,
+    Cause, Change, ChangeKind, ChangeOptions, ClusterSettingsChange, Code, Context, Controls,
+    ERROR_BYTES_MAX, FLOOR_LIMIT, GROUP_BYTES_MAX, GroupState, MARKS_STREAM, ParkedState,
+    QuotaChange, Refusal, Remarks, RestoreStep, SettingsUpdate,
 };
 use ringfort_status::ClusterSettingsView;
 use ringfort_types::limits::{KEY_BYTES_MAX, TTL_MS_MAX, VERSION_MAX};
@@ -193,7 +193,16 @@ async fn put_settings<B: Administration>(
     };
     let mut update = SettingsUpdate::from(placement);
     update.repair_after_ms = repair_after_ms;
-    change_settings(backend, access, context, update, false).await?;
+    let options = ChangeOptions::default();
+    if let Err(refusal) = change_settings(backend, access, context, update.clone(), options).await {
+        if !refusal.has_cause(&Cause::NeedsConfirmation) {
+            return Err(refusal);
+        }
+        let why = "this cluster would no longer survive the loss of a zone";
+        lines.push(format!("replication_factor={factor} is not restored: {why}"));
+        update.placement.replication_factor = None;
+        change_settings(backend, access, context, update, options).await?;
+    }
 
     // These settings depend on the zones and on the network, so this cluster may refuse them.
     let zones = (*leader_zones != present.leader_zones).then(|| {
@@ -212,7 +221,7 @@ async fn put_settings<B: Administration>(
         (format!("heartbeat={heartbeat} and election_timeout={timeout} are"), update)
     });
     for (subject, update) in zones.into_iter().chain(timing) {
-        match change_settings(backend, access, context, update, false).await {
+        match change_settings(backend, access, context, update, options).await {
             Ok(_) => {}
             Err(refusal) if matches!(refusal.code, Code::InvalidArgument | Code::Conflict) => {
                 lines.push(format!("{subject} not restored: {}", refusal.detail));

@@ -54,7 +54,7 @@ async fn try_method(stub: &Stub, path: &str) -> Code {
         }
         "UpdateSettings" => {
             let settings = Some(v1::Settings { moves_max: Some(1), ..Default::default() });
-            stub.stream(path, v1::UpdateSettingsRequest { settings, dry_run: false }).await
+            stub.stream(path, v1::UpdateSettingsRequest { settings, ..Default::default() }).await
         }
         "Pipe" => {
             let requests = vec![super::pipe::request(1, put_op("a", None))];

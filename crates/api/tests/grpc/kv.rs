@@ -213,7 +213,10 @@ fn changes_of_the_cluster_reach_the_backend() {
             ("Cluster/RemoveNode", ClusterChange::Remove { node: node() }, false),
         ] {
             let answer: v1::ChangeResponse = stub
-                .call(method, v1::NodeChangeRequest { node: "b".into(), dry_run })
+                .call(
+                    method,
+                    v1::NodeChangeRequest { node: "b".into(), dry_run, accept_zone_risk: false },
+                )
                 .await
                 .unwrap();
             assert_eq!(answer.under_replicated, [1, 3]);
@@ -222,7 +225,7 @@ fn changes_of_the_cluster_reach_the_backend() {
         let settings = Some(v1::Settings { balancer_paused: Some(false), ..Default::default() });
         stub.call::<()>(
             "Cluster/UpdateSettings",
-            v1::UpdateSettingsRequest { settings, dry_run: true },
+            v1::UpdateSettingsRequest { settings, dry_run: true, accept_zone_risk: false },
         )
         .await
         .unwrap();

@@ -202,7 +202,7 @@ pub(crate) struct TransferArguments {
     pub(crate) retries: RetryArguments,
 }
 
-fn place() -> impl TypedValueParser<Value = Place> {
+pub(super) fn place() -> impl TypedValueParser<Value = Place> {
     OsStringValueParser::new().try_map(|given| Place::parse(given.as_ref()))
 }
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use ringfort_types::NodeId;
+use ringfort_types::request::ChangeOptions;
 
 use super::{Connection, node_id};
 use crate::output::Format;
@@ -218,10 +219,25 @@ impl ChangeArguments {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct ZoneArguments {
+    /// Make the change even if the cluster then no longer survives the loss of a zone
+    #[arg(long)]
+    accept_zone_risk: bool,
+}
+
+impl ZoneArguments {
+    pub(crate) fn options(&self, dry_run: bool) -> ChangeOptions {
+        ChangeOptions::from(dry_run).accepting_zone_risk(self.accept_zone_risk)
+    }
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct SetArguments {
     /// The settings to change
     #[arg(value_name = "SETTING=VALUE")]
     pub(crate) settings: Vec<String>,
+    #[command(flatten)]
+    pub(crate) zones: ZoneArguments,
     #[command(flatten)]
     pub(crate) change: ChangeArguments,
 }
@@ -237,6 +253,8 @@ pub(crate) struct SetNodeArguments {
     /// The node's weight, 0.01 to 1000: twice the capacity gets twice the data
     #[arg(long, value_parser = capacity)]
     pub(crate) capacity: Option<f64>,
+    #[command(flatten)]
+    pub(crate) zones: ZoneArguments,
     #[command(flatten)]
     pub(crate) change: ChangeArguments,
 }
@@ -261,8 +279,10 @@ pub(crate) struct DrainArguments {
     #[arg(value_parser = node_id)]
     pub(crate) node: NodeId,
     /// Cancel the drain, so that the node receives data again
-    #[arg(long, conflicts_with = "wait")]
+    #[arg(long, conflicts_with_all = ["wait", "accept_zone_risk"])]
     pub(crate) cancel: bool,
+    #[command(flatten)]
+    pub(crate) zones: ZoneArguments,
     #[command(flatten)]
     pub(crate) wait: WaitArguments,
     #[command(flatten)]
@@ -274,6 +294,8 @@ pub(crate) struct RemoveArguments {
     /// The node's id
     #[arg(value_parser = node_id)]
     pub(crate) node: NodeId,
+    #[command(flatten)]
+    pub(crate) zones: ZoneArguments,
     #[command(flatten)]
     pub(crate) wait: WaitArguments,
     #[command(flatten)]

@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use ringfort_backup::Place;
 
+use super::backup::{FileArguments, place};
 use super::{ChangeArguments, Connection};
 use crate::paths;
 
@@ -64,6 +66,9 @@ pub(crate) struct StartArguments {
     /// Start a mirror for a drill: the primary stays paired with its real mirror, and keeps serving when you promote this cluster
     #[arg(long, conflicts_with = "advertise")]
     pub(crate) drill: bool,
+    /// Take the place of the mirror with which the primary is paired, also if that mirror is lost
+    #[arg(long, conflicts_with = "drill")]
+    pub(crate) replace_mirror: bool,
     #[command(flatten)]
     pub(crate) change: ChangeArguments,
 }
@@ -91,6 +96,17 @@ pub(crate) struct RejoinArguments {
     /// A new file for the lost writes, as JSON lines
     #[arg(long, value_name = "FILE", value_parser = paths::parser())]
     pub(crate) save_lost: PathBuf,
+    /// Where to back up this cluster if Redis collections or the state of job queues were lost: a new file, a directory or s3://bucket/path [default: FILE.rfb]
+    #[arg(long, value_name = "TARGET", value_parser = place())]
+    pub(crate) backup: Option<Place>,
+    /// Make no backup, and so delete the lost Redis collections and the lost state of job queues
+    #[arg(long, conflicts_with_all = ["backup", "key_file"])]
+    pub(crate) no_backup: bool,
+    /// Make the backup without --key-file although the cluster or the target has encrypted backups
+    #[arg(long, conflicts_with_all = ["key_file", "no_backup"])]
+    pub(crate) allow_unencrypted: bool,
+    #[command(flatten)]
+    pub(crate) files: FileArguments,
     #[command(flatten)]
     pub(crate) source: MirrorSource,
     #[command(flatten)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use http::{HeaderValue, Method};
 use ringfort_retry::RetrySafety;
-use ringfort_types::request::{ChangeOutcome, ClusterChange, SettingsUpdate};
+use ringfort_types::request::{ChangeOptions, ChangeOutcome, ClusterChange, SettingsUpdate};
 use ringfort_types::{NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
@@ -206,16 +206,16 @@ impl Client {
     }
 
     /// Changes the cluster. Returns when the change is recorded; [`Client::overview`] shows its progress. A dry run changes nothing and
-    /// returns what the change would do.
+    /// returns what the change would do. `options` is a [`ChangeOptions`], or a `bool` that asks for a dry run.
     ///
     /// # Errors
     /// See [`Error`]. The code `conflict` means that the state of the cluster forbids the change.
     pub async fn change_cluster(
         &self,
         change: &ClusterChange,
-        dry_run: bool,
+        options: impl Into<ChangeOptions>,
     ) -> Result<ChangeOutcome, Error> {
-        let call = call_of(change, dry_run);
+        let call = call_of(change, options.into());
         self.change_outcome(&call, &self.execute(&call, is_success).await?)
     }
 
@@ -226,9 +226,9 @@ impl Client {
     pub async fn change_settings(
         &self,
         update: &SettingsUpdate,
-        dry_run: bool,
+        options: impl Into<ChangeOptions>,
     ) -> Result<ChangeOutcome, Error> {
-        Ok(self.update_settings(update, dry_run).await?.0)
+        Ok(self.update_settings(update, options).await?.0)
     }
 
     /// Changes settings like [`Client::change_settings`], and also returns all settings after the change. A dry run returns no settings.
@@ -238,11 +238,12 @@ impl Client {
     pub async fn update_settings(
         &self,
         update: &SettingsUpdate,
-        dry_run: bool,
+        options: impl Into<ChangeOptions>,
     ) -> Result<(ChangeOutcome, Option<ClusterSettings>), Error> {
-        let call = call_of_settings(update, dry_run);
+        let options = options.into();
+        let call = call_of_settings(update, options);
         let answer = self.execute(&call, is_success).await?;
-        let settings = serde_json::from_slice(&answer.body).ok().filter(|_| !dry_run);
+        let settings = serde_json::from_slice(&answer.body).ok().filter(|_| !options.dry_run);
         Ok((self.change_outcome(&call, &answer)?, settings))
     }
 
@@ -255,10 +256,10 @@ impl Client {
         node: &NodeId,
         zone: Option<&str>,
         capacity: Option<f64>,
-        dry_run: bool,
+        options: impl Into<ChangeOptions>,
     ) -> Result<ChangeOutcome, Error> {
         let body = serde_json::json!({ "zone": zone, "capacity": capacity }).to_string();
-        let call = call(Method::PATCH, path(node), Some(body), dry_run);
+        let call = call(Method::PATCH, path(node), Some(body), options.into());
         self.change_outcome(&call, &self.execute(&call, is_success).await?)
     }
 
@@ -273,7 +274,8 @@ impl Client {
         dry_run: bool,
     ) -> Result<ChangeOutcome, Error> {
         let method = if is_cordoned { Method::POST } else { Method::DELETE };
-        let call = call(method, path(node) + "/cordon", is_cordoned.then(|| "{}".into()), dry_run);
+        let call =
+            call(method, path(node) + "/cordon", is_cordoned.then(|| "{}".into()), dry_run.into());
         self.change_outcome(&call, &self.execute(&call, is_success).await?)
     }
 
@@ -283,8 +285,12 @@ impl Client {
     /// # Errors
     /// See [`Error`]. The code `conflict` means that a node runs an earlier version, or does not run.
     pub async fn finish_upgrade(&self, dry_run: bool) -> Result<ChangeOutcome, Error> {
-        let call =
-            call(Method::POST, "/v1/cluster/upgrade/finish".into(), Some("{}".into()), dry_run);
+        let call = call(
+            Method::POST,
+            "/v1/cluster/upgrade/finish".into(),
+            Some("{}".into()),
+            dry_run.into(),
+        );
         self.change_outcome(&call, &self.execute(&call, is_success).await?)
     }
 
@@ -306,30 +312,33 @@ impl Client {
     }
 }
 
-pub(crate) fn call_of(change: &ClusterChange, dry_run: bool) -> Call {
+pub(crate) fn call_of(change: &ClusterChange, options: ChangeOptions) -> Call {
     let (method, target, body) = match change {
         ClusterChange::Drain { node } => (Method::POST, path(node) + "/drain", Some("{}".into())),
         ClusterChange::CancelDrain { node } => (Method::DELETE, path(node) + "/drain", None),
         ClusterChange::Remove { node } => (Method::DELETE, path(node), None),
-        ClusterChange::Set(settings) => return call_of_settings(&settings.clone().into(), dry_run),
+        ClusterChange::Set(settings) => return call_of_settings(&settings.clone().into(), options),
     };
-    call(method, target, body, dry_run)
+    call(method, target, body, options)
 }
 
 fn path(node: &NodeId) -> String {
     format!("/v1/cluster/nodes/{}", wire::encode_segment(node.as_str().as_bytes()))
 }
 
-pub(crate) fn call_of_settings(update: &SettingsUpdate, dry_run: bool) -> Call {
-    call(Method::PATCH, "/v1/cluster/settings".into(), Some(body_of(update)), dry_run)
+pub(crate) fn call_of_settings(update: &SettingsUpdate, options: ChangeOptions) -> Call {
+    call(Method::PATCH, "/v1/cluster/settings".into(), Some(body_of(update)), options)
 }
 
 /// Repeating a change has no further effect, so it is safe to retry.
-fn call(method: Method, mut target: String, body: Option<String>, dry_run: bool) -> Call {
-    if dry_run {
-        target += "?dry_run=true";
-    }
-    let safety = if dry_run { RetrySafety::Read } else { RetrySafety::Idempotent };
+fn call(method: Method, mut target: String, body: Option<String>, options: ChangeOptions) -> Call {
+    target += match (options.dry_run, options.accept_zone_risk) {
+        (false, false) => "",
+        (false, true) => "?accept_zone_risk=true",
+        (true, false) => "?dry_run=true",
+        (true, true) => "?dry_run=true&accept_zone_risk=true",
+    };
+    let safety = if options.dry_run { RetrySafety::Read } else { RetrySafety::Idempotent };
     let mut call = Call::new(method, target, safety);
     // The server repeats the change until the leader of the catalog has answered, so it must know the deadline.
     call.bounded = true;

@@ -11,8 +11,8 @@ use http::header::{CONNECTION, CONTENT_LENGTH, HOST};
 use http::{HeaderMap, StatusCode};
 use ringfort_retry::RetrySafety;
 use ringfort_types::request::{
-    Batch, BatchResults, ChangeOutcome, ClusterChange, Get, Got, List, OperationResult, Page,
-    SettingsUpdate, Write,
+    Batch, BatchResults, ChangeOptions, ChangeOutcome, ClusterChange, Get, Got, List,
+    OperationResult, Page, SettingsUpdate, Write,
 };
 use ringfort_types::{Key, Refusal, SessionId, ShardId};
 use tokio::sync::Semaphore;
@@ -181,9 +181,9 @@ impl Gateway {
         &self,
         envelope: Envelope<'_>,
         change: &ClusterChange,
-        dry_run: bool,
+        options: ChangeOptions,
     ) -> Result<ChangeOutcome, Refusal> {
-        self.change(envelope, changes::call_of(change, dry_run)).await
+        self.change(envelope, changes::call_of(change, options)).await
     }
 
     /// Changes settings.
@@ -194,9 +194,9 @@ impl Gateway {
         &self,
         envelope: Envelope<'_>,
         update: &SettingsUpdate,
-        dry_run: bool,
+        options: ChangeOptions,
     ) -> Result<ChangeOutcome, Refusal> {
-        self.change(envelope, changes::call_of_settings(update, dry_run)).await
+        self.change(envelope, changes::call_of_settings(update, options)).await
     }
 
     async fn change(

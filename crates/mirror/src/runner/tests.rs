@@ -253,12 +253,7 @@ fn a_wall_clock_that_is_set_back_does_not_shorten_the_loss_of_a_promotion() {
     round(&mut Runner::new(&model));
     model.unix_ms.set(0);
     model.own.borrow_mut().age_ms = 2_000;
-    let promote = crate::Command {
-        action: crate::Action::Promote,
-        peer: Vec::new(),
-        accept_loss: false,
-        drill: false,
-    };
+    let promote = crate::Command::new(crate::Action::Promote, Vec::new());
     for (age_ms_max, loss) in [(Some(40_000), "from the last 40s"), (None, "at least the last 2s")]
     {
         model.own.borrow_mut().age_ms_max = age_ms_max;

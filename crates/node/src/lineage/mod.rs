@@ -20,6 +20,7 @@
 //!
 //! A copy is admitted by nodes that have seen no later mark. The live clone of a virtual machine is the same start as its original.
 
+mod calls;
 mod file;
 mod ledger;
 mod marks;
@@ -27,6 +28,7 @@ mod refusal;
 #[cfg(test)]
 mod tests;
 
+pub use calls::{ForeignCall, LoneFounder, generated_id};
 pub use file::{LINEAGE_FILE, LINEAGE_FILE_NEW};
 pub use ledger::{Ledger, LedgerOwner};
 pub use marks::{Lineage, Mark};

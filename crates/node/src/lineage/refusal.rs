@@ -23,6 +23,8 @@ pub struct StoredRefusal {
     pub cause: Cause,
     /// The evidence, for the operator.
     pub evidence: String,
+    /// The member that the other cluster expects, if that member has another id than this node.
+    pub member: Option<NodeId>,
 }
 
 impl StoredRefusal {
@@ -33,7 +35,8 @@ impl StoredRefusal {
             Cause::Copy => "copy".to_owned(),
             Cause::SecondCluster(other) => format!("cluster {other}"),
         };
-        format!("{directory}\n{cause}\n{}\n", self.evidence)
+        let member = self.member.as_ref().map(|id| format!("{id}\n")).unwrap_or_default();
+        format!("{directory}\n{cause}\n{}\n{member}", self.evidence)
     }
 
     /// Decodes the file. `None` if it is about an earlier incarnation of the directory. A damaged file is a refusal too.
@@ -46,13 +49,14 @@ impl StoredRefusal {
         }
         let other = line().strip_prefix("cluster ").and_then(|id| id.parse().ok());
         let cause = other.map_or(Cause::Copy, Cause::SecondCluster);
-        Some(Self { cause, evidence: line().to_owned() })
+        Some(Self { cause, evidence: line().to_owned(), member: NodeId::parse(line()).ok() })
     }
 
     /// Says what has happened to a node in a directory, and what the operator can do.
     #[must_use]
     pub fn explain(&self, id: &NodeId, data_dir: &Path) -> String {
         let (evidence, directory) = (&self.evidence, data_dir.display());
+        let member = self.member.as_ref().unwrap_or(id);
         let lift = format!("`ringfort cluster lift-refusal --data-dir {directory}`");
         match self.cause {
             Cause::Copy => format!(
@@ -61,8 +65,9 @@ impl StoredRefusal {
                  lost, run {lift}"
             ),
             Cause::SecondCluster(_) => format!(
-                "{directory} is refused as a second cluster: {evidence}. Its data is kept. To rejoin, move the directory away, and start {id} \
-                 with cluster.seeds set to the other nodes, cluster.bootstrap_expect = 0 and `--replace {id}`. To carry on as a separate \
+                "{directory} is refused as a second cluster: {evidence}. Its data is kept. If the original directory of {member} still \
+                 exists, start the node on that directory. Otherwise, to rejoin, move this directory away, and start the node \
+                 with cluster.seeds set to the other nodes, cluster.bootstrap_expect = 0 and `--replace {member}`. To carry on as a separate \
                  cluster, run {lift}"
             ),
         }

@@ -213,10 +213,16 @@ fn the_files_keep_their_formats() {
     assert!(read.ignores(ClusterId(7)) && !read.ignores(ClusterId(8)));
 
     let text = include_str!("../../fixtures/refused-v1.txt");
-    let refusal =
-        StoredRefusal { cause: Cause::SecondCluster(ClusterId(7)), evidence: "why".into() };
+    let refusal = StoredRefusal {
+        cause: Cause::SecondCluster(ClusterId(7)),
+        evidence: "why".into(),
+        member: None,
+    };
     assert_eq!(refusal.encode(NODE), text);
-    assert_eq!(StoredRefusal::decode(text, NODE), Some(refusal));
+    assert_eq!(StoredRefusal::decode(text, NODE), Some(refusal.clone()));
+    let renamed = StoredRefusal { member: ringfort_types::NodeId::parse("b").ok(), ..refusal };
+    assert_eq!(renamed.encode(NODE), format!("{text}b\n"));
+    assert_eq!(StoredRefusal::decode(&renamed.encode(NODE), NODE), Some(renamed));
     assert_eq!(StoredRefusal::decode(text, PEER), None);
     assert_eq!(StoredRefusal::decode("", NODE).unwrap().cause, Cause::Copy);
 }

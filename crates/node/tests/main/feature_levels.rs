@@ -142,7 +142,7 @@ fn a_command_is_refused_at_once_while_an_earlier_version_may_lead_the_catalog() 
     let at = |seconds: u32| Monotonic(1) + Duration::from_secs(seconds.into());
     let drain = || {
         let node = formation(1).founders[0].name.id.clone();
-        CommandRequest { command: Command::Drain(node), dry_run: false }
+        CommandRequest::from(Command::Drain(node))
     };
     let mut control = ControlPlane::new(NodeNumber(0), formation(3), None).unwrap();
     let mut submit = |seconds: u32, versions: [(&str, FeatureLevel); 2]| {

@@ -1,8 +1,8 @@
 //! What is known before a node is drained or removed.
 
 use ringfort_placement::{
-    DesiredNodes, DrainProblem, Placement, RemovalReport, ShardPlacement, drain_problem,
-    removal_report,
+    DesiredNodes, DrainProblem, Placement, RemovalReport, ShardPlacement, desired_placement,
+    drain_problem, removal_report, survives_zone_loss,
 };
 use ringfort_types::{GroupId, ShardId};
 
@@ -69,4 +69,31 @@ fn a_damaged_voter_is_no_copy() {
     let report = removal_report(&placement, &catalog, &members("a b c!"), factor(2), &id("c"));
     assert_eq!(report.under_replicated, [ShardId(0)]);
     assert_eq!(report.without_quorum, [GroupId::of_shard(ShardId(0))]);
+}
+
+#[test]
+fn the_tolerance_of_a_zones_loss_is_that_of_the_real_placement() {
+    let empty = Placement::new(vec![group("", ""); 8]);
+    for (nodes, tolerant) in [
+        ("a/1 b/2 c/3", &[3, 4, 5][..]),
+        ("a/1 b/1 c/3", &[]),
+        ("a/1 b/1 c/2 d/2", &[]),
+        ("a/1*900 b/1*900 c/2 d/3*1", &[3]),
+        ("a/1 b/1 c/1 d/2 e/3", &[3]),
+        ("a/1 b/1 c/2 d/2 e/3", &[3, 5]),
+        ("a/1 b/2 c/3 d/4", &[3, 4, 5]),
+    ] {
+        let all = members(nodes);
+        let zones = || all.as_slice().iter().map(|member| &member.zone);
+        for copies in 1..=5 {
+            let survives = |shard: &DesiredNodes, lost: ringfort_placement::Zone| {
+                let rest = shard.nodes().iter().filter(|node| all.get(node).unwrap().zone != lost);
+                2 * rest.count() > shard.nodes().len()
+            };
+            let shards = desired_placement(&empty, &all, factor(copies));
+            let real = zones().all(|lost| shards.iter().all(|it| survives(it, lost.clone())));
+            let predicted = survives_zone_loss(zones(), factor(copies));
+            assert_eq!([predicted, real], [tolerant.contains(&copies); 2], "{nodes}: {copies}");
+        }
+    }
 }

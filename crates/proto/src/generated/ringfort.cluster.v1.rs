@@ -366,6 +366,9 @@ pub struct Command {
     /// The sender knows that authentication is on, and has checked the permission. Feature level 3.
     #[prost(bool, tag = "9")]
     pub is_authorized: bool,
+    /// The command may give up the tolerance of a zone's loss. A leader of version 0.4.0 always lets it.
+    #[prost(bool, tag = "10")]
+    pub accepts_zone_risk: bool,
     #[prost(oneof = "command::What", tags = "3, 4, 5, 6, 7, 8, 40, 41, 42, 43, 44, 45")]
     pub what: ::core::option::Option<command::What>,
 }
@@ -481,6 +484,9 @@ pub struct CommandAnswer {
     /// The number of a node that joined.
     #[prost(uint32, tag = "5")]
     pub number: u32,
+    /// The conflict is that the command lacks `accepts_zone_risk`.
+    #[prost(bool, tag = "6")]
+    pub is_zone_risk: bool,
 }
 /// A replica that is not in its group according to the catalog, or the proof that the group has removed it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

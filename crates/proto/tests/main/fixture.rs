@@ -243,13 +243,14 @@ fn frame_of_level_2() -> Frame {
         command::What::Set(change),
     ];
     let command =
-        |(id, what)| Command { id, dry_run: id == 3, is_authorized: false, what: Some(what) };
+        |(id, what)| Command { id, dry_run: id == 3, what: Some(what), ..Command::default() };
     let answer = CommandAnswer {
         id: 1,
         detail: "detail".into(),
         refusal: CommandRefusal::Conflict.into(),
         under_replicated: vec![3, 300],
         number: 5,
+        is_zone_risk: false,
     };
     let task = Task {
         kind: TaskKind::Drain.into(),

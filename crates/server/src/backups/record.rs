@@ -52,8 +52,7 @@ pub(crate) async fn change(
             return Ok(next);
         }
         let content = Bytes::from(serde_json::json!(next).to_string());
-        let request =
-            CommandRequest { command: Command::Backups { replaces, content }, dry_run: false };
+        let request = CommandRequest::from(Command::Backups { replaces, content });
         match cluster_changes::execute(host, request, deadline).await {
             Ok(_) => {
                 let confirmed = wait(host, Wait::Confirmed, deadline).await;

@@ -159,8 +159,7 @@ async fn store(
             next.stamp(change, ringfort_backup::now_ms());
         }
         let record = AccountsRecord { is_enabled: next.is_enabled, content: next.to_bytes() };
-        let request =
-            CommandRequest { command: Command::Accounts { replaces, record }, dry_run: false };
+        let request = CommandRequest::from(Command::Accounts { replaces, record });
         match cluster_changes::execute(host, request, deadline).await {
             Ok(_) => return Ok((true, version_after(host, deadline, replaces).await?)),
             Err(refusal) if refusal.code == Code::Conflict => conflict = Some((replaces, refusal)),

@@ -12,7 +12,10 @@ use ringfort_cluster::control::{
 use ringfort_listener::clock;
 use ringfort_node::Wait;
 use ringfort_node::host::{ReplicationFactor, Zone};
-use ringfort_request::{ChangeOutcome, ClusterChange, Code, Context, Refusal, SettingsUpdate};
+use ringfort_request::{
+    Cause, ChangeOptions, ChangeOutcome, ClusterChange, Code, Context, Refusal, SettingsUpdate,
+    sentences,
+};
 use ringfort_types::{Monotonic, NodeNumber};
 use tokio::sync::oneshot;
 
@@ -47,7 +50,7 @@ pub(crate) async fn change(
     host: &Host,
     context: &Context,
     change: ClusterChange,
-    dry_run: bool,
+    options: ChangeOptions,
 ) -> Result<ChangeOutcome, Refusal> {
     let command = match change {
         ClusterChange::Drain { node } => Command::Drain(node),
@@ -55,7 +58,7 @@ pub(crate) async fn change(
         ClusterChange::Remove { node } => Command::Remove(node),
         ClusterChange::Set(change) => Command::Set(settings(&change.into())?),
     };
-    execute_visibly(host, context, CommandRequest { command, dry_run }).await
+    execute_visibly(host, context, request(command, options)).await
 }
 
 /// Changes settings, or says what that would do.
@@ -66,13 +69,13 @@ pub(crate) async fn change_settings(
     host: &Host,
     context: &Context,
     update: &SettingsUpdate,
-    dry_run: bool,
+    options: ChangeOptions,
 ) -> Result<ChangeOutcome, Refusal> {
     let command = Command::Set(settings(update)?);
     if let Some(ms) = update.election_timeout_ms {
         super::election_timeout::check(host, Duration::from_millis(ms)).await?;
     }
-    execute_visibly(host, context, CommandRequest { command, dry_run }).await
+    execute_visibly(host, context, request(command, options)).await
 }
 
 /// Changes a node or finishes an upgrade, or says what that would do.
@@ -83,7 +86,7 @@ pub(crate) async fn update(
     host: &Host,
     context: &Context,
     update: ClusterUpdate,
-    dry_run: bool,
+    options: ChangeOptions,
 ) -> Result<ChangeOutcome, Refusal> {
     let command = match update {
         ClusterUpdate::Node { node, zone, capacity } => {
@@ -99,7 +102,15 @@ pub(crate) async fn update(
         ClusterUpdate::Cordon { node, is_cordoned } => Command::Cordon { node, is_cordoned },
         ClusterUpdate::FinishUpgrade => Command::FinishUpgrade,
     };
-    execute_visibly(host, context, CommandRequest { command, dry_run }).await
+    execute_visibly(host, context, request(command, options)).await
+}
+
+fn request(command: Command, options: ChangeOptions) -> CommandRequest {
+    CommandRequest {
+        command,
+        dry_run: options.dry_run,
+        accepts_zone_risk: options.accept_zone_risk,
+    }
 }
 
 /// Executes a command of an operator, and waits until the nodes show its change.
@@ -143,6 +154,11 @@ pub(crate) async fn execute(
         Err(CommandRefusal { kind, reason }) => Err(match kind {
             CommandRefusalKind::Invalid => Refusal::not_applied(Code::InvalidArgument, reason),
             CommandRefusalKind::Conflict => Refusal::not_applied(Code::Conflict, reason),
+            CommandRefusalKind::ZoneRisk => {
+                let cause = Cause::NeedsConfirmation;
+                let detail = format!("{}: {reason}", sentences::of(&cause));
+                Refusal::not_applied(Code::Conflict, detail).with_cause(cause)
+            }
             CommandRefusalKind::Unavailable => Refusal::unknown(Code::Unavailable, reason),
         }),
     }
@@ -184,7 +200,7 @@ pub(crate) async fn admit(
     let name = node.name.clone();
     let deadline = clock::now() + ADMISSION_MAX;
     let command = Command::Join { node, replaces, level };
-    let answer = submit(host, CommandRequest { command, dry_run: false }, deadline);
+    let answer = submit(host, CommandRequest::from(command), deadline);
     let answer = answer.await.map_err(|_| "the node is stopping".to_owned())?;
     let number = answer.map_err(|refusal| refusal.reason)?.number;
     let number = number.ok_or("the cluster gave the node no number")?;

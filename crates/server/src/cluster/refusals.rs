@@ -6,8 +6,9 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use ringfort_cluster::control::{ClusterMap, NodeName};
-use ringfort_node::lineage::{REFUSAL_FILE, StoredRefusal};
+use ringfort_node::lineage::{ForeignCall, LoneFounder, REFUSAL_FILE, StoredRefusal};
 
+use crate::directory::identity;
 use crate::directory::lineage_files::{unix_ms, write_refusal};
 use crate::peers::SharedLedger;
 use crate::storage::disk::FileDisk;
@@ -24,6 +25,9 @@ pub(crate) struct Refusals {
     is_refused: AtomicBool,
     /// The warning about the latest contact of another cluster, and its time.
     contact: Mutex<Option<(Instant, String)>>,
+    last_call: Mutex<Option<ForeignCall>>,
+    /// Whether this node has the peer address with which it founded its cluster.
+    is_at_first_address: bool,
 }
 
 impl Refusals {
@@ -32,9 +36,24 @@ impl Refusals {
         name: NodeName,
         data_dir: PathBuf,
         disk: FileDisk,
+        is_at_first_address: bool,
     ) -> Self {
-        let (is_refused, contact) = Default::default();
-        Self { ledger, name, data_dir, disk, is_refused, contact }
+        let (is_refused, contact, last_call) = Default::default();
+        Self { ledger, name, data_dir, disk, is_refused, contact, last_call, is_at_first_address }
+    }
+
+    /// Notes a call to this node, which is a lone founder. Returns whether the node has to give way to the calling cluster.
+    pub(crate) fn yields_to(&self, call: &ForeignCall) -> bool {
+        if self.ledger.with(|ledger| ledger.ignores(call.cluster)) {
+            return false;
+        }
+        // The identity is written when the cluster is founded, and stays unchanged at later starts.
+        let written = self.data_dir.join(identity::FILE).metadata().and_then(|it| it.modified());
+        let age = written.ok().and_then(|written| written.elapsed().ok());
+        let (id, is_at_first_address) = (&self.name.id, self.is_at_first_address);
+        let previous =
+            self.last_call.lock().unwrap_or_else(PoisonError::into_inner).replace(call.clone());
+        LoneFounder { id, is_at_first_address, age }.is_emptied_member(call, previous.as_ref())
     }
 
     /// Refuses this node's directory durably. Returns the explanation, with which the caller has to end the process. `None`: another
@@ -52,10 +71,10 @@ impl Refusals {
     }
 
     /// Shows for a while that another cluster takes this node for its member.
-    pub(crate) fn handle_contact(&self, evidence: &str) {
+    pub(crate) fn handle_contact(&self, evidence: &str, call: &ForeignCall) {
         let warning = format!(
             "{evidence}: remove or replace {} in that cluster, or give this node another listen.peer",
-            self.name.id
+            call.expected
         );
         let mut contact = self.contact.lock().unwrap_or_else(PoisonError::into_inner);
         if contact.as_ref().is_none_or(|(at, _)| at.elapsed() >= CONTACT_SHOWN) {

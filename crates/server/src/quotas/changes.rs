@@ -107,7 +107,7 @@ pub(super) async fn store(
 
 /// Stores definitions in the catalog, and waits until this node's copy has them.
 async fn replace(host: &Host, deadline: Monotonic, next: Quotas) -> Result<(), Refusal> {
-    let request = CommandRequest { command: Command::Quotas(next), dry_run: false };
+    let request = CommandRequest::from(Command::Quotas(next));
     cluster_changes::execute(host, request, deadline).await.map_err(|refusal| {
         let has_level = host.shared.map().settings().feature_level >= FeatureLevel::QUOTAS;
         if has_level || refusal.code != Code::Conflict {

@@ -12,6 +12,7 @@ use ringfort_cluster::control::{
 use ringfort_listener::certificates::Certificates;
 use ringfort_listener::random;
 use ringfort_node::host::Zone;
+use ringfort_node::lineage::generated_id;
 use ringfort_types::{BootId, ClusterId, Incarnation, NodeId, NodeNumber};
 use tokio::sync::{mpsc, watch};
 
@@ -185,7 +186,7 @@ fn open_identity(
             log_options(options, options.cluster.shards).check()?;
             let id = match &options.node.id {
                 Some(node) => node.clone(),
-                None => NodeId::parse(&format!("node-{:012x}", random_64()? >> 16))
+                None => NodeId::parse(&generated_id(random_64()?))
                     .map_err(|_| system("a node id")(std::io::ErrorKind::Other.into()))?,
             };
             let incarnation = Incarnation(random_128()?);

@@ -136,7 +136,15 @@ pub(crate) fn reopen_node(
     };
     let has_peers = control.map().members().nth(1).is_some();
     let ledger = start_ledger(disk, identity, *boot, has_peers).map_err(IdentityError::from)?;
-    let refusals = Refusals::new(ledger, identity.name.clone(), data_dir.clone(), disk.clone());
+    let me = &membership.formation.me;
+    let is_at_first_address = record.founders.iter().any(|it| it.peer == me.peer);
+    let refusals = Refusals::new(
+        ledger,
+        identity.name.clone(),
+        data_dir.clone(),
+        disk.clone(),
+        is_at_first_address,
+    );
     let opener = WorkerOpener { options: open_options, engines };
     Ok(Reopened { log, parts, opener, control, info, limits: sizes.limits, refusals })
 }

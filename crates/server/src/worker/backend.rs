@@ -15,10 +15,10 @@ use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_listener::clock;
 use ringfort_node::{KeyRequest, Layout};
 use ringfort_request::{
-    BackupCall, Batch, BatchResults, ChangeOutcome, ClusterChange, Context, DeleteRange, Follow,
-    Get, GetResult, Limits, List, Operation, OperationResult, Page, QuotaChange, RangeDeleted,
-    ReadyCheck, Refusal, RequestResult, Response, Scan, SettingsUpdate, ShardRequest, Stages,
-    StreamAnswer, StreamRead, Watch, Write,
+    BackupCall, Batch, BatchResults, ChangeOptions, ChangeOutcome, ClusterChange, Context,
+    DeleteRange, Follow, Get, GetResult, Limits, List, Operation, OperationResult, Page,
+    QuotaChange, RangeDeleted, ReadyCheck, Refusal, RequestResult, Response, Scan, SettingsUpdate,
+    ShardRequest, Stages, StreamAnswer, StreamRead, Watch, Write,
 };
 use ringfort_status::backups::{BackupsView, ScheduleUpdate};
 use ringfort_status::diagnostics::{LocksView, QueuesView};
@@ -271,30 +271,30 @@ impl Administration for NodeBackend {
         &self,
         context: &Context,
         change: ClusterChange,
-        dry_run: bool,
+        options: ChangeOptions,
     ) -> Result<ChangeOutcome, Refusal> {
         let host = self.host_for_write()?;
-        cluster_changes::change(host, context, change, dry_run).await
+        cluster_changes::change(host, context, change, options).await
     }
 
     async fn change_settings(
         &self,
         context: &Context,
         update: SettingsUpdate,
-        dry_run: bool,
+        options: ChangeOptions,
     ) -> Result<ChangeOutcome, Refusal> {
         let host = self.host_for_write()?;
-        cluster_changes::change_settings(host, context, &update, dry_run).await
+        cluster_changes::change_settings(host, context, &update, options).await
     }
 
     async fn update_cluster(
         &self,
         context: &Context,
         update: ClusterUpdate,
-        dry_run: bool,
+        options: ChangeOptions,
     ) -> Result<ChangeOutcome, Refusal> {
         let host = self.host_for_write()?;
-        cluster_changes::update(host, context, update, dry_run).await
+        cluster_changes::update(host, context, update, options).await
     }
 
     async fn init_cluster(&self, context: &Context) -> Result<ClusterId, Refusal> {

@@ -7,7 +7,7 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringfort_node::lineage::{Cause, StoredRefusal, has_always_been_alone};
+use ringfort_node::lineage::{Cause, ForeignCall, StoredRefusal, has_always_been_alone};
 use ringfort_node::{Connection, Input, MemberInput};
 use ringfort_proto::peer::Refused;
 use ringfort_types::NodeNumber;
@@ -137,7 +137,7 @@ impl PeerHost for PeerEvents {
         self.with_host(|host| {
             let Some(links) = host.peers.links() else { return };
             let evidence = format!("{}: {}", refused.code, refused.reason);
-            let refusal = StoredRefusal { cause: Cause::Copy, evidence };
+            let refusal = StoredRefusal { cause: Cause::Copy, evidence, member: None };
             let Some(explanation) = host.shared.refusals.refuse(&refusal) else { return };
             let announced = links.announce_refusal();
             tokio::task::spawn_local(async move {
@@ -187,22 +187,23 @@ impl PeerHost for PeerEvents {
 fn handle_stranger(host: &Host, hello: &Hello) {
     let (own, refusals, from) = (&host.shared.info, &host.shared.refusals, &hello.node_id);
     let other = hello.cluster.filter(|cluster| *cluster != own.cluster_id);
-    let refusal = match other {
-        Some(other) if hello.to_id.as_ref() == Some(&own.node_id) => {
+    let refusal = match (other, &hello.to_id) {
+        (Some(cluster), Some(expected)) => {
             let evidence = format!(
-                "node {from} of another cluster, {other}, expects its member {} at this address",
-                own.node_id
+                "node {from} of another cluster, {cluster}, expects its member {expected} at this address"
             );
-            if !is_lone_founder(host) || refusals.ledger.with(|ledger| ledger.ignores(other)) {
-                return refusals.handle_contact(&evidence);
+            let call = ForeignCall { cluster, caller: hello.number, expected: expected.clone() };
+            if !is_lone_founder(host) || !refusals.yields_to(&call) {
+                return refusals.handle_contact(&evidence, &call);
             }
-            StoredRefusal { cause: Cause::SecondCluster(other), evidence }
+            let member = Some(call.expected).filter(|member| *member != own.node_id);
+            StoredRefusal { cause: Cause::SecondCluster(cluster), evidence, member }
         }
-        None if is_unknown_to_only_leader(host, hello) => {
+        (None, _) if is_unknown_to_only_leader(host, hello) => {
             let evidence = format!(
                 "it does not know node {from} of its cluster, so it is from before the cluster grew"
             );
-            StoredRefusal { cause: Cause::Copy, evidence }
+            StoredRefusal { cause: Cause::Copy, evidence, member: None }
         }
         _ => return,
     };

@@ -108,6 +108,30 @@ pub enum ClusterChange {
     Set(ClusterSettingsChange),
 }
 
+/// How a change of the cluster is made. A `bool` converts to options that only say whether the change is a dry run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ChangeOptions {
+    /// Nothing changes, and the answer says what would.
+    pub dry_run: bool,
+    /// The change is made even if the cluster then no longer survives the loss of a zone.
+    pub accept_zone_risk: bool,
+}
+
+impl ChangeOptions {
+    /// Returns these options with this value of [`Self::accept_zone_risk`].
+    #[must_use]
+    pub fn accepting_zone_risk(self, accept_zone_risk: bool) -> Self {
+        Self { accept_zone_risk, ..self }
+    }
+}
+
+impl From<bool> for ChangeOptions {
+    fn from(dry_run: bool) -> Self {
+        Self { dry_run, ..Self::default() }
+    }
+}
+
 /// New values for all settings of the cluster, also those that [`ClusterSettingsChange`] lacks. `None`: the setting stays as it is.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]

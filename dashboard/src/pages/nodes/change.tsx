@@ -3,9 +3,9 @@
 import type { ComponentChildren, JSX } from "preact";
 import { useState } from "preact/hooks";
 import type { Change } from "../../api/documents";
-import { call } from "../../api/http";
+import { ApiError, call, type Options } from "../../api/http";
 import { Opens } from "../../components/dialog";
-import { type Fields, Form } from "../../components/forms";
+import { Check, type Fields, Form } from "../../components/forms";
 import { Loaded, Prose } from "../../components/states";
 import { count, sentence } from "../../format";
 import { usePolled } from "../../polling";
@@ -52,21 +52,44 @@ function Steps({ change, close }: { change: Props; close(): void }): JSX.Element
   );
 }
 
+const ACCEPT_RISK = "accept_zone_risk=true";
+
+interface Plan extends Change {
+  /** The cluster would no longer survive the loss of a zone. */
+  isRisky: boolean;
+}
+
+async function plan(path: string, request: Options): Promise<Plan> {
+  const tried = (query: string): Promise<Change> =>
+    call(`${path}?${query}`, { ...request, isRead: true });
+  try {
+    return { ...(await tried("dry_run=true")), isRisky: false };
+  } catch (error) {
+    if (!(error instanceof ApiError && error.problem.cause === "needs_confirmation")) throw error;
+    return { ...(await tried(`dry_run=true&${ACCEPT_RISK}`)), isRisky: true };
+  }
+}
+
 function Review(props: { change: Props; body?: object; back(): void; close(): void }): JSX.Element {
   const { method, path, subject, isDangerous, onDone } = props.change;
   const request = { method, body: props.body };
-  const tried = (): Promise<Change> => call(`${path}?dry_run=true`, { ...request, isRead: true });
-  const dryRun = usePolled(path, tried, Infinity);
-  const confirm = async (): Promise<void> => {
-    await call(path, request);
+  const dryRun = usePolled(path, () => plan(path, request), Infinity);
+  const confirm = async ({ has }: Fields): Promise<void> => {
+    if (dryRun.data?.isRisky && !has("risk")) throw new Error("Accept the risk first, or cancel.");
+    await call(has("risk") ? `${path}?${ACCEPT_RISK}` : path, request);
     onDone();
     props.close();
   };
   return (
     <div class="stack">
       <Loaded from={dryRun}>
-        {({ detail, under_replicated }) => (
-          <Form submit="Confirm" isDangerous={isDangerous} onSubmit={confirm} onCancel={props.back}>
+        {({ detail, under_replicated, isRisky }) => (
+          <Form
+            submit="Confirm"
+            isDangerous={isDangerous || isRisky}
+            onSubmit={confirm}
+            onCancel={props.back}
+          >
             <p class="dim">This is a dry run. Nothing has changed yet.</p>
             <p>
               <Prose text={sentence(detail, [subject ?? ""])} />
@@ -75,6 +98,9 @@ function Review(props: { change: Props; body?: object; back(): void; close(): vo
               <p class="notice warn">
                 {count(under_replicated.length, "shard")} will lack copies meanwhile.
               </p>
+            )}
+            {isRisky && (
+              <Check label="Accept that the loss of a zone stops the cluster" name="risk" />
             )}
           </Form>
         )}

@@ -174,7 +174,11 @@ impl Run {
             return;
         }
         asked.number = number;
-        let request = CommandRequest { command: asked.command.clone(), dry_run: false };
+        let request = CommandRequest {
+            command: asked.command.clone(),
+            dry_run: false,
+            accepts_zone_risk: true,
+        };
         let runs = |node: &usize| self.machines[*node].process.is_some();
         let running: Vec<_> =
             (0..self.machines.len()).filter(runs).filter(|node| self.is_member(*node)).collect();

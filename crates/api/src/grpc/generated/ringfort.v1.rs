@@ -819,6 +819,9 @@ pub struct NodeChangeRequest {
     pub node: ::prost::alloc::string::String,
     #[prost(bool, tag = "2")]
     pub dry_run: bool,
+    /// Make the change even if the cluster then no longer survives the loss of a zone.
+    #[prost(bool, tag = "3")]
+    pub accept_zone_risk: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpdateSettingsRequest {
@@ -827,6 +830,9 @@ pub struct UpdateSettingsRequest {
     pub settings: ::core::option::Option<Settings>,
     #[prost(bool, tag = "2")]
     pub dry_run: bool,
+    /// Make the change even if the cluster then no longer survives the loss of a zone.
+    #[prost(bool, tag = "3")]
+    pub accept_zone_risk: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeResponse {

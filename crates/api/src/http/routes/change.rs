@@ -6,7 +6,8 @@ use std::borrow::Cow;
 
 use http::{HeaderValue, Method, StatusCode};
 use ringfort_request::{
-    ChangeOutcome, ClusterChange, ClusterSettingsChange, Code, Refusal, SettingsUpdate,
+    ChangeOptions, ChangeOutcome, ClusterChange, ClusterSettingsChange, Code, Refusal,
+    SettingsUpdate,
 };
 use ringfort_status::ClusterSettingsView;
 use ringfort_types::{NodeId, Outcome};
@@ -38,7 +39,7 @@ pub(crate) async fn node<B: Administration>(
     body: &mut Arriving,
 ) -> Result<Reply, Refusal> {
     head.refuse_conditions()?;
-    let dry_run = is_dry_run(query)?;
+    let options = options_of(query)?;
     let node = node_of(raw_node)?;
     if call.parts.method == Method::POST {
         json_body::expect_empty(backend, head, body, call.deadline(head)).await?;
@@ -55,8 +56,8 @@ pub(crate) async fn node<B: Administration>(
         (false, _) => ClusterChange::Remove { node },
     };
     let context = call.hand_over(backend, head).await?;
-    let outcome = execute(backend, &call.access, &context, change, dry_run).await?;
-    let watch = (!dry_run).then_some(watch);
+    let outcome = execute(backend, &call.access, &context, change, options).await?;
+    let watch = (!options.dry_run).then_some(watch);
     let document = render(&ChangeDocument { watch: watch.as_deref(), ..(&outcome).into() });
     let Some(watch) = watch else {
         return Ok(Reply::json(document));
@@ -78,7 +79,7 @@ pub(crate) async fn settings<B: Administration>(
     body: &mut Arriving,
 ) -> Result<Reply, Refusal> {
     head.refuse_conditions()?;
-    let dry_run = is_dry_run(query)?;
+    let options = options_of(query)?;
     let change = read_settings(backend, call, head, body).await?;
     let context = call.hand_over(backend, head).await?;
     // Read first: if this fails, nothing has been changed.
@@ -86,8 +87,8 @@ pub(crate) async fn settings<B: Administration>(
         .cluster(&context)
         .await
         .map_err(|refusal| Refusal { outcome: Some(Outcome::NotApplied), ..refusal })?;
-    let outcome = change_settings(backend, &call.access, &context, change.clone(), dry_run).await?;
-    if dry_run {
+    let outcome = change_settings(backend, &call.access, &context, change.clone(), options).await?;
+    if options.dry_run {
         return Ok(Reply::json(render(&ChangeDocument::from(&outcome))));
     }
     // A later change must not show in this answer.
@@ -156,6 +157,10 @@ fn changed(before: ClusterSettingsView, update: &SettingsUpdate) -> ClusterSetti
 
 pub(crate) fn is_dry_run(query: &Query) -> Result<bool, Refusal> {
     query.flag("dry_run")
+}
+
+pub(crate) fn options_of(query: &Query) -> Result<ChangeOptions, Refusal> {
+    Ok(ChangeOptions::from(is_dry_run(query)?).accepting_zone_risk(query.flag("accept_zone_risk")?))
 }
 
 pub(crate) fn node_of(raw: &str) -> Result<NodeId, Refusal> {

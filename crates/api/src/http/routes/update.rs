@@ -3,10 +3,10 @@
 use std::ops::RangeInclusive;
 
 use http::Method;
-use ringfort_request::Refusal;
+use ringfort_request::{ChangeOptions, Refusal};
 use ringfort_types::NodeId;
 
-use super::change::{ChangeDocument, LIMIT, invalid, is_dry_run, node_of};
+use super::change::{ChangeDocument, LIMIT, invalid, node_of, options_of};
 use super::cluster::render;
 use crate::http::request::call::Call;
 use crate::http::request::head::Head;
@@ -38,7 +38,7 @@ pub(crate) async fn node<B: Administration>(
     }
 
     head.refuse_conditions()?;
-    let (dry_run, node) = (is_dry_run(query)?, node_of(raw_node)?);
+    let (options, node) = (options_of(query)?, node_of(raw_node)?);
     let upload = json_body::read(backend, head, body, LIMIT, call.deadline(head)).await?;
     let not = "the body is not an object with zone and capacity";
     let Object(Values { zone, capacity }) = json_body::parse(&upload.bytes, not)?;
@@ -54,7 +54,7 @@ pub(crate) async fn node<B: Administration>(
     if let Some(capacity) = capacity.filter(|capacity| !CAPACITIES.contains(capacity)) {
         return Err(invalid(format!("capacity is 0.01 to 1000; got {capacity:?}")));
     }
-    answer(backend, call, head, ClusterUpdate::Node { node, zone, capacity }, dry_run).await
+    answer(backend, call, head, ClusterUpdate::Node { node, zone, capacity }, options).await
 }
 
 /// Serves a request that cordons a node (POST) or ends its cordon (DELETE).
@@ -67,14 +67,14 @@ pub(crate) async fn cordon<B: Administration>(
     body: &mut Arriving,
 ) -> Result<Reply, Refusal> {
     head.refuse_conditions()?;
-    let (dry_run, node) = (is_dry_run(query)?, node_of(raw_node)?);
+    let (options, node) = (options_of(query)?, node_of(raw_node)?);
     let is_cordoned = call.parts.method == Method::POST;
     if is_cordoned {
         json_body::expect_empty(backend, head, body, call.deadline(head)).await?;
     } else {
         body.expect_none(backend, call.deadline(head)).await?;
     }
-    answer(backend, call, head, ClusterUpdate::Cordon { node, is_cordoned }, dry_run).await
+    answer(backend, call, head, ClusterUpdate::Cordon { node, is_cordoned }, options).await
 }
 
 /// Serves a request that finishes an upgrade.
@@ -86,9 +86,9 @@ pub(crate) async fn finish_upgrade<B: Administration>(
     body: &mut Arriving,
 ) -> Result<Reply, Refusal> {
     head.refuse_conditions()?;
-    let dry_run = is_dry_run(query)?;
+    let options = options_of(query)?;
     json_body::expect_empty(backend, head, body, call.deadline(head)).await?;
-    answer(backend, call, head, ClusterUpdate::FinishUpgrade, dry_run).await
+    answer(backend, call, head, ClusterUpdate::FinishUpgrade, options).await
 }
 
 async fn answer<B: Administration>(
@@ -96,9 +96,9 @@ async fn answer<B: Administration>(
     call: &Call<'_>,
     head: &Head<'_>,
     update: ClusterUpdate,
-    dry_run: bool,
+    options: ChangeOptions,
 ) -> Result<Reply, Refusal> {
     let context = call.hand_over(backend, head).await?;
-    let outcome = update_cluster(backend, &call.access, &context, update, dry_run).await?;
+    let outcome = update_cluster(backend, &call.access, &context, update, options).await?;
     Ok(Reply::json(render(&ChangeDocument::from(&outcome))))
 }

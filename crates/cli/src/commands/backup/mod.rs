@@ -6,6 +6,7 @@ mod points;
 mod reading;
 mod restore;
 pub(super) mod schedule;
+mod single;
 mod verify;
 mod watchdog;
 
@@ -20,6 +21,7 @@ use ringfort_backup::{
 use ringfort_client::{Client, Failure as ClientFailure};
 use tokio::signal::unix::{SignalKind, signal};
 
+pub(super) use self::single::make_one;
 use super::progress::Progress;
 use crate::arguments::Connection;
 use crate::arguments::backup::{BackupCommand, FileArguments};

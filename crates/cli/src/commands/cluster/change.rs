@@ -2,7 +2,7 @@
 
 use ringfort_client::Client;
 use ringfort_types::NodeId;
-use ringfort_types::request::{ChangeOutcome, ClusterChange, SettingsUpdate};
+use ringfort_types::request::{ChangeOptions, ChangeOutcome, ClusterChange, SettingsUpdate};
 use serde_json::json;
 
 use super::settings;
@@ -19,13 +19,13 @@ const SHARDS_LISTED: usize = 16;
 
 /// Changes settings. Without any, shows them.
 pub(super) async fn set(arguments: &SetArguments) -> Result<Exit, Failure> {
-    let SetArguments { settings, change } = arguments;
+    let SetArguments { settings, zones, change } = arguments;
     let request = settings::parse(settings)?;
     if request == SettingsUpdate::default() {
         return show_settings(change).await;
     }
     let client = change.connection.client()?;
-    let call = async || client.update_settings(&request, change.dry_run).await;
+    let call = async || client.update_settings(&request, zones.options(change.dry_run)).await;
     match (change.connection.call(&client, call).await?, change.connection.output) {
         ((outcome, None), _) => print_outcome(change, &outcome)?,
         ((outcome, Some(all)), Format::Json) => {
@@ -55,22 +55,24 @@ async fn show_settings(arguments: &ChangeArguments) -> Result<Exit, Failure> {
 
 /// Changes the zone or the capacity of a node. This can be taken back, so nothing is asked.
 pub(super) async fn set_node(arguments: &SetNodeArguments) -> Result<Exit, Failure> {
-    let SetNodeArguments { node, zone, capacity, change } = arguments;
+    let SetNodeArguments { node, zone, capacity, zones, change } = arguments;
     let client = change.connection.client()?;
-    let call = async || client.change_node(node, zone.as_deref(), *capacity, change.dry_run).await;
+    let call = async || {
+        client.change_node(node, zone.as_deref(), *capacity, zones.options(change.dry_run)).await
+    };
     print_outcome(change, &change.connection.call(&client, call).await?)?;
     Ok(Exit::Done)
 }
 
 /// Drains a node, or ends its drain. Both can be taken back, so nothing is asked.
 pub(super) async fn drain(arguments: &DrainArguments) -> Result<Exit, Failure> {
-    let DrainArguments { node, cancel, wait, change } = arguments;
+    let DrainArguments { node, cancel, zones, wait, change } = arguments;
     let client = client(change, wait.wait)?;
     let request = match cancel {
         true => ClusterChange::CancelDrain { node: node.clone() },
         false => ClusterChange::Drain { node: node.clone() },
     };
-    let outcome = send(&client, change, &request, change.dry_run).await?;
+    let outcome = send(&client, change, &request, zones.options(change.dry_run)).await?;
     if wait.wait {
         return follow(&client, change, Goal::Drain(node), &outcome).await;
     }
@@ -83,11 +85,11 @@ pub(super) async fn drain(arguments: &DrainArguments) -> Result<Exit, Failure> {
 
 /// Removes a node. This cannot be taken back, so the user first sees what it does.
 pub(super) async fn remove(arguments: &RemoveArguments) -> Result<Exit, Failure> {
-    let RemoveArguments { node, wait, change } = arguments;
+    let RemoveArguments { node, zones, wait, change } = arguments;
     let client = client(change, wait.wait)?;
     let request = ClusterChange::Remove { node: node.clone() };
     if change.shows_plan() {
-        let outcome = send(&client, change, &request, true).await?;
+        let outcome = send(&client, change, &request, zones.options(true)).await?;
         if change.dry_run {
             print_outcome(change, &outcome)?;
             return Ok(Exit::Done);
@@ -97,7 +99,7 @@ pub(super) async fn remove(arguments: &RemoveArguments) -> Result<Exit, Failure>
             return Ok(exit);
         }
     }
-    let outcome = send(&client, change, &request, false).await?;
+    let outcome = send(&client, change, &request, zones.options(false)).await?;
     if wait.wait {
         return follow(&client, change, Goal::Remove(node), &outcome).await;
     }
@@ -125,9 +127,9 @@ async fn send(
     client: &Client,
     arguments: &ChangeArguments,
     change: &ClusterChange,
-    dry_run: bool,
+    options: ChangeOptions,
 ) -> Result<ChangeOutcome, Failure> {
-    let call = async || client.change_cluster(change, dry_run).await;
+    let call = async || client.change_cluster(change, options).await;
     arguments.connection.call(client, call).await
 }
 

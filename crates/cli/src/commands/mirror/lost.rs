@@ -1,17 +1,19 @@
-//! The file of the writes that an old primary has lost.
+//! The file of the writes that an old primary has lost, and a backup for what the lines of that file cannot bring back.
 
 use std::io::{BufWriter, Write};
-use std::path::Path;
 
 use bytes::Bytes;
 use prost::Message;
+use ringfort_backup::Place;
 use ringfort_mirror::{Clusters, Lost, lost_writes};
-use ringfort_request::redis::keys;
+use ringfort_request::redis::keys::{self, CollectionHead};
 use ringfort_request::{BackupCall, Change, ChangeKind, Code, Refusal};
 use ringfort_status::text::counted;
 use serde_json::{Map, Value, json};
 
 use super::site::Site;
+use crate::arguments::mirror::RejoinArguments;
+use crate::commands::backup;
 use crate::commands::copy::destination::Destination;
 use crate::commands::redis::Stored;
 use crate::exit::Failure;
@@ -19,7 +21,7 @@ use crate::output::{self, Format};
 
 /// It gets its name when it is complete and durable.
 pub(super) struct File<'a> {
-    path: &'a Path,
+    arguments: &'a RejoinArguments,
     destination: Destination,
     out: BufWriter<std::fs::File>,
 }
@@ -44,7 +46,11 @@ impl Clusters for Both<'_> {
 }
 
 impl<'a> File<'a> {
-    pub(super) fn open(path: &'a Path) -> Result<Self, Failure> {
+    pub(super) fn open(arguments: &'a RejoinArguments) -> Result<Self, Failure> {
+        if arguments.backup == Some(Place::Standard) {
+            return Err(Failure::usage("--backup takes a file, a directory or s3://bucket/path"));
+        }
+        let path = arguments.save_lost.as_path();
         // It may be the only copy of what an earlier event has lost.
         if path.exists() {
             return Err(Failure::usage(format_args!(
@@ -53,16 +59,16 @@ impl<'a> File<'a> {
             )));
         }
         let (destination, file) = Destination::open(Some(path))?;
-        Ok(Self { path, destination, out: BufWriter::new(file) })
+        Ok(Self { arguments, destination, out: BufWriter::new(file) })
     }
 
     /// Returns what it has saved, for people.
     pub(super) async fn save(mut self, old: &Site<'_>, new: &Site<'_>) -> Result<String, Failure> {
-        let (mut writes, mut shards, mut has_collections) = (0_u64, 0_u64, false);
+        let (mut writes, mut shards, mut needs_backup) = (0_u64, 0_u64, false);
         let save = |lost: Lost| {
+            needs_backup |= is_only_in_backup(&lost);
             let Some(line) = line_of(&lost) else { return Ok(()) };
             writes += u64::from(matches!(lost, Lost::Change(_)) && line["op"] != "redis_page");
-            has_collections |= line["op"] == "redis_collection";
             shards += u64::from(matches!(lost, Lost::History(_)));
             let written = writeln!(self.out, "{line}");
             written.map_err(|error| {
@@ -77,13 +83,12 @@ impl<'a> File<'a> {
             ))
         })?;
         self.out.flush().map_err(|error| self.destination.unwritable(&error))?;
-        self.destination.finish(self.out.get_ref())?;
-        let path = self.path.display();
-        if has_collections {
-            output::say(&format!(
-                "warning: {path} names large Redis collections in its lines \"redis_collection\". Their writes cannot be applied again: check those keys on the new primary"
-            ));
+        // The file gets its name last, so that the command can be repeated as it is if the backup fails.
+        if needs_backup && !self.arguments.no_backup {
+            output::say(&back_up(self.arguments).await?);
         }
+        self.destination.finish(self.out.get_ref())?;
+        let path = self.arguments.save_lost.display();
         if shards == 0 {
             return Ok(format!("saved {} to {path}", counted(writes, "lost write")));
         }
@@ -92,6 +97,43 @@ impl<'a> File<'a> {
             "saved all keys and messages of {}{others} to {path}. Keep the file: a shard with no history cannot identify its lost writes, so you have to compare its keys and messages with the new primary",
             counted(shards, "shard")
         ))
+    }
+}
+
+/// Backs up the fenced old primary, and says how to use the backup.
+async fn back_up(arguments: &RejoinArguments) -> Result<String, Failure> {
+    let RejoinArguments { save_lost, backup, files, allow_unencrypted, change, .. } = arguments;
+    let place = backup.clone().unwrap_or_else(|| {
+        let mut name = save_lost.clone().into_os_string();
+        name.push(".rfb");
+        Place::Local(name.into())
+    });
+    let made = backup::make_one(&place, files, *allow_unencrypted, &change.connection).await;
+    let made = made.map_err(|failure| {
+        Failure::not_done(format_args!(
+            "nothing was deleted, because only a backup can bring back {ONLY_IN_BACKUP}, and the backup has failed: {}. Correct the cause, name another place with --backup, or give up that data with --no-backup",
+            failure.into_message()
+        ))
+    })?;
+    let location = made.location;
+    Ok(format!(
+        "backed up this cluster to {location}, which has {ONLY_IN_BACKUP}. To read them, run `ringfort backup restore {location} --prefix PREFIX --into UNUSED` on the new primary"
+    ))
+}
+
+const ONLY_IN_BACKUP: &str = "the lost Redis collections and states of job queues";
+
+/// Whether no line can bring this back: a Redis collection, which is stored in a binary form, or the state of a stream besides its messages.
+fn is_only_in_backup(lost: &Lost) -> bool {
+    let (Lost::Change(change) | Lost::Item(change)) = lost else { return false };
+    let Change { key, value, .. } = change;
+    match change.kind() {
+        ChangeKind::Put => {
+            keys::is_name(key) && CollectionHead::decode(value).is_some()
+                || Stored::of(key, value) == Stored::Page
+        }
+        ChangeKind::Appended | ChangeKind::Stream | ChangeKind::StreamDeleted => false,
+        kind => kind.is_of_stream(),
     }
 }
 
@@ -147,6 +189,17 @@ fn line_of(lost: &Lost) -> Option<Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_state_of_a_job_queue_needs_a_backup_and_a_plain_write_does_not() {
+        use ChangeKind::{Appended, Delete, Group, Parked, Put, QueueGroup, Retention, Stream};
+        let needs = |kind: ChangeKind| {
+            let change = Change { kind: kind.into(), key: "k".into(), ..Change::default() };
+            is_only_in_backup(&Lost::Change(change))
+        };
+        assert_eq!([Put, Delete, Appended, Stream].map(needs), [false; 4]);
+        assert_eq!([Group, QueueGroup, Parked, Retention].map(needs), [true; 4]);
+    }
 
     #[test]
     fn a_cached_script_is_no_lost_write() {

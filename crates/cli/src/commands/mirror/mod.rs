@@ -70,7 +70,7 @@ fn text(status: &Status) -> String {
 
 /// A command whose loss, if it has any, the user has accepted.
 fn order(action: Action, peer: &[String]) -> Command {
-    Command { action, peer: peer.to_vec(), accept_loss: true, drill: false }
+    Command { accept_loss: true, ..Command::new(action, peer.to_vec()) }
 }
 
 /// Sends a command, and says what it does.
@@ -98,10 +98,14 @@ async fn confirmed(site: &Site<'_>, command: &Command, change: &ChangeArguments)
 
 async fn start(
     own: &Site<'_>,
-    StartArguments { source, advertise, drill, change }: &StartArguments,
+    StartArguments { source, advertise, drill, replace_mirror, change }: &StartArguments,
 ) -> Ended {
     let own_id = own.id().await;
-    let start = Command { drill: *drill, ..order(Action::Start, &source.from) };
+    let start = Command {
+        drill: *drill,
+        replace_mirror: *replace_mirror,
+        ..order(Action::Start, &source.from)
+    };
     // A dry run answers with the present status.
     let ends_drill = !drill && !source.from.is_empty() && own.command(&start, true).await?.drill;
     let status = match ends_drill {
@@ -121,22 +125,31 @@ async fn start(
     let is_known = async || source.from.is_empty() && knows(&primary, own_id.as_deref()).await;
     let urls =
         if advertise.is_empty() && !is_known().await { own.urls() } else { advertise.clone() };
-    pair(&primary, &urls).await;
+    pair(&primary, &urls, *replace_mirror).await?;
     own.leaves(&["starting"]).await.map(Some)
 }
 
 /// Tells a primary where its mirror is. The mirror lets it in only once it has copied the users.
-async fn pair(primary: &Site<'_>, urls: &[String]) {
+async fn pair(primary: &Site<'_>, urls: &[String], may_replace: bool) -> Result<(), Failure> {
     let (began, mut attempts) = (Instant::now(), tokio::time::interval(PAIR_EVERY));
-    while let Err(failure) = primary.command(&order(Action::Pair, urls), false).await {
-        if failure.cause != Some(Cause::PeerDenied) || began.elapsed() > PAIR_TIMEOUT {
+    let mut command = order(Action::Pair, urls);
+    while let Err(failure) = primary.command(&command, false).await {
+        if failure.cause == Some(Cause::NeedsConfirmation) {
+            if !may_replace || command.replace_mirror {
+                return Err(failure);
+            }
+            // It is sent only on demand, because a primary is upgraded after its mirror, and version 0.4.0 refuses the member.
+            command.replace_mirror = true;
+        } else if failure.cause != Some(Cause::PeerDenied) || began.elapsed() > PAIR_TIMEOUT {
             let why = failure.into_message();
-            return output::say(&format!(
+            output::say(&format!(
                 "warning: the primary does not know this mirror, so it will not fence itself after a promotion. Correct the cause, and run `ringfort mirror start` here: {why}"
             ));
+            break;
         }
         attempts.tick().await;
     }
+    Ok(())
 }
 
 async fn switchover(
@@ -197,16 +210,14 @@ async fn promote(own: &Site<'_>, accepts_loss: bool, dry_run: bool) -> Ended {
     Ok(Some(if dry_run { status } else { own.leaves(&["opening"]).await? }))
 }
 
-async fn rejoin(
-    own: &Site<'_>,
-    RejoinArguments { save_lost, source, change }: &RejoinArguments,
-) -> Ended {
+async fn rejoin(own: &Site<'_>, arguments: &RejoinArguments) -> Ended {
+    let RejoinArguments { source, change, .. } = arguments;
     let status = own.status().await?;
     if status.role == "mirror" {
         output::say("this cluster is a mirror already, and no file was written");
         return Ok(Some(status));
     }
-    let file = lost::File::open(save_lost)?;
+    let file = lost::File::open(arguments)?;
     let status = own.command(&order(Action::Fence, &source.from), change.dry_run).await?;
     if change.dry_run {
         output::say(
@@ -218,7 +229,7 @@ async fn rejoin(
     output::say(&file.save(own, &primary).await?);
     let status = told(own, &order(Action::Rejoin, &[]), false).await?;
     if primary.status().await.is_ok_and(|theirs| theirs.peer.is_empty()) {
-        pair(&primary, &own.urls()).await;
+        pair(&primary, &own.urls(), false).await?;
     }
     Ok(Some(status))
 }

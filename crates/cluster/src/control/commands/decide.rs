@@ -11,15 +11,14 @@ use ringfort_types::{
 };
 
 use super::super::catalog::{
-    AccountsRecord, CatalogCopy, FORMATION_EPOCH, GroupRecord, NodeRecord, NodeState, RecordKey,
-    RecordValue,
+    CatalogCopy, FORMATION_EPOCH, GroupRecord, NodeRecord, NodeState, RecordKey, RecordValue,
 };
 use super::super::cluster_map::{ClusterMap, MapMember};
 use super::super::effect::RecordUpdate;
 use super::super::formation_record::NodeInfo;
 use super::{
-    Command, CommandDone, CommandRefusal, CommandRefusalKind, CommandResult, SettingsChange,
-    wording,
+    Command, CommandDone, CommandRefusal, CommandRefusalKind, CommandRequest, CommandResult,
+    SettingsChange, wording, zones,
 };
 
 /// No node joins while this many other nodes have joined and do not run: each start without a data directory is a new node.
@@ -100,8 +99,9 @@ pub(super) fn nothing_to_do(detail: impl Into<String>) -> Decision {
     Decision::Answer(Ok(done(detail)))
 }
 
-/// `is_dry_run` only changes the words of the answer.
-pub(super) fn decide(situation: &Situation<'_>, command: &Command, is_dry_run: bool) -> Decision {
+/// A dry run only changes the words of the answer.
+pub(super) fn decide(situation: &Situation<'_>, request: &CommandRequest) -> Decision {
+    let (command, is_dry_run) = (&request.command, request.dry_run);
     let given_up = match command {
         Command::Remove(id) => Some(id),
         Command::Join { replaces, .. } => replaces.as_ref(),
@@ -129,6 +129,12 @@ pub(super) fn decide(situation: &Situation<'_>, command: &Command, is_dry_run: b
         Ok(Decision::Write { mut updates, mut done }) => {
             if is_dry_run && !matches!(command, Command::Remove(_)) {
                 done.detail = wording::planned(&done.detail);
+            }
+            if situation.gives_up_zone_tolerance(command) {
+                if !request.accepts_zone_risk {
+                    return situation.zone_refusal(command).into();
+                }
+                done.detail = format!("{}; {}", done.detail, zones::RISK);
             }
             let raised = situation.raise_level();
             if given_up.is_some_and(|id| raised.is_some() || situation.is_last_to_keep_level(id)) {
@@ -195,38 +201,6 @@ impl Situation<'_> {
         settings.feature_level = FeatureLevel::MEMBERSHIP;
         let value = RecordValue::Settings(settings);
         Some(RecordUpdate { key: RecordKey::Settings, version, value })
-    }
-
-    /// Replaces the record of the accounts if it has this version. A late repetition therefore never undoes a newer change.
-    fn accounts(&self, version: Version, new: &AccountsRecord) -> Decision {
-        if self.map.settings().feature_level < FeatureLevel::ACCOUNTS {
-            let reason = "not every node is known to support authentication";
-            return conflict(reason).into();
-        }
-        let present = self.catalog.accounts();
-        if present.is_some_and(|(_, record)| record == new) {
-            return Decision::Answer(Ok(CommandDone::default()));
-        }
-        if present.map_or(Version::ABSENT, |(version, _)| version) != version {
-            let reason = "users or roles were changed at the same time";
-            return conflict(reason).into();
-        }
-        // A node that misses this change has no reason to distrust its copy.
-        if new.is_enabled && present.is_none_or(|(_, record)| !record.is_enabled) {
-            let members = self.map.members();
-            let silent = members.filter(|member| !(self.nodes)(member.number).is_heard);
-            let silent: Vec<_> = silent.map(|member| member.info.name.id.as_str()).collect();
-            if !silent.is_empty() {
-                let reason = format!(
-                    "all nodes must run when authentication is turned on: start or remove {}",
-                    join_names(&silent, "and")
-                );
-                return Decision::Wait(conflict(reason));
-            }
-        }
-        let value = RecordValue::Accounts(new.clone());
-        let updates = vec![RecordUpdate { key: RecordKey::Accounts, version, value }];
-        Decision::Write { updates, done: CommandDone::default() }
     }
 
     pub(super) fn member(&self, id: &NodeId) -> Result<&MapMember, CommandRefusal> {

@@ -4,13 +4,25 @@ use ringfort_placement::Replica;
 use ringfort_types::FeatureLevel;
 
 use super::decide::{Decision, Liveness, Situation, decide};
-use super::{Command, CommandRefusal, CommandRefusalKind, SettingsChange};
+use super::{Command, CommandRefusal, CommandRefusalKind, CommandRequest, SettingsChange};
+
+/// The feature level of the first version whose leader checks the tolerance of a zone's loss.
+const ZONE_CHECK: FeatureLevel = FeatureLevel(8);
 
 /// The refusal of a command while a node of an earlier version may lead the catalog, which would never answer it.
 pub(in super::super) fn refuse_for_earlier_leader(
     situation: &Situation<'_>,
-    command: &Command,
+    request: &CommandRequest,
 ) -> Option<CommandRefusal> {
+    let command = &request.command;
+    let holders = || situation.map.catalog().replicas().iter().map(|replica| replica.id.node());
+    // A leader of version 0.4.0 would give up the tolerance of a zone's loss without asking.
+    if situation.check_versions(ZONE_CHECK, holders()).is_some()
+        && let Decision::Answer(Err(refusal)) = decide(situation, request)
+        && refusal.kind == CommandRefusalKind::ZoneRisk
+    {
+        return Some(refusal);
+    }
     let needed = match command {
         Command::SetNode(_) | Command::Backups { .. } => Some(FeatureLevel::OPERATIONS),
         Command::Cordon { .. } => Some(FeatureLevel::CORDON),
@@ -20,8 +32,7 @@ pub(in super::super) fn refuse_for_earlier_leader(
         _ => None,
     };
     if let Some(needed) = needed {
-        let holders = situation.map.catalog().replicas().iter().map(|replica| replica.id.node());
-        return situation.check_versions(needed, holders);
+        return situation.check_versions(needed, holders());
     }
     // An earlier leader would skip the setting, and report success.
     if let Command::Set(SettingsChange { repair_after_ms: Some(after_ms), .. }) = command
@@ -49,7 +60,7 @@ pub(in super::super) fn refuse_for_earlier_leader(
     if has_level || !situation.map.catalog().replicas().iter().any(is_earlier) {
         return None;
     }
-    match decide(situation, command, false) {
+    match decide(situation, request) {
         Decision::Answer(Err(refusal)) if refusal.kind == CommandRefusalKind::Conflict => {
             Some(refusal)
         }

@@ -10,6 +10,7 @@
 //! harmless, because a command describes a state ("node b is draining") and not a change: executed twice, it finds
 //! nothing to do. The leader executes one command at a time, so each is decided with the results of all earlier ones.
 
+mod accounts;
 mod backups;
 mod cordon;
 mod decide;
@@ -22,6 +23,7 @@ mod sites;
 mod upgrade;
 mod wire;
 mod wording;
+mod zones;
 
 use ringfort_placement::{Capacity, ReplicationFactor, Zone};
 use ringfort_request::quota::Quotas;
@@ -121,6 +123,14 @@ pub struct CommandRequest {
     pub command: Command,
     /// Nothing changes; the answer says what would.
     pub dry_run: bool,
+    /// The command is executed even if the cluster then no longer survives the loss of a zone.
+    pub accepts_zone_risk: bool,
+}
+
+impl From<Command> for CommandRequest {
+    fn from(command: Command) -> Self {
+        Self { command, dry_run: false, accepts_zone_risk: false }
+    }
 }
 
 /// What a command did, or would do.
@@ -151,6 +161,8 @@ pub enum CommandRefusalKind {
     Invalid,
     /// The state of the cluster forbids the command.
     Conflict,
+    /// The cluster would no longer survive the loss of a zone, and the request has not accepted that.
+    ZoneRisk,
     /// The command cannot be executed now, but may succeed later.
     Unavailable,
 }

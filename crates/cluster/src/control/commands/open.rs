@@ -77,7 +77,7 @@ impl OpenCommands {
         while self.proposed.is_none()
             && let Some(open) = self.commands.front()
         {
-            let result = match decide(situation, &open.request.command, open.request.dry_run) {
+            let result = match decide(situation, &open.request) {
                 Decision::Answer(result) => result,
                 Decision::Write { done, .. } if open.request.dry_run => Ok(done),
                 Decision::Write { updates, done } => {

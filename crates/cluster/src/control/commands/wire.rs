@@ -59,7 +59,8 @@ pub fn put_command(id: CommandId, request: &CommandRequest, is_authorized: bool)
                 .map(|zones| pb::Zones { names: put_zones(zones) }),
         }),
     };
-    pb::Command { id: id.0, dry_run: request.dry_run, is_authorized, what: Some(what) }
+    let &CommandRequest { dry_run, accepts_zone_risk, .. } = request;
+    pb::Command { id: id.0, dry_run, accepts_zone_risk, is_authorized, what: Some(what) }
 }
 
 /// Decodes a command.
@@ -124,7 +125,8 @@ pub fn get_command(command: pb::Command) -> Result<(CommandId, CommandRequest), 
             })
         }
     };
-    Ok((CommandId(command.id), CommandRequest { command: decoded, dry_run: command.dry_run }))
+    let (dry_run, accepts_zone_risk) = (command.dry_run, command.accepts_zone_risk);
+    Ok((CommandId(command.id), CommandRequest { command: decoded, dry_run, accepts_zone_risk }))
 }
 
 /// Encodes the answer to a command.
@@ -139,11 +141,19 @@ pub fn put_answer(id: CommandId, result: &CommandResult) -> pb::CommandAnswer {
         Err(refusal) => {
             let kind = match refusal.kind {
                 CommandRefusalKind::Invalid => pb::CommandRefusal::Invalid,
-                CommandRefusalKind::Conflict => pb::CommandRefusal::Conflict,
+                CommandRefusalKind::Conflict | CommandRefusalKind::ZoneRisk => {
+                    pb::CommandRefusal::Conflict
+                }
                 CommandRefusalKind::Unavailable => pb::CommandRefusal::Unavailable,
             };
             let detail = refusal.reason.clone();
-            pb::CommandAnswer { detail, refusal: kind.into(), ..pb::CommandAnswer::default() }
+            let is_zone_risk = refusal.kind == CommandRefusalKind::ZoneRisk;
+            pb::CommandAnswer {
+                detail,
+                refusal: kind.into(),
+                is_zone_risk,
+                ..pb::CommandAnswer::default()
+            }
         }
     };
     pb::CommandAnswer { id: id.0, ..answer }
@@ -159,6 +169,7 @@ pub fn get_answer(answer: pb::CommandAnswer) -> Result<(CommandId, CommandResult
     let kind = match refusal {
         pb::CommandRefusal::None => None,
         pb::CommandRefusal::Invalid => Some(CommandRefusalKind::Invalid),
+        pb::CommandRefusal::Conflict if answer.is_zone_risk => Some(CommandRefusalKind::ZoneRisk),
         pb::CommandRefusal::Conflict => Some(CommandRefusalKind::Conflict),
         pb::CommandRefusal::Unavailable => Some(CommandRefusalKind::Unavailable),
     };

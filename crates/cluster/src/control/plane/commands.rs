@@ -26,7 +26,7 @@ impl ControlPlane {
         let nodes = &|number| peers.life(now, me, informed, number);
         let situation =
             Situation { catalog: &self.catalog, map: &self.map, nodes, stuck: &self.stuck.nodes };
-        let refused = refuse_for_earlier_leader(&situation, &request.command);
+        let refused = refuse_for_earlier_leader(&situation, &request);
         let added = match refused {
             Some(refusal) => Err(refusal),
             None => self.pending.add(now, id, request, deadline),

@@ -28,7 +28,7 @@ fn set_zone() -> Command {
 impl Members {
     fn command(&mut self, command: Command, dry_run: bool) -> CommandResult {
         let deadline = self.now + Duration::from_secs(10);
-        self.nodes[0].1.submit(self.now, CommandRequest { command, dry_run }, deadline);
+        self.nodes[0].1.submit(self.now, CommandRequest { dry_run, ..command.into() }, deadline);
         self.until("the command is answered", |all| !all.answers.is_empty());
         self.answers.remove(0)
     }
@@ -201,7 +201,7 @@ fn refusal_beside((version, level): (&str, FeatureLevel), command: Command) -> O
     }
     let state = control.upgrade(now);
     assert_eq!((state.held_by, state.waits_for), (vec![id(1)], vec![id(2)]));
-    control.submit(now, CommandRequest { command, dry_run: false }, now + Duration::from_secs(5));
+    control.submit(now, CommandRequest::from(command), now + Duration::from_secs(5));
     let refusal = std::iter::from_fn(|| control.poll_effect()).find_map(|effect| match effect {
         ControlEffect::CommandEnded { result, .. } => result.err(),
         _ => None,

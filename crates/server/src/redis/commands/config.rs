@@ -83,7 +83,7 @@ async fn set_events(host: &Host, client: &Client, letters: &[u8]) -> Result<Repl
         return Err(forbidden(client.description.borrow().user(), "config|set"));
     }
     let change = SettingsChange { keyspace_events: Some(events.0), ..SettingsChange::default() };
-    let request = CommandRequest { command: Command::Set(change), dry_run: false };
+    let request = CommandRequest::from(Command::Set(change));
     let attempt =
         Attempt::begin(client.login.actor(), format!("Redis CONFIG SET {EVENTS} {events}"));
     attempt.end(execute_visibly(host, &context, request).await).map(|_| Reply::OK).map_err(failed)

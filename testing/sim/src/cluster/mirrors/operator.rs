@@ -16,7 +16,7 @@ pub(super) async fn command(
     dry_run: bool,
 ) -> Result<Status, Refusal> {
     let command =
-        Command { action, peer: vec![(1 - site).to_string()], accept_loss: true, drill: false };
+        Command { accept_loss: true, ..Command::new(action, vec![(1 - site).to_string()]) };
     ringfort_mirror::command(&Site::new(world, site), &command, dry_run).await
 }
 

@@ -1,5 +1,7 @@
 //! `ringfort cluster` against a cluster of one node, and one that grows and shrinks.
 
+mod zones;
+
 use std::time::Duration;
 
 use ringfort_testkit::command_line::Target;

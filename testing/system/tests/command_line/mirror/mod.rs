@@ -214,6 +214,7 @@ fn a_further_mirror_does_not_take_over_in_a_switchover() {
     let further = Shell::new(home.path(), north.ports());
     further.ok(&format!("mirror start --from {}", url(east.ports()[0])));
     further.becomes("following");
+    Shell::new(home.path(), east.ports()).ok("mirror stop");
     let pair = Pair::start(home.path(), &east, &west);
     pair.east.ok("mirror switchover --yes");
     further.becomes("broken");

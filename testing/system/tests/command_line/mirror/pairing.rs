@@ -20,7 +20,11 @@ fn a_drill_leaves_the_pair_as_it_was_and_a_promotion_fences_over_a_one_way_link(
         assert_eq!(drill.ok(&format!("mirror {command} -o json")).json()["drill"], true);
     }
     let unmarked = format!("mirror start --from {}", url(east.ports()[0]));
-    drill.run(&unmarked).exits(2).says("The drill ends").says("confirm with --yes");
+    drill
+        .run(&format!("{unmarked} --replace-mirror"))
+        .exits(2)
+        .says("The drill ends")
+        .says("confirm with --yes");
     drill.becomes("following");
     drill.run("mirror switchover --yes").exits(3).says("for a drill");
     drill.ok("mirror promote --accept-loss").says("keeps serving");
@@ -53,7 +57,30 @@ fn both_doctors_report_a_displaced_mirror_until_it_is_paired_again() {
     let (home, east, west, third) = (tempfile::tempdir().unwrap(), single(), single(), single());
     let (pair, second) =
         (Pair::start(home.path(), &east, &west), Shell::new(home.path(), third.ports()));
-    second.ok(&format!("mirror start --from {}", url(east.ports()[0]))).says("displaces");
+    let start = format!("mirror start --from {}", url(east.ports()[0]));
+    let paired = pair.east.mirror()["peer"].clone();
+    for flag in ["--yes", "--dry-run"] {
+        second.run(&format!("{start} {flag}")).exits(3).says("--replace-mirror").says("--drill");
+    }
+    let backwards = format!("mirror start --yes --from {}", url(third.ports()[0]));
+    pair.east.run(&backwards).exits(3).says("would give up that mirror");
+    assert_eq!(
+        (&pair.east.mirror()["peer"], &second.mirror()["role"]),
+        (&paired, &json!("primary"))
+    );
+    second.ok(&format!("{start} --replace-mirror")).says("displaces");
+    second.becomes("following");
+    for command in ["mirror start --yes", "mirror switchover --yes"] {
+        pair.west.run(command).exits(3).says("--replace-mirror");
+    }
+    let refused = pair.east.post("/v1/mirror", &json!({ "action": "pair", "peer": paired }));
+    assert_eq!(refused.json()["cause"], "needs_confirmation");
+    pair.west.ok("mirror stop");
+    pair.west.ok("mirror resync --yes");
+    pair.west.becomes("following");
+    assert_eq!(pair.east.mirror()["peer"], json!([url(third.ports()[0])]));
+    pair.west.ok("mirror start --replace-mirror");
+    second.ok("mirror start --replace-mirror");
     pair.east.ok("mirror stop");
     for (site, words) in [(&pair.east, "was displaced"), (&pair.west, "is not paired")] {
         warns(site, words);
@@ -65,9 +92,8 @@ fn both_doctors_report_a_displaced_mirror_until_it_is_paired_again() {
     for site in [&pair.east, &pair.west, &second] {
         until("the end of the warning", || site.mirror()["problem"].is_null());
     }
-    second
-        .ok(&format!("mirror start --yes --from {}", url(east.ports()[0])))
-        .says("The drill ends");
+    second.run(&format!("{start} --yes")).exits(3).says("--replace-mirror");
+    second.ok(&format!("{start} --yes --replace-mirror")).says("The drill ends");
     warns(&pair.west, "is not paired");
 }
 

@@ -259,7 +259,8 @@ fn a_primary_accepts_a_new_cluster_at_the_address_of_its_mirror_only_if_that_fol
     west.start_node(0).unwrap();
     warns(&pair.east, "another cluster answers");
     pair.east.run("mirror switchover --yes").exits(3).says("not a mirror of this one");
-    let start = json!({ "action": "start", "peer": [url(east.ports()[0])] });
+    let start =
+        json!({ "action": "start", "peer": [url(east.ports()[0])], "replace_mirror": true });
     until("the start", || pair.west.post("/v1/mirror", &start).status == 200);
     until("the end of the warning", || pair.east.mirror()["problem"].is_null());
     pair.west.becomes("following");

@@ -92,6 +92,10 @@ fn a_mirror_of_a_replaced_source_keeps_its_data() {
     }
     pair.west.ok("mirror promote --accept-loss");
     assert_eq!(pair.west.ok("kv get only").text(), "copy");
+    let start = format!("mirror start --from {}", url(west.ports()[0]));
+    pair.east.run(&start).exits(3).says("also if it is lost");
+    pair.east.ok(&format!("{start} --replace-mirror"));
+    until("the copy", || pair.east.stale("only").status == 200);
 }
 
 /// Continues a cluster with one node.
@@ -234,7 +238,9 @@ fn a_mirror_never_goes_on_with_a_source_that_was_set_back() {
 #[test]
 fn a_switchover_goes_to_the_mirror_that_was_asked_and_another_one_can_follow_that() {
     let (home, east, west, north) = (tempfile::tempdir().unwrap(), single(), single(), single());
-    let [first, second] = [&west, &north].map(|mirror| Pair::start(home.path(), &east, mirror));
+    let first = Pair::start(home.path(), &east, &west);
+    first.east.ok("mirror stop");
+    let second = Pair::start(home.path(), &east, &north);
     second.west.ok("mirror stop");
     second.west.ok("mirror start");
     assert_eq!(
@@ -242,6 +248,8 @@ fn a_switchover_goes_to_the_mirror_that_was_asked_and_another_one_can_follow_tha
         second.to_west.url(),
         "the advertised address stays"
     );
+    first.west.run("mirror switchover --yes").exits(3).says("paired with another mirror");
+    first.west.ok("mirror start --replace-mirror");
     first.west.ok("mirror switchover --yes");
     first.west.ok("kv put k v");
     second.west.becomes("broken");

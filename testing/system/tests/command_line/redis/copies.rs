@@ -190,10 +190,19 @@ fn a_mirror_has_whole_collections_after_a_switchover_and_after_a_promotion() {
     assert!((steps..written).contains(&east.audit()));
     pair.mend();
     pair.west.becomes("fenced");
-    pair.west.ok("backup create old.rfb");
-    pair.east.ok("backup restore old.rfb --prefix {redis3} --into {redis9}");
+    let rejoin = "mirror rejoin --save-lost lost.jsonl";
+    pair.west
+        .run(&format!("{rejoin} --backup missing/old.rfb"))
+        .exits(3)
+        .says("nothing was deleted");
+    assert_eq!(pair.west.http().get("/v1/mirror").unwrap().json()["state"], "fenced");
+    pair.west.ok(rejoin).says("backup restore lost.jsonl.rfb");
+    pair.east.ok("backup restore lost.jsonl.rfb --prefix {redis3} --into {redis9}");
     assert_eq!(Database { number: 9, ..east }.audit(), written);
-    pair.west.ok("mirror rejoin --save-lost lost.jsonl").says("large Redis collections");
+    for name in ["lost.jsonl", "lost.jsonl.rfb"] {
+        let metadata = home.path().join(name).metadata().unwrap();
+        assert_eq!(std::os::unix::fs::MetadataExt::mode(&metadata) & 0o777, 0o600, "{name}");
+    }
     let lost = std::fs::read_to_string(home.path().join("lost.jsonl")).unwrap();
     let ops = Vec::from_iter(lost.lines().map(|it| it.parse::<Value>().unwrap()["op"].take()));
     assert!(ops.iter().all(|op| op == "redis_collection" || op == "redis_page"), "{ops:?}");

@@ -147,3 +147,43 @@ fn a_first_node_that_lost_its_disk_stops_and_can_carry_on_or_rejoin() -> Result<
     cluster.start_node(0)?;
     await_value(cluster.node(0), "order", "paid")
 }
+
+#[test]
+fn a_first_node_without_an_id_that_lost_its_disk_stops_and_is_told_whom_to_replace() -> Result<()> {
+    let mut cluster = Cluster::prepare_growing(3, 3, |node, options| match node {
+        0 => options.for_failover().unset("node.id"),
+        _ => options.for_failover(),
+    })?;
+    (0..3).try_for_each(|node| cluster.start_node(node))?;
+    let former = wait_until("three copies", TIMEOUT, || {
+        let view = cluster.node(0).client().get("/v1/cluster")?.json();
+        let nodes = view["nodes"].as_array().context("nodes")?;
+        let is_placed = nodes.len() == 3
+            && nodes.iter().all(|node| node["state"] == "active")
+            && view["tasks"].as_array().is_some_and(Vec::is_empty);
+        Ok(view["answered_by"].as_str().filter(|_| is_placed).map(str::to_owned))
+    })?;
+    put(cluster.node(0), "order", "paid")?;
+    cluster.kill_all()?;
+    let data_dir = cluster.node(0).data_dir().to_owned();
+    std::fs::remove_dir_all(&data_dir)?;
+    cluster.start_node(0)?;
+    // The evidence outlasts a restart of the emptied node.
+    cluster.kill(0)?;
+    cluster.start_node(0)?;
+    (1..3).try_for_each(|node| cluster.spawn(node))?;
+    ensure!(cluster.node_mut(0).wait()?.code() == Some(3));
+    cluster.stopped(0);
+    is_refused(cluster.node_mut(0), &["second cluster", &format!("`--replace {former}`")])?;
+
+    std::fs::rename(&data_dir, cluster.node(0).home().join("away"))?;
+    let seeds = format!("127.0.0.1:{}", cluster.node(1).peer_port());
+    cluster.node_mut(0).set_options(|options| {
+        options
+            .set("cluster.seeds", &seeds)
+            .set("cluster.bootstrap_expect", "0")
+            .set("cluster.replace", &former)
+    });
+    cluster.start_node(0)?;
+    await_value(cluster.node(0), "order", "paid")
+}

@@ -66,6 +66,7 @@ fn a_node_of_another_cluster_at_a_peers_address_is_not_taken_for_the_peer() -> R
         await_said(cluster.node(node), &["n2", "wrong_cluster", cluster_id.trim_matches('"')])?;
     }
     serves(&cluster, &[0, 1])?;
+    await_said(&foreign, &["expects its member n2", "remove or replace n2"])?;
     ensure!(is_ready(&foreign), "a node with another id has stopped");
     foreign.kill()?;
     cluster.start_all()?;

@@ -176,27 +176,34 @@ pub(super) const WHERE_IS: RouteInfo = get(
 pub(super) const DIAGNOSTICS: RouteInfo =
     get("/v1/diagnostics", FOR_CLUSTER, &[("GET", &["node", "full"]), ("HEAD", &["node", "full"])]);
 
+/// The parameters of a change that can give up the tolerance of a zone's loss.
+const CHANGE: &[&str] = &["dry_run", "accept_zone_risk"];
+
 pub(super) const NODE: RouteInfo = RouteInfo {
     path: "/v1/cluster/nodes/{id}",
     permission: FOR_CLUSTER,
     allow: "PATCH, DELETE",
-    methods: &[("PATCH", &["dry_run"]), ("DELETE", &["dry_run"])],
+    methods: &[("PATCH", CHANGE), ("DELETE", CHANGE)],
 };
 
 pub(super) const DRAIN: RouteInfo = RouteInfo {
     path: "/v1/cluster/nodes/{id}/drain",
     permission: FOR_CLUSTER,
     allow: "POST, DELETE",
-    methods: &[("POST", &["dry_run"]), ("DELETE", &["dry_run"])],
+    methods: &[("POST", CHANGE), ("DELETE", &["dry_run"])],
 };
 
-pub(super) const CORDON: RouteInfo = RouteInfo { path: "/v1/cluster/nodes/{id}/cordon", ..DRAIN };
+pub(super) const CORDON: RouteInfo = RouteInfo {
+    path: "/v1/cluster/nodes/{id}/cordon",
+    methods: &[("POST", &["dry_run"]), ("DELETE", &["dry_run"])],
+    ..DRAIN
+};
 
 pub(super) const SETTINGS: RouteInfo = RouteInfo {
     path: "/v1/cluster/settings",
     permission: FOR_CLUSTER,
     allow: "GET, HEAD, PATCH",
-    methods: &[("GET", &[]), ("HEAD", &[]), ("PATCH", &["dry_run"])],
+    methods: &[("GET", &[]), ("HEAD", &[]), ("PATCH", CHANGE)],
 };
 
 pub(super) const FINISH_UPGRADE: RouteInfo = RouteInfo {

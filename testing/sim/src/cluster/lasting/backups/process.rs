@@ -82,11 +82,7 @@ impl Process {
         let has_commands = !commands.is_empty();
         for command in commands {
             // The operator ignores the answer to this number. The record shows the result.
-            process.handle_command(
-                u64::MAX,
-                CommandRequest { command, dry_run: false },
-                now + CALL_TIME,
-            );
+            process.handle_command(u64::MAX, CommandRequest::from(command), now + CALL_TIME);
         }
         if has_commands {
             run.plan_turns(node);

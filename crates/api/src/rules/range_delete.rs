@@ -4,6 +4,7 @@ use bytes::Bytes;
 use ringfort_request::redis::keys::{self, INTERNAL, NAMES, PAGES};
 use ringfort_request::{Code, DeleteRange, Identity, Refusal, end_of_prefix, successor};
 use ringfort_types::Key;
+use ringfort_types::limits::KEY_BYTES_MAX;
 
 use super::listing::bound;
 
@@ -17,8 +18,8 @@ pub(crate) struct Asked {
     pub(crate) end: Option<Bytes>,
     pub(crate) all: bool,
     pub(crate) dry_run: bool,
-    /// The request has the form in which a router passes on a range that it has checked (`docs/formats/gateway.md`). Its `start` may be
-    /// the position of a cursor.
+    /// The request has the form in which a router passes on a range (`docs/formats/gateway.md`). Its `start` may be the position of a
+    /// cursor.
     pub(crate) is_forwarded: bool,
 }
 
@@ -38,7 +39,10 @@ impl Asked {
             _ => {
                 let (prefix, start) = (bound(prefix, "prefix")?, bound(start, "start")?);
                 let end = end.map(|end| bound(end, "end")).transpose()?;
-                check_pages(&prefix, if is_forwarded { &[] } else { &start[..] }, end.as_deref())?;
+                // A cursor's position is the successor of a key. The earlier parts have deleted the keys before it.
+                let is_resumed =
+                    is_forwarded && (start.ends_with(&[0]) || start.len() == KEY_BYTES_MAX);
+                check_pages(&prefix, if is_resumed { &[] } else { &start[..] }, end.as_deref())?;
                 return Ok(DeleteRange {
                     prefix,
                     start,
@@ -136,6 +140,20 @@ mod tests {
             let checked =
                 delete(prefix.as_bytes(), start.as_bytes(), end.map(str::as_bytes), false);
             assert_eq!(checked.is_ok(), is_allowed, "{prefix} {start} {end:?}");
+        }
+    }
+
+    #[test]
+    fn a_forwarded_range_may_begin_inside_a_redis_database_only_at_a_cursor() {
+        let forward = |start| {
+            let (prefix, end) = ("{redis3}".into(), None);
+            Asked { prefix, start, end, all: false, dry_run: false, is_forwarded: true }
+                .check(Identity::None)
+        };
+        assert!(forward("{redis3}/m".into()).is_err());
+        for length in [10, KEY_BYTES_MAX] {
+            let last = Key::new(format!("{:m<length$}", "{redis3}/")).unwrap();
+            assert!(forward(successor(&last).unwrap()).is_ok());
         }
     }
 

@@ -108,6 +108,21 @@ impl<B: Keys> Consumer<'_, B> {
         &self,
         group: Bytes,
         claim: Claim,
+        may_create: bool,
+    ) -> Result<Claimed, Refusal> {
+        self.wait_and_claim(group, claim, may_create).await.map_err(|refusal| {
+            // The shard's leader may learn of a finished upgrade before this node does. A conflict would end the consumer.
+            if refusal.has_cause(&Cause::NeedsUpgrade) {
+                return Refusal::not_applied(Code::Unavailable, refusal.detail);
+            }
+            refusal
+        })
+    }
+
+    async fn wait_and_claim(
+        &self,
+        group: Bytes,
+        claim: Claim,
         mut may_create: bool,
     ) -> Result<Claimed, Refusal> {
         self.access.caller()?.check(Verb::Write, self.name.as_bytes())?;

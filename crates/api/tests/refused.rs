@@ -1,9 +1,10 @@
 //! What bad input gets: a table, line by line what the contract says. Nothing of it may reach the backend.
 
 use ringfort_api::{Hosts, HttpOptions, Surface};
-use ringfort_request::Limits;
+use ringfort_request::{Cause, Limits, Refusal};
 
 use crate::client::{House, run};
+use crate::fake::Mood;
 
 /// Method, target, headers, body; status, code, outcome, and a part of the detail.
 type Line = (
@@ -302,6 +303,9 @@ fn without_authentication_a_browser_needs_a_known_name() {
         for (headers, status) in [
             (CHROME, 421),
             ("Origin: http://db.example:7400", 421),
+            ("Origin: null", 421),
+            // A router passes on the origin of its dashboard.
+            ("Origin: http://localhost:7500", 200),
             ("Sec-Fetch-Site: same-origin", 421),
             (&format!("User-Agent: curl/8\r\n{COMMON}"), 421),
             (&format!("User-Agent: node\r\nSec-Fetch-Mode: cors\r\n{COMMON}"), 200),
@@ -316,6 +320,16 @@ fn without_authentication_a_browser_needs_a_known_name() {
         assert!(refused.detail().contains(remedy), "{refused:?}");
         assert_eq!(house.post("/v1/auth/enable", r#"{"password":"r"}"#).await.status, 200);
         assert_eq!(ask("db.example:7400", CHROME).await.status, 200);
+    });
+}
+
+#[test]
+fn a_claim_may_be_repeated_at_a_node_that_has_not_seen_the_feature_level() {
+    run(async {
+        let house = House::new();
+        *house.fake.mood.borrow_mut() = Mood::Refuse(Refusal::of(Cause::NeedsUpgrade));
+        let refused = house.post("/v1/streams/s/groups/g/claim?create=false", "").await;
+        assert_eq!((refused.status, refused.outcome().as_str()), (503, NO), "{refused:?}");
     });
 }
 

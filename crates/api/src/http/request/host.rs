@@ -39,22 +39,25 @@ pub(crate) fn check(
         [line.map(HeaderValue::as_bytes), authority.map(str::as_bytes)].into_iter().flatten();
     let refusal = match &options.hosts {
         Hosts::Loopback(names) => named.find(|host| !allowed(host, names)).map(misdirected),
-        Hosts::Network(names) if is_foreign_page(&parts.headers, &options.allowed_origins) => named
+        Hosts::Network(names) => named
+            .filter(|host| is_page_of(host, &parts.headers))
             .find(|host| !allowed(host, names) && !is_trusted(host, &options.allowed_origins))
             .and_then(|host| refuse_page(host, backend)),
-        Hosts::Network(_) => None,
     };
     refusal.map_or(Ok(()), Err)
 }
 
-/// Whether a browser has sent the request, for another page than those of the allowed origins.
+/// Whether a browser may have sent the request for a page of this host. A page of another host is subject to CORS under every name, and
+/// a router passes on its `Origin` under the name that it uses for the node.
 ///
 /// Over plain HTTP, a page's GET of its own origin has neither `Origin` nor `Sec-Fetch-*`, and Firefox lets the page replace
 /// `User-Agent`. But a page can neither remove `Accept-Language`, nor change `Accept-Encoding`, nor add `Sec-Fetch-Mode`. The `fetch` of
 /// Node.js sends that last header, and Deno sends other encodings.
-fn is_foreign_page(headers: &HeaderMap, origins: &[String]) -> bool {
+fn is_page_of(host: &[u8], headers: &HeaderMap) -> bool {
     if let Some(origin) = headers.get(header::ORIGIN) {
-        return !origins.iter().any(|allowed| allowed == origin);
+        let names = origin.to_str().ok().and_then(host_of_origin).zip(name_of(host));
+        // A page can hide its origin as `null`.
+        return names.is_none_or(|(page, name)| page.eq_ignore_ascii_case(name));
     }
     let text = |name: header::HeaderName| {
         headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
@@ -73,8 +76,8 @@ fn is_foreign_page(headers: &HeaderMap, origins: &[String]) -> bool {
 
 /// Whether a host is an IP address, which no name server can redirect, or belongs to an allowed origin.
 fn is_trusted(host: &[u8], origins: &[String]) -> bool {
-    let Some(name) = std::str::from_utf8(host).ok().and_then(without_port) else { return false };
-    let mut known = origins.iter().filter_map(|origin| without_port(origin.split_once("://")?.1));
+    let Some(name) = name_of(host) else { return false };
+    let mut known = origins.iter().filter_map(|origin| host_of_origin(origin));
     name.parse::<Ipv4Addr>().is_ok()
         || name.trim_matches(['[', ']']).parse::<Ipv6Addr>().is_ok()
         || known.any(|known| known.eq_ignore_ascii_case(name))
@@ -133,16 +136,19 @@ fn allowed(host: &[u8], names: &[String]) -> bool {
     {
         return true;
     }
-    let Ok(host) = std::str::from_utf8(host) else {
-        return false;
-    };
-    let Some(name) = without_port(host) else {
-        return false;
-    };
+    let Some(name) = name_of(host) else { return false };
     name.eq_ignore_ascii_case("localhost")
         || name == "[::1]"
         || name.parse::<Ipv4Addr>().is_ok_and(|address| address.is_loopback())
         || names.iter().any(|known| known.eq_ignore_ascii_case(name))
+}
+
+fn name_of(host: &[u8]) -> Option<&str> {
+    without_port(std::str::from_utf8(host).ok()?)
+}
+
+fn host_of_origin(origin: &str) -> Option<&str> {
+    without_port(origin.split_once("://")?.1)
 }
 
 /// The host without its port; `None` where what follows the host is no port.

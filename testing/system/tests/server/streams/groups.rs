@@ -36,7 +36,7 @@ fn a_patch_keeps_the_other_settings_also_while_an_upgrade_is_held() -> Result<()
     }
     let claim = |query| held.client().call("POST", &format!("{GROUP}/claim{query}"));
     assert_eq!(claim("")?.json(), json!({"items": []}));
-    assert_eq!(claim("?create=false")?.json()["cause"], "needs_upgrade");
+    assert_eq!(claim("?create=false")?.status, 503);
     Ok(())
 }
 

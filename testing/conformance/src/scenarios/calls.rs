@@ -9,7 +9,7 @@ use super::watches::{interrupt, lose_history, next};
 use crate::language::Language;
 use crate::scene::{Client, Scene, TIMEOUT, column, increment, url, verdict};
 
-/// The released error type of Rust cannot gain a field, so only its message has the key.
+/// In Rust, only the message of an error has the key.
 #[track_caller]
 fn assert_names(scene: &Scene<'_>, error: &Value, key: &str) {
     let is_named = match scene.language {

@@ -288,7 +288,9 @@ fn refusals(path: &str, method: &str) -> Vec<Code> {
             codes.push(Code::SessionExpired);
         }
     }
-    if matches!(path, "/v1/expire/{key}" | "/v1/batch" | "/v1/txn") {
+    if matches!(path, "/v1/expire/{key}" | "/v1/batch" | "/v1/txn")
+        || (path, method) == ("/v1/kv/{key}", "PUT")
+    {
         codes.push(Code::KeyNotFound);
     }
     match path {

@@ -18,7 +18,8 @@ use ringfort_request::{Code, Condition, Consistency, Get, Identity, Operation, W
 use ringfort_sim_disk::SimDisk;
 use ringfort_sim_node::{SimNode, SimNodeOptions};
 use ringfort_types::{
-    BootId, Epoch, GroupId, Key, Monotonic, NamespaceId, NodeNumber, ShardId, shard_of_token,
+    BootId, Epoch, FeatureLevel, GroupId, Key, Monotonic, NamespaceId, NodeNumber, ShardId,
+    shard_of_token,
 };
 
 use crate::control::{SHARDS, formation};
@@ -56,7 +57,17 @@ impl Members {
         raft: Settings,
         prepare: impl Fn(&mut SimNodeOptions, &mut ControlPlane),
     ) -> Self {
-        let record = formation(nodes);
+        Self::formed_at(FeatureLevel::FIRST, nodes, raft, prepare)
+    }
+
+    fn formed_at(
+        level: FeatureLevel,
+        nodes: u16,
+        raft: Settings,
+        prepare: impl Fn(&mut SimNodeOptions, &mut ControlPlane),
+    ) -> Self {
+        let mut record = formation(nodes);
+        record.settings.feature_level = level;
         let now = Monotonic(1_000_000_000);
         let start = |number: u16| {
             let node = NodeNumber(number);

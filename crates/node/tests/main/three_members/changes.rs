@@ -61,6 +61,17 @@ fn held(nodes: u16, is_new: bool) -> Members {
     members
 }
 
+/// A cluster of version 0.3.0 whose upgrade is held.
+fn held_at_level_6(nodes: u16) -> Members {
+    let level = FeatureLevel(6);
+    let mut members = Members::formed_at(level, nodes, Settings::default(), |options, control| {
+        options.levels.active = level;
+        control.hold_upgrade(false);
+    });
+    members.pass_seconds(15);
+    members
+}
+
 #[test]
 fn the_previous_release_reads_all_that_is_written_until_the_upgrade_is_finished() {
     let mut members = held(3, true);
@@ -91,7 +102,7 @@ fn the_previous_release_reads_all_that_is_written_until_the_upgrade_is_finished(
 
 #[test]
 fn keyspace_events_need_their_level() {
-    let mut members = held(2, false);
+    let mut members = held_at_level_6(2);
     let events = SettingsChange { keyspace_events: Some(0xff), ..SettingsChange::default() };
     let reason = members.command(Command::Set(events), false).unwrap_err().reason;
     assert!(reason.contains("cluster upgrade finish"), "{reason}");
@@ -99,7 +110,7 @@ fn keyspace_events_need_their_level() {
 
 #[test]
 fn quotas_need_their_level_and_a_late_repetition_revives_no_removed_quota() {
-    let mut members = held(2, false);
+    let mut members = held_at_level_6(2);
     let quota = Quota { name: "a".into(), prefix: "a/".into(), ..Quota::default() };
     let set = Command::Quotas(Quotas::default().changed(&QuotaChange::Set(quota)).unwrap());
     let reason = members.command(set.clone(), false).unwrap_err().reason;
@@ -118,7 +129,7 @@ fn quotas_need_their_level_and_a_late_repetition_revives_no_removed_quota() {
 
 #[test]
 fn a_cordon_needs_its_level_and_outlasts_other_changes_of_its_node() {
-    let mut members = held(3, false);
+    let mut members = held_at_level_6(3);
     let cordon = |is_cordoned| Command::Cordon { node: id(2), is_cordoned };
     let reason = members.command(cordon(true), false).unwrap_err().reason;
     assert!(reason.contains("needs feature level 7"), "{reason}");

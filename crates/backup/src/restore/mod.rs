@@ -180,20 +180,23 @@ pub async fn prepare(restore: Restore<'_>) -> Result<Prepared<'_>, Error> {
 }
 
 /// Refuses to replace keys with the newest point of a source if the cluster has reported a newer point, which is in another place.
-/// A point that the user has chosen is never refused, and neither is a backup of another cluster.
+/// A point that the user has chosen is never refused, and neither is the backup of another cluster that the user has named.
 fn refuse_outdated(
     restore: &Restore<'_>,
     point: &Verified,
     cluster: &Description,
 ) -> Result<(), Error> {
-    let Choice { at_ms, point: named, .. } = &restore.choice;
-    let is_chosen = at_ms.is_some() || named.is_some() || restore.source.file.is_some();
+    let Choice { at_ms, point: named, cluster: named_cluster } = &restore.choice;
+    let is_foreign = point.cluster_id != cluster.origin.cluster_id;
+    let is_chosen = is_foreign && named_cluster.is_some()
+        || at_ms.is_some()
+        || named.is_some()
+        || restore.source.file.is_some();
     let (name, newest_ms) = (&cluster.last_backup, cluster.last_backup_unix_ms);
     // The cluster dates a backup by its own clock, so the same point can have two times.
     let doubt_ms = if *name == point.name { point.uncertainty.later_ms } else { 0 };
     if !restore.replaces
         || is_chosen
-        || point.cluster_id != cluster.origin.cluster_id
         || newest_ms <= point.unix_ms.saturating_add(doubt_ms.saturating_mul(2))
     {
         return Ok(());

@@ -83,7 +83,7 @@ impl AccessArguments {
             Err(_) if !endpoint_flags.is_empty() => Bound::default(),
             url => url?,
         };
-        let (wanted, origin) = wanted(endpoint_flags, &url, &profile)?;
+        let (wanted, origin) = wanted(endpoint_flags, &url, &profile, self.profile.is_some())?;
         let merge = |url: &Source, profile: &Source| {
             self.flags.clone().over(url.clone()).over(variables.clone()).over(profile.clone())
         };
@@ -139,6 +139,7 @@ fn wanted(
     flags: &[String],
     url: &Bound,
     profile: &Bound,
+    has_profile_flag: bool,
 ) -> Result<(Vec<Endpoint>, String), Failure> {
     if !flags.is_empty() {
         return Ok((parse(flags, "--endpoint")?, "--endpoint".to_owned()));
@@ -146,6 +147,9 @@ fn wanted(
     let variable = parse(&environment::endpoints()?.unwrap_or_default(), environment::ENDPOINT)?;
     url.agree(environment::ENDPOINT, &variable)?;
     url.agree(&profile.name, &profile.endpoints)?;
+    if has_profile_flag {
+        profile.agree(environment::ENDPOINT, &variable)?;
+    }
     let sources = [
         (&url.endpoints, &*url.name),
         (&variable, environment::ENDPOINT),

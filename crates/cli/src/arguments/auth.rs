@@ -128,7 +128,7 @@ pub(crate) struct UserArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct RoleArguments {
-    /// Allow reading and listing the keys with this prefix ('' for all keys); repeatable
+    /// Allow reading and listing the keys with this prefix; repeatable
     #[arg(long, value_name = "PREFIX")]
     pub(crate) read: Vec<OsString>,
     /// Allow writing and deleting the keys with this prefix; repeatable
@@ -137,6 +137,9 @@ pub(crate) struct RoleArguments {
     /// Allow reading and writing the keys with this prefix; repeatable
     #[arg(long, value_name = "PREFIX")]
     pub(crate) read_write: Vec<OsString>,
+    /// Accept an empty prefix, as in --read '', which stands for all keys
+    #[arg(long)]
+    pub(crate) all_keys: bool,
     /// Allow a verb that does not concern keys; repeatable
     #[arg(long, value_name = "VERB", value_delimiter = ',', value_parser = ["cluster", "auth", "backup", "metrics"])]
     pub(crate) allow: Vec<String>,

@@ -112,6 +112,11 @@ fn grants(arguments: &RoleArguments) -> Result<Vec<Grant>, Failure> {
         (&arguments.read_write, &["read", "write"]),
     ] {
         for prefix in prefixes {
+            if prefix.is_empty() && !arguments.all_keys {
+                return Err(Failure::usage(
+                    "a prefix is empty, so the role would cover all keys. Give a prefix, or add --all-keys",
+                ));
+            }
             grants.push(Grant::on_prefix(prefix.as_bytes().to_vec(), verbs.iter().copied()));
         }
     }

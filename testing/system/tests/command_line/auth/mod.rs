@@ -53,7 +53,7 @@ fn a_change_sends_only_what_was_given_and_names_unreachable_nodes() {
         ("user add jwt:new", json!({})),
         ("user set a --no-roles --token-file /dev/stdin", json!({"roles": []})),
         ("user set a --no-password", json!({"password": null})),
-        ("role set r --read= --allow auth,metrics", json!({"grants": grants})),
+        ("role set r --read= --all-keys --allow auth,metrics", json!({"grants": grants})),
         ("role set r --allow auth --replace", json!({"grants": [{"allow": ["auth"]}]})),
         (
             "role set r --allow auth --keep-others",

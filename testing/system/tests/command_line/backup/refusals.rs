@@ -259,4 +259,10 @@ fn an_older_backup_replaces_keys_only_if_it_is_chosen() {
     for chosen in [format!("old/ --point {old}"), format!("old/{old}.rfb"), "old/ --at 0s".into()] {
         restore(&chosen).exits(0);
     }
+    let other = single();
+    let shell = Shell::new(home.path(), other.ports());
+    shell.ok("kv put k/1 own");
+    shell.ok("backup create own/");
+    shell.run("backup restore new/ --replace --yes").exits(2).says(&format!("--point {new}"));
+    shell.ok(&format!("backup restore new/ --replace --yes --point {new}"));
 }

@@ -145,6 +145,14 @@ fn a_url_and_another_source_must_agree() {
 }
 
 #[test]
+fn a_variable_does_not_override_the_profile_that_a_flag_names() {
+    let (own, other) = (mirror(), mirror());
+    let (home, variables) = (home_for(&own), [("RINGFORT_ENDPOINT", &*other)]);
+    let both = format!("the profile p names {own}, but RINGFORT_ENDPOINT names {other}");
+    run(home.path(), "kv del --prefix a --yes --profile p", &variables).exits(2).says(&both);
+}
+
+#[test]
 fn a_destructive_command_names_its_cluster() {
     let endpoint = scripted(|_| unauthenticated());
     let (home, url) = (home_for(&endpoint), with_login(&endpoint));

@@ -18,7 +18,8 @@ fn secured(home: &Path) -> Cluster {
     });
     Shell::new(home, nodes.ports()).ok("auth enable --password-file password");
     let root = shell(home, &nodes, "root");
-    root.ok("auth role add app --read-write= --allow backup --allow metrics");
+    root.run("auth role add app --read-write=").exits(2).says("--all-keys");
+    root.ok("auth role add app --all-keys --read-write= --allow backup --allow metrics");
     root.ok("auth user add app --role app --new-password-file password");
     nodes
 }
@@ -53,7 +54,7 @@ fn a_narrowed_role_ends_waiting_requests_and_hides_remembered_answers() {
     assert_eq!(increments(), [200; 2]);
     let waiting = Waiting::start(&client);
 
-    root.ok("auth role set app --replace --write=");
+    root.ok("auth role set app --replace --all-keys --write=");
     for line in ["kv put idle secret", "publish idle secret", "stream add idle secret"] {
         root.ok(line);
     }

@@ -26,11 +26,7 @@ func (e *BatchError) Error() string {
 			failed++
 		}
 	}
-	text := fmt.Sprintf("%v; %d of the batch's %d operations failed", e.Err.withOutcome(false, false), failed, len(e.Results))
-	if e.Err.Outcome == Unknown {
-		text += ", and some writes may have happened: see the results"
-	}
-	return text
+	return fmt.Sprintf("%v; %d of the batch's %d operations failed: see the results", e.Err, failed, len(e.Results))
 }
 
 // Unwrap returns Err, so that [errors.Is] and [errors.As] work as with every other call.
@@ -90,7 +86,7 @@ func batchError(ops []Op, results []Result) error {
 	if first == nil {
 		return nil
 	}
-	return &BatchError{Results: results, Err: first.withOutcome(true, mayHaveWritten)}
+	return &BatchError{Results: results, Err: first.amongWrites(mayHaveWritten)}
 }
 
 // needsOrder reports whether a key is written and named twice.

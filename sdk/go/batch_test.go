@@ -85,3 +85,22 @@ func TestMissingValuesAndConditionsAreRefusedBeforeAnythingIsSent(t *testing.T) 
 		}
 	}
 }
+
+func TestTheMessageDoesNotDoubtARefusedWrite(t *testing.T) {
+	client, next := scripted(t)
+	for _, call := range []func() error{
+		func() error {
+			_, err := client.Batch(ctx, []Op{OpPut("a", []byte{}), OpPut("b", []byte{})})
+			return err
+		},
+		func() error { return client.PutMany(ctx, map[string][]byte{"a": {}, "b": {}}) },
+	} {
+		done := start(call)
+		next().results(applied, `{"status":403,"code":"permission_denied","outcome":"not_applied"}`)
+		err, own := within(t, done), new(Error)
+		const want = `(key "b") (other writes of the batch were or may have been applied)`
+		if !errors.As(err, &own) || !strings.Contains(own.Error(), want) || !strings.Contains(err.Error(), want) {
+			t.Errorf("the error is %v, with %v", err, own)
+		}
+	}
+}

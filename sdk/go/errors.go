@@ -85,6 +85,8 @@ type Error struct {
 
 	cause     error
 	isOverdue bool
+	// isAmongWrites means that the outcome is unknown only because of other writes of a batch.
+	isAmongWrites bool
 }
 
 // Error returns the code, the message, the key and the outcome.
@@ -96,7 +98,9 @@ func (e *Error) Error() string {
 	if key := fmt.Sprintf("%.200q", e.Key); e.Key != "" && !strings.Contains(e.Message, key) {
 		text += " (key " + key + ")"
 	}
-	if e.Outcome == Unknown {
+	if e.isAmongWrites {
+		text += " (other writes of the batch were or may have been applied)"
+	} else if e.Outcome == Unknown {
 		text += " (the write may have happened)"
 	}
 	return text
@@ -137,6 +141,14 @@ func (e Error) withOutcome(writes, inDoubt bool) *Error {
 		e.Outcome = NotApplied
 	}
 	return &e
+}
+
+// amongWrites returns a copy with the outcome of a whole batch.
+func (e Error) amongWrites(mayHaveWritten bool) *Error {
+	if mayHaveWritten && e.Outcome != Unknown {
+		e.isAmongWrites = true
+	}
+	return e.withOutcome(true, mayHaveWritten || e.Outcome == Unknown)
 }
 
 // withKey returns a copy that names a key.

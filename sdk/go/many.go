@@ -63,7 +63,7 @@ func (c *Client) PutMany(ctx context.Context, values map[string][]byte, options 
 			}
 		}
 		if own := new(Error); errors.As(err, &own) {
-			return own.withOutcome(true, mayHaveWritten || own.Outcome == Unknown)
+			return own.amongWrites(mayHaveWritten)
 		}
 	}
 	return nil

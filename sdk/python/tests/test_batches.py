@@ -81,3 +81,11 @@ def test_a_refused_retry_keeps_the_results_of_the_first_attempt(
     with pytest.raises(BatchError) as raised:
         client.batch([Put("a", ""), Put("b", "")])
     assert (raised.value.results[0], raised.value.outcome) == (1, "unknown")
+
+
+def test_the_message_does_not_doubt_a_refused_write(server: Server, client: Client) -> None:
+    server.script(results(STORED, FULL), results(STORED, FULL))
+    with pytest.raises(BatchError, match=r"'b' \(other writes of the batch were or may"):
+        client.batch([Put("a", ""), Put("b", "")])
+    with pytest.raises(RingfortError, match=r"'b' \(other writes of the batch were or may"):
+        client.put_many({"a": "", "b": ""})

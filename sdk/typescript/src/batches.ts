@@ -32,7 +32,11 @@ export class BatchError extends RingfortError {
   constructor(first: RingfortError, outcome: Outcome, results: Results) {
     const { code, causeName, key, primary, requestId, cause } = first;
     const failed = results.filter((result) => result instanceof RingfortError).length;
-    const message = `${failed} of ${results.length} operations of the batch have failed: ${first.message}`;
+    const others =
+      outcome === "unknown" && first.outcome !== "unknown"
+        ? " (other writes of the batch were or may have been applied)"
+        : "";
+    const message = `${failed} of ${results.length} operations of the batch have failed: ${first.message}${others}`;
     super(code, message, { causeName, key, primary, requestId, cause, outcome });
     // The member is not enumerable, so that a log of the error does not show the values of gets.
     Object.defineProperty(this, "results", { value: results });

@@ -3,7 +3,7 @@
 import type { Bytes } from "./bytes.js";
 import { invalid, RingfortError } from "./errors.js";
 import { type Failure, isRemembered, type Success } from "./failure.js";
-import { isThenable } from "./members.js";
+import { finished, isThenable } from "./members.js";
 import { TIMEOUT_MAX_MS } from "./settings.js";
 import { onAbort } from "./signals.js";
 import { duration, now } from "./time.js";
@@ -80,7 +80,7 @@ export class Call {
     const key = options.idempotencyKey;
     if (key !== undefined) this.headers["idempotency-key"] = idempotencyHeader(key);
     this.mayShare = key === undefined && timeoutMs >= 500;
-    const trace = context.trace?.();
+    const trace = finished(context.trace?.());
     if (isThenable(trace)) this.#traced = this.#awaitTrace(trace);
     else this.#addTrace(trace);
   }
@@ -147,7 +147,7 @@ export class Call {
 
   async #awaitTrace(trace: PromiseLike<TraceContext | undefined>): Promise<void> {
     try {
-      this.#addTrace(await trace);
+      this.#addTrace(finished(await trace));
     } catch (cause) {
       const message = "the function trace has failed";
       this.#giveUp({ code: "invalid_argument", message, details: { cause } }, false);

@@ -5,7 +5,7 @@ import { Bytes, type Data, ownName, toBytes } from "./bytes.js";
 import type { CallOptions } from "./call.js";
 import type { Core } from "./core.js";
 import { hasCode, invalid, RingfortError, unsent, withKey } from "./errors.js";
-import { CALL, checkMembers } from "./members.js";
+import { CALL, checkMembers, finished } from "./members.js";
 import {
   type AppendSettings,
   type Check,
@@ -59,7 +59,8 @@ export function transact<T>(
 ): Promise<T> {
   return untilCommitted(core, options, async (limits) => {
     const run = new Run(core, limits);
-    const [settled] = await Promise.allSettled([(async () => body(run))()]);
+    const work = async () => finished(await body(run), "not_applied");
+    const [settled] = await Promise.allSettled([work()]);
     // The function's error may come from inconsistent reads, so they are checked all the same.
     const conflict = await run.end(settled.status === "fulfilled");
     if (conflict) return conflict;
@@ -79,7 +80,7 @@ export async function update(
     const item = await core.operate({ op: "get", key }, limits).catch((error) => {
       throw unsent(error);
     });
-    const result = await updater(item?.value);
+    const result = finished(await updater(item?.value), "not_applied");
     const ifVersion = item?.version ?? 0;
     try {
       if (result === undefined || result === null) {

@@ -1,6 +1,6 @@
 // What the client tells a program outside of results and errors.
 
-import { isThenable } from "./members.js";
+import { finished, isThenable } from "./members.js";
 
 export function warn(message: string, ...causes: unknown[]): void {
   console.warn("ringfort: %s", message, ...causes);
@@ -13,8 +13,8 @@ export function warn(message: string, ...causes: unknown[]): void {
 export function notify(name: string, observer: () => unknown): Promise<unknown> | undefined {
   const log = (error: unknown) => warn(`the function ${name} has failed:`, error);
   try {
-    const result = observer();
-    if (isThenable(result)) return Promise.resolve(result).catch(log);
+    const result = finished(observer());
+    if (isThenable(result)) return Promise.resolve(result).then(finished).catch(log);
   } catch (error) {
     log(error);
   }

@@ -93,6 +93,13 @@ def as_integer(name: str, number: int, low: int = -(2**63), high: int = 2**63 - 
     return int(number)
 
 
+def as_flag(name: str, flag: bool | None) -> bool:
+    """The truth of another value would mislead, as that of the string "false" does."""
+    if not isinstance(flag, bool | None):
+        raise invalid(f"{name} must be True or False, not {type(flag).__name__}")
+    return bool(flag)
+
+
 def as_seconds(name: str, duration: Duration) -> float:
     seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
     if not 0 <= seconds < math.inf:
@@ -132,8 +139,16 @@ def warn_once(message: str) -> None:
 
 
 def finished(result: T) -> T:
-    """The result of a caller's function. A coroutine means that its work was not done."""
+    """The result of a caller's function. A coroutine or generator has not done its work."""
     if inspect.iscoroutine(result):
         result.close()
-        raise TypeError("the function returned a coroutine; only AsyncClient runs `async def`")
+        raise TypeError(
+            "the function has returned a coroutine, which nothing runs: with AsyncClient, add the "
+            "missing `await` in the function; with Client, use `def` instead of `async def`"
+        )
+    if inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise TypeError(
+            "the function has returned a generator, which nothing runs: remove its `yield`, or "
+            "return a list"
+        )
     return result

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Hashable
 from contextlib import suppress
 from typing import Any, ParamSpec, TypeVar
 
+from ringfort._arguments import finished
 from ringfort._engine.consumers.terms import ClaimedJob
 from ringfort._engine.engine import Engine
 from ringfort._engine.scope import closed
@@ -48,7 +49,8 @@ class AsyncRuntime:
         """Runs a caller's callback, which may be a coroutine function, for the engine."""
         try:
             if inspect.isawaitable(result := callback(*args)):
-                await result
+                result = await result
+            finished(result)
         except (Exception, asyncio.CancelledError) as error:
             if isinstance(error, asyncio.CancelledError) and current_task().cancelling():
                 raise
@@ -57,13 +59,14 @@ class AsyncRuntime:
     @staticmethod
     async def resolve(result: T | Awaitable[T]) -> T:
         """Returns the value of a caller's function, which may be a coroutine function."""
-        return await result if isinstance(result, Awaitable) else result
+        return finished(await result if isinstance(result, Awaitable) else result)
 
     @staticmethod
     async def call_hook(hook: Callable[..., object], *args: object) -> None:
         """Awaits a hook, but not a task that the hook has started, which may wait for us."""
         if inspect.isawaitable(result := hook(*args)) and not asyncio.isfuture(result):
-            await result
+            result = await result
+        finished(result)
 
     @staticmethod
     async def run_for_job(

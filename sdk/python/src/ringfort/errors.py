@@ -33,13 +33,20 @@ class RingfortError(Exception):
     """Whether this is the remembered answer to an earlier request."""
     _is_of_operation: bool = False
     """Whether the server has refused one operation of a batch, and not the request."""
+    _doubt: str = "the write may have happened"
 
     def __init__(self, message: str, outcome: Outcome | None = None) -> None:
         super().__init__(message)
         self.outcome = outcome
 
+    def _note_other_writes(self) -> None:
+        """Makes the outcome `unknown`, and casts no doubt on a write that was refused."""
+        if self.outcome != "unknown":
+            self.outcome = "unknown"
+            self._doubt = "other writes of the batch were or may have been applied"
+
     def __str__(self) -> str:
-        doubt = " (the write may have happened)" if self.outcome == "unknown" else ""
+        doubt = f" ({self._doubt})" if self.outcome == "unknown" else ""
         name = repr((self.key or b"")[:_SHOWN_KEY_BYTES_MAX].decode(errors="backslashreplace"))
         place = f", on the key {name}" if self.key and name not in self.args[0] else ""
         return f"{self.code}: {self.args[0]}{place}{doubt}"

@@ -10,6 +10,7 @@ from ringfort._arguments import (
     Data,
     Duration,
     NoLimitType,
+    as_flag,
     as_integer,
     as_key,
     as_milliseconds,
@@ -105,7 +106,7 @@ class Put(_Versioned):
         keep_ttl: bool = False,
         **condition: Unpack[Condition],
     ) -> None:
-        if keep_ttl and ttl is not None:
+        if as_flag("keep_ttl", keep_ttl) and ttl is not None:
             raise invalid("a put takes ttl or keep_ttl, not both")
         life = ',"ttl":"keep"' if keep_ttl else _ttl(ttl)
         super().__init__("put", key, _value(value) + life + _condition(key, condition))
@@ -228,7 +229,7 @@ def _members(
         case version, None, None if version is not None:
             return f',"if_version":{as_integer("if_version", version, 0, 2**64 - 1)}'
         case None, exists, None:
-            return ',"if_exists":' + ("true" if exists else "false")
+            return ',"if_exists":' + ("true" if as_flag("if_exists", exists) else "false")
         case None, None, value if value is not None:
             return f',"if_value_b64":"{base64(as_value(value))}"'
     raise invalid("only one of if_version, if_exists and if_value is allowed")

@@ -4,7 +4,7 @@
 import type { CallOptions } from "../call.js";
 import type { Core } from "../core.js";
 import { hasCode, RingfortError } from "../errors.js";
-import { CALL, checkMembers, whole } from "../members.js";
+import { CALL, checkMembers, finished, whole } from "../members.js";
 import { cancelled, onAbort, Scope } from "../signals.js";
 import { duration } from "../time.js";
 import { warn } from "../warnings.js";
@@ -183,7 +183,7 @@ export class Consumer {
       run.startClock();
     }
     try {
-      await handler(job);
+      finished(await handler(job));
       return "done";
     } catch (thrown) {
       const error = errorText(thrown);
@@ -206,7 +206,7 @@ export class Consumer {
   async #passOn(error: unknown, job: Job): Promise<void> {
     const { onError } = this.#options;
     try {
-      if (onError) await onError(error, job);
+      if (onError) finished(await onError(error, job));
       else this.#fail(error);
     } catch (thrown) {
       this.#fail(thrown);

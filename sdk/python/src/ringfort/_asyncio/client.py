@@ -5,7 +5,16 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from typing import Self, TypeVar
 
 from ringfort import _requests, _stream_requests
-from ringfort._arguments import Data, Duration, as_bytes, as_key, as_seconds, as_value, invalid
+from ringfort._arguments import (
+    Data,
+    Duration,
+    as_bytes,
+    as_flag,
+    as_key,
+    as_seconds,
+    as_value,
+    invalid,
+)
 from ringfort._asyncio.blocks import AsyncAcquirer, AsyncOpener
 from ringfort._asyncio.core import AsyncCore
 from ringfort._asyncio.kept_key import AsyncKeptKey, keep
@@ -117,8 +126,9 @@ class AsyncClient(AsyncKeys):
         `with_state` begins with the existing items, and `after` behind the token of an event.
         Handle the events `expire` and `reset` too, or use `local_copy`, which does that for you.
         """
-        if with_state and after is not None:
+        if as_flag("with_state", with_state) and after is not None:
             raise invalid("a watch takes with_state or after, not both")
+        keys_only = as_flag("keys_only", keys_only)
         selector = Selector(_name(key, prefix), key is not None, keys_only=keys_only)
         return AsyncOpener(lambda: open_watch(self._core, selector, STATE if with_state else after))
 

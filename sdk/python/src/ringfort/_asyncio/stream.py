@@ -14,6 +14,7 @@ from ringfort._arguments import (
     Duration,
     NoLimitType,
     as_delay,
+    as_flag,
     as_integer,
     as_key,
     as_milliseconds,
@@ -251,7 +252,7 @@ class AsyncStream:
         if backoff is not None:
             settings["backoff"] = as_delay("backoff", backoff)
         if jitter is not None:
-            settings["jitter"] = bool(jitter)
+            settings["jitter"] = as_flag("jitter", jitter)
         request = _stream_requests.configure_group(self._route(group), settings)
         try:
             return await self._core.send("configure_group", request, timeout)

@@ -6,7 +6,16 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Self, TypeVar
 
 from ringfort import _requests, _stream_requests
-from ringfort._arguments import Data, Duration, as_bytes, as_key, as_seconds, as_value, invalid
+from ringfort._arguments import (
+    Data,
+    Duration,
+    as_bytes,
+    as_flag,
+    as_key,
+    as_seconds,
+    as_value,
+    invalid,
+)
 from ringfort._engine import clock
 from ringfort._engine.feed import STATE, Selector
 from ringfort.errors import RingfortError
@@ -118,8 +127,9 @@ class Client(Keys):
         `with_state` begins with the existing items, and `after` behind the token of an event.
         Handle the events `expire` and `reset` too, or use `local_copy`, which does that for you.
         """
-        if with_state and after is not None:
+        if as_flag("with_state", with_state) and after is not None:
             raise invalid("a watch takes with_state or after, not both")
+        keys_only = as_flag("keys_only", keys_only)
         selector = Selector(_name(key, prefix), key is not None, keys_only=keys_only)
         return Opener(lambda: open_watch(self._core, selector, STATE if with_state else after))
 

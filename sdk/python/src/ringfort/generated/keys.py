@@ -15,6 +15,7 @@ from ringfort._arguments import (
     Duration,
     NoLimitType,
     as_bytes,
+    as_flag,
     as_integer,
     as_json,
     as_key,
@@ -314,7 +315,7 @@ class Keys:
         listed = [operation._within(self._prefix) for operation in operations]
         if not listed:
             return []
-        if atomic:
+        if as_flag("atomic", atomic):
             request = _requests.atomic_batch(listed)
             return [*self._core.send("batch", request, timeout, idempotency_key)]
         runtime, options = self._core.runtime(), self._core.options(timeout, idempotency_key)
@@ -353,7 +354,7 @@ class Keys:
                 values += [result for result in results if not isinstance(result, RingfortError)]
                 if errors := [result for result in results if isinstance(result, RingfortError)]:
                     if part[0].writes and (values or any(e.outcome == "unknown" for e in errors)):
-                        errors[0].outcome = "unknown"
+                        errors[0]._note_other_writes()
                     raise errors[0]
         return values
 
@@ -415,7 +416,9 @@ def _raise_failure(operations: list[Operation[T]], results: list[T | RingfortErr
         first.key, first.outcome = None, outcome if writes else None
         raise first
     summary = f"{len(failures)} of {len(results)} operations have failed, the first with"
-    error = BatchError(f"{summary}: {first.args[0]}", outcome)
+    error = BatchError(f"{summary}: {first.args[0]}", first.outcome or "not_applied")
+    if not is_untouched:
+        error._note_other_writes()
     error.code, error.cause_name, error.key = first.code, first.cause_name, first.key
     error.results = results
     raise error from first
@@ -430,6 +433,7 @@ def _key_of_cursor(cursor: str) -> bytes:
 
 
 def _consistency(stale: bool, max_staleness: Duration | None) -> dict[str, str]:
+    stale = as_flag("stale", stale)
     if max_staleness is None:
         return {"consistency": "stale"} if stale else {}
     if not stale:

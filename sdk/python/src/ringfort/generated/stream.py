@@ -15,6 +15,7 @@ from ringfort._arguments import (
     Duration,
     NoLimitType,
     as_delay,
+    as_flag,
     as_integer,
     as_key,
     as_milliseconds,
@@ -252,7 +253,7 @@ class Stream:
         if backoff is not None:
             settings["backoff"] = as_delay("backoff", backoff)
         if jitter is not None:
-            settings["jitter"] = bool(jitter)
+            settings["jitter"] = as_flag("jitter", jitter)
         request = _stream_requests.configure_group(self._route(group), settings)
         try:
             return self._core.send("configure_group", request, timeout)

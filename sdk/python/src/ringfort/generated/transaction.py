@@ -10,6 +10,7 @@ from ringfort._arguments import (
     Data,
     DeleteType,
     Duration,
+    as_flag,
     as_json,
     as_key,
     as_keys,
@@ -75,7 +76,7 @@ class Transaction:
         or written the key.
         """
         name = as_key(key)
-        if keep_ttl and ttl is None and name in self._ttls:
+        if as_flag("keep_ttl", keep_ttl) and ttl is None and name in self._ttls:
             # This put replaces an earlier write of the transaction, whose time to live counts.
             ttl, keep_ttl = self._ttls[name], False
         self._write(Put(name, value, ttl=ttl, keep_ttl=keep_ttl), as_value(value))

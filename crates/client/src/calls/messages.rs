@@ -22,7 +22,7 @@ use crate::calls::stream_position::LastReads;
 use crate::client::{Client, is_success};
 use crate::encoding::call::Call;
 use crate::encoding::{wire, write_wire};
-use crate::error::{Error, Failure};
+use crate::error::Error;
 
 /// A server keeps this much of the error of a failed delivery.
 const ERROR_BYTES_MAX: usize = 1024;
@@ -465,12 +465,6 @@ impl MessageStream<'_> {
     }
 }
 
-fn name_old_server(mut error: Error) -> Error {
-    // Earlier versions have the path of a group, but with fewer methods.
-    if let Failure::Refused(rejection) = &mut error.failure
-        && rejection.refusal.code == Code::MethodNotAllowed
-    {
-        rejection.refusal.code = Code::RouteNotFound;
-    }
+fn name_old_server(error: Error) -> Error {
     write_wire::name_old_server(error, true)
 }

@@ -12,6 +12,7 @@ use crate::error::{Error, Failure, Rejection};
 
 /// The most streams of which a client remembers the last read.
 const STREAMS_MAX: usize = 1024;
+const NO_CONTINUATION: &str = "the stream was deleted, replaced or restored, or has not reached this id: read from 0, or pass the generation 0 to read_generation to read after this id in the stream as it is now";
 
 /// Identifies a message without keeping its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +34,8 @@ impl Digest {
 struct Seen {
     generation: u64,
     last: Option<Digest>,
+    /// A read after this id has failed. It must fail again, even if the stream has grown since.
+    refused: Option<u64>,
 }
 
 /// The last read of each stream, with the most recent read at the end.
@@ -46,12 +49,17 @@ impl LastReads {
     }
 
     fn set(&self, name: &Key, seen: Seen) {
+        self.change(name, |_| seen);
+    }
+
+    fn change(&self, name: &Key, change: impl FnOnce(Seen) -> Seen) {
         let mut reads = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = reads.iter().rposition(|(known, _)| known == name);
-        if let Some(outdated) = known.or((reads.len() >= STREAMS_MAX).then_some(0)) {
-            reads.remove(outdated);
+        let old = known.and_then(|at| reads.remove(at)).map(|(_, seen)| seen);
+        if reads.len() >= STREAMS_MAX {
+            reads.pop_front();
         }
-        reads.push_back((name.clone(), seen));
+        reads.push_back((name.clone(), change(old.unwrap_or_default())));
     }
 }
 
@@ -60,14 +68,33 @@ impl MessageStream<'_> {
     /// Reads up to 1,000 messages after an id. If there is no such message, the call waits for up to 60 s.
     ///
     /// The call fails with [`history_gone`](Error::is_history_gone) if `after` is beyond the stream's end, or if the stream was deleted or
-    /// restored since the last read. That is the last read of this object, or else that of its client. Read from 0 to go on.
+    /// restored since the last read. That is the last read of this object, or else that of its client. The call keeps failing until you
+    /// read from 0, or pass the new generation to [`MessageStream::read_generation`].
     pub async fn read(&self, after: u64, limit: u32, wait: Duration) -> Result<Messages, Error> {
-        let generation = if after == 0 { 0 } else { self.seen().generation };
-        self.read_generation(generation, after, limit, wait).await
+        let seen = self.seen();
+        if seen.refused == Some(after) {
+            return Err(gone(NO_CONTINUATION));
+        }
+        let generation = if after == 0 { 0 } else { seen.generation };
+        let read = self.fetch_next(seen, generation, after, limit, wait).await;
+        match &read {
+            Ok(read) => self.remember(seen, after, read),
+            Err(error) if after > 0 && error.is_history_gone() => {
+                let refused = Seen { refused: Some(after), ..seen };
+                self.last_read.set(self.name(), refused);
+                // Another reader may have begun again, and this refusal does not concern that reader.
+                let reads = &self.client.last_reads;
+                reads.change(self.name(), |now| if now == seen { refused } else { now });
+            }
+            Err(_) => {}
+        }
+        read
     }
 
-    /// As [`MessageStream::read`], for a position that was stored together with its [generation](Messages::generation). The generation 0
-    /// accepts any stream that has reached `after`.
+    /// As [`MessageStream::read`], for a position that was stored together with its [generation](Messages::generation).
+    ///
+    /// Pass the generation 0 to look up an id in the stream as it is now. Such a look-up does not affect other reads, and fails only if
+    /// the stream ends before `after`.
     pub async fn read_generation(
         &self,
         generation: u64,
@@ -76,13 +103,40 @@ impl MessageStream<'_> {
         wait: Duration,
     ) -> Result<Messages, Error> {
         let seen = self.seen();
-        let last = seen.last.filter(|last| (seen.generation, last.id) == (generation, after));
-        let read = self.fetch(generation, after, limit, wait).await?;
-        let last = self.check_continuation(last, &read).await?;
-        for reads in [&self.last_read, &self.client.last_reads] {
-            reads.set(self.name(), Seen { generation: read.generation, last });
+        let is_look_up = generation == 0 && after > 0;
+        let from = if is_look_up { Seen::default() } else { seen };
+        let read = self.fetch_next(from, generation, after, limit, wait).await?;
+        if !is_look_up || seen == Seen::default() {
+            self.remember(seen, after, &read);
         }
         Ok(read)
+    }
+
+    /// Reads a page, and fails if it does not continue what was seen.
+    async fn fetch_next(
+        &self,
+        seen: Seen,
+        generation: u64,
+        after: u64,
+        limit: u32,
+        wait: Duration,
+    ) -> Result<Messages, Error> {
+        let read = self.fetch(generation, after, limit, wait).await?;
+        // During an upgrade, not every node refuses such a position.
+        if read.last_id < after {
+            return Err(gone(NO_CONTINUATION));
+        }
+        let last = seen.last.filter(|last| (seen.generation, last.id) == (read.generation, after));
+        self.check_continuation(last, &read).await?;
+        Ok(read)
+    }
+
+    fn remember(&self, before: Seen, after: u64, read: &Messages) {
+        let earlier = before.last.filter(|_| after > 0 && before.generation == read.generation);
+        let last = read.items.last().map(Digest::of).or(earlier);
+        for reads in [&self.last_read, &self.client.last_reads] {
+            reads.set(self.name(), Seen { generation: read.generation, last, refused: None });
+        }
     }
 
     /// Fails if the message before a new page has changed, and otherwise returns the reader's new last message.
@@ -97,26 +151,30 @@ impl MessageStream<'_> {
         if let Some(last) = last {
             let again = self.fetch(0, last.id.saturating_sub(1), 1, Duration::ZERO).await?;
             if again.items.first().is_some_and(|now| now.id == last.id && Digest::of(now) != last) {
-                return Err(rolled_back(last.id));
+                return Err(gone(&format!(
+                    "message {} has changed since it was read, so the cluster was put back to an earlier state: read from 0",
+                    last.id
+                )));
             }
         }
         Ok(Some(Digest::of(newest)))
     }
 
+    /// The first read of an object takes this from the client, so that other readers cannot change it afterwards.
     fn seen(&self) -> Seen {
-        let own = self.last_read.get(self.name());
-        own.or_else(|| self.client.last_reads.get(self.name())).unwrap_or_default()
+        self.last_read.get(self.name()).unwrap_or_else(|| {
+            let inherited = self.client.last_reads.get(self.name()).unwrap_or_default();
+            self.last_read.set(self.name(), inherited);
+            inherited
+        })
     }
 }
 
-fn rolled_back(id: u64) -> Error {
-    let detail = format!(
-        "message {id} has changed since it was read, so the cluster was put back to an earlier state: read from 0"
-    );
+fn gone(detail: &str) -> Error {
     // The released codes lack `history_gone`, so only the status shows it, as in the refusal of a server.
     let rejection = Rejection {
         status: ringfort_request::Code::HistoryGone.status(),
-        refusal: Refusal::new(Code::InvalidArgument, detail),
+        refusal: Refusal::new(Code::InvalidArgument, detail.to_owned()),
         request_id: None,
         retry_after: None,
     };

@@ -80,7 +80,7 @@ pub(crate) fn name_old_server(mut error: Error, is_new: bool) -> Error {
     };
     let refusal = &mut rejection.refusal;
     let is_unknown = match refusal.code {
-        Code::RouteNotFound => true,
+        Code::RouteNotFound | Code::MethodNotAllowed => true,
         Code::InvalidArgument => sentences::is_unknown_to_release(&refusal.detail),
         _ => false,
     };

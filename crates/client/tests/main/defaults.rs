@@ -88,3 +88,20 @@ async fn a_transaction_is_not_repeated_if_a_key_has_no_deadline_to_keep() {
     assert_eq!(ended.await.unwrap_err().code(), Some(Code::KeyNotFound));
     assert_eq!(fake.seen().len(), 2);
 }
+
+#[tokio::test]
+async fn a_node_of_an_earlier_release_neither_hides_a_lost_position_nor_its_age() {
+    let page = Act::Answer(200, "", r#"{"items":[],"first_id":1,"last_id":1,"generation":7}"#);
+    let refusal = || Act::Answer(405, "", r#"{"code":"method_not_allowed"}"#);
+    let server = Fake::start(vec![page, refusal(), refusal()]).await;
+    let client = Client::new(std::slice::from_ref(&server.endpoint), Options::default()).unwrap();
+    let stream = client.stream(&Key::new("s").unwrap());
+    assert!(stream.read(5, 1, std::time::Duration::ZERO).await.unwrap_err().is_history_gone());
+    for error in [
+        client.set_quota("q", &ringfort_client::QuotaOptions::default()).await.unwrap_err(),
+        client.update_schedule::<()>(&serde_json::json!({})).await.unwrap_err(),
+    ] {
+        let advice = ringfort_request::sentences::SERVER_NEEDS_UPGRADE;
+        assert!(error.to_string().contains(advice), "{error}");
+    }
+}

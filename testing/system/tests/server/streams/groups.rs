@@ -96,3 +96,36 @@ fn a_plain_reader_fails_beyond_the_end_and_in_a_new_stream() -> Result<()> {
         Ok(())
     })
 }
+
+#[test]
+fn neither_a_look_up_nor_new_messages_let_a_refused_reader_go_on() -> Result<()> {
+    let server = ServerOptions::new().start()?;
+    block_on(async {
+        let (client, name, no_wait) = (library(&[server.port()])?, key("s"), Duration::ZERO);
+        let is_gone = async |stream: &ringfort_client::MessageStream<'_>, after| {
+            stream.read(after, 9, no_wait).await.is_err_and(|error| error.is_history_gone())
+        };
+        let stream = client.stream(&name);
+        stream.append("a", None, None).await?;
+        assert!(is_gone(&stream, 2).await);
+        for value in ["b", "c"] {
+            stream.append(value, None, None).await?;
+        }
+        assert!(is_gone(&stream, 2).await && is_gone(&client.stream(&name), 2).await);
+
+        assert_eq!(stream.read(0, 1, no_wait).await?.items.len(), 1);
+        stream.delete().await?;
+        for value in ["a", "d", "e"] {
+            stream.append(value, None, None).await?;
+        }
+        assert_eq!(stream.read_generation(0, 2, 1, no_wait).await?.items.len(), 1);
+        let outdated = client.stream(&name);
+        assert!(is_gone(&outdated, 1).await && is_gone(&stream, 1).await);
+
+        // A reader that begins again neither frees an outdated reader nor is failed by it.
+        assert_eq!(client.stream(&name).read(0, 2, no_wait).await?.items.len(), 2);
+        assert!(is_gone(&outdated, 2).await);
+        assert_eq!(client.stream(&name).read(2, 9, no_wait).await?.items.len(), 1);
+        Ok(())
+    })
+}

@@ -19,10 +19,10 @@ const LINE_BYTES_MAX: usize = 1_000;
 
 /// The modules whose lines keep their text, including the modules within them.
 const WITHOUT_APPLICATION_TEXT: [&str; 21] = [
-    "ringfort_cli::commands::server",
-    "ringfort_cli::diagnostics",
-    "ringfort_cli::logging::queue",
-    "ringfort_cli::pauses",
+    "ringfort::commands::server",
+    "ringfort::diagnostics",
+    "ringfort::logging::queue",
+    "ringfort::pauses",
     "ringfort_listener::accept",
     "ringfort_listener::certificates",
     "ringfort_listener::connections",
@@ -42,7 +42,7 @@ const WITHOUT_APPLICATION_TEXT: [&str; 21] = [
     "ringfort_server::worker::turns",
 ];
 /// The module that logs panics. Its field `location` is a place in the source.
-const PANICS: &str = "ringfort_cli::logging::subscriber";
+const PANICS: &str = "ringfort::logging::subscriber";
 
 static LINES: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
 
@@ -130,6 +130,13 @@ mod tests {
     use tracing_subscriber::layer::SubscriberExt;
 
     use super::*;
+
+    #[test]
+    fn the_modules_of_this_crate_have_its_name() {
+        let logging = module_path!().strip_suffix("::latest::tests").unwrap();
+        assert_eq!(PANICS, format!("{logging}::subscriber"));
+        assert!(keeps_text(&format!("now WARN {logging}::queue: text")));
+    }
 
     #[test]
     fn only_the_listed_modules_keep_their_text() {

@@ -1,5 +1,6 @@
 //! Restores that do not end by themselves.
 
+use std::io::Read;
 use std::time::Duration;
 
 use ringfort_testkit::{Process, Signal};
@@ -29,6 +30,12 @@ fn the_range_stays_closed_through_crashes_until_the_restore_is_resumed() {
     shell.ok("backup create b.rfb");
     let mut first = begin(&shell, "");
     shell.run("backup restore b.rfb --into s/").exits(3).says("is under way, or was interrupted");
+    let (bundle, mut text) = (shell.run("doctor --bundle -"), String::new());
+    flate2::read::GzDecoder::new(&bundle.stdout[..]).read_to_string(&mut text).unwrap();
+    assert!(
+        text.contains(r#""restoring_prefix": "(left out)""#) && !text.contains("\"r/"),
+        "{text}"
+    );
     first.kill().unwrap();
     nodes.kill_all().unwrap();
     nodes.start_all().unwrap();

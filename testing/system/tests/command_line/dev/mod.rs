@@ -102,6 +102,8 @@ fn a_data_directory_of_the_users_stays_and_any_engine_reads_it() {
     let with = |engine| ["--data-dir", data_dir, "--engine", engine, "--set", "cluster.shards=2"];
     let mut dev = Dev::start(&with("lsm"));
     dev.kv(&["put", "k", "v"]).exits(0);
+    let metadata = std::fs::metadata(data_dir).unwrap();
+    assert_eq!(std::os::unix::fs::MetadataExt::mode(&metadata) & 0o777, 0o700);
     dev.process.signal(Signal::INT).unwrap();
     assert_eq!(dev.process.wait(TIMEOUT).unwrap().code(), Some(0));
     let arguments = with("memory");

@@ -238,5 +238,6 @@ fn a_bundle_has_nothing_that_a_script_logs_or_a_refusal_quotes() {
     let bundle = shell.run("doctor --bundle -");
     flate2::read::GzDecoder::new(&bundle.stdout[..]).read_to_string(&mut text).unwrap();
     assert!(text.contains("redis::scripts: (text left out)") && text.contains("serving clients"));
+    assert!(text.contains("commands::server: started"), "{text}");
     assert!(!text.contains("c0ffee-token") && !text.contains("\"failure\""), "{text}");
 }

@@ -212,7 +212,7 @@ impl Conditions<'_> {
         if map.in_lost_zones(|node| down.contains(&node)).contains(&member.number) {
             let effect = "its whole zone is down, so its replicas stay until it returns";
             let remedy = format!(
-                "to rebuild the replicas in the other zones, run `ringfort cluster drain {id}`"
+                "to rebuild the replicas in the other zones, run `ringfort cluster drain {id}`, with --accept-zone-risk if too few zones remain to survive the loss of another one"
             );
             return (effect.into(), Some(remedy));
         }

@@ -116,8 +116,15 @@ async fn back_up(arguments: &RejoinArguments) -> Result<String, Failure> {
         ))
     })?;
     let location = made.location;
+    // The file of the lost writes would replace the backup. Comparing the two names would miss other spellings and links.
+    if save_lost.exists() {
+        return Err(Failure::usage(format_args!(
+            "nothing was deleted, because the backup {location} has the name in --save-lost: repeat the command with two different new names"
+        )));
+    }
+    let key = if made.key_id.is_some() { " --key-file FILE" } else { "" };
     Ok(format!(
-        "backed up this cluster to {location}, which has {ONLY_IN_BACKUP}. To read them, run `ringfort backup restore {location} --prefix PREFIX --into UNUSED` on the new primary"
+        "backed up this cluster to {location}, which has {ONLY_IN_BACKUP}. To read them, run `ringfort backup restore {location} --prefix PREFIX --into UNUSED{key}` on the new primary"
     ))
 }
 

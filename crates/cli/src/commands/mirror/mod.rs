@@ -125,8 +125,10 @@ async fn start(
     let is_known = async || source.from.is_empty() && knows(&primary, own_id.as_deref()).await;
     let urls =
         if advertise.is_empty() && !is_known().await { own.urls() } else { advertise.clone() };
-    pair(&primary, &urls, *replace_mirror).await?;
-    own.leaves(&["starting"]).await.map(Some)
+    let paired = pair(&primary, &urls, *replace_mirror).await;
+    // A start that the cluster has given up is also the reason why the pairing has failed.
+    let status = own.leaves(&["starting"]).await?;
+    paired.map(|()| Some(status))
 }
 
 /// Tells a primary where its mirror is. The mirror lets it in only once it has copied the users.
@@ -134,18 +136,16 @@ async fn pair(primary: &Site<'_>, urls: &[String], may_replace: bool) -> Result<
     let (began, mut attempts) = (Instant::now(), tokio::time::interval(PAIR_EVERY));
     let mut command = order(Action::Pair, urls);
     while let Err(failure) = primary.command(&command, false).await {
-        if failure.cause == Some(Cause::NeedsConfirmation) {
-            if !may_replace || command.replace_mirror {
-                return Err(failure);
-            }
+        if failure.cause == Some(Cause::NeedsConfirmation) && may_replace && !command.replace_mirror
+        {
             // It is sent only on demand, because a primary is upgraded after its mirror, and version 0.4.0 refuses the member.
             command.replace_mirror = true;
         } else if failure.cause != Some(Cause::PeerDenied) || began.elapsed() > PAIR_TIMEOUT {
-            let why = failure.into_message();
-            output::say(&format!(
-                "warning: the primary does not know this mirror, so it will not fence itself after a promotion. Correct the cause, and run `ringfort mirror start` here: {why}"
-            ));
-            break;
+            let message = format!(
+                "this cluster is a mirror, but the pairing has failed, so the primary may not fence itself after a promotion. Correct the cause, and run `ringfort mirror start` here, with --advertise if the primary needs other addresses for this cluster: {}",
+                failure.into_message()
+            );
+            return Err(Failure::new(Exit::Unknown, message));
         }
         attempts.tick().await;
     }

@@ -98,6 +98,17 @@ fn both_doctors_report_a_displaced_mirror_until_it_is_paired_again() {
 }
 
 #[test]
+fn a_start_fails_if_the_primary_does_not_find_the_mirror_and_can_be_repeated() {
+    let (home, east, west) = (tempfile::tempdir().unwrap(), single(), single());
+    let [primary, mirror] = [&east, &west].map(|nodes| Shell::new(home.path(), nodes.ports()));
+    let own = url(east.ports()[0]);
+    mirror.run(&format!("mirror start --from {own} --advertise {own}")).exits(4).says("pairing");
+    mirror.becomes("following");
+    mirror.ok("mirror start");
+    assert_eq!(primary.mirror()["peer"], json!([url(west.ports()[0])]));
+}
+
+#[test]
 fn a_mirror_follows_through_nodes_that_it_was_not_given() {
     let (home, west) = (tempfile::tempdir().unwrap(), single());
     let mut east = cluster(3, |_, options| options.for_failover());

@@ -117,9 +117,9 @@ fn a_mirror_and_scheduled_backups_work_on_three_nodes_with_authentication() {
     let body = &BackupCall { step, ..BackupCall::default() }.encode_to_vec();
     let request = Request { method: "POST", target: "/v1/backup", headers, body };
     until("the refusal", || east.http().send(&request).unwrap().status == 403);
-    // The command waits only 15 s for the copy of the users, and then warns that it has to be repeated.
+    // The command waits only 15 s for the copy of the users, and then fails and has to be repeated.
     let start = format!("mirror start --from {}", super::support::url(east.ports[0]));
-    until("the pairing", || !west.ok(&start).stderr.contains("does not know this mirror"));
+    until("the pairing", || west.run(&start).code == 0);
     until("the copy", || west.run("kv count --stale").text().trim() == "1");
     west.run("backup restore east/ --replace --yes").exits(3).says("primary");
     west.run("auth disable --yes").exits(3).says("primary");

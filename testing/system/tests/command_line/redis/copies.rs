@@ -195,6 +195,8 @@ fn a_mirror_has_whole_collections_after_a_switchover_and_after_a_promotion() {
         .run(&format!("{rejoin} --backup missing/old.rfb"))
         .exits(3)
         .says("nothing was deleted");
+    pair.west.run("mirror rejoin --save-lost one --backup ./one").exits(2).says("two different");
+    pair.west.ok("backup verify one");
     assert_eq!(pair.west.http().get("/v1/mirror").unwrap().json()["state"], "fenced");
     pair.west.ok(rejoin).says("backup restore lost.jsonl.rfb");
     pair.east.ok("backup restore lost.jsonl.rfb --prefix {redis3} --into {redis9}");

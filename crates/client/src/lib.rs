@@ -79,7 +79,7 @@ pub use calls::auth::{
     UserChange, Users,
 };
 pub use calls::batch_error::BatchError;
-pub use calls::batches::{Effect, Op};
+pub use calls::batches::Op;
 pub use calls::changes::{
     ClusterOverview, ClusterRecovery, ClusterSettings, ClusterTask, ClusterUpgrade, ClusterZone,
     EngineTables,
@@ -87,6 +87,7 @@ pub use calls::changes::{
 pub use calls::consumer::{Consumer, ConsumerWarning};
 #[doc(hidden)]
 pub use calls::consumer::{JobEnd, JobNote};
+pub use calls::effect::Effect;
 pub use calls::envelope::Envelope;
 pub use calls::in_place::{Increment, Incremented, WriteOptions};
 pub use calls::keys::{

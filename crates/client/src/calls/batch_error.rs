@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ringfort_request::Operation;
 use ringfort_types::{Code, Outcome, Refusal};
 
-use crate::calls::batches::Effect;
+use crate::calls::effect::Effect;
 use crate::error::Error;
 
 /// A batch has failed as a whole, or one of its operations has failed for another reason than its condition.

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_request::{Condition, Done, Found, Operation};
+use ringfort_request::{Condition, Operation};
 use ringfort_types::{Key, Refusal, Version};
 
 use crate::calls::batch_error::{BatchError, complete};
+use crate::calls::effect::{Effect, effect_of};
 use crate::calls::in_place::Increment;
 use crate::calls::keys::identity;
 use crate::client::Client;
@@ -112,22 +113,6 @@ pub(crate) fn surplus_condition() -> Error {
     Error::invalid(detail, true)
 }
 
-/// What an [`Op`] has done.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Effect {
-    /// A get. `None` if the key is absent.
-    Got(Option<Found>),
-    /// A put, an expire or a publish, with the new version.
-    Written(Version),
-    /// A delete, with the shard's revision. `None` if the key was absent.
-    Deleted(Option<Version>),
-    /// An increment, with the new number and the new version.
-    Incremented(i64, Version),
-    /// An append, with the id of its message.
-    Appended(u64),
-}
-
 impl Client {
     /// As [`Client::batch`], with every operation and condition.
     ///
@@ -158,16 +143,5 @@ impl Client {
             self.requester().batch(&operations, atomic, &identity(idempotency_key)).await?;
         let results = results.into_iter().map(|result| Ok(effect_of(result?.done))).collect();
         complete(&operations, results, prefix_bytes)
-    }
-}
-
-pub(crate) fn effect_of(done: Done) -> Effect {
-    match done {
-        Done::Read(found) => Effect::Got(found),
-        Done::Put(version) => Effect::Written(version),
-        Done::Appended(id) => Effect::Appended(id),
-        Done::Consumed(_) => unreachable!("no answer is read as this"),
-        Done::Deleted(version) => Effect::Deleted(version),
-        Done::Incremented { value, version } => Effect::Incremented(value, version),
     }
 }

@@ -10,6 +10,7 @@ pub(crate) mod batches;
 pub(crate) mod changes;
 mod cluster;
 pub(crate) mod consumer;
+pub(crate) mod effect;
 pub(crate) mod envelope;
 pub(crate) mod in_place;
 pub(crate) mod keys;

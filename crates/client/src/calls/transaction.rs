@@ -10,7 +10,8 @@ use ringfort_types::request::{Consistency, Found};
 use ringfort_types::{Code, Key, Outcome, Version};
 use tokio::time::Instant;
 
-use crate::calls::batches::{Effect, Op};
+use crate::calls::batches::Op;
+use crate::calls::effect::Effect;
 use crate::calls::keys::random_idempotency_key;
 use crate::calls::lock::Lock;
 use crate::calls::txn::{Txn, TxnFault};

@@ -7,7 +7,8 @@ use ringfort_retry::RetrySafety;
 use ringfort_types::request::Identity;
 use ringfort_types::{Key, NamespaceId, Version};
 
-use crate::calls::batches::{Effect, Op, effect_of, surplus_condition};
+use crate::calls::batches::{Op, surplus_condition};
+use crate::calls::effect::{Effect, effect_of};
 use crate::calls::keys::identity;
 use crate::calls::requests::Requester;
 use crate::client::{Client, is_success};

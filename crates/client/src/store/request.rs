@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use self::kind::{Batch, Get, Txn, Write};
 use super::{Entry, Pending, Store, bytes_of, whole_ms};
-use crate::calls::batches::effect_of;
+use crate::calls::effect::effect_of;
 use crate::calls::keys::identity;
 use crate::{BatchError, Effect, Error, Increment, Lock, Op};
 

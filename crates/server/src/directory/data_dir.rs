@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-use crate::cluster::recovery::rejoin::is_data;
+use crate::directory::data_files::is_data;
 use crate::directory::nested_data;
 use crate::storage::disk_cow;
 

@@ -18,7 +18,7 @@ use super::super::effect::RecordUpdate;
 use super::super::formation_record::NodeInfo;
 use super::{
     Command, CommandDone, CommandRefusal, CommandRefusalKind, CommandRequest, CommandResult,
-    SettingsChange, wording, zones,
+    SettingsChange, wording,
 };
 
 /// No node joins while this many other nodes have joined and do not run: each start without a data directory is a new node.
@@ -134,7 +134,7 @@ pub(super) fn decide(situation: &Situation<'_>, request: &CommandRequest) -> Dec
                 if !request.accepts_zone_risk {
                     return situation.zone_refusal(command).into();
                 }
-                done.detail = format!("{}; {}", done.detail, zones::RISK);
+                done.detail = format!("{}; {}", done.detail, wording::ZONE_RISK);
             }
             let raised = situation.raise_level();
             if given_up.is_some_and(|id| raised.is_some() || situation.is_last_to_keep_level(id)) {

@@ -6,6 +6,9 @@ use ringfort_types::{GroupId, NodeId};
 pub(super) const LEVEL_RISES: &str =
     ". Without that node the feature level rises, and no node can return to an earlier version";
 
+/// What a command means that gives up the tolerance of a zone's loss.
+pub(super) const ZONE_RISK: &str = "the cluster no longer survives the loss of any one zone, because the other zones would not have a majority of the copies";
+
 /// The replicas on a node that is removed.
 #[derive(Clone, Copy)]
 pub(super) struct Holdings {

@@ -4,10 +4,8 @@ use ringfort_placement::{MemberState, Zone, survives_zone_loss};
 use ringfort_types::NodeId;
 
 use super::decide::{Liveness, Situation};
+use super::wording::ZONE_RISK;
 use super::{Command, CommandRefusal, CommandRefusalKind, NodeChange, SettingsChange};
-
-/// What such a command means.
-pub(super) const RISK: &str = "the cluster no longer survives the loss of any one zone, because the other zones would not have a majority of the copies";
 
 impl Situation<'_> {
     /// Whether the cluster survives the loss of any zone without the command, and not with it.
@@ -72,7 +70,7 @@ impl Situation<'_> {
                 "Keep at least three copies, and enough zones that each has less than half of them, or {accept}"
             ),
         };
-        let reason = format!("afterwards {RISK}. {remedy}");
+        let reason = format!("afterwards {ZONE_RISK}. {remedy}");
         CommandRefusal::new(CommandRefusalKind::ZoneRisk, reason)
     }
 }

@@ -15,7 +15,7 @@ pub(super) const STORES_FILE: &str = "recovery.stores";
 /// The decision of a lost node to rejoin, until it has.
 pub(super) const REJOIN_FILE: &str = "recovery.rejoin";
 /// An empty file in the directory that a survivor has kept. The cluster may have gone on since, with the following versions.
-pub(super) const OUTDATED_MARKER: &str = "recovery.outdated";
+pub(crate) const OUTDATED_MARKER: &str = "recovery.outdated";
 
 /// The longest file that is read, in bytes. Those of the largest cluster have a few megabytes.
 const BYTES_MAX: u64 = 64 << 20;

@@ -14,8 +14,9 @@ use ringfort_cluster::control::IdentityContent;
 
 use super::execute::own_plan;
 use super::files::{self, OUTDATED_MARKER, PLAN_FILE, about};
-use super::rejoin::{is_data, kept_directory};
+use super::rejoin::kept_directory;
 use crate::directory::data_dir::AUTH_MARKER;
+use crate::directory::data_files::is_data;
 use crate::directory::identity;
 
 /// The name of the directory until it is complete.

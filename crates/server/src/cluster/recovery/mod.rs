@@ -9,7 +9,7 @@
 //! | `lift` | in `ringfort cluster lift-refusal` | lets a refused directory start again |
 
 pub(crate) mod execute;
-mod files;
+pub(crate) mod files;
 pub(crate) mod keep;
 mod lift;
 pub(crate) mod monitor;

@@ -10,23 +10,19 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use ringfort_cluster::control::{CATALOG_FILE, Identity, IdentityContent, NodeName, RecoveryId};
+use ringfort_cluster::control::{Identity, IdentityContent, NodeName, RecoveryId};
 use ringfort_listener::random;
-use ringfort_node::lineage::LINEAGE_FILE;
 use ringfort_node::recovery::{RecoveryFile, Rejoin};
 use ringfort_types::Incarnation;
 
-use super::files::{self, OUTDATED_MARKER, PLAN_FILE, REJOIN_FILE, about};
+use super::files::{self, REJOIN_FILE, about};
 use crate::directory::data_dir::AUTH_MARKER;
+use crate::directory::data_files::is_data;
 use crate::directory::identity;
 use crate::storage::disk::FileDisk;
 
 /// The beginning of the name of a directory with old data.
 const ASIDE_PREFIX: &str = "before-recovery-";
-/// The data of a node. Other files in its directory, such as certificates, stay.
-const DATA_PREFIXES: [&str; 4] = ["log-", "snap-", "clocks-", "spill-"];
-const DATA_NAMES: [&str; 7] =
-    [CATALOG_FILE, LINEAGE_FILE, PLAN_FILE, OUTDATED_MARKER, "root.reset", "tables", "rocksdb"];
 
 /// Records durably that the next start sets the data aside.
 pub(super) fn decide(
@@ -133,8 +129,4 @@ fn set_aside(
         aside.display()
     );
     Ok(())
-}
-
-pub(crate) fn is_data(name: &str) -> bool {
-    DATA_NAMES.contains(&name) || DATA_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }

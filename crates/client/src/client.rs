@@ -9,7 +9,6 @@ use ringfort_retry::RetrySafety;
 use ringfort_types::Key;
 use ringfort_types::limits::TIMEOUT_MS_MAX;
 
-use crate::calls::stream_position::LastReads;
 use crate::encoding::answer::Answer;
 use crate::encoding::call::Call;
 use crate::encoding::trace::{CurrentTrace, TraceContext};
@@ -20,6 +19,7 @@ use crate::execution::endpoints;
 use crate::execution::retry::{BUDGET, GATEWAY_BUDGET, Retries};
 use crate::execution::tokens::{self, Tokens};
 use crate::hook::{CallReport, Hook};
+use crate::last_reads::LastReads;
 use crate::options::{Bounds, Options};
 use crate::routing::{Health, Mode, Routing, Settings};
 use crate::security::{Credentials, Security};

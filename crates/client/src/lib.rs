@@ -63,6 +63,7 @@ mod gateway;
 mod generated;
 mod handshake;
 mod hook;
+mod last_reads;
 mod options;
 mod routing;
 mod security;

@@ -18,11 +18,11 @@ use crate::calls::batches::Op;
 use crate::calls::envelope::Envelope;
 use crate::calls::keys::identity;
 use crate::calls::stream_info::StreamInfo;
-use crate::calls::stream_position::LastReads;
 use crate::client::{Client, is_success};
 use crate::encoding::call::Call;
 use crate::encoding::{wire, write_wire};
 use crate::error::Error;
+use crate::last_reads::LastReads;
 
 /// A server keeps this much of the error of a failed delivery.
 const ERROR_BYTES_MAX: usize = 1024;

@@ -25,7 +25,7 @@ mod repeats;
 pub(crate) mod requests;
 pub(crate) mod scan;
 pub(crate) mod stream_info;
-pub(crate) mod stream_position;
+mod stream_position;
 pub(crate) mod stream_reader;
 mod switchover;
 pub(crate) mod transaction;

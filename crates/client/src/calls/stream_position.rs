@@ -1,67 +1,14 @@
 //! Plain reads of a stream, which notice when their position belongs to another history of the stream.
 
-use std::collections::VecDeque;
-use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use ringfort_types::{Code, Key, Refusal};
+use ringfort_types::{Code, Refusal};
 
 use crate::calls::messages::{Message, MessageStream, Messages};
 use crate::error::{Error, Failure, Rejection};
+use crate::last_reads::{Digest, Seen};
 
-/// The most streams of which a client remembers the last read.
-const STREAMS_MAX: usize = 1024;
 const NO_CONTINUATION: &str = "the stream was deleted, replaced or restored, or has not reached this id: read from 0, or pass the generation 0 to read_generation to read after this id in the stream as it is now";
-
-/// Identifies a message without keeping its value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Digest {
-    id: u64,
-    hash: u64,
-}
-
-impl Digest {
-    pub(super) fn of(message: &Message) -> Self {
-        let mut hasher = DefaultHasher::new();
-        message.value.hash(&mut hasher);
-        Self { id: message.id, hash: hasher.finish() }
-    }
-}
-
-/// What a read has seen.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Seen {
-    generation: u64,
-    last: Option<Digest>,
-    /// A read after this id has failed. It must fail again, even if the stream has grown since.
-    refused: Option<u64>,
-}
-
-/// The last read of each stream, with the most recent read at the end.
-#[derive(Default)]
-pub(crate) struct LastReads(Mutex<VecDeque<(Key, Seen)>>);
-
-impl LastReads {
-    fn get(&self, name: &Key) -> Option<Seen> {
-        let reads = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        reads.iter().rfind(|(known, _)| known == name).map(|(_, seen)| *seen)
-    }
-
-    fn set(&self, name: &Key, seen: Seen) {
-        self.change(name, |_| seen);
-    }
-
-    fn change(&self, name: &Key, change: impl FnOnce(Seen) -> Seen) {
-        let mut reads = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = reads.iter().rposition(|(known, _)| known == name);
-        let old = known.and_then(|at| reads.remove(at)).map(|(_, seen)| seen);
-        if reads.len() >= STREAMS_MAX {
-            reads.pop_front();
-        }
-        reads.push_back((name.clone(), change(old.unwrap_or_default())));
-    }
-}
 
 #[expect(clippy::missing_errors_doc, reason = "the type documents them")]
 impl MessageStream<'_> {
@@ -133,7 +80,7 @@ impl MessageStream<'_> {
 
     fn remember(&self, before: Seen, after: u64, read: &Messages) {
         let earlier = before.last.filter(|_| after > 0 && before.generation == read.generation);
-        let last = read.items.last().map(Digest::of).or(earlier);
+        let last = read.items.last().map(digest).or(earlier);
         for reads in [&self.last_read, &self.client.last_reads] {
             reads.set(self.name(), Seen { generation: read.generation, last, refused: None });
         }
@@ -150,14 +97,14 @@ impl MessageStream<'_> {
         let Some(newest) = read.items.last() else { return Ok(last) };
         if let Some(last) = last {
             let again = self.fetch(0, last.id.saturating_sub(1), 1, Duration::ZERO).await?;
-            if again.items.first().is_some_and(|now| now.id == last.id && Digest::of(now) != last) {
+            if again.items.first().is_some_and(|now| now.id == last.id && digest(now) != last) {
                 return Err(gone(&format!(
                     "message {} has changed since it was read, so the cluster was put back to an earlier state: read from 0",
                     last.id
                 )));
             }
         }
-        Ok(Some(Digest::of(newest)))
+        Ok(Some(digest(newest)))
     }
 
     /// The first read of an object takes this from the client, so that other readers cannot change it afterwards.
@@ -168,6 +115,10 @@ impl MessageStream<'_> {
             inherited
         })
     }
+}
+
+fn digest(message: &Message) -> Digest {
+    Digest::new(message.id, &message.value)
 }
 
 fn gone(detail: &str) -> Error {
@@ -183,20 +134,5 @@ fn gone(detail: &str) -> Error {
         failure: Failure::Refused(rejection.into()),
         outcome: None,
         attempts: 1,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_client_forgets_the_stream_that_it_has_not_read_for_longest() {
-        let (reads, name) = (LastReads::default(), |at: usize| Key::new(at.to_string()).unwrap());
-        for at in (0..STREAMS_MAX).chain([0, STREAMS_MAX]) {
-            reads.set(&name(at), Seen::default());
-        }
-        let known = [0, 1, 2, STREAMS_MAX].map(|at| reads.get(&name(at)).is_some());
-        assert_eq!(known, [true, false, true, true]);
     }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use ringfort_types::Code;
 
 use crate::calls::messages::{MessageStream, Messages};
-use crate::calls::stream_position::Digest;
 use crate::error::Error;
+use crate::last_reads::Digest;
 
 /// See [`MessageStream::reader`].
 #[must_use = "a reader sends no request until it is read"]

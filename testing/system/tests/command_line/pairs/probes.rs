@@ -163,6 +163,8 @@ impl Probes {
 /// Turns authentication on, so no other probe can follow. The user of the set-up logs in, and is then removed.
 pub(super) fn check_login(shell: &Shell<'_>) {
     let run = |line: &str| shell.run(&format!("{line} --password-file password --timeout 60s"));
+    // A paired mirror has no credentials here, so it could never confirm the changes.
+    shell.ok("mirror stop");
     run("auth enable").exits(0);
     assert_eq!(run("kv get p.key --user ada").exits(0).text(), "2");
     run("kv del p.key --user ada").exits(3).says("permission_denied");

@@ -134,15 +134,18 @@ fn features_continue_after_a_rolling_upgrade() {
     let shell = Shell::new(home.path(), nodes.ports());
     let level = || read(&shell, "cluster")["upgrade"]["feature_level"].as_u64();
     until("the earlier feature level", || level() == Some(7));
-    let probes = Probes::set_up(&shell);
-    tenants::set_up(&shell);
-    start_backups(&shell);
-    let mirror = Mirror::start(&shell);
-    for node in 0..3 {
+    let mut upgrade = |node| {
         let node = nodes.node_mut(node);
         assert!(node.terminate().unwrap().success());
         node.restart_with(|options| options.binary(executable()).unset(HOLD)).unwrap();
-    }
+    };
+    let probes = Probes::set_up(&shell);
+    // The commands of this version change quotas and schedules only through a node of this version.
+    upgrade(0);
+    tenants::set_up(&shell);
+    start_backups(&shell);
+    let mirror = Mirror::start(&shell);
+    (1..3).for_each(upgrade);
     nodes.await_feature_level().unwrap();
     assert_eq!(probes.check(&shell), ALL_HANDLES);
     tenants::check(&shell, "active");

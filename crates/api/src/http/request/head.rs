@@ -117,9 +117,11 @@ impl<'a> Head<'a> {
         once(self.authorizations <= 1, "Authorization")
     }
 
-    /// The condition of a write. An `If-None-Match` without a version, such as `""` from an empty variable, would always hold.
+    /// The condition of a write. Alone, an `If-None-Match` without a version, such as `""` from an empty variable, would always hold.
     pub(crate) fn condition(&mut self) -> Result<Condition, Refusal> {
-        if matches!(&self.if_none_match, Some(Tags::Versions(versions)) if versions.is_empty()) {
+        if self.if_match.is_none()
+            && matches!(&self.if_none_match, Some(Tags::Versions(versions)) if versions.is_empty())
+        {
             return Err(invalid(
                 "If-None-Match names no version such as \"17\": write If-None-Match: * to require that the key is absent, or leave the header out",
             ));

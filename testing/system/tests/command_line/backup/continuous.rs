@@ -76,7 +76,7 @@ fn deletes_expiries_and_restores_are_in_later_points() {
         "kv expire a/000000 1ms",
         "stream delete a/anew",
         "stream add a/anew new",
-        "stream consume a/jobs --no-wait -- true",
+        "stream consume a/jobs --group default --no-wait -- true",
     ] {
         from.ok(line);
     }

@@ -213,6 +213,11 @@ fn follow_page(page: &str) {
     let home = tempfile::tempdir().unwrap();
     let scheduled = home.path().join("scheduled");
     let nodes = cluster(1, |_, options| options.set("backup.target", scheduled.to_str().unwrap()));
+    // A scheduled backup in the middle of a page would be newer than the backup that the page restores.
+    let shell = Shell::new(home.path(), nodes.ports());
+    until("the first scheduled backup", || {
+        !shell.ok("backup schedule -o json").json()["last_good"].is_null()
+    });
     let steps = transcript::steps(&manual::read(page).unwrap()).unwrap();
     assert!(steps.len() >= 5, "{steps:?}");
     let (port, directory) = (nodes.ports()[0], executable().with_file_name(""));

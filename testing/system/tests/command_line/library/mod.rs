@@ -85,8 +85,11 @@ async fn any_condition_and_identity_passes_through_a_gateway() -> Result<(), Box
         }
         let condition = &conditions[case % 10];
         let refusal = gateway.write(envelope, &put(&key, condition.clone())).await.err();
-        let expected =
-            (!condition.holds(current)).then_some((Code::PreconditionFailed, Some(current)));
+        let expected = match condition {
+            // This condition would always hold.
+            Condition::VersionNotIn(list) if list.is_empty() => Some((Code::InvalidArgument, None)),
+            _ => (!condition.holds(current)).then_some((Code::PreconditionFailed, Some(current))),
+        };
         assert_eq!(
             refusal.map(|refusal| (refusal.code, refusal.current_version)),
             expected,

@@ -23,7 +23,7 @@ fn needed(path: &str, method: &str) -> Result<&'static str> {
         "backup" => "backup",
         // Its sample is refused before a name is known. The tests of gRPC check the calls that it carries.
         "streams" if method == "POST" => "identity",
-        "streams/{name}/groups/{group}" if method == "PUT" => "read+write",
+        "streams/{name}/groups/{group}" if matches!(method, "PUT" | "PATCH") => "read+write",
         "kv" | "kv/{key}" | "count" | "streams" if matches!(method, "GET" | "HEAD") => "read",
         "watch" | "channels" | "channels/{name}" | "streams/{name}" | "streams/{name}/info"
             if matches!(method, "GET" | "HEAD") =>
@@ -110,9 +110,8 @@ pub(crate) fn sample(path: &str, method: &str) -> (String, Value, u16) {
             "/v1/streams/{name}/groups/{group}/retry" | "/v1/streams/{name}/groups/{group}/discard",
             _,
         ) => (json!({"ids": [1]}), 200),
-        ("/v1/streams/{name}/groups/{group}" | "/v1/streams/{name}/settings", "PUT") => {
-            (json!({}), 200)
-        }
+        ("/v1/streams/{name}/groups/{group}", "PUT" | "PATCH")
+        | ("/v1/streams/{name}/settings", "PUT") => (json!({}), 200),
         ("/v1/streams/{name}/trim", _) => {
             return (target.replace("spare", "absent"), json!({"keep": 1}), 404);
         }

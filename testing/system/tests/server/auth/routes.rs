@@ -111,7 +111,7 @@ pub(crate) fn sample(path: &str, method: &str) -> (String, Value, u16) {
             _,
         ) => (json!({"ids": [1]}), 200),
         ("/v1/streams/{name}/groups/{group}", "PUT" | "PATCH")
-        | ("/v1/streams/{name}/settings", "PUT") => (json!({}), 200),
+        | ("/v1/streams/{name}/settings" | "/v1/auth/users/{name}", "PUT") => (json!({}), 200),
         ("/v1/streams/{name}/trim", _) => {
             return (target.replace("spare", "absent"), json!({"keep": 1}), 404);
         }
@@ -128,7 +128,6 @@ pub(crate) fn sample(path: &str, method: &str) -> (String, Value, u16) {
         ("/v1/mirror", "POST") => (json!({"action": "stop"}), 200),
         ("/v1/auth/enable", _) => (json!({"password": "again"}), 409),
         ("/v1/auth/disable", _) => (json!({"malformed": true}), 400),
-        ("/v1/auth/users/{name}", "PUT") => (json!({}), 200),
         ("/v1/auth/roles/{name}", "PUT") => (json!({"grants": []}), 200),
         _ if path.starts_with("/v1/cluster/nodes/") => (Value::Null, 400),
         (_, "GET" | "HEAD") if path.ends_with('}') => (Value::Null, 404),

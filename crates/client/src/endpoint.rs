@@ -43,7 +43,7 @@ impl Endpoint {
         Self { is_tls: Some(is_tls), ..self }
     }
 
-    /// The same address with the scheme of another endpoint, or without a scheme if that endpoint has none. It is for addresses that a
+    /// The same address with the scheme of another endpoint, or without a scheme if that endpoint lacks one. Use it for addresses that a
     /// cluster advertises.
     #[doc(hidden)]
     #[must_use]

@@ -83,7 +83,7 @@ fn is_trusted(host: &[u8], origins: &[String]) -> bool {
         || known.any(|known| known.eq_ignore_ascii_case(name))
 }
 
-/// The refusal of a browser that has used an unknown name. With authentication there is none, because a foreign page has no credentials.
+/// The refusal of a browser that has used an unknown name. Authentication makes the refusal needless: a foreign page has no credentials.
 fn refuse_page(host: &[u8], backend: &impl Serving) -> Option<Refusal> {
     let authenticator = backend.authenticator();
     if authenticator.accounts().is_enabled {

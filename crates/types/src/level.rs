@@ -72,6 +72,8 @@ impl FeatureLevel {
     pub const JOB_ERRORS: Self = Self(7);
     /// A consumer group changes single settings, and a claim can require that its group exists.
     pub const GROUP_UPDATES: Self = Self(8);
+    /// The lowest level at which this version serves requests and works with other programs. It is the level of version 0.4.0.
+    pub const FLOOR: Self = Self(7);
     /// The highest level that this version supports. It increases with every change that an earlier version could not apply.
     pub const NEWEST: Self = Self(8);
 }

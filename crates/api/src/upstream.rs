@@ -49,25 +49,21 @@ pub fn refusal_of(response: &Response<Bytes>) -> Refusal {
         .into_iter()
         .find(|one| problem["outcome"] == one.as_str());
     let (code, text) = (code.unwrap_or(Code::Unavailable), |name: &str| problem[name].as_str());
-    let cause = Cause::received(text("cause"), text("primary"), code, &detail).map(Box::new);
+    let cause = Cause::received(text("cause"), text("primary")).map(Box::new);
     Refusal { outcome, cause, ..Refusal::new(code, detail) }
 }
 
 #[cfg(test)]
 mod tests {
-    use ringfort_request::sentences;
     use serde_json::json;
 
     use super::*;
 
     #[test]
     fn a_relayed_refusal_keeps_its_cause_and_the_primary() {
-        let released = json!({"detail": sentences::of(&Cause::not_primary("http://a:1"))});
-        let current = json!({"detail": "words", "cause": "not_primary", "primary": "http://a:1"});
-        for problem in [released, current] {
-            let response = Response::builder().status(409).header("ringfort-code", "not_primary");
-            let refusal = refusal_of(&response.body(problem.to_string().into()).unwrap());
-            assert_eq!(refusal.primary(), Some("http://a:1"), "{problem}");
-        }
+        let problem = json!({"detail": "words", "cause": "not_primary", "primary": "http://a:1"});
+        let response = Response::builder().status(409).header("ringfort-code", "not_primary");
+        let refusal = refusal_of(&response.body(problem.to_string().into()).unwrap());
+        assert_eq!(refusal.primary(), Some("http://a:1"));
     }
 }

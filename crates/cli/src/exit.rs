@@ -75,8 +75,8 @@ impl Failure {
             let refusal = error.refusal();
             Box::new(json!({
                 "error": what.clone().unwrap_or_else(|| error.failure.to_string()),
-                "code": error.code().map(|code| if error.is_not_primary() || error.is_history_gone() { error.code_name() } else { code.as_str() }),
-                "cause": error.refusal_cause().as_ref().map(Cause::name),
+                "code": error.code().map(Code::as_str),
+                "cause": error.cause_name(),
                 "outcome": error.outcome().map(Outcome::as_str),
                 "current_version": refusal.and_then(|refusal| refusal.current_version).map(|version| version.0),
                 "endpoint": error.endpoint.as_ref().map(ToString::to_string),

@@ -4,13 +4,13 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use ringfort_request::RetryOf;
-use ringfort_types::{Code, Outcome, Refusal};
+use ringfort_types::{Cause, Code, Outcome, Refusal};
 
 use crate::endpoint::Endpoint;
 use crate::handshake::Mismatch;
 
-/// The cause of a failure.
-type Cause = Box<dyn std::error::Error + Send + Sync>;
+/// The error behind a failure.
+type Source = Box<dyn std::error::Error + Send + Sync>;
 
 /// A failed call.
 #[derive(Debug)]
@@ -31,9 +31,9 @@ pub enum Failure {
     /// The arguments of the call are invalid. Nothing was sent.
     Invalid(String),
     /// No connection could be made. Nothing was sent. See [`Error::connect_error`].
-    NotSent(Cause),
+    NotSent(Source),
     /// The connection failed after the request was passed to it.
-    Lost(Cause),
+    Lost(Source),
     /// The deadline passed without a response.
     TimedOut {
         /// The timeout.
@@ -104,7 +104,7 @@ impl std::error::Error for ConnectError {
 pub struct Rejection {
     /// The HTTP status.
     pub status: u16,
-    /// Code, detail and outcome.
+    /// Code, cause, detail and outcome.
     pub refusal: Refusal,
     /// The id of the request in the server's log.
     pub request_id: Option<String>,
@@ -131,7 +131,7 @@ impl Error {
         }
     }
 
-    /// The refusal of one operation of a batch, as an error.
+    /// A refusal without a response of its own, such as that of one operation of a batch, as an error.
     pub(crate) fn of_refusal(refusal: Refusal) -> Self {
         let (status, outcome) = (refusal.code.status(), refusal.outcome);
         let rejection = Rejection { status, refusal, request_id: None, retry_after: None };
@@ -147,7 +147,7 @@ impl Error {
     pub(crate) fn about(mut self, key: &[u8]) -> Self {
         let suffix = format!(" (key {:?})", String::from_utf8_lossy(key));
         match &mut self.failure {
-            Failure::Refused(rejection) if !is_not_primary(&rejection.refusal) => {
+            Failure::Refused(rejection) if rejection.refusal.code != Code::NotPrimary => {
                 rejection.refusal.detail.to_mut().push_str(&suffix);
             }
             Failure::Invalid(detail) | Failure::Malformed(detail) => detail.push_str(&suffix),
@@ -178,38 +178,29 @@ impl Error {
         self.refusal().map(|refusal| refusal.code)
     }
 
-    /// Whether the cluster is a mirror, or has been fenced. [`Error::code`] has that as a conflict.
+    /// Whether the cluster is a mirror, or has been fenced.
     #[must_use]
     pub fn is_not_primary(&self) -> bool {
-        self.refusal().is_some_and(is_not_primary)
+        self.code() == Some(Code::NotPrimary)
     }
 
-    /// Whether the history that the call wanted to continue is gone, for example because a stream was created again. [`Error::code`] has no
-    /// code for that.
+    /// Whether the history that the call wanted to continue is gone, for example because a stream was created again.
     #[must_use]
     pub fn is_history_gone(&self) -> bool {
-        let gone = ringfort_request::Code::HistoryGone.status();
-        matches!(&self.failure, Failure::Refused(rejection) if rejection.status == gone)
+        self.code() == Some(Code::HistoryGone)
     }
 
     /// The server's cause, which tells errors with the same code apart. For example, `storage_full` has the cause `quota_exceeded` if a
     /// quota is full, and no cause if a node is full.
     #[must_use]
     pub fn cause_name(&self) -> Option<&'static str> {
-        self.refusal_cause().map(|cause| cause.name())
+        self.refusal()?.cause_name()
     }
 
-    /// The cause of the refusal, with the server's own type. It may change.
-    #[doc(hidden)]
+    /// The cause that [`Error::cause_name`] names.
     #[must_use]
-    pub fn refusal_cause(&self) -> Option<ringfort_request::Cause> {
-        let Failure::Refused(rejection) = &self.failure else { return None };
-        // The released codes lack `history_gone`, so only the status shows it.
-        let gone = ringfort_request::Code::HistoryGone;
-        match rejection.status == gone.status() {
-            true => ringfort_request::sentences::cause_of(gone, &rejection.refusal.detail),
-            false => cause_of(&rejection.refusal),
-        }
+    pub fn refusal_cause(&self) -> Option<Cause> {
+        self.refusal()?.cause.as_deref().cloned()
     }
 
     /// The code as the SDKs of all languages name it: that of the refusal, or else `invalid_argument`, `unavailable`, `timeout`, `tls` or
@@ -217,8 +208,6 @@ impl Error {
     #[must_use]
     pub fn code_name(&self) -> &'static str {
         match &self.failure {
-            Failure::Refused(_) if self.is_not_primary() => "not_primary",
-            Failure::Refused(_) if self.is_history_gone() => "history_gone",
             Failure::Refused(rejection) => {
                 let is_foreign = rejection.status < 400
                     || rejection.refusal.code == Code::RouteNotFound
@@ -248,21 +237,6 @@ impl Error {
     pub fn connect_error(&self) -> Option<&ConnectError> {
         self.failure.connect_error()
     }
-}
-
-/// Like [`Error::cause_name`], for the refusal of one operation of a batch.
-#[must_use]
-pub fn cause_name(refusal: &Refusal) -> Option<&'static str> {
-    cause_of(refusal).map(|cause| cause.name())
-}
-
-/// The cause that the text of a refusal carries.
-pub(crate) fn cause_of(refusal: &Refusal) -> Option<ringfort_request::Cause> {
-    ringfort_request::sentences::cause_of(refusal.code.into(), &refusal.detail)
-}
-
-pub(crate) fn is_not_primary(refusal: &Refusal) -> bool {
-    matches!(cause_of(refusal), Some(ringfort_request::Cause::NotPrimary { .. }))
 }
 
 /// The refusal that a gateway passes on, with the outcome of all attempts.
@@ -312,14 +286,7 @@ impl fmt::Display for Failure {
                 write!(f, "{what} within {} ms", after.as_millis())
             }
             Self::Malformed(detail) => write!(f, "the response is malformed: {detail}"),
-            Self::Refused(rejection) => {
-                let mut refusal = ringfort_request::Refusal::from(rejection.refusal.clone());
-                // The released codes lack `history_gone`, so only the status shows it.
-                if rejection.status == ringfort_request::Code::HistoryGone.status() {
-                    refusal.code = ringfort_request::Code::HistoryGone;
-                }
-                refusal.fmt(f)
-            }
+            Self::Refused(rejection) => rejection.refusal.fmt(f),
         }
     }
 }

@@ -117,11 +117,12 @@ pub use condition::{NodeCondition, NodeProblem};
 pub use encoding::listing::{ListPage, ListQuery};
 pub use encoding::trace::TraceContext;
 pub use endpoint::{Endpoint, EndpointError};
-pub use error::{ConnectError, Error, Failure, Rejection, cause_name};
+pub use error::{ConnectError, Error, Failure, Rejection};
 pub use gateway::Gateway;
 pub use gateway::scan::GatewayScan;
 pub use hook::CallReport;
 pub use options::Options;
+pub use ringfort_types::{Cause, Code, Key, Outcome, Refusal, Version};
 pub use routing::node_address::NodeAddress;
 pub use routing::{Health, NodeHealth};
 pub use security::{Credentials, Security};
@@ -134,6 +135,15 @@ pub use store::{
 pub use tls::Tls;
 pub use transport::protocol::Protocol;
 pub use transport::stream::Stream;
+
+/// The requests and results of [`Client`] and [`Gateway`]. Nodes work with the same types, so these may gain variants and fields.
+pub mod request {
+    pub use ringfort_request::{
+        Batch, BatchResults, ChangeOptions, ChangeOutcome, ClusterChange, ClusterSettingsChange,
+        Condition, Consistency, Done, Found, Get, GetResult, Identity, Item, List, Operation,
+        OperationResult, Page, SettingsUpdate, Step, Trace, Write,
+    };
+}
 
 /// All that most applications need: `use ringfort_client::prelude::*`.
 pub mod prelude {

@@ -1,6 +1,6 @@
 //! The commands of operators. Each checks both clusters, and changes only the own record.
 
-use ringfort_request::{Cause, Code, Description, Refusal, sentences};
+use ringfort_request::{Cause, Code, Description, Refusal};
 use ringfort_types::FeatureLevel;
 use serde::{Deserialize, Serialize};
 
@@ -70,7 +70,7 @@ fn conflict(detail: impl Into<String>) -> Refusal {
 
 fn needs_confirmation(why: &str) -> Refusal {
     let cause = Cause::NeedsConfirmation;
-    conflict(format!("{}: {why}", sentences::of(&cause))).with_cause(cause)
+    conflict(format!("{cause}: {why}")).with_cause(cause)
 }
 
 /// Executes a command, and returns the status after it. A dry run returns the present one.
@@ -160,7 +160,7 @@ fn check_flags(command: &Command, own: &Description) -> Result<(), Refusal> {
     }
     // A node of an earlier version would drop the mark from the record.
     if command.drill && own.feature_level < FeatureLevel::DRILLS.0.into() {
-        return Err(conflict(sentences::NEEDS_UPGRADE).with_cause(Cause::NeedsUpgrade));
+        return Err(conflict(Cause::NeedsUpgrade.to_string()).with_cause(Cause::NeedsUpgrade));
     }
     Ok(())
 }

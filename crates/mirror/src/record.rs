@@ -1,7 +1,7 @@
 //! The record of a cluster's part in a mirror.
 
 use prost::Message;
-use ringfort_request::{Cause, Code, CompleteCut, Origin, Refusal, StoredRecord, sentences};
+use ringfort_request::{Cause, Code, CompleteCut, Origin, Refusal, StoredRecord};
 
 use crate::calls::Met;
 
@@ -227,7 +227,7 @@ impl Record {
 
     /// Whether this mirror has found that its source has lost writes.
     pub(crate) fn has_rolled_back_source(&self) -> bool {
-        sentences::names(&self.problem, &Cause::SourceRolledBack)
+        self.problem.starts_with(&Cause::SourceRolledBack.to_string())
     }
 
     /// Adds what a cluster that names this one as its partner knows better: its own identity, and a generation that a recovery of this

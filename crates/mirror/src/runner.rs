@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ringfort_request::{
     Cause, Code, CompleteCut, Controls, ControlsRead, Cut, Origin, QuotaChange, Refusal, ShardRole,
-    TakeCut, sentences,
+    TakeCut,
 };
 use ringfort_types::Monotonic;
 
@@ -164,7 +164,13 @@ impl<'a, H: Host> Runner<'a, H> {
     async fn note(&mut self, refusal: Option<&Refusal>) -> Result<(), Refusal> {
         let mut record = self.record.clone();
         if record.halt() == Halt::None || record.is_unconfirmed() {
-            let text = |of: &Refusal| sentences::carry(of.cause.as_deref(), of.detail.clone());
+            let text = |of: &Refusal| match of.cause.as_deref() {
+                // The record stores these causes as their sentences.
+                Some(cause @ (Cause::SourceReplaced | Cause::SourceRolledBack)) => {
+                    cause.to_string().into()
+                }
+                _ => of.detail.clone(),
+            };
             record.problem = refusal.map(text).unwrap_or_default().into_owned();
             let follows =
                 matches!(record.state(), State::Copying | State::Following | State::HandedOver);

@@ -42,8 +42,7 @@ impl TryFrom<peer::Refusal> for Refusal {
             Err(_) => return Err(DecodeError::missing("refusal.outcome")),
         };
         let code = Code::parse(&wire.code).ok_or(DecodeError::missing("refusal.code"))?;
-        let cause =
-            Cause::received(wire.cause.as_deref(), wire.primary.as_deref(), code, &wire.detail);
+        let cause = Cause::received(wire.cause.as_deref(), wire.primary.as_deref());
         Ok(Self {
             code,
             cause: cause.map(Box::new),

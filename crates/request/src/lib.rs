@@ -1,10 +1,7 @@
-//! The requests, responses and refusals of the server, from the protocol modules to the replicas.
+//! The requests and responses of Ringfort, from the client library through the protocol modules to the replicas.
 //!
-//! These types are free to gain variants and fields. Those of the same names in `ringfort_types` are not: they are released, and programs
-//! match on them without a wildcard. A node never converts between the two. The client library does.
-//!
-//! Types that need no change are the released ones, exported again. The server imports them from here, so that each can get a definition
-//! of its own later.
+//! Refusals and the plain parts of requests are defined in `ringfort_types`. They are exported here too, so that one crate has the whole
+//! vocabulary.
 //!
 //! The types of history, messages and backups are protobuf messages, because the log, the store and other nodes all get them as they are. For the
 //! others, `ringfort_proto` has the encodings between nodes, and `ringfort_replica` those in the log.
@@ -13,8 +10,6 @@ mod backoff;
 mod backup;
 mod backup_call;
 mod backup_report;
-mod cause;
-mod code;
 mod cut;
 mod fingerprint;
 mod follow;
@@ -22,20 +17,15 @@ mod history;
 mod jump;
 mod messages;
 mod mirror;
-#[cfg(feature = "mutants")]
-mod mutant;
 mod operation;
 pub mod pipe;
 pub mod quota;
 mod quota_change;
 mod range;
 pub mod redis;
-mod refusal;
-mod released;
 mod request;
 mod response;
 mod restore;
-pub mod sentences;
 mod shard;
 mod stages;
 mod stream;
@@ -53,8 +43,6 @@ pub use backup_call::{
     Intent, LocalControlsRead, NodeCapacity, Origin, QuotaUsage, Remarks, TakeCut, TakePartialCut,
 };
 pub use backup_report::{BackupReport, CLOCK_STEP_MS, ClockReadings, ManualReport, ReportedFiles};
-pub use cause::Cause;
-pub use code::Code;
 pub use cut::{Cut, CutRead, HOLD_MAX, ShardCut, ShardFigures, ShardState, UNDECIDED_KEYS_MAX};
 pub use fingerprint::Seen;
 pub use follow::{Follow, Followed};
@@ -71,19 +59,19 @@ pub use mirror::{
     MirrorProgress, MirrorProgressRead, MirrorRead, MirrorShard, MirrorStep, NewRole, Promotion,
     ShardRole, StoredRecord,
 };
-pub use operation::{Condition, Done, Operation, OperationResult, Step};
+pub use operation::{Done, Operation, OperationResult, Step};
 pub use quota_change::{EvictionRisk, QuotaChange, QuotaUpdate};
 pub use range::{DeleteRange, ListedKeys, RangeDeleted, end_of_prefix, successor};
-pub use refusal::{AtFault, Refusal};
 pub use request::{Batch, Context, Get, List, Request, Write};
 pub use response::{BatchResults, Page, RequestResult, Response, aged, aged_within, too_stale};
 pub use restore::{
     FLOOR_LIMIT, LOAD_CHANGES_MAX, Load, RestoreClaim, RestoreRead, RestoreState, RestoreStep,
 };
 pub use ringfort_types::request::{
-    ChangeOptions, ChangeOutcome, ClusterChange, ClusterSettingsChange, Consistency, Found,
-    Got as GetResult, Identity, Item, Limits, Principal, ReadyCheck, SettingsUpdate,
+    ChangeOptions, ChangeOutcome, ClusterChange, ClusterSettingsChange, Condition, Consistency,
+    Found, GetResult, Identity, Item, Limits, Principal, ReadyCheck, SettingsUpdate,
 };
+pub use ringfort_types::{AtFault, Cause, Code, Refusal, is_transient};
 pub use shard::{Answer, Expected, ShardAnswer, ShardRequest, ShardStep, ShardWrite};
 pub use stages::{Stage, Stages};
 pub use stream::{Credit, Scan, StreamEvent};
@@ -92,7 +80,7 @@ pub use stream_answers::{
     MessagesRead, StreamAnswer, StreamDeleted, StreamInfo, StreamState, Trimmed,
 };
 pub use trace::{Trace, TraceParent};
-pub use transient::{RetryOf, is_transient};
+pub use transient::RetryOf;
 pub use txn::{
     Decision, Prepare, Prepared, SnapshotRead, SnapshotResults, TXN_KEYS_MAX, TxnId, TxnRequest,
     TxnStep,

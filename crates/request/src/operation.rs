@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_types::{FeatureLevel, Key, NamespaceId, Version};
 
-use crate::{Consume, Found, Refusal, ShardStep, StreamAnswer};
+use crate::{Condition, Consume, Found, Refusal, ShardStep, StreamAnswer};
 
 /// One operation on one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -258,53 +258,6 @@ impl Step {
     #[must_use]
     pub fn by(by: i64) -> Self {
         Self { by, min: i64::MIN, max: i64::MAX }
-    }
-}
-
-/// The condition of a write.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Condition {
-    /// No condition.
-    #[default]
-    Always,
-    /// The key exists.
-    Exists,
-    /// The key does not exist.
-    Absent,
-    /// The key exists at one of these versions. An empty list never holds.
-    VersionIn(Box<[Version]>),
-    /// The key is at none of these versions. Version 0 in the list excludes an absent key.
-    VersionNotIn(Box<[Version]>),
-    /// The key exists with this value.
-    ValueIs(Arc<[u8]>),
-}
-
-impl Condition {
-    /// The condition that the key is at this version. 0: the key is absent.
-    #[must_use]
-    pub fn version(version: Version) -> Self {
-        if version == Version::ABSENT { Self::Absent } else { Self::VersionIn(Box::new([version])) }
-    }
-
-    /// The value that the key must have.
-    #[must_use]
-    pub fn value(&self) -> Option<&[u8]> {
-        match self {
-            Self::ValueIs(value) => Some(value),
-            _ => None,
-        }
-    }
-
-    /// Whether the current version meets the condition. 0: the key is absent. The caller compares [`Self::value`].
-    #[must_use]
-    pub fn holds(&self, current: Version) -> bool {
-        match self {
-            Self::Always => true,
-            Self::Exists | Self::ValueIs(_) => current != Version::ABSENT,
-            Self::Absent => current == Version::ABSENT,
-            Self::VersionIn(versions) => current != Version::ABSENT && versions.contains(&current),
-            Self::VersionNotIn(versions) => !versions.contains(&current),
-        }
     }
 }
 

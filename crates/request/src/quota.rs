@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ringfort_types::{NamespaceId, Outcome, ShardId, shard_of_token, token_of_prefix};
 
 use crate::redis::keys::{self, CollectionHead};
-use crate::{Cause, Refusal, sentences};
+use crate::{Cause, Refusal};
 
 /// The maximum number of quotas in a cluster.
 pub const QUOTAS_MAX: usize = 256;
@@ -60,9 +60,9 @@ impl Quota {
     /// Refuses a write that does not fit. The explanation follows the name of the quota.
     #[must_use]
     pub fn refusal(&self, explanation: &str) -> Refusal {
-        let sentence = sentences::of(&Cause::QuotaExceeded);
+        let cause = Cause::QuotaExceeded;
         Refusal::of(Cause::QuotaExceeded)
-            .with_detail(format!("{sentence}: \"{}\" {explanation}", self.name))
+            .with_detail(format!("{cause}: \"{}\" {explanation}", self.name))
             .with_outcome(Outcome::NotApplied)
     }
 }

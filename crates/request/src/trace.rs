@@ -14,11 +14,44 @@ pub struct Trace {
     pub state: Option<Arc<str>>,
 }
 
+/// The length of a `traceparent` of version 00, in bytes. Later versions begin with the same fields.
+const TRACE_BYTES: usize = 55;
+/// The maximum length of a `traceparent` of a later version, in bytes. Each open request stores one.
+const TRACE_BYTES_MAX: usize = 256;
+
 impl Trace {
     /// Parses a `traceparent`. The result is empty if it is malformed.
+    ///
+    /// Versions after 00 may have additional fields after a dash. If the text is too long, it is reduced to the fields of version 00.
     #[must_use]
     pub fn parse(bytes: &[u8]) -> Self {
-        ringfort_types::request::Trace::parse(bytes).0.into()
+        let Some((known, more)) = bytes.split_at_checked(TRACE_BYTES) else {
+            return Self::default();
+        };
+        let is_hex =
+            |part: &[u8]| part.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+        let names = |part: &[u8]| is_hex(part) && part.iter().any(|byte| *byte != b'0');
+        let version = &known[..2];
+        // The specification forbids the version ff.
+        let is_one = is_hex(version)
+            && version != b"ff"
+            && known[2] == b'-'
+            && names(&known[3..35])
+            && known[35] == b'-'
+            && names(&known[36..52])
+            && known[52] == b'-'
+            && is_hex(&known[53..]);
+        Self::from(match more {
+            [] if is_one => Bytes::copy_from_slice(known),
+            [b'-', ..] if is_one && version != b"00" => {
+                if bytes.len() <= TRACE_BYTES_MAX {
+                    Bytes::copy_from_slice(bytes)
+                } else {
+                    [b"00", &known[2..]].concat().into()
+                }
+            }
+            _ => Bytes::new(),
+        })
     }
 
     /// The fields of `traceparent`, if there is one.

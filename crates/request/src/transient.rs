@@ -1,23 +1,8 @@
 //! Which refusals may pass by themselves, so that a retry is useful. Whether a retry is also safe depends on the outcome of the write.
 //!
-//! The test takes an HTTP status, because the answers of proxies and object stores have no [`Code`].
+//! The test takes an HTTP status, because the answers of proxies and object stores have no [`Code`](crate::Code).
 
-use crate::Code;
-
-/// Whether a later attempt may succeed without any action of the user: the server is overloaded, unreachable behind a proxy,
-/// unavailable, or out of time.
-#[must_use]
-pub fn is_transient(status: u16) -> bool {
-    matches!(status, 429 | 502..=504)
-}
-
-impl Code {
-    /// See [`is_transient`].
-    #[must_use]
-    pub fn is_transient(self) -> bool {
-        is_transient(self.status())
-    }
-}
+use ringfort_types::is_transient;
 
 /// The retries that make an exception from [`is_transient`].
 #[derive(Clone, Copy, Debug)]
@@ -56,6 +41,7 @@ impl RetryOf {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Code;
 
     #[test]
     fn three_codes_are_transient() {

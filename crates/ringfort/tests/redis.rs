@@ -1,9 +1,10 @@
 //! The Redis protocol. The replies have a space in place of each line break.
 
 use anyhow::Result;
+use ringfort_testkit::http::Request;
 use ringfort_testkit::{RedisClient, Server, ServerOptions, free_ports};
 
-use crate::support::start_with;
+use crate::support::{ok, run_until, start, start_with};
 
 /// Starts a node, and opens two Redis connections to it.
 fn connect() -> Result<(Server, RedisClient, RedisClient)> {
@@ -44,5 +45,19 @@ fn a_subscriber_gets_a_published_message() -> Result<()> {
     assert_eq!(subscriber.call("SUBSCRIBE news")?, "*3 $9 subscribe $4 news :1");
     publisher.call("PUBLISH news hello")?;
     assert_eq!(subscriber.reply()?, "*3 $7 message $4 news $5 hello");
+    Ok(())
+}
+
+#[test]
+fn a_block_over_http_that_exceeds_a_quota_has_that_cause() -> Result<()> {
+    let node = start();
+    ok(&node, "quota set shop --redis 0 --limit 1KiB");
+    run_until(&node, "quota list", |ran| ran.text().contains("active"));
+    let headers = &[("Content-Type", "application/vnd.ringfort.resp")];
+    // The second block is large, so that it runs as a long program.
+    for body in [b"SETRANGE a 2000 x".to_vec(), b"SETRANGE a 900000 x\n".repeat(500)] {
+        let request = Request { method: "POST", target: "/v1/redis", headers, body: &body };
+        assert_eq!(node.client().send(&request)?.json()["cause"], "quota_exceeded");
+    }
     Ok(())
 }

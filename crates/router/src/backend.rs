@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
-use http::{HeaderName, HeaderValue, Request, Response};
+use http::{HeaderValue, Request, Response};
 use ringfort_api::{
     Administration, Budget, CLUSTER_FOR_ROUTERS, Keys, LocalFuture, MetricsFormat, Observation,
     Reservation, Serving, Stream, Upstream, Watching,
@@ -23,7 +23,6 @@ use ringfort_request::{
     SettingsUpdate, Stage, Stages, Watch, WatchBatch, Write,
 };
 use ringfort_status::{ClusterReport, Resources};
-use ringfort_types::request::Trace;
 use ringfort_types::{ClusterId, Key, Monotonic, NodeId, NodeNumber, SessionId, ShardId};
 
 use crate::metrics::RouterMetrics;
@@ -34,8 +33,6 @@ use crate::{readiness, view};
 const REFRESH_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The longest time that is reserved for a node's own timeout to arrive. It knows more about the outcome than the router.
 const WAY_BACK_MAX: Duration = Duration::from_millis(100);
-
-const TRACE_STATE: HeaderName = HeaderName::from_static("tracestate");
 
 /// The backend of one worker's connections.
 pub(crate) struct RouterBackend {
@@ -55,10 +52,10 @@ impl RouterBackend {
     }
 
     /// Admits a request, and makes its call.
-    async fn forward<T, E: Into<Refusal>>(
+    async fn forward<T>(
         &self,
         context: &Context,
-        call: impl AsyncFnOnce(&Gateway, Envelope<'_>) -> Result<T, E>,
+        call: impl AsyncFnOnce(&Gateway, Envelope<'_>) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
         let WorkerState { admission, inflight, .. } = self.worker();
         let place = admission.enter(time_left(context.deadline), inflight).await;
@@ -67,10 +64,10 @@ impl RouterBackend {
     }
 
     /// Makes the call of a request. The context's principal is the proof of its caller.
-    async fn call<T, E: Into<Refusal>>(
+    async fn call<T>(
         &self,
         context: &Context,
-        call: impl AsyncFnOnce(&Gateway, Envelope<'_>) -> Result<T, E>,
+        call: impl AsyncFnOnce(&Gateway, Envelope<'_>) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
         self.stages.take();
         let proof = match &context.principal.0 {
@@ -83,21 +80,16 @@ impl RouterBackend {
             })?,
         };
         let began = clock::now();
-        let state =
-            context.trace.state.as_deref().and_then(|state| HeaderValue::from_str(state).ok());
-        let count = 1 + usize::from(state.is_some());
-        let headers =
-            [(AUTHORIZATION, proof), (TRACE_STATE, state.unwrap_or(HeaderValue::from_static("")))];
-        let (trace, unanswered) = (Trace(context.trace.parent.clone()), OnceLock::new());
+        let (headers, unanswered) = ([(AUTHORIZATION, proof)], OnceLock::new());
         let envelope = Envelope::new(context.deadline.since(began))
-            .with_trace(&trace)
-            .with_headers(&headers[..count])
+            .with_trace(&context.trace)
+            .with_headers(&headers)
             .with_scope(forwarded_scope(&context.principal))
             .noting_unanswered(&unanswered);
         // Boxed: idle connections and requests that are shed do not pay for its state.
         let result = Box::pin(call(self.gateway(), envelope)).await;
         self.stages.set(self.stages_of(clock::now().since(began), unanswered.into_inner()));
-        result.map_err(Into::into)
+        result
     }
 
     /// The stages of a call that took this long. A router numbers nodes by their position in the health of its gateway.
@@ -118,30 +110,23 @@ impl RouterBackend {
 
 impl Keys for RouterBackend {
     async fn get(&self, context: &Context, get: Get) -> Result<GetResult, Refusal> {
-        let call = async |nodes: &Gateway, envelope: Envelope<'_>| {
-            nodes.get(envelope.with_max_staleness(get.max_staleness), &get.into()).await
-        };
-        self.forward(context, call).await
+        self.forward(context, async |nodes, envelope| nodes.get(envelope, &get).await).await
     }
 
     async fn write(&self, context: &Context, write: Write) -> Result<OperationResult, Refusal> {
-        self.forward(context, async |nodes, envelope| nodes.forward_write(envelope, &write).await)
-            .await
+        self.forward(context, async |nodes, envelope| nodes.write(envelope, &write).await).await
     }
 
     async fn batch(&self, context: &Context, batch: Batch) -> Result<BatchResults, Refusal> {
-        self.forward(context, async |nodes, envelope| nodes.forward_batch(envelope, &batch).await)
-            .await
+        self.forward(context, async |nodes, envelope| nodes.batch(envelope, &batch).await).await
     }
 
     async fn txn(&self, context: &Context, txn: Batch) -> Result<BatchResults, Refusal> {
-        self.forward(context, async |nodes, envelope| nodes.forward_txn(envelope, &txn).await).await
+        self.forward(context, async |nodes, envelope| nodes.txn(envelope, &txn).await).await
     }
 
     async fn list(&self, context: &Context, list: List) -> Result<Page, Refusal> {
-        self.forward(context, async |nodes, envelope| nodes.forward_list(envelope, list).await)
-            .await
-            .map(Into::into)
+        self.forward(context, async |nodes, envelope| nodes.list(envelope, &list).await).await
     }
 
     async fn delete_range(
@@ -170,7 +155,7 @@ impl Keys for RouterBackend {
     }
 
     fn scan(&self, scan: Scan) -> Box<dyn Stream + '_> {
-        let scan = self.gateway().scan(scan.list.into(), scan.keys_max);
+        let scan = self.gateway().scan(scan.list, scan.keys_max);
         Box::new(RouterStream { backend: self, scan })
     }
 
@@ -202,7 +187,7 @@ impl Stream for RouterStream<'_> {
     fn next<'a>(&'a mut self, context: &'a Context) -> LocalFuture<'a, Result<Page, Refusal>> {
         Box::pin(async move {
             let next = async |_: &Gateway, envelope: Envelope<'_>| self.scan.next(envelope).await;
-            self.backend.forward(context, next).await.map(Into::into)
+            self.backend.forward(context, next).await
         })
     }
 }

@@ -1,12 +1,12 @@
-//! The types that all crates share: keys, tokens, ids, terms, indexes, versions, limits, durations, and the requests and
-//! responses of the client library. The server has request types of its own, so that these can stay as they were released.
+//! The types that all crates share: keys, tokens, ids, terms, indexes, versions, limits, durations, conditions and refusals.
 //!
 //! These types are plain data. This crate depends on no other crate of the project. A value is valid by construction: after a
 //! request was parsed, no code checks the length of its [`Key`] again.
 
 #![warn(missing_docs)]
 
-mod condition;
+mod cause;
+mod code;
 mod consensus;
 mod duration;
 mod id;
@@ -14,19 +14,21 @@ pub mod idempotency;
 mod key;
 mod level;
 pub mod limits;
+#[cfg(feature = "mutants")]
+mod mutant;
 #[doc(hidden)]
 #[allow(missing_docs)]
 pub mod random;
 mod refusal;
 pub mod request;
-mod response;
 mod sentence;
 mod session;
 pub mod text_file;
 mod time;
 mod warning;
 
-pub use condition::NodeCondition;
+pub use cause::Cause;
+pub use code::{Code, is_transient};
 pub use consensus::{Applied, Entry, GroupId, HardState, Index, Term};
 pub use duration::{DurationError, format_duration, parse_duration};
 pub use id::{
@@ -38,8 +40,7 @@ pub use key::{
     token_range_of_shard,
 };
 pub use level::{FeatureLevel, Levels};
-pub use refusal::{Code, Outcome, Refusal};
-pub use response::{RequestResult, Response};
+pub use refusal::{AtFault, Outcome, Refusal};
 pub use sentence::join_names;
 pub use time::{Monotonic, ShardTime};
 pub use warning::{FullDisk, FullMemory, Lagging};

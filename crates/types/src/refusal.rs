@@ -3,136 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use crate::Version;
-
-/// The machine-readable reason of a refusal. Codes, statuses and their meaning are part of the public interface.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Code {
-    /// A key, query, header or body is malformed.
-    InvalidArgument,
-    /// The keys of an atomic batch have different hash tags.
-    CrossShard,
-    /// Credentials are missing or wrong.
-    Unauthenticated,
-    /// The principal lacks the permission.
-    PermissionDenied,
-    /// The key does not exist.
-    KeyNotFound,
-    /// The route does not exist.
-    RouteNotFound,
-    /// The route does not support this method.
-    MethodNotAllowed,
-    /// The route does not accept this type of body.
-    UnsupportedMediaType,
-    /// The request to a loopback listener has a foreign `Host` header.
-    Misdirected,
-    /// A condition is not met.
-    PreconditionFailed,
-    /// A key, value or body exceeds its limit.
-    TooLarge,
-    /// The session of a retry is no longer known.
-    SessionExpired,
-    /// The state of the cluster forbids the change.
-    Conflict,
-    /// The idempotency key was used for a different request.
-    IdempotencyMismatch,
-    /// The node has too many requests.
-    Overloaded,
-    /// The server has a bug.
-    Internal,
-    /// No leader is known, the leader changed, the staleness of a read is unknown, or the shard is closed.
-    Unavailable,
-    /// The deadline of the request passed.
-    Timeout,
-    /// The disk or a quota is full.
-    StorageFull,
-}
-
-impl Code {
-    /// All codes.
-    pub const ALL: [Self; 19] = [
-        Self::InvalidArgument,
-        Self::CrossShard,
-        Self::Unauthenticated,
-        Self::PermissionDenied,
-        Self::KeyNotFound,
-        Self::RouteNotFound,
-        Self::MethodNotAllowed,
-        Self::UnsupportedMediaType,
-        Self::Misdirected,
-        Self::PreconditionFailed,
-        Self::TooLarge,
-        Self::SessionExpired,
-        Self::Conflict,
-        Self::IdempotencyMismatch,
-        Self::Overloaded,
-        Self::Internal,
-        Self::Unavailable,
-        Self::Timeout,
-        Self::StorageFull,
-    ];
-
-    /// The code in responses, metrics and logs.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::InvalidArgument => "invalid_argument",
-            Self::CrossShard => "cross_shard",
-            Self::Unauthenticated => "unauthenticated",
-            Self::PermissionDenied => "permission_denied",
-            Self::KeyNotFound => "key_not_found",
-            Self::RouteNotFound => "route_not_found",
-            Self::MethodNotAllowed => "method_not_allowed",
-            Self::UnsupportedMediaType => "unsupported_media_type",
-            Self::Misdirected => "misdirected",
-            Self::PreconditionFailed => "precondition_failed",
-            Self::TooLarge => "too_large",
-            Self::SessionExpired => "session_expired",
-            Self::Conflict => "conflict",
-            Self::IdempotencyMismatch => "idempotency_mismatch",
-            Self::Overloaded => "overloaded",
-            Self::Internal => "internal",
-            Self::Unavailable => "unavailable",
-            Self::Timeout => "timeout",
-            Self::StorageFull => "storage_full",
-        }
-    }
-
-    /// The HTTP status of the code.
-    #[must_use]
-    pub fn status(self) -> u16 {
-        match self {
-            Self::InvalidArgument | Self::CrossShard => 400,
-            Self::Unauthenticated => 401,
-            Self::PermissionDenied => 403,
-            Self::KeyNotFound | Self::RouteNotFound => 404,
-            Self::MethodNotAllowed => 405,
-            Self::UnsupportedMediaType => 415,
-            Self::Misdirected => 421,
-            Self::PreconditionFailed => 412,
-            Self::TooLarge => 413,
-            Self::SessionExpired | Self::Conflict => 409,
-            Self::IdempotencyMismatch => 422,
-            Self::Overloaded => 429,
-            Self::Internal => 500,
-            Self::Unavailable => 503,
-            Self::Timeout => 504,
-            Self::StorageFull => 507,
-        }
-    }
-
-    /// Parses a code.
-    #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|code| code.as_str() == text)
-    }
-}
-
-impl fmt::Display for Code {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
+use crate::{Cause, Code, Key, Version};
 
 /// The outcome of a write that was not acknowledged. It refers to this request, not to earlier attempts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -154,21 +25,36 @@ impl Outcome {
     }
 }
 
-/// A request that was not served. This is the error type between protocol modules and nodes.
+/// A request that was not served. Nodes, routers and the client library share this type.
+///
+/// It may gain fields, so create it with [`Refusal::new`] or another constructor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     /// The reason.
     pub code: Code,
-    /// The explanation for people. It names the part at fault and the limit.
+    /// Tells the refusal apart from others with its code. It is boxed to keep results small.
+    pub cause: Option<Box<Cause>>,
+    /// The explanation for people. It names the part at fault and the limit. No decision may depend on it.
     pub detail: Cow<'static, str>,
     /// The outcome of the write. `None` for reads.
     pub outcome: Option<Outcome>,
-    /// With [`Code::PreconditionFailed`]: the current version. 0: the key is absent.
+    /// If the state of the key is the reason: its version. 0: the key is absent.
     pub current_version: Option<Version>,
     /// For an atomic batch: the index of the operation at fault.
     pub failed_op: Option<usize>,
-    /// This is the remembered response to an earlier request.
+    /// Whether this refusal is the remembered response to an earlier attempt of the request.
     pub replayed: bool,
+    /// For a transaction, once its protocol module has the refusal. `failed_op` then counts only checks, or only operations.
+    pub at_fault: Option<Box<AtFault>>,
+}
+
+/// The part of a transaction that is at fault.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AtFault {
+    /// Its key.
+    pub key: Key,
+    /// Whether it is a check, and not an operation.
+    pub is_check: bool,
 }
 
 impl Refusal {
@@ -176,14 +62,61 @@ impl Refusal {
     #[must_use]
     pub fn new(code: Code, detail: impl Into<Cow<'static, str>>) -> Self {
         let detail = detail.into();
+        #[cfg(feature = "mutants")]
+        let detail = crate::mutant::garble(detail);
         Self {
             code,
+            cause: None,
             detail,
             outcome: None,
             current_version: None,
             failed_op: None,
             replayed: false,
+            at_fault: None,
         }
+    }
+
+    /// Creates a refusal without an outcome, with the code and the sentence of its cause.
+    #[must_use]
+    pub fn of(cause: Cause) -> Self {
+        Self::new(cause.code(), cause.to_string()).with_cause(cause)
+    }
+
+    /// Returns this refusal with this cause.
+    #[must_use]
+    pub fn with_cause(self, cause: Cause) -> Self {
+        Self { cause: Some(Box::new(cause)), ..self }
+    }
+
+    /// Returns this refusal with `detail` as its explanation.
+    #[must_use]
+    pub fn with_detail(self, detail: impl Into<Cow<'static, str>>) -> Self {
+        Self { detail: Self::new(self.code, detail).detail, ..self }
+    }
+
+    /// Returns this refusal with this outcome.
+    #[must_use]
+    pub fn with_outcome(self, outcome: Outcome) -> Self {
+        Self { outcome: Some(outcome), ..self }
+    }
+
+    /// Whether the refusal has this cause.
+    #[must_use]
+    pub fn has_cause(&self, cause: &Cause) -> bool {
+        self.cause.as_deref() == Some(cause)
+    }
+
+    /// The name of the cause in messages and problem documents.
+    #[must_use]
+    pub fn cause_name(&self) -> Option<&'static str> {
+        self.cause.as_deref().map(Cause::name)
+    }
+
+    /// The address of the primary, if the cluster is not the primary and knows that address.
+    #[must_use]
+    pub fn primary(&self) -> Option<&str> {
+        let Cause::NotPrimary { address } = self.cause.as_deref()? else { return None };
+        address.as_deref()
     }
 
     /// Refuses a write that did not happen and never will.
@@ -208,6 +141,23 @@ impl Refusal {
         };
         let refusal = Self::not_applied(Code::PreconditionFailed, detail);
         Self { current_version: Some(current), ..refusal }
+    }
+
+    /// The name under which clients get `failed_op`.
+    #[must_use]
+    pub fn position_name(&self) -> &'static str {
+        if self.at_fault.as_ref().is_some_and(|it| it.is_check) {
+            "failed_check"
+        } else {
+            "failed_op"
+        }
+    }
+
+    /// Whether a shard remembers this refusal under the identity of the write. It then holds for all attempts.
+    #[must_use]
+    pub fn is_remembered(&self) -> bool {
+        matches!(self.code, Code::PreconditionFailed | Code::IdempotencyMismatch)
+            || self.current_version.is_some()
     }
 }
 

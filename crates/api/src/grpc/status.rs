@@ -3,7 +3,7 @@
 use http::{HeaderMap, HeaderName, HeaderValue};
 use prost::Message;
 use prost_types::Any;
-use ringfort_request::{Code, Refusal};
+use ringfort_request::Refusal;
 use tonic_types::pb::{ErrorInfo, Status};
 
 const STATUS: HeaderName = HeaderName::from_static("grpc-status");
@@ -30,7 +30,7 @@ pub(super) fn of(refusal: &Refusal) -> Status {
     };
     let type_url = tonic_types::ErrorInfo::TYPE_URL.to_owned();
     Status {
-        code: code_of(refusal.code).into(),
+        code: refusal.code.grpc_status(),
         message: refusal.detail[..refusal.detail.floor_char_boundary(DETAIL_BYTES_MAX)].to_owned(),
         details: vec![Any { type_url, value: info.encode_to_vec() }],
     }
@@ -51,27 +51,4 @@ pub(super) fn trailers(refusal: Option<&Refusal>, prescribed: Option<tonic::Code
         trailers.insert(STATUS, status.code.into());
     }
     trailers
-}
-
-fn code_of(code: Code) -> tonic::Code {
-    match code {
-        Code::InvalidArgument
-        | Code::CrossShard
-        | Code::TooLarge
-        | Code::UnsupportedMediaType
-        | Code::Misdirected
-        | Code::IdempotencyMismatch => tonic::Code::InvalidArgument,
-        Code::RouteNotFound | Code::MethodNotAllowed => tonic::Code::Unimplemented,
-        // Only for an unknown service in a health check: `Get` of an absent key is OK.
-        Code::HistoryGone => tonic::Code::OutOfRange,
-        Code::KeyNotFound => tonic::Code::NotFound,
-        Code::Unauthenticated => tonic::Code::Unauthenticated,
-        Code::PermissionDenied => tonic::Code::PermissionDenied,
-        Code::PreconditionFailed | Code::Conflict => tonic::Code::Aborted,
-        Code::SessionExpired | Code::NotPrimary => tonic::Code::FailedPrecondition,
-        Code::Overloaded | Code::StorageFull => tonic::Code::ResourceExhausted,
-        Code::Internal => tonic::Code::Internal,
-        Code::Unavailable => tonic::Code::Unavailable,
-        Code::Timeout => tonic::Code::DeadlineExceeded,
-    }
 }

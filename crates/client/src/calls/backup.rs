@@ -12,7 +12,7 @@ use ringfort_retry::RetrySafety;
 
 use crate::client::{Client, is_success};
 use crate::encoding::call::Call;
-use crate::encoding::{wire, write_wire};
+use crate::encoding::wire;
 use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::execution::attempt::Attempt;
@@ -114,8 +114,7 @@ impl Client {
         let call = Call::new(Method::PATCH, "/v1/backup/schedule".into(), RetrySafety::Idempotent)
             .header(CONTENT_TYPE, HeaderValue::from_static(wire::JSON));
         let call = Call { body: schedule.to_string().into(), bounded: true, ..call };
-        let answer = self.execute(&call, is_success).await;
-        let answer = answer.map_err(|error| write_wire::name_old_server(error, true))?;
+        let answer = self.execute(&call, is_success).await?;
         self.decode(&call, &answer, |answer| wire::json(&answer.body))
     }
 }

@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use http::{HeaderName, HeaderValue};
-use ringfort_types::request::Trace;
+use ringfort_request::Trace;
 
 use crate::endpoint::Endpoint;
 
@@ -39,7 +39,7 @@ impl<'a> Envelope<'a> {
     /// Passes on a trace context, unless it is empty.
     #[must_use]
     pub fn with_trace(self, trace: &'a Trace) -> Self {
-        Self { trace: (!trace.0.is_empty()).then_some(trace), ..self }
+        Self { trace: (!trace.parent.is_empty()).then_some(trace), ..self }
     }
 
     /// Adds headers to each request of the call, also to one that opens a session.
@@ -55,8 +55,7 @@ impl<'a> Envelope<'a> {
     }
 
     /// Limits the age of the answer to a stale get or page, as [`Client::get_within`](crate::Client::get_within) does.
-    #[must_use]
-    pub fn with_max_staleness(self, max_staleness: Option<Duration>) -> Self {
+    pub(crate) fn with_max_staleness(self, max_staleness: Option<Duration>) -> Self {
         Self { max_staleness, ..self }
     }
 

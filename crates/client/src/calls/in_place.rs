@@ -40,7 +40,7 @@ impl Increment {
         Self { ttl: Some(ttl), ..self }
     }
 
-    pub(crate) fn of(self, key: Key, condition: ringfort_request::Condition) -> Operation {
+    pub(crate) fn of(self, key: Key, condition: Condition) -> Operation {
         Operation::Increment { key, step: self.step, ttl: self.ttl, condition }
     }
 }
@@ -89,7 +89,7 @@ impl Client {
         increment: Increment,
         options: &WriteOptions,
     ) -> Result<Incremented, Error> {
-        let operation = increment.of(key.clone(), options.condition.clone().into());
+        let operation = increment.of(key.clone(), options.condition.clone());
         let OperationResult { done, replayed } = self.write(&operation, options).await?;
         let Done::Incremented { value, version } = done else {
             unreachable!("the request was an increment")
@@ -107,7 +107,7 @@ impl Client {
         ttl: Option<Duration>,
         options: &WriteOptions,
     ) -> Result<Written, Error> {
-        let (key, condition) = (key.clone(), options.condition.clone().into());
+        let (key, condition) = (key.clone(), options.condition.clone());
         self.write(&Operation::Expire { key, ttl, condition }, options).await.map(written)
     }
 
@@ -121,7 +121,7 @@ impl Client {
         value: Bytes,
         options: &WriteOptions,
     ) -> Result<Written, Error> {
-        let (key, condition) = (key.clone(), options.condition.clone().into());
+        let (key, condition) = (key.clone(), options.condition.clone());
         self.write(&Operation::PutKeepingTtl { key, value, condition }, options).await.map(written)
     }
 

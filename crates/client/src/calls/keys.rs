@@ -3,10 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_request as request;
-use ringfort_types::request::{
-    Condition, Consistency, Done, Got, Identity, Operation, OperationResult,
-};
+use ringfort_request::{Condition, Consistency, Done, GetResult, Identity, Operation};
 use ringfort_types::{Key, Refusal, Version};
 
 use crate::calls::batch_error::{BatchError, complete};
@@ -69,7 +66,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn get(&self, key: &Key, consistency: Consistency) -> Result<Got, Error> {
+    pub async fn get(&self, key: &Key, consistency: Consistency) -> Result<GetResult, Error> {
         self.requester().get(key, consistency).await
     }
 
@@ -77,7 +74,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`]. If no replica is that recent, the call is refused with [`Unavailable`](ringfort_types::Code::Unavailable).
-    pub async fn get_within(&self, key: &Key, max_staleness: Duration) -> Result<Got, Error> {
+    pub async fn get_within(&self, key: &Key, max_staleness: Duration) -> Result<GetResult, Error> {
         self.requester_within(Some(max_staleness)).get(key, Consistency::Stale).await
     }
 
@@ -91,7 +88,7 @@ impl Client {
         max_staleness: Duration,
     ) -> Result<ListPage, Error> {
         let query = ListQuery { consistency: Consistency::Stale, ..query.clone() };
-        Ok(self.requester_within(Some(max_staleness)).list(&query).await?.0)
+        Ok(self.requester_within(Some(max_staleness)).list(&query, false).await?.0)
     }
 
     pub(crate) fn requester_within(&self, max_staleness: Option<Duration>) -> Requester<'_> {
@@ -110,15 +107,13 @@ impl Client {
         value: Bytes,
         options: &PutOptions,
     ) -> Result<Written, Error> {
-        let (key, ttl, condition) = (key.clone(), options.ttl, options.condition.clone().into());
+        let (key, ttl, condition) = (key.clone(), options.ttl, options.condition.clone());
         let identity = identity(options.idempotency_key.as_deref());
         let result = self
             .requester()
-            .write(&request::Operation::Put { key, value, ttl, condition }, &identity)
+            .write(&Operation::Put { key, value, ttl, condition }, &identity)
             .await?;
-        let request::Done::Put(version) = result.done else {
-            unreachable!("the request was a put")
-        };
+        let Done::Put(version) = result.done else { unreachable!("the request was a put") };
         Ok(Written { version, replayed: result.replayed })
     }
 
@@ -127,15 +122,10 @@ impl Client {
     /// # Errors
     /// As [`Client::put`]. An absent key is not an error.
     pub async fn delete(&self, key: &Key, options: &DeleteOptions) -> Result<Deleted, Error> {
-        let delete = request::Operation::Delete {
-            key: key.clone(),
-            condition: options.condition.clone().into(),
-        };
+        let delete = Operation::Delete { key: key.clone(), condition: options.condition.clone() };
         let identity = identity(options.idempotency_key.as_deref());
         let result = self.requester().write(&delete, &identity).await?;
-        let request::Done::Deleted(version) = result.done else {
-            unreachable!("the request was a delete")
-        };
+        let Done::Deleted(version) = result.done else { unreachable!("the request was a delete") };
         Ok(Deleted { version, replayed: result.replayed })
     }
 
@@ -144,7 +134,7 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn list(&self, query: &ListQuery) -> Result<ListPage, Error> {
-        Ok(self.requester().list(query).await?.0)
+        Ok(self.requester().list(query, false).await?.0)
     }
 
     /// Executes several operations and returns their results in order. A result is an `Err` only if its condition did not hold.
@@ -153,18 +143,16 @@ impl Client {
     /// later operations of the same batch wrote.
     ///
     /// # Errors
-    /// See [`BatchError`]. An operation of a batch only supports conditions on one version, or on whether the key exists.
+    /// See [`BatchError`]. An operation of a batch only supports conditions on one version, on the value, or on whether the key exists.
     pub async fn batch(
         &self,
         operations: &[Operation],
         atomic: bool,
         idempotency_key: Option<&str>,
     ) -> Result<Vec<BatchResult>, BatchError<Done>> {
-        let operations: Vec<_> = operations.iter().cloned().map(Into::into).collect();
         let results =
-            self.requester().batch(&operations, atomic, &identity(idempotency_key)).await?;
-        let done = |result| OperationResult::from(result).done;
-        complete(&operations, results.into_iter().map(|result| result.map(done)).collect(), 0)
+            self.requester().batch(operations, atomic, &identity(idempotency_key)).await?;
+        complete(operations, results.into_iter().map(|result| Ok(result?.done)).collect(), 0)
     }
 }
 

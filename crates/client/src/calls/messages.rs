@@ -85,14 +85,12 @@ pub struct Claimed {
     pub expired: Vec<u64>,
     /// The total number of messages that expired or were trimmed before the group finished them.
     pub missed: u64,
-    /// The group's backoff. An answer with items lacks it only if the cluster cannot extend or release.
+    /// The group's backoff. `None` in an answer without items.
     pub backoff: Option<Duration>,
     /// Whether there are no items only because the group is at its limit of pending messages.
     pub full: bool,
-    /// The [generation](Messages::generation) of the stream. It is 0 in an answer without items, and below feature level 7.
+    /// The [generation](Messages::generation) of the stream. It is 0 in an answer without items.
     pub generation: u64,
-    /// Whether the cluster accepts [`MessageStream::release_with_error`] for these items.
-    pub keeps_errors: bool,
     /// Whether the group exists, and the cluster can refuse a later claim instead of creating the group again.
     pub group_exists: bool,
 }
@@ -199,7 +197,6 @@ struct Answer {
     missed: u64,
     backoff_ms: Option<u64>,
     full: bool,
-    keeps_errors: bool,
     group_exists: bool,
     results: Vec<AckAnswer>,
     deleted: bool,
@@ -330,7 +327,6 @@ impl MessageStream<'_> {
                 backoff: answer.backoff_ms.map(Duration::from_millis),
                 full: answer.full,
                 generation: answer.generation,
-                keeps_errors: answer.keeps_errors,
                 group_exists: answer.group_exists,
             })
         })
@@ -364,7 +360,7 @@ impl MessageStream<'_> {
     }
 
     /// As [`MessageStream::release`], and records why the deliveries have failed. [`MessageStream::waiting`] and [`MessageStream::dead`]
-    /// show the first 1,024 bytes of the error. Needs feature level 7.
+    /// show the first 1,024 bytes of the error.
     pub async fn release_with_error(
         &self,
         group: &str,
@@ -400,10 +396,10 @@ impl MessageStream<'_> {
 
     /// Sends a request for `count` receipts or ids, and returns whether each was found.
     pub(crate) async fn found(&self, route: Route, count: usize) -> Result<Vec<bool>, Error> {
-        Ok(self.results(route, count).await.map_err(name_old_server)?.found)
+        Ok(self.results(route, count).await?.found)
     }
 
-    /// The same with the server's own refusal, also if the server lacks the route.
+    /// The same, and also whether an earlier attempt may have been applied.
     pub(crate) async fn results(&self, route: Route, count: usize) -> Result<Results, Error> {
         self.exchange(route, |answer: Answer, may_be_repeated| {
             if answer.results.len() != count {
@@ -420,7 +416,7 @@ impl MessageStream<'_> {
         route: Route,
         convert: impl FnOnce(A) -> Result<T, String>,
     ) -> Result<T, Error> {
-        self.exchange(route, |answer, _| convert(answer)).await.map_err(name_old_server)
+        self.exchange(route, |answer, _| convert(answer)).await
     }
 
     /// `convert` is also told whether an earlier attempt may have been applied.
@@ -463,8 +459,4 @@ impl MessageStream<'_> {
             convert(wire::json(&answer.body)?, answer.may_be_repeated)
         })
     }
-}
-
-fn name_old_server(error: Error) -> Error {
-    write_wire::name_old_server(error, true)
 }

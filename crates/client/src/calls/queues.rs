@@ -78,8 +78,8 @@ impl GroupOptions {
         Self { backoff: Some(backoff), ..self }
     }
 
-    /// Spreads each backoff between half and all of its length, so that jobs that fail together do not return together. Needs feature
-    /// level 7. A new group has no jitter.
+    /// Spreads each backoff between half and all of its length, so that jobs that fail together do not return together.
+    /// A new group has no jitter.
     pub fn jitter(self, jitter: bool) -> Self {
         Self { jitter: Some(jitter), ..self }
     }
@@ -190,7 +190,7 @@ impl MessageStream<'_> {
         self.send(page_route(group, "dead", limit, cursor), Ok).await
     }
 
-    /// Lists up to 1,000 messages that have failed and will be delivered again, by the time of their return. Needs feature level 7.
+    /// Lists up to 1,000 messages that have failed and will be delivered again, by the time of their return.
     pub async fn waiting(
         &self,
         group: &str,
@@ -200,7 +200,7 @@ impl MessageStream<'_> {
         self.send(page_route(group, "waiting", limit, cursor), Ok).await
     }
 
-    /// Lists up to 1,000 messages whose delay has not passed, by the end of their delay. Needs feature level 7.
+    /// Lists up to 1,000 messages whose delay has not passed, by the end of their delay.
     pub async fn delayed(
         &self,
         group: &str,
@@ -210,7 +210,7 @@ impl MessageStream<'_> {
         self.send(page_route(group, "delayed", limit, cursor), Ok).await
     }
 
-    /// Lists up to 1,000 messages that are ready, and that the group has never delivered. Needs feature level 7.
+    /// Lists up to 1,000 messages that are ready, and that the group has never delivered.
     pub async fn backlog(
         &self,
         group: &str,
@@ -230,13 +230,13 @@ impl MessageStream<'_> {
         self.found(change_route(group, "/discard", json!({ "ids": ids })), ids.len()).await
     }
 
-    /// Retries all dead messages, and returns their number. If the call times out on a long list, repeat it. Needs feature level 7.
+    /// Retries all dead messages, and returns their number. If the call times out on a long list, repeat it.
     pub async fn retry_all(&self, group: &str) -> Result<u64, Error> {
         let route = change_route(group, "/retry", json!({ "all": true }));
         self.send(route, |answer: Counted| Ok(answer.count)).await
     }
 
-    /// Discards all dead messages, and returns their number. If the call times out on a long list, repeat it. Needs feature level 7.
+    /// Discards all dead messages, and returns their number. If the call times out on a long list, repeat it.
     pub async fn discard_all(&self, group: &str) -> Result<u64, Error> {
         let route = change_route(group, "/discard", json!({ "all": true }));
         self.send(route, |answer: Counted| Ok(answer.count)).await

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::client::{Client, is_success};
 use crate::encoding::call::Call;
-use crate::encoding::{wire, write_wire};
+use crate::encoding::wire;
 use crate::error::Error;
 
 /// Settings of a quota, for [`Client::set_quota`]. An existing quota keeps every setting that is not named here, and the default value
@@ -121,8 +121,7 @@ impl Client {
         let call =
             change(Method::PATCH, name).header(CONTENT_TYPE, HeaderValue::from_static(wire::JSON));
         let call = Call { body: json!(options).to_string().into(), ..call };
-        let answer = self.execute(&call, is_success).await;
-        let answer = answer.map_err(|error| write_wire::name_old_server(error, true))?;
+        let answer = self.execute(&call, is_success).await?;
         self.decode(&call, &answer, |answer| wire::json(&answer.body))
     }
 

@@ -158,8 +158,7 @@ impl Requester<'_> {
         let call = Call { body, has_many_keys: true, is_slow: self.client.is_monitored(), ..call };
         let mut call = call.header(CONTENT_TYPE, HeaderValue::from_static(wire::JSON));
         write_wire::add_identity(&mut call, &identity)?;
-        let answer = self.execute(None, &call, is_success).await;
-        let answer = answer.map_err(|error| write_wire::name_old_server(error, true))?;
+        let answer = self.execute(None, &call, is_success).await?;
         let part = self.client.decode(&call, &answer, |answer| wire::json(&answer.body))?;
         Ok(DeletedPart { replayed: wire::is_replayed(&answer), ..part })
     }

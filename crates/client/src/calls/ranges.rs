@@ -50,7 +50,7 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn list_reverse(&self, query: &ListQuery) -> Result<ListPage, Error> {
-        Ok(self.requester().list_reverse(query).await?.0)
+        Ok(self.requester().list(query, true).await?.0)
     }
 
     /// As [`Client::list_folder`], in descending order.

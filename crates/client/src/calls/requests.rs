@@ -1,21 +1,18 @@
 //! The requests for keys and sessions, as [`Client`] and [`Gateway`](crate::Gateway) share them.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderValue, Method, StatusCode};
-use ringfort_request::{Done, Operation, OperationResult};
+use ringfort_request::{BatchResults, Done, Operation, OperationResult};
 use ringfort_retry::RetrySafety;
-use ringfort_types::request::{Consistency, Found, Got, Identity};
+use ringfort_types::request::{Consistency, Found, GetResult, Identity};
 use ringfort_types::{Key, SessionId};
 use tokio::time::Instant;
 
 use crate::calls::envelope::Envelope;
 use crate::client::{Client, is_success};
 use crate::encoding::answer::{Answer, Piped};
-use crate::encoding::batch_wire::BatchResults;
-use crate::encoding::call::{Call, Single, Unencoded, with_limit};
+use crate::encoding::call::{Call, Single, with_limit};
 use crate::encoding::list_wire::{Form, list_target, page_of};
 use crate::encoding::listing::{ListPage, ListQuery};
 use crate::encoding::protobuf;
@@ -52,20 +49,24 @@ impl Client {
 }
 
 impl Requester<'_> {
-    pub(crate) async fn get(&self, key: &Key, consistency: Consistency) -> Result<Got, Error> {
+    pub(crate) async fn get(
+        &self,
+        key: &Key,
+        consistency: Consistency,
+    ) -> Result<GetResult, Error> {
         let (operation, identity) = (Operation::Get { key: key.clone() }, Identity::None);
         let call =
             self.call_for_one(Single { operation, identity, consistency }, RetrySafety::Read)?;
         let accepts = |status: StatusCode| status.is_success() || status == StatusCode::NOT_FOUND;
         let answer = self.execute(Some(key), &call, accepts).await?;
         if let Some(Piped { done: Done::Read(found), staleness_ms, .. }) = answer.piped {
-            return Ok(Got { found, staleness_ms });
+            return Ok(GetResult { found, staleness_ms });
         }
         self.client.decode(&call, &answer, |answer| {
             let staleness_ms = answer.number(&wire::STALENESS);
             if answer.status == StatusCode::NOT_FOUND {
                 return match answer.header("ringfort-code") {
-                    Some("key_not_found") => Ok(Got { found: None, staleness_ms }),
+                    Some("key_not_found") => Ok(GetResult { found: None, staleness_ms }),
                     _ => Err("404 without key_not_found: is this a Ringfort server?".into()),
                 };
             }
@@ -74,30 +75,17 @@ impl Requester<'_> {
                 value: answer.body.clone(),
                 ttl_ms: answer.number(&wire::TTL),
             };
-            Ok(Got { found: Some(found), staleness_ms })
+            Ok(GetResult { found: Some(found), staleness_ms })
         })
     }
 
     /// Returns a page, and the bound of its age if it is stale.
-    pub(crate) async fn list(&self, query: &ListQuery) -> Result<(ListPage, Option<u64>), Error> {
-        self.page(query, self.list_call(query)).await
-    }
-
-    /// The same in descending order.
-    pub(crate) async fn list_reverse(
+    pub(crate) async fn list(
         &self,
         query: &ListQuery,
+        reverse: bool,
     ) -> Result<(ListPage, Option<u64>), Error> {
-        let call = self.page_call(query, Form { reverse: true, ..Form::default() });
-        self.page(query, call).await.map_err(|error| write_wire::name_old_server(error, true))
-    }
-
-    async fn page(
-        &self,
-        query: &ListQuery,
-        call: Option<Call>,
-    ) -> Result<(ListPage, Option<u64>), Error> {
-        let Some(call) = call else {
+        let Some(call) = self.list_call(query, reverse) else {
             let staleness_ms = (query.consistency == Consistency::Stale).then_some(0);
             return Ok((ListPage { items: Vec::new(), next_cursor: None }, staleness_ms));
         };
@@ -106,16 +94,13 @@ impl Requester<'_> {
     }
 
     /// The request for a page. `None`: its range is empty.
-    pub(crate) fn list_call(&self, query: &ListQuery) -> Option<Call> {
-        self.page_call(query, Form::default())
-    }
-
-    fn page_call(&self, query: &ListQuery, form: Form<'_>) -> Option<Call> {
+    pub(crate) fn list_call(&self, query: &ListQuery, reverse: bool) -> Option<Call> {
         // No key is less than the empty one. The server would interpret an empty end as no end.
         if query.end.as_ref().is_some_and(Bytes::is_empty) {
             return None;
         }
-        let target = list_target("/v1/kv", query, self.wants_base64(), form);
+        let target =
+            list_target("/v1/kv", query, self.wants_base64(), Form { reverse, ..Form::default() });
         let call = self.listing(self.call_for_many(Method::GET, target, RetrySafety::Read), query);
         Some(Call { is_slow: self.client.is_monitored(), ..call })
     }
@@ -135,8 +120,7 @@ impl Requester<'_> {
             self.call(Method::GET, list_target(route, query, false, form), RetrySafety::Read);
         let call = self.listing(call, query);
         let call = Call { has_many_keys: true, is_slow: self.client.is_monitored(), ..call };
-        let answer = self.execute(None, &call, is_success).await;
-        let answer = answer.map_err(|error| write_wire::name_old_server(error, true))?;
+        let answer = self.execute(None, &call, is_success).await?;
         self.client.decode(&call, &answer, |answer| convert(wire::json(&answer.body)?)).map(Some)
     }
 
@@ -167,9 +151,7 @@ impl Requester<'_> {
             consistency: Consistency::Linearizable,
         };
         let call = self.call_for_one(single, RetrySafety::of_write(identity))?;
-        let answer = self.execute(Some(operation.key()), &call, is_success).await;
-        let answer = answer
-            .map_err(|error| write_wire::name_old_server(error, batch_wire::is_new(operation)))?;
+        let answer = self.execute(Some(operation.key()), &call, is_success).await?;
         if let Some(Piped { done, replayed, .. }) = answer.piped {
             return Ok(OperationResult { done, replayed });
         }
@@ -191,23 +173,23 @@ impl Requester<'_> {
         let target =
             if reads && self.wants_base64() { "/v1/batch?encoding=base64" } else { "/v1/batch" };
         let mut call = self.call_for_many(Method::POST, target.into(), safety).named("batch");
-        let invalid = |why| Error::invalid(why, writes);
-        let is_new = operations.iter().any(batch_wire::is_new);
-        // An older node would ignore a new field in protobuf. In JSON it refuses it.
-        if self.client.is_gateway() && !is_new {
-            call.batch = Some(Arc::new(Unencoded::new(operations, atomic).map_err(invalid)?));
-        } else {
-            call.headers.push((CONTENT_TYPE, HeaderValue::from_static(wire::JSON)));
-            call.body = batch_wire::encode(operations, atomic).map_err(invalid)?;
-        }
+        let media_type;
+        (media_type, call.body) =
+            match self.client.is_gateway().then(|| protobuf::batch(operations, atomic)).flatten() {
+                Some(body) => (protobuf::MEDIA_TYPE, body),
+                None => {
+                    let body = batch_wire::encode(operations, atomic);
+                    (wire::JSON, body.map_err(|why| Error::invalid(why, writes))?)
+                }
+            };
+        call.headers.push((CONTENT_TYPE, HeaderValue::from_static(media_type)));
         // At the end of a shortened attempt, the node would answer 200 with unfinished operations.
         call.is_slow = !atomic && self.client.is_monitored();
         write_wire::add_identity(&mut call, identity)?;
         // The keys of an atomic batch are in one shard. For other batches, this leader serves at least a part.
         let key =
             operations.first().filter(|_| atomic || self.client.is_monitored()).map(Operation::key);
-        let answer = self.execute(key, &call, is_success).await;
-        let answer = answer.map_err(|error| write_wire::name_old_server(error, is_new))?;
+        let answer = self.execute(key, &call, is_success).await?;
         let results =
             self.client.decode(&call, &answer, |answer| batch_wire::decode(answer, operations))?;
         Ok((results, answer.may_be_repeated))
@@ -275,13 +257,9 @@ impl Requester<'_> {
         let mut call = Call { bounded: true, ..Call::new(method, target, safety) };
         call.headers.extend_from_slice(self.envelope.headers);
         // A malformed trace is ignored, as W3C Trace Context requires.
-        if let Some(trace) = self.envelope.trace
-            && let Ok(value) = HeaderValue::from_maybe_shared(trace.0.clone())
-        {
-            call.headers.push((wire::TRACE, value));
-        } else if let Some(current) = &self.client.current_trace {
-            call.headers.extend(current.0().into_iter().flat_map(TraceContext::headers));
-        }
+        let current = || self.client.current_trace.as_ref().and_then(|current| current.0());
+        let trace = self.envelope.trace.and_then(TraceContext::of).or_else(current);
+        call.headers.extend(trace.into_iter().flat_map(TraceContext::headers));
         if let Some(credentials) = &self.credentials
             && !call.has_header(&AUTHORIZATION)
         {

@@ -6,10 +6,10 @@ use ringfort_retry::RetrySafety;
 use serde::{Deserialize, Serialize};
 
 use crate::client::{Client, is_success};
-use crate::encoding::{wire, write_wire};
+use crate::encoding::wire;
 use crate::error::Error;
 
-/// The state of a stream. Members that an older server does not report have their default.
+/// The state of a stream.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[non_exhaustive]
 pub struct StreamInfo {
@@ -22,13 +22,10 @@ pub struct StreamInfo {
     /// Their size.
     pub bytes: u64,
     /// Distinguishes this stream from earlier and later streams of the same name.
-    #[serde(default)]
     pub generation: u64,
     /// Which messages the stream keeps.
-    #[serde(default)]
     pub retain: Retention,
     /// The number of messages whose delay has not passed.
-    #[serde(default)]
     pub delayed: u64,
     /// Its groups of consumers.
     pub groups: Vec<GroupInfo>,
@@ -45,28 +42,20 @@ pub struct GroupInfo {
     /// At most so many messages were never claimed.
     pub backlog: u64,
     /// The part of the backlog that was appended with a delay, until a claim finds that the delay has passed.
-    #[serde(default)]
     pub delayed: u64,
     /// Messages that were given back, and will be delivered again.
-    #[serde(default)]
     pub waiting: u64,
     /// Messages that have used up their deliveries.
-    #[serde(default)]
     pub dead: u64,
     /// The total number of messages that expired or were trimmed before the group finished them.
-    #[serde(default)]
     pub missed: u64,
     /// For how long the oldest deliverable message has waited for a consumer. 0 if no message is deliverable.
-    #[serde(default)]
     pub oldest_waiting_ms: u64,
     /// How often a message is delivered before it is dead. `None`: there is no limit.
-    #[serde(default)]
     pub max_deliveries: Option<u64>,
     /// The pause before the second delivery of a message. It doubles with each further delivery.
-    #[serde(default)]
     pub backoff_ms: u64,
     /// Whether each backoff is spread between half and all of its length.
-    #[serde(default)]
     pub jitter: bool,
 }
 
@@ -132,8 +121,7 @@ impl Client {
         }
         let requester = self.requester();
         let call = requester.call(Method::GET, target, RetrySafety::Read).named("streams");
-        let answer = requester.execute(None, &call, is_success).await;
-        let answer = answer.map_err(|error| write_wire::name_old_server(error, true))?;
+        let answer = requester.execute(None, &call, is_success).await?;
         self.decode(&call, &answer, |answer| {
             let PageAnswer { streams, next_cursor } = wire::json(&answer.body)?;
             let streams = streams.into_iter().map(listed).collect::<Result<_, _>>()?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ringfort_types::{Code, Refusal};
 
 use crate::calls::messages::{Message, MessageStream, Messages};
-use crate::error::{Error, Failure, Rejection};
+use crate::error::Error;
 use crate::last_reads::{Digest, Seen};
 
 const NO_CONTINUATION: &str = "the stream was deleted, replaced or restored, or has not reached this id: read from 0, or pass the generation 0 to read_generation to read after this id in the stream as it is now";
@@ -69,7 +69,7 @@ impl MessageStream<'_> {
         wait: Duration,
     ) -> Result<Messages, Error> {
         let read = self.fetch(generation, after, limit, wait).await?;
-        // During an upgrade, not every node refuses such a position.
+        // A node of version 0.4.0 does not refuse such a position.
         if read.last_id < after {
             return Err(gone(NO_CONTINUATION));
         }
@@ -122,17 +122,5 @@ fn digest(message: &Message) -> Digest {
 }
 
 fn gone(detail: &str) -> Error {
-    // The released codes lack `history_gone`, so only the status shows it, as in the refusal of a server.
-    let rejection = Rejection {
-        status: ringfort_request::Code::HistoryGone.status(),
-        refusal: Refusal::new(Code::InvalidArgument, detail.to_owned()),
-        request_id: None,
-        retry_after: None,
-    };
-    Error {
-        endpoint: None,
-        failure: Failure::Refused(rejection.into()),
-        outcome: None,
-        attempts: 1,
-    }
+    Error::of_refusal(Refusal::new(Code::HistoryGone, detail.to_owned()))
 }

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use ringfort_types::Code;
-
 use crate::calls::messages::{MessageStream, Messages};
 use crate::error::Error;
 use crate::last_reads::Digest;
@@ -19,8 +17,6 @@ pub struct StreamReader<'a> {
     generation: u64,
     /// Whether a server has confirmed the position. Until then no read waits, so that a wrong position is noticed at once.
     is_confirmed: bool,
-    /// Servers of version 0.2.0 refuse a read with a generation, but report the generation in each answer.
-    sends_generation: bool,
 }
 
 /// What a [`StreamReader`] returns.
@@ -41,14 +37,7 @@ impl<'a> MessageStream<'a> {
     /// noticed at the start only if it is shorter than `after`.
     pub fn reader(&self, generation: u64, after: u64) -> StreamReader<'a> {
         let stream = self.clone();
-        StreamReader {
-            stream,
-            after,
-            last: None,
-            generation,
-            is_confirmed: false,
-            sends_generation: true,
-        }
+        StreamReader { stream, after, last: None, generation, is_confirmed: false }
     }
 }
 
@@ -60,11 +49,13 @@ impl StreamReader<'_> {
     pub async fn next(&mut self, limit: u32, wait: Duration) -> Result<StreamEvent, Error> {
         loop {
             let waits = self.is_confirmed || wait.is_zero();
-            let read = match self.read(limit, if waits { wait } else { Duration::ZERO }).await {
+            let wait = if waits { wait } else { Duration::ZERO };
+            let read = match self.stream.fetch(self.generation, self.after, limit, wait).await {
                 Err(error) if error.is_history_gone() => return Ok(self.start_over()),
                 read => read?,
             };
-            if read.last_id < self.after || ![0, read.generation].contains(&self.generation) {
+            // A node of version 0.4.0 does not refuse a position beyond the end.
+            if read.last_id < self.after {
                 return Ok(self.start_over());
             }
             self.last = match self.stream.check_continuation(self.last, &read).await {
@@ -83,22 +74,6 @@ impl StreamReader<'_> {
     #[must_use]
     pub fn position(&self) -> (u64, u64) {
         (self.generation, self.after)
-    }
-
-    async fn read(&mut self, limit: u32, wait: Duration) -> Result<Messages, Error> {
-        if self.sends_generation && self.generation > 0 {
-            match self.stream.fetch(self.generation, self.after, limit, wait).await {
-                // The second code is that of a refusal which asks for an upgrade of the server.
-                Err(error)
-                    if matches!(error.code(), Some(Code::InvalidArgument | Code::Conflict))
-                        && !error.is_history_gone() => {}
-                result => return result,
-            }
-            let read = self.stream.fetch(0, self.after, limit, wait).await?;
-            self.sends_generation = false;
-            return Ok(read);
-        }
-        self.stream.fetch(0, self.after, limit, wait).await
     }
 
     fn start_over(&mut self) -> StreamEvent {

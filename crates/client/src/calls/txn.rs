@@ -54,7 +54,7 @@ impl Txn {
         Self::default()
     }
 
-    /// Checks followed by operations, with the server's own types. They may change.
+    /// Checks followed by operations, for the command line.
     #[doc(hidden)]
     pub fn of(operations: Vec<Operation>) -> Self {
         Self { operations, ..Self::default() }
@@ -172,8 +172,7 @@ impl Requester<'_> {
         // The leader of the highest shard coordinates.
         let home =
             all.iter().map(Operation::key).max_by_key(|key| key.token(NamespaceId::default()));
-        let answer = self.execute(home, &call, is_success).await;
-        let answer = answer.map_err(|error| write_wire::name_old_server(error, true))?;
+        let answer = self.execute(home, &call, is_success).await?;
         self.client.decode(&call, &answer, |answer| {
             let results = batch_wire::decode(answer, operations)?.into_iter();
             results.map(|result| result.map_err(|refusal| refusal.to_string())).collect()

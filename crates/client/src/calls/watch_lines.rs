@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::calls::requests::Requester;
 use crate::encoding::call::Call;
-use crate::encoding::{wire, write_wire};
+use crate::encoding::wire;
 use crate::error::Error;
 use crate::transport::events::Events;
 
@@ -86,8 +86,7 @@ impl Requester<'_> {
             .execute(key.as_ref(), &call, |status| {
                 matches!(status, StatusCode::OK | StatusCode::GONE)
             })
-            .await;
-        let answer = answer.map_err(|error| write_wire::name_old_server(error, true))?;
+            .await?;
         let is_watch = answer.rest.is_some()
             || answer.header("ringfort-code") == Some(Code::HistoryGone.as_str());
         self.client.decode(&call, &answer, |_| {

@@ -6,13 +6,12 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use ringfort_request::{Cause, Operation, OperationResult};
+use ringfort_request::{BatchResults, Cause, Operation, OperationResult};
 use ringfort_types::request::Identity;
 use ringfort_types::{Code, Key, Outcome, Refusal};
 use tokio::time::Instant;
 
 use crate::calls::requests::Requester;
-use crate::encoding::batch_wire::BatchResults;
 use crate::error::{Error, Failure};
 use crate::options::Bounds;
 use crate::sessions::Ticket;
@@ -213,7 +212,7 @@ fn handle_refusal(ticket: &Ticket, refusal: &mut Refusal) {
 /// because it would then follow that write.
 fn positions_for_primary(operations: &[Operation], results: &BatchResults) -> Vec<usize> {
     let is_refused = |refusal: &Refusal| {
-        crate::error::is_not_primary(refusal) && refusal.outcome != Some(Outcome::Unknown)
+        refusal.code == Code::NotPrimary && refusal.outcome != Some(Outcome::Unknown)
     };
     let is_refused = |index: &usize| results[*index].as_ref().is_err_and(is_refused);
     let keeps_order = |index: &usize| {
@@ -240,7 +239,7 @@ fn refused_positions(operations: &[Operation], results: &BatchResults) -> Vec<us
     let is_passing = |refusal: &Refusal| {
         matches!(refusal.code, Code::SessionExpired | Code::Unavailable)
             && refusal.outcome == Some(Outcome::NotApplied)
-            && crate::error::cause_of(refusal) != Some(Cause::Restoring)
+            && !refusal.has_cause(&Cause::Restoring)
     };
     if !results.iter().any(|result| result.as_ref().is_err_and(is_passing)) {
         return Vec::new();
@@ -310,12 +309,8 @@ mod tests {
             Operation::Get { key: key.clone() },
             Operation::Delete { key, condition: Condition::Always },
         );
-        let (operations, refused) = ([get.clone(), delete, get], || {
-            Err(Refusal::new(
-                Code::Conflict,
-                ringfort_request::sentences::of(&Cause::not_primary("")),
-            ))
-        });
+        let operations = [get.clone(), delete, get];
+        let refused = || Err(Refusal::of(Cause::not_primary("")));
         let replayed = Ok(OperationResult { done: Done::Deleted(None), replayed: true });
         assert_eq!(positions_for_primary(&operations, &vec![refused(), replayed, refused()]), [2]);
         assert_eq!(positions_for_primary(&operations, &vec![refused(); 3]), [0, 1, 2]);

@@ -5,44 +5,21 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bytes::Bytes;
-use http::header::CONTENT_TYPE;
-use http::{HeaderValue, StatusCode};
-use ringfort_request::{Condition, Done, Found, Operation, OperationResult, Step};
-use ringfort_types::{FeatureLevel, Outcome, Refusal, Version, format_duration};
+use http::StatusCode;
+use ringfort_request::{BatchResults, Condition, Done, Found, Operation, OperationResult, Step};
+use ringfort_types::{Cause, Code, Outcome, Refusal, Version, format_duration};
 use serde::{Deserialize, Serialize};
 
 use crate::encoding::answer::Answer;
-use crate::encoding::call::{Call, Unencoded};
 use crate::encoding::protobuf;
-use crate::encoding::wire::{
-    JSON, bytes_of, code_of_status, counter, json, outcome, version_asked,
-};
+use crate::encoding::wire::{bytes_of, code_of_status, counter, json, outcome, version_asked};
 use crate::generated;
-
-/// The results of a batch, in the order of its operations.
-pub(crate) type BatchResults = Vec<Result<OperationResult, Refusal>>;
-
-/// Whether earlier releases lack this operation, or lack its condition in a batch.
-pub(crate) fn is_new(operation: &Operation) -> bool {
-    operation.level() > FeatureLevel::FIRST || *operation.condition() == Condition::Exists
-}
 
 pub(crate) fn encode(operations: &[Operation], atomic: bool) -> Result<Bytes, String> {
     let ops = operations.iter().map(OperationRequest::of).collect::<Result<_, _>>()?;
     serde_json::to_vec(&BatchRequest { ops, atomic })
         .map(Bytes::from)
         .map_err(|error| error.to_string())
-}
-
-/// The call with a gateway's batch as its body, in protobuf or else in JSON.
-pub(crate) fn with_body(call: &Call, batch: &Unencoded, as_protobuf: bool) -> Result<Call, String> {
-    let (media_type, body) = if as_protobuf {
-        (protobuf::MEDIA_TYPE, protobuf::batch(&batch.operations, batch.atomic)?)
-    } else {
-        (JSON, encode(&batch.operations, batch.atomic)?)
-    };
-    let call = Call { body, batch: None, ..call.clone() };
-    Ok(call.header(CONTENT_TYPE, HeaderValue::from_static(media_type)))
 }
 
 pub(crate) fn encode_txn(checks: &[Operation], operations: &[Operation]) -> Result<Bytes, String> {
@@ -277,20 +254,17 @@ impl generated::OperationResult {
             .ok()
             .and_then(|status| StatusCode::from_u16(status).ok())
             .unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        let code = self
-            .code
-            .as_deref()
-            .and_then(crate::encoding::wire::parse_code)
-            .unwrap_or_else(|| code_of_status(status));
+        let code =
+            self.code.as_deref().and_then(Code::parse).unwrap_or_else(|| code_of_status(status));
         let outcome = outcome(self.outcome.as_deref(), status);
         let detail = self.detail.unwrap_or_else(|| format!("status {}", self.status));
         let refusal = Refusal {
             current_version: self.current_version.map(Version),
             replayed: self.replayed,
-            ..super::wire::refusal(code, (self.cause.as_deref(), self.primary.as_deref()), detail)
+            cause: Cause::received(self.cause.as_deref(), self.primary.as_deref()).map(Box::new),
+            ..Refusal::new(code, detail)
         };
-        let is_open =
-            may_be_repeated && !ringfort_request::Refusal::from(refusal.clone()).is_remembered();
+        let is_open = may_be_repeated && !refusal.is_remembered();
         Refusal {
             outcome: write.then_some(if is_open { Outcome::Unknown } else { outcome }),
             ..refusal

@@ -11,7 +11,6 @@ use ringfort_retry::RetrySafety;
 use ringfort_types::request::{Consistency, Identity};
 use tokio::time::Instant;
 
-use super::wire::version_asked;
 use crate::transport::protocol::Protocol;
 
 /// Attempts with a body of this size get all of the remaining time, and a connection of their own.
@@ -27,8 +26,6 @@ pub(crate) struct Call {
     pub(crate) target: String,
     pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
     pub(crate) body: Bytes,
-    /// A gateway's batch, in place of the body.
-    pub(crate) batch: Option<Arc<Unencoded>>,
     /// A call that a pipe may carry. Each attempt over HTTP adds the method, the target, the body and their headers.
     pub(crate) single: Option<Single>,
     pub(crate) safety: RetrySafety,
@@ -62,7 +59,6 @@ impl Call {
             target,
             headers: Vec::new(),
             body: Bytes::new(),
-            batch: None,
             single: None,
             safety,
             bounded: false,
@@ -101,7 +97,7 @@ impl Call {
     }
 
     pub(crate) fn is_large(&self) -> bool {
-        self.batch.as_ref().map_or(self.body.len(), |batch| batch.bytes) >= LARGE_BODY
+        self.body.len() >= LARGE_BODY
     }
 
     pub(crate) fn prefers_http2(&self, protocol: Protocol) -> bool {
@@ -140,26 +136,6 @@ impl Single {
 
     pub(crate) fn is_get(&self) -> bool {
         matches!(self.operation, Operation::Get { .. })
-    }
-}
-
-/// A batch that each attempt encodes for its node.
-pub(crate) struct Unencoded {
-    pub(super) operations: Vec<Operation>,
-    pub(super) atomic: bool,
-    /// The size of its keys and values.
-    pub(crate) bytes: usize,
-}
-
-impl Unencoded {
-    /// Fails if a condition is not supported in batches.
-    pub(crate) fn new(operations: &[Operation], atomic: bool) -> Result<Self, String> {
-        let mut bytes = 0;
-        for operation in operations {
-            bytes += operation.key().as_bytes().len() + operation.value_bytes();
-            version_asked(operation.condition())?;
-        }
-        Ok(Self { operations: operations.to_vec(), atomic, bytes })
     }
 }
 

@@ -9,7 +9,7 @@ use ringfort_request::{Condition, Done, Found, Operation, Step};
 use ringfort_retry::RetrySafety;
 use ringfort_types::limits::{IDEMPOTENCY_KEY_BYTES_MAX, VERSION_MAX};
 use ringfort_types::request::{Consistency, Identity};
-use ringfort_types::{Code, Outcome, Refusal, Version};
+use ringfort_types::{Cause, Code, Outcome, Refusal, Version};
 
 use crate::encoding::answer::Piped;
 use crate::encoding::call::{Call, Single};
@@ -178,7 +178,7 @@ fn millis(time: prost_types::Duration) -> u64 {
 fn refused(status: Status, request_id: String, is_write: bool) -> Failure {
     let metadata = metadata_of(&status);
     let field = |name| metadata.get(name).map(String::as_str);
-    let code = field("code").and_then(crate::encoding::wire::parse_code).unwrap_or(Code::Internal);
+    let code = field("code").and_then(Code::parse).unwrap_or(Code::Internal);
     let outcome = if field("outcome") == Some("not_applied") {
         Outcome::NotApplied
     } else {
@@ -188,7 +188,8 @@ fn refused(status: Status, request_id: String, is_write: bool) -> Failure {
         outcome: is_write.then_some(outcome),
         current_version: field("current_version").and_then(|text| text.parse().ok()).map(Version),
         replayed: field("replayed") == Some("true"),
-        ..super::wire::refusal(code, (field("cause"), field("primary")), status.message)
+        cause: Cause::received(field("cause"), field("primary")).map(Box::new),
+        ..Refusal::new(code, status.message)
     };
     let retry_after =
         matches!(code, Code::Overloaded | Code::Unavailable).then_some(Duration::from_secs(1));

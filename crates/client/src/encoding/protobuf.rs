@@ -1,7 +1,6 @@
 //! Batches and listings of a gateway in protobuf, where keys and values are plain bytes.
 //!
-//! Each request offers the format in `Accept`, and the content type of the response says whether it was chosen. A batch is sent in it only
-//! to a node that has announced it at its last health check. Older nodes get and send JSON.
+//! Each request offers the format in `Accept`, and the content type of the response says whether it was chosen.
 //!
 //! Sources: `docs/formats/gateway.md`; RFD 21.
 
@@ -19,15 +18,15 @@ use crate::encoding::wire::version_asked;
 use crate::generated::{self, operation::Op};
 use crate::transport::events;
 
-pub(super) const MEDIA_TYPE: &str = "application/vnd.ringfort.gateway.v1+protobuf";
+pub(crate) const MEDIA_TYPE: &str = "application/vnd.ringfort.gateway.v1+protobuf";
 const OFFER: &str = "application/vnd.ringfort.gateway.v1+protobuf, */*";
 
-/// Asks for a response in protobuf, if the node knows it.
+/// Asks for a response in protobuf.
 pub(crate) fn offer(call: Call) -> Call {
     call.header(ACCEPT, HeaderValue::from_static(OFFER))
 }
 
-/// Also accepts a stream of so many keys. Earlier nodes refuse any header and parameter that they do not know, but no media type.
+/// Also accepts a stream of so many keys.
 pub(crate) fn offer_stream(call: &mut Call, keys_max: u64) {
     let offer = format!("{MEDIA_TYPE}, {};keys={keys_max}, */*", events::MEDIA_TYPE);
     call.headers.retain(|(name, _)| name != ACCEPT);
@@ -35,20 +34,15 @@ pub(crate) fn offer_stream(call: &mut Call, keys_max: u64) {
     call.takes_stream = true;
 }
 
-/// Whether the response to a health check says that the node takes batches in protobuf.
-pub(crate) fn is_announced(answer: &Answer) -> bool {
-    answer.header("accept-post") == Some(MEDIA_TYPE)
-}
-
 /// Whether the body of a response is protobuf.
 pub(crate) fn is_chosen(answer: &Answer) -> bool {
     answer.header("content-type") == Some(MEDIA_TYPE)
 }
 
-/// Encodes a batch.
-pub(super) fn batch(operations: &[Operation], atomic: bool) -> Result<Bytes, String> {
-    let ops = operations.iter().map(operation_of).collect::<Result<_, _>>()?;
-    Ok(generated::Batch { ops, atomic }.encode_to_vec().into())
+/// Encodes a batch. `None`: the schema lacks one of its operations or conditions, so the batch needs JSON.
+pub(crate) fn batch(operations: &[Operation], atomic: bool) -> Option<Bytes> {
+    let ops = operations.iter().map(operation_of).collect::<Option<_>>()?;
+    Some(generated::Batch { ops, atomic }.encode_to_vec().into())
 }
 
 /// Decodes the results of a batch. Values are slices of the body.
@@ -75,21 +69,19 @@ pub(crate) fn items(items: Vec<generated::Item>) -> Result<Vec<Item>, String> {
     items.into_iter().map(item).collect()
 }
 
-fn operation_of(operation: &Operation) -> Result<generated::Operation, String> {
+fn operation_of(operation: &Operation) -> Option<generated::Operation> {
     use generated::operation::{Delete, Get, Put};
     let op = match operation {
         Operation::Get { .. } => Op::Get(Get {}),
         Operation::Put { value, ttl, condition, .. } => Op::Put(Put {
             value: value.clone(),
             ttl_ms: ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
-            if_version: version_asked(condition)?,
+            if_version: version_asked(condition).ok()?,
         }),
         Operation::Delete { condition, .. } => {
-            Op::Delete(Delete { if_version: version_asked(condition)? })
+            Op::Delete(Delete { if_version: version_asked(condition).ok()? })
         }
-        _ => {
-            return Err("this operation exists only in JSON".into());
-        }
+        _ => return None,
     };
-    Ok(generated::Operation { key: operation.key().to_bytes(), op: Some(op) })
+    Some(generated::Operation { key: operation.key().to_bytes(), op: Some(op) })
 }

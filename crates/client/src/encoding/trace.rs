@@ -3,7 +3,7 @@
 use std::panic::AssertUnwindSafe;
 
 use http::{HeaderName, HeaderValue};
-use ringfort_types::request::Trace;
+use ringfort_request::Trace;
 
 use crate::encoding::wire;
 
@@ -20,8 +20,14 @@ impl TraceContext {
     /// Reads a `traceparent`. `None`: it is malformed.
     #[must_use]
     pub fn new(traceparent: &str) -> Option<Self> {
-        let parent = HeaderValue::from_maybe_shared(Trace::parse(traceparent.as_bytes()).0).ok()?;
-        (!parent.is_empty()).then_some(Self { parent, state: None })
+        Self::of(&Trace::parse(traceparent.as_bytes()))
+    }
+
+    /// The context of a request that a gateway passes on. `None`: it is empty or malformed.
+    pub(crate) fn of(trace: &Trace) -> Option<Self> {
+        let parent = HeaderValue::from_maybe_shared(trace.parent.clone()).ok()?;
+        let context = (!parent.is_empty()).then_some(Self { parent, state: None })?;
+        Some(context.with_state(trace.state.as_deref().unwrap_or_default()))
     }
 
     /// Adds a `tracestate`, unless it is empty or does not fit into a header.

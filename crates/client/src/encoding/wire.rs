@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{HeaderName, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
-use ringfort_request::{Cause, Condition, sentences};
+use ringfort_request::{Cause, Condition};
 use ringfort_types::request::Item;
 use ringfort_types::{Code, Key, Outcome, Refusal, Version};
 use serde::Deserialize;
@@ -87,7 +87,7 @@ pub(crate) fn refused(answer: &Answer, safety: RetrySafety, checks: usize) -> Fa
     let problem: Problem = serde_json::from_slice(&answer.body).unwrap_or_default();
     let status = answer.status;
     let text = problem.code.as_deref().or_else(|| answer.header("ringfort-code"));
-    let code = text.and_then(parse_code).unwrap_or_else(|| code_of_status(status));
+    let code = text.and_then(Code::parse).unwrap_or_else(|| code_of_status(status));
     let detail = problem.detail.or(problem.title).unwrap_or_else(|| {
         let reason = status.canonical_reason().unwrap_or("no reason given");
         format!("HTTP status {} ({reason})", status.as_u16())
@@ -97,7 +97,8 @@ pub(crate) fn refused(answer: &Answer, safety: RetrySafety, checks: usize) -> Fa
         current_version: problem.current_version.map(Version),
         failed_op: problem.failed_check.or(problem.failed_op.map(|at| at.saturating_add(checks))),
         replayed: is_replayed(answer),
-        ..refusal(code, (problem.cause.as_deref(), problem.primary.as_deref()), detail)
+        cause: Cause::received(problem.cause.as_deref(), problem.primary.as_deref()).map(Box::new),
+        ..Refusal::new(code, detail)
     };
     Failure::Refused(Box::new(Rejection {
         status: status.as_u16(),
@@ -109,16 +110,6 @@ pub(crate) fn refused(answer: &Answer, safety: RetrySafety, checks: usize) -> Fa
             retry_after(value, date.unwrap_or_else(SystemTime::now))
         }),
     }))
-}
-
-/// A refusal from the members that a server has sent. The released type has no field for the cause, so its text carries the cause.
-pub(crate) fn refusal(
-    code: Code,
-    (cause, primary): (Option<&str>, Option<&str>),
-    detail: String,
-) -> Refusal {
-    let cause = Cause::received(cause, primary, code.into(), &detail);
-    Refusal::new(code, sentences::carry(cause.as_ref(), detail.into()))
 }
 
 /// Parses `Retry-After` (RFC 9110, section 10.2.3): whole seconds or a date. A date in the past means no pause.
@@ -163,12 +154,6 @@ pub(crate) fn code_of_status(status: StatusCode) -> Code {
     }
     let known = Code::ALL.into_iter().find(|code| code.status() == status.as_u16());
     known.unwrap_or(if status.is_client_error() { Code::InvalidArgument } else { Code::Internal })
-}
-
-/// The released codes lack `not_primary`. It is a conflict that [`Error::code_name`](crate::Error::code_name) tells apart.
-pub(crate) fn parse_code(text: &str) -> Option<Code> {
-    let is_not_primary = text == ringfort_request::Code::NotPrimary.as_str();
-    Code::parse(text).or(is_not_primary.then_some(Code::Conflict))
 }
 
 /// The version in `ETag: "17"`, or in `W/"17"`, as compressing proxies write it.

@@ -4,15 +4,15 @@ use std::fmt::Write as _;
 
 use http::header::{IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderValue, Method};
-use ringfort_request::{Condition, Done, Operation, Step, sentences};
+use ringfort_request::{Condition, Done, Operation, Step};
 use ringfort_types::request::Identity;
-use ringfort_types::{Code, Version, format_duration};
+use ringfort_types::{Version, format_duration};
 use serde::Deserialize;
 
 use crate::encoding::answer::Answer;
 use crate::encoding::call::Call;
 use crate::encoding::wire;
-use crate::error::{Error, Failure};
+use crate::error::Error;
 
 /// The method and the target.
 pub(crate) fn request_line(operation: &Operation) -> Result<(Method, String), Error> {
@@ -71,26 +71,6 @@ pub(crate) fn done(operation: &Operation, answer: &Answer) -> Result<Done, Strin
         Operation::Append { .. } => Done::Appended(version?.0),
         _ => Done::Put(version?),
     })
-}
-
-/// Says which server to upgrade, if the refusal is that of a release which does not know an operation.
-pub(crate) fn name_old_server(mut error: Error, is_new: bool) -> Error {
-    let (Failure::Refused(rejection), Some(server)) = (&mut error.failure, &error.endpoint) else {
-        return error;
-    };
-    let refusal = &mut rejection.refusal;
-    let is_unknown = match refusal.code {
-        Code::RouteNotFound | Code::MethodNotAllowed => true,
-        Code::InvalidArgument => sentences::is_unknown_to_release(&refusal.detail),
-        _ => false,
-    };
-    if is_unknown && is_new {
-        refusal.detail =
-            format!("{server} {} ({})", sentences::SERVER_NEEDS_UPGRADE, refusal.detail).into();
-        // To a caller, a 404 would look like an absent key.
-        (refusal.code, rejection.status) = (Code::Conflict, Code::Conflict.status());
-    }
-    error
 }
 
 pub(crate) fn add_identity(call: &mut Call, identity: &Identity) -> Result<(), Error> {

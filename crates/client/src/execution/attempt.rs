@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::HeaderValue;
 use http::header::{AUTHORIZATION, HOST};
-use http::{HeaderValue, StatusCode};
 use http_body_util::{Full, Limited};
 use hyper::body::{Body, Incoming};
 use ringfort_request::{Done, pipe};
@@ -15,9 +15,9 @@ use ringfort_types::Code;
 use tokio::time::Instant;
 
 use crate::encoding::answer::{Answer, Piped};
-use crate::encoding::call::{Call, Single, Unencoded};
+use crate::encoding::call::{Call, Single};
 use crate::encoding::single_wire::http_form;
-use crate::encoding::{batch_wire, wire};
+use crate::encoding::wire;
 use crate::error::{ConnectError, Failure};
 use crate::handshake::Mismatch;
 use crate::options::{Bounds, timeout_ms};
@@ -179,32 +179,6 @@ impl<'a> Attempt<'a> {
     }
 
     async fn exchange(&self, progress: &Progress) -> Result<Answer, Failure> {
-        match &self.call.batch {
-            None => self.send(progress).await,
-            Some(batch) => Box::pin(self.send_batch(batch, progress)).await,
-        }
-    }
-
-    /// Sends a batch in the format that the server takes.
-    async fn send_batch(&self, batch: &Unencoded, progress: &Progress) -> Result<Answer, Failure> {
-        let (begun, mut as_protobuf) = (Instant::now(), self.pool.takes_protobuf.load(Relaxed));
-        loop {
-            let call =
-                batch_wire::with_body(self.call, batch, as_protobuf).map_err(Failure::Invalid)?;
-            let server_time = self.server_time.saturating_sub(begun.elapsed());
-            let answer = Attempt { call: &call, server_time, ..*self }.send(progress).await?;
-            if !as_protobuf || answer.status != StatusCode::UNSUPPORTED_MEDIA_TYPE {
-                return Ok(answer);
-            }
-            // An older node has taken over the address. It has executed nothing.
-            as_protobuf = false;
-            self.pool.takes_protobuf.store(false, Relaxed);
-            progress.is_sent.store(false, Relaxed);
-            progress.has_head.store(false, Relaxed);
-        }
-    }
-
-    async fn send(&self, progress: &Progress) -> Result<Answer, Failure> {
         let mut server_time = self.server_time;
         if self.call.prefers_http2(self.pool.protocol())
             && let Some(lease) = self.pool.http2.lease()

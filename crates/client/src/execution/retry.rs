@@ -115,7 +115,7 @@ pub(crate) fn with_route_failure<T>(
         Failure::Lost(_) | Failure::TimedOut { sent: true, .. } => handle(&Route::Lost),
         Failure::Malformed(_) => handle(&Route::Malformed),
         Failure::Invalid(_) => handle(&Route::Invalid),
-        Failure::Refused(rejection) => handle(&Route::Refused(&rejection.refusal.clone().into())),
+        Failure::Refused(rejection) => handle(&Route::Refused(&rejection.refusal)),
     }
 }
 

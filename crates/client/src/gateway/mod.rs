@@ -9,12 +9,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_LENGTH, HOST};
 use http::{HeaderMap, StatusCode};
-use ringfort_retry::RetrySafety;
-use ringfort_types::request::{
-    Batch, BatchResults, ChangeOptions, ChangeOutcome, ClusterChange, Get, Got, List,
+use ringfort_request::{
+    Batch, BatchResults, ChangeOptions, ChangeOutcome, ClusterChange, Get, GetResult, List,
     OperationResult, Page, SettingsUpdate, Write,
 };
-use ringfort_types::{Key, Refusal, SessionId, ShardId};
+use ringfort_retry::RetrySafety;
+use ringfort_types::{Code, Key, Refusal, SessionId, ShardId};
 use tokio::sync::Semaphore;
 
 use crate::calls::changes;
@@ -56,7 +56,8 @@ pub struct Gateway {
 
 impl Gateway {
     /// Reads one key.
-    pub async fn get(&self, envelope: Envelope<'_>, get: &Get) -> Result<Got, Refusal> {
+    pub async fn get(&self, envelope: Envelope<'_>, get: &Get) -> Result<GetResult, Refusal> {
+        let envelope = envelope.with_max_staleness(get.max_staleness);
         Ok(self.client.requester_for(envelope).get(&get.key, get.consistency).await?)
     }
 
@@ -76,17 +77,6 @@ impl Gateway {
         envelope: Envelope<'_>,
         write: &Write,
     ) -> Result<OperationResult, Refusal> {
-        let operation = write.operation.clone().into();
-        Ok(self.client.requester_for(envelope).write(&operation, &write.identity).await?.into())
-    }
-
-    /// As [`Gateway::write`], with the router's own types. They may change.
-    #[doc(hidden)]
-    pub async fn forward_write(
-        &self,
-        envelope: Envelope<'_>,
-        write: &ringfort_request::Write,
-    ) -> Result<ringfort_request::OperationResult, Refusal> {
         let requester = self.client.requester_for(envelope);
         if write.operation.condition().value().is_none() {
             return Ok(requester.write(&write.operation, &write.identity).await?);
@@ -94,8 +84,7 @@ impl Gateway {
         // Over HTTP, only a batch can have a condition on the value.
         let operations = std::slice::from_ref(&write.operation);
         let result = Box::pin(requester.batch(operations, false, &write.identity)).await?.pop();
-        let missing =
-            || Refusal::unknown(ringfort_types::Code::Internal, "the node's answer has no result");
+        let missing = || Refusal::unknown(Code::Internal, "the node's answer has no result");
         result.ok_or_else(missing)?
     }
 
@@ -105,59 +94,22 @@ impl Gateway {
         envelope: Envelope<'_>,
         batch: &Batch,
     ) -> Result<BatchResults, Refusal> {
-        let operations: Vec<_> = batch.operations.iter().cloned().map(Into::into).collect();
         let requester = self.client.requester_for(envelope);
-        let results = Box::pin(requester.batch(&operations, batch.atomic, &batch.identity)).await?;
-        Ok(results.into_iter().map(|result| result.map(Into::into)).collect())
+        Ok(Box::pin(requester.batch(&batch.operations, batch.atomic, &batch.identity)).await?)
     }
 
-    /// As [`Gateway::batch`], with the router's own types. They may change.
-    #[doc(hidden)]
-    pub async fn forward_batch(
-        &self,
-        envelope: Envelope<'_>,
-        batch: &ringfort_request::Batch,
-    ) -> Result<ringfort_request::BatchResults, Refusal> {
-        let requester = self.client.requester_for(envelope);
-        let results =
-            Box::pin(requester.batch(&batch.operations, batch.atomic, &batch.identity)).await?;
-        Ok(results.into_iter().map(|result| result.map_err(Into::into)).collect())
-    }
-
-    /// Executes a transaction, with the router's own types. They may change.
-    #[doc(hidden)]
-    pub async fn forward_txn(
-        &self,
-        envelope: Envelope<'_>,
-        txn: &ringfort_request::Batch,
-    ) -> Result<ringfort_request::BatchResults, Refusal> {
+    /// Executes a transaction. Its checks precede its other operations.
+    pub async fn txn(&self, envelope: Envelope<'_>, txn: &Batch) -> Result<BatchResults, Refusal> {
         let requester = self.client.requester_for(envelope);
         let results = Box::pin(requester.txn(&txn.operations, &txn.identity)).await?;
         Ok(results.into_iter().map(Ok).collect())
     }
 
-    /// Returns one page of a listing.
+    /// Returns one page of a listing of keys.
     pub async fn list(&self, envelope: Envelope<'_>, list: &List) -> Result<Page, Refusal> {
-        let query = self.pages.query(list, false);
-        let (page, staleness_ms) = self.client.requester_for(envelope).list(&query).await?;
+        let requester = self.client.requester_for(envelope.with_max_staleness(list.max_staleness));
+        let (page, staleness_ms) = requester.list(&self.pages.query(list)?, list.reverse).await?;
         Ok(self.pages.cut(list, page, staleness_ms))
-    }
-
-    /// As [`Gateway::list`], with the router's own types. They may change.
-    #[doc(hidden)]
-    pub async fn forward_list(
-        &self,
-        envelope: Envelope<'_>,
-        list: ringfort_request::List,
-    ) -> Result<Page, Refusal> {
-        let envelope = envelope.with_max_staleness(list.max_staleness);
-        let (reverse, list) = (list.reverse, List::from(list));
-        if !reverse {
-            return self.list(envelope, &list).await;
-        }
-        let query = self.pages.query(&list, true);
-        let (page, staleness_ms) = self.client.requester_for(envelope).list_reverse(&query).await?;
-        Ok(self.pages.cut(&list, page, staleness_ms))
     }
 
     /// Deletes a part of a range, with the router's own types. They may change.

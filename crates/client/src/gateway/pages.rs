@@ -4,10 +4,9 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use ringfort_request::successor;
-use ringfort_types::Key;
+use ringfort_request::{List, Page, successor};
 use ringfort_types::limits::LIST_PAGE_BYTES_MAX;
-use ringfort_types::request::{List, Page};
+use ringfort_types::{Code, Key, Refusal};
 
 use crate::encoding::listing::{ListPage, ListQuery};
 
@@ -21,17 +20,21 @@ pub(crate) struct Pages(Mutex<VecDeque<(Key, usize)>>);
 
 impl Pages {
     /// The query for a page.
-    pub(crate) fn query(&self, list: &List, reverse: bool) -> ListQuery {
+    pub(crate) fn query(&self, list: &List) -> Result<ListQuery, Refusal> {
+        if list.of_streams {
+            let detail = "a gateway lists only keys: use Client::list_streams for streams";
+            return Err(Refusal::new(Code::InvalidArgument, detail));
+        }
         let (start, end) = (list.start.clone(), list.end.clone());
         let (start, end) = match &list.after {
             None => (start, end),
-            Some(after) if reverse => (start, end.into_iter().chain([after.to_bytes()]).min()),
+            Some(after) if list.reverse => (start, end.into_iter().chain([after.to_bytes()]).min()),
             Some(after) => match successor(after) {
                 Some(next) => (next.max(start), end),
                 None => (Bytes::new(), Some(Bytes::new())),
             },
         };
-        ListQuery {
+        Ok(ListQuery {
             prefix: list.prefix.clone(),
             start,
             end,
@@ -39,7 +42,7 @@ impl Pages {
             cursor: None,
             keys_only: list.keys_only,
             consistency: list.consistency,
-        }
+        })
     }
 
     /// Cuts a node's page to the size that the listing asks for.

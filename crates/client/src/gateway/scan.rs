@@ -1,6 +1,6 @@
 //! The scans of a gateway: a stream from one node. Whatever interrupts it, it is opened again at its position, on any node.
 //!
-//! A node that knows no streams answers with a page, which is a stream of one item.
+//! A node may answer with a page instead, for example over HTTP/2. That is a stream of one item.
 //!
 //! Sources: `docs/formats/gateway.md`; RFD 22.
 
@@ -9,8 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
-use ringfort_request::{Page, Scan};
-use ringfort_types::request::{self, Consistency, List};
+use ringfort_request::{Consistency, List, Page, Scan};
 use ringfort_types::{Code, Refusal};
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout_at};
@@ -51,7 +50,7 @@ impl Gateway {
     /// Lists at most `keys_max` keys; at least one. The limits of `list` apply to pages that are read one by one. The items of a stream
     /// have up to 1,000 keys, and end with the key that reaches 256 KiB.
     pub fn scan(&self, list: List, keys_max: u64) -> GatewayScan<'_> {
-        let scan = Scan { list: list.into(), keys_max: keys_max.max(1) };
+        let scan = Scan { list, keys_max: keys_max.max(1) };
         GatewayScan { gateway: self, scan, open: None }
     }
 }
@@ -61,7 +60,8 @@ impl GatewayScan<'_> {
     ///
     /// # Errors
     /// As for [`Gateway::list`].
-    pub async fn next(&mut self, envelope: Envelope<'_>) -> Result<request::Page, Refusal> {
+    pub async fn next(&mut self, envelope: Envelope<'_>) -> Result<Page, Refusal> {
+        let envelope = envelope.with_max_staleness(self.scan.list.max_staleness);
         let requester = self.gateway.client.requester_for(envelope);
         let mut page = match self.continue_stream(requester.bounds).await? {
             Some(page) => page,
@@ -79,7 +79,7 @@ impl GatewayScan<'_> {
                 }
             });
         }
-        Ok(page.into())
+        Ok(page)
     }
 
     /// The next item of the open stream. `None`: it has to be opened. That request also finds out whether the cause of an end persists.
@@ -113,20 +113,20 @@ impl GatewayScan<'_> {
 
     async fn open_stream(&mut self, requester: &Requester<'_>) -> Result<Page, Refusal> {
         let Gateway { client, pages, streams } = self.gateway;
-        let list = List::from(self.scan.next_page());
-        let Some(mut call) = requester.list_call(&pages.query(&list, false)) else {
+        let list = self.scan.next_page();
+        let Some(mut call) = requester.list_call(&pages.query(&list)?, list.reverse) else {
             let staleness_ms = (list.consistency == Consistency::Stale).then_some(0);
             return Ok(Page { staleness_ms, ..Page::default() });
         };
-        let is_linearizable = list.consistency == Consistency::Linearizable;
-        let place = streams.try_acquire().ok().filter(|_| is_linearizable);
+        let may_stream = list.consistency == Consistency::Linearizable && !list.reverse;
+        let place = streams.try_acquire().ok().filter(|_| may_stream);
         if place.is_some() {
             protobuf::offer_stream(&mut call, self.scan.keys_max);
         }
         let answer = client.execute_for(requester.bounds, None, &call, is_success).await?;
         let decode = |answer: &Answer| match events::is_stream(&answer.headers) {
             true => item_of(answer.body.clone()),
-            false => page_of(answer).map(|(page, age)| pages.cut(&list, page, age).into()),
+            false => page_of(answer).map(|(page, age)| pages.cut(&list, page, age)),
         };
         let page = client.decode(&call, &answer, decode)?;
         let Answer { rest, endpoint, .. } = answer;

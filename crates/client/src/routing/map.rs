@@ -20,7 +20,7 @@ const NEAR_SLACK: Duration = Duration::from_millis(2);
 
 /// The nodes and leaders that a client knows.
 pub(super) struct Map {
-    /// The id in the first map that had one. Earlier versions of the server send none.
+    /// The id in the first map. Empty if no map was received yet.
     cluster_id: String,
     standing: Standing,
     routes: Routes,
@@ -200,7 +200,7 @@ impl Map {
     /// Applies a received map. Without `dials_members`, calls stay with the given endpoints.
     pub(super) fn take(&mut self, cluster: &Cluster, dials_members: bool) -> Result<(), Unusable> {
         let id = &cluster.cluster_id;
-        if !id.is_empty() && !self.cluster_id.is_empty() && *id != self.cluster_id {
+        if !self.cluster_id.is_empty() && *id != self.cluster_id {
             return Err(Unusable::Foreign(id.clone()));
         }
         if cluster.shards.is_empty() {

@@ -11,9 +11,8 @@ use tokio::time::{Instant, sleep};
 
 use super::node::{Check, Node};
 use super::refresh::FETCH_TIMEOUT;
-use super::state::{Mode, Monitor, Routing, Task};
+use super::state::{Monitor, Routing, Task};
 use crate::encoding::call::Call;
-use crate::encoding::protobuf;
 use crate::error::Failure;
 use crate::execution::attempt::Attempt;
 use crate::options::Bounds;
@@ -92,19 +91,13 @@ async fn keep_checking(routing: Arc<Routing>, node: Arc<Node>) {
 }
 
 async fn check(routing: &Routing, node: &Node) -> Check {
-    let mut call = Call::new(Method::GET, "/readyz".into(), RetrySafety::Read);
-    if routing.settings.mode == Mode::Gateway {
-        call = protobuf::offer(call);
-    }
+    let call = Call::new(Method::GET, "/readyz".into(), RetrySafety::Read);
     let attempt = Attempt::new(&node.pool, &call, Bounds::new(routing.options, CHECK_TIMEOUT));
     for _ in 0..CHECK_ATTEMPTS {
         let result = attempt.run(|_| false).await;
         let refused = result.as_ref().err().and_then(Failure::connect_error);
         node.status().tls_error =
             refused.filter(|error| error.is_tls_mismatch()).map(ToString::to_string);
-        if let Ok(answer) = &result {
-            node.pool.takes_protobuf.store(protobuf::is_announced(answer), Ordering::Relaxed);
-        }
         match result {
             Ok(answer) if answer.status == StatusCode::OK => return Check::Ready,
             Ok(_) => return Check::NotReady,

@@ -173,10 +173,7 @@ impl Listing<'_> {
 
     async fn fetch(&self) -> Result<EntryPage, Error> {
         let requester = self.store.client.requester_within(self.max_staleness);
-        let (page, ..) = match self.is_reversed {
-            true => requester.list_reverse(&self.query).await?,
-            false => requester.list(&self.query).await?,
-        };
+        let (page, _) = requester.list(&self.query, self.is_reversed).await?;
         let items = page.items.into_iter().filter_map(|Item { key, value, version, ttl_ms }| {
             self.store.entry(&key, Found { version, value, ttl_ms })
         });

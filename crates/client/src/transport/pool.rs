@@ -10,7 +10,6 @@
 //! that a restarted server behind a name or a load balancer gets its share again.
 
 use std::io;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -52,8 +51,6 @@ pub(crate) struct Pool {
     idle: Mutex<Vec<Idle>>,
     pub(crate) http2: Arc<http2::Connections>,
     pub(crate) pipes: Pipes,
-    /// Whether the server takes batches in protobuf. Only a gateway finds that out.
-    pub(crate) takes_protobuf: AtomicBool,
 }
 
 /// A connection without a request.
@@ -79,7 +76,6 @@ impl Pool {
             endpoint,
             shared,
             idle: Mutex::default(),
-            takes_protobuf: AtomicBool::new(false),
         })
     }
 

@@ -67,8 +67,8 @@ async fn the_error_of_a_handler_ends_the_consumer_after_the_other_handlers() {
     };
     let consumer = client.stream(&Key::new("s").unwrap()).consumer("g").concurrency(2);
     assert_eq!(consumer.run(handler).await.unwrap_err().to_string(), "broken");
-    // This server keeps no errors, and would refuse the member.
-    assert_eq!(bodies(&fake, "/release"), [json!({"receipts": ["a"], "delay": "2m"})]);
+    let release = &bodies(&fake, "/release")[0];
+    assert_eq!((&release["receipts"], &release["delay"]), (&json!(["a"]), &json!("2m")));
     assert_eq!(bodies(&fake, "/ack"), [json!({"receipts": ["b"]})]);
 }
 
@@ -77,14 +77,13 @@ fn bodies(fake: &Fake, route: &str) -> Vec<Value> {
     seen.map(|request| serde_json::from_slice(&request.body).unwrap()).collect()
 }
 
-async fn server_that_keeps_errors() -> Fake {
-    let claim = TWO_JOBS.replacen('{', r#"{"keeps_errors":true,"#, 1).leak();
-    Fake::start(vec![Act::Answer(200, "", claim), OK, OK]).await
+async fn server_with_two_jobs() -> Fake {
+    Fake::start(vec![Act::Answer(200, "", TWO_JOBS), OK, OK]).await
 }
 
 #[tokio::test]
 async fn process_stores_errors_and_outlasts_the_panics_of_handlers_and_callbacks() {
-    let fake = server_that_keeps_errors().await;
+    let fake = server_with_two_jobs().await;
     let client = fake.client();
     let consumer = client.stream(&Key::new("s").unwrap()).consumer("g").concurrency(2).limit(2);
     let handler = |job: Delivery| {
@@ -100,7 +99,7 @@ async fn process_stores_errors_and_outlasts_the_panics_of_handlers_and_callbacks
 
 #[tokio::test]
 async fn run_continues_a_panic_after_all_jobs_are_settled() {
-    let fake = server_that_keeps_errors().await;
+    let fake = server_with_two_jobs().await;
     let client = fake.client();
     let consumer = client.stream(&Key::new("s").unwrap()).consumer("g").concurrency(2);
     let run = consumer.run(async |job| {

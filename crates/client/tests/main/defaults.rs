@@ -90,18 +90,30 @@ async fn a_transaction_is_not_repeated_if_a_key_has_no_deadline_to_keep() {
 }
 
 #[tokio::test]
-async fn a_node_of_an_earlier_release_neither_hides_a_lost_position_nor_its_age() {
+async fn a_position_beyond_the_end_is_lost_even_if_the_node_accepts_it() {
     let page = Act::Answer(200, "", r#"{"items":[],"first_id":1,"last_id":1,"generation":7}"#);
-    let refusal = || Act::Answer(405, "", r#"{"code":"method_not_allowed"}"#);
-    let server = Fake::start(vec![page, refusal(), refusal()]).await;
+    let server = Fake::start(vec![page]).await;
     let client = Client::new(std::slice::from_ref(&server.endpoint), Options::default()).unwrap();
     let stream = client.stream(&Key::new("s").unwrap());
     assert!(stream.read(5, 1, std::time::Duration::ZERO).await.unwrap_err().is_history_gone());
-    for error in [
-        client.set_quota("q", &ringfort_client::QuotaOptions::default()).await.unwrap_err(),
-        client.update_schedule::<()>(&serde_json::json!({})).await.unwrap_err(),
+}
+
+#[tokio::test]
+async fn an_error_has_the_code_and_the_cause_that_the_server_names_whatever_its_text() {
+    use ringfort_client::Cause;
+
+    let mirror = r#"{"code":"not_primary","cause":"not_primary","primary":"a:1","detail":"words"}"#;
+    let gone = r#"{"code":"history_gone","cause":"source_replaced","detail":"words"}"#;
+    let quoted = format!(r#"{{"code":"conflict","detail":"{}"}}"#, Cause::not_primary("")).leak();
+    for (status, problem, code, cause) in [
+        (409, mirror, Code::NotPrimary, Some(Cause::not_primary("a:1"))),
+        (410, gone, Code::HistoryGone, Some(Cause::SourceReplaced)),
+        (409, &*quoted, Code::Conflict, None),
     ] {
-        let advice = ringfort_request::sentences::SERVER_NEEDS_UPGRADE;
-        assert!(error.to_string().contains(advice), "{error}");
+        let fake = Fake::start(vec![Act::Answer(status, "", problem); 2]).await;
+        let error = crate::nodes::put(&fake.client()).await.unwrap_err();
+        assert_eq!((error.code(), error.refusal_cause()), (Some(code), cause));
+        assert_eq!(error.code_name(), code.as_str());
+        assert!(problem.contains(&*error.refusal().unwrap().detail), "{error}");
     }
 }

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::HeaderValue;
-use ringfort_client::{Client, Envelope};
-use ringfort_types::request::{
+use ringfort_client::request::{
     Batch, Condition, Consistency, Done, Identity, List, Operation, Trace, Write,
 };
+use ringfort_client::{Client, Envelope};
 use ringfort_types::{Code, Key, Outcome, SessionId, Version};
 
 use crate::fake::{Act, unreachable_endpoint};
@@ -27,6 +27,9 @@ fn small_pages() -> List {
         limit: 100,
         bytes_max: 5,
         keys_only: false,
+        reverse: false,
+        of_streams: false,
+        max_staleness: None,
         consistency: Consistency::Linearizable,
     }
 }
@@ -35,8 +38,10 @@ fn small_pages() -> List {
 async fn each_scope_has_a_session_that_is_opened_with_its_headers() {
     const TRACE: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
     let node = Node::start(&[]).await;
-    let (gateway, trace) =
-        (node.builder().build_gateway().unwrap(), Trace::parse(TRACE.as_bytes()));
+    let (gateway, trace) = (
+        node.builder().build_gateway().unwrap(),
+        Trace { parent: TRACE.into(), state: Some("a=1".into()) },
+    );
     for user in ["ada", "bob", "ada"] {
         let headers = [(http::header::AUTHORIZATION, HeaderValue::from_static(user))];
         let envelope = Envelope::new(Duration::MAX).with_headers(&headers).with_trace(&trace);
@@ -47,6 +52,7 @@ async fn each_scope_has_a_session_that_is_opened_with_its_headers() {
     let users: Vec<_> = seen.iter().filter_map(|seen| seen.header("authorization")).collect();
     assert_eq!(users, ["ada", "ada", "bob", "bob", "ada"]);
     assert_eq!(seen[1].header("traceparent"), Some(TRACE));
+    assert_eq!(seen[1].header("tracestate"), Some("a=1"));
 }
 
 #[tokio::test]
@@ -126,26 +132,29 @@ const PROTOBUF: &str = "application/vnd.ringfort.gateway.v1+protobuf";
 const IN_PROTOBUF: &str = "content-type: application/vnd.ringfort.gateway.v1+protobuf\r\n";
 
 #[tokio::test]
-async fn a_batch_is_sent_again_in_json_if_an_older_node_has_taken_over() {
-    let announcement = format!("accept-post: {PROTOBUF}\r\n").leak();
-    let node = Node::start(&[]).await;
-    node.script().ready = Some(Act::Answer(200, announcement, "{}"));
+async fn a_batch_is_sent_in_protobuf_unless_the_schema_lacks_a_part_of_it() {
+    let written = ok(r#"{"results":[{"status":200,"version":3}]}"#);
+    let node = Node::start(&[written.clone(), written]).await;
     let gateway = node.builder().route(false).sessions(false).build_gateway().unwrap();
-    until(|| gateway.health().nodes[0].is_healthy).await;
-    let refused = Act::Answer(415, "", r#"{"code":"unsupported_media_type"}"#);
-    node.script().acts =
-        [refused, ok(r#"{"results":[{"status":200,"version":3}]}"#), Act::Close].into();
-    let Write { operation, identity } = write(Identity::None);
-    let batch = Batch { operations: vec![operation], atomic: false, identity };
-    let result = gateway.batch(Envelope::new(TIMEOUT), &batch).await.unwrap().remove(0);
-    assert_eq!(result.unwrap().done, Done::Put(Version(3)));
+    for condition in [Condition::Always, Condition::Exists] {
+        let key = Key::new("k").unwrap();
+        let operations = vec![Operation::Put { key, value: "v".into(), ttl: None, condition }];
+        let batch = Batch { operations, atomic: false, identity: Identity::None };
+        let result = gateway.batch(Envelope::new(TIMEOUT), &batch).await.unwrap().remove(0);
+        assert_eq!(result.unwrap().done, Done::Put(Version(3)));
+    }
     let seen = node.requests("POST");
     let formats: Vec<_> = seen.iter().filter_map(|seen| seen.header("content-type")).collect();
     assert_eq!(formats, [PROTOBUF, "application/json"]);
     assert_eq!(seen[0].body, b"\x0a\x08\x0a\x01k\x1a\x03\x0a\x01v");
+}
 
-    let lost = gateway.batch(Envelope::new(TIMEOUT), &batch).await.unwrap_err();
-    assert_eq!((lost.outcome, node.requests("POST").len()), (Some(Outcome::Unknown), 3));
+#[tokio::test]
+async fn a_listing_of_streams_is_refused() {
+    let gateway = Client::builder(&[unreachable_endpoint().await]).build_gateway().unwrap();
+    let list = List { of_streams: true, ..small_pages() };
+    let refusal = gateway.list(Envelope::new(TIMEOUT), &list).await.unwrap_err();
+    assert_eq!(refusal.code, Code::InvalidArgument);
 }
 
 #[tokio::test]

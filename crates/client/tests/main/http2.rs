@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
+use ringfort_client::request::{Condition, Operation};
 use ringfort_client::{Builder, Client, Endpoint, Error, Protocol};
-use ringfort_types::request::{Condition, Operation};
 use ringfort_types::{Key, Outcome};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfort_client::request::{Condition, Consistency, Done, Found, GetResult, Operation};
 use ringfort_client::{DeleteOptions, ListQuery, PutOptions};
-use ringfort_types::request::{Condition, Consistency, Done, Found, Got, Operation};
 use ringfort_types::{Code, Key, Outcome, Version};
 
 use crate::fake::{Act, Fake};
@@ -65,9 +65,9 @@ async fn reads_and_deletes_tell_absent_from_there() {
     .await;
     let client = fake.client();
     let found = Found { version: Version(7), value: Bytes::new(), ttl_ms: Some(1500) };
-    let there = Got { found: Some(found), staleness_ms: None };
+    let there = GetResult { found: Some(found), staleness_ms: None };
     assert_eq!(client.get(&key(b"a"), Consistency::Linearizable).await.unwrap(), there);
-    let absent = Got { found: None, staleness_ms: Some(3) };
+    let absent = GetResult { found: None, staleness_ms: Some(3) };
     assert_eq!(client.get(&key(b".."), Consistency::Stale).await.unwrap(), absent);
     let options = DeleteOptions::default();
     let deleted = client.delete(&key(b"a"), &options).await.unwrap();
@@ -148,8 +148,8 @@ async fn a_batch_has_a_result_for_each_operation() {
     assert_eq!(sure.key(), Some(&b"e"[..]));
     let sure = sure.results().unwrap();
     assert_eq!(sure[0], Ok(Done::Put(Version(9))));
-    assert!(matches!(&sure[1], Ok(Done::Got(Some(found))) if found.version == Version(3)));
-    assert_eq!(sure[2], Ok(Done::Got(None)));
+    assert!(matches!(&sure[1], Ok(Done::Read(Some(found))) if found.version == Version(3)));
+    assert_eq!(sure[2], Ok(Done::Read(None)));
     let refusal = sure[3].as_ref().unwrap_err();
     assert_eq!(
         (refusal.code, refusal.current_version),

@@ -13,7 +13,6 @@ mod http2;
 mod keys;
 mod lock;
 mod nodes;
-mod released;
 mod retries;
 mod routes;
 mod scan;

@@ -187,7 +187,7 @@ async fn a_newer_leader_is_followed_once_the_old_one_has_failed() {
 
 #[tokio::test]
 async fn a_batch_of_one_shard_follows_its_key_and_any_other_goes_to_an_endpoint() {
-    use ringfort_types::request::{Condition, Operation};
+    use ringfort_client::request::{Condition, Operation};
     let batch = Act::Answer(200, "", r#"{"results":[{"status":200,"version":3}]}"#);
     let leader = Fake::start(vec![batch.clone()]).await;
     let first = Fake::start(vec![map(&[&leader.endpoint], 0, 3), batch]).await;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use ringfort_client::Credentials;
+use ringfort_client::request::{Condition, Done, Operation};
 use ringfort_types::limits::SESSION_OPEN_MAX;
-use ringfort_types::request::{Condition, Done, Operation};
 use ringfort_types::{Code, Key, Outcome, Version};
 use tokio::task::JoinSet;
 
@@ -97,7 +97,7 @@ async fn only_the_expired_part_of_a_batch_is_repeated() {
     let operations = [set("a"), set("b"), get("b")];
     let results = client.batch(&operations, false, None).await.unwrap();
     assert_eq!(results[..2], [3, 4].map(|version| Ok(Done::Put(Version(version)))));
-    assert!(matches!(results[2], Ok(Done::Got(Some(_)))));
+    assert!(matches!(results[2], Ok(Done::Read(Some(_)))));
     let sent = br#"{"ops":[{"op":"put","key":"b","value":"v"},{"op":"get","key":"b"}]}"#;
     assert_eq!(node.requests("POST /v1/batch")[1].body, sent);
 
@@ -136,7 +136,7 @@ async fn a_repeated_read_never_shows_a_later_write_of_its_batch() {
 }
 
 #[tokio::test]
-async fn an_older_cluster_gets_writes_without_a_session_until_it_is_upgraded() {
+async fn writes_have_no_session_while_the_server_opens_none() {
     for refusal in [Act::Answer(404, "", "{}"), Act::Answer(409, "", r#"{"code":"conflict"}"#)] {
         let node = Node::start(&[WRITTEN, Act::Close]).await;
         node.script().session = Some(refusal);

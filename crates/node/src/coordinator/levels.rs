@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use ringfort_request::sentences::NEEDS_UPGRADE;
 use ringfort_request::{Cause, Code, Context, Refusal};
 use ringfort_types::{FeatureLevel, Monotonic, Outcome};
 
@@ -64,13 +63,14 @@ impl LevelReport {
             // The node that opened the session has seen the level, so the client can go there.
             _ if level <= FeatureLevel::SESSIONS => (Code::Unavailable, NO_LEVEL.to_owned()),
             LevelState::Expected => {
-                (Code::Unavailable, format!("{NEEDS_UPGRADE}: that is not known yet"))
+                (Code::Unavailable, format!("{}: that is not known yet", Cause::NeedsUpgrade))
             }
-            LevelState::Prevented if lacking.is_empty() => {
-                (Code::Conflict, format!("{NEEDS_UPGRADE}: run `ringfort cluster upgrade finish`"))
-            }
+            LevelState::Prevented if lacking.is_empty() => (
+                Code::Conflict,
+                format!("{}: run `ringfort cluster upgrade finish`", Cause::NeedsUpgrade),
+            ),
             LevelState::Prevented => {
-                (Code::Conflict, format!("{NEEDS_UPGRADE}: start or upgrade {lacking}"))
+                (Code::Conflict, format!("{}: start or upgrade {lacking}", Cause::NeedsUpgrade))
             }
         };
         let cause = (code == Code::Conflict).then(|| Box::new(Cause::NeedsUpgrade));

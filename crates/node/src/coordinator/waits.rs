@@ -6,7 +6,7 @@
 use std::mem::discriminant;
 use std::time::Duration;
 
-use ringfort_request::{Cause, Code, Principal, Refusal, sentences};
+use ringfort_request::{Cause, Code, Principal, Refusal};
 use ringfort_types::{
     Epoch, FeatureLevel, Monotonic, NodeId, NodeNumber, SessionId, Version, join_names,
 };
@@ -204,7 +204,7 @@ impl Knowledge<'_> {
         }
         let others = self.others(|node| !self.supports(node, FeatureLevel::ACCOUNTS));
         let others = others.ok_or_else(no_leader)?;
-        let detail = format!("{}: start or upgrade {others}", sentences::ACCOUNTS_NEED_UPGRADE);
+        let detail = format!("{}: start or upgrade {others}", Cause::NeedsUpgrade);
         Err(Refusal::not_applied(Code::Conflict, detail).with_cause(Cause::NeedsUpgrade))
     }
 

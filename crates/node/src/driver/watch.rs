@@ -1,7 +1,7 @@
 //! The watches of a driver's clients.
 
 use ringfort_cluster::control::RecoveryId;
-use ringfort_request::{Cause, Refusal, Watch, WatchBatch, sentences};
+use ringfort_request::{Cause, Refusal, Watch, WatchBatch};
 use ringfort_types::Monotonic;
 
 use super::Driver;
@@ -20,9 +20,7 @@ impl Driver {
         watch: &Watch,
     ) -> Result<WatchId, Refusal> {
         if !self.coordinator.has_history() {
-            return Err(
-                Refusal::of(Cause::NeedsUpgrade).with_detail(sentences::WATCH_NEEDS_UPGRADE)
-            );
+            return Err(Refusal::of(Cause::NeedsUpgrade));
         }
         self.coordinator.hub.open(now, recovery, watch)
     }

@@ -8,7 +8,7 @@ use ringfort_request::{
     BackupPage, BackupRead, Cause, Code, Condition, Consume, CutRead, Done, Follow, HistoryPage,
     HistoryRead, Identity, ListedKeys, MirrorAnswer, MirrorRead, MirrorStep, Operation, Prepare,
     Prepared, Refusal, Request, Response, RestoreRead, RestoreState, RestoreStep, ShardRequest,
-    ShardState, SnapshotRead, SnapshotResults, StreamAnswer, StreamRead, TxnId, Write, sentences,
+    ShardState, SnapshotRead, SnapshotResults, StreamAnswer, StreamRead, TxnId, Write,
 };
 use ringfort_types::{Epoch, Key, NamespaceId, ShardId, Term, Version, shard_of_token};
 
@@ -134,15 +134,13 @@ fn an_answer_that_does_not_fit_its_request_is_malformed() {
 }
 
 #[test]
-fn a_cause_arrives_by_its_name_or_from_a_released_node_by_its_sentence() {
+fn a_cause_arrives_by_its_name_and_never_by_its_sentence() {
     for cause in Cause::ALL.into_iter().chain([Cause::not_primary("https://a:1")]) {
         let wire = peer::Refusal::from(Refusal::of(cause.clone()));
         let reworded = peer::Refusal { detail: "other words".into(), ..wire.clone() };
-        let detail = sentences::of(&cause).into_owned();
-        let released = peer::Refusal { cause: None, primary: None, detail, ..wire };
-        for wire in [reworded, released] {
-            assert!(Refusal::try_from(wire).unwrap().has_cause(&cause), "{cause:?}");
-        }
+        assert!(Refusal::try_from(reworded).unwrap().has_cause(&cause), "{cause:?}");
+        let unnamed = peer::Refusal { cause: None, ..wire };
+        assert_eq!(Refusal::try_from(unnamed).unwrap().cause, None);
     }
 }
 

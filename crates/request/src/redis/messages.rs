@@ -157,6 +157,9 @@ pub struct RedisAnswer {
     /// `None`: there is nothing to report, or the leader has version 0.3.0.
     #[prost(message, optional, tag = 6)]
     pub activity: Option<Activity>,
+    /// Whether a quota has refused one of the programs. Its reply is `OOM`, as on a full node.
+    #[prost(bool, tag = 9)]
+    pub exceeds_quota: bool,
 }
 
 /// What the programs of an answer have done, for the figures and the logs of the connection's node.

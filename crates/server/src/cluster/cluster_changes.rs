@@ -14,7 +14,6 @@ use ringfort_node::Wait;
 use ringfort_node::host::{ReplicationFactor, Zone};
 use ringfort_request::{
     Cause, ChangeOptions, ChangeOutcome, ClusterChange, Code, Context, Refusal, SettingsUpdate,
-    sentences,
 };
 use ringfort_types::{Monotonic, NodeNumber};
 use tokio::sync::oneshot;
@@ -156,7 +155,7 @@ pub(crate) async fn execute(
             CommandRefusalKind::Conflict => Refusal::not_applied(Code::Conflict, reason),
             CommandRefusalKind::ZoneRisk => {
                 let cause = Cause::NeedsConfirmation;
-                let detail = format!("{}: {reason}", sentences::of(&cause));
+                let detail = format!("{cause}: {reason}");
                 Refusal::not_applied(Code::Conflict, detail).with_cause(cause)
             }
             CommandRefusalKind::Unavailable => Refusal::unknown(Code::Unavailable, reason),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use ringfort_auth::{Accounts, Caller, Change, Receipt};
 use ringfort_listener::clock;
 use ringfort_mirror::Status;
-use ringfort_request::{Cause, Code, Context, Refusal, sentences};
+use ringfort_request::{Cause, Code, Context, Refusal};
 use ringfort_types::{FeatureLevel, Monotonic, Outcome};
 
 use super::calls::Calls;
@@ -93,7 +93,7 @@ async fn shut_out(
     primary: Vec<String>,
 ) -> Result<Receipt, Refusal> {
     if host.shared.map().settings().feature_level < SHUT_OUT_LEVEL {
-        let refusal = Refusal::not_applied(Code::Conflict, sentences::NEEDS_UPGRADE);
+        let refusal = Refusal::not_applied(Code::Conflict, Cause::NeedsUpgrade.to_string());
         return Err(refusal.with_cause(Cause::NeedsUpgrade));
     }
     let change = Change::ShutOut(name.to_owned());

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_backup::CallTime;
 use ringfort_client::{Client, Credentials, Endpoint, Error, Failure, Options, Security, Tls};
-use ringfort_request::{Cause, Code, Refusal, sentences};
+use ringfort_request::{Cause, Code, Refusal};
 use ringfort_types::text_file;
 
 use crate::options::MirrorOptions;
@@ -128,7 +128,7 @@ fn refusal_of(error: &Error) -> Refusal {
             Refusal { cause: error.refusal_cause().map(Box::new), ..refusal(Code::HistoryGone, "") }
         }
         401 | 403 => {
-            let remedy = format!("; {}", sentences::of(&Cause::PeerDenied));
+            let remedy = format!("; {}", Cause::PeerDenied);
             refusal(Code::Conflict, &remedy).with_cause(Cause::PeerDenied)
         }
         404 => refusal(Code::Conflict, "; it needs version 0.2 or later on all nodes and routers"),

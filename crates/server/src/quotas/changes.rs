@@ -15,7 +15,7 @@ use ringfort_cluster::control::{Command, CommandRequest};
 use ringfort_listener::clock;
 use ringfort_node::Wait;
 use ringfort_request::quota::{Quotas, QuotasStatus, QuotasVersion};
-use ringfort_request::{Cause, Code, QuotaChange, Refusal, sentences};
+use ringfort_request::{Cause, Code, QuotaChange, Refusal};
 use ringfort_types::{FeatureLevel, Monotonic};
 
 use super::view::status;
@@ -113,7 +113,7 @@ async fn replace(host: &Host, deadline: Monotonic, next: Quotas) -> Result<(), R
         if has_level || refusal.code != Code::Conflict {
             return refusal;
         }
-        let detail = format!("{}: {}", sentences::NEEDS_UPGRADE, refusal.detail);
+        let detail = format!("{}: {}", Cause::NeedsUpgrade, refusal.detail);
         refusal.with_detail(detail).with_cause(Cause::NeedsUpgrade)
     })?;
     wait(host, Wait::Confirmed, deadline).await.map(drop).map_err(|why| not_shown(&why))

@@ -7,9 +7,7 @@ use ringfort_api::{Keys, QuotasReport};
 use ringfort_listener::clock;
 use ringfort_node::Wait;
 use ringfort_request::quota::{Quota, Quotas, QuotasStatus};
-use ringfort_request::{
-    Cause, Consistency, Context, EvictionRisk, List, QuotaChange, Refusal, sentences,
-};
+use ringfort_request::{Cause, Consistency, Context, EvictionRisk, List, QuotaChange, Refusal};
 use ringfort_status::text::human_size;
 use ringfort_types::Outcome;
 
@@ -102,7 +100,7 @@ async fn check_risk(
             "has not been counted yet, and may evict keys at once to reach this limit".into()
         }
     };
-    let sentence = sentences::of(&Cause::NeedsConfirmation);
+    let sentence = Cause::NeedsConfirmation;
     Err(Refusal::of(Cause::NeedsConfirmation).with_detail(format!(
         "the {new} {risk}, so {sentence} (--yes, or \"confirm\":true in the API)"
     )))

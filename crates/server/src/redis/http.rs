@@ -16,7 +16,7 @@ use ringfort_redis::connection::Sessions;
 use ringfort_redis::parser::{Parser, ProtocolError};
 use ringfort_redis::pubsub::published_channel;
 use ringfort_request::redis::{Call, Program, RedisAnswer, RedisRequest, keys};
-use ringfort_request::{Cause, Code, Context, Refusal, RequestResult, ShardRequest, sentences};
+use ringfort_request::{Cause, Code, Context, Refusal, RequestResult, ShardRequest};
 use ringfort_types::Outcome;
 
 use super::activity;
@@ -80,14 +80,13 @@ impl HttpBlocks {
         };
         let actor =
             || Actor { user: context.principal.as_str().to_owned(), address: None, router: None };
-        let result = until_finished(attempt, context, writes).await.map(|answer| {
-            activity::record(host, &request, &answer, || {
+        let result = until_finished(attempt, context, writes).await.inspect(|answer| {
+            activity::record(host, &request, answer, || {
                 (actor(), ["0.0.0.0:0".into(), "http".into()])
             });
-            answer.replies
         });
         if let Some(session) = session {
-            let bytes = result.as_ref().map_or(0, Bytes::len);
+            let bytes = result.as_ref().map_or(0, |answer| answer.replies.len());
             self.with_sessions(|it| it.give_back(clock::now(), (database, session), bytes))?;
             // No timer looks after these sessions, so a large answer is released at once.
             let context = Context { deadline: clock::now() + RELEASE_TIME, ..context.clone() };
@@ -174,8 +173,8 @@ async fn until_finished(
 }
 
 /// An error in place of the array of replies means that the whole block has changed nothing.
-fn checked(reply: Bytes) -> Result<Bytes, Refusal> {
-    let Some(error) = reply.strip_prefix(b"-") else { return Ok(reply) };
+fn checked(answer: RedisAnswer) -> Result<Bytes, Refusal> {
+    let Some(error) = answer.replies.strip_prefix(b"-") else { return Ok(answer.replies) };
     let error = String::from_utf8_lossy(error);
     let (code, detail) = error.trim_end().split_once(' ').unwrap_or_default();
     let code = match code {
@@ -185,9 +184,8 @@ fn checked(reply: Bytes) -> Result<Bytes, Refusal> {
         "LOADING" => Code::Timeout,
         _ => Code::TooLarge,
     };
-    // A reply of the Redis protocol carries a cause only as its sentence.
     let refusal = Refusal::not_applied(code, detail.to_owned());
-    let is_quota = code == Code::StorageFull && sentences::names(detail, &Cause::QuotaExceeded);
+    let is_quota = code == Code::StorageFull && answer.exceeds_quota;
     Err(if is_quota { refusal.with_cause(Cause::QuotaExceeded) } else { refusal })
 }
 

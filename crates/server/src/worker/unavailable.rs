@@ -1,7 +1,9 @@
 //! Explains to a client why a key is unavailable: which nodes are missing, and what helps.
+//!
+//! Clients and routers of version 0.4.0 pass such an explanation on only if they know its beginning.
 
 use ringfort_node::host::Replica;
-use ringfort_request::{Cause, Refusal, sentences};
+use ringfort_request::{Cause, Refusal};
 use ringfort_types::{ShardId, join_names};
 
 use crate::worker::host::Host;
@@ -14,7 +16,10 @@ pub(crate) fn explained(host: &Host, shard: ShardId, refusal: Refusal) -> Refusa
     let why = with_voters(host, shard, |all, reachable, away| {
         described(all, reachable, away).or_else(|| out_of_reach(away))
     });
-    refusal.with_detail(sentences::no_leader(true, why.as_deref()))
+    refusal.with_detail(match why {
+        Some(why) => format!("This key is unavailable: {why}"),
+        None => "This key has no leader at the moment: its replicas elect one. Try again.".into(),
+    })
 }
 
 /// The same of a listing or a transaction, which may need every shard.
@@ -24,7 +29,13 @@ pub(crate) fn explained_listing(host: &Host, refusal: Refusal) -> Refusal {
     }
     let mut shards = (0..host.shared.shards).map(ShardId);
     let missing = shards.find_map(|shard| with_voters(host, shard, described));
-    refusal.with_detail(sentences::no_leader(false, missing.as_deref()))
+    refusal.with_detail(match missing {
+        Some(missing) => format!("Some of these keys are unavailable: {missing}"),
+        None => {
+            "Some of these keys have no leader at the moment: their replicas elect one. Try again."
+                .into()
+        }
+    })
 }
 
 /// Calls `describe` with the number of a shard's voters, the number of the reachable ones, and the nodes of those that can return.

@@ -134,7 +134,7 @@ async fn batch(store: &Store, command: &Value) -> Answer {
             Ok(done) => effect(done),
             Err(it) => json!({"error": {
                 "code": it.code.as_str(), "outcome": it.outcome.map(Outcome::as_str), "current_version": it.current_version.map(|it| it.0),
-                "cause_name": ringfort_client::cause_name(it),
+                "cause_name": it.cause_name(),
             }}),
         });
         shown.collect()

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use ringfort_check::{Condition, Operation, Outcome};
+use ringfort_client::request::{self, Consistency, Done};
 use ringfort_client::{Client, DeleteOptions, Error, Failure, PutOptions, Written};
-use ringfort_types::request::{self, Consistency, Done};
 use ringfort_types::{Code, Key, Refusal, Version};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
@@ -53,7 +53,7 @@ impl Shipped {
     ) -> Result<Done, Error> {
         Ok(match operation {
             request::Operation::Get { key } => {
-                Done::Got(self.client.get(&key, Consistency::Linearizable).await?.found)
+                Done::Read(self.client.get(&key, Consistency::Linearizable).await?.found)
             }
             request::Operation::Put { key, value, ttl, condition } => {
                 let options = PutOptions { ttl, condition, idempotency_key };
@@ -67,6 +67,7 @@ impl Shipped {
                 self.count(deleted.replayed);
                 Done::Deleted(deleted.version)
             }
+            other => unreachable!("the load does not make {other:?}"),
         })
     }
 
@@ -96,7 +97,7 @@ impl Access for Arc<Shipped> {
             Err(error) => return failed(&error).map(|_| None),
         };
         let staleness_ms = got.staleness_ms.context("a stale read without a bound")?;
-        Ok(Some((answered(Done::Got(got.found)), staleness_ms.saturating_mul(1000))))
+        Ok(Some((answered(Done::Read(got.found)), staleness_ms.saturating_mul(1000))))
     }
 
     fn execute_batch(
@@ -154,10 +155,11 @@ fn answered(done: Done) -> Outcome {
         Done::Put(version) | Done::Deleted(Some(version)) => {
             Outcome::Written { version: version.0 }
         }
-        Done::Got(Some(found)) => {
+        Done::Read(Some(found)) => {
             Outcome::Found { value: wire::name_of(&found.value), version: found.version.0 }
         }
-        Done::Got(None) | Done::Deleted(None) => Outcome::Absent,
+        Done::Read(None) | Done::Deleted(None) => Outcome::Absent,
+        other => unreachable!("no operation of the load has the result {other:?}"),
     }
 }
 
@@ -175,9 +177,7 @@ fn refused(refusal: &Refusal, outcome: Option<ringfort_types::Outcome>) -> Resul
         (Code::PreconditionFailed, Some(version)) if certainty(outcome) == Outcome::NotApplied => {
             Ok(Outcome::Refused { current_version: version.0 })
         }
-        (Code::Unavailable | Code::Timeout | Code::Overloaded, None) => Ok(certainty(outcome)),
-        // The released codes lack `not_primary`, and the refusals of a batch have no other sign of it.
-        (Code::Conflict, None) if refusal.detail.contains("not the primary") => {
+        (Code::Unavailable | Code::Timeout | Code::Overloaded | Code::NotPrimary, None) => {
             Ok(certainty(outcome))
         }
         // A full disk does not affect reads, which have no outcome.

@@ -8,7 +8,7 @@ pub struct GetRequest {
     #[prost(enumeration = "Consistency", tag = "2")]
     pub consistency: i32,
     /// Makes the read stale, and limits the `staleness` of its answer; at least 1 ms. The nearest replica within it answers, or the call is
-    /// UNAVAILABLE. Version 0.1.0 ignores it.
+    /// UNAVAILABLE.
     #[prost(message, optional, tag = "3")]
     pub max_staleness: ::core::option::Option<::prost_types::Duration>,
 }

@@ -109,8 +109,8 @@ impl Query {
     }
 }
 
-/// Writes each `+` of a query as `%20`, which nodes of all versions read as a space.
-pub(crate) fn without_plus(raw: &str) -> Cow<'_, str> {
+/// In a query, a `+` stands for a space.
+fn without_plus(raw: &str) -> Cow<'_, str> {
     if raw.contains('+') { raw.replace('+', "%20").into() } else { raw.into() }
 }
 

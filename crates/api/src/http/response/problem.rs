@@ -6,33 +6,6 @@ use ringfort_request::{Code, FROM_STATE, Refusal};
 use super::json;
 use crate::OperationKind;
 
-/// What a person reads first: the same for every refusal with the code.
-pub(crate) fn title(code: Code) -> &'static str {
-    match code {
-        Code::InvalidArgument => "The request is malformed",
-        Code::CrossShard => "An atomic batch reaches over more than one hash tag",
-        Code::Unauthenticated => "Credentials are missing or wrong",
-        Code::PermissionDenied => "Not permitted",
-        Code::KeyNotFound => "The key is absent",
-        Code::RouteNotFound => "There is no such route",
-        Code::MethodNotAllowed => "The route does not know this method",
-        Code::UnsupportedMediaType => "The body is of a type that the route does not take",
-        Code::Misdirected => "The request is meant for another host",
-        Code::PreconditionFailed => "The condition does not hold",
-        Code::HistoryGone => "The changes after this token are no longer kept",
-        Code::TooLarge => "Larger than the limit",
-        Code::SessionExpired => "The session is no longer known",
-        Code::Conflict => "The present state forbids it",
-        Code::NotPrimary => "This cluster is not the primary",
-        Code::IdempotencyMismatch => "The idempotency key was used for another request",
-        Code::Overloaded => "Too many requests are in progress",
-        Code::Internal => "An internal error",
-        Code::Unavailable => "Not available now",
-        Code::Timeout => "The request's time ran out",
-        Code::StorageFull => "The disk, the memory or the quota is full",
-    }
-}
-
 /// Seconds after which it is worth trying again, where that is worth saying: 429 is over once there is room, and 503 of
 /// data once there is a leader. Each 503 of a node that starts, or that has no place for a connection, `passes`. A cluster
 /// that refuses a change, or a node that has started and is not ready, does so until something else changes.
@@ -47,7 +20,7 @@ pub(crate) fn render(refusal: &Refusal, extra: &[u8]) -> Vec<u8> {
     out.extend_from_slice(b"{\"type\":\"urn:ringfort:problem:");
     out.extend_from_slice(refusal.code.as_str().as_bytes());
     out.extend_from_slice(b"\",\"title\":");
-    json::write_text(&mut out, title(refusal.code));
+    json::write_text(&mut out, refusal.code.title());
     out.extend_from_slice(b",\"status\":");
     json::write_number(&mut out, u64::from(refusal.code.status()));
     out.extend_from_slice(b",\"detail\":");

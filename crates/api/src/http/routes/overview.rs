@@ -65,12 +65,8 @@ pub(super) async fn overview<B: Administration>(
                 survey.reports.push(report);
             }
             Err(refusal) => {
-                // That version closes the connection.
-                let is_earlier =
-                    cluster.nodes.iter().any(|node| node.id == name && node.version == "0.1.0");
-                let code = is_earlier.then_some(ringfort_types::Code::RouteNotFound);
                 let error = refusal.detail.into_owned();
-                survey.missing.push(Missing { name, code, error, ..Missing::default() });
+                survey.missing.push(Missing { name, error, ..Missing::default() });
             }
         }
     }

@@ -238,7 +238,7 @@ impl Change {
                     }
                     ConsumeStep::Discard(_) => (
                         Code::KeyNotFound,
-                        "the group has no pending, waiting or dead message with this id, and no delayed one that can be cancelled (cancelling needs feature level 7)",
+                        "the group has no pending, waiting or dead message with this id, and no delayed one that can be cancelled",
                     ),
                     _ => (Code::PreconditionFailed, "no pending delivery has this receipt"),
                 };

@@ -16,7 +16,6 @@ use crate::Serving;
 use crate::http::connection::link::closing;
 use crate::http::request::call::Call;
 use crate::http::request::head::Head;
-use crate::http::request::query::without_plus;
 use crate::http::request::upload::Arriving;
 use crate::http::response::body::Body;
 use crate::http::response::reply::{Content, REPLAYED, Reply};
@@ -117,21 +116,13 @@ fn request(parts: &Parts, body: Bytes) -> Request<Bytes> {
     // The answer to HEAD needs the length of the document.
     *request.method_mut() =
         if parts.method == Method::HEAD { Method::GET } else { parts.method.clone() };
-    *request.uri_mut() = target(&parts.uri);
+    *request.uri_mut() = parts.uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
     for name in PASSED_ON {
         for value in parts.headers.get_all(&name) {
             request.headers_mut().append(&name, value.clone());
         }
     }
     request
-}
-
-/// The path and query for the node. Earlier versions refuse or misread a `+` in the query.
-fn target(uri: &Uri) -> Uri {
-    let rewritten = uri.query().map(|query| format!("{}?{}", uri.path(), without_plus(query)));
-    // A query that gets too long for a URI is sent unchanged: it exceeds the limit of every parameter, and the node says so.
-    let rewritten = rewritten.and_then(|target| target.parse().ok());
-    rewritten.or_else(|| uri.path_and_query().cloned().map(Uri::from)).unwrap_or_default()
 }
 
 fn reply(response: Response<Bytes>) -> Result<Reply, Refusal> {
@@ -152,20 +143,4 @@ fn reply(response: Response<Bytes>) -> Result<Reply, Refusal> {
         replayed: head.headers.contains_key(REPLAYED),
         ..Reply::new(content, body)
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_node_gets_no_plus_in_a_query() {
-        for (given, relayed) in [
-            ("http://router/v1/cluster/route?key=a+b%2Bc", "/v1/cluster/route?key=a%20b%2Bc"),
-            ("/v1/auth/users/a+b", "/v1/auth/users/a+b"),
-        ] {
-            let (parts, ()) = Request::get(given).body(()).unwrap().into_parts();
-            assert_eq!(request(&parts, Bytes::new()).uri().to_string(), relayed);
-        }
-    }
 }

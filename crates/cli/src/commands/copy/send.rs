@@ -8,9 +8,9 @@ use std::collections::VecDeque;
 use std::time::Instant;
 
 use indicatif::ProgressBar;
+use ringfort_client::request::{Condition, Done, Operation};
 use ringfort_client::{BatchError, BatchResult, Client, Error, Failure, PutOptions, Rejection};
 use ringfort_request::is_transient;
-use ringfort_types::request::{Condition, Done, Operation};
 use ringfort_types::{Code, Outcome, Refusal};
 
 use super::file::Row;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{AbortHandle, AbortRegistration};
-use ringfort_types::{Code, Outcome, format_duration};
+use ringfort_types::{Outcome, format_duration};
 
 use super::handler::JobEnd;
 use super::settings::Settings;
@@ -72,17 +72,12 @@ struct Lane {
 struct Running {
     id: u64,
     cancellation: AbortHandle,
-    /// When the handler is cancelled. `None`: the lease is not extended.
+    /// When the handler is cancelled. `None`: that has happened, and the lease is no longer extended.
     deadline: Option<Duration>,
-    /// How the job is given back if it fails. `None`: it returns when its lease ends.
-    release: Option<Release>,
+    /// When the job is delivered again if it fails. `None`: after the group's backoff.
+    retry_delay: Option<Duration>,
+    has_lost_lease: bool,
     has_timed_out: bool,
-}
-
-struct Release {
-    /// `None`: the group's backoff.
-    delay: Option<Duration>,
-    keeps_errors: bool,
 }
 
 impl Lane {
@@ -209,28 +204,21 @@ impl Jobs {
     /// Handles the end of a handler.
     pub(super) fn handle_result<E>(&mut self, receipt: String, end: &JobEnd<E>) {
         let Some(job) = self.running.remove(&receipt) else { return };
-        let failed = |Release { delay, keeps_errors }, error: &str| {
-            Step::release(delay, keeps_errors.then_some(error))
-        };
-        let step = match (end, job.release) {
-            (JobEnd::Done, _) => Step::Ack,
-            (_, None) => return,
-            (_, Some(release)) if job.has_timed_out && !matches!(end, JobEnd::Unstarted) => {
+        let failed = |error: &str| Step::release(job.retry_delay, Some(error));
+        let step = match end {
+            JobEnd::Done => Step::Ack,
+            _ if job.has_lost_lease => return,
+            _ if job.has_timed_out && !matches!(end, JobEnd::Unstarted) => {
                 let timeout = format_duration(self.settings.timeout());
                 let note = if let JobEnd::Cancelled(note) = end { note.as_str() } else { "" };
                 let error = format!("the job was cancelled at its timeout of {timeout}\n{note}");
-                failed(release, error.trim_end())
+                failed(error.trim_end())
             }
-            (JobEnd::Failed(error) | JobEnd::Fatal(error, _), Some(release)) => {
-                failed(release, error)
-            }
-            (
-                JobEnd::Interrupted
-                | JobEnd::Cancelled(_)
-                | JobEnd::NotStarted(_)
-                | JobEnd::Unstarted,
-                Some(_),
-            ) => Step::ReleaseUnstarted,
+            JobEnd::Failed(error) | JobEnd::Fatal(error, _) => failed(error),
+            JobEnd::Interrupted
+            | JobEnd::Cancelled(_)
+            | JobEnd::NotStarted(_)
+            | JobEnd::Unstarted => Step::ReleaseUnstarted,
         };
         self.finished.push(step, Job { id: job.id, receipt, is_in_doubt: false });
     }
@@ -256,10 +244,9 @@ impl Jobs {
         };
         self.handle_success(Kind::Claim);
         self.report_group(now, &claimed);
-        let Claimed { items, backoff, keeps_errors, .. } = claimed;
+        let Claimed { items, backoff, .. } = claimed;
         if self.is_ending {
-            for Delivery { message, receipt, .. } in items.into_iter().filter(|_| backoff.is_some())
-            {
+            for Delivery { message, receipt, .. } in items {
                 let job = Job { id: message.id, receipt, is_in_doubt: false };
                 self.finished.push(Step::ReleaseUnstarted, job);
             }
@@ -273,7 +260,7 @@ impl Jobs {
         }
         Ok(items
             .into_iter()
-            .map(|delivery| self.begin(now, delivery, backoff, keeps_errors))
+            .map(|delivery| self.begin(now, delivery, backoff.unwrap_or_default()))
             .collect())
     }
 
@@ -308,18 +295,7 @@ impl Jobs {
                 self.report_failure(now, Kind::Settlement, error);
             }
             Err(error) if step == Step::Ack => return Err(error),
-            Err(error) if lacks_route(&error) => {}
-            Err(error) => match step {
-                // The client may have moved to a server of version 0.3.0 since the claim.
-                Step::Release { delay, error: Some(_) }
-                    if error.code() == Some(Code::InvalidArgument) =>
-                {
-                    for job in jobs {
-                        self.finished.push(Step::release(delay, None), job);
-                    }
-                }
-                _ => self.report_unsettled(jobs.into_iter(), error),
-            },
+            Err(error) => self.report_unsettled(jobs.into_iter(), error),
         }
         Ok(())
     }
@@ -335,48 +311,37 @@ impl Jobs {
         let found = match result {
             Ok(results) => {
                 self.handle_success(Kind::Extension);
-                Some(results.found)
+                results.found
             }
-            Err(error) if lacks_route(&error) => None,
             Err(error) => {
                 let retry_at = now + clock::jittered(PAUSE);
                 self.extensions.not_before = self.extensions.not_before.min(retry_at);
                 return self.report_failure(now, Kind::Extension, error);
             }
         };
-        for (position, job) in jobs.iter().enumerate() {
+        for (job, _) in jobs.iter().zip(found).filter(|(_, is_found)| !is_found) {
             // The handler may have ended meanwhile.
             let Some(running) = self.running.get_mut(&job.receipt) else { continue };
-            match found.as_ref().map(|found| found[position]) {
-                Some(true) => continue,
-                Some(false) => {
-                    running.cancellation.abort();
-                    self.warnings.push(ConsumerWarning::LeaseLost(job.id));
-                }
-                None => {}
-            }
-            (running.deadline, running.release) = (None, None);
+            running.cancellation.abort();
+            (running.deadline, running.has_lost_lease) = (None, true);
+            self.warnings.push(ConsumerWarning::LeaseLost(job.id));
         }
     }
 
-    /// `backoff`: that of the group, if the cluster can extend and release.
+    /// `backoff` is that of the group.
     fn begin(
         &mut self,
         now: Duration,
         delivery: Delivery,
-        backoff: Option<Duration>,
-        keeps_errors: bool,
+        backoff: Duration,
     ) -> (Delivery, AbortRegistration) {
         let (cancellation, registration) = AbortHandle::new_pair();
-        let deadline = backoff.map(|_| now.saturating_add(self.settings.timeout()));
-        let delay = self.settings.retry_delay(delivery.deliveries);
-        let release = backoff
-            .map(|backoff| Release { delay: backoff.is_zero().then_some(delay), keeps_errors });
         let running = Running {
             id: delivery.message.id,
             cancellation,
-            deadline,
-            release,
+            deadline: Some(now.saturating_add(self.settings.timeout())),
+            retry_delay: backoff.is_zero().then(|| self.settings.retry_delay(delivery.deliveries)),
+            has_lost_lease: false,
             has_timed_out: false,
         };
         self.running.insert(delivery.receipt.clone(), running);
@@ -432,9 +397,4 @@ impl Jobs {
 fn unanswered(after: Duration) -> Error {
     let failure = Failure::TimedOut { after, sent: true };
     Error { endpoint: None, failure, outcome: Some(Outcome::Unknown), attempts: 1 }
-}
-
-/// A router of version 0.2.0 passes on claims, but neither extensions nor releases.
-fn lacks_route(error: &Error) -> bool {
-    matches!(&error.failure, Failure::Refused(rejection) if matches!(rejection.status, 404 | 405))
 }

@@ -8,7 +8,6 @@
 //! - A job takes one of the consumer's places from its claim until its acknowledgement or release is answered.
 //! - A job is given back only after the future of its handler has ended or was dropped.
 //! - At most one claim, one extension, and one acknowledgement are under way. Other jobs gather for the next request.
-//! - A job whose lease the servers cannot extend is neither cancelled nor given back. It returns when its lease ends.
 
 mod handler;
 mod jobs;

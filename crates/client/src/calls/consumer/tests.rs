@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use ringfort_types::{Code, Refusal};
-
 use super::handler::JobEnd;
 use super::jobs::Jobs;
 use super::settings::Settings;
@@ -28,7 +26,7 @@ fn holding_with(count: u64, settings: Settings) -> Jobs {
         deliveries: 1,
     };
     let items = (1..=count).map(delivery).collect();
-    let claimed = Claimed { items, backoff: Some(at(1)), keeps_errors: true, ..Claimed::default() };
+    let claimed = Claimed { items, backoff: Some(at(1)), ..Claimed::default() };
     jobs.handle_claim(at(0), Ok(claimed)).unwrap();
     jobs
 }
@@ -114,14 +112,4 @@ fn a_consumer_at_its_limit_has_the_timeout_of_its_client_until_it_is_stopped() {
     assert_eq!(jobs.poll_timer(at(20)), at(80));
     jobs.end();
     assert_eq!(jobs.poll_timer(at(25)), at(35));
-}
-
-#[test]
-fn a_release_whose_error_is_refused_is_repeated_without_the_error() {
-    let mut jobs = holding(1);
-    jobs.handle_result("1".into(), &JobEnd::<()>::Failed("broken".into()));
-    let release = jobs.poll_settlement(at(0)).unwrap();
-    let refusal = Error::of_refusal(Refusal::new(Code::InvalidArgument, "unknown field"));
-    jobs.handle_step(at(0), release, Err(refusal)).unwrap();
-    assert_eq!(jobs.poll_settlement(at(0)).unwrap().step, Step::release(None, None));
 }

@@ -15,7 +15,7 @@ pub enum LockError {
     Held,
     /// The node with this id evicts keys when it is full, and could remove the lock before it expires.
     Evicts(String),
-    /// It is not known whether the node with this id evicts: it has just started, or the responding node runs version 0.1.0.
+    /// It is not known whether the node with this id evicts: it has just started.
     EvictionUnknown(String),
     /// The key was deleted or overwritten by another client.
     Removed,
@@ -70,8 +70,7 @@ impl fmt::Display for LockError {
             ),
             Self::EvictionUnknown(node) => write!(
                 f,
-                "it is not known whether node {node} evicts keys, which would remove locks: upgrade the nodes that run version 0.1.0, \
-                 or try again if it has just started"
+                "it is not known whether node {node} evicts keys, which would remove locks: it has probably just started, so try again"
             ),
             Self::Removed => f.write_str("the key of the lock was deleted or overwritten"),
             Self::Released => f.write_str("the lock was released"),

@@ -29,9 +29,7 @@ fn judge(nodes: &[Node]) -> Result<(), LockError> {
         return Err(LockError::Evicts(node.id.clone()));
     }
     // A node that is down evicts nothing, and must not block all locks. Holders check again while they renew.
-    let is_reported = nodes.iter().any(|node| node.evicts.is_some());
-    let matters = |node: &&Node| node.evicts.is_none() && (node.state == "active" || !is_reported);
-    match nodes.iter().find(matters) {
+    match nodes.iter().find(|node| node.evicts.is_none() && node.state == "active") {
         Some(node) => Err(LockError::EvictionUnknown(node.id.clone())),
         None => Ok(()),
     }
@@ -49,7 +47,6 @@ mod tests {
             (Some(false), "down", Some(true), "Err(Evicts(\"b\"))"),
             (Some(true), "active", None, "Err(Evicts(\"a\"))"),
             (Some(false), "active", None, "Err(EvictionUnknown(\"b\"))"),
-            (None, "down", None, "Err(EvictionUnknown(\"a\"))"),
         ] {
             let node =
                 |id: &str, state: &str, evicts| Node { id: id.into(), state: state.into(), evicts };

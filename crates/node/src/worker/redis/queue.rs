@@ -64,6 +64,8 @@ pub(super) struct Waiting {
     pub(super) awaits_sweeper: bool,
     /// The id of the quota that had no room for the last run.
     pub(super) awaited_quota: Option<u64>,
+    /// A quota has refused a program of the last run.
+    pub(super) exceeds_quota: bool,
     /// Why a node has no room, if that will not change by itself.
     pub(super) lacks_room: Option<String>,
 }
@@ -87,6 +89,7 @@ impl Waiting {
             has_large_answer: false,
             awaits_sweeper: false,
             awaited_quota: None,
+            exceeds_quota: false,
             lacks_room: None,
         }
     }

@@ -374,7 +374,10 @@ impl<'a> Runner<'a> {
             });
         waiting.has_large_answer |= matches!(result, Err(Obstacle::Answers));
         let pause = match result {
-            Ok(answer) => return (self.remember(&waiting.request, answer), hits),
+            Ok(answer) => {
+                let answer = RedisAnswer { exceeds_quota: waiting.exceeds_quota, ..answer };
+                return (self.remember(&waiting.request, answer), hits);
+            }
             Err(Obstacle::Fetch) => Pause::Fetch,
             Err(Obstacle::Long) => self.begin_long(waiting),
             Err(Obstacle::Lock) => Pause::Lock,
@@ -412,14 +415,17 @@ impl<'a> Runner<'a> {
             sees_removals: guards.has(NodeGuard::WatchSeesRemovals),
         };
         let mut store = RedisReader::new((self.replica, self.engine), self.now, reading);
-        waiting.awaited_quota = None;
+        (waiting.awaited_quota, waiting.exceeds_quota) = (None, false);
         let admit = &mut |growth: Growth| {
             if growth.is_tentative && !self.ledger.has_room_for(&growth.quotas) {
                 return Admission::Wait;
             }
             waiting.awaits_sweeper = self.is_sweeper_behind && growth.adds_pages;
             let admission = match self.ledger.judge_program(self.now, &growth.quotas, false) {
-                Verdict::Refuse(refusal) => Admission::Refuse(refusal.detail.into_owned()),
+                Verdict::Refuse(refusal) => {
+                    waiting.exceeds_quota = true;
+                    Admission::Refuse(refusal.detail.into_owned())
+                }
                 Verdict::Wait(quota) => {
                     waiting.awaited_quota = Some(quota);
                     Admission::Wait

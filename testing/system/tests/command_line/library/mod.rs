@@ -10,11 +10,11 @@ use std::error::Error;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ringfort_client::{Builder, Client, Endpoint, Envelope, ListQuery, PutOptions};
-use ringfort_testkit::{Cluster, ServerOptions, node_id};
-use ringfort_types::request::{
+use ringfort_client::request::{
     Batch, Condition, Consistency, Get, Identity, List, Operation, Write,
 };
+use ringfort_client::{Builder, Client, Endpoint, Envelope, ListQuery, PutOptions};
+use ringfort_testkit::{Cluster, ServerOptions, node_id};
 use ringfort_types::{Code, Key, Version};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -41,7 +41,9 @@ async fn any_key_passes_through_a_gateway() -> Result<(), Box<dyn Error>> {
     let consistency = Consistency::Stale;
     for key in &keys {
         gateway.write(envelope, &put(key, Condition::Absent)).await?;
-        let got = gateway.get(envelope, &Get { key: key.clone(), consistency }).await?;
+        let got = gateway
+            .get(envelope, &Get { key: key.clone(), consistency, max_staleness: None })
+            .await?;
         let found = got.found.ok_or("the key is absent")?;
         assert_eq!(found.value, key.as_bytes());
         assert!(got.staleness_ms.is_some() && found.ttl_ms > Some(500_000));
@@ -54,6 +56,9 @@ async fn any_key_passes_through_a_gateway() -> Result<(), Box<dyn Error>> {
         limit: 2,
         bytes_max: 1,
         keys_only: true,
+        reverse: false,
+        of_streams: false,
+        max_staleness: None,
         consistency,
     };
     let mut scan = gateway.client().scan(ListQuery { limit: Some(3), ..ListQuery::default() });

@@ -7,12 +7,12 @@ use std::process::Command;
 use std::time::Instant;
 
 use bytes::Bytes;
+use ringfort_client::request::{Condition, Done, Operation};
 use ringfort_client::{
     Client, Endpoint, Event, ListQuery, Protocol, PutOptions, Security, Tls, WatchOptions,
 };
 use ringfort_testkit::certificates::{Authority, CertificateFiles};
 use ringfort_testkit::{Process, Router, Server, ServerOptions, free_ports, wait_until};
-use ringfort_types::request::{Condition, Done, Operation};
 use ringfort_types::{Key, Version};
 
 use super::{TIMEOUT, pipes, streams};
@@ -136,7 +136,7 @@ async fn a_router_passes_bytes_through_nginx_or_else_json() -> Result {
     for (listen, location, protocol, format) in [
         ("", "", "HTTP/1.1", PROTOBUF),
         ("ssl http2", "", "HTTP/2.0", PROTOBUF),
-        // The node then behaves like one of an earlier version.
+        // The node then answers in JSON.
         ("", "proxy_set_header Accept */*;", "HTTP/1.1", JSON),
     ] {
         let proxied = Proxied::start(listen, location)?;
@@ -153,7 +153,7 @@ async fn a_router_passes_bytes_through_nginx_or_else_json() -> Result {
         })?;
         let client = super::builder(router.port()).sessions(false).build()?;
         let lines = [
-            format!("POST /v1/batch {protocol} 200 {format} {format}"),
+            format!("POST /v1/batch {protocol} 200 {PROTOBUF} {format}"),
             format!("GET /v1/kv {protocol} 200 - {format}"),
         ];
         proxied.call_until(&client, &lines).await?;
@@ -207,7 +207,7 @@ async fn a_scan_passes_nginx_as_one_stream_or_else_page_by_page() -> Result {
     for (location, format, requests) in [
         ("", STREAM, 1),
         ("proxy_http_version 1.1;", STREAM, 1),
-        // The node then behaves like one of an earlier version.
+        // The node then answers in JSON.
         ("proxy_set_header Accept */*;", JSON, 3),
     ] {
         let proxied = Proxied::start("", location)?;

@@ -230,7 +230,7 @@ async fn calls_with_little_time_do_not_wait_for_a_pipe() -> Result {
 /// Only a pipe can ask a router for such a write, and the router sends it on as a batch.
 #[tokio::test]
 async fn a_gateway_forwards_a_single_write_with_a_condition_on_the_value() -> Result {
-    use ringfort_request::{Condition, Identity, Operation, Write};
+    use ringfort_client::request::{Identity, Operation, Write};
 
     let node = Cluster::start(1, 1, |_, options| options)?;
     node.await_feature_level()?;
@@ -240,8 +240,7 @@ async fn a_gateway_forwards_a_single_write_with_a_condition_on_the_value() -> Re
     let operation =
         Operation::Put { key: Key::new("a")?, value: "new".into(), ttl: None, condition };
     let write = Write { operation, identity: Identity::None };
-    let send =
-        async || gateway.forward_write(ringfort_client::Envelope::new(TIMEOUT), &write).await;
+    let send = async || gateway.write(ringfort_client::Envelope::new(TIMEOUT), &write).await;
     assert!(send().await.is_ok());
     assert_eq!(send().await.unwrap_err().code, ringfort_types::Code::PreconditionFailed);
     assert_eq!(node.node(0).client().get("/v1/kv/a")?.text(), "new");

@@ -5,9 +5,9 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use ringfort_client::request::{Condition, Consistency, List, Operation};
 use ringfort_client::{Client, Envelope, Gateway, GatewayScan};
 use ringfort_testkit::{Cluster, Router, Server, wait_until};
-use ringfort_types::request::{Condition, Consistency, List, Operation};
 use ringfort_types::{Code, Key};
 
 use super::{TIMEOUT, builder};
@@ -35,7 +35,19 @@ pub(super) async fn write(client: &Client, keys: Range<u32>, bytes: Option<usize
 pub(super) fn scan(gateway: &Gateway, keys_max: u64) -> GatewayScan<'_> {
     let (prefix, start, consistency) = (Bytes::new(), Bytes::new(), Consistency::Linearizable);
     let (end, after, limit, bytes_max, keys_only) = (None, None, 1000, 256 << 10, false);
-    let list = List { prefix, start, end, after, limit, bytes_max, keys_only, consistency };
+    let list = List {
+        prefix,
+        start,
+        end,
+        after,
+        limit,
+        bytes_max,
+        keys_only,
+        reverse: false,
+        of_streams: false,
+        max_staleness: None,
+        consistency,
+    };
     gateway.scan(list, keys_max)
 }
 

@@ -1,6 +1,5 @@
 //! `kv watch`, `stream` and `bench --watchers` with a real node. The transcripts of the manual show the usual cases.
 
-mod old_server;
 mod queues;
 mod tokens;
 

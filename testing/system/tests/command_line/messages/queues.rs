@@ -258,11 +258,12 @@ fn a_read_beyond_the_end_of_a_stream_fails() {
     stream(&target, "read s --after 2 -o json").says(r#""code":"history_gone""#);
 }
 
+const EMPTY_INFO: &str = r#"{"first_id":1,"last_id":0,"messages":0,"bytes":0,"generation":1,"retain":"all","delayed":0,"groups":[]}"#;
+
 #[test]
 fn a_consumer_that_stops_at_a_full_group_says_so() {
     let endpoint = scripted(|line| {
-        let info = r#"{"bytes":2,"first_id":1,"groups":[],"last_id":2,"messages":2}"#;
-        let body = if line.contains("/info") { info } else { r#"{"items":[],"full":true}"# };
+        let body = if line.contains("/info") { EMPTY_INFO } else { r#"{"items":[],"full":true}"# };
         ("200 OK", body.into())
     });
     run(&["stream", "consume", "s", "--no-wait", "--endpoint", &endpoint, "--", "true"])
@@ -307,10 +308,10 @@ fn a_shutdown_gives_back_a_job_that_waits_for_a_stalled_reader() {
             sender.send(line.to_owned()).unwrap();
         }
         let item = json!({"id": id, "value": "", "receipt": id.to_string(), "deliveries": 1});
-        let body = match line.contains("/info") {
-            true => json!({"bytes": 0, "first_id": 1, "groups": [], "last_id": 0, "messages": 0}),
-            false => json!({"items": [item], "backoff_ms": 0, "results": [{"status": 200}]}),
-        };
+        if line.contains("/info") {
+            return ("200 OK", EMPTY_INFO.into());
+        }
+        let body = json!({"items": [item], "backoff_ms": 0, "results": [{"status": 200}]});
         ("200 OK", body.to_string())
     });
     let (_reader, writer) = std::io::pipe().unwrap();

@@ -111,6 +111,8 @@ pub(super) struct Program {
     /// The room that eviction has been asked for before a further run, and the number of such runs.
     reserved: Option<u64>,
     reruns: u32,
+    /// Whether the program fails because a quota has refused it.
+    exceeds_quota: bool,
 }
 
 impl Program {
@@ -132,6 +134,7 @@ impl Program {
             progressed: now,
             reserved: None,
             reruns: 0,
+            exceeds_quota: false,
         }
     }
 
@@ -208,7 +211,8 @@ impl Program {
             }
             (Phase::Failing(error), _) => {
                 parts.stats.long_failures += 1;
-                let answer = long::failure_after(error.clone(), self.run_time);
+                let mut answer = long::failure_after(error.clone(), self.run_time);
+                answer.exceeds_quota = self.exceeds_quota;
                 Some(self.end(parts, answer, Vec::new()))
             }
             _ => None,
@@ -304,6 +308,7 @@ impl Program {
         if let Verdict::Refuse(refusal) =
             parts.ledger.judge_program(parts.now, &outcome.growth.quotas, true)
         {
+            self.exceeds_quota = true;
             return Phase::Failing(format!("OOM command not allowed: {}", refusal.detail).into());
         }
         // The charge can end at once, because the lock keeps all other writes out of the database.

@@ -1,11 +1,14 @@
 //! The causes of refusals. Programs decide by a refusal's code and cause, and never by its text.
 
-use crate::{Code, sentences};
+use std::fmt;
+
+use crate::Code;
 
 /// Tells apart refusals that have the same [`Code`] and need different reactions.
 ///
 /// Its name travels between nodes and in problem documents, and is a part of the public interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Cause {
     /// No leader of the shard is known or can be reached.
     NoLeader,
@@ -83,18 +86,11 @@ impl Cause {
         self.name_and_code().1
     }
 
-    /// The cause of a refusal that arrived from another process, with the members `cause` and `primary` if the sender knows them.
-    ///
-    /// A sender of version 0.2.0 or earlier names no cause, so the [sentence](sentences) is recognised. A name that only a later version
+    /// The cause of a refusal that arrived from another process with the members `cause` and `primary`. A name that only a later version
     /// knows gives `None`.
     #[must_use]
-    pub fn received(
-        name: Option<&str>,
-        primary: Option<&str>,
-        code: Code,
-        detail: &str,
-    ) -> Option<Self> {
-        let Some(name) = name else { return sentences::cause_of(code, detail) };
+    pub fn received(name: Option<&str>, primary: Option<&str>) -> Option<Self> {
+        let name = name?;
         Self::ALL.into_iter().find(|cause| cause.name() == name).map(|cause| match cause {
             Self::NotPrimary { .. } => Self::not_primary(primary.unwrap_or_default()),
             cause => cause,
@@ -123,19 +119,81 @@ impl Cause {
     }
 }
 
+/// The sentence that explains a cause. Do not reword it: clients and routers of version 0.4.0 compare these sentences, and the record of a
+/// mirror stores some of them.
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const NOT_PRIMARY: &str = "this cluster is not the primary, and serves only stale reads";
+        f.write_str(match self {
+        Self::NoLeader => "no leader of the shard is known or can be reached",
+        Self::Restoring => {
+            "the range is closed while a backup is restored into it: see `ringfort cluster status`"
+        }
+        Self::NotPrimary { address: None } => NOT_PRIMARY,
+        Self::NotPrimary { address: Some(address) } => {
+            return write!(f, "{NOT_PRIMARY}: use {address}");
+        }
+        Self::NeedsUpgrade => "this operation needs a finished upgrade of all nodes",
+        Self::NotANumber => {
+            "the value is not a 64-bit decimal number without spaces, line end, plus or leading zeros"
+        }
+        Self::Overflow => "the result would not fit into 64 bits",
+        Self::OutOfBounds => "the result would be below min or above max",
+        Self::Overtaken => "another change of the mirror came first",
+        Self::SourceReplaced => "the cluster was replaced by another one",
+        Self::SourceRolledBack => {
+            "the source has gone back to an earlier state, as from a copy of its disk"
+        }
+        Self::MirrorReplaced => {
+            "another cluster answers at the address of the mirror: run `ringfort mirror stop` here, and start the mirror again"
+        }
+        Self::DatabaseBusy => "a long command, MULTI block or script holds the Redis database",
+        Self::QuotaExceeded => "the write exceeds a quota",
+        Self::NeedsConfirmation => "the change needs confirmation",
+        Self::GroupDeleted => {
+            "the consumer group or its stream has been deleted: to go on, create the group again, and restart its consumers"
+        }
+        Self::PeerDenied => {
+            "set mirror.user and mirror.password_file to a user that has `backup` there"
+        }
+        })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_named_cause_does_not_depend_on_the_text() {
-        let misleading = sentences::of(&Cause::Restoring);
+    fn a_cause_is_received_by_its_name() {
         for cause in Cause::ALL {
-            let received = Cause::received(Some(cause.name()), None, cause.code(), &misleading);
-            assert_eq!(received, Some(cause));
+            assert_eq!(Cause::received(Some(cause.name()), None), Some(cause));
         }
-        assert_eq!(Cause::received(Some("new"), None, Code::Unavailable, &misleading), None);
-        let received = Cause::received(Some("not_primary"), Some("a:1"), Code::NotPrimary, "");
+        assert_eq!(Cause::received(Some("new"), None), None);
+        let received = Cause::received(Some("not_primary"), Some("a:1"));
         assert_eq!(received, Some(Cause::not_primary("a:1")));
+    }
+
+    #[test]
+    fn the_sentences_are_those_of_the_release() {
+        let released = [
+            "no leader of the shard is known or can be reached",
+            "the range is closed while a backup is restored into it: see `ringfort cluster status`",
+            "this cluster is not the primary, and serves only stale reads",
+            "this operation needs a finished upgrade of all nodes",
+            "the value is not a 64-bit decimal number without spaces, line end, plus or leading zeros",
+            "the result would not fit into 64 bits",
+            "the result would be below min or above max",
+            "another change of the mirror came first",
+            "the cluster was replaced by another one",
+            "the source has gone back to an earlier state, as from a copy of its disk",
+            "another cluster answers at the address of the mirror: run `ringfort mirror stop` here, and start the mirror again",
+            "set mirror.user and mirror.password_file to a user that has `backup` there",
+        ];
+        for (cause, released) in Cause::ALL.into_iter().zip(released) {
+            assert_eq!(cause.to_string(), released);
+        }
+        let named = "this cluster is not the primary, and serves only stale reads: use https://a:1";
+        assert_eq!(Cause::not_primary("https://a:1").to_string(), named);
     }
 }

@@ -22,7 +22,7 @@ from ringfort import (
 from tests.server import ABSENT, STORED, WAIT_MAX, Reply, Request, Server, refusal, results
 from tests.test_consumers import OK, REFUSED, fail, offer, sent
 
-CURRENT: Any = {"backoff_ms": 1, "keeps_errors": True, "generation": 1}
+CURRENT: Any = {"backoff_ms": 1, "generation": 1}
 UNSTARTED = {"receipts": ["r1"], "delay": "0s", "unstarted": True}
 CONSUMERS = "ringfort._engine.consumers"
 
@@ -347,17 +347,6 @@ def test_answered_claims_do_not_end_an_outage_of_acknowledgements(
     server.routes["ack"] = ack
     stream.consume("g", lambda _: None, concurrency=2, on_warning=warnings.append)
     assert [warning.kind for warning in warnings] == ["outage"]
-
-
-def test_a_router_that_refuses_errors_still_gets_the_release(
-    server: Server, client: Client
-) -> None:
-    refused = (400, refusal("invalid_argument"))
-    offer(server, **CURRENT)
-    server.routes["release"] = lambda it: refused if "error" in it.body else results(OK)
-    with pytest.raises(KeyError):
-        client.stream("s").consume("g", fail)
-    assert sent(server, "release")[-1] == {"receipts": ["r1"]}
 
 
 @pytest.mark.parametrize("concurrency", [1, 2])

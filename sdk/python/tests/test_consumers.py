@@ -26,7 +26,7 @@ def offer(server: Server, count: int = 1, deliveries: int = 1, **members: int) -
         {"id": id, "value": "", "receipt": f"r{id}", "deliveries": deliveries}
         for id in range(1, count + 1)
     ]
-    answers = [{"items": items, **members}]
+    answers = [{"items": items, "backoff_ms": 0, "generation": 1, **members}]
 
     def claim(_: Request) -> Reply:
         if answers:
@@ -59,7 +59,7 @@ def test_blocked_handlers_share_their_claim_and_extensions(server: Server, clien
         assert extended.wait(WAIT_MAX)
         stream.stop_consuming()
 
-    offer(server, 3, backoff_ms=0)
+    offer(server, 3)
     server.routes["extend"] = extend
     stream.consume("g", work, lease=0.15, concurrency=3, timeout=WAIT_MAX)
     assert server.requests[0].query["limit"] == "3"
@@ -79,7 +79,7 @@ def test_handlers_that_end_together_share_the_ack_and_the_next_claim(server: Ser
             await stream.stop_consuming()
             await consuming
 
-    offer(server, 5, backoff_ms=0)
+    offer(server, 5)
     asyncio.run(main())
     assert [request.query.get("limit") for request in server.requests[:3]] == ["5", None, "5"]
 
@@ -100,7 +100,20 @@ def test_a_failed_job_is_released_before_its_error_ends_the_loop(
     offer(server, deliveries=deliveries, backoff_ms=backoff_ms)
     with pytest.raises(KeyError):
         client.stream("s").consume("g", fail, lease=lease)
-    assert sent(server, "release") == [{"receipts": ["r1"], **delay}]
+    (release,) = sent(server, "release")
+    assert release.pop("error").startswith("KeyError")
+    assert release == {"receipts": ["r1"], **delay}
+
+
+def test_a_refused_release_is_logged_and_the_job_is_not_acknowledged(
+    server: Server, client: Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    offer(server)
+    server.routes["release"] = lambda _: (400, refusal("invalid_argument"))
+    with pytest.raises(KeyError):
+        client.stream("s").consume("g", fail)
+    assert (len(sent(server, "release")), sent(server, "ack")) == (1, [])
+    assert "returns after its lease" in caplog.text
 
 
 def test_the_other_handlers_finish_before_an_error_ends_the_loop(
@@ -118,26 +131,11 @@ def test_the_other_handlers_finish_before_an_error_ends_the_loop(
             raise KeyError
         assert released.wait(WAIT_MAX)
 
-    offer(server, 2, backoff_ms=0)
+    offer(server, 2)
     server.routes["release"] = release
     with pytest.raises(KeyError):
         client.stream("s").consume("g", work, concurrency=2)
     assert sent(server, "ack") == [{"receipts": ["r2"]}]
-
-
-@pytest.mark.parametrize("has_old_router", [False, True])
-def test_without_extensions_a_job_has_no_timeout_and_no_release(
-    server: Server, client: Client, has_old_router: bool
-) -> None:
-    def work(job: Delivery) -> None:
-        job.raise_if_cancelled(wait=0.8)
-        raise KeyError
-
-    offer(server, 1, 1, **({"backoff_ms": 0} if has_old_router else {}))
-    server.routes["extend"] = lambda _: (404, refusal("route_not_found"))
-    with pytest.raises(KeyError):
-        client.stream("s").consume("g", work, lease=0.03, timeout=0.7)
-    assert len(server.requests) == 1 + has_old_router
 
 
 @pytest.mark.parametrize("kind", ["timeout", "lease_lost"])
@@ -163,7 +161,7 @@ def test_a_cancelled_handler_is_reported_and_is_no_error(
         job.raise_if_cancelled(wait=WAIT_MAX)
 
     stream = client.stream("s")
-    offer(server, backoff_ms=0)
+    offer(server)
     if kind == "lease_lost":
         server.routes["extend"] = lambda _: results(REFUSED)
     if is_async:
@@ -179,7 +177,7 @@ def test_a_refused_ack_is_logged_unless_its_own_attempt_may_be_the_cause(
     server: Server, client: Client, caplog: pytest.LogCaptureFixture, is_in_doubt: bool
 ) -> None:
     stream, replies = client.stream("s"), [results(REFUSED), *[None] * is_in_doubt]
-    offer(server, backoff_ms=0)
+    offer(server)
     server.routes["ack"] = lambda _: replies.pop()
     stream.consume("g", lambda _: stream.stop_consuming())
     assert ("acknowledgement of message 1 was refused" in caplog.text) != is_in_doubt
@@ -219,7 +217,7 @@ def test_a_stop_on_another_object_is_refused(server: Server, client: Client) -> 
         client.stream("other").stop_consuming()
         stream.stop_consuming()
 
-    offer(server, backoff_ms=0)
+    offer(server)
     stream.consume("g", work)
     client.stream("s").stop_consuming()
     assert len(sent(server, "ack")) == 1

@@ -93,12 +93,24 @@ def test_variables_name_no_user_or_token_if_the_url_does(tmp_path: Path) -> None
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
 def test_a_secret_keeps_its_spaces(tmp_path: Path, encoding: str) -> None:
-    (tmp_path / "p").write_bytes("\ufeff ä \r\n".encode(encoding))
-    assert read_secret("password_file", str(tmp_path / "p")) == " ä "
+    (tmp_path / "p").write_bytes("\ufeff ä\ufffd \r\n".encode(encoding))
+    assert read_secret("password_file", str(tmp_path / "p")) == " ä\ufffd "
 
 
-@pytest.mark.parametrize("content", [b"", b"a\nb", b"\xff", pytest.param(b"a" * 65537, id="long")])
+@pytest.mark.parametrize("content", [b"", b"a\nb", pytest.param(b"a" * 65537, id="long")])
 def test_a_secret_is_one_short_line(tmp_path: Path, content: bytes) -> None:
     (tmp_path / "p").write_bytes(content)
     with pytest.raises(InvalidArgumentError, match="one line"):
         read_secret("password_file", str(tmp_path / "p"))
+
+
+@pytest.mark.parametrize("name", ["password_file", "ca"])
+@pytest.mark.parametrize(
+    "content", [b"a\0b\0", b"\0a\0b", b"\xff", b"\xff\xfea", b"\xff\xfe\0\xd8a\0"]
+)
+def test_a_file_that_is_not_text_is_refused(tmp_path: Path, name: str, content: bytes) -> None:
+    (tmp_path / "p").write_bytes(content)
+    url = "a@h" if name == "password_file" else "h"
+    with pytest.raises(InvalidArgumentError, match="save it as UTF-8") as raised:
+        read_settings(None, {"RINGFORT_URL": url, f"RINGFORT_{name.upper()}": str(tmp_path / "p")})
+    assert not isinstance(raised.value.__context__, UnicodeError)

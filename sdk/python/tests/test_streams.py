@@ -24,9 +24,12 @@ from tests.server import ABSENT, STORED, Server, refusal, results
 
 
 def test_info_and_deletes_have_their_routes(server: Server, client: Client) -> None:
-    groups = [{"name": "g", "pending": 5, "backlog": 6, "backoff_ms": 7}]
+    group = dict.fromkeys(("waiting", "dead", "missed", "oldest_waiting_ms", "delayed"), 0)
+    settings = {"max_deliveries": None, "backoff_ms": 7, "jitter": False}
+    groups = [{"name": "g", "pending": 5, "backlog": 6, **group, **settings}]
+    state = {"generation": 1, "retain": "all", "delayed": 0, "groups": groups}
     server.others = [
-        (200, {"first_id": 1, "last_id": 2, "messages": 3, "bytes": 4, "groups": groups}),
+        (200, {"first_id": 1, "last_id": 2, "messages": 3, "bytes": 4, **state}),
         (200, {"deleted": False}),
         (200, {"deleted": True}),
         (404, ABSENT),
@@ -160,25 +163,12 @@ def test_a_function_that_never_runs_is_no_success(server: Server, client: Client
         raise AssertionError
 
     item = {"id": 1, "value_b64": "", "receipt": "1-1", "deliveries": 1}
-    server.others = [(200, {"items": [item]})]
+    server.others = [(200, {"items": [item]}), results({"status": 200})]
     with pytest.raises(TypeError, match="coroutine"):
         client.stream("a").consume("g", work)
     with pytest.raises(TypeError, match="coroutine"):
         client.transact(work).close()
-    assert len(server.requests) == 1
-
-
-@pytest.mark.parametrize(("generation", "after"), [(6, 0), (0, 4)])
-def test_a_reader_notices_a_new_stream_on_a_server_without_the_parameter(
-    server: Server, client: Client, generation: int, after: int
-) -> None:
-    page = {"items": [], "first_id": 1, "last_id": 3, "generation": 7}
-    refused = (400, refusal("invalid_argument"))
-    server.routes["s"] = lambda request: refused if "generation" in request.query else (200, page)
-    stream = client.stream("s")
-    assert stream.read(3, generation=7) == stream.read(0)
-    with pytest.raises(HistoryGoneError):
-        stream.read(after, generation=generation)
+    assert [it.path.rpartition("/")[2] for it in server.requests] == ["claim", "release"]
 
 
 def test_a_reader_notices_that_its_last_message_has_changed(server: Server, client: Client) -> None:

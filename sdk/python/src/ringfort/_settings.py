@@ -9,8 +9,9 @@ import os
 import re
 import ssl
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
-from urllib.parse import unquote
+from urllib.parse import unquote_to_bytes
 
 from ringfort._arguments import as_bytes, as_timeout, invalid
 from ringfort._wire import base64
@@ -76,23 +77,34 @@ def read_settings(
 
 
 def read_secret(name: str, path: str) -> str:
-    """Reads a file with one line of UTF-8 or UTF-16."""
+    """Reads a file with one line of UTF-8, or of UTF-16 with a byte-order mark."""
     try:
         with open(path, "rb") as file:
             content = file.read(_SECRET_BYTES_MAX + 1)
     except OSError as error:
         raise invalid(f"{name} cannot be read: {error.strerror}") from None
+    if len(content) > _SECRET_BYTES_MAX:
+        raise invalid(f"{name} must have one line of at most 64 KiB")
     is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    # A UnicodeDecodeError would hold the secret.
-    text = content.decode("utf-16" if is_utf16 else "utf-8-sig", "replace").rstrip("\r\n")
-    if len(content) > _SECRET_BYTES_MAX or not re.fullmatch("[^\r\n\0\ufffd]+", text):
-        raise invalid(f"{name} must have one line of UTF-8 or UTF-16, of at most 64 KiB")
-    return text
+    text = _text(content, "utf-16" if is_utf16 else "utf-8-sig")
+    if text is None:
+        raise invalid(f"{name} has zero bytes or malformed text: save it as UTF-8")
+    if not re.fullmatch("[^\r\n]+", line := text.rstrip("\r\n")):
+        raise invalid(f"{name} must have one line")
+    return line
+
+
+def _text(content: bytes, encoding: str) -> str | None:
+    """Returns None for malformed bytes or a zero. A `UnicodeDecodeError` would hold the secret."""
+    with suppress(UnicodeDecodeError):
+        if "\0" not in (text := content.decode(encoding)):
+            return text
+    return None
 
 
 def _decoded(text: str) -> str:
-    decoded = unquote(text)
-    if re.search("[\0\ufffd]", decoded) or re.search("%(?![0-9a-fA-F]{2})", text):
+    decoded = _text(unquote_to_bytes(as_bytes(text)), "utf-8")
+    if decoded is None or re.search("%(?![0-9a-fA-F]{2})", text):
         raise invalid("the percent-encoding of the URL is malformed")
     return decoded
 
@@ -179,6 +191,9 @@ def _tls(given: dict[str, str]) -> ssl.SSLContext:
             names = "cert or key"
             # The empty password keeps OpenSSL from asking at the terminal.
             context.load_cert_chain(given["cert"], given["key"], password="")
+    except ssl.SSLError as error:
+        advice = "if a file has another encoding, save it as UTF-8"
+        raise invalid(f"{names} cannot be read as PEM: {error.strerror}; {advice}") from None
     except OSError as error:
-        raise invalid(f"{names} cannot be read as PEM: {error.strerror}") from None
+        raise invalid(f"{names} cannot be read: {error.strerror}") from None
     return context

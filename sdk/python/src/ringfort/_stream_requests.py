@@ -235,20 +235,19 @@ def _each(
 
 
 def _info(stream: Document) -> StreamInfo:
-    """A server of version 0.2.0 leaves out the members that have a default here."""
     groups = [
         GroupInfo(
             name=group["name"],
             pending=group["pending"],
             backlog=group["backlog"],
-            waiting=group.get("waiting", 0),
-            dead=group.get("dead", 0),
-            missed=group.get("missed", 0),
-            oldest_waiting_ms=group.get("oldest_waiting_ms") or 0,
-            max_deliveries=group.get("max_deliveries"),
-            backoff_ms=group.get("backoff_ms") or 0,
-            jitter=group.get("jitter", False),
-            delayed=group.get("delayed", 0),
+            waiting=group["waiting"],
+            dead=group["dead"],
+            missed=group["missed"],
+            oldest_waiting_ms=group["oldest_waiting_ms"],
+            max_deliveries=group["max_deliveries"],
+            backoff_ms=group["backoff_ms"],
+            jitter=group["jitter"],
+            delayed=group["delayed"],
         )
         for group in stream["groups"]
     ]
@@ -258,7 +257,7 @@ def _info(stream: Document) -> StreamInfo:
         messages=stream["messages"],
         bytes=stream["bytes"],
         groups=groups,
-        generation=stream.get("generation", 0),
-        retain=stream.get("retain", "all"),
-        delayed=stream.get("delayed", 0),
+        generation=stream["generation"],
+        retain=stream["retain"],
+        delayed=stream["delayed"],
     )

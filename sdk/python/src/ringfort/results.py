@@ -210,13 +210,13 @@ class Claim:
     missed: int = 0
     """The group's total of messages that expired or were trimmed before they were finished."""
     backoff: timedelta | None = None
-    """The group's backoff. None: there is no item, or the cluster cannot extend and release."""
+    """The group's backoff. It is None if there is no item."""
     full: bool = field(default=False, compare=False)
     """There is no item only because the group is at its limit of 1,000 pending messages."""
     generation: int | None = field(default=None, compare=False)
-    """The stream's generation. None: there is no item, or the feature level is below 7."""
+    """The stream's generation. It is None if there is no item."""
     keeps_errors: bool = field(default=False, compare=False)
-    """Whether `release` accepts an error for these items."""
+    """It is True if there are items: `release` accepts an error for them."""
     group_exists: bool = field(default=False, compare=False)
     """The group exists, and the cluster can tell a consumer if the group is deleted later."""
 

@@ -29,7 +29,7 @@ from ringfort._failures import describe
 from ringfort._positions import Position
 from ringfort._stream_requests import ITEMS_MAX, Route
 from ringfort._wire import Document, Request
-from ringfort.errors import HistoryGoneError, InvalidArgumentError, RingfortError
+from ringfort.errors import HistoryGoneError, RingfortError
 from ringfort.generated.consume import Workers
 from ringfort.generated.core import Core
 from ringfort.operations import Append
@@ -105,12 +105,12 @@ class Stream:
         known = self._position = self._position or self._core.positions.get(self.name)
         is_implied = generation is None and after > 0
         is_look_up = generation == 0 and after > 0
-        expected = known.generation if is_implied else generation or 0
-        request = partial(_stream_requests.read, self._route(), after, limit, _wait(wait))
+        expected = known.generation if is_implied else generation
+        request = _stream_requests.read(self._route(), after, limit, _wait(wait), expected or None)
         try:
             if is_implied and known.refused == after:
                 raise HistoryGoneError(_HISTORY_GONE)
-            page = self._read_generation(request, expected, timeout)
+            page = self._core.send("read", request, timeout)
             if page.last_id < after or (
                 not is_look_up and self._is_rolled_back(known, after, page, timeout)
             ):
@@ -126,23 +126,6 @@ class Stream:
         if not is_look_up or known == Position():
             self._position = known.after_read(after, page)
             self._core.positions.set(self.name, self._position)
-        return page
-
-    def _read_generation(
-        self,
-        request: Callable[[int | None], Request[Messages]],
-        generation: int,
-        timeout: Duration | None,
-    ) -> Messages:
-        try:
-            page = self._core.send("read", request(generation or None), timeout)
-        except InvalidArgumentError:
-            if not generation:
-                raise
-            # A server of version 0.2.0 refuses the parameter, but names its generation.
-            page = self._core.send("read", request(None), timeout)
-        if generation not in (0, page.generation):
-            raise HistoryGoneError(_HISTORY_GONE)
         return page
 
     def _is_rolled_back(
@@ -305,7 +288,7 @@ class Stream:
     ) -> list[bool]:
         """Gives messages back. They come again after the delay, or after the group's backoff.
 
-        `waiting` and `dead` show the first 1,024 bytes of `error`, which needs feature level 7.
+        `waiting` and `dead` show the first 1,024 bytes of `error`.
         """
         text = describe(error) if isinstance(error, BaseException) else error
         seconds = None if delay is None else as_seconds("delay", delay)

@@ -10,6 +10,5 @@ A job is *settled* when the server has answered its acknowledgement or release. 
 keeps one of the consumer's places. All requests run in background tasks, so that an interrupted
 caller loses no answer.
 
-A lease is extended from the claim until the handler ends or times out. A cluster that cannot extend
-and release gets only claims and acknowledgements, and its jobs have no timeout.
+A lease is extended from the claim until the handler ends or times out.
 """

@@ -38,10 +38,7 @@ class Claims:
         claim = await self._sender.send(request, self._options)
         self._has_seen_group |= claim.group_exists
         follows_gap = self._report(claim)
-        jobs = [
-            ClaimedJob(delivery, claim.backoff, claim.generation, claim.keeps_errors)
-            for delivery in claim.items
-        ]
+        jobs = [ClaimedJob(it, bool(claim.backoff), claim.generation) for it in claim.items]
         return jobs, follows_gap
 
     def _report(self, claim: Claim) -> bool:

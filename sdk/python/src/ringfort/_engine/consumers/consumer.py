@@ -136,8 +136,7 @@ class Consumer:
                 self._settler.add(job)
             else:
                 self._unbegun.append(job)
-                if job.backoff is not None:
-                    self._leases.keep(job)
+                self._leases.keep(job)
         if follows_gap:
             # The callback can repair the gap, or stop the consumer, before these jobs begin.
             with suppress(ClosedError):

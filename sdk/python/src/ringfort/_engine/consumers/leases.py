@@ -7,7 +7,7 @@ from collections.abc import Callable
 from ringfort import _stream_requests
 from ringfort._engine import clock
 from ringfort._engine.consumers.reporter import REMINDER_INTERVAL, Reporter
-from ringfort._engine.consumers.sender import RETRY_PAUSE, Sender, lacks_route
+from ringfort._engine.consumers.sender import RETRY_PAUSE, Sender
 from ringfort._engine.consumers.terms import ClaimedJob, Terms
 from ringfort._engine.scope import Scope
 from ringfort._options import Options
@@ -76,11 +76,6 @@ class Leases:
         try:
             results = await self._sender.send(request, self._options, alone=True)
         except RingfortError as error:
-            if lacks_route(error):
-                for job in jobs:
-                    job.backoff = None
-                    self.drop(job)
-                return
             if error.code == "key_not_found":
                 results = [False] * len(jobs)
             else:
@@ -107,8 +102,7 @@ class Leases:
         if self._due.pop(job, None) is not None:
             job.cancel("timeout")
             self._reporter.report("timeout", delivery=job.delivery)
-            if job.keeps_errors:
-                self._background.spawn_unless_closed(lambda: self._mark_timed_out(job))
+            self._background.spawn_unless_closed(lambda: self._mark_timed_out(job))
 
     def _handle_stuck(self, job: ClaimedJob) -> None:
         job.is_stuck = True

@@ -57,11 +57,6 @@ class Sender:
             self._reporter.report("outage", error=error)
 
 
-def lacks_route(error: RingfortError) -> bool:
-    """A router of version 0.2.0 passes claims on, but knows no extension and no release."""
-    return error.status in (404, 405) and error.code != "key_not_found"
-
-
 async def until_steady(count: Callable[[], int]) -> None:
     """Lets the handlers that are ready now join a request. They arrive one in each turn."""
     earlier = -1

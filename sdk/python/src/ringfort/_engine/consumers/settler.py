@@ -9,12 +9,12 @@ from typing import Literal
 from ringfort import _stream_requests
 from ringfort._engine import clock
 from ringfort._engine.consumers.reporter import Reporter
-from ringfort._engine.consumers.sender import RETRY_PAUSE, Sender, lacks_route, until_steady
+from ringfort._engine.consumers.sender import RETRY_PAUSE, Sender, until_steady
 from ringfort._engine.consumers.terms import ClaimedJob, Terms
 from ringfort._engine.scope import Scope
 from ringfort._options import Tally
 from ringfort._wire import Request
-from ringfort.errors import InvalidArgumentError, KeyNotFoundError, RingfortError, TransientError
+from ringfort.errors import KeyNotFoundError, RingfortError, TransientError
 
 _BACKOFF_MAX = 3600
 
@@ -24,7 +24,7 @@ _log = logging.getLogger("ringfort")
 @dataclass(frozen=True)
 class _Failure:
     delay: float | None
-    error: str | None
+    error: str
 
 
 _Verdict = Literal["ack", "unstarted"] | _Failure
@@ -80,13 +80,13 @@ class Settler:
     def _verdict(self, job: ClaimedJob) -> _Verdict | None:
         if job.has_succeeded:
             return "ack"
-        if job.backoff is None or job.cancellation == "lease_lost":
+        if job.cancellation == "lease_lost":
             return None
         if job.error is None:
             return "unstarted"
         lease, doublings = self._terms.lease, min(job.delivery.deliveries - 1, 32)
-        delay = None if job.backoff else max(lease, min(lease * 2.0**doublings, _BACKOFF_MAX))
-        return _Failure(delay, job.error if job.keeps_errors else None)
+        delay = None if job.has_backoff else max(lease, min(lease * 2.0**doublings, _BACKOFF_MAX))
+        return _Failure(delay, job.error)
 
     async def _send_all(self, verdict: _Verdict) -> None:
         queue = self._queues[verdict]
@@ -103,7 +103,7 @@ class Settler:
             except RingfortError as error:
                 if verdict == "ack":
                     self._on_refusal(error)
-                elif not lacks_route(error):
+                else:
                     _log.warning("A job was not given back, and returns after its lease: %s", error)
             del queue[: len(jobs)]
             self._in_doubt.difference_update(jobs)
@@ -116,11 +116,6 @@ class Settler:
         request, tally = self._request(verdict, [job.delivery.receipt for job in jobs]), Tally()
         try:
             results = await self._sender.send(request, replace(self._terms.options, tally=tally))
-        except InvalidArgumentError:
-            if not isinstance(verdict, _Failure) or verdict.error is None:
-                raise
-            # Since the claim, the client has moved to a router of version 0.3.0.
-            return await self._send(replace(verdict, error=None), jobs)
         except KeyNotFoundError:
             results = [False] * len(jobs)
         if verdict == "ack" and not tally.was_in_doubt:

@@ -2,7 +2,6 @@
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from datetime import timedelta
 from typing import Literal
 
 from ringfort._options import Options
@@ -39,10 +38,9 @@ class ClaimedJob:
     """A message that this consumer has claimed."""
 
     delivery: Delivery
-    backoff: timedelta | None
-    """The group's backoff. None: the cluster cannot extend and release."""
+    has_backoff: bool
+    """Whether the group delays a failed job by itself."""
     generation: int | None
-    keeps_errors: bool
     cancellation: Cause | None = None
     interrupt: Callable[[], None] | None = None
     """Stops the handler, where the runtime can do that."""

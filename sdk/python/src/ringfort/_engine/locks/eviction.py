@@ -7,7 +7,7 @@ from ringfort.errors import LockRefusedError
 
 
 class EvictionUnknownError(LockRefusedError):
-    """A node has just started, or the responding node runs version 0.1.0."""
+    """A node has not said whether it evicts. That passes if the node has just started."""
 
 
 async def check(engine: Engine, options: Options) -> None:
@@ -30,6 +30,6 @@ def _judge(answer: Answer) -> LockRefusedError | None:
         if node["state"] == "active" or len(unknown) == len(nodes):
             return EvictionUnknownError(
                 f"it is not known whether node {node['id']} evicts keys, which would remove locks: "
-                "upgrade the nodes that run version 0.1.0, or try again if it has just started"
+                "try again, because the node may have just started"
             )
     return None

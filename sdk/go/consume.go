@@ -67,8 +67,6 @@ type ConsumerConfig = ConsumeOptions
 // [ErrConflict] and the CauseName "group_deleted".
 //
 // With a concurrency of 1, the handler runs in the caller's goroutine. So the call waits for that handler even if it is stuck.
-//
-// Ringfort 0.2.0 cannot extend a lease. There a handler has no timeout, and an unfinished message is delivered again after its lease.
 func (s *Stream) Consume(ctx context.Context, group string, config ConsumeOptions, handler func(context.Context, Delivery) error) error {
 	switch {
 	case config.Lease < 0:

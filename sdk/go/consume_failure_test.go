@@ -49,7 +49,7 @@ func TestGoexitFailsItsJobAndEndsOnlyItsOwnGoroutine(t *testing.T) {
 			})
 		}()
 		ids := []int{1, 2}[:max(config.Concurrency, 1)]
-		next().claimed(keepsErrors, ids...)
+		next().claimed(usual, ids...)
 		for range ids {
 			next().is(t, "release", "Goexit").results(applied)
 		}
@@ -73,7 +73,7 @@ func TestAPanicOfOnErrorContinuesAfterTheOtherJobs(t *testing.T) {
 			return ctx.Err()
 		})
 	})
-	next().claimed(keepsErrors, 1, 2)
+	next().claimed(usual, 1, 2)
 	next().is(t, "release", `"panic: string: boom`).is(t, "release", "consume_failure_test.go").results(applied)
 	close(proceed)
 	next().is(t, "ack", "r2").results(applied)
@@ -92,7 +92,7 @@ func TestASlowOnErrorDoesNotStopExtensions(t *testing.T) {
 			<-proceed
 		},
 	}, failJob)
-	next().claimed(keepsErrors, 1)
+	next().claimed(usual, 1)
 	within(t, reported)
 	for range 3 {
 		nextOf(next, "extend").results(applied)
@@ -114,7 +114,7 @@ func TestASingleHandlerBeginsAfterAllWarnings(t *testing.T) {
 		close(stop)
 	}}
 	ended := startConsumer(ctx, client, config, func(context.Context, Delivery) error { return nil })
-	next().claimed(keepsErrors, 1)
+	next().claimed(usual, 1)
 	next().is(t, "ack", "r1").results(`{"status":412,"code":"precondition_failed"}`)
 	expect(t, within(t, ended), "ok")
 	if claims != 1 {
@@ -127,7 +127,7 @@ func TestJobsAfterAGapDoNotOvertakeASlowWarning(t *testing.T) {
 	proceed := make(chan struct{})
 	config := ConsumeOptions{Concurrency: 2, Lease: 30 * time.Millisecond, OnWarning: func(Warning) { <-proceed }}
 	startConsumer(ctx, client, config, failJob)
-	next().claimed(keepsErrors+`,"missed":1`, 1)
+	next().claimed(usual+`,"missed":1`, 1)
 	next().is(t, "release", `"unstarted":true`).results(applied)
 	close(proceed)
 	if limit := next().is(t, "claim", "").URL.Query().Get("limit"); limit != "2" {
@@ -157,7 +157,7 @@ func TestWhatAConsumerLeavesBehindIsLogged(t *testing.T) {
 		<-proceed
 		return nil
 	})
-	next().claimed(keepsErrors, 76, 77)
+	next().claimed(usual, 76, 77)
 	if err := within(t, ended); !errors.Is(err, ErrHandlersStuck) {
 		t.Errorf("the loop has ended with %v", err)
 	}
@@ -181,20 +181,20 @@ func TestAnyErrorBecomesValidText(t *testing.T) {
 	} {
 		client, next := scripted(t)
 		ended := startConsumer(ctx, client, ConsumeOptions{}, func(context.Context, Delivery) error { return err })
-		next().claimed(keepsErrors, 1)
+		next().claimed(usual, 1)
 		next().is(t, "release", want).results(applied)
 		within(t, ended)
 	}
 }
 
-func TestAnOlderClusterOrRouterGetsAReleaseWithoutTheError(t *testing.T) {
+func TestARefusedReleaseIsReportedAndTheLoopGoesOn(t *testing.T) {
 	client, next := scripted(t)
-	startConsumer(ctx, client, ConsumeOptions{OnError: ignoreError}, failJob)
-	next().claimed(canExtend, 1)
-	next().is(t, "release", `{"delay":"30000ms","receipts":["r1"]}`).results(applied)
-	next().claimed(keepsErrors, 2)
+	onWarning, failures := warningsOf(WarningReleaseFailed)
+	startConsumer(ctx, client, ConsumeOptions{OnError: ignoreError, OnWarning: onWarning}, failJob)
+	next().claimed(usual, 1)
 	next().is(t, "release", errJob.Error()).reply(400, `{"code":"invalid_argument"}`)
-	next().is(t, "release", `{"delay":"30000ms","receipts":["r2"]}`).results(applied)
+	within(t, failures)
+	next().is(t, "claim", "")
 }
 
 func TestAStuckHandlerIsReportedAgainAndMayStillSucceed(t *testing.T) {
@@ -208,7 +208,7 @@ func TestAStuckHandlerIsReportedAgainAndMayStillSucceed(t *testing.T) {
 			<-proceed
 			return nil
 		})
-		next().claimed(keepsErrors, 1)
+		next().claimed(usual, 1)
 		within(t, stuck)
 		within(t, stuck)
 		close(proceed)
@@ -226,11 +226,11 @@ func TestAHangingHandlerExcludesOnlyItsOwnGeneration(t *testing.T) {
 		<-proceed
 		return nil
 	})
-	next().claimed(keepsErrors, 1)
+	next().claimed(usual, 1)
 	within(t, timeouts)
-	nextOf(next, "claim").claimed(keepsErrors, 1)
+	nextOf(next, "claim").claimed(usual, 1)
 	nextOf(next, "release").is(t, "release", "timeout").results(applied)
-	nextOf(next, "claim").claimed(canExtend+`,"generation":2`, 1)
+	nextOf(next, "claim").claimed(`,"backoff_ms":0,"generation":2`, 1)
 	within(t, timeouts)
 }
 
@@ -271,7 +271,7 @@ func TestCloseGivesJobsBack(t *testing.T) {
 		<-ctx.Done()
 		return errJob
 	})
-	next().claimed(keepsErrors, 1)
+	next().claimed(usual, 1)
 	next().is(t, "release", `["r1"],"unstarted":true`).results(applied)
 	expect(t, within(t, ended), "cancelled")
 }
@@ -281,7 +281,7 @@ func TestAHandlerCanCloseItsClient(t *testing.T) {
 	client.patience.closing = time.Millisecond
 	onWarning, unsettled := warningsOf(WarningUnsettled)
 	ended := startConsumer(ctx, client, ConsumeOptions{OnWarning: onWarning}, func(context.Context, Delivery) error { return client.Close() })
-	next().claimed(keepsErrors, 1)
+	next().claimed(usual, 1)
 	within(t, unsettled)
 	expect(t, within(t, ended), "cancelled")
 }

@@ -14,9 +14,8 @@ type job struct {
 	consumer *consumer
 	delivery Delivery
 	id       jobID
-	// backoffMs is that of the group, or nil if the cluster or its router can neither extend nor release.
-	backoffMs   *uint64
-	keepsErrors bool
+	// hasBackoff means that the group delays a failed job by itself.
+	hasBackoff bool
 	// leave tells the consumer not to wait for this handler any longer.
 	leave func()
 	// done is closed when the handler and OnError have ended. The fields below then no longer change.
@@ -100,26 +99,24 @@ func (j *job) supervise(ctx context.Context, cancel context.CancelCauseFunc) boo
 		j.cancelHandler(WarningLeaseLost, cancel)
 		<-inTime.Done()
 	}
-	if j.backoffMs == nil || ctx.Err() != nil {
+	if ctx.Err() != nil {
 		return true
 	}
 	c.places.addOverdue(j.id, 1)
 	defer c.places.addOverdue(j.id, -1)
-	if j.cancelHandler(WarningTimeout, cancel) && j.keepsErrors {
+	if j.cancelHandler(WarningTimeout, cancel) {
 		go c.link.markTimedOut(ctx, j.delivery)
 	}
 	return !sleep(ctx, max(c.Timeout, c.Lease)) || j.awaitStuck()
 }
 
-// extend keeps the lease until the context ends, or until that proves impossible.
+// extend keeps the lease until the context ends, or until the lease is lost.
 func (j *job) extend(ctx context.Context) (isLost bool) {
 	c := j.consumer
-	for pause := c.Lease / 3; j.backoffMs != nil && sleep(ctx, pause); {
+	for pause := c.Lease / 3; sleep(ctx, pause); {
 		sent := time.Now()
 		v := c.link.extensions.submit(ctx, j.delivery.Receipt)
 		switch {
-		case lacksRoute(v.err):
-			j.backoffMs = nil
 		case v.err != nil:
 			// Also after a refusal: the program may replace its credentials in time. If not, the acknowledgement reports the refusal.
 			pause = jittered(min(c.Lease/3, outagePause))
@@ -180,7 +177,7 @@ func (j *job) settle() {
 	switch c := j.consumer; {
 	case j.err == nil:
 		j.acknowledge()
-	case j.backoffMs == nil, j.cancellation == WarningLeaseLost:
+	case j.cancellation == WarningLeaseLost:
 	case j.cancellation == WarningTimeout:
 		j.release(fmt.Sprintf("the handler has reached its timeout of %v: %s", c.Timeout, describeFailure(j.err)))
 	case j.wasInterrupted:
@@ -192,27 +189,21 @@ func (j *job) settle() {
 
 func (j *job) acknowledge() {
 	c := j.consumer
-	// With Ringfort 0.2.0, only a program that has asked for warnings gets one.
-	isWanted := j.backoffMs != nil || c.OnWarning != nil
 	if isRefused, err := c.link.acknowledge(j.delivery); err != nil {
 		c.fail(err)
-	} else if isRefused && j.cancellation != WarningLeaseLost && isWanted {
+	} else if isRefused && j.cancellation != WarningLeaseLost {
 		c.warnings.warn(Warning{Kind: WarningAckRefused, Delivery: j.delivery})
 	}
 }
 
 // release gives the job back as a failure.
 func (j *job) release(reason string) {
-	options := ReleaseOptions{Delay: j.retryDelay()}
-	if j.keepsErrors {
-		options.Error = reason
-	}
-	j.consumer.link.giveBack(options, j.delivery)
+	j.consumer.link.giveBack(ReleaseOptions{Delay: j.retryDelay(), Error: reason}, j.delivery)
 }
 
 // retryDelay returns nil for the group's backoff.
 func (j *job) retryDelay() *time.Duration {
-	if j.backoffMs != nil && *j.backoffMs > 0 {
+	if j.hasBackoff {
 		return nil
 	}
 	delay := j.consumer.Lease

@@ -61,15 +61,10 @@ func (l *link) giveBack(options ReleaseOptions, deliveries ...Delivery) {
 		_, err := l.stream.ReleaseWith(ctx, l.group, options, receipts...)
 		return err
 	})
-	if codeOf(err) == ErrInvalidArgument && options.Error != "" {
-		// The client may have moved to a router of version 0.3.0 since the claim.
-		l.giveBack(ReleaseOptions{Delay: options.Delay}, deliveries...)
-		return
-	}
 	for _, delivery := range deliveries {
 		if l.isAbandoned(err) {
 			l.warnings.warn(Warning{Kind: WarningUnsettled, Delivery: delivery})
-		} else if err != nil && !lacksRoute(err) {
+		} else if err != nil {
 			l.warnings.warn(Warning{Kind: WarningReleaseFailed, Delivery: delivery, Err: err})
 		}
 	}
@@ -113,10 +108,4 @@ func (l *link) sendExtensions(receipts []string) (v verdicts) {
 // isAbandoned reports whether a call has failed because the consumer or its client waits no longer.
 func (l *link) isAbandoned(err error) bool {
 	return err != nil && l.ctx.Err() != nil || codeOf(err) == ErrCancelled
-}
-
-// lacksRoute reports whether a router of version 0.2.0 has refused a request.
-func lacksRoute(err error) bool {
-	code := codeOf(err)
-	return code == ErrRouteNotFound || code == ErrMethodNotAllowed
 }

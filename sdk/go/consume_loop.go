@@ -136,7 +136,7 @@ func (c *consumer) claimJobs() {
 		awaitsWarnings = c.warnAbout(claimed.Claimed) || c.Concurrency == 1
 		if (!awaitsWarnings || c.flushWithinLease()) && c.start(claimed) {
 			free -= len(claimed.Deliveries)
-		} else if claimed.BackoffMs != nil && len(claimed.Deliveries) > 0 {
+		} else if len(claimed.Deliveries) > 0 {
 			c.link.giveBackUnstarted(claimed.Deliveries...)
 		}
 		c.places.free(free)
@@ -179,8 +179,8 @@ func (c *consumer) start(claimed wireClaim) bool {
 		c.handlers.Add(1)
 		c.jobs.Add(1)
 		j := &job{
-			consumer: c, delivery: delivery, id: jobID{claimed.Generation, delivery.ID}, backoffMs: claimed.BackoffMs,
-			keepsErrors: claimed.KeepsErrors, leave: sync.OnceFunc(c.handlers.Done), done: make(chan struct{}),
+			consumer: c, delivery: delivery, id: jobID{claimed.Generation, delivery.ID}, hasBackoff: claimed.BackoffMs > 0,
+			leave: sync.OnceFunc(c.handlers.Done), done: make(chan struct{}),
 		}
 		go guard(j.run, func(panicked *PanicError) {
 			c.failWithPanic(panicked)

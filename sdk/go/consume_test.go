@@ -12,7 +12,7 @@ import (
 
 var errJob = errors.New("the job fails")
 
-// claimed answers a claim with these ids, whose receipts are r1, r2 and so on. members come from the cluster's feature level.
+// claimed answers a claim with these ids, whose receipts are r1, r2 and so on. members follow the items.
 func (r received) claimed(members string, ids ...int) {
 	items := make([]string, len(ids))
 	for i, id := range ids {
@@ -21,10 +21,8 @@ func (r received) claimed(members string, ids ...int) {
 	r.reply(200, `{"items":[`+strings.Join(items, ",")+`]`+members+`}`)
 }
 
-const (
-	canExtend   = `,"backoff_ms":0`
-	keepsErrors = canExtend + `,"keeps_errors":true,"generation":1`
-)
+// usual has the members of each claim with deliveries.
+const usual = `,"backoff_ms":0,"generation":1`
 
 // is checks the last segment of the path, and a part of the body.
 func (r received) is(t *testing.T, route, part string) received {
@@ -39,21 +37,6 @@ func startConsumer(ctx context.Context, client *Client, config ConsumeOptions, h
 	return start(func() error { return client.Stream("jobs").Consume(ctx, "workers", config, handler) })
 }
 
-func TestAClusterThatCannotExtendGetsOnlyClaimsAndAcknowledgements(t *testing.T) {
-	client, next := scripted(t)
-	config := ConsumeOptions{Lease: time.Nanosecond, OnError: func(Delivery, error) {}}
-	startConsumer(ctx, client, config, func(ctx context.Context, job Delivery) error {
-		// This outlasts the timeout of 30 leases.
-		if !sleep(ctx, 20*time.Millisecond) || job.ID == 1 {
-			return errJob
-		}
-		return nil
-	})
-	next().is(t, "claim", "").claimed("", 1)
-	next().is(t, "claim", "").claimed("", 2)
-	next().is(t, "ack", "r2")
-}
-
 func TestAHandlersErrorEndsTheLoopAfterTheOtherHandlers(t *testing.T) {
 	client, next := scripted(t)
 	proceed := make(chan struct{})
@@ -64,7 +47,7 @@ func TestAHandlersErrorEndsTheLoopAfterTheOtherHandlers(t *testing.T) {
 		<-proceed
 		return ctx.Err()
 	})
-	next().claimed(canExtend, 1, 2)
+	next().claimed(usual, 1, 2)
 	next().is(t, "release", `"delay":"30000ms"`).results(applied)
 	close(proceed)
 	next().is(t, "ack", "r2").results(applied)
@@ -82,9 +65,9 @@ func TestATimeoutCancelsTheHandlerAndDoesNotEndTheLoop(t *testing.T) {
 		causes <- context.Cause(ctx)
 		return ctx.Err()
 	})
-	next().claimed(canExtend, 1)
-	next().is(t, "release", `"delay":"30000ms"`).results(applied)
-	next().is(t, "claim", "")
+	next().claimed(usual, 1)
+	nextOf(next, "release").is(t, "release", `"delay":"30000ms"`).results(applied)
+	nextOf(next, "claim")
 	var cause Warning
 	if !errors.As(within(t, causes), &cause) || cause.Kind != WarningTimeout || within(t, warnings).Kind != WarningTimeout {
 		t.Errorf("the cause is %v", cause)
@@ -99,7 +82,7 @@ func TestStopLetsAHandlerFinish(t *testing.T) {
 		<-extended
 		return ctx.Err()
 	})
-	next().claimed(canExtend, 1)
+	next().claimed(usual, 1)
 	// The extension stays without an answer, and must not hold up the acknowledgement.
 	next().is(t, "extend", `"lease":"30ms"`)
 	close(extended)
@@ -108,12 +91,12 @@ func TestStopLetsAHandlerFinish(t *testing.T) {
 }
 
 func TestAJobThatIsInterruptedOrNotBegunIsGivenBackAtOnce(t *testing.T) {
-	for _, members := range []string{canExtend, canExtend + `,"missed":1`} {
+	for _, members := range []string{usual, usual + `,"missed":1`} {
 		client, next := scripted(t)
 		ctx, cancel := context.WithCancel(ctx)
 		// The warning about missed messages comes between the claim and the handler.
 		ended := startConsumer(ctx, client, ConsumeOptions{OnWarning: func(Warning) { cancel() }}, func(ctx context.Context, _ Delivery) error {
-			if members != canExtend {
+			if members != usual {
 				t.Error("a handler has begun after the end of the context")
 			}
 			cancel()
@@ -136,7 +119,7 @@ func TestAPanicOfASingleHandlerReachesTheCaller(t *testing.T) {
 		defer func() { value = recover() }()
 		return client.Stream("jobs").Consume(ctx, "workers", ConsumeOptions{}, func(context.Context, Delivery) error { panic("boom") })
 	})
-	next().claimed(canExtend, 1)
+	next().claimed(usual, 1)
 	next().is(t, "release", "r1").results(applied)
 	if value := within(t, recovered); value != "boom" {
 		t.Errorf("got %v", value)
@@ -185,9 +168,9 @@ func TestAConsumerThatHasSeenItsGroupNeverCreatesItAgain(t *testing.T) {
 		}
 		return r
 	}
-	claim("").claimed(canExtend)
-	claim("").claimed(canExtend + `,"group_exists":true`)
-	claim("false").claimed(canExtend, 1)
+	claim("").claimed(usual)
+	claim("").claimed(usual + `,"group_exists":true`)
+	claim("false").claimed(usual, 1)
 	claim("false").reply(409, `{"code":"conflict","cause":"group_deleted","outcome":"not_applied"}`)
 	close(proceed)
 	next().is(t, "ack", "r1").results(applied)

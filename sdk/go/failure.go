@@ -3,7 +3,6 @@ package ringfort
 import (
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"errors"
 	"net"
 	"net/http"
@@ -67,7 +66,7 @@ func (p *problem) failure(header http.Header) *failure {
 // refusal judges an answer whose status is not 200. One without a code comes from a proxy.
 func refusal(status int, header http.Header, body []byte) *failure {
 	var p problem
-	if json.Unmarshal(body, &p) != nil || p.Code == "" || status < 400 {
+	if unmarshal(body, &p) != nil || p.Code == "" || status < 400 {
 		p = problem{Code: ErrInvalidResponse, Detail: "the answer has the status " + strconv.Itoa(status) + ", and is not one of Ringfort"}
 		switch {
 		case status == http.StatusRequestEntityTooLarge:

@@ -26,9 +26,10 @@ func (c *Client) Get(ctx context.Context, key string, options ...Option) (item I
 }
 
 // GetJSON reads a key like [Client.Get], and decodes its value with [json.Unmarshal]. For an absent key, into stays as it is.
+// A value that is not valid UTF-8 is an error.
 func (c *Client) GetJSON(ctx context.Context, key string, into any, options ...Option) (item Item, found bool, err error) {
 	if item, found, err = c.Get(ctx, key, options...); found {
-		err = json.Unmarshal(item.Value, into)
+		err = unmarshal(item.Value, into)
 	}
 	return item, found, err
 }

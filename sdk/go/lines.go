@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"io"
 	"time"
 )
@@ -67,7 +66,7 @@ func (l *lines) next() ([]byte, error) {
 
 func parseLine(text []byte) (*line, error) {
 	var parsed line
-	if err := json.Unmarshal(text, &parsed); err != nil {
+	if err := unmarshal(text, &parsed); err != nil {
 		return nil, err
 	}
 	if parsed.Channel != nil {

@@ -164,7 +164,7 @@ func (c *Client) checkEviction(ctx context.Context) (evicts bool, err error) {
 		// A node that is down evicts nothing, and must not block all locks. Holders check again while they renew.
 		if n.Evicts == nil && (n.State == "active" || !isReported) {
 			err = newError(ErrLockRefused, "it is not known whether node %s evicts keys, which would remove locks: "+
-				"upgrade the nodes that run version 0.1.0, or try again if it has just started", n.ID)
+				"try again, because the node may have just started", n.ID)
 		}
 	}
 	return false, err

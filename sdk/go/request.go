@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"net/http"
 	"strconv"
 	"time"
+	"unicode/utf8"
 )
 
 // effect says how a request may be repeated.
@@ -110,7 +112,7 @@ func (c *Client) execute(ctx context.Context, r *request) error {
 // decodeInto returns a decoder of JSON. isComplete tells Ringfort's answer from other JSON.
 func decodeInto[T any](into *T, isComplete func() bool) func(answer) error {
 	return func(a answer) error {
-		if err := json.Unmarshal(a.body, into); err != nil {
+		if err := unmarshal(a.body, into); err != nil {
 			return err
 		}
 		if !isComplete() {
@@ -118,6 +120,14 @@ func decodeInto[T any](into *T, isComplete func() bool) func(answer) error {
 		}
 		return nil
 	}
+}
+
+// unmarshal refuses malformed UTF-8, which json.Unmarshal would silently replace.
+func unmarshal(text []byte, into any) error {
+	if !utf8.Valid(text) {
+		return errors.New("the JSON is not valid UTF-8")
+	}
+	return json.Unmarshal(text, into)
 }
 
 // milliseconds formats a duration that is not negative, rounded up.

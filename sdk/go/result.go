@@ -1,7 +1,6 @@
 package ringfort
 
 import (
-	"encoding/json"
 	"errors"
 	"math"
 	"net/http"
@@ -70,7 +69,7 @@ type wireResult struct {
 // decodeResults returns a valid result for each operation.
 func decodeResults(body []byte, ops []Op) ([]wireResult, error) {
 	decoded := struct{ Results []wireResult }{make([]wireResult, 0, len(ops))}
-	if err := json.Unmarshal(body, &decoded); err != nil {
+	if err := unmarshal(body, &decoded); err != nil {
 		return nil, err
 	}
 	if len(decoded.Results) != len(ops) {

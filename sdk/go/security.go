@@ -1,7 +1,6 @@
 package ringfort
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -41,11 +40,11 @@ func (s *settings) tlsConfig(base *tls.Config, hasToken bool) (*tls.Config, *Err
 	}
 	config.NextProtos = []string{"http/1.1"}
 	if hasCA {
-		pem, err := readFile("ca", s.parameters["ca"], pemBytesMax)
+		pem, err := readText("ca", s.parameters["ca"], pemBytesMax)
 		if err != nil {
 			return nil, err
 		}
-		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(pem) {
+		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM([]byte(pem)) {
 			return nil, invalid("ca has no certificate in PEM")
 		}
 	}
@@ -72,15 +71,15 @@ func (s *settings) keyPair() (*tls.Certificate, *Error) {
 	if s.parameters["cert"] == "" || s.parameters["key"] == "" {
 		return nil, invalid("cert and key need each other")
 	}
-	cert, err := readFile("cert", s.parameters["cert"], pemBytesMax)
+	cert, err := readText("cert", s.parameters["cert"], pemBytesMax)
 	if err != nil {
 		return nil, err
 	}
-	key, err := readFile("key", s.parameters["key"], pemBytesMax)
+	key, err := readText("key", s.parameters["key"], pemBytesMax)
 	if err != nil {
 		return nil, err
 	}
-	pair, pairErr := tls.X509KeyPair(cert, key)
+	pair, pairErr := tls.X509KeyPair([]byte(cert), []byte(key))
 	if pairErr != nil {
 		return nil, invalid("cert and key: %v", pairErr)
 	}
@@ -123,27 +122,42 @@ func (s *settings) credentials(token TokenFunc) (*credentials, *Error) {
 	return c, nil
 }
 
-// readSecret reads one line of UTF-8, or of UTF-16 with a byte-order mark.
+// readSecret reads a file with one line.
 func readSecret(name, path string) (string, *Error) {
-	content, err := readFile(name, path, secretBytesMax)
+	text, err := readText(name, path, secretBytesMax)
 	if err != nil {
 		return "", err
 	}
-	text := string(content)
-	for mark, order := range map[string]binary.ByteOrder{"\xff\xfe": binary.LittleEndian, "\xfe\xff": binary.BigEndian} {
-		if bytes.HasPrefix(content, []byte(mark)) && len(content)%2 == 0 {
-			units := make([]uint16, len(content)/2)
-			for i := range units {
-				units[i] = order.Uint16(content[2*i:])
-			}
-			text = string(utf16.Decode(units))
-		}
-	}
-	text = strings.TrimRight(strings.TrimPrefix(text, "\ufeff"), "\r\n")
-	if text == "" || !utf8.ValidString(text) || strings.ContainsAny(text, "\r\n\x00") {
-		return "", invalid("%s must have one line of UTF-8 or UTF-16", name)
+	if text = strings.TrimRight(text, "\r\n"); text == "" || strings.ContainsAny(text, "\r\n") {
+		return "", invalid("%s must have one line", name)
 	}
 	return text, nil
+}
+
+// readText reads a file in UTF-8, or in UTF-16 with a byte-order mark.
+func readText(name, path string, bytesMax int) (string, *Error) {
+	content, err := readFile(name, path, bytesMax)
+	if err != nil {
+		return "", err
+	}
+	text, isValid := string(content), utf8.Valid(content)
+	if strings.HasPrefix(text, "\xff\xfe") {
+		text, isValid = decodeUTF16(content, binary.LittleEndian)
+	} else if strings.HasPrefix(text, "\xfe\xff") {
+		text, isValid = decodeUTF16(content, binary.BigEndian)
+	}
+	if !isValid || strings.Contains(text, "\x00") {
+		return "", invalid("%s has zero bytes or malformed text; save it as UTF-8", name)
+	}
+	return strings.TrimPrefix(text, "\ufeff"), nil
+}
+
+// decodeUTF16 encodes its result again to check it, because utf16.Decode silently replaces an unpaired surrogate.
+func decodeUTF16(content []byte, order binary.ByteOrder) (text string, isValid bool) {
+	units := make([]uint16, len(content)/2)
+	used, err := binary.Decode(content, order, units)
+	runes := utf16.Decode(units)
+	return string(runes), err == nil && used == len(content) && slices.Equal(utf16.Encode(runes), units)
 }
 
 // readFile names the setting in errors. The path could be a secret that was given in its place.

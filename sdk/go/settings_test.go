@@ -103,13 +103,27 @@ func TestSecretFilesHaveOneLine(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "secret")
 	for content, want := range map[string]string{
 		" a b \r\n": " a b ", "\xef\xbb\xbfé": "é", "\xff\xfe\xe9\x00\n\x00": "é", "\xfe\xff\x00\xe9": "é",
-		"": "", "a\nb": "", "\xff": "", "\xff\xfea": "", strings.Repeat("a", secretBytesMax+1): "",
+		"\xff\xfe\x3d\xd8\x00\xde\xfd\xff": "\U0001f600\ufffd", "": "", "a\nb": "", strings.Repeat("a", secretBytesMax+1): "",
 	} {
 		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if got, err := readSecret("password_file", path); got != want || (err != nil) != (want == "") {
 			t.Errorf("%.20q: %q, %v", content, got, err)
+		}
+	}
+}
+
+func TestAFileThatIsNotTextIsRefused(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "file")
+	for _, content := range []string{"a\x00b\x00", "\x00a\x00b", "\xff", "\xff\xfea", "\xff\xfe\x00\xd8a\x00"} {
+		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		for _, url := range []string{"ada@a?password_file=", "a?ca="} {
+			if _, err := New(url + path); !errors.Is(err, ErrInvalidArgument) || !strings.Contains(err.Error(), "save it as UTF-8") {
+				t.Errorf("%s with %q: %v", url, content, err)
+			}
 		}
 	}
 }

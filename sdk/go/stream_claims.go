@@ -11,7 +11,7 @@ import (
 // errorBytesMax is the length of an error's text that the servers keep.
 const errorBytesMax = 1024
 
-// Claimed is the result of [Stream.Claim]. What an older server does not report is zero.
+// Claimed is the result of [Stream.Claim].
 type Claimed struct {
 	Deliveries []Delivery `json:"items"`
 	// Expired has the ids of messages that have expired without an acknowledgement.
@@ -22,7 +22,7 @@ type Claimed struct {
 	Missed uint64 `json:"missed"`
 	// Generation is as in [Page]. Only a claim with deliveries has it.
 	Generation uint64 `json:"generation"`
-	// KeepsErrors means that a release of these deliveries may have an error.
+	// KeepsErrors is true if there are deliveries: their release may have an error.
 	KeepsErrors bool `json:"keeps_errors"`
 	_           struct{}
 }
@@ -52,8 +52,8 @@ func (s *Stream) ClaimWithDetails(ctx context.Context, group string, options Cla
 // wireClaim is the answer to a claim.
 type wireClaim struct {
 	Claimed
-	// BackoffMs is nil if the cluster can neither extend nor release.
-	BackoffMs *uint64 `json:"backoff_ms"`
+	// BackoffMs is that of the group. Only a claim with deliveries has it.
+	BackoffMs uint64 `json:"backoff_ms"`
 	// GroupExists also means that the cluster takes claims that must not create the group.
 	GroupExists bool `json:"group_exists"`
 }

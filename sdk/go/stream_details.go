@@ -1,15 +1,15 @@
 package ringfort
 
 import (
-	"cmp"
 	"context"
 	"iter"
 	"net/http"
 	"net/url"
+	"slices"
 	"time"
 )
 
-// StreamDetails describes a stream. What an older server does not report is zero.
+// StreamDetails describes a stream.
 type StreamDetails struct {
 	Name            string
 	Messages, Bytes uint64
@@ -44,7 +44,7 @@ type GroupDetails struct {
 // Info returns all that the cluster knows about the stream and its groups. A stream that does not exist is not an error.
 func (s *Stream) Info(ctx context.Context) (details StreamDetails, found bool, err error) {
 	var wire wireStream
-	decode := decodeInto(&wire, func() bool { return wire.Groups != nil })
+	decode := decodeInto(&wire, func() bool { return !wire.isIncomplete() })
 	err = s.execute(ctx, &request{operation: "info", mayBeAbsent: true, method: http.MethodGet, target: "/info", decode: decode}, 0)
 	switch {
 	case err == nil:
@@ -69,7 +69,9 @@ func (c *Client) Streams(ctx context.Context, prefix string) iter.Seq2[StreamDet
 		}
 		query.Set("encoding", "base64")
 		setUnlessZero(query, "prefix", c.prefix+prefix)
-		decode := decodeInto(&page, func() bool { return page.Streams != nil })
+		decode := decodeInto(&page, func() bool {
+			return page.Streams != nil && !slices.ContainsFunc(page.Streams, wireStream.isIncomplete)
+		})
 		err = c.execute(ctx, &request{operation: "streams", method: http.MethodGet, target: "/v1/streams?" + query.Encode(), decode: decode})
 		for _, stream := range page.Streams {
 			streams = append(streams, stream.details(c.unprefixed(stream.text())))
@@ -93,26 +95,35 @@ type wireStream struct {
 	FirstID                              uint64 `json:"first_id"`
 	LastID                               uint64 `json:"last_id"`
 	Retain                               Retention
-	Groups                               []struct {
-		wireName
-		Backlog, Pending, Waiting, Dead, Missed, Delayed uint64
-		Jitter                                           bool
-		OldestWaitingMs                                  uint64 `json:"oldest_waiting_ms"`
-		MaxDeliveries                                    uint64 `json:"max_deliveries"`
-		BackoffMs                                        uint64 `json:"backoff_ms"`
-	}
+	Groups                               []wireGroup
 }
 
-func (w *wireStream) details(name string) StreamDetails {
+// wireGroup is a group in JSON.
+type wireGroup struct {
+	wireName
+	Backlog, Pending, Waiting, Dead, Missed uint64
+	Delayed                                 *uint64
+	Jitter                                  bool
+	OldestWaitingMs                         uint64 `json:"oldest_waiting_ms"`
+	MaxDeliveries                           uint64 `json:"max_deliveries"`
+	BackoffMs                               uint64 `json:"backoff_ms"`
+}
+
+// isIncomplete keeps a count that the answer lacks from being reported as zero.
+func (w wireStream) isIncomplete() bool {
+	return w.Retain == "" || w.Groups == nil || slices.ContainsFunc(w.Groups, func(g wireGroup) bool { return g.Delayed == nil })
+}
+
+func (w wireStream) details(name string) StreamDetails {
 	details := StreamDetails{
 		Name: name, Messages: w.Messages, Bytes: w.Bytes, FirstID: w.FirstID, LastID: w.LastID, Generation: w.Generation,
-		Retain: cmp.Or(w.Retain, RetainAll), Delayed: w.Delayed,
+		Retain: w.Retain, Delayed: w.Delayed,
 	}
 	for _, g := range w.Groups {
 		details.Groups = append(details.Groups, GroupDetails{
 			Name: g.text(), Backlog: g.Backlog, Pending: g.Pending, Waiting: g.Waiting, Dead: g.Dead, Missed: g.Missed,
 			OldestWaiting: durationOf(g.OldestWaitingMs), MaxDeliveries: g.MaxDeliveries, Backoff: durationOf(g.BackoffMs),
-			Delayed: g.Delayed, Jitter: g.Jitter,
+			Delayed: *g.Delayed, Jitter: g.Jitter,
 		})
 	}
 	return details

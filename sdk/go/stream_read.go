@@ -101,12 +101,8 @@ func (s *Stream) remember(next position) {
 // readFrom reads the page that follows a position. The generation 0 stands for any.
 func (s *Stream) readFrom(ctx context.Context, last position, generation uint64, options ReadOptions) (Page, error) {
 	page, err := s.read(ctx, generation, options)
-	if generation != 0 && codeOf(err) == ErrInvalidArgument {
-		// Ringfort 0.2.0 refuses the parameter, but has the generation in its answer.
-		page, err = s.read(ctx, 0, options)
-	}
 	if err == nil {
-		err = s.checkHistory(ctx, generation, options.After, last, page)
+		err = s.checkHistory(ctx, options.After, last, page)
 	} else if own := new(Error); errors.As(err, &own) && own.Code == ErrHistoryGone {
 		err = s.errGone(*own)
 	}
@@ -125,8 +121,8 @@ func (s *Stream) errGone(refusal Error) error {
 }
 
 // checkHistory fails if a page does not continue what its reader has seen.
-func (s *Stream) checkHistory(ctx context.Context, generation, after uint64, last position, page Page) error {
-	if generation != 0 && page.Generation != generation || page.LastID < after {
+func (s *Stream) checkHistory(ctx context.Context, after uint64, last position, page Page) error {
+	if page.LastID < after {
 		return s.errGone(Error{})
 	}
 	if after == 0 || len(page.Messages) == 0 || last.generation != page.Generation || last.id != after {

@@ -99,21 +99,23 @@ func TestAClientForgetsTheStreamThatItReadLeastRecently(t *testing.T) {
 	}
 }
 
-func TestAReaderNoticesANewStreamWithoutTheServersHelp(t *testing.T) {
+func TestAReaderNoticesThatItIsBeyondTheEnd(t *testing.T) {
 	client, next := scripted(t)
-	read := func(generation uint64) <-chan error {
-		return start(func() error {
-			_, err := client.Stream("jobs").ReadGeneration(ctx, generation, ReadOptions{After: 5})
+	result := startRead(client.Stream("jobs"), 0, 10)
+	next().reply(200, emptyPage(4))
+	expect(t, within(t, result), "history_gone")
+}
+
+func TestInfoRefusesMissingCountsAndMalformedText(t *testing.T) {
+	client, next := scripted(t)
+	for _, group := range []string{`{"name":"g"}`, "{\"name\":\"\xff\",\"delayed\":0}"} {
+		result := start(func() error {
+			_, _, err := client.Stream("jobs").Info(ctx)
 			return err
 		})
+		next().reply(200, `{"retain":"all","groups":[`+group+`]}`)
+		expect(t, within(t, result), "invalid_response")
 	}
-	result := read(3)
-	next().reply(400, `{"code":"invalid_argument"}`)
-	next().reply(200, `{"items":[],"last_id":9,"generation":4}`)
-	expect(t, within(t, result), "history_gone")
-	result = read(0)
-	next().reply(200, `{"items":[],"last_id":2,"generation":4}`)
-	expect(t, within(t, result), "history_gone")
 }
 
 func TestAReaderNoticesThatItsLastMessageHasChanged(t *testing.T) {

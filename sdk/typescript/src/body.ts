@@ -3,7 +3,7 @@
 /** A little less than the longest string, and far more than any answer of a server. */
 const BYTES_MAX = 500 << 20;
 
-const decoder = new TextDecoder();
+const decoder = new TextDecoder("utf-8", { fatal: true });
 
 /** An answer has arrived, but it is not one of Ringfort. */
 export class Malformed extends Error {}
@@ -29,7 +29,13 @@ export async function readBytes(response: Response): Promise<Uint8Array> {
   return bytes;
 }
 
-export async function readText(response: Response): Promise<string> {
+/** Returns nothing if the answer is not UTF-8, as the error page of a proxy may be. */
+export async function readText(response: Response): Promise<string | undefined> {
   if (!response.body?.getReader) return response.text();
-  return decoder.decode(await readBytes(response));
+  const bytes = await readBytes(response);
+  try {
+    return decoder.decode(bytes);
+  } catch {
+    return undefined;
+  }
 }

@@ -16,7 +16,9 @@ export function parse(text: string): Json {
 }
 
 export async function body(response: Response): Promise<Json> {
-  return parse(await readText(response));
+  const text = await readText(response);
+  if (text === undefined) throw new Malformed("it is not UTF-8");
+  return parse(text);
 }
 
 export function object(value: unknown): Json {

@@ -24,7 +24,7 @@ export type Line = { token: string } & (
 export class Lines {
   readonly #reader: ReadableStreamDefaultReader<Uint8Array>;
   readonly #abort: () => void;
-  readonly #decoder = new TextDecoder();
+  readonly #decoder = new TextDecoder("utf-8", { fatal: true });
   /** The complete lines of the latest chunk, last first, and the beginning of the next line. */
   #complete: string[] = [];
   #rest = "";
@@ -41,7 +41,7 @@ export class Lines {
       const timer = setTimeout(() => this.close(), SILENCE_MAX_MS);
       const { done, value } = await this.#reader.read().finally(() => clearTimeout(timer));
       if (done) throw new Error("the watch has ended");
-      const lines = this.#decoder.decode(value, { stream: true }).split("\n");
+      const lines = this.#decode(value).split("\n");
       lines[0] = this.#rest + lines[0];
       this.#rest = lines.pop() as string;
       if (this.#rest.length > LINE_LENGTH_MAX) throw new json.Malformed("a line is too long");
@@ -54,6 +54,14 @@ export class Lines {
     // Cancelling a broken stream only repeats the error that its reader has got.
     this.#reader.cancel().catch(() => {});
     this.#abort();
+  }
+
+  #decode(chunk: Uint8Array): string {
+    try {
+      return this.#decoder.decode(chunk, { stream: true });
+    } catch {
+      throw new json.Malformed("it is not UTF-8");
+    }
   }
 }
 

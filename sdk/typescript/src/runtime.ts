@@ -15,25 +15,33 @@ export function variable(name: string): string | undefined {
   return globalThis.process?.env?.[name] || undefined;
 }
 
-/** Reads a file with one line of UTF-8, or of UTF-16 with a byte-order mark. */
+/** Reads a file with one line. */
 export function readSecret(setting: string, path: string): string {
-  const bytes = readFile(setting, path, SECRET_BYTES_MAX);
-  const mark = `${bytes[0]},${bytes[1]}`;
-  const encoding = mark === "255,254" ? "utf-16le" : mark === "254,255" ? "utf-16be" : "utf-8";
-  let line: string;
-  try {
-    line = new TextDecoder(encoding, { fatal: true }).decode(bytes).replace(/[\r\n]+$/, "");
-  } catch {
-    throw invalid(`the file of ${setting} is neither UTF-8 nor UTF-16`);
-  }
-  if (!/^[^\r\n\0]+$/.test(line)) throw invalid(`the file of ${setting} must have one line`);
+  const line = readText(setting, path, SECRET_BYTES_MAX).replace(/[\r\n]+$/, "");
+  if (!/^[^\r\n]+$/.test(line)) throw invalid(`the file of ${setting} must have one line`);
   return line;
 }
 
 export function readPem(setting: string, path: string): string {
-  const text = new TextDecoder().decode(readFile(setting, path, PEM_BYTES_MAX));
+  const text = readText(setting, path, PEM_BYTES_MAX);
   const label = setting === "key" ? "PRIVATE KEY" : "CERTIFICATE";
   if (!text.includes(`${label}-----`)) throw invalid(`the file of ${setting} has no PEM ${label}`);
+  return text;
+}
+
+/** Reads a file in UTF-8, or in UTF-16 with a byte-order mark. */
+function readText(setting: string, path: string, bytesMax: number): string {
+  const bytes = readFile(setting, path, bytesMax);
+  const mark = `${bytes[0]},${bytes[1]}`;
+  const encoding = mark === "255,254" ? "utf-16le" : mark === "254,255" ? "utf-16be" : "utf-8";
+  const refusal = `the file of ${setting} has zero bytes or malformed text; save it as UTF-8`;
+  let text: string;
+  try {
+    text = new TextDecoder(encoding, { fatal: true }).decode(bytes);
+  } catch {
+    throw invalid(refusal);
+  }
+  if (text.includes("\0")) throw invalid(refusal);
   return text;
 }
 

@@ -112,7 +112,9 @@ export class Transport {
       response = await fetch(url, init);
       clearTimeout(timer);
       timer = setTimeout(abort, Math.max(1, Math.ceil(attempt.deadline - now())));
-      if (response.status !== 200) return fromRefusal(response, await readText(response), base);
+      if (response.status !== 200) {
+        return fromRefusal(response, (await readText(response)) ?? "", base);
+      }
       return { value: await request.read(response, abort) };
     } catch (error) {
       if (signal.aborted) {

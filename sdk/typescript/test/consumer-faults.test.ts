@@ -7,7 +7,7 @@ import type { Job } from "../src/index.js";
 import { claimed, consumer, fail, failWhenCancelled, STALE } from "./consumer.js";
 import { refuse, results, type Seen, until } from "./mock.js";
 
-const CURRENT = { backoff_ms: 1, generation: 7, keeps_errors: true };
+const CURRENT = { backoff_ms: 1, generation: 7 };
 const HASTY = { leaseMs: 3000, jobTimeoutMs: 500 };
 const STEP_MS = 100;
 const hang = () => new Promise<never>(() => {});
@@ -27,17 +27,12 @@ async function pass(ms: number): Promise<void> {
   }
 }
 
-test("errors and timeouts are sent only to a cluster that keeps them", async () => {
-  for (const members of [CURRENT, { backoff_ms: 1 }]) {
-    const it = consumer([claimed([1], members)], failWhenCancelled, HASTY);
-    await pass(1000);
-    await it.stop();
-    const marks = members === CURRENT ? [{ receipts: ["1"], lease: "1ms", timed_out: true }] : [];
-    assert.deepEqual(it.bodies("extend"), marks);
-    const { error } = it.bodies("release")[0];
-    if (members === CURRENT) assert.match(error, /timeout/);
-    else assert.equal(error, undefined);
-  }
+test("a timeout is sent to the cluster, and is the error of its job", async () => {
+  const it = consumer([claimed([1], CURRENT)], failWhenCancelled, HASTY);
+  await pass(1000);
+  await it.stop();
+  assert.deepEqual(it.bodies("extend"), [{ receipts: ["1"], lease: "1ms", timed_out: true }]);
+  assert.match(it.bodies("release")[0].error, /timeout/);
 });
 
 test("after its timeout a job is not extended, and is settled when its handler ends", async () => {
@@ -49,10 +44,11 @@ test("after its timeout a job is not extended, and is settled when its handler e
   const it = consumer([claimed([1, 2])], work, { ...HASTY, concurrency: 2 });
   const counts = () => ["extend", "release", "ack"].map((action) => it.sent(action).length);
   await pass(2000);
-  assert.deepEqual(counts(), [0, 0, 0]);
+  // The only extensions mark the timeouts.
+  assert.deepEqual(counts(), [2, 0, 0]);
   await pass(1000);
   await it.stop();
-  assert.deepEqual(counts(), [0, 1, 1]);
+  assert.deepEqual(counts(), [2, 1, 1]);
   assert.deepEqual(it.kinds(), ["timeout", "timeout"]);
 });
 
@@ -129,12 +125,11 @@ test("work that fails by the consumer's own signal uses up no delivery", async (
   assert.equal(onError.mock.callCount(), 3);
 });
 
-test("a release is repeated without its error if an older router refuses that", async () => {
-  const release = ({ body }: Seen) =>
-    body.includes("error") ? refuse("invalid_argument", 400) : results({ status: 200 });
+test("a refused release is reported, and its job is not acknowledged", async () => {
+  const release = () => refuse("invalid_argument", 400);
   const it = consumer([claimed([1], CURRENT)], fail, {}, { release });
   await assert.rejects(it.loop, /the job fails/);
-  assert.deepEqual([it.bodies("release")[1], it.warnings], [{ receipts: ["1"] }, []]);
+  assert.deepEqual([it.kinds(), it.sent("ack")], [["request_failed"], []]);
 });
 
 test("an outage is reported soon with its cause, and again each minute", async () => {

@@ -1,5 +1,4 @@
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { test } from "node:test";
 import type { Job } from "../src/index.js";
 import { claimed, consumer, fail, failWhenCancelled, STALE } from "./consumer.js";
@@ -101,27 +100,6 @@ test("missed messages are logged at the start, and when their number rises", asy
   assert.deepEqual(counts, ["2", "5"]);
 });
 
-test("without the new routes, leases run out and no handler is cancelled", async () => {
-  const unknown = () => refuse("route_not_found", 404);
-  for (const members of [{}, { backoff_ms: 0 }]) {
-    const errors: unknown[] = [];
-    const work = async ({ signal }: Job) => {
-      await once(AbortSignal.timeout(300), "abort");
-      throw signal.aborted;
-    };
-    const options = { leaseMs: 6, onError: (error: unknown) => void errors.push(error) };
-    const it = consumer([claimed([1], members)], work, options, {
-      extend: unknown,
-      release: unknown,
-    });
-    await until(() => it.sent("claim").length === 2);
-    await it.stop();
-    const tries = "backoff_ms" in members ? 1 : 0;
-    assert.deepEqual([it.sent("extend").length, it.sent("release").length], [tries, tries]);
-    assert.deepEqual([errors, it.warnings], [[false], []]);
-  }
-});
-
 test("a consumer that has seen its group never creates it again", async () => {
   const deleted = { ...refusal("conflict", 409), cause: "group_deleted" };
   const claims = [claimed([]), claimed([1], { backoff_ms: 0, group_exists: true }), claimed([])];
@@ -134,21 +112,6 @@ test("a consumer that has seen its group never creates it again", async () => {
     [null, null, "false", "false"],
   );
   assert.deepEqual(it.bodies("ack"), [{ receipts: ["1"] }]);
-});
-
-test("a read notices another stream, also where the server refuses the parameter", async () => {
-  const { client } = mock(({ url }) =>
-    url.searchParams.has("generation")
-      ? refuse("invalid_argument", 400)
-      : Response.json({ items: [], first_id: 1, last_id: 3, generation: 7 }),
-  );
-  const stream = client.stream("s");
-  for (const same of [{ after: 3, generation: 7 }, { generation: 0 }, { after: 3 }]) {
-    assert.equal((await stream.read(same)).generation, 7);
-  }
-  for (const other of [{ generation: 6 }, { after: 4, generation: 7 }, { after: 4 }]) {
-    await assert.rejects(stream.read(other), { code: "history_gone" });
-  }
 });
 
 test("a read notices that the last message of the page before has changed", async () => {

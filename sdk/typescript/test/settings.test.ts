@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { inspect } from "node:util";
 import { Bytes, Client } from "../src/index.js";
-import { readSecret } from "../src/runtime.js";
+import { readPem, readSecret } from "../src/runtime.js";
 import { readSettings } from "../src/settings.js";
 import { mock, type Seen, succeed } from "./mock.js";
 
@@ -82,9 +82,24 @@ test("a secret is one line of UTF-8 or UTF-16", (t) => {
   ]) {
     assert.equal(read(content), " pä ss ");
   }
-  for (const content of ["", "a\nb", Uint8Array.of(200), "x".repeat(65_537)]) {
+  for (const content of ["", "a\nb", "x".repeat(65_537)]) {
     assert.throws(() => read(content), { code: "invalid_argument" });
   }
+  const refusal = { code: "invalid_argument", message: /save it as UTF-8/ };
+  for (const content of ["a\0b\0", "\0a\0b", "\xff", "\xff\xfea", "\xff\xfe\0\xd8a\0"]) {
+    assert.throws(() => read(Buffer.from(content, "latin1")), refusal);
+    assert.throws(() => readPem("ca", join(directory, "file")), refusal);
+  }
+});
+
+test("an answer with malformed text is refused, but a proxy's page counts by its status", async () => {
+  const body = Buffer.from('{"nodes":[],"type":"current","token":"\xff"}\n', "latin1");
+  const { client, seen } = mock(
+    (_, count) => new Response(body, { status: count > 1 ? 200 : 502 }),
+  );
+  await assert.rejects(client.ping(), { code: "invalid_response", message: /UTF-8/ });
+  assert.equal(seen.length, 2);
+  await assert.rejects(client.watch({ key: "k" }), { code: "invalid_response", message: /UTF-8/ });
 });
 
 test("text is never changed silently", async () => {

@@ -27,8 +27,8 @@ export async function checkEviction(core: Core, options: CallOptions): Promise<v
   if (silent) {
     throw new EvictionUnknown(
       "lock_refused",
-      `it is not known whether node ${silent.id} evicts keys, which would remove locks: upgrade ` +
-        "the nodes that run version 0.1.0, or try again if it has just started",
+      `it is not known whether node ${silent.id} evicts keys, which would remove locks: ` +
+        "try again, because the node may have just started",
     );
   }
 }

@@ -1,22 +1,16 @@
 // The loop of `consume`. A job takes one of the consumer's places from its claim until its
-// acknowledgement or release. Where the cluster cannot extend and release, leases simply run out.
+// acknowledgement or release.
 
 import type { CallOptions } from "../call.js";
 import type { Core } from "../core.js";
-import { hasCode, RingfortError } from "../errors.js";
+import { RingfortError } from "../errors.js";
 import { CALL, checkMembers, finished, whole } from "../members.js";
 import { cancelled, onAbort, Scope } from "../signals.js";
 import { duration } from "../time.js";
 import { warn } from "../warnings.js";
 import { Acknowledgements } from "./acknowledgements.js";
 import { causesOf, errorText } from "./error-text.js";
-import {
-  type Delivery,
-  isUnsupported,
-  LEASE_MS,
-  MESSAGES_MAX,
-  type ReleaseOptions,
-} from "./group.js";
+import { type Delivery, LEASE_MS, MESSAGES_MAX, type ReleaseOptions } from "./group.js";
 import { Leases } from "./leases.js";
 import { Link } from "./link.js";
 import { type ConsumerWarning, Reporter } from "./reporter.js";
@@ -148,17 +142,14 @@ export class Consumer {
     if (!claimed) return;
     this.#hasSeenGroup ||= claimed.groupExists;
     const { deliveries, ...claim } = claimed;
-    // Where jobs cannot be given back, those that have arrived before the stop still run.
-    const mustRun = claim.backoffMs === undefined && !signal.aborted;
     this.#reporter.noteClaim(claimed);
     const overdue = [...this.#runs].filter((run) => run.isTimedOut);
     const unbegun: Delivery[] = [];
     for (const delivery of deliveries) {
-      if (signal.aborted && !mustRun) unbegun.push(delivery);
+      if (signal.aborted) unbegun.push(delivery);
       else void this.#occupy(new Run(delivery, claim, this.#rules), overdue);
     }
-    if (unbegun.length > 0 && claim.backoffMs !== undefined)
-      await this.#release(unbegun, UNSTARTED);
+    if (unbegun.length > 0) await this.#release(unbegun, UNSTARTED);
   }
 
   /** Runs a job in a free place, unless the job already hangs in another place. Never throws. */
@@ -178,10 +169,8 @@ export class Consumer {
     // The signal is not enumerable, so a handler can still clone its job or write it as JSON.
     const job = Object.defineProperty({ ...run.delivery }, "signal", { value: run.signal }) as Job;
     this.#runs.add(run);
-    if (run.claim.backoffMs !== undefined) {
-      this.#leases.hold(run);
-      run.startClock();
-    }
+    this.#leases.hold(run);
+    run.startClock();
     try {
       finished(await handler(job));
       return "done";
@@ -213,24 +202,21 @@ export class Consumer {
     }
   }
 
-  async #settle(run: Run, outcome: Outcome): Promise<void> {
-    const { delivery, claim } = run;
-    if (outcome === "done") return this.#acknowledge(run);
-    if (claim.backoffMs === undefined) return;
+  async #settle({ delivery, claim }: Run, outcome: Outcome): Promise<void> {
+    if (outcome === "done") return this.#acknowledge(delivery);
     if (outcome === "interrupted") return this.#release([delivery], UNSTARTED);
     const { leaseMs } = this.#rules;
     const doubledMs = Math.min(leaseMs * 2 ** (delivery.deliveries - 1), DELAY_MAX_MS);
     await this.#release([delivery], {
       delayMs: claim.backoffMs > 0 ? undefined : Math.max(leaseMs, doubledMs),
-      error: claim.keepsErrors ? outcome.error : undefined,
+      error: outcome.error,
     });
   }
 
-  async #acknowledge({ delivery: { id, receipt }, claim }: Run): Promise<void> {
+  async #acknowledge({ id, receipt }: Delivery): Promise<void> {
     const verdict = await this.#acknowledgements.add(receipt);
     if (verdict === "unanswered") this.#warnOfUnsettled("acknowledgement", id);
-    // With a server of version 0.2.0, only a program that has asked for warnings gets this one.
-    if (verdict === "refused" && (claim.backoffMs !== undefined || this.#options.onWarning)) {
+    if (verdict === "refused") {
       const message = `the acknowledgement of message ${id} was refused, so the job may run twice`;
       this.#reporter.warn({ kind: "ack_refused", id, message });
     }
@@ -244,11 +230,7 @@ export class Consumer {
       );
       if (!answer) for (const { id } of deliveries) this.#warnOfUnsettled("release", id);
     } catch (error) {
-      // Since the claim, the client may have moved to a router of version 0.3.0.
-      if (options.error !== undefined && hasCode(error, "invalid_argument")) {
-        return this.#release(deliveries, { ...options, error: undefined });
-      }
-      if (!isUnsupported(error)) this.#reporter.warnOfRefusal("release", error as RingfortError);
+      this.#reporter.warnOfRefusal("release", error as RingfortError);
     }
   }
 

@@ -92,10 +92,8 @@ export interface ClaimResult {
 export interface Claimed extends ClaimResult {
   /** That of the stream. Only a claim with deliveries has it. */
   generation?: number;
-  /** Whether the cluster accepts `error` and `timed_out` for these deliveries. */
-  keepsErrors: boolean;
-  /** The group's backoff. It is present only if the cluster can extend and release. */
-  backoffMs?: number;
+  /** The group's backoff. It is 0 in a claim without deliveries. */
+  backoffMs: number;
   missed: number;
   /** The group exists, and the cluster accepts claims that must not create it. */
   groupExists: boolean;
@@ -148,10 +146,9 @@ export class Group {
         receipt: json.string(item.receipt),
         deliveries: json.number(item.deliveries),
       })),
-      backoffMs: json.optional(json.number, answer.backoff_ms),
+      backoffMs: json.optional(json.number, answer.backoff_ms) ?? 0,
       missed: json.optional(json.number, answer.missed) ?? 0,
       generation: json.optional(json.number, answer.generation),
-      keepsErrors: answer.keeps_errors === true,
       full: answer.full === true,
       groupExists: answer.group_exists === true,
     }));
@@ -264,11 +261,6 @@ export class Group {
       return { ...this.#route.to(action, `/${action}`), method: "POST", body, read };
     });
   }
-}
-
-/** Whether a router of version 0.2.0 has answered, which can neither extend nor release. */
-export function isUnsupported(error: unknown): boolean {
-  return hasCode(error, "route_not_found") || hasCode(error, "method_not_allowed");
 }
 
 function optionalDuration(ms: number | undefined, what: string, min: number): string | undefined {

@@ -1,4 +1,4 @@
-// The state of streams. Older servers leave out the optional members.
+// The state of streams.
 
 import { Bytes, type Data, percentEncode, toBytes } from "../bytes.js";
 import type { CallOptions } from "../call.js";
@@ -17,10 +17,10 @@ export interface StreamInfo {
   firstId: number;
   lastId: number;
   groups: GroupInfo[];
-  generation?: number;
-  retain?: Retention;
+  generation: number;
+  retain: Retention;
   /** Messages whose delay has not passed. */
-  delayed?: number;
+  delayed: number;
 }
 
 export interface GroupInfo {
@@ -30,18 +30,19 @@ export interface GroupInfo {
   /** Messages that were never delivered, including delayed ones. */
   backlog: number;
   /** Messages that were given back, and will be delivered again. */
-  waiting?: number;
+  waiting: number;
   /** Messages that have used up `maxDeliveries`. */
-  dead?: number;
+  dead: number;
   /** All messages that have expired or were trimmed before the group finished them. */
-  missed?: number;
+  missed: number;
   /** For how long the oldest deliverable message has been deliverable; 0 if there is none. */
-  oldestWaitingMs?: number;
+  oldestWaitingMs: number;
+  /** It is absent if the group has no limit. */
   maxDeliveries?: number;
-  backoffMs?: number;
-  jitter?: boolean;
+  backoffMs: number;
+  jitter: boolean;
   /** The part of `backlog` that has a delay, until a claim finds that the delay has passed. */
-  delayed?: number;
+  delayed: number;
 }
 
 export interface ListedStream extends StreamInfo {
@@ -67,31 +68,30 @@ export async function* listStreams(
 }
 
 export function readInfo(info: json.Json): StreamInfo {
-  return json.present({
+  return {
     messages: json.number(info.messages),
     bytes: json.number(info.bytes),
     firstId: json.number(info.first_id),
     lastId: json.number(info.last_id),
     groups: json.objects(info.groups).map(readGroup),
-    generation: json.optional(json.number, info.generation),
-    retain: json.optional(json.string, info.retain) as Retention | undefined,
-    delayed: json.optional(json.number, info.delayed),
-  });
+    generation: json.number(info.generation),
+    retain: json.string(info.retain) as Retention,
+    delayed: json.number(info.delayed),
+  };
 }
 
 function readGroup(group: json.Json): GroupInfo {
-  const optional = (name: string) => json.optional(json.number, group[name]);
   return json.present({
     name: json.string(group.name),
     pending: json.number(group.pending),
     backlog: json.number(group.backlog),
-    waiting: optional("waiting"),
-    dead: optional("dead"),
-    missed: optional("missed"),
-    oldestWaitingMs: optional("oldest_waiting_ms"),
-    maxDeliveries: optional("max_deliveries"),
-    backoffMs: optional("backoff_ms"),
-    jitter: json.optional(json.boolean, group.jitter),
-    delayed: optional("delayed"),
+    waiting: json.number(group.waiting),
+    dead: json.number(group.dead),
+    missed: json.number(group.missed),
+    oldestWaitingMs: json.number(group.oldest_waiting_ms),
+    maxDeliveries: json.optional(json.number, group.max_deliveries),
+    backoffMs: json.number(group.backoff_ms),
+    jitter: json.boolean(group.jitter),
+    delayed: json.number(group.delayed),
   });
 }

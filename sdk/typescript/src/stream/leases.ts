@@ -1,7 +1,6 @@
 import type { RingfortError } from "../errors.js";
 import { Scope } from "../signals.js";
 import { jittered, now, sleep, TIMER_MAX_MS } from "../time.js";
-import { isUnsupported } from "./group.js";
 import type { Link } from "./link.js";
 import type { Reporter } from "./reporter.js";
 import type { Run } from "./run.js";
@@ -39,7 +38,7 @@ export class Leases {
 
   /** Lets a lease run out, and tells the group why, in case the handler never ends. */
   dropAtTimeout(run: Run): void {
-    if (!this.#held.delete(run) || !run.claim.keepsErrors) return;
+    if (!this.#held.delete(run)) return;
     this.#link
       .call((group, limits) => group.markTimedOut([run.delivery.receipt], limits))
       .catch((error) => this.#reporter.warnOfRefusal("extension", error));
@@ -79,8 +78,7 @@ export class Leases {
         if (!answer.value[at] && this.#held.delete(run)) run.lose();
       }
     } catch (error) {
-      if (!isUnsupported(error)) this.#reporter.warnOfRefusal("extension", error as RingfortError);
-      else for (const run of runs) if (this.#held.delete(run)) run.stopClock();
+      this.#reporter.warnOfRefusal("extension", error as RingfortError);
     }
     return true;
   }

@@ -148,19 +148,15 @@ async function readPage(
     lastId: json.number(page.last_id),
     generation: json.number(page.generation),
   }));
-  const send = (condition: string) => {
-    const target = route.to("read", `?after=${after}&${condition}${query}`);
-    return route.core.request({ ...target, method: "GET", waitsUntil, read }, options);
-  };
   // A stream that does not exist has the generation 0, and its creation is no loss of history.
-  const page = await send(generation === 0 ? "" : `generation=${generation}&`).catch((error) => {
+  const condition = generation === 0 ? "" : `generation=${generation}&`;
+  const target = route.to("read", `?after=${after}&${condition}${query}`);
+  const sent = route.core.request({ ...target, method: "GET", waitsUntil, read }, options);
+  const page = await sent.catch((error) => {
     const { code, causeName, requestId } = error as RingfortError;
-    if (code === "history_gone") throw replaced(route, { causeName, requestId, cause: error });
-    // A server of version 0.2.0 refuses the parameter, so only its answer can be compared.
-    if (generation === 0 || code !== "invalid_argument") throw error;
-    return send("");
+    throw code === "history_gone" ? replaced(route, { causeName, requestId, cause: error }) : error;
   });
-  if (page.lastId >= after && (generation === 0 || generation === page.generation)) return page;
+  if (page.lastId >= after) return page;
   throw replaced(route);
 }
 

@@ -37,10 +37,8 @@ export class Run {
     this.#rules = rules;
   }
 
-  /** A cluster of version 0.3.0 names no generation, so only the ids can be compared there. */
   hasJobOf({ delivery, claim }: Run): boolean {
-    const [own, other] = [this.claim.generation, claim.generation];
-    return delivery.id === this.delivery.id && (own ?? other) === (other ?? own);
+    return delivery.id === this.delivery.id && claim.generation === this.claim.generation;
   }
 
   startClock(): void {

@@ -67,6 +67,26 @@ pub(super) fn variables(scene: &Scene<'_>) -> Result<()> {
     Ok(())
 }
 
+/// The contents are UTF-16 without a mark in both byte orders, Latin-1, half a code unit, and an unpaired surrogate.
+pub(super) fn files_that_are_not_text(scene: &Scene<'_>) -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let file = home.path().join("file");
+    for content in [&b"a\0b\0"[..], b"\0a\0b", b"p\xe4ss", b"\xff\xfea", b"\xff\xfe\0\xd8a\0"] {
+        fs::write(&file, content)?;
+        for (user, name) in [("ada@", "password_file"), ("", "token_file"), ("", "ca")] {
+            let url = format!("{user}127.0.0.1:{}?{name}={}", scene.ports[0], file.display());
+            // A client may read its token only for the first request.
+            let error = match Client::try_connect(scene.driver, &json!({"url": url}))? {
+                Ok(client) => scene.driver.answer(client.send(json!({"do": "ping"}))?)?.err(),
+                Err(error) => Some(error),
+            };
+            let error = error.unwrap_or_default().to_string();
+            ensure!(error.contains("save it as UTF-8"), "{name} with {content:?}: {error}");
+        }
+    }
+    Ok(())
+}
+
 pub(super) fn trace_context(scene: &Scene<'_>) -> Result<()> {
     let ((proxy, client), key) = (scene.proxied("30s")?, scene.key("n"));
     let (sender, parents) = mpsc::channel();

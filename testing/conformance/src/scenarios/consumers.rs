@@ -1,11 +1,7 @@
-//! What a consumer does by itself in ordinary operation, and with older servers.
-
-use std::sync::mpsc;
+//! What a consumer does by itself in ordinary operation.
 
 use anyhow::{Result, ensure};
-use ringfort_testkit::http::HttpClient;
 use ringfort_testkit::proxy::Fault;
-use ringfort_testkit::wait_until;
 use serde_json::json;
 
 use super::held::{Consumer, record};
@@ -111,51 +107,4 @@ pub(super) fn interruptions(scene: &Scene<'_>) -> Result<()> {
     consumer.succeed(2)?;
     queue.reaches([0; 4])?;
     consumer.stop()
-}
-
-/// A router of version 0.2.0 knows neither extensions nor releases. A failed job then returns after its lease, without a warning.
-pub(super) fn old_router(scene: &Scene<'_>) -> Result<()> {
-    let (queue, (proxy, client)) = (Queue::with_jobs(scene, 1)?, scene.proxied("30s")?);
-    proxy.set(|request| {
-        match ["/extend", "/release"].iter().any(|it| request.target.contains(it)) {
-            true => Fault::refusal(404, "route_not_found"),
-            false => Fault::None,
-        }
-    });
-    let consumer = Consumer::start(scene, &client, &queue, json!({"lease_ms": 1000}))?;
-    consumer.expect(&["delivery 1 1"])?;
-    wait_until("an extension", TIMEOUT, || Ok((proxy.faults() > 0).then_some(())))?;
-    consumer.fail(1)?;
-    consumer.expect(&["delivery 1 2"])?;
-    consumer.succeed(1)?;
-    queue.reaches([0; 4])?;
-    consumer.stop()
-}
-
-/// A server of version 0.3.0 has no `keeps_errors` in its claims, and would refuse `error` and `timed_out`.
-pub(super) fn server_without_errors(scene: &Scene<'_>) -> Result<()> {
-    let (queue, (proxy, client)) = (Queue::with_one_delivery(scene, 0)?, scene.proxied("30s")?);
-    let (mut server, (sender, bodies)) = (HttpClient::new(scene.ports[0]), mpsc::channel());
-    proxy.set(move |request| {
-        if !request.target.contains("/claim") {
-            // After the end of the scenario, the body is of no interest.
-            drop(sender.send(request.json()));
-            return Fault::None;
-        }
-        let Ok(answer) = server.call("POST", &request.target) else { return Fault::LoseRequest };
-        let mut claim = answer.json();
-        if let Some(members) = claim.as_object_mut() {
-            members.retain(|name, _| name != "keeps_errors" && name != "generation");
-        }
-        Fault::Reply(answer.status, "content-type: application/json\r\n".into(), claim.to_string())
-    });
-    let options = json!({"lease_ms": 600_000, "timeout_ms": 300, "by_value": true});
-    queue.client.result(queue.send_appends(["fail", "hang"])?)?;
-    let (consumer, _) = client.open(queue.command("consume", options))?;
-    queue.reaches([0, 0, 0, 2])?;
-    client.stop(&consumer)?;
-    for body in bodies.try_iter() {
-        ensure!(body.get("error").or(body.get("timed_out")).is_none(), "a request is {body}");
-    }
-    Ok(())
 }

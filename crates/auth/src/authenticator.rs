@@ -265,10 +265,10 @@ impl Authenticator {
             }
             let is_user = header.is_some() && caller.kind == CredentialKind::Certificate;
             if is_user && caller.certificates.is_empty() {
-                static WARNED: std::sync::Once = std::sync::Once::new();
-                WARNED.call_once(|| {
-                    tracing::warn!("the router {router} does not forward certificates, so only its own security.client_crl counts: give it the lists, or upgrade it");
-                });
+                // The node could not look the certificate up in its revocation lists.
+                return Err(unauthenticated(format!(
+                    "the router {router} does not forward the client's certificate: upgrade it to version 0.4.0 or later"
+                )));
             }
             return Ok(caller);
         }

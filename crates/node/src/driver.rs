@@ -371,6 +371,7 @@ impl Driver {
                 MemberEffect::CommandEnded(id, result) => {
                     self.outputs.push_back(Output::CommandEnded(id, result));
                 }
+                MemberEffect::Stop(reason) => self.outputs.push_back(Output::Stop(reason)),
                 MemberEffect::CatalogError(finding) => {
                     self.outputs.push_back(Output::CatalogError(finding));
                 }

@@ -56,6 +56,7 @@
 //! #     fn introduce(&mut self, node: NodeNumber, records: Vec<Record>);
 //! #     fn end(&mut self, command: CommandId, result: CommandResult);
 //! #     fn show(&mut self, message: String);
+//! #     fn exit(&mut self, reason: String);
 //! # }
 //!
 //! fn turn(
@@ -99,6 +100,7 @@
 //!             Output::Introduce(node, records) => host.introduce(node, records),
 //!             Output::CommandEnded(command, result) => host.end(command, result),
 //!             Output::Message(message) | Output::CatalogError(message) => host.show(message),
+//!             Output::Stop(reason) => host.exit(reason),
 //!         }
 //!     }
 //!     Ok(())

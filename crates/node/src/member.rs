@@ -59,6 +59,8 @@ pub enum MemberEffect {
     Message(String),
     /// Report to the operator that another node sent invalid catalog records.
     CatalogError(String),
+    /// End the process, and give the operator this reason.
+    Stop(String),
 }
 
 /// A node as a member of its cluster. It runs beside the first worker.
@@ -507,6 +509,7 @@ impl Member {
                 MemberEffect::SaveCatalog(self.control.catalog().encode())
             }
             ControlEffect::CatalogError(error) => MemberEffect::CatalogError(error),
+            ControlEffect::Stop(reason) => MemberEffect::Stop(reason),
             ControlEffect::ProbeAddress { node, address } => {
                 MemberEffect::ProbeAddress { node, address }
             }

@@ -50,6 +50,9 @@ impl Routes<'_> {
     /// Decides, and says which nodes are missing.
     #[must_use]
     pub fn check(&self) -> ReadyCheck {
+        if let Some(detail) = self.map.below_floor() {
+            return ReadyCheck { name: "routes", ok: false, detail };
+        }
         let Reach { missed, lost, whole, .. } = self.reach;
         let was_whole = whole.is_some_and(|whole| self.now.since(whole) < LEADERLESS_MAX);
         let mut ok = missed + lost == 0 || was_whole || missed == 0 && self.has_settled();

@@ -113,8 +113,8 @@ fn response_to_wire(response: Response, shards: &[ShardId]) -> What {
             Encoded::Message(bytes) => encoded(bytes.into(), false),
             Encoded::Results(results) => response_to_wire(Response::Batch(results), shards),
         },
-        Response::Cut(_) | Response::LevelReached => {
-            unreachable!("a node answers these requests itself, and forwards none of them")
+        Response::Cut(_) => {
+            unreachable!("a node takes a cut itself, and forwards no request for one")
         }
     }
 }

@@ -16,6 +16,8 @@ pub struct Config {
     pub seed: u64,
     /// The replica's priority in elections.
     pub priority: Priority,
+    /// Whether the replica may become leader, by an election or by a transfer. It votes in either case.
+    pub may_lead: bool,
     /// Settings that all replicas of all groups share.
     pub settings: Settings,
     /// The enabled checks: all of them, except in tests.
@@ -30,6 +32,7 @@ impl Config {
             replica,
             seed,
             priority: Priority::Normal,
+            may_lead: true,
             settings: Settings::default(),
             guards: Guards::default(),
         }

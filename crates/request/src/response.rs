@@ -22,8 +22,6 @@ pub enum Response {
     Shard(Box<ShardAnswer>),
     /// A cut of all shards.
     Cut(Box<Cut>),
-    /// The cluster has the feature level for which the request waited.
-    LevelReached,
 }
 
 pub type RequestResult = Result<Response, Refusal>;
@@ -157,7 +155,7 @@ impl Response {
             Self::Batch(results) => results.iter().flatten().map(OperationResult::read_bytes).sum(),
             Self::Shard(answer) => answer.read_bytes(),
             Self::Cut(cut) => prost::Message::encoded_len(&**cut),
-            Self::RangeDeleted(_) | Self::LevelReached => 0,
+            Self::RangeDeleted(_) => 0,
             Self::Page(page) => {
                 let bytes = |item: &Item| item.key.as_bytes().len() + item.value.len();
                 page.items.iter().map(bytes).sum()

@@ -19,7 +19,7 @@ pub(crate) fn disk_failed(error: &dyn std::error::Error) -> ! {
 /// Exit code of a node whose data directory is refused.
 const EXIT_REFUSED: i32 = 3;
 
-/// Ends the process: its data directory is an outdated copy, or that of a second cluster.
+/// Ends the process: its data directory is an outdated copy or that of a second cluster, or its cluster is held at a level that is not served.
 pub(crate) fn refused(explanation: &str) -> ! {
     tracing::error!("the process ends: {explanation}");
     std::process::exit(EXIT_REFUSED);

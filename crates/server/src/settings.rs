@@ -86,7 +86,7 @@ pub(crate) fn cluster_settings(options: &ServerOptions) -> Result<ClusterSetting
             Reads::Lease => ReadsBy::Lease,
             Reads::ReadIndex => ReadsBy::ReadIndex,
         },
-        feature_level: FeatureLevel::FIRST,
+        feature_level: FeatureLevel::FLOOR,
         balancer: BalancerSettings::default(),
         keyspace_events: 0,
     };

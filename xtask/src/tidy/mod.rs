@@ -7,6 +7,7 @@ mod arrows;
 mod cycles;
 mod documents;
 mod features;
+mod floor;
 mod harnesses;
 mod imports;
 mod leaks;
@@ -92,6 +93,7 @@ fn check(files: &[TextFile], paths: &[String]) -> Vec<Finding> {
     findings.extend(markers::check_allow_list(paths));
     findings.extend(cycles::check(files));
     findings.extend(versions::check(files));
+    findings.extend(floor::check(files));
     findings
 }
 

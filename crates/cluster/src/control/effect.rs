@@ -88,6 +88,8 @@ pub enum ControlEffect {
     Message(String),
     /// Report to the operator that another node sent invalid catalog records.
     CatalogError(String),
+    /// End the process, and give the operator this reason.
+    Stop(String),
 }
 
 /// Identifies a proposal. Ids are not reused while the process runs.

@@ -16,7 +16,7 @@ use super::settings::{BalancerSettings, ClusterSettings, ReadsBy, millis};
 pub const IDENTITY_FORMAT: u32 = 5;
 /// The format of a node that joined an existing cluster.
 const JOINED_FORMAT: u32 = 4;
-/// The format of founders, and of nodes without a cluster. Earlier versions read it.
+/// The format of founders, and of nodes without a cluster.
 const FOUNDER_FORMAT: u32 = 3;
 
 /// Which of a node's initial groups were created in its log. A group that was created and that the log

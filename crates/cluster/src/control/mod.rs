@@ -71,6 +71,7 @@ mod cluster_map;
 mod commands;
 mod configured;
 mod effect;
+mod floor;
 pub mod formation;
 mod formation_record;
 mod freshness;

@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringfort_types::{BootId, Epoch, FeatureLevel, GroupId, Monotonic, NodeNumber};
+use ringfort_types::{BootId, Epoch, GroupId, Monotonic, NodeNumber};
 
 use super::addresses::AnnouncedAddresses;
 use super::catalog::{CatalogCopy, CatalogDelta, DeltaError, Record, RecordKey, RecordValue};
@@ -157,6 +157,7 @@ impl ControlPlane {
 
     /// Handles the passing of time. To be called about every 100 ms.
     pub fn handle_tick(&mut self, now: Monotonic) {
+        self.effects.extend(self.hold_refusal(now).map(ControlEffect::Stop));
         let (me, signs) = (self.me, &self.peers.signs);
         let liveness =
             |node| if node == me { Liveness::Alive } else { signs.liveness(now, node, true) };
@@ -378,7 +379,7 @@ impl ControlPlane {
     }
 
     fn reconcile(&mut self, now: Monotonic) {
-        if !self.reconciler.leads() {
+        if !self.reconciler.leads() || self.hold_refusal(now).is_some() {
             return;
         }
         if !self.tasks_are_current(now) {
@@ -412,8 +413,7 @@ impl ControlPlane {
 
     /// Adds the time to the records of nodes whose state changes, in the proposals after the first `earlier` effects.
     fn stamp_states(&mut self, now: Monotonic, earlier: usize) {
-        let has_level = self.map.settings().feature_level >= FeatureLevel::GOSSIP;
-        let Some(unix_ms) = self.unix_ms(now).filter(|_| has_level) else { return };
+        let Some(unix_ms) = self.unix_ms(now) else { return };
         for effect in self.effects.range_mut(earlier..) {
             let ControlEffect::Propose { updates, .. } = effect else { continue };
             for update in updates {

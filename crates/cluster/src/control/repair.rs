@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ringfort_types::{FeatureLevel, Monotonic, NodeNumber};
+use ringfort_types::{Monotonic, NodeNumber};
 
 use super::catalog::{CatalogCopy, NodeRecord, RecordKey, RecordValue};
 use super::cluster_map::{ClusterMap, MapMember};
@@ -96,9 +96,7 @@ impl Absences {
 
     /// How much longer a node may be down before it is given up. `None`: nodes are never given up.
     pub(super) fn time_left(&self, map: &ClusterMap, node: NodeNumber) -> Option<Duration> {
-        let settings = map.settings();
-        let after = settings.balancer.repair_after();
-        let after = after.filter(|_| settings.feature_level >= FeatureLevel::GOSSIP)?;
+        let after = map.settings().balancer.repair_after()?;
         Some(after.saturating_sub(self.nodes.get(&node).map_or(Duration::ZERO, |node| node.down)))
     }
 

@@ -125,7 +125,7 @@ impl ClusterSettings {
         if heartbeat_ms == 0 || !whole || !timing.contains(&election_timeout_ms) {
             return Err(SettingsError::Timing { heartbeat_ms, election_timeout_ms });
         }
-        if !(FeatureLevel(1)..=FeatureLevel::NEWEST).contains(&self.feature_level) {
+        if !(1..=FeatureLevel::NEWEST.0).contains(&self.feature_level.0) {
             return Err(SettingsError::FeatureLevel(self.feature_level));
         }
         Ok(())

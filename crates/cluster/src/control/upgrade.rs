@@ -10,9 +10,6 @@ use ringfort_types::{FeatureLevel, NodeId, NodeNumber};
 use super::cluster_map::ClusterMap;
 use super::commands::{Liveness, NodeLife};
 
-/// The level of the last release that lacks [`FeatureLevel::NEWEST`]. A new cluster that holds the upgrade rises to it.
-pub(super) const PREVIOUS_RELEASE: FeatureLevel = FeatureLevel(7);
-
 /// How far an upgrade is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpgradeState {

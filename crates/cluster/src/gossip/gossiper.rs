@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use ringfort_proto::peer;
-use ringfort_types::{BootId, FeatureLevel, Monotonic, NodeNumber};
+use ringfort_types::{BootId, Monotonic, NodeNumber};
 
 use super::detector::Detector;
 use super::round_trips::RoundTrips;
@@ -37,7 +37,7 @@ pub struct Gossiper {
     /// The health of this node and of the others.
     pub monitor: Monitor,
     pub links: Links,
-    /// Present from feature level 4 on.
+    /// Present from the first map on.
     detector: Option<Detector>,
     /// The storage engines that other nodes have announced.
     engines: BTreeMap<NodeNumber, String>,
@@ -96,19 +96,18 @@ impl Gossiper {
         self.engines.get(&node).map_or("", String::as_str)
     }
 
-    /// Handles a newer map. The failure detector starts when all nodes have one.
+    /// Handles a newer map. The failure detector starts with the first map.
     pub fn handle_map(&mut self, now: Monotonic, control: &mut ControlPlane) {
         let map = control.map();
         match &mut self.detector {
             Some(detector) => detector.handle_map(map),
-            None if map.settings().feature_level >= FeatureLevel::GOSSIP => {
+            None => {
                 let mut detector = Detector::new(now, self.me, self.own.boot(), map);
                 let heard = map.members().filter(|member| control.heard(member.number).is_some());
                 heard.for_each(|member| detector.handle_heard(member.number));
                 self.detector = Some(detector);
                 control.handle_detector_started();
             }
-            None => {}
         }
     }
 

@@ -114,8 +114,7 @@ pub(crate) fn decode_status(status: peer::Gossip) -> Option<Gossip> {
         addresses: Addresses::parse(status.peer_address, status.client_address),
         version: printable(&status.version),
         warnings: bounded(&status.warnings),
-        // Versions without this field have level 1.
-        level: level(status.feature_level.max(1)),
+        level: level(status.feature_level),
         withheld: (status.withheld_level > 0).then(|| level(status.withheld_level)),
         sync: Duration::from_micros(status.sync_us),
         tasks: status.leads_catalog.then(|| get_tasks(status.tasks)),

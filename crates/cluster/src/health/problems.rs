@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringfort_status::{ProblemKind, ProblemView};
-use ringfort_types::{FeatureLevel, format_duration};
+use ringfort_types::format_duration;
 
 use super::report::Health;
 use crate::control::ClusterMap;
@@ -84,9 +84,6 @@ fn of_link(link: BadLink, map: &ClusterMap) -> Option<ProblemView> {
     let effect = match &relay {
         Some(relay) => {
             format!("so node {relay} relays the traffic until the link has worked for a while")
-        }
-        None if map.settings().feature_level < FeatureLevel::TUNNELS => {
-            "and no node relays the traffic before the upgrade is finished".to_owned()
         }
         None => "and no node relays the traffic".to_owned(),
     };

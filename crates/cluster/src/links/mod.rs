@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringfort_proto::peer::{Echo, GoodLink};
-use ringfort_types::{FeatureLevel, Monotonic, NodeNumber};
+use ringfort_types::{Monotonic, NodeNumber};
 
 use crate::control::ClusterMap;
 use crate::rules::{Rule, Rules};
@@ -239,7 +239,7 @@ impl Links {
         if time >= self.period_began + LATE_PERIOD {
             (self.period_began, self.late) = (time, [self.late[1], Duration::ZERO]);
         }
-        if time < self.review_due || map.settings().feature_level < FeatureLevel::TUNNELS {
+        if time < self.review_due {
             return;
         }
         self.review_due = time + REVIEW_INTERVAL;

@@ -33,8 +33,6 @@ pub enum KeyRequest {
     Cut,
     /// Takes a cut of the shards whose leaders answer.
     PartialCut,
-    /// Only waits until all nodes have the feature level of watches, backups and mirrors.
-    AwaitHistory,
 }
 
 impl From<Follow> for KeyRequest {
@@ -60,12 +58,7 @@ impl KeyRequest {
     #[must_use]
     pub fn is_write(&self) -> bool {
         match self {
-            Self::Get(_)
-            | Self::List(_)
-            | Self::Follow(_)
-            | Self::Cut
-            | Self::PartialCut
-            | Self::AwaitHistory => false,
+            Self::Get(_) | Self::List(_) | Self::Follow(_) | Self::Cut | Self::PartialCut => false,
             Self::Write(_) | Self::ShardWrite(_) | Self::DeleteRange(_) => true,
             Self::Redis(_, request) => request.is_write(),
             Self::Txn(txn) => txn.operations.iter().any(Operation::is_write),
@@ -80,8 +73,7 @@ impl KeyRequest {
             | Self::Follow(_)
             | Self::Cut
             | Self::PartialCut
-            | Self::Redis(..)
-            | Self::AwaitHistory => None,
+            | Self::Redis(..) => None,
             Self::ShardWrite(ShardWrite { identity, .. })
             | Self::Write(Write { identity, .. })
             | Self::Batch(Batch { identity, .. })
@@ -108,7 +100,6 @@ impl KeyRequest {
                 Self::Txn(_)
                 | Self::Cut
                 | Self::PartialCut
-                | Self::AwaitHistory
                 | Self::DeleteRange(_)
                 | Self::List(List { reverse: true, .. } | List { of_streams: true, .. }),
                 _,
@@ -138,8 +129,7 @@ impl KeyRequest {
             | Self::ShardWrite(_)
             | Self::Cut
             | Self::PartialCut
-            | Self::Redis(..)
-            | Self::AwaitHistory => &[],
+            | Self::Redis(..) => &[],
             Self::Write(write) => std::slice::from_ref(&write.operation),
             Self::Batch(batch) | Self::Txn(batch) => &batch.operations,
         }
@@ -193,8 +183,7 @@ impl Layout {
             | KeyRequest::List(_)
             | KeyRequest::DeleteRange(_)
             | KeyRequest::Cut
-            | KeyRequest::PartialCut
-            | KeyRequest::AwaitHistory => return None,
+            | KeyRequest::PartialCut => return None,
         };
         Some(self.worker_of(self.shard_of(key)))
     }

@@ -50,7 +50,7 @@ use cuts::{Cuts, Scope};
 pub use eviction::Shortage;
 use eviction::{Action, Orders, Passes};
 pub use layout::{KeyRequest, Layout};
-use levels::{Held, LevelGate, LevelReport, LevelState};
+use levels::{Held, LevelGate, Outlook};
 pub use parts::Part;
 use parts::{Split, SplitRequests};
 use range_deletes::{RangeDeletes, Step};
@@ -81,7 +81,7 @@ enum Message {
     AskLevel {
         from: usize,
     },
-    Level(LevelReport),
+    Level(Outlook),
     /// A worker asks for the round trip to the most distant zone, including the usual wait for the processor.
     AskDistance {
         from: usize,
@@ -202,7 +202,7 @@ impl Coordinator {
         {
             return Some(Err(refusal));
         }
-        if self.levels.is_open_for(&request) {
+        if levels::allows(worker.active_level(), &request) {
             return self.execute(now, worker, context, request, waiter);
         }
         self.is_due = true;
@@ -340,11 +340,6 @@ impl Coordinator {
         self.effects.extend(self.hub.take_woken().map(Effect::Watch));
     }
 
-    /// Whether all nodes are known to keep a history.
-    pub(crate) fn has_history(&self) -> bool {
-        self.levels.is_open_for(&KeyRequest::AwaitHistory)
-    }
-
     pub(crate) fn txn_stats(&self) -> TxnStats {
         self.transactions.stats()
     }
@@ -371,7 +366,6 @@ impl Coordinator {
         let request = match request {
             KeyRequest::Get(get) => Request::Get(get),
             KeyRequest::Write(write) => Request::Write(write),
-            KeyRequest::AwaitHistory => return Some(Ok(Response::LevelReached)),
             KeyRequest::ShardWrite(write) => Request::ShardWrite(write),
             KeyRequest::Follow(follow) => Request::Follow(follow),
             KeyRequest::Redis(shard, request) => Request::Redis(shard, request),
@@ -457,9 +451,8 @@ impl Coordinator {
         while let Some(message) = self.own.pop_front() {
             match message {
                 Message::AskLevel { from } => {
-                    let level = member.map(|member| self.waits.level_report(now, member));
-                    let unknown = || LevelReport::all(LevelState::Prevented);
-                    self.send(from, Message::Level(level.unwrap_or_else(unknown)));
+                    let outlook = member.map(|member| self.waits.outlook(now, member));
+                    self.send(from, Message::Level(outlook.unwrap_or(Outlook::Held)));
                 }
                 Message::Level(level) => self.handle_level(now, worker, &level),
                 Message::AskDistance { from } => {
@@ -498,8 +491,8 @@ impl Coordinator {
         }
     }
 
-    fn handle_level(&mut self, now: Monotonic, worker: &mut Worker, report: &LevelReport) {
-        for (held, verdict) in self.levels.handle_level(now, report) {
+    fn handle_level(&mut self, now: Monotonic, worker: &mut Worker, outlook: &Outlook) {
+        for (held, verdict) in self.levels.handle_outlook(now, worker.active_level(), outlook) {
             let Held { waiter, context, request, .. } = held;
             let at_once = with_waiter(waiter, |waiter| match verdict {
                 Ok(()) => self.execute(now, worker, &context, request, waiter),

@@ -6,12 +6,10 @@
 use std::mem::discriminant;
 use std::time::Duration;
 
-use ringfort_request::{Cause, Code, Principal, Refusal};
-use ringfort_types::{
-    Epoch, FeatureLevel, Monotonic, NodeId, NodeNumber, SessionId, Version, join_names,
-};
+use ringfort_request::{Code, Refusal};
+use ringfort_types::{Epoch, FeatureLevel, Monotonic, NodeId, NodeNumber, Version, join_names};
 
-use super::levels::{LevelReport, LevelState, NO_LEVEL, level_deadline};
+use super::levels::Outlook;
 use crate::member::Member;
 
 /// A node that has not gossiped for this long cannot be reached. Nodes gossip every second.
@@ -20,7 +18,7 @@ const SILENT_AFTER: Duration = Duration::from_millis(2500);
 const ASK_INTERVAL: Duration = Duration::from_millis(20);
 /// The longest wait for other nodes to show a change. One that takes longer has probably just failed.
 const OTHERS_MAX: Duration = Duration::from_secs(1);
-/// Further waits of a kind end with their first test, as at their deadline. A flood of sessions therefore cuts no revocation short.
+/// Further waits of a kind end with their first test, as at their deadline. A flood of confirmations therefore cuts no revocation short.
 const WAITS_MAX: usize = 4096;
 
 /// What to wait for.
@@ -30,21 +28,12 @@ pub enum Wait {
     Confirmed,
     /// Like [`Wait::Confirmed`], but the other running nodes must show the changes too. A router may pass the next request to any node.
     Visible,
-    /// The feature level allows accounts.
-    AccountsLevel,
     /// Every other node gives a sign of life, as it must before authentication is turned on.
     AllNodes,
     /// This node has a newer record of the accounts than this one.
     AccountsAfter(Version),
     /// Every reachable node has announced this epoch, and so enforces its accounts. Ends with [`Waited::Enforced`].
     Enforced(Epoch),
-    /// The feature level allows sessions. Ends with [`Waited::Session`]. Nothing is stored until the session's first write.
-    Session {
-        /// The user who opens the session.
-        principal: Principal,
-        /// A random number from which the session's id is made.
-        random: u64,
-    },
 }
 
 /// The result of a wait.
@@ -59,7 +48,6 @@ pub enum Waited {
         /// The members that have not announced the epoch.
         unreachable: Vec<NodeId>,
     },
-    Session(SessionId),
 }
 
 /// Identifies a wait within a process.
@@ -107,7 +95,6 @@ impl Waits {
         let deadline = match wait {
             _ if self.is_full_for(&wait) => now,
             Wait::AllNodes => deadline.min(now + 2 * SILENT_AFTER),
-            Wait::Session { .. } => level_deadline(now, deadline),
             _ => deadline,
         };
         if matches!(wait, Wait::Confirmed | Wait::Visible) {
@@ -151,11 +138,8 @@ impl Waits {
         });
     }
 
-    /// Whether the cluster has the feature levels that writes need.
-    pub(super) fn level_report(&self, now: Monotonic, member: &Member) -> LevelReport {
-        let knowledge = Knowledge { now, me: self.me, started: self.started, member };
-        let levels = super::levels::GATED.map(|level| knowledge.level_state(level));
-        LevelReport { levels: levels.map(|(state, lacking)| (state, lacking.unwrap_or_default())) }
+    pub(super) fn outlook(&self, now: Monotonic, member: &Member) -> Outlook {
+        Knowledge { now, me: self.me, started: self.started, member }.outlook()
     }
 }
 
@@ -188,24 +172,12 @@ impl Knowledge<'_> {
             Wait::Confirmed | Wait::Visible => {
                 (self.member.confirmed() >= Some(open.since)).then_some(()).ok_or_else(no_leader)
             }
-            Wait::AccountsLevel => self.accounts_level(),
             Wait::AllNodes => self.all_nodes(open.since),
             Wait::AccountsAfter(replaced) => self.accounts_after(*replaced),
             Wait::Enforced(epoch) => return self.enforced(*epoch),
-            Wait::Session { principal, random } => return self.session(principal, *random),
         };
         let is_final = holds.is_ok();
         (holds.map(|()| Waited::Done), is_final)
-    }
-
-    fn accounts_level(&self) -> Result<(), Refusal> {
-        if self.member.map().settings().feature_level >= FeatureLevel::ACCOUNTS {
-            return Ok(());
-        }
-        let others = self.others(|node| !self.supports(node, FeatureLevel::ACCOUNTS));
-        let others = others.ok_or_else(no_leader)?;
-        let detail = format!("{}: start or upgrade {others}", Cause::NeedsUpgrade);
-        Err(Refusal::not_applied(Code::Conflict, detail).with_cause(Cause::NeedsUpgrade))
     }
 
     fn all_nodes(&self, since: Monotonic) -> Result<(), Refusal> {
@@ -241,42 +213,30 @@ impl Knowledge<'_> {
         (Ok(Waited::Enforced { enforced, unreachable }), is_final)
     }
 
-    fn session(&self, principal: &Principal, random: u64) -> Tested {
-        let (level, _) = self.level_state(FeatureLevel::SESSIONS);
-        let cluster = self.member.map().cluster_id();
-        let result = match level {
-            LevelState::Reached => {
-                Ok(Waited::Session(SessionId::issue(random, cluster, principal)))
-            }
-            _ => Err(Refusal::not_applied(Code::Conflict, NO_LEVEL)),
-        };
-        (result, level != LevelState::Expected)
-    }
-
-    /// Whether the cluster has a level, and the nodes that must be started or upgraded for it.
-    fn level_state(&self, level: FeatureLevel) -> (LevelState, Option<String>) {
-        if self.member.map().settings().feature_level >= level {
-            return (LevelState::Reached, None);
+    /// Whether the cluster has the newest feature level, or will have it soon.
+    fn outlook(&self) -> Outlook {
+        let (map, newest) = (self.member.map(), FeatureLevel::NEWEST);
+        if let Some(reason) = map.below_floor() {
+            return Outlook::BelowFloor(reason);
         }
-        let prevents = |node| match self.member.peer_status(node) {
-            Some(_) => !self.supports(node, level),
+        if map.settings().feature_level >= newest {
+            return Outlook::Expected;
+        }
+        let lacks = |node| match self.member.peer_status(node) {
+            Some(status) => {
+                status.withheld.unwrap_or(status.level) < newest
+                    || !self.member.heard(node).is_some_and(|heard| self.is_recent(heard))
+            }
             None => !self.is_recent(self.started),
         };
-        if self.others(prevents).is_none() && self.member.permitted_level() >= level {
-            return (LevelState::Expected, None);
+        let holds = |node| self.member.peer_status(node).is_some_and(|it| it.level < newest);
+        match self.others(lacks) {
+            Some(nodes) => Outlook::Lacking(nodes),
+            None if self.member.permitted_level() < newest || self.others(holds).is_some() => {
+                Outlook::Held
+            }
+            None => Outlook::Expected,
         }
-        let only_holds = |node| {
-            let status = self.member.peer_status(node);
-            self.supports(node, FeatureLevel::FIRST)
-                && status.is_some_and(|it| it.withheld >= Some(level))
-        };
-        (LevelState::Prevented, self.others(|node| prevents(node) && !only_holds(node)))
-    }
-
-    /// Whether another node can be reached, and has announced this level.
-    fn supports(&self, node: NodeNumber, level: FeatureLevel) -> bool {
-        self.member.heard(node).is_some_and(|heard| self.is_recent(heard))
-            && self.member.peer_status(node).is_some_and(|status| status.level >= level)
     }
 
     /// Whether a node that was last heard from at this time can be reached.
@@ -303,14 +263,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_of_sessions_leaves_room_for_a_revocation() {
-        let session = Wait::Session { principal: Principal::default(), random: 0 };
+    fn a_flood_of_confirmations_leaves_room_for_a_revocation() {
         let (now, deadline) = (Monotonic(0), Monotonic(1));
         let mut waits = Waits::new(NodeNumber(0), now);
-        while !waits.is_full_for(&session) {
+        while !waits.is_full_for(&Wait::Confirmed) {
             waits.open.push(Open {
                 id: WaitId(0),
-                wait: session.clone(),
+                wait: Wait::Confirmed,
                 since: now,
                 deadline,
                 asking: None,

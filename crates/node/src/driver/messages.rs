@@ -176,6 +176,8 @@ pub enum Output {
     CommandEnded(CommandId, CommandResult),
     /// Show this to the operator: another node sent invalid catalog records.
     CatalogError(String),
+    /// End the process, and give the operator this reason.
+    Stop(String),
 }
 
 impl From<Effect> for Output {

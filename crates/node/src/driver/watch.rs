@@ -1,7 +1,7 @@
 //! The watches of a driver's clients.
 
 use ringfort_cluster::control::RecoveryId;
-use ringfort_request::{Cause, Refusal, Watch, WatchBatch};
+use ringfort_request::{Refusal, Watch, WatchBatch};
 use ringfort_types::Monotonic;
 
 use super::Driver;
@@ -11,17 +11,13 @@ impl Driver {
     /// Opens a watch on any driver of a node whose latest recovery is this one. The host has to close it, also after its end.
     ///
     /// # Errors
-    /// The token is malformed or outdated, or too much is watched. `conflict`: the feature level is not known to allow it. An empty
-    /// [`Follow`](ringfort_request::Follow) waits for that.
+    /// The token is malformed or outdated, or too much is watched.
     pub fn open_watch(
         &mut self,
         now: Monotonic,
         recovery: RecoveryId,
         watch: &Watch,
     ) -> Result<WatchId, Refusal> {
-        if !self.coordinator.has_history() {
-            return Err(Refusal::of(Cause::NeedsUpgrade));
-        }
         self.coordinator.hub.open(now, recovery, watch)
     }
 

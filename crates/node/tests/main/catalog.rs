@@ -23,7 +23,9 @@ use super::control::gossip;
 use super::control::formation;
 
 fn copy() -> CatalogCopy {
-    CatalogCopy::initial(&formation(3))
+    let mut record = formation(3);
+    record.settings.feature_level = FeatureLevel(1);
+    CatalogCopy::initial(&record)
 }
 
 fn of_shard(shard: u32) -> GroupId {
@@ -318,7 +320,7 @@ fn changed() -> CatalogCopy {
         node.info.peer = "n3:7401".into();
     });
     let mut settings = formation(3).settings;
-    settings.feature_level = FeatureLevel::MEMBERSHIP;
+    settings.feature_level = FeatureLevel(2);
     settings.balancer = BalancerSettings {
         is_paused: true,
         bytes_per_second: 50 << 20,
@@ -361,7 +363,7 @@ fn the_records_of_nodes_that_join_and_leave_never_change() {
 fn repairing() -> CatalogCopy {
     let mut copy = copy();
     let mut settings = formation(3).settings;
-    settings.feature_level = FeatureLevel::GOSSIP;
+    settings.feature_level = FeatureLevel(4);
     settings.balancer.repair_after_ms = Some(90_000);
     let node = copy.node(NodeNumber(1)).unwrap().1.clone();
     let node = NodeRecord { since_unix_ms: 1_800_000_000_000, is_given_up: true, ..node };

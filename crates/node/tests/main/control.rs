@@ -41,14 +41,14 @@ pub(super) fn formation(nodes: u16) -> FormationRecord {
         heartbeat: Duration::from_millis(100),
         election_timeout: Duration::from_secs(1),
         reads: ReadsBy::Lease,
-        feature_level: FeatureLevel(1),
+        feature_level: FeatureLevel::FLOOR,
         balancer: BalancerSettings::default(),
         keyspace_events: 0,
     };
     FormationRecord::new(ClusterId(7), settings, (0..nodes).map(founder).collect()).unwrap()
 }
 
-/// The status of a node at the first feature level, without warnings or tasks.
+/// The status of a node of the previous release, without warnings or tasks.
 pub(crate) fn gossip(epoch: Epoch, boot: BootId, addresses: Option<Addresses>) -> Gossip {
     Gossip {
         epoch,
@@ -56,7 +56,7 @@ pub(crate) fn gossip(epoch: Epoch, boot: BootId, addresses: Option<Addresses>) -
         addresses,
         version: String::new(),
         warnings: Vec::new(),
-        level: FeatureLevel::FIRST,
+        level: FeatureLevel::FLOOR,
         withheld: None,
         sync: Duration::ZERO,
         tasks: None,
@@ -416,7 +416,9 @@ impl World {
                     let answers = (asked.addresses.peer == address).then_some(asked.boot);
                     (NodeNumber(from as u16), Message::Recorded(node, address, answers))
                 }
-                ControlEffect::CatalogError(finding) => panic!("seed {}: {finding}", self.seed),
+                ControlEffect::CatalogError(finding) | ControlEffect::Stop(finding) => {
+                    panic!("seed {}: {finding}", self.seed)
+                }
                 ControlEffect::Map(map) => {
                     assert!(map.epoch() <= self.nodes[from].control.map().epoch());
                     continue;

@@ -6,22 +6,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_cluster::control::{
-    CatalogCopy, CatalogDelta, ClusterMap, Command, CommandRefusalKind, CommandRequest,
-    ControlEffect, ControlPlane, CreatedGroups, DeltaError, Gossip, Record, RecordKey, RecordValue,
-    SettingsError,
+    CatalogCopy, CatalogDelta, ClusterMap, ControlEffect, ControlPlane, CreatedGroups, DeltaError,
+    Record, RecordKey, RecordValue, SettingsError,
 };
 use ringfort_placement::{DesiredNodes, ShardPlacement};
 use ringfort_request::{Condition, Identity, Operation, Write};
 use ringfort_sim_disk::SimDisk;
 use ringfort_sim_node::{SimNode, SimNodeOptions};
-use ringfort_types::{
-    BootId, Epoch, FeatureLevel, Levels, Monotonic, NodeNumber, ShardId, Version,
-};
+use ringfort_types::{Epoch, FeatureLevel, Levels, Monotonic, NodeNumber, ShardId, Version};
 
 use super::control::formation;
 use crate::support::{Requests, SHARDS, context, key, options, shard_of};
 
-pub(crate) const OLD: FeatureLevel = FeatureLevel(1);
+pub(crate) const OLD: FeatureLevel = FeatureLevel::FLOOR;
 /// A level that this executable does not know. Some nodes in these tests do.
 pub(crate) const NEW: FeatureLevel = FeatureLevel(FeatureLevel::NEWEST.0 + 1);
 
@@ -78,7 +75,7 @@ fn leaders_write_the_feature_level_and_replicas_that_do_not_know_it_close() {
     let node = start(node.into_disk(), CreatedGroups::All, OLD);
     let why = closed(&node, shard_of(&key(0))).expect("the shard has an entry of the new level");
     assert!(
-        why.contains(&format!("feature level {NEW}")) && why.contains("levels up to 1"),
+        why.contains(&format!("feature level {NEW}")) && why.contains("levels up to 7"),
         "{why}"
     );
     assert_eq!(
@@ -134,41 +131,4 @@ fn changed_settings_are_in_the_next_map_unless_their_level_is_unknown() {
     let error = control.handle_catalog_records(now, vec![newer]).unwrap_err();
     assert_eq!(error, DeltaError::Settings(SettingsError::FeatureLevel(unknown)));
     assert_eq!(control.map().epoch(), Epoch(2));
-}
-
-/// An earlier version does not answer commands. If such a node may lead the catalog, the node that received the command answers.
-#[test]
-fn a_command_is_refused_at_once_while_an_earlier_version_may_lead_the_catalog() {
-    let at = |seconds: u32| Monotonic(1) + Duration::from_secs(seconds.into());
-    let drain = || {
-        let node = formation(1).founders[0].name.id.clone();
-        CommandRequest::from(Command::Drain(node))
-    };
-    let mut control = ControlPlane::new(NodeNumber(0), formation(3), None).unwrap();
-    let mut submit = |seconds: u32, versions: [(&str, FeatureLevel); 2]| {
-        for (number, (version, level)) in (1..).zip(versions) {
-            let gossip = Gossip {
-                epoch: Epoch(1),
-                boot: BootId(seconds.into()),
-                addresses: None,
-                version: version.into(),
-                warnings: Vec::new(),
-                level,
-                withheld: None,
-                sync: Duration::ZERO,
-                tasks: None,
-            };
-            control.handle_gossip(at(seconds), NodeNumber(number), gossip);
-        }
-        let id = control.submit(at(seconds), drain(), at(seconds + 5));
-        std::iter::from_fn(|| control.poll_effect()).find_map(|effect| match effect {
-            ControlEffect::CommandEnded { id: ended, result } if ended == id => Some(result),
-            _ => None,
-        })
-    };
-    let newest = ("0.2.0", FeatureLevel::NEWEST);
-    let refusal = submit(1, [newest, ("0.1.0", OLD)]).expect("an answer").unwrap_err();
-    assert_eq!(refusal.kind, CommandRefusalKind::Conflict);
-    assert!(refusal.reason.contains("node n2 runs version 0.1.0"), "{}", refusal.reason);
-    assert_eq!(submit(2, [newest, newest]), None, "the leader answers");
 }

@@ -2,6 +2,7 @@
 //! catalog receives it with the first request that reveals the change.
 
 mod changes;
+mod floor;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,6 +45,8 @@ struct Members {
     deltas: Vec<(NodeNumber, NodeNumber)>,
     /// The answers to commands.
     answers: Vec<CommandResult>,
+    /// The nodes that were told to stop, with the reason.
+    stops: Vec<(NodeNumber, String)>,
 }
 
 impl Members {
@@ -57,7 +60,7 @@ impl Members {
         raft: Settings,
         prepare: impl Fn(&mut SimNodeOptions, &mut ControlPlane),
     ) -> Self {
-        Self::formed_at(FeatureLevel::FIRST, nodes, raft, prepare)
+        Self::formed_at(FeatureLevel::FLOOR, nodes, raft, prepare)
     }
 
     fn formed_at(
@@ -78,6 +81,7 @@ impl Members {
                 shards: record.settings.shards,
                 ..options(CreatedGroups::None)
             };
+            options.levels.active = level;
             let mut control = ControlPlane::new(node, record.clone(), None).unwrap();
             prepare(&mut options, &mut control);
             let mut started = SimNode::start(SimDisk::new(number.into()), options, now).unwrap();
@@ -93,6 +97,7 @@ impl Members {
             stopped: None,
             deltas: Vec::new(),
             answers: Vec::new(),
+            stops: Vec::new(),
         }
     }
 
@@ -125,6 +130,7 @@ impl Members {
                 match effect {
                     MemberEffect::Map(map) => node.worker().handle_map(&map),
                     MemberEffect::CatalogError(finding) => panic!("{finding}"),
+                    MemberEffect::Stop(reason) => self.stops.push((number, reason)),
                     MemberEffect::CommandEnded(_, result) => self.answers.push(result),
                     MemberEffect::SaveCatalog(_)
                     | MemberEffect::ChangeMembers(_)

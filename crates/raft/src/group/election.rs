@@ -56,6 +56,14 @@ impl Group {
         }
     }
 
+    /// Sets [`Config::may_lead`](crate::Config::may_lead).
+    pub fn allow_leading(&mut self) {
+        let was_barred = !std::mem::replace(&mut self.config.may_lead, true);
+        if was_barred && self.is_alone() && self.may_campaign() {
+            self.campaign(false);
+        }
+    }
+
     pub(super) fn reset_election_due(&mut self) {
         let shortest = self.config.settings.election_timeout;
         let extra = match self.config.priority {
@@ -93,7 +101,8 @@ impl Group {
     pub(super) fn is_promotable(&self) -> bool {
         let me = self.config.replica;
         let mut open = self.log.configurations_from(self.commit).iter();
-        open.any(|(_, configuration)| configuration.is_voter(me))
+        self.config.may_lead
+            && open.any(|(_, configuration)| configuration.is_voter(me))
             && (!self.has_lost_entries() || !self.has(Guard::LostEntriesNoVote))
             && !self.is_installing()
             && !self.is_stalled()

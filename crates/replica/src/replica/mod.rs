@@ -65,6 +65,7 @@ mod effects;
 mod eviction;
 mod expiry;
 mod fetches;
+mod floor;
 mod follow;
 mod history;
 mod holds;
@@ -436,6 +437,9 @@ impl Replica {
     /// outdated copy of the catalog and is ignored.
     pub fn raise_level(&mut self, active: FeatureLevel) {
         self.levels.active = self.levels.active.max(active);
+        if floor::may_lead(self.group, self.levels.active) {
+            self.raft.allow_leading();
+        }
     }
 
     /// Takes the timeouts and the lease of these settings.
@@ -563,6 +567,7 @@ fn raft_config(config: &ReplicaConfig) -> Config {
     Config {
         settings: config.settings,
         guards: config.guards,
+        may_lead: floor::may_lead(config.group, config.levels.active),
         ..Config::new(config.replica, config.seed)
     }
 }

@@ -55,7 +55,6 @@ pub(super) async fn answer_for(
     let shard = ShardId(shard);
     let answer = match step {
         BackupStep::Describe(intent) => {
-            execute(host, context, KeyRequest::AwaitHistory).await?;
             describe(host, origin, intent.restores).await?.encode_to_vec()
         }
         BackupStep::GetControls(_) => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringfort_backup::{find_loss, now_ms};
 use ringfort_listener::clock;
 use ringfort_node::Member;
-use ringfort_request::{Code, Refusal};
+use ringfort_request::Refusal;
 use ringfort_status::backups::{
     BackupsView, Change, LOOK_EVERY, Proof, ScheduledBackup, Scheduler, Situation, Step,
 };
@@ -74,9 +74,6 @@ impl Runner {
     }
 
     async fn look(&mut self) -> Result<(), Refusal> {
-        if let Some(why) = self.host.shared.backup_obstacle() {
-            return Err(Refusal::new(Code::Conflict, why));
-        }
         if let Some(loss) = self.check.as_mut().and_then(Thread::result) {
             self.scheduler.handle_checked(loss.into());
             self.check = None;

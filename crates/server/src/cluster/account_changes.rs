@@ -17,7 +17,7 @@ use ringfort_cluster::control::{AccountsRecord, Command, CommandRequest};
 use ringfort_listener::clock;
 use ringfort_node::{Wait, Waited};
 use ringfort_request::{Code, Refusal};
-use ringfort_types::{Epoch, FeatureLevel, Monotonic, NodeId, Outcome, Version, join_names};
+use ringfort_types::{Epoch, Monotonic, NodeId, Outcome, Version, join_names};
 
 use crate::accounts::{self, RESET_FILE};
 use crate::cluster::catalog_waits::{mismatch, wait};
@@ -43,7 +43,6 @@ pub(crate) async fn change(
         return Err(Refusal::not_applied(Code::Conflict, detail));
     }
     let deadline = cluster_changes::before(deadline);
-    wait(host, Wait::AccountsLevel, deadline).await?;
     let enables = match change {
         Change::Mirror(source) => source.is_enabled && !copy.authenticator.accounts().is_enabled,
         _ => matches!(change, Change::Enable(_)),
@@ -154,10 +153,7 @@ async fn store(
         if next == present {
             return Ok((false, replaces));
         }
-        // A node of an earlier level would drop the stamps, which a mirror would take for a rollback.
-        if host.shared.map().settings().feature_level >= FeatureLevel::FINGERPRINTS {
-            next.stamp(change, ringfort_backup::now_ms());
-        }
+        next.stamp(change, ringfort_backup::now_ms());
         let record = AccountsRecord { is_enabled: next.is_enabled, content: next.to_bytes() };
         let request = CommandRequest::from(Command::Accounts { replaces, record });
         match cluster_changes::execute(host, request, deadline).await {

@@ -92,6 +92,8 @@ pub(crate) enum RefusalCode {
     OutdatedCopy,
     /// The protocol is newer than this node's.
     NewerProtocol,
+    /// The node runs a version with which this one does not work.
+    OlderVersion,
     /// The certificate does not name the node that the hello names.
     WrongCertificate,
     /// The node takes TLS only.
@@ -116,6 +118,7 @@ impl RefusalCode {
             Self::DuplicateNode => "duplicate_node",
             Self::OutdatedCopy => "outdated_copy",
             Self::NewerProtocol => "newer_protocol",
+            Self::OlderVersion => "older_version",
             Self::WrongCertificate => "wrong_certificate",
             Self::TlsRequired => "tls_required",
             Self::NoTunnel => "no_tunnel",
@@ -151,8 +154,8 @@ pub(crate) struct Hello {
     pub(crate) version: String,
     /// The latest recovery that the sender has taken part in.
     pub(crate) recovery: RecoveryId,
-    /// The history of the sender's data directory, unless its version keeps none.
-    pub(crate) lineage: Option<Lineage>,
+    /// The history of the sender's data directory.
+    pub(crate) lineage: Lineage,
     /// The id of the node that is meant, if the sender names it.
     pub(crate) to_id: Option<NodeId>,
     /// The sender was refused as a copy, and ends.
@@ -174,7 +177,7 @@ impl Hello {
             to: u32::from(self.to.0),
             version: self.version.clone(),
             recovery: (self.recovery.number > 0).then(|| self.recovery.into()),
-            lineage: self.lineage.as_ref().map(Into::into),
+            lineage: Some((&self.lineage).into()),
             to_node_id: self.to_id.as_ref().map(NodeId::to_string).unwrap_or_default(),
             is_refused: self.is_refused,
             target: if let Channel::Relay(target) = self.channel { target.0.into() } else { 0 },
@@ -199,6 +202,10 @@ impl Hello {
                 )));
             }
         }
+        let version = clean(&hello.version);
+        if let Some(reason) = super::floor::refusal(&clean(&hello.node_id), &version) {
+            return Err(RefusalCode::OlderVersion.because(reason));
+        }
         let field = |error: DecodeError| malformed(format!("the hello's {error}"));
         let cluster = &hello.cluster_id;
         let cluster = (!cluster.is_empty()).then(|| id_of_wire("cluster_id", cluster));
@@ -214,9 +221,9 @@ impl Hello {
             channel: Channel::from_wire(hello.channel(), target)
                 .ok_or_else(|| malformed(format!("there is no channel {}", hello.channel)))?,
             to: number_of_wire("to", hello.to).map_err(field)?,
-            version: clean(&hello.version),
+            version,
             recovery: hello.recovery.unwrap_or_default().into(),
-            lineage: hello.lineage.as_ref().map(Into::into),
+            lineage: hello.lineage.as_ref().map(Into::into).unwrap_or_default(),
             to_id: NodeId::parse(&hello.to_node_id).ok(),
             is_refused: hello.is_refused,
             is_padded: !hello.padding.is_empty(),

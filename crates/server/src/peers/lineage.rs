@@ -53,8 +53,7 @@ impl SharedLedger {
     /// # Errors
     /// It runs on an outdated copy of its data directory.
     pub(super) fn admit(&self, hello: &Hello) -> Result<(), Refused> {
-        let Some(lineage) = &hello.lineage else { return Ok(()) };
-        if self.with(|ledger| ledger.admits(hello.incarnation, hello.boot_id, lineage)) {
+        if self.with(|ledger| ledger.admits(hello.incarnation, hello.boot_id, &hello.lineage)) {
             return Ok(());
         }
         Err(RefusalCode::OutdatedCopy.because(format_args!(
@@ -65,9 +64,7 @@ impl SharedLedger {
 
     /// Handles the mark in a frame. Returns whether its sender is still admitted.
     pub(super) fn handle_mark(&self, from: &Hello, count: u64) -> bool {
-        from.lineage.as_ref().is_none_or(|lineage| {
-            self.with(|ledger| ledger.handle_mark(from.incarnation, from.boot_id, lineage, count))
-        })
+        self.with(|ledger| ledger.handle_mark(from.incarnation, from.boot_id, &from.lineage, count))
     }
 }
 

@@ -46,6 +46,7 @@ mod dial;
 mod directory;
 mod duplicate_status;
 mod duplicates;
+mod floor;
 mod hello;
 mod lineage;
 mod link;

@@ -213,7 +213,7 @@ impl Shared {
             to,
             version: own.version.clone(),
             recovery: own.recovery,
-            lineage: Some(self.options.ledger.with(|ledger| ledger.lineage().clone())),
+            lineage: self.options.ledger.with(|ledger| ledger.lineage().clone()),
             to_id: meant.map(|peer| peer.node_id.clone()),
             is_refused: false,
             is_padded: false,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ringfort_cluster::control::{ControlPlane, CreatedGroups};
+use ringfort_cluster::control::ControlPlane;
 use ringfort_listener::{clock, random};
 use ringfort_node::host::{FileLog, Guards, LogOptions, reopen};
 use ringfort_node::{
@@ -60,6 +60,16 @@ pub(crate) fn reopen_node(
     if identity.is_plan_pending {
         keep_old_data(&options.node.data_dir, identity).map_err(StartError::Recovery)?;
     }
+    let data_dir = &options.node.data_dir;
+    let cached = recovered_catalog(data_dir, identity, cached_catalog::read(disk)?);
+    let mut control = ControlPlane::new(*number, record.clone(), cached).map_err(|error| {
+        StartError::Setting { setting: "identity.json", reason: error.to_string() }
+    })?;
+    if options.cluster.hold_upgrade {
+        let refused = |reason| StartError::Setting { setting: "cluster.hold_upgrade", reason };
+        control.hold_upgrade().map_err(refused)?;
+        upgrade::log_hold(&control);
+    }
     let shards = record.settings.shards;
     let seed = random::u64().map_err(system("random bytes"))?;
     let mut engines = Engines::open(options, disk, seed)?;
@@ -71,11 +81,6 @@ pub(crate) fn reopen_node(
         ..log_options(options, shards)
     };
     let (log, reopened) = reopen(disk, log_options, clock::now())?;
-    let data_dir = &options.node.data_dir;
-    let cached = recovered_catalog(data_dir, identity, cached_catalog::read(disk)?);
-    let mut control = ControlPlane::new(*number, record.clone(), cached).map_err(|error| {
-        StartError::Setting { setting: "identity.json", reason: error.to_string() }
-    })?;
     let is_guarded = data_dir.join(AUTH_MARKER).try_exists();
     control.presume_authentication(is_guarded.map_err(system("the data directory"))?);
     let initial_groups =
@@ -107,10 +112,6 @@ pub(crate) fn reopen_node(
     }
     let addresses = membership.formation.me.addresses();
     control.handle_own_addresses(clock::now(), *boot, addresses);
-    if options.cluster.hold_upgrade {
-        control.hold_upgrade(identity.created_groups == CreatedGroups::None);
-        upgrade::log_hold(&control);
-    }
     let configured = configured(control.map(), *number, options)?;
     let info = NodeInfo {
         diagnostics: options.diagnostics.clone(),

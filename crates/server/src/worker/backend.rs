@@ -15,7 +15,7 @@ use ringfort_auth::{Authenticator, Caller, Change, Receipt, Token};
 use ringfort_listener::clock;
 use ringfort_node::{KeyRequest, Layout};
 use ringfort_request::{
-    BackupCall, Batch, BatchResults, ChangeOptions, ChangeOutcome, ClusterChange, Context,
+    BackupCall, Batch, BatchResults, ChangeOptions, ChangeOutcome, ClusterChange, Code, Context,
     DeleteRange, Follow, Get, GetResult, Limits, List, Operation, OperationResult, Page,
     QuotaChange, RangeDeleted, ReadyCheck, Refusal, RequestResult, Response, Scan, SettingsUpdate,
     ShardRequest, Stages, StreamAnswer, StreamRead, Watch, Write,
@@ -25,7 +25,7 @@ use ringfort_status::diagnostics::{LocksView, QueuesView};
 use ringfort_status::{ClusterReport, Resources, Room};
 use ringfort_types::{ClusterId, Key, Monotonic, NodeNumber, Outcome, SessionId, ShardId};
 
-use crate::cluster::{account_changes, catalog_waits, cluster_changes, inquiries, view};
+use crate::cluster::{account_changes, cluster_changes, inquiries, view};
 use crate::metrics::{self, UnreadyMetrics};
 use crate::redis::http::HttpBlocks;
 use crate::worker::host::Host;
@@ -101,14 +101,12 @@ impl NodeBackend {
         result
     }
 
-    pub(crate) async fn open_watch(
-        &self,
-        context: &Context,
-        watch: &Watch,
-    ) -> Result<NodeWatch, Refusal> {
+    pub(crate) fn open_watch(&self, watch: &Watch) -> Result<NodeWatch, Refusal> {
         let host = self.host()?;
-        self.execute_many(host, context, KeyRequest::AwaitHistory).await?;
-        NodeWatch::open(host, watch)
+        match host.shared.map().below_floor() {
+            Some(reason) => Err(Refusal::new(Code::Unavailable, reason)),
+            None => NodeWatch::open(host, watch),
+        }
     }
 
     /// Executes a request that may span shards.
@@ -174,7 +172,13 @@ impl Keys for NodeBackend {
 
     async fn open_session(&self, context: &Context) -> Result<SessionId, Refusal> {
         let host = self.host_for_write()?;
-        catalog_waits::open_session(host, context).await
+        let random = ringfort_listener::random::u64().map_err(|error| {
+            Refusal::not_applied(Code::Internal, format!("no random number for a session: {error}"))
+        })?;
+        let (cluster, user) = (host.shared.info.cluster_id, &context.principal);
+        let random = host.shared.mirror.unlike_other_cluster(random, cluster, user);
+        // Nothing is stored until the session's first write.
+        Ok(SessionId::issue(random, cluster, user))
     }
 
     async fn list(&self, context: &Context, list: List) -> Result<Page, Refusal> {
@@ -198,8 +202,8 @@ impl Keys for NodeBackend {
             .map_err(|refusal| explained_listing(host, refusal))
     }
 
-    async fn watch(&self, context: &Context, watch: &Watch) -> Result<Box<dyn Watching>, Refusal> {
-        Ok(Box::new(self.open_watch(context, watch).await?))
+    async fn watch(&self, _: &Context, watch: &Watch) -> Result<Box<dyn Watching>, Refusal> {
+        Ok(Box::new(self.open_watch(watch)?))
     }
 
     async fn read_stream(

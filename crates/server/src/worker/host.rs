@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::task::Waker;
-use std::time::Duration;
 
 use ringfort_api::Budget;
 use ringfort_api::diagnostics::Diagnostics;
@@ -24,9 +23,7 @@ use ringfort_node::{
     CatchUp, Driver, Input, KeyRequest, Laggards, Layout, Part, WatchId, WorkerView,
 };
 use ringfort_request::{Code, Context, Limits, Refusal, RequestResult, Stages};
-use ringfort_types::{
-    ClusterId, FeatureLevel, Key, Lagging, Monotonic, NodeId, NodeNumber, Outcome, ShardId,
-};
+use ringfort_types::{ClusterId, Key, Lagging, Monotonic, NodeId, NodeNumber, Outcome, ShardId};
 use tokio::sync::{oneshot, watch};
 
 use crate::accounts::AccountsCopy;
@@ -154,7 +151,7 @@ impl Shared {
         warnings.extend(self.info.configured.warnings(&self.map()));
         warnings.extend(self.info.diagnostics.trace_status().and_then(|status| status.warning));
         warnings.extend(self.streams_warning());
-        warnings.extend(self.backup_obstacle().map(String::from));
+        warnings.extend(self.map().below_floor());
         warnings.extend_from_slice(&self.info.warnings);
         warnings.extend_from_slice(&self.formation.borrow().seed_problems);
         warnings
@@ -174,18 +171,6 @@ impl Shared {
         (lacks_disk || lacks_memory && is_in_memory).then(|| {
             ringfort_status::diagnostics::streams_warning(space.stream_bytes, space.data_bytes)
         })
-    }
-
-    /// Why this node makes no backups although it has a target, with the remedy.
-    pub(crate) fn backup_obstacle(&self) -> Option<&'static str> {
-        // The feature level of a new or upgraded cluster rises within this time.
-        const LEVEL_TIME: Duration = Duration::from_secs(5);
-        let waits = self.info.has_backup_target
-            && self.map().settings().feature_level < FeatureLevel::OPERATIONS
-            && clock::now().since(self.started) >= LEVEL_TIME;
-        waits.then_some(
-            "backup.target has no effect until the upgrade is finished: upgrade all nodes, and run `ringfort cluster upgrade finish`",
-        )
     }
 
     /// The nodes that lag behind the leaders here.

@@ -308,6 +308,7 @@ impl Turns {
                 crate::cluster::introductions::send(host, node, &records);
             }
             Output::CommandEnded(id, result) => host.changes.commands.finish(&id, result),
+            Output::Stop(reason) => crate::fatal::refused(&reason),
             Output::Message(message) | Output::CatalogError(message) => {
                 tracing::warn!(worker = host.number, "{message}");
             }

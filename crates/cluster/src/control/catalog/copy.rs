@@ -5,9 +5,7 @@ use std::sync::Arc;
 
 use ringfort_placement::MemberState;
 use ringfort_request::quota::Quotas;
-use ringfort_types::{
-    ClusterId, Epoch, FeatureLevel, GroupId, NodeId, NodeNumber, ShardId, Version,
-};
+use ringfort_types::{ClusterId, Epoch, GroupId, NodeId, NodeNumber, ShardId, Version};
 
 use super::super::cluster_map::{ClusterMap, MapError, MapMember};
 use super::super::formation_record::FormationRecord;
@@ -164,8 +162,7 @@ impl CatalogCopy {
             _ => Arc::default(),
         };
         let recovery = self.recoveries().last().map_or(0, |record| record.id.number.into());
-        let has_level = self.settings().is_ok_and(|it| it.feature_level >= FeatureLevel::QUOTAS);
-        if has_level && quotas.version.recovery < recovery {
+        if quotas.version.recovery < recovery {
             let recovered = Arc::make_mut(&mut quotas);
             recovered.version.recovery = recovery;
             recovered.pause();

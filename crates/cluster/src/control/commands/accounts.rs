@@ -1,6 +1,6 @@
 //! Decides about a new record of the users and roles.
 
-use ringfort_types::{FeatureLevel, Version, join_names};
+use ringfort_types::{Version, join_names};
 
 use super::super::catalog::{AccountsRecord, RecordKey, RecordValue};
 use super::super::effect::RecordUpdate;
@@ -10,10 +10,6 @@ use super::decide::{Decision, Situation, conflict};
 impl Situation<'_> {
     /// Replaces the record of the accounts if it has this version. A late repetition therefore never undoes a newer change.
     pub(super) fn accounts(&self, version: Version, new: &AccountsRecord) -> Decision {
-        if self.map.settings().feature_level < FeatureLevel::ACCOUNTS {
-            let reason = "not every node is known to support authentication";
-            return conflict(reason).into();
-        }
         let present = self.catalog.accounts();
         if present.is_some_and(|(_, record)| record == new) {
             return Decision::Answer(Ok(CommandDone::default()));

@@ -1,7 +1,7 @@
 //! Replaces the record of the backups.
 
 use bytes::Bytes;
-use ringfort_types::{FeatureLevel, Version};
+use ringfort_types::Version;
 
 use super::super::catalog::{RecordKey, RecordValue};
 use super::super::effect::RecordUpdate;
@@ -16,11 +16,6 @@ impl Situation<'_> {
         new: &Bytes,
     ) -> Result<Decision, CommandRefusal> {
         let conflict = |reason| Err(CommandRefusal::new(CommandRefusalKind::Conflict, reason));
-        if self.map.settings().feature_level < FeatureLevel::OPERATIONS {
-            return conflict(
-                "backups need the upgrade to be finished: see `ringfort cluster status`",
-            );
-        }
         let present = self.catalog.backups();
         if present.is_some_and(|(_, content)| content == new) {
             return Ok(Decision::Answer(Ok(CommandDone::default())));

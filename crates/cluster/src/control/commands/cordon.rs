@@ -1,6 +1,6 @@
 //! Sets or clears the cordon of a node. The node's workers then hand over their leaderships by themselves.
 
-use ringfort_types::{FeatureLevel, NodeId};
+use ringfort_types::NodeId;
 
 use super::super::catalog::{NodeRecord, RecordKey, RecordValue};
 use super::super::effect::RecordUpdate;
@@ -15,9 +15,6 @@ impl Situation<'_> {
         is_cordoned: bool,
     ) -> Result<Decision, CommandRefusal> {
         let number = self.member(id)?.number;
-        if let Some(decision) = self.await_level(FeatureLevel::CORDON) {
-            return Ok(decision);
-        }
         let Some((version, old)) = self.catalog.node(number) else {
             return Ok(Decision::Wait(unavailable("the catalog has no record of the node yet")));
         };

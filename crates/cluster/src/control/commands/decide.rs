@@ -102,16 +102,14 @@ pub(super) fn nothing_to_do(detail: impl Into<String>) -> Decision {
 /// A dry run only changes the words of the answer.
 pub(super) fn decide(situation: &Situation<'_>, request: &CommandRequest) -> Decision {
     let (command, is_dry_run) = (&request.command, request.dry_run);
+    if let Some(reason) = situation.map.below_floor() {
+        return Decision::Wait(unavailable(reason));
+    }
     let given_up = match command {
         Command::Remove(id) => Some(id),
         Command::Join { replaces, .. } => replaces.as_ref(),
         _ => None,
     };
-    if *command != Command::FinishUpgrade
-        && let Some(decision) = situation.check_level(given_up)
-    {
-        return decision;
-    }
     let decided = match command {
         Command::Join { node, replaces, level } => situation.join(node, replaces.as_ref(), *level),
         Command::Drain(id) => situation.drain(id),
@@ -126,7 +124,7 @@ pub(super) fn decide(situation: &Situation<'_>, request: &CommandRequest) -> Dec
         Command::Quotas(quotas) => Ok(situation.quotas(quotas)),
     };
     match decided {
-        Ok(Decision::Write { mut updates, mut done }) => {
+        Ok(Decision::Write { updates, mut done }) => {
             if is_dry_run && !matches!(command, Command::Remove(_)) {
                 done.detail = wording::planned(&done.detail);
             }
@@ -136,11 +134,9 @@ pub(super) fn decide(situation: &Situation<'_>, request: &CommandRequest) -> Dec
                 }
                 done.detail = format!("{}; {}", done.detail, wording::ZONE_RISK);
             }
-            let raised = situation.raise_level();
-            if given_up.is_some_and(|id| raised.is_some() || situation.is_last_to_keep_level(id)) {
+            if given_up.is_some_and(|id| situation.is_last_to_keep_level(id)) {
                 done.detail += wording::LEVEL_RISES;
             }
-            updates.extend(raised);
             Decision::Write { updates, done }
         }
         Ok(decision) => decision,
@@ -149,60 +145,6 @@ pub(super) fn decide(situation: &Situation<'_>, request: &CommandRequest) -> Dec
 }
 
 impl Situation<'_> {
-    /// Older versions understand none of the records that follow. A node that is given up does not count: it may have
-    /// been lost before the others were upgraded. Nor do other dead nodes then, unless they are known to be old: each would block
-    /// the other.
-    fn check_level(&self, given_up: Option<&NodeId>) -> Option<Decision> {
-        if self.map.settings().feature_level >= FeatureLevel::MEMBERSHIP {
-            return None;
-        }
-        if let Some(refusal) = self.check_hold(FeatureLevel::MEMBERSHIP) {
-            return Some(refusal.into());
-        }
-        let others = || self.map.members().filter(|member| Some(&member.info.name.id) != given_up);
-        let old = others().find_map(|member| {
-            let life = (self.nodes)(member.number);
-            let is_old = life.level.is_some_and(|level| level < FeatureLevel::MEMBERSHIP);
-            is_old.then(|| (member.info.name.id.clone(), life.version))
-        });
-        let Some((id, version)) = old else {
-            let unheard = others().filter(|member| {
-                let life = (self.nodes)(member.number);
-                let is_lost_too = given_up.is_some() && life.liveness == Liveness::Silent;
-                !is_lost_too && (life.level.is_none() || life.liveness != Liveness::Alive)
-            });
-            let unheard: Vec<_> = unheard.map(|member| member.info.name.id.as_str()).collect();
-            let reason = match unheard[..] {
-                [] if given_up.is_some() => return None,
-                [] => "the cluster is just adopting what its new version can do; try again".into(),
-                _ => format!(
-                    "nodes join and leave once all nodes run this version or a later one, and the version of {} is not known: start it",
-                    join_names(&unheard, "and")
-                ),
-            };
-            return Some(Decision::Wait(unavailable(reason)));
-        };
-        let reason = format!(
-            "node {id} runs version {version}, which cannot work in a cluster that changes: upgrade it first"
-        );
-        Some(conflict(reason).into())
-    }
-
-    /// The settings with the feature level that the records of a command need, if the cluster does not have it yet.
-    fn raise_level(&self) -> Option<RecordUpdate> {
-        let (version, RecordValue::Settings(settings)) = self.catalog.get(RecordKey::Settings)?
-        else {
-            return None;
-        };
-        let mut settings = *settings;
-        if settings.feature_level >= FeatureLevel::MEMBERSHIP {
-            return None;
-        }
-        settings.feature_level = FeatureLevel::MEMBERSHIP;
-        let value = RecordValue::Settings(settings);
-        Some(RecordUpdate { key: RecordKey::Settings, version, value })
-    }
-
     pub(super) fn member(&self, id: &NodeId) -> Result<&MapMember, CommandRefusal> {
         self.map.member_by_id(id).ok_or_else(|| {
             let all: Vec<_> =
@@ -459,34 +401,6 @@ impl Situation<'_> {
         Ok(report.under_replicated)
     }
 
-    /// Why the time until a repair cannot be set to this value.
-    pub(super) fn check_repair(&self, after_ms: u64) -> Option<Decision> {
-        if (1..REPAIR_AFTER_MS_MIN).contains(&after_ms) {
-            let reason = format!(
-                "the time until a repair is 0 (never) or at least {REPAIR_AFTER_MS_MIN} ms; got {after_ms}"
-            );
-            return Some(invalid(reason).into());
-        }
-        if self.map.settings().feature_level >= FeatureLevel::GOSSIP {
-            return None;
-        }
-        if let Some(refusal) = self.check_hold(FeatureLevel::GOSSIP) {
-            return Some(refusal.into());
-        }
-        let is_old = |member: &&MapMember| {
-            (self.nodes)(member.number).level.is_some_and(|level| level < FeatureLevel::GOSSIP)
-        };
-        Some(match self.map.members().find(is_old).map(|member| &member.info.name.id) {
-            Some(id) => conflict(format!(
-                "node {id} runs a version without automatic repair: upgrade it first"
-            ))
-            .into(),
-            None => Decision::Wait(conflict(
-                "not every node is known to support automatic repair: start those that are down",
-            )),
-        })
-    }
-
     fn set(&self, change: &SettingsChange) -> Result<Decision, CommandRefusal> {
         let Some((version, RecordValue::Settings(old))) = self.catalog.get(RecordKey::Settings)
         else {
@@ -535,8 +449,10 @@ impl Situation<'_> {
             });
         }
         if let Some(after_ms) = change.repair_after_ms {
-            if let Some(decision) = self.check_repair(after_ms) {
-                return Ok(decision);
+            if (1..REPAIR_AFTER_MS_MIN).contains(&after_ms) {
+                return Err(invalid(format!(
+                    "the time until a repair is 0 (never) or at least {REPAIR_AFTER_MS_MIN} ms; got {after_ms}"
+                )));
             }
             new.balancer.repair_after_ms = Some(after_ms);
             texts.push(match new.balancer.repair_after().map(format_duration) {
@@ -547,9 +463,6 @@ impl Situation<'_> {
             });
         }
         if let Some(events) = change.keyspace_events {
-            if let Some(decision) = self.await_level(FeatureLevel::KEYSPACE_EVENTS) {
-                return Ok(decision);
-            }
             new.keyspace_events = events;
             texts.push("the keyspace events are set".into());
         }

@@ -1,7 +1,7 @@
 //! Replaces the definitions of the quotas.
 
 use ringfort_request::quota::Quotas;
-use ringfort_types::{FeatureLevel, Version};
+use ringfort_types::Version;
 
 use super::super::catalog::{RecordKey, RecordValue};
 use super::super::effect::RecordUpdate;
@@ -11,9 +11,6 @@ use super::decide::{Decision, Situation, conflict, invalid};
 impl Situation<'_> {
     /// Only definitions with the version of `new` are replaced. A late repetition therefore never revives a removed cache.
     pub(super) fn quotas(&self, new: &Quotas) -> Decision {
-        if let Some(decision) = self.await_level(FeatureLevel::QUOTAS) {
-            return decision;
-        }
         if let Err(refusal) = new.check() {
             return invalid(refusal.detail).into();
         }

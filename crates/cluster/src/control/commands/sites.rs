@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringfort_placement::Zone;
-use ringfort_types::{FeatureLevel, Version, format_duration, join_names};
+use ringfort_types::{Version, format_duration, join_names};
 
 use super::super::catalog::{RecordKey, RecordValue};
 use super::super::effect::RecordUpdate;
@@ -15,13 +15,6 @@ use super::{CommandRefusal, SettingsChange};
 const HEARTBEATS_PER_LEASE_MIN: u32 = 3;
 
 impl Situation<'_> {
-    /// Why these settings cannot be changed yet. Earlier versions do not know their record.
-    pub(super) fn check_sites(&self, change: &SettingsChange) -> Option<Decision> {
-        let is_meant = change.leader_zones.is_some()
-            || change.heartbeat_ms.or(change.election_timeout_ms).is_some();
-        is_meant.then(|| self.await_level(FeatureLevel::OPERATIONS))?
-    }
-
     /// Completes a change of settings. `update` and `texts` are what its other parts write and say.
     pub(super) fn set_with_sites(
         &self,
@@ -29,9 +22,6 @@ impl Situation<'_> {
         update: Option<RecordUpdate>,
         mut texts: Vec<String>,
     ) -> Result<Decision, CommandRefusal> {
-        if let Some(decision) = self.check_sites(change) {
-            return Ok(decision);
-        }
         let mut sites = self.map.sites().clone();
         if let Some(zones) = &change.leader_zones {
             self.check_leader_zones(zones)?;

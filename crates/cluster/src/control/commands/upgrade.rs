@@ -1,4 +1,4 @@
-//! Decides about the end of an upgrade, and about commands that have to wait for it.
+//! Decides about the end of an upgrade.
 
 use ringfort_types::{FeatureLevel, NodeId, NodeNumber, join_names};
 
@@ -58,17 +58,6 @@ impl Situation<'_> {
                 .all(|level| level > Some(self.map.settings().feature_level))
     }
 
-    /// Why a setting that needs a level cannot be changed yet. `None`: the cluster has that level.
-    pub(super) fn await_level(&self, needed: FeatureLevel) -> Option<Decision> {
-        if self.map.settings().feature_level >= needed {
-            return None;
-        }
-        let members = self.map.members().map(|member| member.number);
-        let refusal = self.check_hold(needed).or_else(|| self.check_versions(needed, members));
-        let unknown = "not every node is known to support this setting: start those that are down";
-        Some(refusal.map_or_else(|| Decision::Wait(conflict(unknown)), Decision::from))
-    }
-
     /// The refusal if one of these nodes runs a version that lacks the `needed` level.
     pub(super) fn check_versions(
         &self,
@@ -78,17 +67,5 @@ impl Situation<'_> {
         let earlier = nodes.find(|node| (self.nodes)(*node).runs_version_below(needed))?;
         let (id, version) = (self.map.name_of(earlier)?, (self.nodes)(earlier).version);
         Some(conflict(format!("node {id} runs version {version}: upgrade it first")))
-    }
-
-    /// The refusal if a node holds the upgrade below a level that the cluster does not have yet.
-    pub(super) fn check_hold(&self, needed: FeatureLevel) -> Option<CommandRefusal> {
-        let holder = self.map.members().find(|member| {
-            let life = (self.nodes)(member.number);
-            life.withheld.is_some() && life.level < Some(needed)
-        })?;
-        Some(conflict(format!(
-            "this needs feature level {needed}, and node {} holds the upgrade: run `ringfort cluster upgrade finish`, or restart the node without cluster.hold_upgrade",
-            holder.info.name.id
-        )))
     }
 }

@@ -59,8 +59,7 @@ impl ControlPlane {
         members.filter(|node| *node != self.me).filter(lags).collect()
     }
 
-    /// Notes that a frame of another node has arrived. Without a failure detector only its status counts: a node that has restarted with an
-    /// earlier version must not be taken for alive with the feature level that it had before.
+    /// Notes that a frame of another node has arrived. Without a failure detector, only its status counts.
     pub fn handle_heard(&mut self, now: Monotonic, from: NodeNumber) {
         if self.peers.has_detector {
             self.peers.signs.handle_heard(now, from);

@@ -2,16 +2,38 @@
 
 use ringfort_types::{FeatureLevel, Monotonic};
 
-use super::super::upgrade::{PREVIOUS_RELEASE, UpgradeState};
+use super::super::catalog::FORMATION_EPOCH;
+use super::super::floor;
+use super::super::upgrade::UpgradeState;
 use super::ControlPlane;
 
 impl ControlPlane {
-    /// Keeps the feature level from rising until the upgrade is finished by a command. `is_new`: this is the first start with the
-    /// data directory, so no release before the previous one has to return to it.
-    pub fn hold_upgrade(&mut self, is_new: bool) {
-        let active = self.map.settings().feature_level;
-        let level = if is_new { active.max(PREVIOUS_RELEASE) } else { active };
+    /// Keeps the feature level from rising until the upgrade is finished by a command.
+    ///
+    /// # Errors
+    /// The stored level is too low to be held.
+    pub fn hold_upgrade(&mut self) -> Result<(), String> {
+        // Without a saved copy of the catalog, the map has only the level at which the cluster was formed.
+        let is_saved = self.catalog.epoch() > FORMATION_EPOCH;
+        if is_saved && let Some(refusal) = floor::own_hold_refusal(&self.map) {
+            return Err(refusal);
+        }
+        let level = floor::held_level(&self.map);
         self.peers.held_level = Some(level).filter(|level| *level < FeatureLevel::NEWEST);
+        Ok(())
+    }
+
+    /// Why this node has to stop: a hold keeps the cluster at a level that this version does not serve.
+    pub(super) fn hold_refusal(&self, now: Monotonic) -> Option<String> {
+        if self.peers.held_level.is_some()
+            && self.reconciler.leads()
+            && let Some(refusal) = floor::own_hold_refusal(&self.map)
+        {
+            return Some(refusal);
+        }
+        let life = |number| self.peers.life(now, self.me, false, number);
+        let epoch = |number| Some(self.peers.status(number)?.epoch);
+        floor::member_hold_refusal(&self.map, &life, &epoch)
     }
 
     /// The highest feature level that this node permits, and the one that it supports if that is higher.

@@ -32,7 +32,7 @@ use std::time::Duration;
 
 use ringfort_placement::{DesiredNodes, Fit, Members, ReplicationFactor, ShardPlacement};
 use ringfort_raft::Change;
-use ringfort_types::{FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId};
+use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId};
 
 use super::catalog::{CatalogCopy, GroupRecord, PendingLearner, RecordKey, RecordValue};
 use super::cluster_map::ClusterMap;
@@ -216,10 +216,10 @@ impl Reconciler {
             return Vec::new();
         }
         let State { catalog, map, life, stuck, .. } = state;
-        for update in state.node_updates {
-            effects.extend(self.proposals.begin(now, vec![update]));
-        }
-        if let Some(update) = next_level(catalog, map, life) {
+        // The raised level is the only record that is written below the floor.
+        let is_served = map.below_floor().is_none();
+        let node_updates = state.node_updates.into_iter().filter(|_| is_served);
+        for update in node_updates.chain(next_level(catalog, map, life)) {
             effects.extend(self.proposals.begin(now, vec![update]));
         }
         let situation = Situation { catalog, map, nodes: life, stuck };
@@ -233,6 +233,9 @@ impl Reconciler {
             effects.push_back(proposal);
             Some(id)
         });
+        if !is_served {
+            return answered;
+        }
         self.place(now, catalog, map, effects);
         let is_silent = |number| life(number).liveness == Liveness::Silent;
         let is_out = |number| is_silent(number) || stuck.contains(&number);
@@ -256,9 +259,8 @@ impl Reconciler {
         map: &ClusterMap,
         effects: &mut VecDeque<ControlEffect>,
     ) {
-        let is_allowed = map.settings().feature_level >= FeatureLevel::MEMBERSHIP;
         // A command that is being written changes what is desired.
-        if !is_allowed || self.commands.is_proposing() {
+        if self.commands.is_proposing() {
             return;
         }
         let desired = map.groups().map(|(_, placement)| placement.desired().clone()).collect();

@@ -13,9 +13,10 @@ use super::super::catalog::{
 use super::super::cluster_map::ClusterMap;
 use super::super::commands::{Liveness, NodeLife};
 use super::super::effect::RecordUpdate;
+use super::super::floor;
 use super::records::group_update;
 
-/// Raises the feature level when all nodes are known to support the next one.
+/// Raises the feature level when all nodes are known to support the next one, or when a majority has to lift the cluster to the floor.
 pub(super) fn next_level(
     catalog: &CatalogCopy,
     map: &ClusterMap,
@@ -29,7 +30,8 @@ pub(super) fn next_level(
         let life = life(member.number);
         life.level.filter(|_| life.liveness == Liveness::Alive)
     });
-    let common = levels.try_fold(FeatureLevel::NEWEST, |common, level| Some(common.min(level?)))?;
+    let common = levels.try_fold(FeatureLevel::NEWEST, |common, level| Some(common.min(level?)));
+    let common = common.or_else(|| floor::level_of_majority(map, life))?;
     if common <= settings.feature_level {
         return None;
     }

@@ -84,6 +84,11 @@ impl Worker {
         self.placement.epochs.pop_first()
     }
 
+    /// The cluster's feature level, as far as this worker knows.
+    pub(crate) fn active_level(&self) -> FeatureLevel {
+        self.replicas.settings.levels.active
+    }
+
     /// Handles a newer map of the cluster.
     pub fn handle_map(&mut self, map: &Arc<ClusterMap>) {
         crate::worker::quotas::define(self, map.quotas());

@@ -26,14 +26,14 @@ fn set_zone() -> Command {
 }
 
 impl Members {
-    fn command(&mut self, command: Command, dry_run: bool) -> CommandResult {
+    pub(super) fn command(&mut self, command: Command, dry_run: bool) -> CommandResult {
         let deadline = self.now + Duration::from_secs(10);
         self.nodes[0].1.submit(self.now, CommandRequest { dry_run, ..command.into() }, deadline);
         self.until("the command is answered", |all| !all.answers.is_empty());
         self.answers.remove(0)
     }
 
-    fn have_level(&self, level: FeatureLevel) -> bool {
+    pub(super) fn have_level(&self, level: FeatureLevel) -> bool {
         self.nodes.iter().all(|(_, member)| member.map().settings().feature_level == level)
     }
 
@@ -42,39 +42,26 @@ impl Members {
         shards.any(|shard| shard.closed.is_some())
     }
 
-    fn pass_seconds(&mut self, seconds: u32) {
+    pub(super) fn pass_seconds(&mut self, seconds: u32) {
         (0..seconds * 50).for_each(|_| self.pass());
     }
 }
 
 /// A cluster in which n1 holds the upgrade. The replicas of n2 apply only what the previous release can.
-fn held(nodes: u16, is_new: bool) -> Members {
-    let mut members = Members::with(nodes, Settings::default(), |options, control| {
-        options.levels.active = FeatureLevel::FIRST;
-        match options.node.0 {
-            1 => control.hold_upgrade(is_new),
+fn held(nodes: u16) -> Members {
+    let mut members =
+        Members::with(nodes, Settings::default(), |options, control| match options.node.0 {
+            1 => control.hold_upgrade().unwrap(),
             2 => options.levels.known = PREVIOUS,
             _ => {}
-        }
-    });
-    members.pass_seconds(15);
-    members
-}
-
-/// A cluster of version 0.3.0 whose upgrade is held.
-fn held_at_level_6(nodes: u16) -> Members {
-    let level = FeatureLevel(6);
-    let mut members = Members::formed_at(level, nodes, Settings::default(), |options, control| {
-        options.levels.active = level;
-        control.hold_upgrade(false);
-    });
+        });
     members.pass_seconds(15);
     members
 }
 
 #[test]
 fn the_previous_release_reads_all_that_is_written_until_the_upgrade_is_finished() {
-    let mut members = held(3, true);
+    let mut members = held(3);
     let state = UpgradeState { level: PREVIOUS, held_by: vec![id(1)], waits_for: Vec::new() };
     assert!(members.nodes.iter().all(|(_, member)| member.upgrade(members.now) == state));
     let moves_max = SettingsChange { moves_max: Some(7), ..SettingsChange::default() };
@@ -101,21 +88,10 @@ fn the_previous_release_reads_all_that_is_written_until_the_upgrade_is_finished(
 }
 
 #[test]
-fn keyspace_events_need_their_level() {
-    let mut members = held_at_level_6(2);
-    let events = SettingsChange { keyspace_events: Some(0xff), ..SettingsChange::default() };
-    let reason = members.command(Command::Set(events), false).unwrap_err().reason;
-    assert!(reason.contains("cluster upgrade finish"), "{reason}");
-}
-
-#[test]
-fn quotas_need_their_level_and_a_late_repetition_revives_no_removed_quota() {
-    let mut members = held_at_level_6(2);
+fn a_late_repetition_revives_no_removed_quota() {
+    let mut members = held(2);
     let quota = Quota { name: "a".into(), prefix: "a/".into(), ..Quota::default() };
     let set = Command::Quotas(Quotas::default().changed(&QuotaChange::Set(quota)).unwrap());
-    let reason = members.command(set.clone(), false).unwrap_err().reason;
-    assert!(reason.contains("needs feature level 7"), "{reason}");
-    members.command(Command::FinishUpgrade, false).unwrap();
     for _ in 0..2 {
         members.command(set.clone(), false).unwrap();
     }
@@ -128,11 +104,8 @@ fn quotas_need_their_level_and_a_late_repetition_revives_no_removed_quota() {
 }
 
 #[test]
-fn a_cordon_needs_its_level_and_outlasts_other_changes_of_its_node() {
-    let mut members = held_at_level_6(3);
+fn a_cordon_outlasts_other_changes_of_its_node() {
     let cordon = |is_cordoned| Command::Cordon { node: id(2), is_cordoned };
-    let reason = members.command(cordon(true), false).unwrap_err().reason;
-    assert!(reason.contains("needs feature level 7"), "{reason}");
     let mut members = Members::new(3, Settings::default());
     members.until("the level has risen", |all| all.have_level(FeatureLevel::NEWEST));
     for (command, dry_run, expected) in [
@@ -151,21 +124,8 @@ fn a_cordon_needs_its_level_and_outlasts_other_changes_of_its_node() {
 }
 
 #[test]
-fn a_hold_at_the_first_level_refuses_changes_until_the_upgrade_is_finished() {
-    let mut members = held(3, false);
-    assert!(members.have_level(FeatureLevel::FIRST));
-    let reason = members.command(Command::Drain(id(0)), false).unwrap_err().reason;
-    assert!(
-        reason.contains("node n1 holds the upgrade: run `ringfort cluster upgrade finish`"),
-        "{reason}"
-    );
-    members.command(Command::FinishUpgrade, false).unwrap();
-    members.until("all nodes have the level", |all| all.have_level(FeatureLevel::NEWEST));
-}
-
-#[test]
 fn an_upgrade_is_not_finished_while_a_node_is_down() {
-    let mut members = held(4, true);
+    let mut members = held(4);
     members.stopped = Some(BEHIND);
     members.pass_seconds(15);
     assert_eq!(members.nodes[0].1.upgrade(members.now).waits_for, [id(3)]);
@@ -178,9 +138,8 @@ fn an_upgrade_is_not_finished_while_a_node_is_down() {
 fn the_removal_of_the_last_holder_says_that_the_way_back_closes() {
     for (holders, closes) in [(&[3][..], true), (&[1, 3], false)] {
         let mut members = Members::with(4, Settings::default(), |options, control| {
-            options.levels.active = FeatureLevel::FIRST;
             if holders.contains(&options.node.0) {
-                control.hold_upgrade(true);
+                control.hold_upgrade().unwrap();
             }
         });
         members.pass_seconds(15);
@@ -192,10 +151,10 @@ fn the_removal_of_the_last_holder_says_that_the_way_back_closes() {
 }
 
 /// The refusal that a node gives at once while n1 holds the upgrade, and n2 runs an earlier version.
-fn refusal_beside((version, level): (&str, FeatureLevel), command: Command) -> Option<String> {
+fn refusal_beside_previous_release(command: Command) -> Option<String> {
     let now = Monotonic(1);
     let mut control = ControlPlane::new(NodeNumber(0), formation(3), None).unwrap();
-    for (node, version, withheld) in [(1, "0.3.0", Some(FeatureLevel::NEWEST)), (2, version, None)]
+    for (node, version, withheld) in [(1, "0.5.0", Some(FeatureLevel::NEWEST)), (2, "0.4.0", None)]
     {
         let gossip = Gossip {
             epoch: Epoch(1),
@@ -203,7 +162,7 @@ fn refusal_beside((version, level): (&str, FeatureLevel), command: Command) -> O
             addresses: None,
             version: version.into(),
             warnings: Vec::new(),
-            level,
+            level: PREVIOUS,
             withheld,
             sync: Duration::ZERO,
             tasks: None,
@@ -223,12 +182,9 @@ fn refusal_beside((version, level): (&str, FeatureLevel), command: Command) -> O
 
 #[test]
 fn a_command_is_refused_at_once_only_while_a_release_that_lacks_it_may_lead_the_catalog() {
-    let (first, second) = (("0.1.0", FeatureLevel(4)), ("0.2.0", PREVIOUS));
-    let refused = |version| Some(format!("node n2 runs version {version}: upgrade it first"));
-    assert_eq!(refusal_beside(first, Command::FinishUpgrade), refused("0.1.0"));
-    assert_eq!(refusal_beside(first, set_zone()), refused("0.1.0"));
-    assert_eq!(refusal_beside(second, Command::FinishUpgrade), refused("0.2.0"));
-    assert_eq!(refusal_beside(second, set_zone()), None);
+    let refusal = refusal_beside_previous_release(Command::FinishUpgrade);
+    assert_eq!(refusal.unwrap(), "node n2 runs version 0.4.0: upgrade it first");
+    assert_eq!(refusal_beside_previous_release(set_zone()), None);
 }
 
 #[test]

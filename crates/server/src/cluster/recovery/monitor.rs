@@ -207,7 +207,7 @@ impl RecoveryMonitor {
         let peer_address = host.shared.map().member(host.shared.info.number)?.info.peer.clone();
         let question = Some(wire::RecoveryQuestion { peer_address });
         let question = RecoveryMessage { question, answer: None }.encode_to_vec();
-        // The links report nodes that cannot be reached. Earlier versions close the connection.
+        // The links report nodes that cannot be reached.
         host.peers.links()?.ask(address, &question).await.ok()
     }
 

@@ -36,7 +36,7 @@ async fn greeted(node: &Node) -> TcpStream {
         to: TWO,
         version: own.version,
         recovery: own.recovery,
-        lineage: None,
+        lineage: ringfort_node::lineage::Lineage::default(),
         to_id: None,
         is_refused: false,
         is_padded: false,

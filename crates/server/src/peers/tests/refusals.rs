@@ -24,7 +24,7 @@ async fn dialled(two: &Node, as_own: Own, to: u16) -> DialError {
         to: NodeNumber(to),
         version: as_own.version,
         recovery: as_own.recovery,
-        lineage: None,
+        lineage: ringfort_node::lineage::Lineage::default(),
         to_id: None,
         is_refused: false,
         is_padded: false,
@@ -42,6 +42,10 @@ fn recovered(number: u16) -> Own {
     Own { recovery: RecoveryId { number: 1, random: 5 }, ..own(number) }
 }
 
+fn older(number: u16) -> Own {
+    Own { version: "0.3.0".into(), ..own(number) }
+}
+
 #[test]
 fn strangers_are_refused_with_the_reason() {
     run(async {
@@ -56,6 +60,7 @@ fn strangers_are_refused_with_the_reason() {
             (Own { node_id: id("n7"), ..own(1) }, 2, "unknown_node", "node 1 is n1, not n7"),
             (Own { incarnation: Incarnation(5), ..own(1) }, 2, "other_incarnation", "wiped"),
             (Own { incarnation: Incarnation(5), ..own(2) }, 2, "unknown_node", "same id"),
+            (older(1), 2, "older_version", "n1 runs version 0.3.0, and version 0.5.0"),
         ];
         for (stranger, to, code, reason) in cases {
             match dialled(&two, stranger, to).await {
@@ -66,7 +71,7 @@ fn strangers_are_refused_with_the_reason() {
                 other => panic!("{code}: {other}"),
             }
         }
-        until(|| two.links.stats().accepted.handshakes_failed == 8).await;
+        until(|| two.links.stats().accepted.handshakes_failed == 9).await;
         until(|| two.links.stats().accepted.connections == 0).await;
     });
 }
@@ -79,6 +84,7 @@ fn a_node_that_is_not_the_one_dialled_gets_no_frame() {
             Own { incarnation: Incarnation(5), ..own(2) },
             Own { cluster: Some(ClusterId(78)), ..own(2) },
             recovered(2),
+            older(2),
             Own { node_id: NodeId::parse("n7").unwrap(), ..own(2) },
         ];
         for impostor in cases {

@@ -9,13 +9,12 @@ use ringfort_api::Watching;
 use ringfort_redis::connection::PATIENCE;
 use ringfort_redis::pubsub::channel_of;
 use ringfort_request::redis::{Event, keys};
-use ringfort_request::{Change, Note, Principal, Refusal, Watch, WatchBatch, WatchFrom};
+use ringfort_request::{Change, Note, Refusal, Watch, WatchBatch, WatchFrom};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::mailbox::Origin;
 use super::{Broker, Kind, barrier, no_leader};
-use crate::redis::leader::context;
 use crate::worker::backend::NodeBackend;
 use crate::worker::host::Host;
 use crate::worker::watches::NodeWatch;
@@ -146,8 +145,7 @@ impl Relay<'_> {
         let watch =
             Watch { selector: barrier::channels(), from: self.from.clone(), keys_only: false };
         let backend = NodeBackend::new(Rc::clone(self.host));
-        let mut watch =
-            backend.open_watch(&context(Principal::default(), PATIENCE), &watch).await?;
+        let mut watch = backend.open_watch(&watch)?;
         match watch.next().await {
             WatchBatch { note: Some(Note::End(why)), .. } => Err(why),
             first => Ok((watch, first)),

@@ -142,7 +142,7 @@ impl ClusterNode {
                 Output::ProbeAddress(node, address) => out.probes.push((node, address)),
                 Output::Introduce(node, records) => out.introductions.push((node, records)),
                 Output::Message(message) => out.messages.push(message),
-                Output::CatalogError(finding) => out.findings.push(finding),
+                Output::CatalogError(finding) | Output::Stop(finding) => out.findings.push(finding),
                 Output::CommandEnded(id, result) => {
                     let number = self.commands.remove(&id);
                     out.commands.extend(number.map(|number| (number, result)));

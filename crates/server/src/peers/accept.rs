@@ -20,6 +20,7 @@ use super::connection::{
 };
 use super::dial::{check_certificate, explain};
 use super::duplicates;
+use super::floor::check_version;
 use super::hello::{Channel, Hello, RefusalCode};
 use super::receive::serve_frames;
 use super::relay::Tunnel;
@@ -207,6 +208,7 @@ fn understand(
     let hello = wire::Hello::decode(message).map_err(malformed)?;
     let hello = Hello::from_wire(&hello).map_err(|refused| ("a stranger".to_owned(), refused))?;
     check_certificate(connection, &hello.node_id)
+        .and_then(|()| check_version(&hello))
         .and_then(|()| shared.call(|host| host.admit(&hello)))
         .map_err(|refused| (hello.node_id.to_string(), refused))?;
     Ok(hello)

@@ -13,6 +13,7 @@ use tokio_rustls::{TlsConnector, TlsStream};
 use super::connection::{
     Connection, HELLO_BYTES_MAX, certificate, prepare, read_message, write_message,
 };
+use super::floor::check_version;
 use super::hello::{Hello, RefusalCode, clean};
 use super::tls::PeerTls;
 
@@ -129,6 +130,7 @@ impl Dial<'_> {
         };
         let hello = Hello::from_wire(&hello).map_err(DialError::Unexpected)?;
         check_certificate(connection, &hello.node_id).map_err(DialError::Unexpected)?;
+        check_version(&hello).map_err(DialError::Unexpected)?;
         Ok(hello)
     }
 }

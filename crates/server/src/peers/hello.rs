@@ -202,10 +202,6 @@ impl Hello {
                 )));
             }
         }
-        let version = clean(&hello.version);
-        if let Some(reason) = super::floor::refusal(&clean(&hello.node_id), &version) {
-            return Err(RefusalCode::OlderVersion.because(reason));
-        }
         let field = |error: DecodeError| malformed(format!("the hello's {error}"));
         let cluster = &hello.cluster_id;
         let cluster = (!cluster.is_empty()).then(|| id_of_wire("cluster_id", cluster));
@@ -221,7 +217,7 @@ impl Hello {
             channel: Channel::from_wire(hello.channel(), target)
                 .ok_or_else(|| malformed(format!("there is no channel {}", hello.channel)))?,
             to: number_of_wire("to", hello.to).map_err(field)?,
-            version,
+            version: clean(&hello.version),
             recovery: hello.recovery.unwrap_or_default().into(),
             lineage: hello.lineage.as_ref().map(Into::into).unwrap_or_default(),
             to_id: NodeId::parse(&hello.to_node_id).ok(),

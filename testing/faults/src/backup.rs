@@ -12,7 +12,7 @@ use crate::caller::{Caller, State};
 use crate::contents::{Contents, RESTORED, redis_prefix_of};
 use crate::operator::{TIMEOUT, eventually};
 use crate::site::{ENTRIES, Site};
-use crate::workloads::{Features, bank};
+use crate::workloads::bank;
 
 pub(crate) struct Backup {
     process: Process,
@@ -32,13 +32,11 @@ pub(crate) struct Archive {
 }
 
 impl Backup {
-    pub(crate) fn start(site: &Site, features: Features) -> Result<Self> {
+    pub(crate) fn start(site: &Site) -> Result<Self> {
         let (asked, directory) = (Instant::now(), TempDir::new()?);
         let target = directory.path().display();
-        // In version 0.2.0, frequent cuts of a backup can starve those of the mirror.
-        let every = if features == Features::Level5 { "10s" } else { "500ms" };
         let line =
-            format!("backup create {target}/ --continuous --point-every {every} --retry-for 5m");
+            format!("backup create {target}/ --continuous --point-every 500ms --retry-for 5m");
         let process = Process::start(site.command(ENTRIES, &line), &directory.path().join("log"))?;
         eventually("a full backup", || site.run(0..0, &format!("backup verify {target}/")))
             .with_context(|| process.log_tail())?;

@@ -58,7 +58,7 @@ struct Options {
     /// The faults to choose from [default: all]
     #[arg(long, value_delimiter = ',')]
     only: Vec<Fault>,
-    /// Begin with this executable of version 0.2.0 or later, and upgrade it under load
+    /// Begin with this executable of version 0.4.0 or later, and upgrade it under load
     #[arg(long)]
     upgrade_from: Option<PathBuf>,
     /// Give every node this many MiB of memory, and add the fault `full-memory`

@@ -16,8 +16,8 @@ use crate::contents::{Contents, database_of};
 use crate::operator::{self, await_health, await_mirror, await_state, eventually};
 use crate::redis_caller::RedisCaller;
 use crate::site::{ENTRIES, MIRROR_NODES, NAMES, NODES, Site};
+use crate::workloads::redis;
 use crate::workloads::watcher::Watcher;
-use crate::workloads::{Features, redis};
 
 /// The key that the primary accepts after its rollback.
 const LATER: &str = "after-the-rollback";
@@ -45,7 +45,7 @@ impl Images {
     ) -> Result<()> {
         let (mut watcher, mut caller) = (Watcher::default(), site.caller(ENTRIES));
         watcher.await_state(&mut caller, prefix)?;
-        let backup = Backup::start(site, Features::All)?;
+        let backup = Backup::start(site)?;
         let has_switched = generation_of(site)? > self.generation;
         while_off(site, |disk, name| {
             fs::remove_dir_all(disk)?;

@@ -18,7 +18,7 @@ use crate::operator::{self, TIMEOUT, eventually};
 use crate::resources::Levels;
 use crate::rollback::Images;
 use crate::site::{ENTRIES, Excuses, MIRROR, MIRROR_NODES, NAMES, NODES, Site};
-use crate::workloads::{Features, Told, Workloads, bank, jobs, keys};
+use crate::workloads::{Told, Workloads, bank, jobs, keys};
 
 const EPISODES: usize = 8;
 
@@ -71,7 +71,7 @@ impl Campaign {
         }
         let images = rolls_back.then(|| Images::take(site)).transpose()?;
         let archive = self.archive.take();
-        self.run(site, Features::All, images, |site, _| {
+        self.run(site, images, |site, _| {
             episodes.into_iter().try_for_each(|episode| episode.run(site, archive.as_ref()))
         })
     }
@@ -80,21 +80,17 @@ impl Campaign {
     pub(crate) fn run(
         &mut self,
         site: &mut Site,
-        features: Features,
         images: Option<Images>,
         disturb: impl FnOnce(&mut Site, &Workloads) -> Result<()>,
     ) -> Result<()> {
         self.rounds += 1;
         site.reset_excuses();
         let prefix = &prefix_of(self.rounds);
-        if features == Features::All {
-            contents::count_usage(site, prefix)?;
-        }
-        let mut workloads =
-            Workloads::start(site, prefix, features, Random::new(self.random.next()))?;
+        contents::count_usage(site, prefix)?;
+        let mut workloads = Workloads::start(site, prefix, Random::new(self.random.next()))?;
         let caller = &mut workloads.caller(site, ENTRIES);
         workloads.await_writes()?;
-        let backup = Backup::start(site, features)?;
+        let backup = Backup::start(site)?;
         disturb(site, &workloads)?;
         operator::await_health(site)?;
         operator::await_mirror(site, MIRROR_NODES)?;
@@ -104,13 +100,11 @@ impl Campaign {
 
         self.check_keys(site, caller, prefix, &mut told)?;
         self.check_watchers(site, caller, prefix, &mut told).context(Violation)?;
-        self.check_jobs(site, caller, prefix, features, &mut told).context(Violation)?;
+        self.check_jobs(site, caller, prefix, &mut told).context(Violation)?;
         let contents = Contents::read(site, prefix)?;
         self.check_redis(site, &contents, &told).context(Violation)?;
-        if features == Features::All {
-            let metric = |node| site.metric(node, &["ringfort_redis_long_programs_total"]);
-            site.effects.count("a long program", NODES.map(metric).any(|runs| runs > 0), 50)?;
-        }
+        let metric = |node| site.metric(node, &["ringfort_redis_long_programs_total"]);
+        site.effects.count("a long program", NODES.map(metric).any(|runs| runs > 0), 50)?;
         told.tenants.iter().try_for_each(|tenant| tenant.finish(site))?;
         let archive = backup.finish(site, prefix, contents)?;
         archive.check_earlier_point(site, caller, &told.history)?;
@@ -168,18 +162,17 @@ impl Campaign {
         site: &Site,
         caller: &mut Caller,
         prefix: &str,
-        features: Features,
         told: &mut Told,
     ) -> Result<()> {
         wait_until("all messages to be finished", TIMEOUT, || {
-            jobs::consume(caller, prefix, features, &mut told.job_steps)?;
+            jobs::consume(caller, prefix, &mut told.job_steps)?;
             Ok(jobs::are_done(caller, prefix)?.then_some(()))
         })?;
         let switchovers = site.excuses.switchovers.iter();
         let switchovers_us =
             Vec::from_iter(switchovers.map(|it| caller.us_of(it.start)..caller.us_of(it.end)));
         let queue = jobs::Queue::read(caller, prefix)?;
-        let history = queue.history(features, (&told.jobs, &told.job_steps), &switchovers_us)?;
+        let history = queue.history((&told.jobs, &told.job_steps), &switchovers_us)?;
         ringfort_check::check_jobs(&history).map_err(broken)?;
         self.counts.jobs += told.jobs.len();
         self.counts.dead_jobs += queue.dead();

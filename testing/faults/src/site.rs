@@ -240,6 +240,6 @@ impl Site {
 }
 
 /// Turns on the Redis listener of a node.
-pub(crate) fn with_redis(node: usize, options: ServerOptions) -> ServerOptions {
+fn with_redis(node: usize, options: ServerOptions) -> ServerOptions {
     options.set("listen.redis", &format!("{}:{REDIS_PORT}", network::address(node)))
 }

@@ -1,18 +1,16 @@
 //! The upgrade from the last release under load: it is held, taken back, and then finished.
 
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use ringfort_testkit::ServerOptions;
 
 use crate::Violation;
 use crate::contents::listing;
 use crate::operations::stop_for_restart;
 use crate::operator::{self, eventually};
 use crate::round::Campaign;
-use crate::site::{ENTRIES, HOSTS, MIRROR, MIRROR_NODES, NODES, ROUTERS, Site, with_redis};
-use crate::workloads::{Features, Workloads};
+use crate::site::{ENTRIES, HOSTS, MIRROR, MIRROR_NODES, NODES, ROUTERS, Site};
+use crate::workloads::Workloads;
 
 const HOLD: &str = "cluster.hold_upgrade";
 const FILLED_PREFIX: &str = "round/filled/";
@@ -20,12 +18,11 @@ const FILLED_PREFIX: &str = "round/filled/";
 /// Founds the site with the earlier executable, and upgrades it during a round. The continuous backup keeps that executable throughout.
 pub(crate) fn run(site: &mut Site, campaign: &mut Campaign, old: &Path) -> Result<()> {
     let new = std::mem::replace(&mut site.executable, old.to_owned());
-    let features = features_of(old)?;
-    HOSTS.for_each(|host| site.hosts[host].set_options(|options| released(options, old, features)));
+    HOSTS.for_each(|host| site.hosts[host].set_options(|options| options.binary(old.to_owned())));
     operator::found(site)?;
-    campaign.run(site, features, None, |site, workloads| {
+    campaign.run(site, None, |site, workloads| {
         site.executable.clone_from(&new);
-        upgrade(site, workloads, old, &new, features)
+        upgrade(site, workloads, old, &new)
     })?;
     let state = site.caller(ENTRIES).list(&listing(FILLED_PREFIX))?;
     let is_intact = |(key, (value, _)): &(&String, &(String, u64))| {
@@ -39,26 +36,7 @@ pub(crate) fn run(site: &mut Site, campaign: &mut Campaign, old: &Path) -> Resul
     operator::insist(site, &format!("kv del --yes --prefix {FILLED_PREFIX}"))
 }
 
-fn features_of(executable: &Path) -> Result<Features> {
-    let output = Command::new(executable).arg("--version").output();
-    let version = output.with_context(|| format!("cannot run {}", executable.display()))?.stdout;
-    let earlier = [("ringfort 0.2.", Features::Level5), ("ringfort 0.3.", Features::Level6)];
-    let found = earlier.into_iter().find(|(name, _)| version.starts_with(name.as_bytes()));
-    Ok(found.map_or(Features::All, |(_, features)| features))
-}
-
-fn released(options: ServerOptions, executable: &Path, features: Features) -> ServerOptions {
-    let options = options.binary(executable.to_owned()).unset(HOLD);
-    if features >= Features::Level6 { options } else { options.unset("listen.redis") }
-}
-
-fn upgrade(
-    site: &mut Site,
-    workloads: &Workloads,
-    old: &Path,
-    new: &Path,
-    features: Features,
-) -> Result<()> {
+fn upgrade(site: &mut Site, workloads: &Workloads, old: &Path, new: &Path) -> Result<()> {
     // The new version may have the same level. The hold and the finish then change nothing.
     let held = level(site, NODES.start, "newest_feature_level")?;
     for (step, goes_back) in [("held", false), ("back", true), ("again", false)] {
@@ -74,11 +52,9 @@ fn upgrade(
             stop_for_restart(site, host)?;
             site.hosts[host].restart_with(|options| {
                 match (goes_back, ROUTERS.contains(&host)) {
-                    (true, _) => released(options, old, features),
+                    (true, _) => options.binary(old.to_owned()).unset(HOLD),
                     (false, true) => options.binary(new.to_owned()),
-                    (false, false) => {
-                        with_redis(host, options).binary(new.to_owned()).set(HOLD, "true")
-                    }
+                    (false, false) => options.binary(new.to_owned()).set(HOLD, "true"),
                 }
             })?;
             let running = std::fs::read_link(format!("/proc/{}/exe", site.hosts[host].id()?))?;

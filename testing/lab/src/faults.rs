@@ -74,7 +74,7 @@ pub(crate) struct Options {
     /// Give every node this many MiB of memory, and add the fault `full-memory`
     #[arg(long, value_name = "MIB")]
     memory_mib: Option<u64>,
-    /// Begin with this commit of version 0.2.0 or later, and upgrade it under load
+    /// Begin with this commit of version 0.4.0 or later, and upgrade it under load
     #[arg(long, value_name = "COMMIT")]
     upgrade_from: Option<String>,
     /// Check that two deliberately broken builds of HEAD fail the campaign

@@ -7,7 +7,6 @@ use anyhow::{Context, Result, bail, ensure};
 use ringfort_check::{Job, JobAction, JobGroup, JobHistory, JobOutcome, JobStep, Outcome};
 use serde_json::{Value, json};
 
-use super::Features;
 use crate::caller::Caller;
 
 const LEASE_MS: u64 = 1000;
@@ -47,15 +46,10 @@ pub(crate) fn configure(caller: &mut Caller, prefix: &str) -> Result<()> {
 }
 
 /// Appends the next message, however many attempts that takes.
-pub(crate) fn produce(
-    caller: &mut Caller,
-    prefix: &str,
-    features: Features,
-    jobs: &mut Vec<Job>,
-) -> Result<()> {
+pub(crate) fn produce(caller: &mut Caller, prefix: &str, jobs: &mut Vec<Job>) -> Result<()> {
     let (mut job, mut target) =
         (Job { sent_us: caller.now_us(), ..Job::default() }, stream(prefix));
-    if features >= Features::Level6 && caller.random.percent(10) {
+    if caller.random.percent(10) {
         job.delay_ms = DELAY_MS;
         target += &format!("?delay={DELAY_MS}ms");
     }
@@ -67,22 +61,16 @@ pub(crate) fn produce(
 }
 
 /// Claims messages, and may extend their leases. Most messages are then acknowledged, and the others are released or forgotten.
-pub(crate) fn consume(
-    caller: &mut Caller,
-    prefix: &str,
-    features: Features,
-    steps: &mut Vec<JobStep>,
-) -> Result<()> {
+pub(crate) fn consume(caller: &mut Caller, prefix: &str, steps: &mut Vec<JobStep>) -> Result<()> {
     let receipts = claim(caller, prefix, steps)?;
-    let has_queues = features >= Features::Level6;
-    if has_queues && caller.random.percent(20) {
+    if caller.random.percent(20) {
         act(caller, prefix, JobAction::Extend { lease_ms: EXTENSION_MS }, &receipts, steps)?;
     }
     let (mut finished, mut failed) = (Vec::new(), Vec::new());
     for receipt in receipts {
         match caller.random.below(100) {
             0..5 => {}
-            chance if has_queues && (chance < 10 || receipt.0.is_multiple_of(FAILING)) => {
+            chance if chance < 10 || receipt.0.is_multiple_of(FAILING) => {
                 failed.push(receipt);
             }
             _ => finished.push(receipt),
@@ -215,7 +203,6 @@ impl Queue {
     /// The input of the checker, with this queue as its final state. A lease that reaches into a switchover may end at once.
     pub(crate) fn history(
         &self,
-        features: Features,
         (jobs, steps): (&[Job], &[JobStep]),
         switchovers_us: &[Range<u64>],
     ) -> Result<JobHistory> {
@@ -225,7 +212,7 @@ impl Queue {
             self.last_id,
             jobs.len()
         );
-        let (mut steps, has_queues) = (steps.to_vec(), features >= Features::Level6);
+        let mut steps = steps.to_vec();
         for step in &mut steps {
             if let JobAction::Claim { lease_ms, .. } | JobAction::Extend { lease_ms } =
                 &mut step.action
@@ -242,7 +229,7 @@ impl Queue {
         let group = JobGroup {
             start: 1..=1,
             created_at_id: 0,
-            max_deliveries: if has_queues { DELIVERIES_MAX } else { 0 },
+            max_deliveries: DELIVERIES_MAX,
             backoff_ms: 0,
             steps,
             dead: self.dead.clone(),
@@ -252,8 +239,8 @@ impl Queue {
             jobs: jobs.to_vec(),
             groups: vec![group],
             trimmed_before: 0,
-            had_retention: has_queues,
-            has_retention: has_queues,
+            had_retention: true,
+            has_retention: true,
             stored: self.stored.clone(),
             // The clock of a shard counts whole milliseconds.
             drift: 1_000_000 / DELAY_MS,

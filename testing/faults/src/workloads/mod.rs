@@ -31,16 +31,6 @@ const ROUND_MAX: Duration = Duration::from_secs(3600);
 /// The clients of the load have the numbers below.
 const FIRST_CALLER: u32 = 100;
 
-/// The features that the clients use.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Features {
-    /// Those of release 0.2.0, which has neither job queues nor the Redis protocol.
-    Level5,
-    /// Those of release 0.3.0, which has no long Redis programs, keyspace events, Redis consumer groups or quotas.
-    Level6,
-    All,
-}
-
 /// What clients were told.
 #[derive(Default)]
 pub(crate) struct Told {
@@ -66,22 +56,13 @@ pub(crate) struct Workloads {
 }
 
 impl Workloads {
-    pub(crate) fn start(
-        site: &Site,
-        prefix: &str,
-        features: Features,
-        random: Random,
-    ) -> Result<Self> {
+    pub(crate) fn start(site: &Site, prefix: &str, random: Random) -> Result<Self> {
         let mut all = Self::start_plain(site, prefix, random)?;
         all.start_keys(site);
-        all.start_jobs(site, features)?;
-        if features >= Features::Level6 {
-            all.start_redis(site, features)?;
-        }
-        if features == Features::All {
-            all.start_group(site)?;
-            all.start_tenants(site)?;
-        }
+        all.start_jobs(site)?;
+        all.start_redis(site)?;
+        all.start_group(site)?;
+        all.start_tenants(site)?;
         Ok(all)
     }
 
@@ -140,31 +121,29 @@ impl Workloads {
         }
     }
 
-    fn start_jobs(&mut self, site: &Site, features: Features) -> Result<()> {
-        if features >= Features::Level6 {
-            jobs::configure(&mut site.caller(ENTRIES), &self.prefix)?;
-            self.spawn(site, HOSTS, |caller, prefix, told| {
-                jobs::administer(caller, prefix, &mut told.job_steps)
-            });
-        }
-        self.spawn(site, HOSTS, move |caller, prefix, told| {
-            jobs::produce(caller, prefix, features, &mut told.jobs)
+    fn start_jobs(&mut self, site: &Site) -> Result<()> {
+        jobs::configure(&mut site.caller(ENTRIES), &self.prefix)?;
+        self.spawn(site, HOSTS, |caller, prefix, told| {
+            jobs::administer(caller, prefix, &mut told.job_steps)
+        });
+        self.spawn(site, HOSTS, |caller, prefix, told| {
+            jobs::produce(caller, prefix, &mut told.jobs)
         });
         for _ in 0..2 {
-            self.spawn(site, HOSTS, move |caller, prefix, told| {
-                jobs::consume(caller, prefix, features, &mut told.job_steps)
+            self.spawn(site, HOSTS, |caller, prefix, told| {
+                jobs::consume(caller, prefix, &mut told.job_steps)
             });
         }
         Ok(())
     }
 
-    fn start_redis(&mut self, site: &Site, features: Features) -> Result<()> {
+    fn start_redis(&mut self, site: &Site) -> Result<()> {
         let database = database_of(&self.prefix);
         let script = redis::load_script(&mut RedisCaller::new(database, 0)?)?;
         for node in [0, 2] {
             let script = script.clone();
             self.spawn_redis(site, (database, node), move |caller, editor, told| {
-                redis::edit(caller, editor, (&script, features), &mut told.redis)
+                redis::edit(caller, editor, &script, &mut told.redis)
             })?;
             self.spawn_redis(site, (database, node + 1), |caller, taker, told| {
                 redis::take(caller, taker, &mut told.redis)
@@ -173,7 +152,7 @@ impl Workloads {
         let is_over = Arc::clone(&self.is_over);
         self.spawn_redis(site, (database, 4), move |caller, subscriber, told| {
             let is_over = || is_over.load(Ordering::Relaxed);
-            redis::subscribe(caller, subscriber, (database, features), &mut told.redis, is_over)
+            redis::subscribe(caller, subscriber, database, &mut told.redis, is_over)
         })
     }
 

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, Result, ensure};
 use ringfort_check::Outcome;
 
-use super::Features;
 use crate::caller::Caller;
 use crate::closures::Closure;
 use crate::redis_caller::RedisCaller;
@@ -112,7 +111,7 @@ fn copies(id: u64) -> bool {
 pub(crate) fn edit(
     caller: &mut Caller,
     redis: &mut RedisCaller,
-    (script, features): (&str, Features),
+    script: &str,
     replies: &mut Replies,
 ) -> Result<()> {
     let sent_us = caller.now_us();
@@ -126,9 +125,6 @@ pub(crate) fn edit(
     }
     let id = caller.next_number();
     let (commands, is_long) = (commands_of(id), counts(id) || fills(id));
-    if is_long && features < Features::All {
-        return Ok(());
-    }
     let reply = if !is_long && caller.random.percent(50) {
         redis.block(&commands)?
     } else {
@@ -161,14 +157,11 @@ pub(crate) fn take(caller: &Caller, redis: &mut RedisCaller, replies: &mut Repli
 pub(crate) fn subscribe(
     caller: &Caller,
     redis: &mut RedisCaller,
-    (database, features): (u64, Features),
+    database: u64,
     replies: &mut Replies,
     is_over: impl Fn() -> bool,
 ) -> Result<()> {
-    let has_events = features == Features::All;
-    let events =
-        if has_events { format!("__keyspace@{database}__:journal ") } else { String::new() };
-    if redis.call(&format!("SUBSCRIBE {events}edits"))?.is_err() {
+    if redis.call(&format!("SUBSCRIBE __keyspace@{database}__:journal edits"))?.is_err() {
         return Ok(());
     }
     let (mut ids, mut events) = (Vec::new(), 0);
@@ -178,7 +171,7 @@ pub(crate) fn subscribe(
         match Vec::from_iter(words.iter().map(String::as_str))[..] {
             ["subscribe", "edits", "2"] => {}
             ["message", "edits", id] => {
-                let is_announced = ids.is_empty() || events == usize::from(has_events);
+                let is_announced = ids.is_empty() || events == 1;
                 ensure!(is_announced, "edit {id} has {events} keyspace events");
                 ids.push(id.parse()?);
                 events = 0;

@@ -17,7 +17,7 @@ pub const LAB_COMMANDS: [(&str, &str); 26] = [
     ("deploy-test", "Test the images and Compose"),
     ("chart-test", "Test the Helm chart in a cluster"),
     ("package-test", "Test the Debian package"),
-    ("upgrade-test", "Test the upgrade from earlier releases"),
+    ("upgrade-test", "Test the upgrade from the last release"),
     ("jobs-test", "Test a job queue while consumers and nodes are killed"),
     ("redis", "Test and measure the Redis protocol with real client programs"),
     ("peers", "Install the programs that the benchmarks need"),

@@ -66,8 +66,6 @@ impl Launcher {
 
     /// Starts a router in front of a cluster.
     pub(crate) fn router(&self, cluster: &Cluster) -> anyhow::Result<Router> {
-        // At the first feature level, a router would write without sessions, which costs less.
-        cluster.await_feature_level()?;
         Router::start(&cluster.ports(), |options| self.configure(options))
     }
 }

@@ -65,7 +65,7 @@ enum Command {
     ChartTest(kubernetes::Options),
     /// Install, upgrade and remove the Debian package under systemd (needs root)
     PackageTest(package::Options),
-    /// Upgrade three nodes of an earlier release under load: hold the upgrade, go back, and finish it
+    /// Upgrade three nodes of the last release under load: hold the upgrade, go back, and finish it
     UpgradeTest(upgrade::Options),
     /// Work off a job queue on three nodes while consumers and nodes are killed, and check that no job is lost
     JobsTest(jobs_test::Options),

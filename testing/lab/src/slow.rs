@@ -48,7 +48,7 @@ enum Part {
     Memory,
     /// The fault campaign, with lasting faults
     Lasting,
-    /// upgrade-test, from each release
+    /// upgrade-test, from the last release
     Upgrade,
     /// jobs-test, with a million jobs
     Jobs,

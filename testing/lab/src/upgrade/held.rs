@@ -3,12 +3,12 @@
 //!
 //! If both versions have the same feature level, the steps are the same, but no node holds anything and the finish changes nothing.
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use ringfort_testkit::{Cluster, node_id, retry};
 use serde_json::{Value, json};
 
 use super::traffic::Traffic;
-use super::{NOTICE_TIMEOUT, names_one_of, replace, step};
+use super::{NOTICE_TIMEOUT, replace, step};
 use crate::launcher::{Launcher, NODES, running};
 
 const FINISH: &str = "/v1/cluster/upgrade/finish";
@@ -19,7 +19,6 @@ pub(super) fn go_back_and_finish(
     old: &Launcher,
     new: &Launcher,
 ) -> anyhow::Result<()> {
-    // A new cluster accepts this once it has the level of its version.
     await_patch(cluster, "/v1/cluster/settings", r#"{"repair_after_ms":900000}"#)?;
     let earlier_level = newest_level(cluster)?;
     upgrade_and_hold(cluster, traffic, new, earlier_level)?;
@@ -43,11 +42,11 @@ pub(super) fn go_back_and_finish(
     traffic.await_progress()
 }
 
-/// The highest feature level that the first node's version supports. Releases before 0.2.0 do not report it, and count as 0.
+/// The highest feature level that the first node's version supports.
 fn newest_level(cluster: &Cluster) -> anyhow::Result<u64> {
     retry("the first node to describe the cluster", NOTICE_TIMEOUT, || {
         let document = cluster.document(0, "/v1/cluster")?;
-        Ok(document["upgrade"]["newest_feature_level"].as_u64().unwrap_or_default())
+        document["upgrade"]["newest_feature_level"].as_u64().with_context(|| document.to_string())
     })
 }
 
@@ -82,6 +81,11 @@ fn upgrade_and_hold(
         document["upgrade"]["held_by"] == json!(holders)
             && document["upgrade"]["waits_for"] == json!([])
     })
+}
+
+/// Whether a text gives the earlier version of one of the nodes as the reason.
+fn names_one_of(text: &str, nodes: &[String]) -> bool {
+    nodes.iter().any(|node| text.contains(&format!("node {node} runs version")))
 }
 
 fn finish(cluster: &Cluster, earlier_level: u64) -> anyhow::Result<()> {

@@ -3,8 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use ringfort_testkit::http::Response;
-use ringfort_testkit::{Cluster, Server, node_id, retry};
+use ringfort_testkit::{Cluster, node_id, retry};
 use serde_json::Value;
 
 use super::{Rows, millis, step};
@@ -15,18 +14,12 @@ const SHARE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The greatest difference between the share of the fourth node and an equal share.
 const SHARE_TOLERANCE: f64 = 0.1;
 
-/// Starts the fourth node, without waiting until it serves.
-pub(super) fn start(cluster: &mut Cluster, launcher: &Launcher) -> anyhow::Result<()> {
-    step("start a fourth node");
-    let node = cluster.add(|options| launcher.configure(options))?;
-    cluster.spawn(node)
-}
-
-/// Waits until the fourth node has its share of the replicas, and checks that a node could be drained.
-pub(super) fn await_share(cluster: &mut Cluster) -> anyhow::Result<Rows> {
-    step("wait until the fourth node has joined");
+/// Starts the fourth node, waits until it has its share of the replicas, and checks that a node could be drained.
+pub(super) fn add_node(cluster: &mut Cluster, launcher: &Launcher) -> anyhow::Result<Rows> {
+    step("let a fourth node join");
     let begun = Instant::now();
-    cluster.await_ready(NODES)?;
+    let node = cluster.add(|options| launcher.configure(options))?;
+    cluster.start_node(node)?;
     let serves_after = begun.elapsed();
     let replicas = |node: &Value| node["replicas"].as_u64().unwrap_or_default();
     let (own, all) = retry("the fourth node to receive its share", SHARE_TIMEOUT, || {
@@ -39,8 +32,9 @@ pub(super) fn await_share(cluster: &mut Cluster) -> anyhow::Result<Rows> {
     let share_after = begun.elapsed();
     let share = own as f64 * (NODES + 1) as f64 / all as f64;
     ensure!((share - 1.0).abs() <= SHARE_TOLERANCE, "the fourth node has {own} of {all} replicas");
+    let drain = format!("/v1/cluster/nodes/{}/drain?dry_run=true", node_id(0));
     for node in running(cluster) {
-        let answer = drain(node, "?dry_run=true")?;
+        let answer = node.client().send_json("POST", &drain, "{}")?;
         ensure!(answer.status == 200, "the dry run of a drain failed: {}", answer.text());
     }
     Ok(vec![
@@ -48,10 +42,4 @@ pub(super) fn await_share(cluster: &mut Cluster) -> anyhow::Result<Rows> {
         ("last upgrade until it had its share", millis(share_after)),
         ("replicas of the fourth node", format!("{own} of {all}")),
     ])
-}
-
-/// Asks a node to drain the first node.
-pub(super) fn drain(node: &Server, query: &str) -> anyhow::Result<Response> {
-    let path = format!("/v1/cluster/nodes/{}/drain{query}", node_id(0));
-    Ok(node.client().send_json("POST", &path, "{}")?)
 }

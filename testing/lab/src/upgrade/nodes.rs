@@ -79,8 +79,7 @@ impl Nodes {
     }
 }
 
-/// A conflict that names a key means that the key was locked. A conflict without a key means that the feature level is too low for
-/// transactions, which must not happen during an upgrade from a release that has them.
+/// A conflict that names a key means that the key was locked.
 fn is_transient(answer: &Response) -> bool {
     TRANSIENT.contains(&answer.status) || (answer.status == 409 && answer.json()["key"].is_string())
 }

@@ -1,4 +1,4 @@
-//! Puts of new keys, which every release serves.
+//! Puts of new keys, and the check of all values.
 
 use std::collections::BTreeMap;
 
@@ -22,8 +22,8 @@ pub(super) fn put(nodes: &Nodes, client: usize, number: usize) -> anyhow::Result
     Ok(Change { key, version, value })
 }
 
-/// Checks that each key has the value of its last acknowledged change.
-pub(super) fn check_values(nodes: &Nodes, changes: &[Change]) -> anyhow::Result<()> {
+/// The last acknowledged change of each key.
+pub(super) fn latest(changes: &[Change]) -> Vec<&Change> {
     let mut latest = BTreeMap::new();
     for change in changes {
         let known = latest.entry(&change.key).or_insert(change);
@@ -31,7 +31,12 @@ pub(super) fn check_values(nodes: &Nodes, changes: &[Change]) -> anyhow::Result<
             *known = change;
         }
     }
-    for some in Vec::from_iter(latest.into_values()).chunks(BATCH_KEYS) {
+    latest.into_values().collect()
+}
+
+/// Checks that each key has the value of its last acknowledged change.
+pub(super) fn check_values(nodes: &Nodes, changes: &[Change]) -> anyhow::Result<()> {
+    for some in latest(changes).chunks(BATCH_KEYS) {
         let gets: Vec<_> =
             some.iter().map(|change| json!({"op": "get", "key": change.key})).collect();
         for (change, result) in some.iter().zip(nodes.post("/v1/batch", &gets, None)?) {

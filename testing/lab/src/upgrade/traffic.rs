@@ -1,4 +1,4 @@
-//! The clients that run throughout an upgrade: [`puts`], and from feature level 5 on also the [`bank`] and [`Watcher`]s.
+//! The clients that run throughout an upgrade: [`puts`], the [`bank`] and [`Watcher`]s.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -54,19 +54,16 @@ struct Acknowledged {
 /// What the clients were told.
 #[derive(Debug)]
 pub(super) struct Outcome {
-    changes: Vec<Change>,
+    pub(super) changes: Vec<Change>,
     watchers: Vec<Watcher>,
-    has_transfers: bool,
 }
 
 impl Traffic {
-    pub(super) fn new(ports: Vec<u16>, has_transactions: bool) -> Self {
+    pub(super) fn new(ports: Vec<u16>) -> Self {
         let mut roles = vec![Role::Putter; PUTTERS];
-        if has_transactions {
-            roles.extend([Role::Teller; TELLERS]);
-            roles.push(Role::Auditor);
-            roles.extend([Role::Watcher; NODES]);
-        }
+        roles.extend([Role::Teller; TELLERS]);
+        roles.push(Role::Auditor);
+        roles.extend([Role::Watcher; NODES]);
         Self {
             nodes: Nodes::new(ports),
             clients: roles.into_iter().map(|role| (role, AtomicUsize::new(0))).collect(),
@@ -107,7 +104,7 @@ impl Traffic {
         })?;
         let changes = std::mem::take(&mut self.acknowledged().changes);
         let watchers = watchers.into_iter().flatten().collect();
-        Ok((done, Outcome { changes, watchers, has_transfers: self.completed(Role::Teller) > 0 }))
+        Ok((done, Outcome { changes, watchers }))
     }
 
     /// Waits until every client has completed further operations.
@@ -202,7 +199,7 @@ impl Acknowledged {
 }
 
 impl Outcome {
-    /// Checks that each of the nodes returns everything that was acknowledged, and that every watcher has seen it.
+    /// Checks that each node and router returns everything that was acknowledged, and that every watcher has seen it.
     pub(super) fn check(&mut self, ports: &[u16]) -> anyhow::Result<()> {
         for (node, port) in ports.iter().enumerate() {
             self.check_node(&Nodes::new(vec![*port])).with_context(|| format!("at node {node}"))?;
@@ -213,9 +210,6 @@ impl Outcome {
 
     fn check_node(&self, node: &Nodes) -> anyhow::Result<()> {
         puts::check_values(node, &self.changes)?;
-        if self.has_transfers {
-            bank::audit(&bank::snapshot(node)?, &self.changes)?;
-        }
-        Ok(())
+        bank::audit(&bank::snapshot(node)?, &self.changes)
     }
 }

@@ -2,7 +2,7 @@
 
 use ringfort_testkit::ServerOptions;
 
-use crate::support::{await_newest_feature_level, ok, run_until, start, start_with};
+use crate::support::{ok, start, start_with};
 
 fn writes_survive_a_kill(engine: &str) {
     let mut node = start_with(ServerOptions::new().set("storage.engine", engine));
@@ -26,11 +26,10 @@ fn writes_survive_a_kill_with_the_engine_lsm() {
 
 #[test]
 fn the_data_of_an_earlier_release_survives_the_upgrade() {
-    let node = ServerOptions::new().held_at_level_4().start().unwrap();
+    let archive = include_bytes!("../../../testing/testkit/fixtures/data-level4.tar.gz");
+    let node = start_with(ServerOptions::new().on_archive(archive));
     assert_eq!(ok(&node, "kv get from-0.2.0").trim_end(), "kept");
-    run_until(&node, "cluster upgrade finish --yes", |ran| ran.code == 0);
-    await_newest_feature_level(&node);
-    assert_eq!(ok(&node, "kv get from-0.2.0").trim_end(), "kept");
+    ok(&node, "stream add jobs ship");
 }
 
 #[test]

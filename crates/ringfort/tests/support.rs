@@ -22,7 +22,7 @@ pub(crate) fn start_with(options: ServerOptions) -> Server {
     node
 }
 
-pub(crate) fn await_newest_feature_level(node: &Server) {
+fn await_newest_feature_level(node: &Server) {
     let mut client = node.client();
     retry("the newest feature level", DEADLINE, || {
         let upgrade = &client.get("/v1/cluster")?.json()["upgrade"];

@@ -320,7 +320,7 @@ impl Cluster {
         agreed.with_context(|| difference)
     }
 
-    /// Waits until all running nodes know the newest feature level. A cluster is formed at the first one.
+    /// Waits until all running nodes know the newest feature level. A cluster is formed at a lower one.
     ///
     /// # Errors
     /// It does not rise in time.

@@ -97,27 +97,17 @@ impl ServerOptions {
         self
     }
 
-    /// Starts the node `a` on a data directory that version 0.2.0 wrote at feature level 4, and holds the upgrade.
+    /// Starts the node `a` on the data directory in a `.tar.gz`.
     #[must_use]
-    pub fn held_at_level_4(self) -> Self {
-        self.held_with(include_bytes!("../fixtures/data-level4.tar.gz"))
-    }
-
-    /// Starts the node `a` on an empty data directory with 8 shards that version 0.3.0 wrote at feature level 5, and holds the upgrade.
-    #[must_use]
-    pub fn held_at_level_5(self) -> Self {
-        self.held_with(include_bytes!("../fixtures/data-level5-empty.tar.gz"))
-    }
-
-    /// Starts the node `a` on the data directory in a `.tar.gz`, and holds the upgrade.
-    #[must_use]
-    pub fn held_with(self, archive: &'static [u8]) -> Self {
-        let archive = Some(archive);
+    pub fn on_archive(self, archive: &'static [u8]) -> Self {
         // The archive determines the number of shards.
-        Self { archive, ..self }
-            .unset("cluster.shards")
-            .set("node.id", "a")
-            .set("cluster.hold_upgrade", "true")
+        Self { archive: Some(archive), ..self }.unset("cluster.shards").set("node.id", "a")
+    }
+
+    /// Holds the upgrade. A new cluster then stays at the feature level of the last release.
+    #[must_use]
+    pub fn holding_upgrade(self) -> Self {
+        self.set("cluster.hold_upgrade", "true")
     }
 
     /// Uses this port for other nodes. It may belong to another server that is stopped.

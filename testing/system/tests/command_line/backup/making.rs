@@ -263,3 +263,23 @@ fn the_fixtures_of_a_partial_backup_and_of_a_mirrors_backup_are_read() {
         mirrored["time"].as_str().unwrap() < mirrored["taken_from_mirror_at"].as_str().unwrap()
     );
 }
+
+/// The fixtures that other tests restore are left out.
+#[test]
+fn each_fixture_is_restored_with_all_its_keys() {
+    let home = tempfile::tempdir().unwrap();
+    let nodes = cluster(1, |_, options| options.with_production_sizes());
+    let fixtures =
+        ringfort_testkit::binary::workspace_dir().unwrap().join("crates/backup/fixtures");
+    std::os::unix::fs::symlink(fixtures, home.path().join("f")).unwrap();
+    let shell = Shell::new(home.path(), nodes.ports());
+    for (name, options, keys) in [
+        ("partial-v2", "--partial --key-file f/key.txt", 5),
+        ("mirror-v1", "", 6),
+        ("clocks-v1", "", 1),
+        ("large-v1", "", 7),
+    ] {
+        shell.ok(&format!("backup restore f/{name}.rfb --into {name}/ {options}"));
+        assert_eq!(shell.items(&format!("{name}/")).len(), keys, "{name}");
+    }
+}

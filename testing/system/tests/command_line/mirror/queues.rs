@@ -1,7 +1,6 @@
 //! Job queues in backups and mirrors.
 
 use ringfort_testkit::ServerOptions;
-use ringfort_testkit::command_line::has_words;
 use ringfort_testkit::http::Request;
 use serde_json::{Value, json};
 
@@ -63,14 +62,6 @@ fn the_first_backup_with_a_queue_is_restored() {
     let shell = Shell::new(home.path(), nodes.ports());
     shell.ok("backup restore f/queue-v1.rfb");
     check(&shell, "jobs");
-
-    let options = ServerOptions::new().binary(ringfort_testkit::command_line::executable());
-    let held = options.held_at_level_5().start().unwrap();
-    let shell = Shell::new(home.path(), vec![held.port()]);
-    shell.ok("kv put kept 1");
-    shell.run("backup restore f/queue-v1.rfb --replace --yes").exits(3).says("feature level 6");
-    assert_eq!(shell.ok("kv get kept").text(), "1");
-    assert_eq!(shell.post("/v1/streams/jobs?delay=1s", &json!({})).status, 409);
 }
 
 #[test]
@@ -118,17 +109,14 @@ fn a_switchover_and_a_restore_keep_errors_and_cancellations() {
 #[test]
 fn a_switchover_to_a_lower_feature_level_is_refused() {
     let (home, east) = (tempfile::tempdir().unwrap(), single());
-    let options = ServerOptions::new().binary(ringfort_testkit::command_line::executable());
     let primary = Shell::new(home.path(), east.ports());
-    let mut held = options.held_at_level_5().start().unwrap();
+    let mut held = ServerOptions::new().holding_upgrade().start().unwrap();
     let mirror = Shell::new(home.path(), vec![held.port()]);
     mirror.ok(&format!("mirror start --from http://127.0.0.1:{}", east.ports()[0]));
     mirror.becomes("following");
     primary.run("mirror switchover --yes").says("finish the mirror's upgrade");
-    fill(&primary, "of-a-later-level");
-    until("a warning of the primary", || {
-        primary.mirror()["problem"].as_str().is_some_and(|problem| has_words(problem, "behind"))
-    });
+    fill(&primary, "jobs");
+    mirror.catches_up();
     held.kill().unwrap();
     held.restart_with(|options| options.unset("cluster.hold_upgrade")).unwrap();
     until("a switchover to be possible", || primary.run("mirror switchover --dry-run").code == 0);

@@ -128,7 +128,7 @@ fn features_continue_after_a_rolling_upgrade() {
     let earlier = earlier_executable();
     let mut nodes = Cluster::start(3, 3, |_, options| match &earlier {
         Some(earlier) => with_target(home.path(), options.for_failover()).binary(earlier.clone()),
-        None => with_target(home.path(), options.for_failover()).set(HOLD, "true"),
+        None => with_target(home.path(), options.for_failover()).holding_upgrade(),
     })
     .unwrap();
     let shell = Shell::new(home.path(), nodes.ports());

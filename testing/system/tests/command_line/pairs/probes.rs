@@ -45,7 +45,6 @@ pub(super) struct Probes {
 }
 
 impl Probes {
-    /// Uses only what feature level 5 has, so that the set-up can precede an upgrade.
     pub(super) fn set_up(shell: &Shell<'_>) -> Self {
         let token = |target| text(&events(shell, target).next().unwrap()["token"]);
         let (watch_token, channel_token) = (token(WATCH), token(CHANNEL));

@@ -1,4 +1,4 @@
-//! Probes for the features that need feature level 7: a quota, a cache, and a queue with failed and cancelled jobs.
+//! Probes for a quota, a cache, and a queue with failed and cancelled jobs.
 //!
 //! All names begin with `t.`. As with the [other probes](super::probes), a full node has to serve [`check`], and only [`grow`] needs space.
 

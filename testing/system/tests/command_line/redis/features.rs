@@ -1,4 +1,4 @@
-//! The Redis protocol together with other features: transactions, the doctor, engines, mirrors and upgrades.
+//! The Redis protocol together with other features: transactions, the doctor, engines and mirrors.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -126,17 +126,4 @@ fn a_switchover_sends_blocked_clients_and_subscribers_to_the_new_primary() -> Re
     expect(&mut west, &[("LREM list 0 element", ":1000"), ("PUBLISH news west", ":1")])?;
     assert_eq!(later_subscriber.reply()?, "*3 $7 message $4 news $4 west");
     Ok(())
-}
-
-#[test]
-fn a_held_upgrade_refuses_commands_with_a_remedy_that_works() -> Result<()> {
-    let (server, port) = start(|options| options.unset("cluster.shards").held_at_level_4())?;
-    let [mut client] = connect([port])?;
-    for command in ["GET a", "INCR a", "BLPOP a 0", "SUBSCRIBE a"] {
-        let reply = client.call(command)?;
-        assert!(reply.starts_with("-ERR ") && reply.contains("cluster upgrade finish"), "{reply}");
-    }
-    Shell::new(server.home(), vec![server.port()]).ok("cluster upgrade finish --yes");
-    wait_until("the new level", TIMEOUT, || Ok((client.call("GET a")? == "$-1").then_some(())))?;
-    expect(&mut client, &[("INCR a", ":1"), ("SUBSCRIBE a", "*3 $9 subscribe")])
 }

@@ -5,12 +5,11 @@
 //! passed for its shards. The archive's `answers.json` has the digests of the scripts and the receipts that the client got.
 
 use anyhow::Result;
-use ringfort_testkit::Server;
 use serde_json::{Value, json};
 
 use super::database::Database;
 use super::support::{connect, expect, start};
-use crate::command_line::backup::support::{Shell, until};
+use crate::command_line::backup::support::Shell;
 
 const MEMORY: &[u8] = include_bytes!("../../../../testkit/fixtures/data-level6-memory.tar.gz");
 const LSM: &[u8] = include_bytes!("../../../../testkit/fixtures/data-level6-lsm.tar.gz");
@@ -28,17 +27,14 @@ fn a_directory_of_level_6_in_tables_keeps_everything_through_the_upgrade() -> Re
 }
 
 fn upgrade(archive: &'static [u8], engine: &str) -> Result<()> {
-    let (mut server, port) = start(|it| it.held_with(archive).set("storage.engine", engine))?;
+    let (mut server, port) = start(|it| it.on_archive(archive).set("storage.engine", engine))?;
     let old: Value =
         serde_json::from_slice(&std::fs::read(server.data_dir().join("answers.json"))?)?;
     let home = server.home().to_owned();
     let shell = Shell::new(&home, vec![server.port()]);
     let database = Database::of(&shell, 3);
     check(&shell, port, &old, 120)?;
-    assert!(database.call("XGROUP CREATE stream g 0").contains("upgrade"));
-
-    shell.ok("cluster upgrade finish --yes");
-    until("the new level", || database.call("XGROUP CREATE stream g 0") == "+OK");
+    assert_eq!(database.call("XGROUP CREATE stream g 0"), "+OK");
     // The log gets these changes as patches of the earlier pages.
     database.grow(1);
     server.kill()?;
@@ -87,8 +83,8 @@ fn check(shell: &Shell<'_>, port: u16, old: &Value, steps: usize) -> Result<()> 
 #[test]
 fn the_first_backup_of_level_7_is_restored() -> Result<()> {
     let (server, port) = start(|options| options)?;
-    let shell = with_backup(&server)?;
-    until("the feature level", || shell.run("backup restore b.rfb --dry-run").code == 0);
+    std::fs::write(server.home().join("b.rfb"), BACKUP)?;
+    let shell = Shell::new(server.home(), vec![server.port()]);
     shell.ok("backup restore b.rfb --with-users");
     let listed = |route: &str, member| -> Result<_> {
         Ok(members(&shell.http().get(&format!("/v1/streams/{route}"))?.json()["items"], member))
@@ -108,48 +104,6 @@ fn the_first_backup_of_level_7_is_restored() -> Result<()> {
         json!(["prefix", "limit_bytes", "when_full"].map(|name| members(quotas, name))),
         json!([["shop/", "{redis6}/"], [1 << 20, 2 << 20], ["refuse", "evict"]])
     );
-    check_database_5(port)
-}
-
-#[test]
-fn a_cluster_of_level_6_refuses_or_names_what_it_cannot_restore() -> Result<()> {
-    let (server, port) = start(|options| options.held_with(MEMORY))?;
-    let shell = with_backup(&server)?;
-    let restore =
-        |prefix| shell.run(&format!("backup restore b.rfb --replace --yes --prefix {prefix}"));
-    for (prefix, cause) in [
-        ("{redis3}", "consumer groups"),
-        ("{redis4}", "consumer groups"),
-        ("cancelled", "cancelled jobs"),
-    ] {
-        restore(prefix).exits(3).says(cause).says("cluster upgrade finish");
-    }
-    assert_eq!(Database::of(&shell, 3).audit(), 120);
-    restore("shop/ --with-users")
-        .exits(4)
-        .says("quotas are not restored, because the cluster is below");
-    restore("failed").exits(0);
-    let dead = shell.http().get("/v1/streams/failed/groups/g/dead")?.json();
-    assert_eq!(members(&dead["items"], "id"), [1, 2]);
-    restore("{redis5}").exits(0);
-    check_database_5(port)?;
-
-    shell.ok("cluster upgrade finish --yes");
-    until("the restore after the upgrade", || restore("{redis4}").code == 0);
-    shell.ok("backup restore b.rfb --prefix shop/ --into other/ --with-users");
-    assert_eq!(
-        members(&shell.ok("quota list -o json").json()["quotas"], "name"),
-        ["shop", "pages"]
-    );
-    Ok(())
-}
-
-fn with_backup(server: &Server) -> Result<Shell<'_>> {
-    std::fs::write(server.home().join("b.rfb"), BACKUP)?;
-    Ok(Shell::new(server.home(), vec![server.port()]))
-}
-
-fn check_database_5(port: u16) -> Result<()> {
     let [mut client] = connect([port])?;
     let script = "EVALSHA 59b6ab2fbe0ee4b25733de0f62e6cda4899ef8e9 0";
     expect(&mut client, &[("SELECT 5", "+OK"), ("XLEN stream", ":60"), (script, ":7")])

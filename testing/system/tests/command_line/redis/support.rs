@@ -84,7 +84,6 @@ impl EventSubscriber {
     }
 }
 
-/// A new cluster refuses the setting until its feature level has risen.
 pub(super) fn turn_on_events(port: u16) -> Result<()> {
     let [mut client] = connect([port])?;
     wait_until("keyspace events", TIMEOUT, || {

@@ -1,11 +1,14 @@
 //! An upgrade that is held and finished, and a zone that is changed, by the commands that the status names.
 
+mod answers;
+mod clusters;
+mod directories;
 mod released;
 
 use std::time::Duration;
 
 use ringfort_testkit::command_line::Target;
-use ringfort_testkit::wait_until;
+use ringfort_testkit::{ServerOptions, wait_until};
 
 /// Waits until the text of the status meets a condition, and returns it.
 fn await_status(target: &Target, holds: impl Fn(&str) -> bool) -> String {
@@ -18,7 +21,7 @@ fn await_status(target: &Target, holds: impl Fn(&str) -> bool) -> String {
 
 #[test]
 fn a_held_upgrade_survives_a_restart_and_ends_by_the_command() {
-    let mut target = Target::with(|options| options.set("cluster.hold_upgrade", "true"));
+    let mut target = Target::with(ServerOptions::holding_upgrade);
     await_status(&target, |text| text.contains("feature level 7 of 8"));
     assert!(target.server.terminate().unwrap().success());
     target.server.spawn().unwrap();
@@ -44,26 +47,6 @@ fn a_held_upgrade_survives_a_restart_and_ends_by_the_command() {
             .then_some(()))
     })
     .unwrap();
-}
-
-#[test]
-fn a_held_upgrade_says_that_it_keeps_backups_and_mirrors_waiting() {
-    let backups = tempfile::tempdir().unwrap();
-    let target = Target::with(|options| {
-        let options = options.held_at_level_4();
-        options.set("backup.target", backups.path().to_str().unwrap())
-    });
-    let warning = "backup.target has no effect";
-    await_status(&target, |text| {
-        text.contains(warning) && target.server.log_text().contains(warning)
-    });
-    assert_eq!(target.run(&["kv", "get", "from-0.2.0"]).exits(0).text().trim_end(), "kept");
-    let own = format!("http://127.0.0.1:{}", target.server.port());
-    target.run(&["mirror", "start", "--from", &own]).exits(3).says("cluster upgrade finish");
-    target.run(&["cluster", "upgrade", "finish", "--yes"]).exits(0);
-    await_status(&target, |text| {
-        !text.contains(warning) && backups.path().read_dir().unwrap().count() > 0
-    });
 }
 
 #[test]

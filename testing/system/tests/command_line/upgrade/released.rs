@@ -7,14 +7,12 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use ringfort_testkit::ServerOptions;
 use ringfort_testkit::http::HttpClient;
-use ringfort_testkit::{ServerOptions, wait_until};
 use serde_json::{Value, json};
 
 const MEMORY: &[u8] = include_bytes!("../../../../testkit/fixtures/data-level5-memory.tar.gz");
 const LSM: &[u8] = include_bytes!("../../../../testkit/fixtures/data-level5-lsm.tar.gz");
-/// `root:fixture-password`
-const ROOT: &str = "Basic cm9vdDpmaXh0dXJlLXBhc3N3b3Jk";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
@@ -28,27 +26,24 @@ fn a_directory_of_level_5_in_tables_keeps_everything_through_the_upgrade() -> Re
 }
 
 fn upgrade(archive: &'static [u8], engine: &str) -> Result<()> {
-    let options = ServerOptions::new().binary(ringfort_testkit::command_line::executable());
-    let mut server = options.held_with(archive).set("storage.engine", engine).start()?;
+    let mut server =
+        ServerOptions::new().on_archive(archive).set("storage.engine", engine).start()?;
     let old: Value =
         serde_json::from_slice(&std::fs::read(server.data_dir().join("answers.json"))?)?;
     let port = server.port();
-    let client =
-        |user: &str| HttpClient::new(port).with_timeout(TIMEOUT).with_header("Authorization", user);
-    let app = || client(text(&old["authorization"]));
+    let app = || {
+        let client = HttpClient::new(port).with_timeout(TIMEOUT);
+        client.with_header("Authorization", text(&old["authorization"]))
+    };
     check(app, &old)?;
 
-    // The extension needs the new level, and makes the stream a job queue.
+    // The extension makes the stream a job queue.
     let receipts = json!({"receipts": old["receipts"]});
     let extension = json!({"receipts": old["receipts"], "lease": "1h"});
     let step = |name, body: &Value| {
         app().send_json("POST", &format!("/v1/streams/app.jobs/groups/g/{name}"), &body.to_string())
     };
-    assert_eq!(step("extend", &extension)?.json()["cause"], "needs_upgrade");
-    wait_until("the new level", TIMEOUT, || {
-        client(ROOT).call("POST", "/v1/cluster/upgrade/finish")?;
-        Ok((step("extend", &extension)?.status == 200).then_some(()))
-    })?;
+    assert_eq!(step("extend", &extension)?.status, 200);
     server.kill()?;
     server.spawn()?;
     server.await_ready()?;

@@ -153,25 +153,6 @@ fn a_dry_run_also_needs_read_on_the_whole_range() -> Result<()> {
 }
 
 #[test]
-fn a_held_upgrade_refuses_it_and_reverse_listings() -> Result<()> {
-    let server = ServerOptions::new().held_at_level_4().start()?;
-    let router = Router::start(&[server.port()], |options| options)?;
-    for mut client in [server.client(), router.client()] {
-        let deleted = send(&mut client, "POST", "/v1/delete", &json!({"all": true}))?;
-        for refused in [deleted, client.get("/v1/kv?reverse=true")?] {
-            ensure!(
-                refused.status == 409
-                    && refused.json()["cause"] == "needs_upgrade"
-                    && refused.text().contains("upgrade finish"),
-                "{}",
-                refused.text()
-            );
-        }
-    }
-    Ok(())
-}
-
-#[test]
 fn large_values_on_a_disk_make_the_parts_small() -> Result<()> {
     let options = ServerOptions::new().set("storage.engine", crate::server::disk_engine());
     let server = options.set("cluster.shards", "2").start()?;

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use ringfort_testkit::http::{HttpClient, Request};
-use ringfort_testkit::{Cluster, Router, ServerOptions, wait_until};
+use ringfort_testkit::{Cluster, Router, wait_until};
 use serde_json::{Value, json};
 
 use crate::server::auth::routed::Routed;
@@ -179,25 +179,4 @@ fn a_write_that_tells_something_about_the_value_needs_read_too() -> Result<()> {
         }
     }
     Ok(())
-}
-
-#[test]
-fn a_held_upgrade_refuses_new_operations_until_it_is_finished() -> Result<()> {
-    let server = ServerOptions::new().held_at_level_4().start()?;
-    let mut client = server.client();
-    let refused = client.call("POST", "/v1/increment/a")?;
-    ensure!(
-        refused.status == 409 && refused.text().contains("upgrade finish"),
-        "{}",
-        refused.text()
-    );
-    ensure!(client.put("a", b"1")?.status == 200);
-    let finish = || {
-        Ok((server.client().call("POST", "/v1/cluster/upgrade/finish")?.status == 200)
-            .then_some(()))
-    };
-    wait_until("the end of the upgrade", TIMEOUT, finish)?;
-    wait_until("an increment", TIMEOUT, || {
-        Ok((client.call("POST", "/v1/increment/a")?.json()["value"] == "2").then_some(()))
-    })
 }

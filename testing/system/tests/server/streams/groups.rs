@@ -13,12 +13,11 @@ use crate::server::txn::{block_on, key, library};
 use crate::server::watch::post;
 
 const GROUP: &str = "/v1/streams/s/groups/g";
-const LEVEL_6: &[u8] = include_bytes!("../../../../testkit/fixtures/data-level6-memory.tar.gz");
 
 #[test]
 fn a_patch_keeps_the_other_settings_also_while_an_upgrade_is_held() -> Result<()> {
     let (node, held) =
-        (ServerOptions::new().start()?, ServerOptions::new().held_with(LEVEL_6).start()?);
+        (ServerOptions::new().start()?, ServerOptions::new().holding_upgrade().start()?);
     let router = Router::start(&[node.port()], |options| options)?;
     for server in [&*router, &held] {
         let mut client = server.client().with_timeout(TIMEOUT);

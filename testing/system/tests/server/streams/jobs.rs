@@ -119,7 +119,7 @@ fn run(seed: u64, jobs: u64) -> Result<()> {
         }
         let idle = json!([{"name": "g", "pending": 0, "backlog": 0}]);
         wait_until("the last job", timeout, || {
-            Ok((super::released_members(
+            Ok((super::basic_members(
                 &cluster.node(0).client().get("/v1/streams/jobs/info")?.json(),
             )["groups"]
                 == idle)

@@ -48,7 +48,7 @@ fn streams_of_all_shards_are_listed_in_order_and_apart_from_keys() -> Result<()>
         assert_eq!(names(&mut client, "prefix=%FF")?, ["//8="]);
         let groups = json!([{"name": "g", "pending": 1, "backlog": 0}]);
         assert_eq!(
-            super::released_members(&client.get("/v1/streams?limit=1")?.json()["streams"][0]),
+            super::basic_members(&client.get("/v1/streams?limit=1")?.json()["streams"][0]),
             json!({"name": "s10", "first_id": 1, "last_id": 1, "messages": 1, "bytes": 7, "groups": groups})
         );
         assert_eq!(client.get("/v1/streams?limit=101")?.status, 400);

@@ -19,15 +19,15 @@ use crate::server::mixed_cluster;
 use crate::server::txn::{block_on, key, library};
 use crate::server::watch::post;
 
-/// The members of a stream's description that version 0.2.0 has too.
-pub(crate) fn released_members(info: &Value) -> Value {
+/// The members of a stream's description that do not concern job queues.
+pub(crate) fn basic_members(info: &Value) -> Value {
     let only = |all: &Value, names: &[&str]| {
         Value::from_iter(names.iter().filter_map(|name| Some((*name, all.get(name)?.clone()))))
     };
-    let mut released = only(info, &["name", "first_id", "last_id", "messages", "bytes"]);
+    let mut basic = only(info, &["name", "first_id", "last_id", "messages", "bytes"]);
     let groups = info["groups"].as_array().into_iter().flatten();
-    released["groups"] = groups.map(|group| only(group, &["name", "pending", "backlog"])).collect();
-    released
+    basic["groups"] = groups.map(|group| only(group, &["name", "pending", "backlog"])).collect();
+    basic
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn messages_are_read_claimed_acknowledged_and_deleted() -> Result<()> {
             json!({"deleted": true})
         );
         let info = json!({"first_id": 1, "last_id": 3, "messages": 3, "bytes": (1 << 20) + 4, "groups": [{"name": "other", "pending": 2, "backlog": 1}]});
-        assert_eq!(released_members(&client.get(&format!("{stream}/info"))?.json()), info);
+        assert_eq!(basic_members(&client.get(&format!("{stream}/info"))?.json()), info);
         assert_eq!(client.call("DELETE", stream)?.json(), json!({"deleted": true}));
         assert_eq!(client.get(&format!("{stream}/info"))?.status, 404);
     }

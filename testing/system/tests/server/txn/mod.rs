@@ -183,15 +183,3 @@ fn a_check_needs_read_and_a_write_needs_write() -> Result<()> {
     }
     Ok(())
 }
-
-#[test]
-fn a_held_upgrade_refuses_it() -> Result<()> {
-    let server = ServerOptions::new().held_at_level_4().start()?;
-    let router = Router::start(&[server.port()], |options| options)?;
-    for mut client in [server.client(), router.client()] {
-        let refused = txn(&mut client, &json!({"ops": [put("a", "1"), put("b", "2")]}))?;
-        assert_refused(&refused, &json!({"status": 409}));
-        ensure!(refused.text().contains("upgrade finish"), "{}", refused.text());
-    }
-    Ok(())
-}

@@ -275,7 +275,7 @@ fn a_watch_needs_read_and_ends_with_it_while_others_go_on() -> Result<()> {
 }
 
 #[test]
-fn wrong_requests_and_a_held_upgrade_are_refused() -> Result<()> {
+fn wrong_requests_are_refused() -> Result<()> {
     let server = ServerOptions::new().start()?;
     let of_key = Lines::open(server.client(), "/v1/watch?key=a")?.next()?;
     let wrong = [
@@ -288,17 +288,10 @@ fn wrong_requests_and_a_held_upgrade_are_refused() -> Result<()> {
         "streams/a?limit=0",
         "streams/%00marks",
     ];
-    let held = ServerOptions::new().held_at_level_4().start()?;
-    for (server, targets, status) in
-        [(&server, &wrong[..], 400), (&held, &["watch", "channels/a", "streams/a"], 409)]
-    {
-        let router = Router::start(&[server.port()], |options| options)?;
-        for (target, server) in
-            targets.iter().flat_map(|target| [(target, server), (target, &*router)])
-        {
-            let refused = server.client().get(&format!("/v1/{target}"))?;
-            assert_eq!(refused.status, status, "{target}");
-            assert_eq!(refused.json()["cause"] == "needs_upgrade", status == 409, "{target}");
+    let router = Router::start(&[server.port()], |options| options)?;
+    for target in wrong {
+        for server in [&server, &*router] {
+            assert_eq!(server.client().get(&format!("/v1/{target}"))?.status, 400, "{target}");
         }
     }
     Ok(())

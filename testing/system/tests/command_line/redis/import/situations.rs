@@ -47,14 +47,10 @@ fn an_import_through_a_router_reaches_the_mirror_and_a_mirror_refuses_an_import(
 
 #[test]
 #[ignore = "needs valkey-server"]
-fn an_import_needs_a_finished_upgrade_and_a_grant_that_is_not_revoked() {
-    let server = ServerOptions::new().held_at_level_5().start().unwrap();
+fn an_import_needs_a_grant_that_is_not_revoked() {
+    let server = ServerOptions::new().start().unwrap();
     let shell = Shell::new(server.home(), vec![server.port()]);
     let valkey = source(&shell);
-    until("level 5", || shell.run("cluster status").text().contains("feature level 5 of"));
-    shell.run(&valkey.import("")).exits(3).says("cluster upgrade finish");
-    shell.ok("cluster upgrade finish --yes");
-
     std::fs::write(server.home().join("password"), "the-password").unwrap();
     shell.ok("auth role add all --read-write {redis0}/");
     shell.ok("auth user add ada --role all --new-password-file password");

@@ -143,45 +143,15 @@ fn clients_in_a_distant_site_keep_waiting_while_the_leading_site_fails() -> Resu
     waiting.serve(second)
 }
 
-#[test]
-fn a_cluster_at_level_5_keeps_restored_data_until_its_upgrade_is_finished() -> Result<()> {
-    let (source_nodes, [source]) = start(|_, options| options)?;
-    let (home, redis_port) = (source_nodes.node(0).home(), free_ports(1)?[0]);
-    source.store_at_level_6()?;
-    Shell::new(home, source_nodes.ports()).ok("backup create b.rfb");
-    let options = listening(ServerOptions::new(), redis_port).held_at_level_5();
-    let server = options.start()?;
-    let shell = Shell::new(home, vec![server.port()]);
-    until("level 5", || shell.run("cluster status").text().contains("feature level 5 of"));
-    shell.ok("backup restore b.rfb");
-
-    let probes = Probes { http_port: server.port(), redis_port };
-    let mut client = probes.client()?;
-    for command in ["GET count", "LPOP list", "BLPOP list 0", "PUBLISH news early", STORED_SCRIPT] {
-        let reply = client.call(command)?;
-        assert!(reply.starts_with("-ERR ") && reply.contains("cluster upgrade finish"), "{reply}");
-    }
-    let events = ["CONFIG SET notify-keyspace-events KEA", "PSUBSCRIBE __keyspace@0__:*"];
-    expect(&mut client, &events.map(|command| (command, "-ERR ")))?;
-    shell.ok("cluster upgrade finish --yes");
-    until("the new level", || client.call("GET count").unwrap() == "$1 7");
-    turn_on_events(redis_port)?;
-    probes.store_at_level_7()?;
-    probes.check_events()?;
-    probes.check()?;
-    probes.wait()?.serve(probes)
-}
-
 /// Each node is used after each step, so leaders and followers of both versions meet.
 #[test]
 fn a_rolling_upgrade_keeps_all_data() -> Result<()> {
-    const HOLD: &str = "cluster.hold_upgrade";
     let (home, ports) = (tempfile::tempdir()?, free_ports(3)?);
     let mut nodes = Cluster::start(3, 3, |node, options| {
         let options = listening(options.for_failover(), ports[node]).set("cluster.shards", "1");
         match earlier_executable() {
             Some(earlier) => options.binary(earlier),
-            None => options.set(HOLD, "true"),
+            None => options.holding_upgrade(),
         }
     })?;
     let (shell, probes) = (Shell::new(home.path(), nodes.ports()), probes_of::<3>(&nodes, &ports));
@@ -194,7 +164,7 @@ fn a_rolling_upgrade_keeps_all_data() -> Result<()> {
     for node in 0..3 {
         let node = nodes.node_mut(node);
         assert!(node.terminate()?.success());
-        node.restart_with(|options| options.binary(executable()).set(HOLD, "true"))?;
+        node.restart_with(|options| options.binary(executable()).holding_upgrade())?;
         for through in probes {
             through.check()?;
         }

@@ -36,14 +36,14 @@ impl Probes {
         RedisClient::connect(self.redis_port, None)
     }
 
-    /// Adds a consumer group with a pending and a new entry, a HyperLogLog, a place and a bitmap to [`Self::store_at_level_6`].
+    /// Adds a consumer group with a pending and a new entry, a HyperLogLog, a place and a bitmap to [`Self::store_collections`].
     pub(super) fn store(self) -> Result<()> {
-        self.store_at_level_6()?;
-        self.store_at_level_7()
+        self.store_collections()?;
+        self.store_other_types()
     }
 
-    /// Stores strings, a script, and a collection with pages of each type. At level 7, the log gets patches and series.
-    pub(super) fn store_at_level_6(self) -> Result<()> {
+    /// Stores strings, a script, and a collection with pages of each type. The log gets patches and series.
+    fn store_collections(self) -> Result<()> {
         self.database().grow(STEPS);
         let plain = String::from_iter((0..PLAIN_KEYS).map(|key| format!(" plain{key} 1")));
         expect(
@@ -61,7 +61,7 @@ impl Probes {
         self.push_together(|| ())
     }
 
-    pub(super) fn store_at_level_7(self) -> Result<()> {
+    fn store_other_types(self) -> Result<()> {
         expect(
             &mut self.client()?,
             &[
@@ -78,7 +78,7 @@ impl Probes {
 
     /// Reads everything that [`Self::store`] has stored, and writes so that the check can be repeated.
     pub(super) fn check(self) -> Result<()> {
-        self.check_at_level_6()?;
+        self.check_collections()?;
         expect(
             &mut self.client()?,
             &[
@@ -100,7 +100,7 @@ impl Probes {
         )
     }
 
-    fn check_at_level_6(self) -> Result<()> {
+    fn check_collections(self) -> Result<()> {
         assert_eq!(self.database().audit(), STEPS);
         assert!(!self.pushed()?.is_empty());
         self.push_together(|| ())?;

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
-use super::renamed::with_renamed;
 use crate::paths;
 
 /// Which events count: a level, and other levels for some targets: `info,ringfort_log=debug`.
@@ -56,7 +55,7 @@ impl Filter {
 
     /// The filter. It passes the audit log unless a directive names that.
     pub(crate) fn targets(&self) -> Targets {
-        let targets = with_renamed(&self.targets);
+        let targets = self.targets.clone();
         if targets.iter().any(|(target, _)| target == AUDIT)
             || targets.would_enable(AUDIT, &tracing::Level::INFO)
         {

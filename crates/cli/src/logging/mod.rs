@@ -19,7 +19,6 @@ mod choice;
 mod journal;
 mod latest;
 mod queue;
-mod renamed;
 mod sink;
 mod subscriber;
 

@@ -185,8 +185,6 @@ fn encodings(text: &str) -> Vec<(&'static str, Vec<u8>)> {
         ("UTF-8 with a mark", [b"\xef\xbb\xbf", text.as_bytes()].concat()),
         ("UTF-16LE with a mark", [b"\xff\xfe", &little[..]].concat()),
         ("UTF-16BE with a mark", [b"\xfe\xff", &big[..]].concat()),
-        ("UTF-16LE", little),
-        ("UTF-16BE", big),
     ]
 }
 
@@ -219,14 +217,17 @@ fn a_batch_saved_on_windows_is_taken() {
 #[test]
 fn a_body_in_another_encoding_is_told_which() {
     let utf_32 = |text: &str| text.chars().flat_map(|c| u32::from(c).to_le_bytes()).collect();
-    let cases: [(Vec<u8>, &str); 7] = [
+    let (zero, malformed) =
+        ("the body contains zero bytes", "the body is neither UTF-8 nor UTF-16");
+    let cases: [(Vec<u8>, &str); 8] = [
         (b"{\"ops\":[\"gr\xf6\xdfer\"]}".to_vec(), "not valid UTF-8: byte 0xf6 at offset 11"),
-        (utf_32("{}"), "the body is UTF-32"),
-        (utf_32("\u{feff}{}"), "the body is UTF-32"),
-        (b"{\0}\0 ".to_vec(), "the body is UTF-16 with half a character at its end"),
+        (utf_32("{}"), zero),
+        (utf_32("\u{feff}{}"), zero),
+        (b"{\0}\0".to_vec(), zero),
+        (b"\0\"\0\xe4\0\"".to_vec(), zero),
+        (b"\xff\xfe{\0}\0 ".to_vec(), malformed),
+        (b"\xff\xfe{\0\x00\xd8}\0".to_vec(), malformed),
         (b"\xff\xfe".to_vec(), "the body is not a batch: EOF"),
-        (b"{\0\x00\xd8}\0".to_vec(), "half a surrogate pair (0xd800)"),
-        (b"\0".to_vec(), "the body is not a batch"),
     ];
     run(async {
         let house = House::new();
@@ -246,14 +247,16 @@ fn a_body_in_another_encoding_is_told_which() {
 #[test]
 fn the_limit_holds_for_a_body_as_it_is_sent_and_as_utf_8() {
     let batch = |value: &str| format!(r#"{{"ops":[{{"op":"put","key":"a","value":"{value}"}}]}}"#);
-    let utf_16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
+    let utf_16 = |text: &str| {
+        Vec::from_iter(format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes))
+    };
     run(async {
         let house = House::new();
         house.fake.limits.set(Limits { value_bytes_max: 1000, request_bytes_max: 1000 });
         for (value, status, detail) in [
             ("a".repeat(400), 200, ""),
-            // 1,026 bytes as they are sent, then 966, which are 1,363 as UTF-8.
-            ("a".repeat(470), 413, "the body has 1026 bytes"),
+            // 1,028 bytes as they are sent, then 968, which are 1,363 as UTF-8.
+            ("a".repeat(470), 413, "the body has 1028 bytes"),
             ("値".repeat(440), 413, "the body, as UTF-8, has 1363 bytes; the limit is 1000"),
         ] {
             let json = "Content-Type: application/json\r\n";
@@ -265,7 +268,7 @@ fn the_limit_holds_for_a_body_as_it_is_sent_and_as_utf_8() {
         house.fake.admitted_most.set(0);
         let body = utf_16(&batch("a"));
         house.ask("POST", "/v1/batch", "Content-Type: application/json\r\n", &body).await;
-        assert_eq!(house.fake.admitted_most.get(), body.len() + body.len() / 2);
+        assert_eq!(house.fake.admitted_most.get(), body.len() + batch("a").len());
     });
 }
 

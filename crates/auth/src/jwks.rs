@@ -131,7 +131,8 @@ fn parse(source: impl Read) -> Result<KeySet, String> {
     if source.take(BYTES_MAX + 1).read_to_end(&mut bytes).map_err(unreadable)? as u64 > BYTES_MAX {
         return Err("is larger than 1 MiB".into());
     }
-    let Set { keys } = serde_json::from_str(&text_file::decode(&bytes)?)
+    let text = text_file::decode(&bytes).map_err(|error| error.cause)?;
+    let Set { keys } = serde_json::from_str(&text)
         .map_err(|error| format!("is not a JWKS, {{\"keys\":[…]}}: see line {}", error.line()))?;
     // Such a document is probably not the provider's, so the known keys stay.
     let is_public = |key: &serde_json::Value| {

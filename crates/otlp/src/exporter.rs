@@ -209,9 +209,9 @@ impl Thread {
             .with_attributes(
                 (!is_other).then(|| KeyValue::new("service.version", options.version.clone())),
             )
-            .with_attributes(
-                given.map(|(key, value)| KeyValue::new(key.clone(), decoded(&value.as_str()))),
-            )
+            .with_attributes(given.filter_map(|(key, value)| {
+                Some(KeyValue::new(key.clone(), decoded(&value.as_str())?))
+            }))
             .with_service_name(options.service.clone())
             .build()
     }
@@ -241,9 +241,9 @@ fn without_layers(error: &str) -> String {
     if parts.is_empty() { error.to_owned() } else { parts.join(": ") }
 }
 
-/// The library leaves values of `OTEL_RESOURCE_ATTRIBUTES` percent-encoded.
-fn decoded(value: &str) -> String {
-    percent_encoding::percent_decode_str(value).decode_utf8_lossy().into_owned()
+/// The library leaves values of `OTEL_RESOURCE_ATTRIBUTES` percent-encoded. `None`: the value is not UTF-8.
+fn decoded(value: &str) -> Option<String> {
+    Some(percent_encoding::percent_decode_str(value).decode_utf8().ok()?.into_owned())
 }
 
 #[cfg(test)]

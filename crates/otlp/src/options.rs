@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use opentelemetry_otlp::tonic_types::transport::{Certificate, ClientTlsConfig, Identity};
 use opentelemetry_otlp::{SpanExporter, WithExportConfig, WithHttpConfig, WithTonicConfig};
+use ringfort_types::text_file;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -160,9 +161,10 @@ fn read<T: PemObject>(
     };
     let bytes =
         std::fs::read(path).map_err(|error| unusable(&format_args!("cannot be read: {error}")))?;
-    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&bytes);
-    T::from_pem_slice(bytes).map_err(|_| unusable(&format_args!("contains no {what} in PEM")))?;
-    Ok(bytes.to_vec())
+    let text = text_file::decode(&bytes).map_err(|error| unusable(&error.cause))?;
+    T::from_pem_slice(text.as_bytes())
+        .map_err(|_| unusable(&format_args!("contains no {what} in PEM")))?;
+    Ok(text.into_owned().into_bytes())
 }
 
 fn tls_of(files: Files) -> ClientTlsConfig {

@@ -1,6 +1,7 @@
 //! Numbers in LEB128, and bytes with their length before them, as commands and locks encode them.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
+use prost::encoding::{decode_varint, encode_varint};
 
 use crate::layout::DATA_PREFIX_BYTES;
 
@@ -9,12 +10,8 @@ pub(crate) fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
     out.put_slice(bytes);
 }
 
-pub(crate) fn put_varint(out: &mut BytesMut, mut value: u64) {
-    while value >= 0x80 {
-        out.put_u8((value & 0x7f) as u8 | 0x80);
-        value >>= 7;
-    }
-    out.put_u8((value & 0x7f) as u8);
+pub(crate) fn put_varint(out: &mut BytesMut, value: u64) {
+    encode_varint(value, out);
 }
 
 pub(crate) fn read_data_key(rest: &mut Bytes) -> Option<Bytes> {
@@ -34,13 +31,5 @@ pub(crate) fn read_bytes(rest: &mut Bytes) -> Option<Bytes> {
 }
 
 pub(crate) fn read_varint(rest: &mut Bytes) -> Option<u64> {
-    let mut value = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = rest.try_get_u8().ok()?;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(value);
-        }
-    }
-    None
+    decode_varint(rest).ok()
 }

@@ -1,7 +1,8 @@
 //! Reads certificates, private keys and revocation lists from files, as people save them.
 //!
-//! A file is PEM or DER. PEM may be UTF-8 or UTF-16, have any line ends, be indented, and contain other text and other kinds of
-//! sections, so a key and its chain can share a file. An error names the file, and never contains any of its content.
+//! A file is PEM or DER. PEM may be UTF-8 or UTF-16 with a byte-order mark, have any line ends, be indented, and contain other text
+//! and other kinds of sections, so a key and its chain can share a file. An error names the file, and never contains any of its
+//! content.
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -62,7 +63,7 @@ pub fn read_revocation_lists(
     let bytes = read(path)?;
     let lists = match der_content(&bytes) {
         Some(_) => vec![CertificateRevocationListDer::from(bytes.clone())],
-        None => sections(path, &pem_text(&bytes))?,
+        None => sections(path, &pem_text(path, &bytes)?)?,
     };
     if lists.is_empty() {
         return Err(unusable(path, "it contains no revocation list"));
@@ -93,7 +94,8 @@ fn parse_certificates(
     let found: Vec<CertificateDer<'static>> = match der_content(bytes) {
         Some(content) if is_pkcs12(content) => return Err(unusable(path, PKCS12)),
         Some(_) if is_certificate(bytes) => vec![CertificateDer::from(bytes.to_vec())],
-        _ => sections(path, &pem_text(bytes))?,
+        Some(_) => Vec::new(),
+        None => sections(path, &pem_text(path, bytes)?)?,
     };
     if found.is_empty() {
         return Err(unusable(path, "it contains no certificate"));
@@ -113,7 +115,7 @@ fn parse_key(path: &Path, bytes: &[u8]) -> Result<PrivateKeyDer<'static>, FileEr
         }
         Some(_) => PrivateKeyDer::try_from(bytes.to_vec()).ok(),
         None => {
-            let text = pem_text(bytes);
+            let text = pem_text(path, bytes)?;
             if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("4,ENCRYPTED") {
                 return Err(unusable(path, ENCRYPTED));
             }
@@ -136,14 +138,13 @@ fn is_pkcs12(content: &[u8]) -> bool {
 }
 
 /// The text with plain line ends and without indentation.
-fn pem_text(bytes: &[u8]) -> String {
-    // Comments may be in any encoding: the sections are ASCII.
-    let text =
-        text_file::decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());
+fn pem_text(path: &Path, bytes: &[u8]) -> Result<String, FileError> {
+    let text = text_file::decode(bytes)
+        .map_err(|error| unusable(path, format!("its line {} {}", error.line, error.cause)))?;
     // Files that were joined leave their byte-order marks inside, and may lack the line end between them.
     let text = text.replace('\u{feff}', "").replace("----------BEGIN", "-----\n-----BEGIN");
     let lines = text.split(['\r', '\n']).map(str::trim).filter(|line| !line.is_empty());
-    lines.flat_map(|line| [line, "\n"]).collect()
+    Ok(lines.flat_map(|line| [line, "\n"]).collect())
 }
 
 /// The sections of one kind. The parser's errors quote the file, so they are not passed on.

@@ -1,4 +1,6 @@
 //! Durations in settings and parameters: `250ms`, `30s`, `5m`, `2h`, `7d`, `1h30m`, `1.5s`.
+//!
+//! `humantime` does not fit: it reads `1M` as a month and `1 5s` as 15 seconds, and refuses `0.001h`.
 
 use std::time::Duration;
 
@@ -78,6 +80,7 @@ mod tests {
             ("1.5s", 1500),
             ("1.001s", 1001),
             ("30.000000000s", 30_000),
+            ("0.001h", 3600),
             ("0.1d", 8_640_000),
             ("2h45m30.25s", 9_930_250),
             ("1m1ms", 60_001),
@@ -110,6 +113,9 @@ mod tests {
             "1s ",
             "1S",
             "1w",
+            "1M",
+            "1 5s",
+            "18446744073709551615s1000ms",
             "1s2",
             "99999999999999999999s",
             "213503982335d",

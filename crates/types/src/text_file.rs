@@ -1,26 +1,55 @@
 //! Text files as editors and shells save them.
 
-/// Decodes a text file: UTF-8 or UTF-16, with or without a byte-order mark. Without a mark, UTF-16 must begin with an ASCII character.
+use std::borrow::Cow;
+
+use encoding_rs::{Encoding, UTF_8};
+
+/// Why bytes with a zero among them are refused, as the rest of a sentence about them.
+pub const ZERO_BYTES: &str =
+    "contains zero bytes (NUL), like UTF-16 without a byte-order mark or UTF-32: save it as UTF-8";
+const MALFORMED: &str = "is neither UTF-8 nor UTF-16 with a byte-order mark: save it as UTF-8";
+
+/// Bytes that are not text. The error contains nothing of the content, which may be a secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NotText {
+    /// The line of the fault, from 1.
+    pub line: usize,
+    /// The rest of a sentence about the file.
+    pub cause: &'static str,
+}
+
+/// Decodes UTF-8, or the encoding that a byte-order mark names. The mark is dropped, and UTF-8 is not copied.
 ///
 /// # Errors
-/// The cause, as the rest of a sentence about the file. It contains nothing of the content, which may be a secret.
-pub fn decode(bytes: &[u8]) -> Result<String, &'static str> {
-    let text = match bytes {
-        [0xef, 0xbb, 0xbf, rest @ ..] => String::from_utf8(rest.to_vec()).ok(),
-        [0xff, 0xfe, rest @ ..] | rest @ [_, 0, ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] | rest @ [0, _, ..] => utf16(rest, u16::from_be_bytes),
-        _ => String::from_utf8(bytes.to_vec()).ok(),
+/// The bytes are malformed, or the text contains a zero.
+pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
+    let (text, _, is_malformed) = UTF_8.decode(bytes);
+    let (offset, cause) = match text.find('\0') {
+        Some(offset) => (offset, ZERO_BYTES),
+        None if is_malformed => (text.find(char::REPLACEMENT_CHARACTER).unwrap_or(0), MALFORMED),
+        None => return Ok(text),
     };
-    text.filter(|text| !text.contains('\0'))
-        .ok_or("is neither UTF-8 nor UTF-16 text: save it as UTF-8")
+    Err(NotText { line: line_at(&text, offset), cause })
+}
+
+/// Whether the bytes begin with a byte-order mark. Without a mark, [`decode`] only validates them.
+#[must_use]
+pub fn has_mark(bytes: &[u8]) -> bool {
+    Encoding::for_bom(bytes).is_some()
+}
+
+/// The line of a byte offset, from 1.
+#[must_use]
+pub fn line_at(text: &str, offset: usize) -> usize {
+    1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count()
 }
 
 /// The only line of a file with a password or a token. Empty lines do not count; spaces in the line do.
 ///
 /// # Errors
-/// As for [`decode`].
+/// The cause, as the rest of a sentence about the file.
 pub fn only_line(bytes: &[u8]) -> Result<String, &'static str> {
-    let text = decode(bytes)?;
+    let text = decode(bytes).map_err(|error| error.cause)?;
     let mut lines = text.split(['\r', '\n']).filter(|line| !line.trim().is_empty());
     match (lines.next(), lines.next()) {
         (Some(line), None) => Ok(line.to_owned()),
@@ -29,28 +58,48 @@ pub fn only_line(bytes: &[u8]) -> Result<String, &'static str> {
     }
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
-    let (units, []) = bytes.as_chunks() else { return None };
-    char::decode_utf16(units.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn utf16(text: &str) -> [Vec<u8>; 2] {
+        [u16::to_le_bytes, u16::to_be_bytes]
+            .map(|unit| text.encode_utf16().flat_map(unit).collect())
+    }
+
     #[test]
     fn a_password_is_the_same_however_it_was_saved() {
-        for text in ["pä ss", "pä ss\n", "\u{feff}pä ss\r\n", "\r\npä ss\r \n\n"] {
-            let wide = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect();
-            for bytes in [text.as_bytes().to_vec(), wide(u16::to_le_bytes), wide(u16::to_be_bytes)]
-            {
-                assert_eq!(only_line(&bytes).as_deref(), Ok("pä ss"), "{bytes:?}");
+        for text in ["pä ss", "pä ss\n", "pä ss\r\n", "\r\npä ss\r \n\n"] {
+            let marked = format!("\u{feff}{text}");
+            let [little, big] = utf16(&marked);
+            for bytes in [text.as_bytes(), marked.as_bytes(), &little, &big] {
+                assert_eq!(only_line(bytes).as_deref(), Ok("pä ss"), "{bytes:?}");
             }
         }
         assert_eq!(only_line(b" \n"), Err("is empty"));
         assert_eq!(only_line(b"a\nb"), Err("has more than one line"));
-        for bytes in [&b"p\xe4ss"[..], b"a\0\0\0", b"\xff\xfea"] {
-            assert!(only_line(bytes).unwrap_err().contains("UTF-8"));
+    }
+
+    #[test]
+    fn utf_8_is_not_copied() {
+        for text in ["ä\u{fffd}", "\u{feff}ä\u{fffd}"] {
+            assert!(matches!(decode(text.as_bytes()), Ok(Cow::Borrowed("ä\u{fffd}"))));
+        }
+    }
+
+    #[test]
+    fn what_is_not_text_is_refused_with_its_line() {
+        let [little, big] = utf16("pä ss");
+        for (bytes, line, cause) in [
+            (&b"a\np\xe4ss"[..], 2, MALFORMED),
+            (b"\xef\xbb\xbf\xff", 1, MALFORMED),
+            (b"\xff\xfea", 1, MALFORMED),
+            (b"\xff\xfe\n\0\0\xd8", 2, MALFORMED),
+            (&little, 1, ZERO_BYTES),
+            (&big, 1, ZERO_BYTES),
+            (b"\xff\xfe\0\0a\0\0\0", 1, ZERO_BYTES),
+        ] {
+            assert_eq!(decode(bytes), Err(NotText { line, cause }), "{bytes:?}");
         }
     }
 }

@@ -33,7 +33,7 @@ pub(crate) fn parse(input: &[u8]) -> bool {
         6 => Authenticator::new(Trust::ALWAYS, None).claimed_user(bytes).is_some(),
         7 => PasswordHash::parse(text).is_some(),
         8 => text_file::only_line(bytes).is_ok(),
-        _ => ringfort_api::parse_txn_file(bytes.to_vec().into()).is_ok(),
+        _ => ringfort_api::parse_txn_file(bytes).is_ok(),
     }
 }
 

@@ -29,11 +29,10 @@ impl Profile {
 
     fn parse(path: &Path) -> Result<Self, String> {
         let bytes = read_bounded(path).map_err(|error| format!("cannot be read: {error}"))?;
-        let text = text_file::decode(&bytes)?;
+        let text = text_file::decode(&bytes).map_err(|error| error.cause)?;
         // The parser's full message quotes the line, which may contain a secret by mistake.
         let table = text.parse::<Table>().map_err(|error| {
-            let before = text.bytes().take(error.span().map_or(0, |span| span.start));
-            let line = 1 + before.filter(|byte| *byte == b'\n').count();
+            let line = text_file::line_at(&text, error.span().map_or(0, |span| span.start));
             format!("is not valid TOML in line {line}: {}", error.message())
         })?;
         let mut profile = Self { path: path.to_owned(), ..Self::default() };

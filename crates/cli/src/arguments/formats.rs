@@ -47,7 +47,7 @@ pub(crate) struct Hints {
     /// The format of the file [default: found from its content]
     #[arg(long, value_enum, ignore_case = true)]
     pub(crate) format: Option<ImportFormat>,
-    /// The encoding of a file without a byte-order mark, such as windows-1252 [default: UTF-8 or UTF-16]
+    /// The encoding of a file without a byte-order mark, such as windows-1252 or utf-16le [default: UTF-8]
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     pub(crate) encoding: Option<&'static Encoding>,
     /// The column or JSON member that has the keys [default: key]

@@ -44,9 +44,7 @@ fn read(path: &Path) -> Result<Txn, Failure> {
     if content.len() as u64 > FILE_BYTES_MAX {
         return Err(unusable(&"it has more than 64 MiB: no server takes such a transaction"));
     }
-    ringfort_api::parse_txn_file(content.into())
-        .map(Txn::of)
-        .map_err(|refusal| unusable(&refusal.detail))
+    ringfort_api::parse_txn_file(&content).map(Txn::of).map_err(|refusal| unusable(&refusal.detail))
 }
 
 /// Adds the part at fault.

@@ -125,6 +125,10 @@ impl Effective {
 
 /// The known key that a mistyped one probably means: at most a third of it is different.
 fn nearest(key: &str) -> Option<&'static str> {
+    // No setting is nearly that long, and the comparison would be slow.
+    if key.len() > 256 {
+        return None;
+    }
     let (section, name) = key.split_once('.').unwrap_or(("", key));
     let distance = |known: &str| {
         let (known_section, known_name) = known.split_once('.').unwrap_or(("", known));
@@ -132,24 +136,8 @@ fn nearest(key: &str) -> Option<&'static str> {
         if known_name == name && !name.is_empty() {
             return usize::from(known_section != section);
         }
-        edits(key, known)
+        strsim::levenshtein(key, known)
     };
     let best = SETTINGS.iter().map(|setting| (distance(setting.key), setting.key)).min()?;
     (best.0 <= key.chars().count() / 3).then_some(best.1)
-}
-
-/// Levenshtein's distance, row by row.
-fn edits(from: &str, to: &str) -> usize {
-    let to: Vec<char> = to.chars().collect();
-    let mut row: Vec<usize> = (0..=to.len()).collect();
-    for (i, a) in from.chars().take(256).enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, b) in to.iter().enumerate() {
-            let replaced = diagonal + usize::from(a != *b);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[to.len()]
 }

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use ringfort_types::text_file;
 use toml::de::{DeTable, DeValue};
 
 use super::origin::{Origin, Problem, Problems};
@@ -156,7 +157,7 @@ fn read_value(path: &Path) -> Result<String, String> {
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err("is larger than 1 MiB".to_owned());
     }
-    let text = text::decode(&bytes).map_err(|error| error.what.to_string())?;
+    let text = text_file::decode(&bytes).map_err(|error| error.cause)?;
     match text.trim() {
         "" => Err("is empty".to_owned()),
         value => Ok(value.to_owned()),
@@ -194,13 +195,13 @@ fn read_file(path: &Path, assignments: &mut Vec<Assignment>, problems: &mut Prob
         }
         Ok(_) => {}
     }
-    let text = match text::decode(&bytes) {
+    let text = match text_file::decode(&bytes) {
         Ok(text) => text,
-        Err(error) => return problems.0.push(whole(error.what.into(), error.line)),
+        Err(error) => return problems.0.push(whole(error.cause.into(), error.line)),
     };
     let (root, errors) = DeTable::parse_recoverable(&text);
     for error in &errors {
-        let line = error.span().map_or(0, |span| text::line_at(text.as_bytes(), span.start));
+        let line = error.span().map_or(0, |span| text_file::line_at(&text, span.start));
         problems.0.push(whole(syntax_error(&text, line, error), line));
     }
     if !errors.is_empty() {
@@ -230,10 +231,8 @@ fn assign_sections(
     assignments: &mut Vec<Assignment>,
     problems: &mut Problems,
 ) {
-    let origin = |offset| Origin::File {
-        path: path.to_owned(),
-        line: text::line_at(text.as_bytes(), offset),
-    };
+    let origin =
+        |offset| Origin::File { path: path.to_owned(), line: text_file::line_at(text, offset) };
     for (section, content) in root {
         let at = origin(section.span().start);
         let section: &str = section.get_ref();

@@ -30,12 +30,17 @@ impl Otel {
     pub(super) fn read(environment: &[(OsString, OsString)]) -> Self {
         let get = |name: &str| {
             let (_, value) = environment.iter().find(|(known, _)| known == name)?;
-            Some(value.to_string_lossy().trim().to_owned()).filter(|value| !value.is_empty())
+            Some(value.to_str()?.trim().to_owned()).filter(|value| !value.is_empty())
         };
         let is = |name: &str, word: &str| {
             get(name).is_some_and(|value| value.eq_ignore_ascii_case(word))
         };
         let mut otel = Self::default();
+        for (name, value) in environment {
+            if name.as_encoded_bytes().starts_with(b"OTEL_") && value.to_str().is_none() {
+                otel.warnings.push(format!("{} is ignored: it is not valid UTF-8", name.display()));
+            }
+        }
         for (suffix, key) in [
             ("ENDPOINT", "tracing.endpoint"),
             ("PROTOCOL", "tracing.protocol"),
@@ -67,9 +72,17 @@ impl Otel {
         }
         let attributes = get("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default();
         let pairs = attributes.split(',').filter_map(|pair| pair.split_once('='));
-        for (_, name) in pairs.filter(|(key, _)| key.trim() == "service.name") {
-            let name = percent_encoding::percent_decode_str(name.trim()).decode_utf8_lossy();
-            otel.assign("tracing.service_name", name.into_owned(), "OTEL_RESOURCE_ATTRIBUTES");
+        for (key, value) in pairs.map(|(key, value)| (key.trim(), value.trim())) {
+            const VARIABLE: &str = "OTEL_RESOURCE_ATTRIBUTES";
+            match percent_encoding::percent_decode_str(value).decode_utf8() {
+                Ok(name) if key == "service.name" => {
+                    otel.assign("tracing.service_name", name.into_owned(), VARIABLE);
+                }
+                Ok(_) => {}
+                Err(_) => otel
+                    .warnings
+                    .push(format!("{key} in {VARIABLE} is ignored: it is not valid UTF-8")),
+            }
         }
         if let Some(name) = get("OTEL_SERVICE_NAME") {
             otel.assign("tracing.service_name", name, "OTEL_SERVICE_NAME");
@@ -195,6 +208,17 @@ mod tests {
             "tracing.timeout=2500ms",
         ];
         assert_eq!((assigned, warnings), (expected.map(String::from).into(), Vec::new()));
+    }
+
+    #[test]
+    fn what_is_not_utf_8_is_ignored_with_a_warning() {
+        use std::os::unix::ffi::OsStringExt;
+
+        let otel = Otel::read(&[
+            ("OTEL_SERVICE_NAME".into(), OsString::from_vec(b"\xe4".to_vec())),
+            ("OTEL_RESOURCE_ATTRIBUTES".into(), "service.name=%E4".into()),
+        ]);
+        assert_eq!((otel.assignments.len(), otel.warnings.len()), (0, 2));
     }
 
     #[test]

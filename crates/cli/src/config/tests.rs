@@ -424,7 +424,9 @@ fn files_that_cannot_be_used_are_named() {
     let binary = Sources { file: Some(path), ..Sources::default() };
     let problems = Effective::load(&binary).unwrap_err().to_string();
     assert!(
-        problems.ends_with("bytes.toml:2: is not valid UTF-8 from here on: save the file as UTF-8"),
+        problems.ends_with(
+            "bytes.toml:2: is neither UTF-8 nor UTF-16 with a byte-order mark: save it as UTF-8"
+        ),
         "{problems}"
     );
 }

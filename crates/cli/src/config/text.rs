@@ -1,47 +1,5 @@
-//! The text of a file, as people save one: with or without a byte-order mark, in UTF-8 or UTF-16.
-//!
 //! Characters that cannot be seen, or look like others, are named with their place: an editor or a web page put them there, and
 //! they cannot be found by eye.
-
-/// Text that cannot be read.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Unreadable {
-    /// From 1; 0 means the file as a whole.
-    pub(crate) line: usize,
-    pub(crate) what: &'static str,
-}
-
-/// Decodes a file: UTF-8, or UTF-16 as its first bytes show.
-pub(crate) fn decode(bytes: &[u8]) -> Result<String, Unreadable> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (units, rest) = bytes.as_chunks::<2>();
-        let text = char::decode_utf16(units.iter().copied().map(unit)).collect::<Result<_, _>>();
-        let text = text.ok().filter(|_| rest.is_empty());
-        text.ok_or(Unreadable { line: 0, what: "is not valid UTF-16: save the file as UTF-8" })
-    };
-    match bytes {
-        [0xff, 0xfe, text @ ..] => utf16(text, u16::from_le_bytes),
-        [0xfe, 0xff, text @ ..] => utf16(text, u16::from_be_bytes),
-        // Without a mark: no text that is ours begins with a zero byte, or has one in second place.
-        [first, 0, ..] if *first != 0 => utf16(bytes, u16::from_le_bytes),
-        [0, second, ..] if *second != 0 => utf16(bytes, u16::from_be_bytes),
-        text => utf8(text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text)),
-    }
-}
-
-fn utf8(bytes: &[u8]) -> Result<String, Unreadable> {
-    let text = std::str::from_utf8(bytes).map_err(|error| Unreadable {
-        line: line_at(bytes, error.valid_up_to()),
-        what: "is not valid UTF-8 from here on: save the file as UTF-8",
-    });
-    text.map(ToOwned::to_owned)
-}
-
-/// The line of an offset, from 1.
-pub(crate) fn line_at(text: &[u8], offset: usize) -> usize {
-    let before = text.get(..offset).unwrap_or(text);
-    1 + before.iter().filter(|byte| **byte == b'\n').count()
-}
 
 /// Names the first character of a line of TOML that may stand in strings and comments only, with its column.
 pub(crate) fn misplaced(line: &str) -> Option<String> {
@@ -104,28 +62,6 @@ fn described(character: char) -> Option<(&'static str, &'static str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn files_are_read_as_editors_save_them() {
-        let text = "[node]\r\nzone = \"ü\"\r\n";
-        let units = || text.encode_utf16();
-        let little: Vec<u8> = units().flat_map(u16::to_le_bytes).collect();
-        let big: Vec<u8> = units().flat_map(u16::to_be_bytes).collect();
-        for (mark, bytes) in [
-            (&b""[..], text.as_bytes()),
-            (b"\xef\xbb\xbf", text.as_bytes()),
-            (b"\xff\xfe", &little),
-            (b"\xfe\xff", &big),
-            (b"", &little),
-            (b"", &big),
-        ] {
-            assert_eq!(decode(&[mark, bytes].concat()).as_deref(), Ok(text), "{mark:?}");
-        }
-        assert_eq!(decode(b"").as_deref(), Ok(""));
-        assert_eq!(decode(b"a\nb\xfc").unwrap_err().line, 2);
-        assert_eq!(decode(&little[..5]).unwrap_err().line, 0);
-        assert_eq!(decode(b"\xff\xfe\x00\xd8").unwrap_err().line, 0);
-    }
 
     #[test]
     fn characters_in_a_wrong_place_are_named_with_it() {

@@ -240,7 +240,7 @@ const SIZES: [(&str, u64); 8] = [
     ("GB", 1_000_000_000),
 ];
 
-/// Reads a size such as `8MiB`.
+/// Reads a size such as `8MiB`. `bytesize` does not fit: it reads `1.000` as one byte, and the ambiguous `512m` as 512 MB.
 pub(crate) fn parse_size(text: &str) -> Option<u64> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at(digits);

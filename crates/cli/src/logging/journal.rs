@@ -1,4 +1,6 @@
 //! systemd's journal, by its native protocol.
+//!
+//! `tracing-journald` does not fit: it sends from the thread that logs, so a busy journal would stop a worker, and it hides lost lines.
 
 use std::io::{self, ErrorKind};
 use std::os::unix::net::UnixDatagram;

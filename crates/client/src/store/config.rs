@@ -54,9 +54,7 @@ impl Config {
     /// Reads `RINGFORT_URL` or `RINGFORT_ENDPOINT`. `RINGFORT_USER`, `_PASSWORD_FILE`, `_TOKEN_FILE`, `_CA`, `_CERT` and `_KEY` add what it lacks.
     pub fn from_env() -> Result<Self, Error> {
         let variable = |name: &str| {
-            let value =
-                std::env::var_os(format!("RINGFORT_{name}")).filter(|value| !value.is_empty());
-            Some(value?.to_string_lossy().into_owned())
+            std::env::var_os(format!("RINGFORT_{name}")).filter(|value| !value.is_empty())
         };
         Self::of(&Url::from_variables(variable).map_err(malformed)?)
     }

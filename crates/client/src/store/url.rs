@@ -1,6 +1,7 @@
 //! The URL that has all settings of a client, and the variables that complete it. No error shows a part of it, since that may be a password.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
@@ -60,9 +61,12 @@ impl Url {
 
     /// `variable` returns the value for a name without `RINGFORT_`, unless it is empty.
     pub(super) fn from_variables(
-        variable: impl Fn(&str) -> Option<String>,
+        variable: impl Fn(&str) -> Option<OsString>,
     ) -> Result<Self, &'static str> {
-        let text = variable("URL").or_else(|| variable("ENDPOINT"));
+        let text_of = |value: OsString| {
+            value.into_string().map_err(|_| "a RINGFORT_ variable is not valid UTF-8")
+        };
+        let text = variable("URL").or_else(|| variable("ENDPOINT")).map(text_of).transpose()?;
         let mut url = Self::parse(text.as_deref().unwrap_or("127.0.0.1"))?;
         let mut names = vec!["ca", "cert", "key"];
         if url.get("token_file").is_none() && url.get("password").is_none() {
@@ -72,8 +76,9 @@ impl Url {
             names.extend(["user", "token_file"]);
         }
         for name in names {
-            if let Some(value) = variable(&name.to_uppercase()) {
-                url.settings.entry(name).or_insert(value);
+            if let Some(value) = variable(&name.to_uppercase()).filter(|_| url.get(name).is_none())
+            {
+                url.settings.insert(name, text_of(value)?);
             }
         }
         Ok(url)
@@ -168,7 +173,8 @@ mod tests {
                 "ENDPOINT" | "CERT" | "KEY" => None,
                 _ => Some(name.to_owned()),
             };
-            assert_eq!(shown(&Url::from_variables(variable).unwrap()), expected);
+            let url = Url::from_variables(|name| variable(name).map(OsString::from));
+            assert_eq!(shown(&url.unwrap()), expected);
         }
     }
 }

@@ -267,18 +267,10 @@ fn record_at(payload: &[u8], at: usize) -> Option<(usize, &[u8], usize)> {
     Some((key_len, payload.get(at..end)?, end))
 }
 
-/// Decodes an integer in shortest LEB128 form, with at most five bytes. Returns it and the end
-/// offset.
-fn varint_at(bytes: &[u8], mut at: usize) -> Option<(usize, usize)> {
-    let mut value = 0_u64;
-    for shift in (0..35).step_by(7) {
-        let byte = *bytes.get(at)?;
-        at += 1;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte & 0x80 == 0 {
-            let shortest = byte != 0 || shift == 0;
-            return shortest.then_some((usize::try_from(value).ok()?, at));
-        }
-    }
-    None
+/// Decodes an integer in shortest LEB128 form. Returns it and the end offset.
+fn varint_at(bytes: &[u8], at: usize) -> Option<(usize, usize)> {
+    let mut rest = bytes.get(at..)?;
+    let value = prost::decode_length_delimiter(&mut rest).ok()?;
+    let end = bytes.len() - rest.len();
+    (end - at == prost::length_delimiter_len(value)).then_some((value, end))
 }

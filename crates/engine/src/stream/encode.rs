@@ -1,5 +1,6 @@
 //! Encodes a stream, part by part.
 
+use prost::encoding::encode_varint;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::layout::{
@@ -82,8 +83,8 @@ impl Encoder {
         key_len: usize,
         joined: &[u8],
     ) {
-        put_varint(part, key_len);
-        put_varint(part, joined.len() - key_len);
+        encode_varint(key_len as u64, part);
+        encode_varint((joined.len() - key_len) as u64, part);
         part.extend_from_slice(joined);
         frame.records += 1;
         self.written.keys += 1;
@@ -137,14 +138,4 @@ impl Encoder {
         self.len += bytes.len() as u64;
         self.hash.update(bytes);
     }
-}
-
-/// Writes an integer as LEB128: seven bits per byte, lowest first. The high bit is set on all bytes
-/// but the last.
-fn put_varint(part: &mut Vec<u8>, mut value: usize) {
-    while value >= 0x80 {
-        part.push(value.to_le_bytes()[0] | 0x80);
-        value >>= 7;
-    }
-    part.push(value.to_le_bytes()[0]);
 }

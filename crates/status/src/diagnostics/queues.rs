@@ -1,5 +1,6 @@
 //! The streams and consumer groups in the diagnostics of a node.
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde::{Deserialize, Serialize};
 
 use super::KeyName;
@@ -85,11 +86,10 @@ impl GroupView {
 #[must_use]
 pub fn name_label(name: &[u8], is_shown: bool) -> String {
     const SHOWN_BYTES_MAX: usize = 100;
+    #[rustfmt::skip]
+    const UNUSUAL: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-').remove(b'_').remove(b'.').remove(b':').remove(b'/').remove(b'@').remove(b'+').remove(b'{').remove(b'}');
     let shown = if is_shown { name.len().min(SHOWN_BYTES_MAX) } else { 0 };
-    let encode = |byte: &u8| match byte.is_ascii_alphanumeric() || b"-_.:/@+{}".contains(byte) {
-        true => char::from(*byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
     let hash = (shown < name.len()).then(|| format!("#{:016x}", xxhash_rust::xxh3::xxh3_64(name)));
-    name[..shown].iter().map(encode).chain(hash).collect()
+    percent_encode(&name[..shown], UNUSUAL).chain(hash.as_deref()).collect()
 }

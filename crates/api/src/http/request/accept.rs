@@ -12,84 +12,44 @@ use crate::MetricsFormat;
 
 /// The format that suits these headers.
 pub(crate) fn metrics_format(headers: &HeaderMap) -> MetricsFormat {
-    let lines = headers.get_all(ACCEPT).iter().filter_map(|line| line.to_str().ok());
-    choose(lines.flat_map(|line| line.split(',')))
-}
-
-/// Whether a header with a list of choices names this one, and does not rule it out.
-pub(crate) fn takes(headers: &HeaderMap, header: HeaderName, choice: &str) -> bool {
-    let lines = headers.get_all(header).into_iter().filter_map(|line| line.to_str().ok());
-    lines.flat_map(|line| line.split(',')).any(|item| {
-        let mut parts = item.split(';').map(str::trim);
-        let is_zero = |part: &str| {
-            part.split_once('=').is_some_and(|(name, value)| {
-                name.eq_ignore_ascii_case("q") && value.parse() == Ok(0.0)
-            })
-        };
-        parts.next().is_some_and(|name| name.eq_ignore_ascii_case(choice)) && !parts.any(is_zero)
-    })
-}
-
-/// Qualities in thousandths: of OpenMetrics, and of plain text by its name, its kind, and as anything.
-#[derive(Default)]
-struct Wanted {
-    open_metrics: Option<u16>,
-    plain: Option<u16>,
-    any_text: Option<u16>,
-    anything: Option<u16>,
-}
-
-fn choose<'a>(ranges: impl Iterator<Item = &'a str>) -> MetricsFormat {
-    let mut wanted = Wanted::default();
-    for range in ranges {
-        wanted.add(range);
-    }
-    let open_metrics = wanted.open_metrics.unwrap_or(0);
+    let of = |media_type, version| quality(headers, ACCEPT, media_type, version);
+    let open_metrics = of("application/openmetrics-text", Some("1.0.0")).unwrap_or(0.0);
     // The most specific range counts.
-    let text = wanted.plain.or(wanted.any_text).or(wanted.anything).unwrap_or(0);
-    if open_metrics > 0 && open_metrics >= text {
+    let text = of("text/plain", Some("0.0.4")).or(of("text/*", None)).or(of("*/*", None));
+    if open_metrics > 0.0 && open_metrics >= text.unwrap_or(0.0) {
         MetricsFormat::OpenMetrics
     } else {
         MetricsFormat::Prometheus
     }
 }
 
-impl Wanted {
-    fn add(&mut self, range: &str) {
-        let mut parts = range.split(';').map(str::trim);
-        let media_type = parts.next().unwrap_or_default().to_ascii_lowercase();
-        let mut quality = Some(1000);
-        let mut version = None;
-        for (name, value) in parts.filter_map(|part| part.split_once('=')) {
-            match name.trim().to_ascii_lowercase().as_str() {
-                "q" => quality = parse_quality(value.trim()),
-                "version" => version = Some(value.trim().trim_matches('"')),
-                _ => {}
-            }
-        }
-        let is_of = |known| version.is_none_or(|version| version == known);
-        let slot = match media_type.as_str() {
-            "application/openmetrics-text" if is_of("1.0.0") => &mut self.open_metrics,
-            "text/plain" if is_of("0.0.4") => &mut self.plain,
-            "text/*" => &mut self.any_text,
-            "*/*" => &mut self.anything,
-            _ => return,
-        };
-        // A range that is malformed is as good as absent; one that is named twice counts with its better quality.
-        *slot = (*slot).max(quality);
-    }
+/// Whether a header with a list of choices names this one, and does not rule it out.
+pub(crate) fn takes(headers: &HeaderMap, header: HeaderName, choice: &str) -> bool {
+    quality(headers, header, choice, None).is_some_and(|quality| quality > 0.0)
 }
 
-/// `0`, `0.5`, `1.000`: in thousandths.
-fn parse_quality(text: &str) -> Option<u16> {
-    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let digits = fraction.len() <= 3 && fraction.bytes().all(|byte| byte.is_ascii_digit());
-    let thousandths = format!("{fraction:0<3}").parse::<u16>().ok().filter(|_| digits)?;
-    match (whole, thousandths) {
-        ("0", _) => Some(thousandths),
-        ("1", 0) => Some(1000),
-        _ => None,
-    }
+/// The best quality that a header gives to a choice. An item with a malformed quality, or with another version than a given one, does
+/// not count.
+fn quality(
+    headers: &HeaderMap,
+    header: HeaderName,
+    choice: &str,
+    version: Option<&str>,
+) -> Option<f32> {
+    let of_item = |item: &str| {
+        let mut parts = item.split(';').map(str::trim);
+        parts.next().filter(|name| name.eq_ignore_ascii_case(choice))?;
+        let parameter = |wanted: &str| {
+            let mut pairs = parts.clone().filter_map(|part| part.split_once('='));
+            let (_, value) = pairs.find(|(name, _)| name.trim().eq_ignore_ascii_case(wanted))?;
+            Some(value.trim().trim_matches('"'))
+        };
+        let quality: f32 = parameter("q").unwrap_or("1").parse().ok()?;
+        let is_version = version.zip(parameter("version")).is_none_or(|(ours, its)| ours == its);
+        (is_version && (0.0..=1.0).contains(&quality)).then_some(quality)
+    };
+    let lines = headers.get_all(header).into_iter().filter_map(|line| line.to_str().ok());
+    lines.flat_map(|line| line.split(',')).filter_map(of_item).reduce(f32::max)
 }
 
 #[cfg(test)]
@@ -122,30 +82,8 @@ mod tests {
             ("application/openmetrics-text;q=0.4,*/*,text/plain;q=0.3", OpenMetrics),
             ("application/openmetrics-text;q=0.4,text/*,text/plain;q=0.3", OpenMetrics),
         ] {
-            assert_eq!(choose(accept.split(',')), format, "{accept}");
-        }
-    }
-
-    #[test]
-    fn qualities() {
-        for (text, thousandths) in [
-            ("0", Some(0)),
-            ("1", Some(1000)),
-            ("0.", Some(0)),
-            ("1.", Some(1000)),
-            ("0.5", Some(500)),
-            ("0.25", Some(250)),
-            ("0.001", Some(1)),
-            ("1.000", Some(1000)),
-            ("1.001", None),
-            ("0.0001", None),
-            ("2", None),
-            ("-1", None),
-            ("0.+5", None),
-            ("", None),
-            (".5", None),
-        ] {
-            assert_eq!(parse_quality(text), thousandths, "{text}");
+            let headers = HeaderMap::from_iter([(ACCEPT, http::HeaderValue::from_static(accept))]);
+            assert_eq!(metrics_format(&headers), format, "{accept}");
         }
     }
 }

@@ -20,7 +20,8 @@ pub(crate) mod upload;
 /// # Errors
 /// A server would refuse it, whatever its limit for values.
 pub fn parse_txn_file(
-    content: bytes::Bytes,
+    content: &[u8],
 ) -> Result<Vec<ringfort_request::Operation>, ringfort_request::Refusal> {
-    batch_request::parse_txn(&json_body::as_utf8(content)?, usize::MAX)
+    let text = json_body::decode(content, "the file")?;
+    batch_request::parse_txn(&text.into_owned().into(), usize::MAX)
 }

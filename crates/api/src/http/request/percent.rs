@@ -1,7 +1,10 @@
 //! Percent-decoding, strict: `%` must be followed by two hexadecimal digits, `+` is a plus, and what was decoded is never
 //! decoded again.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
+use percent_encoding::percent_decode_str;
 
 /// A `%` that no two hexadecimal digits follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -10,39 +13,14 @@ pub(crate) struct BadEscape {
     pub(crate) at: usize,
 }
 
-/// Decodes once. Text without an escape is copied in one piece.
+/// Decodes once. The library would keep a malformed escape as it is, which would name another key.
 pub(crate) fn decode(raw: &str) -> Result<Bytes, BadEscape> {
-    let raw = raw.as_bytes();
-    let Some(first) = raw.iter().position(|byte| *byte == b'%') else {
-        return Ok(Bytes::copy_from_slice(raw));
+    let is_escape = |at: &usize| {
+        raw.as_bytes().get(at + 1..at + 3).is_some_and(|two| two.iter().all(u8::is_ascii_hexdigit))
     };
-    let mut decoded = Vec::with_capacity(raw.len());
-    decoded.extend_from_slice(&raw[..first]);
-    let mut at = first;
-    while let Some(byte) = raw.get(at).copied() {
-        if byte != b'%' {
-            decoded.push(byte);
-            at += 1;
-            continue;
-        }
-        let digits = (raw.get(at + 1), raw.get(at + 2));
-        let (Some(high), Some(low)) =
-            (digits.0.copied().and_then(digit), digits.1.copied().and_then(digit))
-        else {
-            return Err(BadEscape { at });
-        };
-        decoded.push(high << 4 | low);
-        at += 3;
-    }
-    Ok(decoded.into())
-}
-
-fn digit(byte: u8) -> Option<u8> {
-    match byte {
-        b'0'..=b'9' => Some(byte - b'0'),
-        b'a'..=b'f' => Some(byte - b'a' + 10),
-        b'A'..=b'F' => Some(byte - b'A' + 10),
-        _ => None,
+    match memchr::memchr_iter(b'%', raw.as_bytes()).find(|at| !is_escape(at)) {
+        Some(at) => Err(BadEscape { at }),
+        None => Ok(Cow::from(percent_decode_str(raw)).into_owned().into()),
     }
 }
 

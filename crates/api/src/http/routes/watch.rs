@@ -11,6 +11,7 @@ use super::kv::key_of_path;
 use super::route::Route;
 use crate::access::Access;
 use crate::http::connection::link::OpenRequest;
+use crate::http::request::accept;
 use crate::http::request::call::Call;
 use crate::http::request::head::Head;
 use crate::http::request::query::Query;
@@ -109,12 +110,7 @@ pub(crate) fn refusal_as_event(parts: &Parts, refusal: &Refusal) -> Option<Reply
 }
 
 fn wants_events(headers: &HeaderMap) -> bool {
-    let mut types = headers
-        .get_all(ACCEPT)
-        .iter()
-        .filter_map(|line| line.to_str().ok())
-        .flat_map(|line| line.split([',', ';']));
-    types.any(|name| name.trim().eq_ignore_ascii_case("text/event-stream"))
+    accept::takes(headers, ACCEPT, "text/event-stream")
 }
 
 fn last_event_id(headers: &HeaderMap) -> Option<&str> {

@@ -20,11 +20,13 @@ fn the_encoding_of_a_file_does_not_matter() -> Result<()> {
         format!("\u{feff}{both}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
         both.replace('\n', " \n    ").into_bytes(),
         both.replace("-\n-", "--").trim().into(),
-        [b"0 s:M\xfcller\n", both.as_bytes()].concat(),
+        format!("0 s:Müller\n{both}").into_bytes(),
     ] {
         fs::write(&path, bytes)?;
         ensure!(read_certificates(&path)? == chain && read_key(&path)? == key);
     }
+    fs::write(&path, [b"\n0 s:M\xfcller\n", both.as_bytes()].concat())?;
+    assert_fails(read_certificates(&path), "its line 2 is neither UTF-8 nor UTF-16");
     fs::write(&path, &chain[0])?;
     ensure!(read_certificates(&path)? == chain);
     assert_fails(read_key(&path), "contains no private key");

@@ -1,7 +1,7 @@
 //! Finds the header of a table, and with it the separator and the meaning of each column.
 
 use super::fields::Field;
-use super::problem::{Notes, ReadError, listed, shown};
+use super::problem::{Notes, ReadError, ZERO_BYTES, listed, shown};
 use super::{columns, drawn};
 use crate::arguments::Hints;
 
@@ -82,7 +82,9 @@ impl Header {
             start = head.len().min(end + if head[end..].starts_with(b"\r\n") { 2 } else { 1 });
         }
         let (line, text) = first.unwrap_or_else(|| (1, String::new()));
-        let cause = if is_drawn || drawn::is_aligned(&text) {
+        let cause = if head[..start].contains(&0) {
+            ZERO_BYTES.to_owned()
+        } else if is_drawn || drawn::is_aligned(&text) {
             drawn::CAUSE.to_owned()
         } else {
             missing(&text, hints)

@@ -15,6 +15,8 @@ const NOTES_MAX: usize = 10;
 
 pub(super) const NOT_TEXT: &str = "the line is not valid text in the encoding that it was read with: \
     save the file as UTF-8, or name its encoding, as in --encoding windows-1252";
+pub(super) const ZERO_BYTES: &str = "the file contains zero bytes (NUL), like UTF-16 without a byte-order mark or UTF-32: \
+    save it as UTF-8, or name its encoding, as in --encoding utf-16le";
 
 /// What is wrong at a line. Lines count from 1.
 #[derive(Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use super::csv_rows::CsvRows;
 use super::decode::{self, Text};
 use super::fields::Row;
 use super::json::JsonRows;
-use super::problem::{Notes, ReadError};
+use super::problem::{Notes, ReadError, ZERO_BYTES};
 use crate::arguments::{Hints, ImportFormat};
 
 /// The format and the header are looked for in this much text.
@@ -35,6 +35,10 @@ impl<'a> Rows<'a> {
         text.by_ref().take(HEAD_BYTES as u64).read_to_end(&mut head)?;
         let is_all = head.len() < HEAD_BYTES;
         let mut signs = head.iter().filter(|byte| !byte.is_ascii_whitespace());
+        // Further on, a zero can be part of a key or a value.
+        if signs.clone().take(2).any(|byte| *byte == 0) {
+            return Err(ReadError::file(1, ZERO_BYTES));
+        }
         let is_json = match (hints.format, signs.next(), signs.next()) {
             // An empty file needs no header.
             (_, None, _) if is_all => true,

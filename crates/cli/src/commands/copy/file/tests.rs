@@ -127,7 +127,8 @@ fn files_are_read_as_other_programs_write_them() {
             "1: the member \"x\" is not imported",
         ),
     ] {
-        let wide = |unit: fn(u16) -> [u8; 2]| file.encode_utf16().flat_map(unit).collect();
+        let marked = format!("\u{feff}{}", file.trim_start_matches('\u{feff}'));
+        let wide = |unit: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(unit).collect();
         for bytes in [file.as_bytes().to_vec(), wide(u16::to_le_bytes), wide(u16::to_be_bytes)] {
             let (rows, notes) = read(&bytes).unwrap_or_else(|error| panic!("{file:?}: {error}"));
             assert_eq!(brief(&rows), "a=é/30000 b=2", "{file:?}");
@@ -213,6 +214,37 @@ fn an_encoding_can_be_named_and_spans_buffers() {
 }
 
 #[test]
+fn utf_16_without_a_mark_is_refused_until_it_is_named() {
+    for file in [
+        "key,value\na,é\n",
+        "\r\nkey;value\r\na;é",
+        "標題\n\nkey,value\na,é\n",
+        "{\"key\":\"a\",\"value\":\"é\"}\n",
+        "[{\"key\":\"a\",\"value\":\"é\"}]",
+    ] {
+        let wide = |unit: fn(u16) -> [u8; 2]| Vec::from_iter(file.encode_utf16().flat_map(unit));
+        for (bytes, encoding) in [
+            (wide(u16::to_le_bytes), encoding_rs::UTF_16LE),
+            (wide(u16::to_be_bytes), encoding_rs::UTF_16BE),
+        ] {
+            let problem = read(&bytes).unwrap_err();
+            assert!(problem.contains("zero bytes") && problem.contains("--encoding"), "{problem}");
+            let hints = Hints { encoding: Some(encoding), ..Hints::default() };
+            assert_eq!(brief(&read_from(Cursor::new(bytes), &hints).unwrap().0), "a=é", "{file:?}");
+        }
+    }
+    assert!(read(b"\xff\xfe\0\0k\0\0\0").unwrap_err().contains("UTF-32"));
+    assert_eq!(brief(&read("key,value\n\0,\0\n").unwrap().0), "\0=\0");
+}
+
+#[test]
+fn a_mark_overrides_the_named_encoding() {
+    let hints = Hints { encoding: Some(encoding_rs::WINDOWS_1252), ..Hints::default() };
+    let (rows, _) = read_from("\u{feff}key,value\na,é".as_bytes(), &hints).unwrap();
+    assert_eq!(brief(&rows), "a=é");
+}
+
+#[test]
 fn a_quote_that_never_ends_does_not_take_all_memory() {
     let endless = b"key,value\na,1\nb,\"".chain(std::io::repeat(b'x'));
     let problem = read_from(endless, &Hints::default()).unwrap_err();
@@ -224,7 +256,8 @@ fn a_file_may_end_anywhere() {
     let items = [item(b"a", b"\"x\",\r\n\xc3\xa9", Some(5)), item(b"\xff", b"=", None)];
     for format in [FileFormat::Jsonl, FileFormat::Csv] {
         let file = exported(format, &items);
-        let wide = Vec::from_iter(file.encode_utf16().flat_map(u16::to_le_bytes));
+        let wide =
+            Vec::from_iter(format!("\u{feff}{file}").encode_utf16().flat_map(u16::to_le_bytes));
         for bytes in [file.as_bytes(), &wide] {
             for end in 0..bytes.len() {
                 assert!(read(&bytes[..end]).map_or(0, |(rows, _)| rows.len()) <= items.len());

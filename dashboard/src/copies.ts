@@ -18,5 +18,5 @@ export function expectedCopies(cluster: {
 
 /** Whether some shard may lack a copy for which the cluster has a node. */
 export function lacksCopies({ cluster, totals }: Overview): boolean {
-  return (totals.working_copies_min ?? 0) < expectedCopies(cluster);
+  return totals.working_copies_min < expectedCopies(cluster);
 }

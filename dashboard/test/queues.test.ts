@@ -19,7 +19,7 @@ before(async () => {
 async function queue(name: string, settings: object, values: (string | Blob)[]): Promise<string> {
   const path = `/v1/streams/${encodeURIComponent(name)}`;
   const group = `${path}/groups/workers`;
-  await until("feature level 7", () => cluster.call("PUT", group, { jitter: true, ...settings }));
+  await cluster.call("PUT", group, { jitter: true, ...settings });
   for (const body of values) assert((await fetch(cluster.url + path, { method: "POST", body })).ok);
   return group;
 }
@@ -135,21 +135,13 @@ test("binary values are shown as hex, and large values are read on request", asy
   await tab.sees("fourth");
 });
 
-test("all pages of dead messages are retried, and a list that needs an upgrade says so", async () => {
+test("all dead messages are retried", async () => {
   await deadQueue("held", 2);
   const tab = await open(`${ui}?name=held`);
-  const refusal = { status: 409, json: { code: "conflict", cause: "needs_upgrade" } };
-  tab.expect(409);
-  await tab.page.route(/\/waiting\?/, (route) => route.fulfill(refusal));
-  // With pages of one message, "Retry all" has to follow the cursor.
-  await tab.page.route(/\/dead\?limit=1000/, (route) =>
-    route.continue({ url: route.request().url().replace("limit=1000", "limit=1") }),
-  );
   await tab.click("Retry all");
   await tab.finish("Retry all");
   await tab.sees("Retried 2 dead messages");
-  await link(tab, "Waiting 2").click();
-  await tab.sees("This list needs a finished upgrade");
+  await link(tab, "Waiting 2").waitFor();
 });
 
 test("a user who may only read sees the counts, and is offered no action", async () => {

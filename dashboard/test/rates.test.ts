@@ -11,8 +11,11 @@ function sample(
   counts: Partial<GroupInfo> = {},
   generation = 1,
 ): Sample {
-  const groups = [{ name: "workers", backlog: 0, pending: 0, ...counts }];
-  const info = { first_id: 1, last_id: lastId, generation, messages: 0, bytes: 0, groups };
+  const none = { backlog: 0, delayed: 0, pending: 0, waiting: 0, dead: 0, missed: 0 };
+  const settings = { max_deliveries: null, backoff_ms: 0, jitter: false };
+  const groups = [{ name: "workers", oldest_waiting_ms: 0, ...none, ...settings, ...counts }];
+  const stored = { messages: 0, bytes: 0, delayed: 0, retain: "all" as const };
+  const info = { first_id: 1, last_id: lastId, generation, ...stored, groups };
   return { unixMs: seconds * 1000, info };
 }
 

@@ -24,7 +24,7 @@ function numbered(count: number, command: (at: number) => string): string[] {
 before(async () => {
   await cluster.start({ zones: ["rack-1"] });
   ui = `${await cluster.router()}/ui/#`;
-  await until("the feature level", () => redis(0, "SET greeting hello EX 3600").then(() => true));
+  await until("the Redis listener", () => redis(0, "SET greeting hello EX 3600").then(() => true));
   await redis(
     0,
     `HSET user:17 name ${MARKUP} "\\xff" ${"long".repeat(50)}end`,

@@ -49,7 +49,7 @@ export interface Settings {
   balancer: string;
   move_bytes_per_second: number;
   moves_max: number;
-  repair_after_ms?: number;
+  repair_after_ms: number;
 }
 
 export interface Shard {
@@ -84,8 +84,8 @@ export interface Backups {
     reason: string;
   } | null;
   last_good: { name: string; unix_ms: number; continuous?: boolean } | null;
-  /** The present time by the clock of the other times. Version 0.3.0 does not send it. */
-  now_unix_ms?: number;
+  /** The present time by the clock of the other times. */
+  now_unix_ms: number;
 }
 
 export interface Finding {
@@ -138,8 +138,7 @@ export interface Overview {
   state: "healthy" | "degraded" | "unavailable";
   summary: string;
   findings: Finding[];
-  /** Nodes of earlier versions do not count the copies. */
-  totals: { shards: number; keys: number; bytes: number; working_copies_min?: number };
+  totals: { shards: number; keys: number; bytes: number; working_copies_min: number };
   resources: Record<string, { disk?: Room; memory?: Room } | undefined>;
   traffic: {
     shards: Record<number, number | undefined>;
@@ -153,7 +152,7 @@ export interface Overview {
     zones?: Zone[];
     tasks: Task[];
     settings: Settings;
-    conditions?: Condition[];
+    conditions: Condition[];
     engines: Record<string, string | undefined>;
     backups?: Backups;
     mirror?: { role: string; state: string; lag_ms: number | null };
@@ -215,25 +214,24 @@ export interface StreamInfo {
   generation: number;
   messages: number;
   bytes: number;
-  retain?: "all" | "unacknowledged";
-  delayed?: number;
+  retain: "all" | "unacknowledged";
+  delayed: number;
   groups: GroupInfo[];
 }
 
-/** Nodes of earlier versions leave out the optional members. */
 export interface GroupInfo {
   name: string;
   backlog: number;
   pending: number;
-  waiting?: number;
-  dead?: number;
-  missed?: number;
-  oldest_waiting_ms?: number;
+  waiting: number;
+  dead: number;
+  missed: number;
+  oldest_waiting_ms: number;
   /** A part of `backlog`. */
-  delayed?: number;
-  max_deliveries?: number | null;
-  backoff_ms?: number;
-  jitter?: boolean;
+  delayed: number;
+  max_deliveries: number | null;
+  backoff_ms: number;
+  jitter: boolean;
 }
 
 export interface Quota {

@@ -1,7 +1,7 @@
 // The messages of a consumer group by their state, and what an operator can do with them.
 
 import { type Bytes, fromBase64 } from "../bytes";
-import { ApiError, call } from "./http";
+import { call } from "./http";
 import { pathOf, read } from "./streams";
 
 export const STATES = ["backlog", "delayed", "pending", "waiting", "dead"] as const;
@@ -11,8 +11,6 @@ const PAGE_JOBS = 10;
 const PAGE_BYTES = 1 << 20;
 /** The server may return empty pages while it skips messages. So many are followed for one click. */
 const EMPTY_PAGES_MAX = 100;
-/** The most ids of one request. */
-const IDS_MAX = 1000;
 
 export type State = (typeof STATES)[number];
 export type Step = "retry" | "discard";
@@ -78,12 +76,6 @@ export async function isStill(queue: Queue, state: State, id: number): Promise<b
   return (items[0]?.id === id) === (listing === state);
 }
 
-/** Whether the cluster's feature level, or the version of the node that has answered, is too low for a request. */
-export function needsUpgrade(error: unknown): boolean {
-  if (!(error instanceof ApiError)) return false;
-  return error.problem.cause === "needs_upgrade" || error.problem.code === "route_not_found";
-}
-
 /** Returns how many of the messages were in a state that allows the step. */
 export async function settle(queue: Queue, step: Step, ids: number[]): Promise<number> {
   const path = `${pathOf(queue.name, queue.group)}/${step}`;
@@ -94,18 +86,9 @@ export async function settle(queue: Queue, step: Step, ids: number[]): Promise<n
   return results.filter(({ status }) => status === 200).length;
 }
 
-/**
- * Retries or discards all dead messages, and returns their number. The listing ascends by id, so a message that dies again is not retried twice.
- * Unlike `{"all":true}`, each request is short, and works below feature level 7.
- */
+/** Retries or discards all dead messages, and returns their number. */
 export async function settleAll(queue: Queue, step: Step): Promise<number> {
-  let count = 0;
-  let cursor: string | null = null;
-  do {
-    const page: Listing = await list(queue, "dead", IDS_MAX, cursor);
-    const ids = page.items.map(({ id }) => id);
-    if (ids.length > 0) count += await settle(queue, step, ids);
-    cursor = page.next_cursor;
-  } while (cursor);
+  const path = `${pathOf(queue.name, queue.group)}/${step}`;
+  const { count } = await call<{ count: number }>(path, { method: "POST", body: { all: true } });
   return count;
 }

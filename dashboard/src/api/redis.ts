@@ -22,7 +22,7 @@ export interface RedisKey {
   type: string;
   /** Negative: the key does not expire. */
   ttlMs: number;
-  /** As `MEMORY USAGE` estimates it. */
+  /** As `MEMORY USAGE` estimates it. A damaged key may have no size. */
   bytes?: number;
 }
 
@@ -93,34 +93,22 @@ export async function keys(
 /** Leaves out the keys that do not exist. */
 export async function describe(database: number, names: Bytes[]): Promise<RedisKey[]> {
   if (names.length === 0) return [];
-  const commands = names.flatMap((name) => ["TYPE", "PTTL"].map((command) => [command, name]));
-  const [replies, bytes] = await Promise.all([run(database, commands), sizes(database, names)]);
+  const commands = names.flatMap((name) => [
+    ["TYPE", name],
+    ["PTTL", name],
+    ["MEMORY", "USAGE", name],
+  ]);
+  const replies = await run(database, commands);
   const described = names.map((name, at) => {
-    const [type, ttl] = replies.slice(2 * at);
+    const [type, ttl, bytes] = replies.slice(3 * at);
     return {
       name,
       type: typeof type === "string" ? type : "damaged",
       ttlMs: Number(ttl),
-      bytes: bytes[at],
+      bytes: typeof bytes === "number" ? bytes : undefined,
     };
   });
   return described.filter(({ type }) => type !== "none");
-}
-
-/** Version 0.3.0 refuses `MEMORY USAGE`, so keys may have no size during an upgrade. */
-async function sizes(database: number, names: Bytes[]): Promise<(number | undefined)[]> {
-  try {
-    const replies = await run(
-      database,
-      names.map((name) => ["MEMORY", "USAGE", name]),
-    );
-    return names
-      .map((_, at) => replies[at])
-      .map((reply) => (typeof reply === "number" ? reply : undefined));
-  } catch (error) {
-    if (error instanceof ApiError && [400, 409].includes(error.status)) return [];
-    throw error;
-  }
 }
 
 export async function text(database: number, name: Bytes): Promise<Bytes> {

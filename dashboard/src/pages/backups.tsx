@@ -51,7 +51,7 @@ export function BackupsPage(): JSX.Element {
 
 function Latest({ backups }: { backups?: Backups }): JSX.Element {
   const good = backups?.last_good;
-  const age = Math.max(0, (backups?.now_unix_ms ?? Date.now()) - (good?.unix_ms ?? 0));
+  const age = good ? Math.max(0, backups.now_unix_ms - good.unix_ms) : 0;
   // A continuous backup stores more restore points than it reports.
   const isContinuous =
     good?.continuous || (backups?.schedule?.enabled && backups.schedule.continuous);

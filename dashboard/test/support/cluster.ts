@@ -83,7 +83,7 @@ export class Cluster {
     for (const url of this.urls) await this.#ready(url);
     await until("a healthy cluster", async () => {
       const { state, cluster } = await this.call("GET", "/v1/cluster/overview");
-      return state === "healthy" && cluster.upgrade.feature_level >= 5;
+      return state === "healthy" && cluster.upgrade.feature_level >= 7;
     });
   }
 

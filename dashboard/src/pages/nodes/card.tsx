@@ -25,7 +25,7 @@ function room(of: Room | undefined): JSX.Element | string {
 export function NodeCard(props: NodeProps): JSX.Element {
   const { node, overview } = props;
   const { nodes, conditions, engines } = overview.cluster;
-  const condition = conditions?.find((one) => one.node === node.id);
+  const condition = conditions.find((one) => one.node === node.id);
   const resources = overview.resources[node.id];
   const rate = condition?.requests_per_second;
   const notes = condition?.problems.map((problem) => problem.detail) ?? [];
@@ -78,7 +78,7 @@ function NodeActions({ node, overview, onDone }: NodeProps): JSX.Element {
     overview.cluster.tasks.some((it) => it.kind === "drain" && it.node === node.id)
       ? { label: "Cancel drain", title: `Cancel the drain of ${node.id}`, method: "DELETE" }
       : { label: "Drain", title: `Drain ${node.id}`, method: "POST" };
-  const condition = overview.cluster.conditions?.find((one) => one.node === node.id);
+  const condition = overview.cluster.conditions.find((one) => one.node === node.id);
   const cordon = condition?.problems.some((problem) => problem.kind === "cordoned")
     ? { label: "Uncordon", title: `Uncordon ${node.id}`, method: "DELETE" }
     : { label: "Cordon", title: `Cordon ${node.id}`, method: "POST" };

@@ -45,7 +45,6 @@ function OfCluster(): JSX.Element {
 /** The working copies of the shard that has the fewest, and the expected number if that is higher. */
 function copies({ cluster, totals }: Overview): string {
   const [working, wanted] = [totals.working_copies_min, expectedCopies(cluster)];
-  if (working === undefined) return "–";
   return working < wanted ? `${working} of ${wanted}` : `${working}`;
 }
 

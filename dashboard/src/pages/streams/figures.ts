@@ -16,9 +16,9 @@ export interface Sample {
   info: StreamInfo;
 }
 
-/** Each message counts in one state, whereas the server's `backlog` includes the delayed messages. Earlier versions lack some counts. */
-export function countOf(group: GroupInfo, state: State): number | undefined {
-  return state === "backlog" ? group.backlog - (group.delayed ?? 0) : group[state];
+/** Each message counts in one state, whereas the server's `backlog` includes the delayed messages. */
+export function countOf(group: GroupInfo, state: State): number {
+  return state === "backlog" ? group.backlog - group.delayed : group[state];
 }
 
 /** Adds a sample, and forgets the samples that are too old, in the future, or of a deleted stream. */
@@ -37,7 +37,7 @@ function groupOf({ info }: Sample, name: string): GroupInfo | undefined {
 export function counts(samples: Sample[], name: string, state: State): (number | null)[] {
   return samples.map((sample) => {
     const group = groupOf(sample, name);
-    return (group && countOf(group, state)) ?? null;
+    return group ? countOf(group, state) : null;
   });
 }
 
@@ -45,7 +45,7 @@ export function counts(samples: Sample[], name: string, state: State): (number |
 function total(sample: Sample, name: string, rate: Rate): number | undefined {
   const group = groupOf(sample, name);
   if (!group) return undefined;
-  const { backlog, pending, waiting = 0, dead = 0, missed = 0 } = group;
+  const { backlog, pending, waiting, dead, missed } = group;
   const added = sample.info.last_id;
   return { added, finished: added - backlog - pending - waiting - dead - missed, died: dead }[rate];
 }

@@ -3,7 +3,7 @@
 
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import { type JobPage, jobs, needsUpgrade, type Queue, type State } from "../../api/queues";
+import { type JobPage, jobs, type Queue, type State } from "../../api/queues";
 import { Pager } from "../../components/pager";
 import { Empty, Loaded } from "../../components/states";
 import { clock } from "../../format";
@@ -61,32 +61,26 @@ export function Jobs(props: {
           )}
         </div>
       </div>
-      {needsUpgrade(polled.error) ? (
-        <Empty title="This list needs a finished upgrade of all nodes">
-          <code>ringfort cluster status</code> shows what the upgrade waits for.
-        </Empty>
-      ) : (
-        <Loaded from={polled}>
-          {({ items, listedMs, next_cursor }) => {
-            if (items.length > 0) {
-              return items.map((job) => (
-                <JobView
-                  key={job.id}
-                  name={queue.name}
-                  job={job}
-                  isDead={state === "dead"}
-                  listedMs={listedMs}
-                >
-                  <JobActions queue={queue} state={state} id={job.id} onEnd={refresh} />
-                </JobView>
-              ));
-            }
-            if (next_cursor)
-              return <Empty title="No message was found yet">“Next” continues the search.</Empty>;
-            return <Empty title={`No ${cursor ? "further " : ""}message is in this state`} />;
-          }}
-        </Loaded>
-      )}
+      <Loaded from={polled}>
+        {({ items, listedMs, next_cursor }) => {
+          if (items.length > 0) {
+            return items.map((job) => (
+              <JobView
+                key={job.id}
+                name={queue.name}
+                job={job}
+                isDead={state === "dead"}
+                listedMs={listedMs}
+              >
+                <JobActions queue={queue} state={state} id={job.id} onEnd={refresh} />
+              </JobView>
+            ));
+          }
+          if (next_cursor)
+            return <Empty title="No message was found yet">“Next” continues the search.</Empty>;
+          return <Empty title={`No ${cursor ? "further " : ""}message is in this state`} />;
+        }}
+      </Loaded>
       {isOutdated && <p class="dim">The count has changed. “Refresh” shows the present list.</p>}
       {outcome && (
         <p class="notice outcome" role="status">

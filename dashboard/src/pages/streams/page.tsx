@@ -108,7 +108,7 @@ function Stream(props: StreamProps): JSX.Element {
           "Last id": info.last_id,
           Groups: info.groups.length,
           Delayed: info.delayed ? number(info.delayed) : undefined,
-          Keeps: info.retain && `${info.retain} messages`,
+          Keeps: `${info.retain} messages`,
         }}
       />
       {info.groups.length > 0 && <Groups {...props} />}
@@ -122,7 +122,7 @@ function Groups({ name, info, reload }: StreamProps): JSX.Element {
     kind: "number",
     cell: (group) => {
       const total = countOf(group, state);
-      return total ? <a href={queueLink(name, group, state)}>{number(total)}</a> : (total ?? "–");
+      return total ? <a href={queueLink(name, group, state)}>{number(total)}</a> : 0;
     },
   });
   return (
@@ -140,7 +140,7 @@ function Groups({ name, info, reload }: StreamProps): JSX.Element {
           ),
         },
         ...STATES.map(counted),
-        { title: "Missed", kind: "number", cell: (group) => number(group.missed ?? 0) },
+        { title: "Missed", kind: "number", cell: (group) => number(group.missed) },
         {
           title: "Longest wait",
           kind: "number",

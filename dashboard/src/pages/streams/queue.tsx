@@ -128,7 +128,7 @@ function GroupFacts({ group }: { group: GroupInfo }): JSX.Element {
     <Facts
       of={{
         "Longest wait": waitMs ? span(waitMs) : "–",
-        Missed: number(group.missed ?? 0),
+        Missed: number(group.missed),
         "Allowed deliveries": group.max_deliveries ?? "no limit",
         Backoff: backoffMs ? span(backoffMs) + (jitter ? ", with jitter" : "") : "none",
       }}
@@ -148,7 +148,7 @@ function States({ name, group, reload }: Props & { group: GroupInfo }): JSX.Elem
           <a key={one} href={queueLink(name, group, one)} aria-current={one === state}>
             {stateTitle(one)}{" "}
             <span class={`badge ${one === "dead" && group.dead ? "bad" : "plain"}`}>
-              {countOf(group, one)?.toLocaleString("en") ?? "–"}
+              {number(countOf(group, one))}
             </span>
           </a>
         ))}
@@ -158,7 +158,7 @@ function States({ name, group, reload }: Props & { group: GroupInfo }): JSX.Elem
           key={state}
           queue={queue}
           state={state}
-          total={countOf(group, state) ?? 0}
+          total={countOf(group, state)}
           onChange={reload}
         />
       ) : (

@@ -109,6 +109,7 @@ fn settings_are_read_and_changed() {
         let house = House::new();
         let before = json!({
             "replication_factor": 3, "balancer": "on", "move_bytes_per_second": 0, "moves_max": 4,
+            "repair_after_ms": 0, "heartbeat_ms": 100, "election_timeout_ms": 1000,
         });
         assert_eq!(house.get("/v1/cluster/settings").await.json(), before);
         let changed = patch(&house, r#"{"replication_factor":5,"balancer":"paused"}"#).await;
@@ -117,6 +118,7 @@ fn settings_are_read_and_changed() {
             changed.json(),
             json!({
                 "replication_factor": 5, "balancer": "paused", "move_bytes_per_second": 0, "moves_max": 4,
+                "repair_after_ms": 0, "heartbeat_ms": 100, "election_timeout_ms": 1000,
                 "detail": "two shards move", "under_replicated": [1, 3],
             })
         );

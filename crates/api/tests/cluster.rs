@@ -67,7 +67,10 @@ fn the_cluster_and_its_parts() {
         );
         assert_eq!(
             cluster["settings"],
-            json!({"replication_factor": 3, "balancer": "on", "move_bytes_per_second": 0, "moves_max": 4})
+            json!({
+                "replication_factor": 3, "balancer": "on", "move_bytes_per_second": 0, "moves_max": 4,
+                "repair_after_ms": 0, "heartbeat_ms": 100, "election_timeout_ms": 1000,
+            })
         );
         let shards = house.get("/v1/cluster/shards").await.json();
         assert_eq!(cluster["shards"], shards["shards"]);

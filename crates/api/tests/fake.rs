@@ -21,7 +21,8 @@ use ringfort_request::{
     StreamAnswer, StreamInfo, StreamRead, StreamState, Watch, WatchBatch, Write,
 };
 use ringfort_status::{
-    ClusterReport, ClusterSettingsView, ConditionView, NodeView, ReplicaView, ShardView, TablesView,
+    CatalogView, ClusterReport, ClusterSettingsView, ConditionView, NodeView, ReplicaView,
+    ShardView, TablesView, Warning,
 };
 use ringfort_types::{
     ClusterId, Key, Monotonic, NamespaceId, SessionId, ShardId, Version, shard_of_token,
@@ -108,7 +109,7 @@ impl Fake {
             changes: RefCell::default(),
             updates: RefCell::default(),
             conditions: RefCell::default(),
-            repair_after_ms: Cell::default(),
+            repair_after_ms: Cell::new(Some(0)),
             seen: Cell::new(|_| {}),
         }
     }
@@ -474,13 +475,16 @@ impl Administration for Fake {
                 ..NodeView::default()
             }],
             shards: (0..SHARDS).map(shard).collect(),
-            warnings: vec!["fewer nodes than the replication factor".to_owned()],
+            warnings: vec![Warning::other("fewer nodes than the replication factor".to_owned())],
+            catalog: CatalogView { leader: Some("a".to_owned()), voters: vec!["a".to_owned()] },
             settings: ClusterSettingsView {
                 replication_factor: 3,
                 balancer: "on".to_owned(),
                 move_bytes_per_second: 0,
                 moves_max: 4,
                 repair_after_ms: self.repair_after_ms.get(),
+                heartbeat_ms: Some(100),
+                election_timeout_ms: Some(1000),
                 ..ClusterSettingsView::default()
             },
             conditions: self.conditions.borrow().clone(),

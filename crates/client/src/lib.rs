@@ -54,7 +54,6 @@ mod calls;
 mod client;
 mod clock;
 mod cluster;
-mod condition;
 mod encoding;
 mod endpoint;
 mod error;
@@ -81,10 +80,6 @@ pub use calls::auth::{
 };
 pub use calls::batch_error::BatchError;
 pub use calls::batches::Op;
-pub use calls::changes::{
-    ClusterOverview, ClusterRecovery, ClusterSettings, ClusterTask, ClusterUpgrade, ClusterZone,
-    EngineTables,
-};
 pub use calls::consumer::{Consumer, ConsumerWarning};
 #[doc(hidden)]
 pub use calls::consumer::{JobEnd, JobNote};
@@ -112,8 +107,7 @@ pub use calls::watch::{Change, Event, Watch, WatchOptions};
 #[doc(hidden)]
 pub use calls::watch_lines::WatchLines;
 pub use client::Client;
-pub use cluster::{Cluster, NodeStatus, Readiness, ReadyCheck, ReplicaStatus, Route, ShardStatus};
-pub use condition::{NodeCondition, NodeProblem};
+pub use cluster::{Cluster, Readiness, Route};
 pub use encoding::listing::{ListPage, ListQuery};
 pub use encoding::trace::TraceContext;
 pub use endpoint::{Endpoint, EndpointError};
@@ -122,6 +116,7 @@ pub use gateway::Gateway;
 pub use gateway::scan::GatewayScan;
 pub use hook::CallReport;
 pub use options::Options;
+pub use ringfort_request::status;
 pub use ringfort_types::{Cause, Code, Key, Outcome, Refusal, Version};
 pub use routing::node_address::NodeAddress;
 pub use routing::{Health, NodeHealth};

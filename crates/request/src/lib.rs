@@ -28,6 +28,7 @@ mod response;
 mod restore;
 mod shard;
 mod stages;
+pub mod status;
 mod stream;
 mod stream_answers;
 mod trace;
@@ -69,11 +70,12 @@ pub use restore::{
 };
 pub use ringfort_types::request::{
     ChangeOptions, ChangeOutcome, ClusterChange, ClusterSettingsChange, Condition, Consistency,
-    Found, GetResult, Identity, Item, Limits, Principal, ReadyCheck, SettingsUpdate,
+    Found, GetResult, Identity, Item, Limits, Principal, SettingsUpdate,
 };
 pub use ringfort_types::{AtFault, Cause, Code, Refusal, is_transient};
 pub use shard::{Answer, Expected, ShardAnswer, ShardRequest, ShardStep, ShardWrite};
 pub use stages::{Stage, Stages};
+pub use status::ReadyCheck;
 pub use stream::{Credit, Scan, StreamEvent};
 pub use stream_answers::{
     Claimable, Claimed, Configured, DeadSettled, GroupInfo, GroupListing, Matched, Message,

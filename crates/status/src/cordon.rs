@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::groups::Group;
+use crate::groups::{self, Group};
 use crate::text::counted;
 use crate::{ClusterReport, ProblemKind, ProblemView};
 
@@ -44,7 +44,7 @@ pub fn progress(cluster: &ClusterReport, node: &str) -> Progress {
         return Progress::NotCordoned;
     }
     let mut kept = BTreeMap::<Reason, Vec<Group<'_>>>::new();
-    for group in cluster.groups() {
+    for group in groups::all(cluster) {
         if let Some(reason) = reason(cluster, &group, node) {
             kept.entry(reason).or_default().push(group);
         }

@@ -22,34 +22,30 @@ impl Group<'_> {
     }
 }
 
-impl ClusterReport {
-    /// The catalog, if the report has it, and then the shards.
-    pub(crate) fn groups(&self) -> impl Iterator<Item = Group<'_>> {
-        let catalog = self.catalog.iter().map(|catalog| {
-            let voters = catalog.voters.iter().map(String::as_str);
-            let damaged = self.catalog_quarantined_on.as_deref().unwrap_or_default();
-            let intact = voters.clone().filter(|node| damaged.iter().all(|it| it != node));
-            Group {
-                is_catalog: true,
-                leader: catalog.leader.as_deref(),
-                voters: voters.collect(),
-                working: intact.filter(|node| self.works(node)).collect(),
-            }
-        });
-        catalog.chain(self.shards.iter().map(|shard| {
-            let voters = shard.replicas.iter().filter(|it| it.role != ReplicaRole::Learner);
-            let working = voters.clone().filter(|it| it.role.votes() && self.works(&it.node));
-            Group {
-                is_catalog: false,
-                leader: shard.leader.as_deref(),
-                voters: voters.map(|it| &*it.node).collect(),
-                working: working.map(|it| &*it.node).collect(),
-            }
-        }))
-    }
+/// The catalog, and then the shards.
+pub(crate) fn all(cluster: &ClusterReport) -> impl Iterator<Item = Group<'_>> {
+    let voters = cluster.catalog.voters.iter();
+    let intact = voters.clone().filter(|node| !cluster.catalog_quarantined_on.contains(node));
+    let catalog = Group {
+        is_catalog: true,
+        leader: cluster.catalog.leader.as_deref(),
+        voters: voters.map(String::as_str).collect(),
+        working: intact.map(String::as_str).filter(|node| works(cluster, node)).collect(),
+    };
+    std::iter::once(catalog).chain(cluster.shards.iter().map(move |shard| {
+        let voters = shard.replicas.iter().filter(|it| it.role != ReplicaRole::Learner);
+        let working = voters.clone().filter(|it| it.role.votes() && works(cluster, &it.node));
+        Group {
+            is_catalog: false,
+            leader: shard.leader.as_deref(),
+            voters: voters.map(|it| &*it.node).collect(),
+            working: working.map(|it| &*it.node).collect(),
+        }
+    }))
+}
 
-    /// Whether a node is a member that is neither down nor stuck.
-    fn works(&self, id: &str) -> bool {
-        self.nodes.iter().any(|node| node.id == id && !node.state.is_absent()) && !self.is_stuck(id)
-    }
+/// Whether a node is a member that is neither down nor stuck.
+fn works(cluster: &ClusterReport, id: &str) -> bool {
+    cluster.nodes.iter().any(|node| node.id == id && !node.state.is_absent())
+        && !cluster.is_stuck(id)
 }

@@ -14,15 +14,16 @@ pub mod diagnostics;
 pub mod doctor;
 mod groups;
 pub mod health;
-mod report;
 mod resources;
-mod states;
 pub mod text;
 
-pub use report::{
-    CatalogView, ClusterReport, ClusterSettingsView, ConditionView, NodeView, ProblemView,
-    QuotaWarning, RecoveryView, ReplicaView, ShardView, TablesView, TaskView, UpgradeView,
-    ZoneView, hexadecimal,
-};
 pub use resources::{Resources, Room};
-pub use states::{NodeState, ProblemKind, ReplicaRole, ShardState};
+pub use ringfort_request::status::{
+    CatalogView, ClusterSettingsView, ConditionView, NodeState, NodeView, ProblemKind, ProblemView,
+    QuotaWarning, RecoveryView, ReplicaRole, ReplicaView, ShardState, ShardView, TablesView,
+    TaskView, UpgradeView, Warning, WarningKind, ZoneView, hexadecimal,
+};
+
+/// The cluster as one node knows it, with its backups and its part in a mirror.
+pub type ClusterReport =
+    ringfort_request::status::Report<backups::BackupsView, ringfort_mirror::Status>;

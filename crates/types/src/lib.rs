@@ -25,7 +25,6 @@ mod sentence;
 mod session;
 pub mod text_file;
 mod time;
-mod warning;
 
 pub use cause::Cause;
 pub use code::{Code, is_transient};
@@ -43,4 +42,3 @@ pub use level::{FeatureLevel, Levels};
 pub use refusal::{AtFault, Outcome, Refusal};
 pub use sentence::join_names;
 pub use time::{Monotonic, ShardTime};
-pub use warning::{FullDisk, FullMemory, Lagging};

@@ -132,31 +132,6 @@ pub struct Item {
     pub ttl_ms: Option<u64>,
 }
 
-/// One check of a node's readiness.
-#[derive(Clone, Debug)]
-pub struct ReadyCheck {
-    /// The name: `replayed`, `joined`, `routes`, …
-    pub name: &'static str,
-    /// Whether the check passed.
-    pub ok: bool,
-    /// The explanation for people.
-    pub detail: String,
-}
-
-impl ReadyCheck {
-    /// The check of the disk. A node with a full disk refuses puts and serves everything else.
-    pub const DISK: &'static str = "disk";
-    /// The check of the memory. The same holds for full memory.
-    pub const MEMORY: &'static str = "memory";
-
-    /// Whether a failure of this check makes the node unready. A full disk or full memory does not: other nodes would forward the same puts
-    /// to it, and its reads and deletes would fail as well.
-    #[must_use]
-    pub fn decides(&self) -> bool {
-        ![Self::DISK, Self::MEMORY].contains(&self.name)
-    }
-}
-
 /// Limits that protocol modules enforce before they buffer a request.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {

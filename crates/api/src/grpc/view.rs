@@ -14,7 +14,7 @@ pub(super) fn status(cluster: &ClusterReport) -> v1::GetStatusResponse {
         quorum: cluster.quorum,
         nodes: cluster.nodes.iter().map(node).collect(),
         shards: cluster.shards.iter().map(shard).collect(),
-        warnings: cluster.warnings.clone(),
+        warnings: cluster.warnings.iter().map(ToString::to_string).collect(),
         tasks: cluster.tasks.iter().map(task).collect(),
         settings: Some(v1::Settings {
             replication_factor: Some(cluster.settings.replication_factor),

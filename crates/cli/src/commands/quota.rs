@@ -22,7 +22,7 @@ pub(super) async fn run(command: &QuotaCommand) -> Result<Exit, Failure> {
     }
 }
 
-/// The caches that the user can see. An import also has to work with an earlier version, and through a proxy that passes only some routes.
+/// The caches that the user can see. An import also has to work through a proxy that passes only some routes.
 pub(super) async fn caches(client: &Client) -> Result<Vec<Quota>, Error> {
     match client.quotas().await {
         Ok(all) => Ok(all.quotas.into_iter().filter(|it| it.when_full == "evict").collect()),

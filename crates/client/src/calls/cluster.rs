@@ -1,7 +1,9 @@
-//! Calls about the cluster and its nodes: their state, readiness and metrics, formation, draining and removal.
+//! Calls about the cluster and its nodes: their state, readiness and metrics, and formation.
 
 use http::{HeaderValue, Method, StatusCode};
+use ringfort_request::status::{Formed, NodesDocument, Report};
 use ringfort_retry::RetrySafety;
+use serde::de::DeserializeOwned;
 
 use crate::client::{Client, is_success};
 use crate::cluster::{Cluster, Readiness, Route};
@@ -15,29 +17,26 @@ impl Client {
     /// Returns the state of the cluster, as the responding node knows it.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// See [`Error`]. The response of a node before version 0.4.0 is malformed.
     pub async fn cluster(&self) -> Result<Cluster, Error> {
-        Ok(self.cluster_from().await?.0)
+        Ok(self.report().await?.0)
     }
 
-    /// Returns the state of the cluster, and the endpoint of the node that responded.
+    /// As [`Client::cluster`], with the caller's types for backups and mirror, and with the endpoint of the node that responded.
     ///
     /// # Errors
-    /// See [`Error`].
-    pub async fn cluster_from(&self) -> Result<(Cluster, Endpoint), Error> {
+    /// See [`Client::cluster`].
+    pub async fn report<Backups, Mirror>(
+        &self,
+    ) -> Result<(Report<Backups, Mirror>, Endpoint), Error>
+    where
+        Report<Backups, Mirror>: DeserializeOwned,
+    {
         let call = Call::new(Method::GET, "/v1/cluster".into(), RetrySafety::Read);
         let answer = self.execute(&call, is_success).await?;
-        let cluster = self.decode(&call, &answer, |answer| wire::json(&answer.body))?;
-        Ok((cluster, answer.endpoint))
-    }
-
-    /// Returns the nodes and shards of the cluster. Unlike [`Client::cluster`], this needs no permission; other fields may be empty.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn nodes_and_shards(&self) -> Result<Cluster, Error> {
-        let Cluster { nodes, .. } = self.read_json("/v1/cluster/nodes".into()).await?;
-        Ok(Cluster { nodes, ..self.read_json("/v1/cluster/shards".into()).await? })
+        let report = self
+            .decode(&call, &answer, |answer| wire::json(&answer.body).and_then(Report::checked))?;
+        Ok((report, answer.endpoint))
     }
 
     /// Returns the response to a GET request as JSON. `target` is an encoded path with a query.
@@ -52,7 +51,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn document<T: serde::de::DeserializeOwned>(&self, target: &str) -> Result<T, Error> {
+    pub async fn document<T: DeserializeOwned>(&self, target: &str) -> Result<T, Error> {
         self.read_json(target.into()).await
     }
 
@@ -84,7 +83,7 @@ impl Client {
     /// As [`Client::ready`], but the node's own replicas must be up to date too. A rolling restart waits for this.
     ///
     /// # Errors
-    /// No node responds, or it runs version 0.1.0.
+    /// No node responds.
     pub async fn caught_up(&self) -> Result<Readiness, Error> {
         self.readiness("/readyz?caught_up=true").await
     }
@@ -113,17 +112,11 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn ping(&self) -> Result<(), Error> {
-        #[derive(serde::Deserialize)]
-        struct Nodes {
-            #[serde(rename = "nodes")]
-            _nodes: serde::de::IgnoredAny,
-        }
-
         let requester = self.requester();
         let call = requester.call(Method::GET, "/v1/cluster/nodes".into(), RetrySafety::Read);
         let call = call.named("ping");
         let answer = requester.execute(None, &call, is_success).await?;
-        self.decode(&call, &answer, |answer| wire::json::<Nodes>(&answer.body).map(drop))
+        self.decode(&call, &answer, |answer| wire::json::<NodesDocument>(&answer.body).map(drop))
     }
 
     /// Returns the metrics of the node, in the Prometheus text format.
@@ -136,38 +129,12 @@ impl Client {
         Ok(String::from_utf8_lossy(&answer.body).into_owned())
     }
 
-    /// Starts to move all replicas away from a node. Returns the server's response about the progress.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn drain_node(&self, node: &str) -> Result<serde_json::Value, Error> {
-        let target = format!("/v1/cluster/nodes/{}/drain", wire::encode_segment(node.as_bytes()));
-        let mut call = Call::new(Method::POST, target, RetrySafety::NotIdempotent)
-            .header(http::header::CONTENT_TYPE, HeaderValue::from_static(wire::JSON));
-        call.body = bytes::Bytes::from_static(b"{}");
-        self.change(&call).await
-    }
-
-    /// Starts the removal of a node. Returns the server's response about the progress.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn remove_node(&self, node: &str) -> Result<serde_json::Value, Error> {
-        let target = format!("/v1/cluster/nodes/{}", wire::encode_segment(node.as_bytes()));
-        self.change(&Call::new(Method::DELETE, target, RetrySafety::NotIdempotent)).await
-    }
-
     /// Forms a cluster from the node at the endpoint and the other nodes that it knows and that wait for a cluster. Returns the id of the
     /// cluster. Use a client with one endpoint: of several, the first one that responds receives the request.
     ///
     /// # Errors
     /// See [`Error`]. The node already has a cluster, or too few nodes agreed before the deadline. In this case they may still form it.
     pub async fn init_cluster(&self) -> Result<String, Error> {
-        #[derive(serde::Deserialize)]
-        struct Formed {
-            cluster_id: String,
-        }
-
         let mut call =
             Call::new(Method::POST, "/v1/cluster/init".into(), RetrySafety::NotIdempotent)
                 .header(http::header::CONTENT_TYPE, HeaderValue::from_static(wire::JSON));
@@ -177,10 +144,5 @@ impl Client {
         let answer = self.execute_on_endpoints(&call, is_success).await?;
         let formed: Formed = self.decode(&call, &answer, |answer| wire::json(&answer.body))?;
         Ok(formed.cluster_id)
-    }
-
-    async fn change(&self, call: &Call) -> Result<serde_json::Value, Error> {
-        let answer = self.execute(call, is_success).await?;
-        Ok(serde_json::from_slice(&answer.body).unwrap_or_default())
     }
 }

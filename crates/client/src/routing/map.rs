@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringfort_request::status::{ReplicaView, ShardView, Standing};
 use ringfort_retry::Routes;
 use ringfort_types::{
     Epoch, Key, Monotonic, NamespaceId, NodeNumber, ReplicaId, ShardId, Term, shard_of_token,
 };
 
 use super::node::{Node, Status};
-use super::standing::Standing;
-use crate::cluster::{Cluster, ReplicaStatus, ShardStatus};
+use super::standing::{self, MapDocument};
 use crate::endpoint::Endpoint;
 use crate::routing::node_address::NodeAddress;
 
@@ -115,7 +115,9 @@ impl Map {
 
     /// Forgets its cluster if the one of a received map has taken its place.
     pub(super) fn follow(&mut self, id: &str, standing: Standing) {
-        if id != self.cluster_id && standing.succeeds(id, (&self.standing, &self.cluster_id)) {
+        if id != self.cluster_id
+            && standing::succeeds((&standing, id), (&self.standing, &self.cluster_id))
+        {
             for seed in &self.seeds {
                 let mut status = seed.status();
                 status.is_foreign =
@@ -198,7 +200,11 @@ impl Map {
     }
 
     /// Applies a received map. Without `dials_members`, calls stay with the given endpoints.
-    pub(super) fn take(&mut self, cluster: &Cluster, dials_members: bool) -> Result<(), Unusable> {
+    pub(super) fn take(
+        &mut self,
+        cluster: &MapDocument,
+        dials_members: bool,
+    ) -> Result<(), Unusable> {
         let id = &cluster.cluster_id;
         if !self.cluster_id.is_empty() && *id != self.cluster_id {
             return Err(Unusable::Foreign(id.clone()));
@@ -213,7 +219,7 @@ impl Map {
             self.cluster_id.clone_from(id);
         }
         let placed = cluster.shards.iter().map(|shard| &shard.replicas[..]);
-        let describe = |replica: &ReplicaStatus| (ReplicaId(replica.id), true);
+        let describe = |replica: &ReplicaView| (ReplicaId(replica.id), true);
         if self.routes.handle_replicas(Epoch(cluster.epoch), placed, describe) {
             self.shards = u32::try_from(cluster.shards.len()).unwrap_or(0);
         }
@@ -226,18 +232,18 @@ impl Map {
         Ok(())
     }
 
-    fn take_leader(&mut self, shard: &ShardStatus) {
+    fn take_leader(&mut self, shard: &ShardView) {
         let id = ShardId(shard.shard);
         let known = self.routes.term(id);
         let term = shard.term.map_or(known, Term);
-        let leads = |replica: &&ReplicaStatus| shard.leader.as_ref() == Some(&replica.node);
+        let leads = |replica: &&ReplicaView| shard.leader.as_ref() == Some(&replica.node);
         if let Some(leader) = shard.replicas.iter().find(leads).filter(|_| term >= known) {
             self.forget_leader(id);
             self.routes.handle_leader(id, ReplicaId(leader.id), term);
         }
     }
 
-    fn take_members(&mut self, cluster: &Cluster) {
+    fn take_members(&mut self, cluster: &MapDocument) {
         let replicas = cluster.shards.iter().flat_map(|shard| &shard.replicas);
         let numbers: BTreeMap<_, _> =
             replicas.map(|replica| (&replica.node, ReplicaId(replica.id).node())).collect();

@@ -15,9 +15,8 @@ use tokio::time::Instant;
 use super::map::Unusable;
 use super::node::Node;
 use super::schedule::FAILURE_INTERVAL;
-use super::standing::Standing;
+use super::standing::MapDocument;
 use super::state::{Mode, Routing, State};
-use crate::cluster::Cluster;
 use crate::encoding::answer::Answer;
 use crate::encoding::call::Call;
 use crate::encoding::wire;
@@ -71,8 +70,8 @@ impl Routing {
         if !answer.status.is_success() {
             return Err(wire::refused(answer, RetrySafety::Read, 0).to_string());
         }
-        let cluster: Cluster = wire::json(&answer.body)?;
-        let standing = Standing::of_map(&answer.body)?;
+        let mut cluster: MapDocument = wire::json(&answer.body)?;
+        let standing = cluster.mirror.take().unwrap_or_default();
         let names_router =
             |via: &HeaderValue| via.to_str().is_ok_and(|via| via.contains("ringfort-router"));
         let is_router = answer.headers.get_all(VIA).iter().any(names_router);

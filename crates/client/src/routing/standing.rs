@@ -1,40 +1,15 @@
 //! The part that a cluster plays in a mirror, as its map tells.
 
-use serde::Deserialize;
+use ringfort_request::status::{Report, Standing};
 
-/// What a map says of its cluster's part in a mirror.
-#[derive(Clone, Deserialize)]
-#[serde(default)]
-pub(super) struct Standing {
-    peer_cluster_id: Option<String>,
-    /// 0: it does not serve.
-    serving_generation: u64,
-}
+/// `GET /v1/cluster/map` has some members of the cluster's report, and a short form of its mirror.
+pub(super) type MapDocument = Report<(), Standing>;
 
-/// A cluster that knows of no mirror is the first primary.
-impl Default for Standing {
-    fn default() -> Self {
-        Self { peer_cluster_id: None, serving_generation: 1 }
-    }
-}
-
-impl Standing {
-    pub(super) fn of_map(document: &[u8]) -> Result<Self, String> {
-        #[derive(Deserialize)]
-        struct Map {
-            #[serde(default)]
-            mirror: Standing,
-        }
-
-        crate::encoding::wire::json::<Map>(document).map(|map| map.mirror)
-    }
-
-    /// Whether the cluster `id` has taken the place of another one.
-    pub(super) fn succeeds(&self, id: &str, (other, other_id): (&Self, &str)) -> bool {
-        let is_paired = self.peer_cluster_id.as_deref() == Some(other_id)
-            || other.peer_cluster_id.as_deref() == Some(id);
-        is_paired && self.serving_generation > other.serving_generation
-    }
+/// Whether a cluster has taken the place of another one. Each cluster comes with its id.
+pub(super) fn succeeds((new, new_id): (&Standing, &str), (old, old_id): (&Standing, &str)) -> bool {
+    let is_paired = new.peer_cluster_id.as_deref() == Some(old_id)
+        || old.peer_cluster_id.as_deref() == Some(new_id);
+    is_paired && new.serving_generation > old.serving_generation
 }
 
 #[cfg(test)]
@@ -47,7 +22,7 @@ mod tests {
             peer_cluster_id: Some(peer.into()),
             serving_generation,
         };
-        let succeeds = |b: Standing, a: Standing| b.succeeds("b", (&a, "a"));
+        let succeeds = |b: Standing, a: Standing| succeeds((&b, "b"), (&a, "a"));
         assert!(succeeds(of("a", 2), Standing::default()));
         assert!(succeeds(Standing::default(), of("b", 0)));
         assert!(!succeeds(of("a", 0), Standing::default()));

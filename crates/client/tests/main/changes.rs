@@ -65,20 +65,25 @@ async fn a_forbidden_change_is_refused_once() {
 }
 
 #[tokio::test]
-async fn servers_may_be_older_or_newer() {
-    let older =
-        r#"{"cluster_id":"0abc","replication_factor":3,"nodes":[{"id":"a","capacity":1.0}]}"#;
-    let newer = r#"{"cluster_id":"0abc","nodes":[],"future":1,
+async fn the_report_of_a_later_version_is_read() {
+    let newer = r#"{"cluster_id":"0abc","nodes":[{"id":"a","state":"asleep"}],"future":1,"catalog":{"voters":["a"]},
         "tasks":[{"kind":"drain","node":"b","state":"moving","bytes_total":400,"future":2}],
-        "settings":{"replication_factor":5,"balancer":"paused","moves_max":4}}"#;
-    let fake = Fake::start(vec![Act::Answer(200, "", older), Act::Answer(200, "", newer)]).await;
-    let client = fake.client();
-    let (overview, endpoint) = client.overview().await.unwrap();
-    assert_eq!(endpoint, fake.endpoint);
-    assert_eq!((overview.tasks.len(), overview.settings), (0, None));
-    assert_eq!((&*overview.cluster.nodes[0].id, overview.cluster.replication_factor), ("a", 3));
-    let (overview, _) = client.overview().await.unwrap();
-    let task = &overview.tasks[0];
+        "settings":{"replication_factor":5,"balancer":"paused","moves_max":4},"mirror":{"future":3}}"#;
+    let fake = Fake::start(vec![Act::Answer(200, "", newer)]).await;
+    let cluster = fake.client().cluster().await.unwrap();
+    let task = &cluster.tasks[0];
     assert_eq!((&*task.kind, task.node.as_deref(), task.bytes_total), ("drain", Some("b"), 400));
-    assert_eq!(overview.settings.unwrap().balancer, "paused");
+    assert_eq!(
+        (&*cluster.settings.balancer, cluster.nodes[0].state.as_str()),
+        ("paused", "asleep")
+    );
+    assert_eq!(cluster.mirror.unwrap()["future"], 3);
+}
+
+#[tokio::test]
+async fn the_report_of_an_unsupported_version_is_refused() {
+    let older = r#"{"cluster_id":"0abc","nodes":[{"id":"a","version":"0.3.0"}]}"#;
+    let fake = Fake::start(vec![Act::Answer(200, "", older)]).await;
+    let error = fake.client().cluster().await.unwrap_err();
+    assert!(error.to_string().contains("older than version 0.4.0"), "{error}");
 }

@@ -11,7 +11,7 @@ mod zones;
 
 use ringfort_cluster::control::MapMember;
 use ringfort_status::health::restore_warning;
-use ringfort_status::{CatalogView, ClusterReport, ConditionView, NodeView};
+use ringfort_status::{CatalogView, ClusterReport, ConditionView, NodeView, Warning};
 
 pub use catalog::{backups, settings};
 pub use parts::{HostPart, MemberPart, WorkerPart};
@@ -31,7 +31,7 @@ pub fn assemble(host: HostPart, member: MemberPart, workers: &[WorkerPart]) -> C
         epoch: map.epoch().0,
         replication_factor: settings.replication_factor,
         quorum: quorum(&member),
-        catalog: Some(catalog_view(&member)),
+        catalog: catalog_view(&member),
         nodes: nodes.map(|(node, condition)| node_view(&host, &member, node, condition)).collect(),
         engines: map.members().filter_map(|node| engine(&host, &member, node)).collect(),
         warnings: warnings::all(&host, &member, workers, &shards, &damaged),
@@ -42,21 +42,19 @@ pub fn assemble(host: HostPart, member: MemberPart, workers: &[WorkerPart]) -> C
         tasks: member.tasks,
         conditions: member.conditions,
         recoveries: member.recoveries,
-        upgrade: Some(member.upgrade),
+        upgrade: member.upgrade,
         backups: member.backups.map(|(record, clock, now)| clock.view(now, host.unix_ms, record)),
-        catalog_quarantined_on: Some(damaged),
+        catalog_quarantined_on: damaged,
         restoring_prefix: restoring.map(|prefix| prefix.escape_ascii().to_string()),
         ..ClusterReport::default()
     };
     zones::add_to(&mut report, map, &member.round_trips);
-    report.warnings.extend(
-        report
-            .backups
-            .iter()
-            .flat_map(|record| record.warnings(record.now_unix_ms.unwrap_or(host.unix_ms))),
-    );
-    report.warnings.extend(report.restoring_prefix.as_deref().map(restore_warning));
-    report.warnings.extend(report.mirror.iter().filter_map(|mirror| mirror.problem.clone()));
+    let of_backups = report.backups.iter();
+    let of_backups =
+        of_backups.flat_map(|record| record.warnings(record.now_unix_ms.unwrap_or(host.unix_ms)));
+    let of_restore = report.restoring_prefix.as_deref().map(restore_warning);
+    let of_mirror = report.mirror.iter().filter_map(|mirror| mirror.problem.clone());
+    report.warnings.extend(of_backups.chain(of_restore).chain(of_mirror).map(Warning::other));
     report.with_counts()
 }
 

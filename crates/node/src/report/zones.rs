@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringfort_cluster::control::ClusterMap;
 use ringfort_placement::{ShardPlacement, Zone};
-use ringfort_status::{ClusterReport, NodeState, ZoneView};
+use ringfort_status::{ClusterReport, NodeState, Warning, ZoneView};
 use ringfort_types::{NodeNumber, format_duration};
 
 /// With an election timeout of fewer round trips, a few lost packets cause an election.
@@ -31,7 +31,7 @@ pub(super) fn add_to(report: &mut ClusterReport, map: &ClusterMap, trips: &Round
         }
     };
     report.zones = zones.into_iter().map(view).collect();
-    report.warnings.extend(warning(trips, map.timing().election_timeout));
+    report.warnings.extend(warning(trips, map.timing().election_timeout).map(Warning::other));
 }
 
 /// Whether a group has no majority on the nodes that are up, without those of a zone.

@@ -7,7 +7,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use ringfort_listener::metrics::encoding::{Encoded, gauge};
 use ringfort_status::diagnostics::TrafficView;
-use ringfort_status::health::{Health, State};
+use ringfort_status::health::{Health, State, copies};
 use ringfort_status::{ClusterReport, ShardState, ShardView};
 
 /// What this node knows about the cluster.
@@ -44,7 +44,7 @@ impl ClusterMetrics {
         family(encoder, "ringfort_cluster_shards", help, states)?;
         let help =
             "Shards with fewer working copies than the cluster is configured and has nodes for";
-        let short = count(&|shard| report.lacks_copies(shard));
+        let short = count(&|shard| copies::are_missing(report, shard));
         gauge(encoder, "ringfort_cluster_shards_under_replicated", help, short)?;
         let help = "Warnings that `ringfort cluster status` shows";
         gauge(encoder, "ringfort_cluster_warnings", help, report.warnings.len() as u64)?;

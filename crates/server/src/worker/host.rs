@@ -23,7 +23,8 @@ use ringfort_node::{
     CatchUp, Driver, Input, KeyRequest, Laggards, Layout, Part, WatchId, WorkerView,
 };
 use ringfort_request::{Code, Context, Limits, Refusal, RequestResult, Stages};
-use ringfort_types::{ClusterId, Key, Lagging, Monotonic, NodeId, NodeNumber, Outcome, ShardId};
+use ringfort_status::Warning;
+use ringfort_types::{ClusterId, Key, Monotonic, NodeId, NodeNumber, Outcome, ShardId};
 use tokio::sync::{oneshot, watch};
 
 use crate::accounts::AccountsCopy;
@@ -146,7 +147,7 @@ impl Shared {
         warnings.extend(self.info.budget.warning());
         let (map, lagging) = (self.map(), self.laggards().nodes());
         let lagging = lagging.into_iter().filter_map(|node| map.name_of(node));
-        warnings.extend(lagging.map(|id| Lagging::new(id.as_str()).to_string()));
+        warnings.extend(lagging.map(|id| Warning::lagging(id.as_str()).text));
         warnings.extend(self.accounts.authenticator.provider_status().warnings);
         warnings.extend(self.info.configured.warnings(&self.map()));
         warnings.extend(self.info.diagnostics.trace_status().and_then(|status| status.warning));

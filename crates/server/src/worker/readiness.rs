@@ -6,7 +6,8 @@ use ringfort_cluster::Contact;
 use ringfort_listener::clock;
 use ringfort_node::{PeerReports, Reach, Routes, ShardSummary, WorkerView};
 use ringfort_request::{ReadyCheck, Refusal};
-use ringfort_types::{GroupId, Lagging, Monotonic, NodeNumber};
+use ringfort_status::Warning;
+use ringfort_types::{GroupId, Monotonic, NodeNumber};
 
 use crate::cluster::removed;
 use crate::worker::host::Host;
@@ -108,7 +109,7 @@ pub(crate) fn look_at_replicas(host: &Host, shards: &[ShardSummary]) {
 
 /// The worst that a connected node says about this one. Runs on the first worker's thread.
 fn peer_reports(host: &Host) -> PeerReports {
-    let warning = Lagging::new(host.shared.info.node_id.as_str()).to_string();
+    let warning = Warning::lagging(host.shared.info.node_id.as_str()).text;
     let said_by = |node| {
         host.with_driver(|driver| match driver.member().and_then(|own| own.peer_status(node)) {
             None => PeerReports::Unknown,

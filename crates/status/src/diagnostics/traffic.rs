@@ -6,7 +6,7 @@ use ringfort_types::Token;
 use serde::{Deserialize, Serialize};
 
 use super::KeyName;
-use crate::report::hexadecimal;
+use crate::hexadecimal;
 
 const KEYS_SHOWN: usize = 8;
 

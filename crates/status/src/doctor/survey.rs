@@ -1,7 +1,5 @@
 //! What the checks judge.
 
-use ringfort_types::Code;
-
 use crate::ClusterReport;
 use crate::diagnostics::{DiagnosticsReport, LocksView, TrafficView};
 
@@ -29,8 +27,6 @@ pub struct Missing {
     pub name: String,
     /// The port, if it is an endpoint that may be any process.
     pub port: Option<u16>,
-    /// The code of its refusal.
-    pub code: Option<Code>,
     /// Why there is no answer.
     pub error: String,
     /// Its failed checks of `/readyz`, which needs neither credentials nor a majority.

@@ -3,8 +3,7 @@
 //! A shard has at most one replica on each node. A cluster of fewer nodes than the replication factor has all the copies that
 //! it can have. A copy that is missing although a node is there for it is a fault.
 
-use crate::report::{ClusterReport, RecoveryView, ShardView};
-use crate::{NodeState, ReplicaRole};
+use crate::{ClusterReport, NodeState, RecoveryView, ReplicaRole, ShardView};
 
 /// The fewest copies of which a majority is left after a failure.
 const TOLERANT_MIN: usize = 3;
@@ -31,33 +30,15 @@ impl Copies {
     }
 }
 
-impl ClusterReport {
-    /// Whether a shard has fewer working copies than its cluster has nodes for.
-    #[must_use]
-    pub fn lacks_copies(&self, shard: &ShardView) -> bool {
-        are_missing(self, shard)
-    }
-
-    /// The complete copies of a shard that are open, on nodes that are neither down nor stuck.
-    #[must_use]
-    pub fn working_copies(&self, shard: &ShardView) -> usize {
-        Copies::of(self, shard).working
-    }
-
-    /// A sentence with its remedy, if the cluster is meant to survive a failure and has too few nodes for that.
-    #[must_use]
-    pub fn fragility(&self) -> Option<String> {
-        fragility(self)
-    }
-
-    /// A sentence with the fewest copies that a shard has, if the cluster has fewer nodes than configured copies.
-    #[must_use]
-    pub fn few_copies(&self) -> Option<String> {
-        text(self)
-    }
+/// The complete copies of a shard that are open, on nodes that are neither down nor stuck.
+#[must_use]
+pub fn working(cluster: &ClusterReport, shard: &ShardView) -> usize {
+    Copies::of(cluster, shard).working
 }
 
-fn are_missing(cluster: &ClusterReport, shard: &ShardView) -> bool {
+/// Whether a shard has fewer working copies than its cluster has nodes for.
+#[must_use]
+pub fn are_missing(cluster: &ClusterReport, shard: &ShardView) -> bool {
     let (members, wanted) = (members(cluster), configured(cluster));
     if !shard.under_replicated || members >= wanted {
         return shard.under_replicated;
@@ -69,7 +50,7 @@ fn are_missing(cluster: &ClusterReport, shard: &ShardView) -> bool {
 
 /// Says that a cluster which is meant to survive a failure has too few nodes for that, and what helps. One that has only ever had one
 /// copy is not meant to. With enough nodes, copies that do not work [are missing](are_missing).
-pub(super) fn fragility(cluster: &ClusterReport) -> Option<String> {
+pub(crate) fn fragility(cluster: &ClusterReport) -> Option<String> {
     let members = members(cluster);
     if configured(cluster) < TOLERANT_MIN || members >= TOLERANT_MIN {
         return None;
@@ -89,7 +70,9 @@ pub(super) fn fragility(cluster: &ClusterReport) -> Option<String> {
     Some(format!("one more failure would stop the cluster: add {add}"))
 }
 
-fn text(cluster: &ClusterReport) -> Option<String> {
+/// A sentence with the fewest copies that a shard has, if the cluster has fewer nodes than configured copies.
+#[must_use]
+pub fn text(cluster: &ClusterReport) -> Option<String> {
     let wanted = configured(cluster);
     let all = || cluster.shards.iter().map(|shard| Copies::of(cluster, shard));
     let Copies { stored, working } = all().min_by_key(|copies| (copies.stored, copies.working))?;

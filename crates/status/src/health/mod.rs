@@ -1,7 +1,7 @@
 //! The health of a cluster, with its reasons: the first line of `cluster status`, and the metric of the cluster's state.
 //!
 //! ```text
-//!   unavailable   the catalog has no leader, or no shard is served
+//!   unavailable   the catalog has no leader, no shard is served, or the feature level is too low for the node that answers
 //!   degraded      something is out: nodes, shards, replicas, or the node that answers is not ready; a disk or memory is full;
 //!                 a node still catches up; a link is broken or slow; a node is stuck or very slow; a clock is a minute wrong;
 //!                 a restore has closed a range; the cluster is fenced,
@@ -12,21 +12,17 @@
 //! Draining and joining nodes, older epochs, other warnings, and other copies that a cluster of so few nodes cannot have are no
 //! reasons: they are shown beside it.
 
-mod copies;
+pub mod copies;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use ringfort_types::{FullDisk, FullMemory, Lagging};
-
-use crate::report::{ClusterReport, ReplicaView};
-use crate::{NodeState, ProblemKind, ReplicaRole, ShardState};
+use crate::{
+    ClusterReport, NodeState, ProblemKind, ReplicaRole, ReplicaView, ShardState, WarningKind,
+};
 
 /// More nodes than these are counted, not named.
 const NAMED_MAX: usize = 4;
-
-/// Version 0.2.0 and earlier report a quarantined replica of the catalog only in a warning that begins with these words.
-const RELEASED_CATALOG_WARNING: &str = "the catalog's replica on ";
 
 pub(crate) const RESTORE_REMEDY: &str = "wait until the restore ends. If the restore was interrupted, run `ringfort backup restore` with --resume or --abandon. After a promotion, repeat the restore with --replace";
 
@@ -37,7 +33,7 @@ pub enum State {
     Healthy,
     /// Something is missing, but keys are served.
     Degraded,
-    /// The catalog has no leader, or no shard is served.
+    /// The catalog has no leader, no shard is served, or clients wait for a feature level.
     Unavailable,
 }
 
@@ -79,7 +75,8 @@ impl Health {
             |state: ShardState| cluster.shards.iter().filter(|shard| shard.state == state).count();
         let (leaderless, closed) = (in_state(ShardState::NoLeader), in_state(ShardState::Closed));
         let all = reasons(cluster, (leaderless, closed), not_ready);
-        let nothing_served = shards > 0 && leaderless + closed == shards;
+        let nothing_served =
+            shards > 0 && leaderless + closed == shards || cluster.level_shortfall().is_some();
         let state = match all.is_empty() {
             true => State::Healthy,
             false if cluster.lacks_quorum() || nothing_served => State::Unavailable,
@@ -148,9 +145,10 @@ fn reasons(
     let implied =
         |text: Option<String>| text.map(|text| Reason { text, is_of_lost_majority: true });
     let own = |text: Option<String>| text.map(|text| Reason { text, is_of_lost_majority: false });
-    let short = cluster.shards.iter().filter(|shard| cluster.lacks_copies(shard)).count();
+    let short = cluster.shards.iter().filter(|shard| copies::are_missing(cluster, shard)).count();
     let all = [
         implied(no_leader_of_catalog(cluster)),
+        own(cluster.level_shortfall()),
         own(such_shards(leaderless, if leaderless == 1 { "has" } else { "have" }, "no leader")),
         own(such_shards(closed, are(closed), "closed")),
         own(lost_role(cluster)),
@@ -177,7 +175,6 @@ fn reasons(
         )),
         own(bad_links(cluster, &ProblemKind::BrokenLink, "broken")),
         own(bad_links(cluster, &ProblemKind::SlowLink, "slow")),
-        own(unnamed_links(cluster)),
         implied(such_shards(short, are(short), "under-replicated")),
         own(lagging(cluster)),
         own(quarantined(cluster)),
@@ -222,13 +219,13 @@ fn remedies_of_down(cluster: &ClusterReport) -> Vec<String> {
 }
 
 fn repeated_warnings(cluster: &ClusterReport) -> Vec<String> {
-    let such = |is: fn(&str) -> bool| {
-        let all: Vec<_> = cluster.warnings.iter().filter(|warning| is(warning)).cloned().collect();
-        // The summary only counts so many nodes, so their names are news.
-        if all.len() > NAMED_MAX { Vec::new() } else { all }
+    // If the summary only counts the nodes, their names are news.
+    let is_named = |kind| {
+        matches!(kind, WarningKind::FullDisk | WarningKind::FullMemory)
+            && cluster.warned_nodes(kind).len() <= NAMED_MAX
     };
-    let mut repeated = such(|warning| FullDisk::parse(warning).is_some());
-    repeated.extend(such(|warning| FullMemory::parse(warning).is_some()));
+    let named = cluster.warnings.iter().filter(|warning| is_named(warning.kind));
+    let mut repeated = Vec::from_iter(named.map(ToString::to_string));
     repeated.extend(cluster.restoring_prefix.as_deref().map(restore_warning));
     repeated
 }
@@ -275,8 +272,9 @@ fn grave(
 /// Names each bad link once, although both ends may report the link.
 fn bad_links(cluster: &ClusterReport, kind: &ProblemKind, fault: &str) -> Option<String> {
     let mut all = BTreeMap::new();
-    for (node, problem) in cluster.problems() {
-        let Some(peer) = problem.peer.as_deref() else { continue };
+    let links = [ProblemKind::BrokenLink, ProblemKind::SlowLink];
+    for (node, problem) in cluster.problems().filter(|(_, problem)| links.contains(&problem.kind)) {
+        let peer = problem.peer.as_deref().unwrap_or("another node");
         let worst = all.entry((node.min(peer), node.max(peer))).or_insert(&problem.kind);
         if problem.kind == ProblemKind::BrokenLink {
             *worst = &problem.kind;
@@ -294,15 +292,6 @@ fn bad_links(cluster: &ClusterReport, kind: &ProblemKind, fault: &str) -> Option
     }
 }
 
-/// The broken links of nodes before version 0.4.0, which do not name the other end.
-fn unnamed_links(cluster: &ClusterReport) -> Option<String> {
-    let such = cluster
-        .problems()
-        .filter(|(_, problem)| problem.kind == ProblemKind::BrokenLink && problem.peer.is_none());
-    let names = Vec::from_iter(such.map(|(node, _)| node));
-    Some(format!("{} cannot connect to a running node", named(cluster, &names)?))
-}
-
 fn quarantined(cluster: &ClusterReport) -> Option<String> {
     let count =
         replicas(cluster).filter(|replica| replica.role == ReplicaRole::Quarantined).count();
@@ -311,10 +300,7 @@ fn quarantined(cluster: &ClusterReport) -> Option<String> {
 }
 
 fn quarantined_catalog(cluster: &ClusterReport) -> Option<String> {
-    let is_quarantined = match &cluster.catalog_quarantined_on {
-        Some(nodes) => !nodes.is_empty(),
-        None => cluster.warnings.iter().any(|line| line.starts_with(RELEASED_CATALOG_WARNING)),
-    };
+    let is_quarantined = !cluster.catalog_quarantined_on.is_empty();
     is_quarantined.then(|| "a replica of the catalog is quarantined".to_owned())
 }
 
@@ -331,8 +317,7 @@ fn nodes_in(cluster: &ClusterReport, state: &NodeState) -> Option<String> {
 
 /// Nodes whose disk is full, and what helps.
 fn full_disks(cluster: &ClusterReport) -> Option<String> {
-    let full = cluster.warnings.iter().filter_map(|warning| FullDisk::parse(warning));
-    let names: Vec<_> = full.map(|full| full.node).collect();
+    let names = cluster.warned_nodes(WarningKind::FullDisk);
     let disks = if names.len() == 1 { "disk is" } else { "disks are" };
     let nodes = named(cluster, &names)?;
     let remedy = match cluster.nodes.iter().any(|node| node.state == NodeState::Down) {
@@ -346,8 +331,7 @@ fn full_disks(cluster: &ClusterReport) -> Option<String> {
 
 /// Nodes whose memory is full, and what helps.
 fn full_memory(cluster: &ClusterReport) -> Option<String> {
-    let full = cluster.warnings.iter().filter_map(|warning| FullMemory::parse(warning));
-    let nodes = named(cluster, &full.map(|full| full.node).collect::<Vec<_>>())?;
+    let nodes = named(cluster, &cluster.warned_nodes(WarningKind::FullMemory))?;
     Some(format!(
         "puts are refused because the memory of {nodes} is full: delete keys or messages, or give more memory"
     ))
@@ -355,8 +339,7 @@ fn full_memory(cluster: &ClusterReport) -> Option<String> {
 
 /// Nodes whose replicas wait for snapshots.
 fn lagging(cluster: &ClusterReport) -> Option<String> {
-    let lagging = cluster.warnings.iter().filter_map(|warning| Lagging::parse(warning));
-    let names: Vec<_> = lagging.map(|lagging| lagging.node).collect();
+    let names = cluster.warned_nodes(WarningKind::Lagging);
     Some(format!("{} {} still catching up", named(cluster, &names)?, are(names.len())))
 }
 

@@ -5,9 +5,9 @@
 use std::borrow::Cow;
 
 use http::{HeaderValue, Method, StatusCode};
+use ringfort_request::status::{ChangeDocument, Formed};
 use ringfort_request::{
-    ChangeOptions, ChangeOutcome, ClusterChange, ClusterSettingsChange, Code, Refusal,
-    SettingsUpdate,
+    ChangeOptions, ClusterChange, ClusterSettingsChange, Code, Refusal, SettingsUpdate,
 };
 use ringfort_status::ClusterSettingsView;
 use ringfort_types::{NodeId, Outcome};
@@ -58,7 +58,7 @@ pub(crate) async fn node<B: Administration>(
     let context = call.hand_over(backend, head).await?;
     let outcome = execute(backend, &call.access, &context, change, options).await?;
     let watch = (!options.dry_run).then_some(watch);
-    let document = render(&ChangeDocument { watch: watch.as_deref(), ..(&outcome).into() });
+    let document = render(&ChangeDocument { watch: watch.clone(), ..(&outcome).into() });
     let Some(watch) = watch else {
         return Ok(Reply::json(document));
     };
@@ -103,11 +103,6 @@ pub(crate) async fn init<B: Administration>(
     head: &Head<'_>,
     body: &mut Arriving,
 ) -> Result<Reply, Refusal> {
-    #[derive(Serialize)]
-    struct Formed {
-        cluster_id: String,
-    }
-
     head.refuse_conditions()?;
     json_body::expect_empty(backend, head, body, call.deadline(head)).await?;
     let context = call.hand_over(backend, head).await?;
@@ -117,27 +112,11 @@ pub(crate) async fn init<B: Administration>(
 }
 
 #[derive(Serialize)]
-pub(crate) struct ChangeDocument<'a> {
-    /// The path that shows the progress.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    watch: Option<&'a str>,
-    detail: &'a str,
-    under_replicated: Vec<u32>,
-}
-
-impl<'a> From<&'a ChangeOutcome> for ChangeDocument<'a> {
-    fn from(outcome: &'a ChangeOutcome) -> Self {
-        let under_replicated = outcome.under_replicated.iter().map(|shard| shard.0).collect();
-        Self { watch: None, detail: &outcome.detail, under_replicated }
-    }
-}
-
-#[derive(Serialize)]
-struct ChangedSettings<'a> {
+struct ChangedSettings {
     #[serde(flatten)]
     settings: ClusterSettingsView,
     #[serde(flatten)]
-    change: ChangeDocument<'a>,
+    change: ChangeDocument,
 }
 
 fn changed(before: ClusterSettingsView, update: &SettingsUpdate) -> ClusterSettingsView {

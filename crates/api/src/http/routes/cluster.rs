@@ -1,8 +1,9 @@
 //! `/v1/cluster…`: what the cluster looks like. `change` has the requests that change it.
 
 use http::StatusCode;
+use ringfort_request::status::{NodesDocument, Standing};
 use ringfort_request::{Code, Refusal};
-use ringfort_status::{ClusterReport, NodeView, ShardView, hexadecimal};
+use ringfort_status::{ClusterReport, ShardView, hexadecimal};
 use ringfort_types::limits::VERSION_MAX;
 use ringfort_types::{Key, NamespaceId, NodeId, Version};
 use serde::Serialize;
@@ -37,7 +38,7 @@ pub(crate) async fn read<B: Administration>(
     let context = call.hand_over(backend, head).await?;
     let view = backend.cluster(&context).await?;
     let document = match (route, key) {
-        (Route::Nodes, _) => render(&NodesDocument { epoch: view.epoch, nodes: &view.nodes }),
+        (Route::Nodes, _) => render(&NodesDocument { epoch: view.epoch, nodes: view.nodes }),
         (Route::Shards, _) => return Ok(tagged(shards_document(&view, node.as_ref())?, head)),
         (Route::Settings, _) => render(&view.settings),
         (Route::Map, _) => return Ok(tagged(render(&map_document(&view)), head)),
@@ -83,12 +84,6 @@ fn key_of(query: &Query) -> Result<Key, Refusal> {
 }
 
 #[derive(Serialize)]
-struct NodesDocument<'a> {
-    epoch: u64,
-    nodes: &'a [NodeView],
-}
-
-#[derive(Serialize)]
 struct ShardsDocument<'a> {
     epoch: u64,
     shards: Vec<&'a ShardView>,
@@ -102,14 +97,7 @@ struct MapDocument<'a> {
     nodes: Vec<MapNode<'a>>,
     shards: Vec<MapShard<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    mirror: Option<MapMirror<'a>>,
-}
-
-#[derive(Serialize)]
-struct MapMirror<'a> {
-    peer_cluster_id: Option<&'a str>,
-    /// 0: this cluster does not serve.
-    serving_generation: u64,
+    mirror: Option<Standing>,
 }
 
 #[derive(Serialize)]
@@ -149,8 +137,8 @@ fn map_document(view: &ClusterReport) -> MapDocument<'_> {
         epoch: view.epoch,
         nodes: nodes.collect(),
         shards: view.shards.iter().map(map_shard).collect(),
-        mirror: view.mirror.as_ref().map(|of| MapMirror {
-            peer_cluster_id: of.peer_cluster_id.as_deref(),
+        mirror: view.mirror.as_ref().map(|of| Standing {
+            peer_cluster_id: of.peer_cluster_id.clone(),
             serving_generation: if of.state == "serving" { of.generation } else { 0 },
         }),
     }

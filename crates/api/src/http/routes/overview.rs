@@ -1,14 +1,13 @@
 //! `/v1/cluster/overview` and `/v1/cluster/samples`: what all nodes say about themselves, gathered by one of them. No majority is needed.
 
 use std::collections::BTreeMap;
-use std::time::SystemTime;
 
 use bytes::Bytes;
 use ringfort_auth::Verb;
 use ringfort_request::{Code, Refusal};
 use ringfort_status::diagnostics::{DiagnosticsReport, RequestsView, TrafficView};
 use ringfort_status::doctor::{self, Finding, Missing, Survey};
-use ringfort_status::health::Health;
+use ringfort_status::health::{Health, copies};
 use ringfort_status::{ClusterReport, Resources};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -76,8 +75,7 @@ pub(super) async fn overview<B: Administration>(
     let own = survey.reports.iter().find(|report| report.node == cluster.answered_by);
     let not_ready = own.and_then(|own| own.not_ready.first()?.split(':').next());
     let (health, shards) = (Health::of(&cluster, not_ready), std::mem::take(&mut cluster.shards));
-    let copies = shards.iter().map(|shard| cluster.working_copies(shard)).min();
-    let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() * 1000;
+    let copies = shards.iter().map(|shard| copies::working(&cluster, shard)).min();
     Ok(Reply::json(render(&Overview {
         state: health.state.as_str(),
         summary: health.summary,
@@ -94,7 +92,7 @@ pub(super) async fn overview<B: Administration>(
         next_backup_unix_ms: cluster
             .backups
             .as_ref()
-            .and_then(|backups| backups.due_ms(backups.now_unix_ms.unwrap_or(now_ms))),
+            .and_then(|backups| backups.due_ms(backups.now_unix_ms?)),
         cluster,
     })))
 }

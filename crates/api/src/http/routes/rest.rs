@@ -3,7 +3,6 @@
 use http::Method;
 use http::header::ACCEPT;
 use ringfort_request::{Code, ReadyCheck, Refusal};
-use serde::Serialize;
 
 use super::in_place;
 use super::route::{Route, StreamRoute};
@@ -192,21 +191,10 @@ async fn checks(backend: &impl Backend, with_caught_up: bool) -> Vec<ReadyCheck>
 
 /// `{"ready":true,"checks":[…]}`, or a problem with the same two members. Some checks inform, and do not decide.
 fn readiness(checks: &[ReadyCheck]) -> Reply {
-    #[derive(Serialize)]
-    struct Check<'a> {
-        name: &'a str,
-        ok: bool,
-        detail: &'a str,
-    }
-
     let failed = checks.iter().filter(|check| check.decides() && !check.ok).map(|check| check.name);
     let failed = failed.collect::<Vec<_>>().join(", ");
     let ready = failed.is_empty();
-    let checks: Vec<_> = checks
-        .iter()
-        .map(|check| Check { name: check.name, ok: check.ok, detail: &check.detail })
-        .collect();
-    let checks = serde_json::to_string(&checks).unwrap_or_default();
+    let checks = serde_json::to_string(checks).unwrap_or_default();
     if ready {
         return Reply::json(format!("{{\"ready\":true,\"checks\":{checks}}}").into_bytes());
     }

@@ -3,10 +3,11 @@
 use std::ops::RangeInclusive;
 
 use http::Method;
+use ringfort_request::status::ChangeDocument;
 use ringfort_request::{ChangeOptions, Refusal};
 use ringfort_types::NodeId;
 
-use super::change::{ChangeDocument, LIMIT, invalid, node_of, options_of};
+use super::change::{LIMIT, invalid, node_of, options_of};
 use super::cluster::render;
 use crate::http::request::call::Call;
 use crate::http::request::head::Head;

@@ -1,6 +1,7 @@
 //! `ringfort cluster set`, `set-node`, `drain` and `remove`.
 
 use ringfort_client::Client;
+use ringfort_client::status::ChangeDocument;
 use ringfort_types::NodeId;
 use ringfort_types::request::{ChangeOptions, ChangeOutcome, ClusterChange, SettingsUpdate};
 use serde_json::json;
@@ -174,8 +175,7 @@ pub(super) fn print_outcome(
 }
 
 fn document(outcome: &ChangeOutcome) -> serde_json::Value {
-    let shards: Vec<_> = outcome.under_replicated.iter().map(|shard| shard.0).collect();
-    json!({ "detail": outcome.detail, "under_replicated": shards })
+    json!(ChangeDocument::from(outcome))
 }
 
 /// The detail, and the shards that have too few copies for a while.

@@ -2,8 +2,7 @@
 
 use std::time::SystemTime;
 
-use ringfort_client::{NodeCondition, NodeProblem};
-use ringfort_status::{NodeState, ProblemKind};
+use ringfort_status::{ConditionView, NodeState, ProblemKind, ProblemView};
 
 use crate::output;
 
@@ -18,13 +17,11 @@ pub(super) struct Said<'a> {
 }
 
 /// One line for each member that is not active, followed by its remedy, and one line for each problem. Empty if all is well.
-pub(super) fn text(conditions: &[NodeCondition], said: &Said<'_>, now_unix_ms: u64) -> String {
+pub(super) fn text(conditions: &[ConditionView], said: &Said<'_>, now_unix_ms: u64) -> String {
     let mut lines = Vec::new();
-    for condition in
-        conditions.iter().filter(|condition| condition.state != NodeState::Left.as_str())
-    {
-        let NodeCondition { node, state, reason, evidence, remedy, problems, .. } = condition;
-        if state != NodeState::Active.as_str() {
+    for condition in conditions.iter().filter(|condition| condition.state != NodeState::Left) {
+        let ConditionView { node, state, reason, evidence, remedy, problems, .. } = condition;
+        if *state != NodeState::Active {
             let state = match age(condition, now_unix_ms) {
                 Some(age) => format!("has been {state} for {age}"),
                 None => format!("is {state}"),
@@ -36,9 +33,8 @@ pub(super) fn text(conditions: &[NodeCondition], said: &Said<'_>, now_unix_ms: u
             };
             lines.push(format!("node {node} {state}: {why}\n{remedy}"));
         }
-        let is_news = |problem: &&NodeProblem| {
-            problem.kind != ProblemKind::FullDisk.as_str()
-                || !said.full_disks.contains(&node.as_str())
+        let is_news = |problem: &&ProblemView| {
+            problem.kind != ProblemKind::FullDisk || !said.full_disks.contains(&node.as_str())
         };
         let news = problems.iter().filter(is_news);
         lines.extend(news.map(|problem| format!("node {node}: {}\n", problem.detail)));
@@ -48,7 +44,7 @@ pub(super) fn text(conditions: &[NodeCondition], said: &Said<'_>, now_unix_ms: u
 }
 
 /// How long the node has been in its state.
-fn age(condition: &NodeCondition, now_unix_ms: u64) -> Option<String> {
+fn age(condition: &ConditionView, now_unix_ms: u64) -> Option<String> {
     condition.since_unix_ms.map(|since| output::span(now_unix_ms.saturating_sub(since)))
 }
 
@@ -67,7 +63,7 @@ mod tests {
     #[test]
     fn only_what_needs_attention_is_shown() {
         let slow = json!([{"kind": "slow_disk", "detail": "its disk is slow"}]);
-        let conditions: Vec<NodeCondition> = serde_json::from_value(json!([
+        let conditions: Vec<ConditionView> = serde_json::from_value(json!([
             {"node": "a", "state": "active", "reason": "it answers", "since_unix_ms": 1},
             {"node": "b", "state": "down", "reason": "it answers no probes", "since_unix_ms": 8_000},
             {"node": "c", "state": "active", "reason": "it answers", "problems": slow},

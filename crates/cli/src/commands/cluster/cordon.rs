@@ -41,8 +41,8 @@ async fn await_hand_over(client: &Client, node: &NodeId, timeout: Duration) -> R
     let follow = async {
         loop {
             ticks.tick().await;
-            let report = client.document("/v1/cluster").await;
-            last = match report.map(|cluster| progress(&cluster, node.as_str())) {
+            let report = client.report().await;
+            last = match report.map(|(cluster, _)| progress(&cluster, node.as_str())) {
                 Ok(Progress::Done) => return Ok(()),
                 Ok(Progress::Blocked(why)) => {
                     return Err(format!(

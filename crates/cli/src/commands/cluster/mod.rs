@@ -3,7 +3,6 @@
 mod change;
 mod conditions;
 mod cordon;
-mod health;
 mod lift_refusal;
 mod recover;
 #[cfg(test)]
@@ -22,7 +21,9 @@ mod zones;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
-use ringfort_client::{Client, Cluster, Endpoint, Error};
+use ringfort_client::status::{Formed, NodesDocument};
+use ringfort_client::{Client, Endpoint, Error};
+use ringfort_status::ClusterReport;
 use ringfort_status::health::State;
 use ringfort_types::{Code, Key};
 use serde_json::json;
@@ -60,12 +61,13 @@ async fn dispatch(command: ClusterCommand) -> Result<Exit, Failure> {
 }
 
 /// The cluster as far as the user may see it. Every user may see its nodes and shards.
-async fn visible_cluster(client: &Client) -> Result<Cluster, Error> {
-    match client.cluster().await {
+async fn visible_cluster(client: &Client) -> Result<ClusterReport, Error> {
+    match client.report().await {
         Err(error) if error.code() == Some(Code::PermissionDenied) => {
-            client.nodes_and_shards().await
+            let NodesDocument { nodes, .. } = client.document("/v1/cluster/nodes").await?;
+            Ok(ClusterReport { nodes, ..client.document("/v1/cluster/shards").await? })
         }
-        other => other,
+        other => Ok(other?.0),
     }
 }
 
@@ -74,8 +76,8 @@ async fn status(arguments: &ClusterArguments) -> Result<Exit, Failure> {
     let client = arguments.connection.client()?;
     let failed = |error: Error| Failure::of_call(&error, arguments.connection.output);
     // Of several nodes the one that speaks of the cluster, or has none to show, says whether it is ready.
-    let overview = arguments.connection.call_raw(&client, async || client.overview().await);
-    let (mut overview, endpoint) = match overview.await {
+    let report = arguments.connection.call_raw(&client, async || client.report().await);
+    let (mut cluster, endpoint) = match report.await {
         Ok(answer) => answer,
         Err(error) => {
             if error.code() == Some(Code::Unavailable)
@@ -87,22 +89,22 @@ async fn status(arguments: &ClusterArguments) -> Result<Exit, Failure> {
                 if arguments.connection.output == Format::Json {
                     return Err(failed(error).with_member("checks", json!(readiness.checks)));
                 }
-                output::say(&format!("the node is not ready ({})", health::failed(&readiness)));
+                output::say(&format!("the node is not ready ({})", status::failed(&readiness)));
             }
             return Err(failed(error));
         }
     };
     let readiness = client.ready_at(&endpoint).await.map_err(failed)?;
     match arguments.connection.output {
-        Format::Json => output::print_json(&status::document(&overview, &readiness))?,
+        Format::Json => output::print_json(&status::document(&cluster, &readiness))?,
         Format::Table => {
-            add_scheme(&mut overview.cluster, &client);
+            add_scheme(&mut cluster, &client);
             let has_bars = output::has_bars(&std::io::stdout());
-            let text = status::text(&overview, &readiness, has_bars);
+            let text = status::text(&cluster, &readiness, has_bars);
             output::print(output::with_coloured_state(&text).as_bytes())?;
         }
     }
-    Ok(match health::of(&overview, &readiness).state {
+    Ok(match status::health(&cluster, &readiness).state {
         State::Healthy | State::Degraded => Exit::Done,
         State::Unavailable => Exit::NotDone,
     })
@@ -151,7 +153,7 @@ async fn route(key: &OsString, arguments: &ClusterArguments) -> Result<Exit, Fai
 }
 
 /// Marks the addresses of nodes as `https` if the client uses TLS, so that suggested commands work.
-fn add_scheme(cluster: &mut Cluster, client: &Client) {
+fn add_scheme(cluster: &mut ClusterReport, client: &Client) {
     if client.endpoints().any(Endpoint::is_tls) {
         for node in cluster.nodes.iter_mut().filter(|node| !node.client.is_empty()) {
             node.client.insert_str(0, "https://");
@@ -159,7 +161,7 @@ fn add_scheme(cluster: &mut Cluster, client: &Client) {
     }
 }
 
-fn unknown_node(cluster: &Cluster, node: &str) -> Failure {
+fn unknown_node(cluster: &ClusterReport, node: &str) -> Failure {
     let known: Vec<_> = cluster.nodes.iter().map(|node| node.id.as_str()).collect();
     Failure::not_done(format_args!(
         "there is no node {node:?}; the members are {}",
@@ -193,7 +195,7 @@ async fn init(arguments: &ChangeArguments) -> Result<Exit, Failure> {
     }
     let cluster_id = client.init_cluster().await.map_err(failed)?;
     match format {
-        Format::Json => output::print_answer(&json!({ "cluster_id": cluster_id })),
+        Format::Json => output::print_answer(&json!(Formed { cluster_id })),
         Format::Table => output::say(&format!("cluster {cluster_id} is formed")),
     }
     Ok(Exit::Done)

@@ -1,22 +1,22 @@
 //! `cluster status` names each problem and each remedy once.
 
 use ringfort_client::Readiness;
+use ringfort_status::Warning;
 use ringfort_status::health::restore_warning;
-use ringfort_types::FullDisk;
 use serde_json::{Value, json};
 
 use super::status;
 
 /// The status of three nodes, of which those with a condition are in that condition's state.
-fn status_with(mut overview: Value) -> String {
+fn status_with(mut cluster: Value) -> String {
     let node = |id: &str| {
-        let mut conditions = overview["conditions"].as_array().into_iter().flatten();
+        let mut conditions = cluster["conditions"].as_array().into_iter().flatten();
         let state = conditions.find(|of| of["node"] == id).map(|of| of["state"].clone());
         json!({"id": id, "state": state.unwrap_or_else(|| "active".into())})
     };
-    overview["nodes"] = json!(["a", "b", "c"].map(node));
+    cluster["nodes"] = json!(["a", "b", "c"].map(node));
     let readiness = Readiness { ready: true, checks: Vec::new() };
-    status::text(&serde_json::from_value(overview).unwrap(), &readiness, false)
+    status::text(&serde_json::from_value(cluster).unwrap(), &readiness, false)
 }
 
 fn down(node: &str) -> Value {
@@ -43,7 +43,7 @@ fn one_node_that_is_down_is_not_blamed_for_a_missing_quorum() {
 fn a_full_disk_is_reported_once() {
     let problems = json!([{"kind": "full_disk", "detail": "its disk is full"}]);
     let text = status_with(json!({
-        "warnings": [FullDisk { node: "b" }.to_string()],
+        "warnings": [Warning::full_disk("b")],
         "conditions": [{"node": "b", "state": "active", "problems": problems}],
     }));
     assert_eq!(text.lines().filter(|line| line.contains("disk")).count(), 1, "{text}");
@@ -78,11 +78,11 @@ fn a_cluster_that_works_neither_as_primary_nor_as_mirror_is_degraded() {
 
 #[test]
 fn a_broken_link_between_other_nodes_degrades_the_cluster() {
-    let problems = json!([{"kind": "broken_link", "detail": "check the network"}]);
+    let problems = json!([{"kind": "broken_link", "peer": "c", "detail": "check the network"}]);
     let text = status_with(
         json!({"conditions": [{"node": "b", "state": "active", "problems": problems}]}),
     );
-    assert!(text.starts_with("degraded: node b cannot connect to a running node\n"), "{text}");
+    assert!(text.starts_with("degraded: the link between b and c is broken\n"), "{text}");
     assert_eq!(text.matches("check the network").count(), 1, "{text}");
 }
 

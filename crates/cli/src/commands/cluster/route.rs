@@ -1,25 +1,23 @@
 //! `ringfort cluster route K`: the location of a key, step by step, and what to do if it is unavailable.
 
-use ringfort_client::{Cluster, ReplicaStatus, Route};
-use ringfort_status::{NodeState, ReplicaRole};
+use ringfort_client::Route;
+use ringfort_status::health::copies;
+use ringfort_status::{ClusterReport, NodeState, ReplicaRole, ReplicaView};
 use ringfort_types::Key;
 
+use super::status;
 use super::tables::{self, Roles};
-use super::{health, status};
 use crate::output;
 
 const NAME_COLUMNS: usize = 10;
 
 /// The text for people.
-pub(super) fn text(key: &[u8], route: &Route, cluster: &Cluster) -> String {
+pub(super) fn text(key: &[u8], route: &Route, cluster: &ClusterReport) -> String {
     let shard = &route.shard;
     let mut rows = vec![
         ("key", output::escape(key)),
         ("token", token(key, &route.token)),
-        (
-            "shard",
-            format!("{}, of tokens {}..{}", shard.shard, shard.first_token, shard.last_token),
-        ),
+        ("shard", format!("{}, of tokens {}", shard.shard, tables::tokens(shard))),
         ("replicas", tables::replicas(cluster, &shard.replicas, Roles::All)),
     ];
     match &shard.leader {
@@ -30,7 +28,7 @@ pub(super) fn text(key: &[u8], route: &Route, cluster: &Cluster) -> String {
             rows.push(("advice", advice(route, cluster)));
         }
     }
-    if health::report(cluster).lacks_copies(&health::shard(shard)) && shard.leader.is_some() {
+    if copies::are_missing(cluster, shard) && shard.leader.is_some() {
         let wanted = cluster.replication_factor;
         rows.push((
             "warning",
@@ -59,7 +57,7 @@ fn token(key: &[u8], token: &str) -> String {
     }
 }
 
-fn leader_text(leader: &str, route: &Route, cluster: &Cluster) -> String {
+fn leader_text(leader: &str, route: &Route, cluster: &ClusterReport) -> String {
     let node = cluster.nodes.iter().find(|node| node.id == leader);
     let address = node.map(|node| format!(" at {}", node.client)).unwrap_or_default();
     let term = route.shard.term.map(|term| format!(", term {term}")).unwrap_or_default();
@@ -67,7 +65,7 @@ fn leader_text(leader: &str, route: &Route, cluster: &Cluster) -> String {
 }
 
 /// Advice for a shard without a leader.
-fn advice(route: &Route, cluster: &Cluster) -> String {
+fn advice(route: &Route, cluster: &ClusterReport) -> String {
     let shard = &route.shard;
     if !shard.reason.is_empty() {
         return shard.reason.clone();
@@ -77,11 +75,8 @@ fn advice(route: &Route, cluster: &Cluster) -> String {
             "only {node} has this shard, and does not serve it: it is closed, or {node} has just started. To find out, run\n{asked}"
         );
     }
-    let voters: Vec<_> = shard
-        .replicas
-        .iter()
-        .filter(|replica| replica.role != ReplicaRole::Learner.as_str())
-        .collect();
+    let voters: Vec<_> =
+        shard.replicas.iter().filter(|replica| replica.role != ReplicaRole::Learner).collect();
     let out: Vec<_> =
         voters.iter().filter_map(|replica| Some((*replica, out(replica, cluster)?))).collect();
     let needed = voters.len() / 2 + 1;
@@ -97,10 +92,7 @@ fn advice(route: &Route, cluster: &Cluster) -> String {
         out.iter().map(|(replica, why)| format!("{} ({why})", replica.node)).collect();
     let are = |count: usize| if count == 1 { "is" } else { "are" };
     let votes = |id: &str| voters.iter().any(|voter| voter.node == id);
-    let help = if cluster
-        .nodes
-        .iter()
-        .any(|node| node.state == NodeState::Down.as_str() && votes(&node.id))
+    let help = if cluster.nodes.iter().any(|node| node.state == NodeState::Down && votes(&node.id))
     {
         "Start the nodes that are down. If they are permanently lost, see"
     } else {
@@ -117,10 +109,10 @@ fn advice(route: &Route, cluster: &Cluster) -> String {
 }
 
 /// Why a replica cannot vote, if it cannot.
-fn out(replica: &ReplicaStatus, cluster: &Cluster) -> Option<String> {
-    if matches!(replica.role.as_str(), "quarantined" | "closed") {
-        return Some(replica.role.clone());
+fn out(replica: &ReplicaView, cluster: &ClusterReport) -> Option<String> {
+    if matches!(replica.role, ReplicaRole::Quarantined | ReplicaRole::Closed) {
+        return Some(replica.role.to_string());
     }
     let node = cluster.nodes.iter().find(|node| node.id == replica.node);
-    node.map(|node| node.state.clone()).filter(|state| matches!(state.as_str(), "down" | "left"))
+    node.filter(|node| node.state.is_absent()).map(|node| node.state.to_string())
 }

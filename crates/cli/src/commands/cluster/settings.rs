@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_client::ClusterSettings;
+use ringfort_status::ClusterSettingsView;
 use ringfort_types::request::SettingsUpdate;
 use ringfort_types::{format_duration, parse_duration};
 
@@ -41,7 +41,7 @@ pub(super) fn parse(assignments: &[String]) -> Result<SettingsUpdate, Failure> {
 }
 
 /// The present settings, as they are given to the command.
-pub(super) fn text(settings: &ClusterSettings) -> String {
+pub(super) fn text(settings: &ClusterSettingsView) -> String {
     let rate = match settings.move_bytes_per_second {
         0 => "auto".into(),
         bytes => format_size(bytes),

@@ -11,32 +11,50 @@
 
 use std::collections::BTreeMap;
 
-use ringfort_client::{
-    Cluster, ClusterOverview, ClusterRecovery, EngineTables, NodeStatus, Readiness, ReplicaStatus,
-    ShardStatus,
-};
+use ringfort_client::Readiness;
+use ringfort_status::health::{Health, copies};
 use ringfort_status::text::counted;
-use ringfort_status::{NodeState, ReplicaRole};
-use ringfort_types::FullDisk;
+use ringfort_status::{
+    ClusterReport, NodeView, RecoveryView, ReplicaRole, ReplicaView, ShardState, ShardView,
+    TablesView, WarningKind,
+};
 use serde_json::json;
 
 use super::tables::{self, Roles};
-use super::{conditions, health, tasks, zones};
+use super::{conditions, tasks, upgrade, zones};
 use crate::output;
 
 const SHARDS_SHOWN: usize = 10;
 const WARNINGS_SHOWN: usize = 20;
 
+/// Judges a cluster by what one node says.
+pub(super) fn health(cluster: &ClusterReport, readiness: &Readiness) -> Health {
+    Health::of(cluster, (!readiness.ready).then(|| failed(readiness)).as_deref())
+}
+
+/// The checks that do not hold, and why.
+pub(super) fn failed(readiness: &Readiness) -> String {
+    crate::starting::failed_checks(readiness).join("; ")
+}
+
 /// The document for programs.
-pub(super) fn document(overview: &ClusterOverview, readiness: &Readiness) -> serde_json::Value {
-    let cluster = &overview.cluster;
+pub(super) fn document(cluster: &ClusterReport, readiness: &Readiness) -> serde_json::Value {
     let Totals { keys, bytes, shards: known } = totals(cluster);
     let mut states = BTreeMap::<&str, usize>::new();
     for shard in &cluster.shards {
         *states.entry(shard.state.as_str()).or_default() += 1;
     }
     let short = cluster.shards.iter().filter(|shard| shard.under_replicated).count();
-    let health = health::of(overview, readiness);
+    let health = health(cluster, readiness);
+    let nodes = cluster.nodes.iter().map(|node| NodeView { evicts: None, ..node.clone() });
+    let conditions = cluster.conditions.iter().map(|condition| {
+        // The API leaves out unknown figures, and this document shows them as null.
+        let mut members = json!(condition);
+        members["since_unix_ms"] = json!(condition.since_unix_ms);
+        members["requests_per_second"] = json!(condition.requests_per_second);
+        members["disk_free_bytes"] = json!(condition.disk_free_bytes);
+        members
+    });
     json!({
         "health": { "state": health.state.as_str(), "reasons": health.reasons },
         "cluster_id": cluster.cluster_id,
@@ -46,31 +64,30 @@ pub(super) fn document(overview: &ClusterOverview, readiness: &Readiness) -> ser
         "ready": readiness.ready,
         "checks": readiness.checks,
         "replication_factor": cluster.replication_factor,
-        "nodes": cluster.nodes,
-        "zones": overview.zones,
+        "nodes": Vec::from_iter(nodes),
+        "zones": cluster.zones,
         "shards": { "total": cluster.shards.len(), "states": states, "under_replicated": short },
         "keys": keys,
         "bytes": bytes,
         "partial": known < cluster.shards.len(),
-        "warnings": warnings(overview),
-        "conditions": overview.conditions,
-        "tasks": overview.tasks,
-        "settings": overview.settings,
-        "engines": overview.engines,
-        "tables": overview.tables,
-        "recoveries": overview.recoveries,
-        "upgrade": overview.upgrade,
-        "backups": overview.backups,
+        "warnings": warnings(cluster),
+        "conditions": Vec::from_iter(conditions),
+        "tasks": cluster.tasks,
+        "settings": cluster.settings,
+        "engines": cluster.engines,
+        "tables": cluster.tables,
+        "recoveries": cluster.recoveries,
+        "upgrade": cluster.upgrade,
+        "backups": cluster.backups,
     })
 }
 
 /// The text for people. `has_bars`: it is for a terminal, and tasks have progress bars.
-pub(super) fn text(overview: &ClusterOverview, readiness: &Readiness, has_bars: bool) -> String {
-    let cluster = &overview.cluster;
-    let health = health::of(overview, readiness);
+pub(super) fn text(cluster: &ClusterReport, readiness: &Readiness, has_bars: bool) -> String {
+    let health = health(cluster, readiness);
     let mut text = format!("{health}\n");
     text.extend(health.remedies.iter().map(|remedy| format!("  remedy: {remedy}\n")));
-    text += &tasks::text(overview, has_bars);
+    text += &tasks::text(cluster, has_bars);
     text += &format!(
         "cluster {} at epoch {}, seen from {}: {}, replication factor {}; {}\n",
         cluster.cluster_id,
@@ -80,40 +97,37 @@ pub(super) fn text(overview: &ClusterOverview, readiness: &Readiness, has_bars: 
         cluster.replication_factor,
         totals_text(cluster),
     );
-    let report = health::report(cluster);
-    if let Some(copies) = report.few_copies() {
+    if let Some(copies) = copies::text(cluster) {
         text += &format!("{copies}\n");
     }
-    text.extend(overview.upgrade.as_ref().map(super::upgrade::text));
-    if let Some(tables) = &overview.tables {
+    // A level that is too low is among the reasons, and allows no return to an earlier version.
+    text.extend(cluster.level_shortfall().is_none().then(|| upgrade::text(&cluster.upgrade)));
+    if let Some(tables) = &cluster.tables {
         text += &format!("tables of {}: {}\n", cluster.answered_by, tables_text(tables));
     }
-    if let Some(recovery) = overview.recoveries.last() {
+    if let Some(recovery) = cluster.recoveries.last() {
         text += &format!("{}\n", recovery_text(recovery));
     }
-    if let Some(backups) =
-        overview.backups.clone().and_then(|json| serde_json::from_value(json).ok())
-    {
-        text += &format!("{}\n", crate::commands::backup::schedule::summary(&backups));
+    if let Some(backups) = &cluster.backups {
+        text += &format!("{}\n", crate::commands::backup::schedule::summary(backups));
     }
-    let mirror = overview.mirror.clone().and_then(|json| serde_json::from_value(json).ok());
-    text.extend(mirror.map(|of: ringfort_mirror::Status| format!("mirror: {}\n", of.summary())));
-    text += &format!("\n{}", nodes(overview));
-    text += &zones::text(overview);
-    let full_disks = cluster.warnings.iter().filter_map(|line| Some(FullDisk::parse(line)?.node));
-    let said = conditions::Said { remedies: &health.remedies, full_disks: full_disks.collect() };
-    let conditions = conditions::text(&overview.conditions, &said, conditions::now_unix_ms());
+    text.extend(cluster.mirror.as_ref().map(|mirror| format!("mirror: {}\n", mirror.summary())));
+    text += &format!("\n{}", nodes(cluster));
+    text += &zones::text(cluster);
+    let full_disks = cluster.warned_nodes(WarningKind::FullDisk);
+    let said = conditions::Said { remedies: &health.remedies, full_disks };
+    let conditions = conditions::text(&cluster.conditions, &said, conditions::now_unix_ms());
     if !conditions.is_empty() {
         text += &format!("\n{conditions}");
     }
-    let shown = |(shard, view)| Some((Problem::of(shard, report.lacks_copies(view))?, shard));
-    let mut wrong: Vec<_> = cluster.shards.iter().zip(&report.shards).filter_map(shown).collect();
+    let shown = |shard| Some((Problem::of(cluster, shard)?, shard));
+    let mut wrong: Vec<_> = cluster.shards.iter().filter_map(shown).collect();
     // A stable sort: by shard among those that are equally bad.
     wrong.sort_by_key(|(problem, _)| *problem);
     if !wrong.is_empty() {
         text += &format!("\n{}", shards(cluster, &wrong));
     }
-    let mut warnings = warnings(overview);
+    let mut warnings = warnings(cluster);
     warnings.retain(|warning| !health.repeated_warnings.contains(warning));
     text + &warnings_text(&warnings)
 }
@@ -128,7 +142,7 @@ fn warnings_text(warnings: &[String]) -> String {
     text
 }
 
-fn recovery_text(recovery: &ClusterRecovery) -> String {
+fn recovery_text(recovery: &RecoveryView) -> String {
     format!(
         "recovery {} at {}: lost nodes {}; {} may have lost writes, {} lost all keys",
         recovery.number,
@@ -148,7 +162,7 @@ struct Totals {
     shards: usize,
 }
 
-fn totals(cluster: &Cluster) -> Totals {
+fn totals(cluster: &ClusterReport) -> Totals {
     let known = cluster.shards.iter().filter_map(|shard| shard.keys.zip(shard.bytes));
     known.fold(Totals::default(), |sum, (keys, bytes)| Totals {
         keys: sum.keys.saturating_add(keys),
@@ -157,7 +171,7 @@ fn totals(cluster: &Cluster) -> Totals {
     })
 }
 
-fn totals_text(cluster: &Cluster) -> String {
+fn totals_text(cluster: &ClusterReport) -> String {
     let Totals { keys, bytes, shards } = totals(cluster);
     let text = format!("{}, {}", counted(keys, "key"), output::human_size(bytes));
     match cluster.shards.len() - shards {
@@ -170,8 +184,8 @@ fn totals_text(cluster: &Cluster) -> String {
 }
 
 /// What an engine on disk does, so that a person sees whether caches and disk suffice.
-fn tables_text(tables: &EngineTables) -> String {
-    let EngineTables { buffer_bytes, cache_hits, cache_misses, bytes, files, compactions, .. } =
+fn tables_text(tables: &TablesView) -> String {
+    let TablesView { buffer_bytes, cache_hits, cache_misses, bytes, files, compactions, .. } =
         tables;
     let levels = files.iter().filter(|files| **files > 0).count();
     let mut text = format!(
@@ -189,7 +203,7 @@ fn tables_text(tables: &EngineTables) -> String {
     text
 }
 
-fn nodes(ClusterOverview { cluster, engines, .. }: &ClusterOverview) -> String {
+fn nodes(cluster: &ClusterReport) -> String {
     let head = [
         "NODE", "STATE", "HEARD", "REPLICAS", "LEADERS", "EPOCH", "ZONE", "CLIENT", "PEER",
         "VERSION", "ENGINE",
@@ -198,7 +212,7 @@ fn nodes(ClusterOverview { cluster, engines, .. }: &ClusterOverview) -> String {
     for node in &cluster.nodes {
         table.add_row([
             node.id.clone(),
-            node.state.clone(),
+            node.state.to_string(),
             heard(cluster, node),
             node.replicas.to_string(),
             node.leaders.to_string(),
@@ -207,7 +221,7 @@ fn nodes(ClusterOverview { cluster, engines, .. }: &ClusterOverview) -> String {
             node.client.clone(),
             node.peer.clone(),
             node.version.clone(),
-            engines.get(&node.id).cloned().unwrap_or_default(),
+            cluster.engines.get(&node.id).cloned().unwrap_or_default(),
         ]);
     }
     // `cluster nodes` has the addresses and zones.
@@ -215,7 +229,7 @@ fn nodes(ClusterOverview { cluster, engines, .. }: &ClusterOverview) -> String {
 }
 
 /// How long ago the node that answers heard from this one.
-fn heard(cluster: &Cluster, node: &NodeStatus) -> String {
+fn heard(cluster: &ClusterReport, node: &NodeView) -> String {
     match node.heard_ms {
         _ if node.id == cluster.answered_by => "here".into(),
         None => "-".into(),
@@ -233,12 +247,12 @@ enum Problem {
 }
 
 impl Problem {
-    fn of(shard: &ShardStatus, lacks_copies: bool) -> Option<Self> {
-        match shard.state.as_str() {
-            "closed" => Some(Self::Closed),
-            "no_leader" => Some(Self::NoLeader),
+    fn of(cluster: &ClusterReport, shard: &ShardView) -> Option<Self> {
+        match shard.state {
+            ShardState::Closed => Some(Self::Closed),
+            ShardState::NoLeader => Some(Self::NoLeader),
             _ if damaged(shard).is_some() => Some(Self::Quarantined),
-            _ => lacks_copies.then_some(Self::UnderReplicated),
+            _ => copies::are_missing(cluster, shard).then_some(Self::UnderReplicated),
         }
     }
 
@@ -252,7 +266,7 @@ impl Problem {
     }
 
     /// What is known beyond the word, as the rest of a sentence about the shard.
-    fn reason(self, cluster: &Cluster, shard: &ShardStatus) -> Option<String> {
+    fn reason(self, cluster: &ClusterReport, shard: &ShardView) -> Option<String> {
         match self {
             Self::Closed => Some(format!("is closed: {}", shard.reason)),
             Self::NoLeader => silent_holder(cluster, shard).map(|(node, asked)| {
@@ -264,12 +278,12 @@ impl Problem {
     }
 }
 
-fn damaged(shard: &ShardStatus) -> Option<&ReplicaStatus> {
-    shard.replicas.iter().find(|replica| replica.role == ReplicaRole::Quarantined.as_str())
+fn damaged(shard: &ShardView) -> Option<&ReplicaView> {
+    shard.replicas.iter().find(|replica| replica.role == ReplicaRole::Quarantined)
 }
 
-fn quarantined(cluster: &Cluster, replica: &ReplicaStatus) -> String {
-    let ReplicaStatus { node, reason, .. } = replica;
+fn quarantined(cluster: &ClusterReport, replica: &ReplicaView) -> String {
+    let ReplicaView { node, reason, .. } = replica;
     match ask(cluster, node) {
         _ if !reason.is_empty() => format!("quarantined on {node}: {reason}"),
         Some(asked) => format!("quarantined on {node}; for the reason, run {asked}"),
@@ -278,8 +292,8 @@ fn quarantined(cluster: &Cluster, replica: &ReplicaStatus) -> String {
 }
 
 /// How to ask a node what only it knows; `None`: it was asked, or is not there.
-fn ask(cluster: &Cluster, node: &str) -> Option<String> {
-    let is_asked = |known: &&NodeStatus| known.id == node && known.id != cluster.answered_by;
+fn ask(cluster: &ClusterReport, node: &str) -> Option<String> {
+    let is_asked = |known: &&NodeView| known.id == node && known.id != cluster.answered_by;
     let node = cluster.nodes.iter().find(is_asked).filter(|node| is_there(node))?;
     let scheme = if node.client.contains("://") { "" } else { "http://" };
     Some(format!("`ringfort cluster status --endpoint {scheme}{}`", node.client))
@@ -288,14 +302,14 @@ fn ask(cluster: &Cluster, node: &str) -> Option<String> {
 /// Of a shard without a leader and with a single replica, on another node that is there: that node, and how to ask it. It has
 /// no election: the shard is closed, or its node is starting.
 pub(super) fn silent_holder<'a>(
-    cluster: &Cluster,
-    shard: &'a ShardStatus,
+    cluster: &ClusterReport,
+    shard: &'a ShardView,
 ) -> Option<(&'a str, String)> {
-    let [ReplicaStatus { node, .. }] = &shard.replicas[..] else { return None };
+    let [ReplicaView { node, .. }] = &shard.replicas[..] else { return None };
     Some((node, ask(cluster, node)?))
 }
 
-fn shards(cluster: &Cluster, wrong: &[(Problem, &ShardStatus)]) -> String {
+fn shards(cluster: &ClusterReport, wrong: &[(Problem, &ShardView)]) -> String {
     let mut table = output::unbroken_table(["SHARD", "LEADER", "TERM", "PROBLEM", "REPLICAS"]);
     let mut reasons = String::new();
     for (problem, shard) in wrong.iter().take(SHARDS_SHOWN) {
@@ -315,24 +329,23 @@ fn shards(cluster: &Cluster, wrong: &[(Problem, &ShardStatus)]) -> String {
 }
 
 /// What the server warns of, and what only shows from outside: nodes with an older map, or executables of several versions.
-fn warnings(overview: &ClusterOverview) -> Vec<String> {
-    let cluster = &overview.cluster;
+fn warnings(cluster: &ClusterReport) -> Vec<String> {
     // Each step of a task makes a new map, which the nodes learn of one after the other.
-    let changes = overview.tasks.iter().any(|task| task.state == "moving");
+    let changes = cluster.tasks.iter().any(|task| task.state == "moving");
     let newest = cluster.nodes.iter().filter_map(|node| node.epoch).max().unwrap_or(0);
     let newest = newest.max(cluster.epoch);
-    let old = |node: &&NodeStatus| {
+    let old = |node: &&NodeView| {
         !changes && is_there(node) && node.epoch.is_some_and(|epoch| epoch < newest)
     };
     let old = cluster.nodes.iter().filter(old).map(|node| {
         let epoch = node.epoch.unwrap_or_default();
         format!("node {} has not received the latest cluster map (it has epoch {epoch} of {newest}): if this lasts more than a few seconds, check its log", node.id)
     });
-    cluster.warnings.iter().cloned().chain(old).chain(versions(cluster)).collect()
+    cluster.warnings.iter().map(ToString::to_string).chain(old).chain(versions(cluster)).collect()
 }
 
 /// Says which versions there are, if there is more than one; the table says which node has which.
-fn versions(cluster: &Cluster) -> Option<String> {
+fn versions(cluster: &ClusterReport) -> Option<String> {
     let mut versions = BTreeMap::<&str, u64>::new();
     // A node that has said nothing yet may have any.
     for node in cluster.nodes.iter().filter(|node| is_there(node) && !node.version.is_empty()) {
@@ -345,6 +358,6 @@ fn versions(cluster: &Cluster) -> Option<String> {
 }
 
 /// Whether a node may be running, as far as is known.
-fn is_there(node: &NodeStatus) -> bool {
-    !NodeState::from(&*node.state).is_absent()
+fn is_there(node: &NodeView) -> bool {
+    !node.state.is_absent()
 }

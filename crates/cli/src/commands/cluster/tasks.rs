@@ -1,6 +1,6 @@
 //! The tasks of a cluster as text: what moves, how far it is, when it ends, and what it waits for.
 
-use ringfort_client::{ClusterOverview, ClusterTask};
+use ringfort_status::{ClusterReport, TaskView};
 
 use crate::output;
 
@@ -9,8 +9,8 @@ const TASKS_SHOWN: usize = 10;
 const BAR: usize = 20;
 
 /// All tasks, one line each, with more lines for those that wait. Empty if there are none.
-pub(super) fn text(overview: &ClusterOverview, has_bars: bool) -> String {
-    let tasks = &overview.tasks;
+pub(super) fn text(cluster: &ClusterReport, has_bars: bool) -> String {
+    let tasks = &cluster.tasks;
     let names: Vec<_> = tasks.iter().take(TASKS_SHOWN).map(name).collect();
     // Bars begin in one column.
     let width = names.iter().map(String::len).max().filter(|_| has_bars).unwrap_or(0);
@@ -28,8 +28,7 @@ pub(super) fn text(overview: &ClusterOverview, has_bars: bool) -> String {
         }
     }
     text += &output::more(tasks.len(), TASKS_SHOWN, "-o json");
-    let is_paused =
-        overview.settings.as_ref().is_some_and(|settings| settings.balancer == "paused");
+    let is_paused = cluster.settings.balancer == "paused";
     if is_paused && !tasks.iter().any(|task| task.state == "paused") {
         text += "the balancer is paused; `ringfort cluster set balancer=on` continues it\n";
     }
@@ -37,13 +36,13 @@ pub(super) fn text(overview: &ClusterOverview, has_bars: bool) -> String {
 }
 
 /// What a task waits for and what helps, in lines of their own. Empty if it waits for nothing.
-pub(super) fn explanation(task: &ClusterTask) -> String {
+pub(super) fn explanation(task: &TaskView) -> String {
     let lines = [("cause", &task.cause), ("remedy", &task.remedy)];
     let lines = lines.iter().filter(|(_, text)| !text.is_empty());
     lines.map(|(title, text)| format!("  {title}: {text}\n")).collect()
 }
 
-fn name(task: &ClusterTask) -> String {
+fn name(task: &TaskView) -> String {
     let node = task.node.as_deref().unwrap_or("?");
     match task.kind.as_str() {
         "join" => format!("join of {node}"),
@@ -62,7 +61,7 @@ fn name(task: &ClusterTask) -> String {
 }
 
 /// How far a task is, in whole percent. 100 only if it is done. `None`: unknown.
-pub(super) fn percent(task: &ClusterTask) -> Option<u64> {
+pub(super) fn percent(task: &TaskView) -> Option<u64> {
     if task.state == "done" {
         return Some(100);
     }
@@ -75,7 +74,7 @@ pub(super) fn percent(task: &ClusterTask) -> Option<u64> {
     bytes.or(replicas).map(|percent| percent.min(99))
 }
 
-fn bar(task: &ClusterTask) -> String {
+fn bar(task: &TaskView) -> String {
     let Some(percent) = percent(task) else {
         return format!("[{:BAR$}] ", "");
     };
@@ -85,7 +84,7 @@ fn bar(task: &ClusterTask) -> String {
 }
 
 /// How far a task is: `25%, about 9m left; 100.0 MiB of 400.0 MiB, 3 of 12 replicas`.
-pub(super) fn facts(task: &ClusterTask) -> String {
+pub(super) fn facts(task: &TaskView) -> String {
     if task.state == "done" {
         return "done".into();
     }

@@ -3,12 +3,13 @@
 
 use std::path::Path;
 
-use ringfort_client::{
-    Cluster, ClusterOverview, ClusterTask, NodeStatus, Readiness, ReadyCheck, ReplicaStatus, Route,
-    ShardStatus,
+use ringfort_client::{Readiness, Route};
+use ringfort_request::ReadyCheck;
+use ringfort_status::{
+    ClusterReport, NodeView, ReplicaRole, ReplicaView, ShardView, TaskView, UpgradeView, Warning,
 };
 
-use ringfort_types::{FullDisk, FullMemory, Lagging};
+use ringfort_types::Token;
 use serde_json::json;
 
 use super::{route, status, tables};
@@ -25,47 +26,47 @@ fn assert_golden(name: &str, text: &str) {
     assert_eq!(text, golden, "{name} differs; UPDATE_GOLDENFILES=1 writes it anew");
 }
 
-fn node(number: u32) -> NodeStatus {
+fn node(number: u32) -> NodeView {
     let port = 7400 + 10 * number;
-    NodeStatus {
+    NodeView {
         id: format!("n{number}"),
         state: "active".into(),
         client: format!("127.0.0.1:{port}"),
         peer: format!("127.0.0.1:{}", port + 1),
         zone: format!("rack-{number}"),
         capacity: 1.0,
-        version: "0.1.0".into(),
+        version: "0.4.0".into(),
         heard_ms: (number > 0).then_some(u64::from(40 * number)),
         epoch: Some(7),
-        ..NodeStatus::default()
+        ..NodeView::default()
     }
 }
 
-fn shard(number: u32, nodes: u32) -> ShardStatus {
+fn shard(number: u32, nodes: u32) -> ShardView {
     let leader = number % nodes;
-    let replica = |node: u32| ReplicaStatus {
+    let replica = |node: u32| ReplicaView {
         id: u64::from(4096 + node),
         node: format!("n{node}"),
         role: if node == leader { "leader".into() } else { "follower".into() },
-        ..ReplicaStatus::default()
+        ..ReplicaView::default()
     };
-    ShardStatus {
+    ShardView {
         shard: number,
-        first_token: format!("{:016x}", u64::from(number) << 60),
-        last_token: format!("{:016x}", (u64::from(number) << 60) + (1 << 60) - 1),
+        first_token: Token(u64::from(number) << 60),
+        last_token: Token((u64::from(number) << 60) + (1 << 60) - 1),
         state: "serving".into(),
         leader: Some(format!("n{leader}")),
         term: Some(3),
         replicas: (0..nodes).map(replica).collect(),
         keys: Some(100),
         bytes: Some(25_600),
-        ..ShardStatus::default()
+        ..ShardView::default()
     }
 }
 
 /// A cluster where all is well.
-fn cluster(nodes: u32) -> Cluster {
-    counted(Cluster {
+fn cluster(nodes: u32) -> ClusterReport {
+    counted(ClusterReport {
         cluster_id: "45953bb1efb9b48622325cb59c97918a".into(),
         epoch: 7,
         replication_factor: 3.min(nodes),
@@ -73,23 +74,29 @@ fn cluster(nodes: u32) -> Cluster {
         quorum: Some(true),
         nodes: (0..nodes).map(node).collect(),
         shards: (0..SHARDS).map(|number| shard(number, nodes)).collect(),
-        warnings: Vec::new(),
+        engines: (0..nodes).map(|number| (format!("n{number}"), "memory".into())).collect(),
+        upgrade: UpgradeView {
+            feature_level: 8,
+            newest_feature_level: 8,
+            ..UpgradeView::default()
+        },
+        ..ClusterReport::default()
     })
 }
 
 /// With the counts that a server makes of its shards.
-fn counted(mut cluster: Cluster) -> Cluster {
+fn counted(mut cluster: ClusterReport) -> ClusterReport {
     for node in &mut cluster.nodes {
-        let has = |shard: &&ShardStatus| shard.replicas.iter().any(|r| r.node == node.id);
-        let leads = |shard: &&ShardStatus| shard.leader.as_ref() == Some(&node.id);
-        node.replicas = cluster.shards.iter().filter(has).count() as u64;
-        node.leaders = cluster.shards.iter().filter(leads).count() as u64;
+        let has = |shard: &&ShardView| shard.replicas.iter().any(|r| r.node == node.id);
+        let leads = |shard: &&ShardView| shard.leader.as_ref() == Some(&node.id);
+        node.replicas = cluster.shards.iter().filter(has).count();
+        node.leaders = cluster.shards.iter().filter(leads).count();
     }
     cluster
 }
 
 /// The nodes stop, and so do their replicas; those that are left elect others where they can.
-fn lose(mut cluster: Cluster, lost: &[&str]) -> Cluster {
+fn lose(mut cluster: ClusterReport, lost: &[&str]) -> ClusterReport {
     for node in cluster.nodes.iter_mut().filter(|node| lost.contains(&&*node.id)) {
         node.state = "down".into();
         node.heard_ms = Some(42_000);
@@ -101,8 +108,9 @@ fn lose(mut cluster: Cluster, lost: &[&str]) -> Cluster {
         let leader = shard.leader.take().filter(|leader| !lost.contains(&&**leader));
         shard.leader = leader.or(Some("n0".into())).filter(|_| majority);
         shard.state = if majority { "serving".into() } else { "no_leader".into() };
-        let votes =
-            |replica: &&mut ReplicaStatus| replica.role != "learner" && replica.reason.is_empty();
+        let votes = |replica: &&mut ReplicaView| {
+            replica.role != ReplicaRole::Learner && replica.reason.is_empty()
+        };
         for replica in shard.replicas.iter_mut().filter(votes) {
             let leads = shard.leader.as_ref() == Some(&replica.node);
             replica.role = if leads { "leader".into() } else { "follower".into() };
@@ -113,19 +121,19 @@ fn lose(mut cluster: Cluster, lost: &[&str]) -> Cluster {
 }
 
 /// One replica of shard 4 is quarantined, and its successor on the same node catches up.
-fn with_quarantine(mut cluster: Cluster) -> Cluster {
+fn with_quarantine(mut cluster: ClusterReport) -> ClusterReport {
     let shard = &mut cluster.shards[4];
     shard.under_replicated = true;
     let damaged = &mut shard.replicas[2];
     damaged.role = "quarantined".into();
     damaged.reason = "log-00000003 is damaged at offset 8192".into();
-    shard.replicas.push(ReplicaStatus {
+    shard.replicas.push(ReplicaView {
         id: 4 << 12 | 2,
         node: "n2".into(),
         role: "learner".into(),
         commit_lag: Some(12_345),
         apply_lag: Some(10),
-        ..ReplicaStatus::default()
+        ..ReplicaView::default()
     });
     cluster
 }
@@ -141,22 +149,8 @@ fn not_ready() -> Readiness {
     Readiness { ready: false, checks }
 }
 
-/// As a server without tasks reports it.
-fn overview(cluster: &Cluster) -> ClusterOverview {
-    let mut overview = ClusterOverview::default();
-    overview.cluster = cluster.clone();
-    let engine = |node: &NodeStatus| (node.id.clone(), "memory".to_owned());
-    overview.engines =
-        cluster.nodes.iter().filter(|node| !node.version.is_empty()).map(engine).collect();
-    overview
-}
-
-fn text(cluster: &Cluster, readiness: &Readiness) -> String {
-    status::text(&overview(cluster), readiness, false)
-}
-
-fn document_of(cluster: &Cluster, readiness: &Readiness) -> serde_json::Value {
-    status::document(&overview(cluster), readiness)
+fn text(cluster: &ClusterReport, readiness: &Readiness) -> String {
+    status::text(cluster, readiness, false)
 }
 
 #[test]
@@ -166,15 +160,15 @@ fn status_of_a_healthy_cluster() {
 
 #[test]
 fn status_of_tables_on_disk() {
-    let mut overview = overview(&cluster(1));
-    overview.engines.insert("n0".into(), "lsm".into());
+    let mut report = cluster(1);
+    report.engines.insert("n0".into(), "lsm".into());
     let tables = serde_json::json!({
         "buffer_bytes": 65_621_923, "cache_bytes": 67_108_066, "cache_hits": 2635, "cache_misses": 410,
         "bytes": 178_914_483, "files": [1072, 0, 0, 0, 0, 0, 64], "compactions": 2064,
     });
-    overview.tables = serde_json::from_value(tables.clone()).unwrap();
-    assert_golden("status-tables.txt", &status::text(&overview, &ready(), false));
-    assert_eq!(status::document(&overview, &ready())["tables"], tables);
+    report.tables = serde_json::from_value(tables.clone()).unwrap();
+    assert_golden("status-tables.txt", &status::text(&report, &ready(), false));
+    assert_eq!(status::document(&report, &ready())["tables"], tables);
 }
 
 #[test]
@@ -189,7 +183,7 @@ fn status_of_a_single_node_with_the_default_replication_factor() {
     single.replication_factor = 3;
     single.shards.iter_mut().for_each(|shard| shard.under_replicated = true);
     assert_golden("status-one-copy.txt", &text(&single, &ready()));
-    let document = document_of(&single, &ready());
+    let document = status::document(&single, &ready());
     assert_eq!(
         (&document["health"]["state"], &document["replication_factor"]),
         (&"healthy".into(), &3.into())
@@ -198,7 +192,7 @@ fn status_of_a_single_node_with_the_default_replication_factor() {
     // Of two nodes one is lost: the copy that it had is missing.
     let mut pair = lose(cluster(2), &["n1"]);
     pair.replication_factor = 3;
-    let document = document_of(&pair, &ready());
+    let document = status::document(&pair, &ready());
     assert!(
         document["health"]["reasons"].to_string().contains("12 of 12 shards are under-replicated"),
         "{document}"
@@ -206,7 +200,7 @@ fn status_of_a_single_node_with_the_default_replication_factor() {
 }
 
 /// A cluster of this many nodes that is configured for more or fewer copies.
-fn with_factor(nodes: u32, factor: u32) -> Cluster {
+fn with_factor(nodes: u32, factor: u32) -> ClusterReport {
     let mut cluster = cluster(nodes);
     cluster.replication_factor = factor;
     cluster.shards.iter_mut().for_each(|shard| shard.under_replicated = nodes < factor);
@@ -228,17 +222,14 @@ fn a_cluster_is_healthy_only_if_it_survives_the_failure_that_it_is_meant_to() {
         // A single node was recovered from damage.
         (1, 3, recovery(&[]), "healthy"),
     ] {
-        let mut overview = overview(&with_factor(nodes, factor));
-        overview.recoveries = serde_json::from_value(recoveries).unwrap();
-        let health = &status::document(&overview, &ready())["health"];
+        let mut report = with_factor(nodes, factor);
+        report.recoveries = serde_json::from_value(recoveries).unwrap();
+        let health = &status::document(&report, &ready())["health"];
         assert_eq!(health["state"], state, "{nodes} nodes, {factor} copies: {health}");
     }
     assert_golden("status-two-copies.txt", &text(&with_factor(2, 3), &ready()));
     let mut damaged = cluster(3);
-    damaged.warnings.push("the catalog's replica on n1 is quarantined until it is replaced".into());
-    assert_eq!(document_of(&damaged, &ready())["health"]["state"], "degraded", "as 0.2.0 says it");
-    let mut damaged = overview(&cluster(3));
-    damaged.catalog_quarantined_on = Some(vec!["n1".into()]);
+    damaged.catalog_quarantined_on = vec!["n1".into()];
     assert_eq!(status::document(&damaged, &ready())["health"]["state"], "degraded");
 }
 
@@ -267,7 +258,7 @@ fn tables_fit_into_80_columns() {
     let short = serde_json::to_string(&large).unwrap();
     let long =
         short.replace("\"n0\"", "\"node-0123456789a0\"").replace("127.0.0.1", "a.db.example.org");
-    for cluster in [short, long].map(|text| serde_json::from_str::<Cluster>(&text).unwrap()) {
+    for cluster in [short, long].map(|text| serde_json::from_str::<ClusterReport>(&text).unwrap()) {
         let status = text(&cluster, &ready());
         let parts = status.split("\n\n").filter(|part| part.starts_with(['N', 'S']));
         let mut all: Vec<_> =
@@ -289,10 +280,10 @@ fn tables_fit_into_80_columns() {
 #[test]
 fn status_with_a_full_disk() {
     let mut full = cluster(3);
-    full.warnings.push(FullDisk { node: "n1" }.to_string());
+    full.warnings.push(Warning::full_disk("n1"));
     assert_golden("status-full-disk.txt", &text(&full, &ready()));
-    full.warnings.push("the disk of n2 has no room for more data: puts may be refused".into());
-    let document = document_of(&full, &ready());
+    full.warnings.push(Warning::full_disk("n2"));
+    let document = status::document(&full, &ready());
     assert_eq!(document["health"]["state"], "degraded");
     let reasons = document["health"]["reasons"].to_string();
     assert!(
@@ -304,8 +295,8 @@ fn status_with_a_full_disk() {
 #[test]
 fn status_with_a_full_disk_and_a_node_down_advises_no_deletes() {
     let mut full = lose(cluster(3), &["n2"]);
-    full.warnings.push(FullDisk { node: "n1" }.to_string());
-    let reasons = document_of(&full, &ready())["health"]["reasons"].to_string();
+    full.warnings.push(Warning::full_disk("n1"));
+    let reasons = status::document(&full, &ready())["health"]["reasons"].to_string();
     assert!(
         reasons.contains("start the nodes that are down") && !reasons.contains("delete keys"),
         "{reasons}"
@@ -315,8 +306,8 @@ fn status_with_a_full_disk_and_a_node_down_advises_no_deletes() {
 #[test]
 fn status_with_full_memory() {
     let mut full = cluster(3);
-    full.warnings.push(FullMemory { node: "n1" }.to_string());
-    let document = document_of(&full, &ready());
+    full.warnings.push(Warning::full_memory("n1"));
+    let document = status::document(&full, &ready());
     assert_eq!(document["health"]["state"], "degraded");
     let reasons = document["health"]["reasons"].to_string();
     assert!(reasons.contains("the memory of node n1 is full: delete keys"), "{reasons}");
@@ -325,9 +316,9 @@ fn status_with_full_memory() {
 #[test]
 fn status_with_a_node_that_catches_up() {
     let mut behind = cluster(3);
-    behind.warnings.push(Lagging::new("n2").to_string());
+    behind.warnings.push(Warning::lagging("n2"));
     let health = json!({ "state": "degraded", "reasons": ["node n2 is still catching up"] });
-    assert_eq!(document_of(&behind, &ready())["health"], health);
+    assert_eq!(status::document(&behind, &ready())["health"], health);
 }
 
 #[test]
@@ -345,7 +336,9 @@ fn status_without_quorum() {
 fn status_with_a_quarantined_replica() {
     let mut cluster = with_quarantine(cluster(3));
     cluster.nodes[1].epoch = Some(5);
-    cluster.warnings.push("raft.heartbeat is 200ms on n1 and 100ms in the cluster".into());
+    cluster
+        .warnings
+        .push(Warning::other("raft.heartbeat is 200ms on n1 and 100ms in the cluster".into()));
     assert_golden("status-quarantined.txt", &text(&cluster, &ready()));
 }
 
@@ -360,7 +353,7 @@ fn status_with_what_only_other_nodes_know() {
     closed.replicas[0].role = "follower".into();
     (closed.state, closed.leader) = ("no_leader".into(), None);
     (closed.keys, closed.bytes) = (None, None);
-    let document = document_of(&cluster, &ready());
+    let document = status::document(&cluster, &ready());
     assert_eq!((&document["keys"], &document["partial"]), (&1100.into(), &true.into()));
     assert_golden("status-elsewhere.txt", &text(&counted(cluster), &ready()));
 }
@@ -369,13 +362,36 @@ fn status_with_what_only_other_nodes_know() {
 #[test]
 fn status_during_an_upgrade() {
     let mut upgrading = cluster(5);
-    upgrading.nodes[1].version = "0.2.0".into();
+    upgrading.nodes[1].version = "0.5.0".into();
     upgrading.nodes[3].version = String::new();
+    upgrading.engines.remove("n3");
     let mut upgrading = lose(upgrading, &["n4"]);
-    upgrading.nodes[4].version = "0.0.9".into();
+    upgrading.nodes[4].version = "0.4.1".into();
     assert_golden("status-upgrade.txt", &text(&upgrading, &ready()));
-    upgrading.nodes[1].version = "0.1.0".into();
-    assert_eq!(document_of(&upgrading, &ready())["warnings"].as_array().unwrap().len(), 0);
+    upgrading.nodes[1].version = "0.4.0".into();
+    assert_eq!(status::document(&upgrading, &ready())["warnings"].as_array().unwrap().len(), 0);
+}
+
+#[test]
+fn status_of_a_node_that_waits_for_the_lowest_feature_level() {
+    let mut old = cluster(3);
+    (old.upgrade.feature_level, old.upgrade.waits_for) = (6, vec!["n2".into()]);
+    let shown = text(&old, &ready());
+    assert!(shown.starts_with("unavailable: clients of n0 wait until"), "{shown}");
+    assert!(!shown.contains("can still return") && !shown.contains("waits for n2"), "{shown}");
+    // A node of version 0.4.0 serves this level.
+    old.upgrade.newest_feature_level = 7;
+    let shown = text(&old, &ready());
+    assert!(shown.starts_with("healthy") && shown.contains("can still return"), "{shown}");
+}
+
+#[test]
+fn the_document_shows_the_unknown_figures_of_a_condition() {
+    let conditions = serde_json::from_value(json!([{"node": "n0"}])).unwrap();
+    let document = status::document(&ClusterReport { conditions, ..cluster(1) }, &ready());
+    for figure in ["since_unix_ms", "requests_per_second", "disk_free_bytes"] {
+        assert_eq!(document["conditions"][0].get(figure), Some(&json!(null)));
+    }
 }
 
 /// The worst comes first, and a list has an end.
@@ -391,7 +407,7 @@ fn status_with_much_that_is_wrong() {
     for shard in &mut cluster.shards {
         shard.replicas.truncate(3);
     }
-    cluster.warnings = (0..25).map(|number| format!("number {number}")).collect();
+    cluster.warnings = (0..25).map(|number| Warning::other(format!("number {number}"))).collect();
     assert_golden("status-much.txt", &text(&counted(cluster), &not_ready()));
 }
 
@@ -403,20 +419,20 @@ fn documents_say_how_the_cluster_is() {
         (lose(cluster(3), &["n2"]), ready(), "degraded", 2),
         (lose(cluster(3), &["n1", "n2"]), not_ready(), "unavailable", 5),
         (with_quarantine(cluster(3)), ready(), "degraded", 2),
-        (Cluster { quorum: Some(false), ..cluster(3) }, ready(), "unavailable", 1),
-        (Cluster { quorum: None, ..cluster(3) }, ready(), "healthy", 0),
+        (ClusterReport { quorum: Some(false), ..cluster(3) }, ready(), "unavailable", 1),
+        (ClusterReport { quorum: None, ..cluster(3) }, ready(), "healthy", 0),
     ] {
-        let document = document_of(&cluster, &readiness);
+        let document = status::document(&cluster, &readiness);
         assert_eq!(document["health"]["state"], state, "{document}");
         assert_eq!(document["health"]["reasons"].as_array().unwrap().len(), reasons, "{document}");
     }
-    let document = document_of(&lose(cluster(3), &["n2"]), &ready());
+    let document = status::document(&lose(cluster(3), &["n2"]), &ready());
     assert_eq!(document["shards"]["under_replicated"], 12);
     assert_eq!(document["shards"]["states"]["serving"], 12);
 }
 
 /// A task that is 25% done, with these members instead.
-fn task(members: &serde_json::Value) -> ClusterTask {
+fn task(members: &serde_json::Value) -> TaskView {
     let mut task = json!({
         "kind": "drain", "node": "n1", "state": "moving", "replicas_done": 3, "replicas_total": 12,
         "bytes_done": 100 << 20, "bytes_total": 400 << 20, "remaining_ms": 540_000,
@@ -426,10 +442,9 @@ fn task(members: &serde_json::Value) -> ClusterTask {
 }
 
 /// A cluster with these tasks, as text with and without bars.
-fn assert_tasks(name: &str, cluster: &Cluster, tasks: Vec<ClusterTask>) {
-    let mut overview = overview(cluster);
-    overview.tasks = tasks;
-    let text = [false, true].map(|has_bars| status::text(&overview, &ready(), has_bars));
+fn assert_tasks(name: &str, cluster: &ClusterReport, tasks: Vec<TaskView>) {
+    let report = ClusterReport { tasks, ..cluster.clone() };
+    let text = [false, true].map(|has_bars| status::text(&report, &ready(), has_bars));
     assert_golden(name, &text.join("\n# On a terminal:\n"));
 }
 
@@ -509,7 +524,7 @@ fn status_after_a_drain() {
 
 #[test]
 fn status_with_a_paused_balancer() {
-    let mut paused = overview(&cluster(3));
+    let mut paused = cluster(3);
     paused.settings = serde_json::from_value(json!({"balancer": "paused"})).unwrap();
     assert_golden("status-paused.txt", &status::text(&paused, &ready(), false));
     let document = status::document(&paused, &ready());
@@ -523,7 +538,7 @@ fn status_with_a_paused_balancer() {
 }
 
 /// The text of the route of a key that shard 4 holds.
-fn routed(key: &str, cluster: &Cluster) -> String {
+fn routed(key: &str, cluster: &ClusterReport) -> String {
     let token = "4a00000000000017".into();
     let route = Route { epoch: 7, token, shard: cluster.shards[4].clone(), ..Route::default() };
     route::text(key.as_bytes(), &route, cluster)

@@ -1,6 +1,6 @@
 //! `ringfort cluster upgrade finish`, and what `cluster status` says about an upgrade.
 
-use ringfort_client::ClusterUpgrade;
+use ringfort_status::UpgradeView;
 
 use super::change::print_outcome;
 use crate::arguments::ChangeArguments;
@@ -26,8 +26,8 @@ pub(super) async fn finish(arguments: &ChangeArguments) -> Result<Exit, Failure>
 }
 
 /// The feature level, and why it does not rise, as lines.
-pub(super) fn text(upgrade: &ClusterUpgrade) -> String {
-    let ClusterUpgrade { feature_level, newest_feature_level, held_by, waits_for, .. } = upgrade;
+pub(super) fn text(upgrade: &UpgradeView) -> String {
+    let UpgradeView { feature_level, newest_feature_level, held_by, waits_for } = upgrade;
     if feature_level >= newest_feature_level {
         return format!("feature level {feature_level}\n");
     }
@@ -55,15 +55,15 @@ mod tests {
 
     #[test]
     fn the_status_says_why_the_level_does_not_rise() {
-        let mut upgrade = ClusterUpgrade::default();
-        (upgrade.feature_level, upgrade.newest_feature_level) = (5, 5);
-        assert_eq!(text(&upgrade), "feature level 5\n");
-        upgrade.feature_level = 4;
+        let mut upgrade =
+            UpgradeView { feature_level: 8, newest_feature_level: 8, ..UpgradeView::default() };
+        assert_eq!(text(&upgrade), "feature level 8\n");
+        upgrade.feature_level = 7;
         (upgrade.held_by, upgrade.waits_for) = (vec!["a".into()], vec!["c".into()]);
         assert_eq!(
             text(&upgrade).lines().collect::<Vec<_>>(),
             [
-                "feature level 4 of 5: nodes can still return to the earlier version",
+                "feature level 7 of 8: nodes can still return to the earlier version",
                 "  the upgrade waits for c to run, with the new version",
                 "  held by a until `ringfort cluster upgrade finish`",
             ]

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use ringfort_client::{Client, ClusterOverview, ClusterTask};
-use ringfort_status::NodeState;
+use ringfort_client::Client;
+use ringfort_status::{ClusterReport, NodeState, TaskView};
 use ringfort_types::{NodeId, format_duration};
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -27,7 +27,7 @@ pub(super) enum Goal<'a> {
 #[derive(Debug, PartialEq, Eq)]
 enum Progress<'a> {
     Done,
-    Moving(&'a ClusterTask),
+    Moving(&'a TaskView),
     /// The node that answered does not know the task yet, or the task has ended.
     Unknown,
 }
@@ -41,7 +41,7 @@ impl Goal<'_> {
     }
 
     /// A task of this goal, with what it waits for if `with_reason`.
-    fn line(&self, task: &ClusterTask, with_reason: bool) -> String {
+    fn line(&self, task: &TaskView, with_reason: bool) -> String {
         let title = match self {
             Self::Drain(node) => format!("drain of {node}"),
             Self::Remove(node) => format!("removal of {node}"),
@@ -63,21 +63,18 @@ impl Goal<'_> {
         }
     }
 
-    fn progress<'a>(&self, overview: &'a ClusterOverview) -> Progress<'a> {
+    fn progress<'a>(&self, cluster: &'a ClusterReport) -> Progress<'a> {
         let (kind, id) = self.parts();
         // A removed node that still has replicas is named by its id and number, such as b~3.
         let is_left = |node: &str| node.strip_prefix(id).is_some_and(|rest| rest.starts_with('~'));
         let is_node = |node: &str| node == id || (kind == "remove" && is_left(node));
         let is_it =
-            |task: &&ClusterTask| task.kind == kind && task.node.as_deref().is_some_and(is_node);
-        if let Some(task) = overview.tasks.iter().find(is_it) {
+            |task: &&TaskView| task.kind == kind && task.node.as_deref().is_some_and(is_node);
+        if let Some(task) = cluster.tasks.iter().find(is_it) {
             return if task.state == "done" { Progress::Done } else { Progress::Moving(task) };
         }
-        let cluster = &overview.cluster;
-        let is_member = cluster
-            .nodes
-            .iter()
-            .any(|node| node.id == id && node.state != NodeState::Left.as_str());
+        let is_member =
+            cluster.nodes.iter().any(|node| node.id == id && node.state != NodeState::Left);
         let mut replicas = cluster.shards.iter().flat_map(|shard| &shard.replicas);
         match is_member || replicas.any(|replica| is_node(&replica.node)) {
             true => Progress::Unknown,
@@ -105,7 +102,7 @@ pub(super) async fn wait(
     loop {
         let next = async {
             ticks.tick().await;
-            client.overview().await
+            client.report().await
         };
         let answer = match deadline {
             Some(deadline) => tokio::time::timeout_at(deadline, next).await.ok(),
@@ -118,7 +115,7 @@ pub(super) async fn wait(
         };
         let problem = match answer {
             Err(error) => error.to_string(),
-            Ok((overview, _)) => match goal.progress(&overview) {
+            Ok((cluster, _)) => match goal.progress(&cluster) {
                 Progress::Done => return Ok(()),
                 Progress::Moving(task) => {
                     shown.show(goal, task);
@@ -159,7 +156,7 @@ impl Shown {
         }
     }
 
-    fn show(&mut self, goal: Goal<'_>, task: &ClusterTask) {
+    fn show(&mut self, goal: Goal<'_>, task: &TaskView) {
         let (now, why) = (tasks::percent(task), tasks::explanation(task));
         match self {
             Self::Nothing => {}

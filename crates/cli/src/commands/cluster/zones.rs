@@ -1,6 +1,6 @@
 //! The zones in `ringfort cluster status`.
 
-use ringfort_client::ClusterOverview;
+use ringfort_status::ClusterReport;
 
 use crate::output;
 
@@ -8,13 +8,13 @@ use crate::output;
 const ROUND_TRIPS_SHOWN: usize = 4;
 
 /// A table after an empty line. Empty if all nodes are in one zone.
-pub(super) fn text(ClusterOverview { cluster, zones, .. }: &ClusterOverview) -> String {
-    if zones.is_empty() {
+pub(super) fn text(cluster: &ClusterReport) -> String {
+    if cluster.zones.is_empty() {
         return String::new();
     }
     let mut table =
         output::unbroken_table(["ZONE", "NODES", "LEADERS", "UNAVAILABLE IF LOST", "ROUND TRIPS"]);
-    for zone in zones {
+    for zone in &cluster.zones {
         let nodes = || cluster.nodes.iter().filter(|node| node.zone == zone.zone);
         let shards = format!("{} of {} shards", zone.loss_stops_shards, cluster.shards.len());
         let stops = match (zone.loss_stops_shards, zone.loss_stops_catalog) {
@@ -30,7 +30,7 @@ pub(super) fn text(ClusterOverview { cluster, zones, .. }: &ClusterOverview) -> 
         table.add_row([
             zone.zone.clone(),
             nodes().count().to_string(),
-            nodes().map(|node| node.leaders).fold(0, u64::saturating_add).to_string(),
+            nodes().map(|node| node.leaders).fold(0, usize::saturating_add).to_string(),
             stops,
             if trips.is_empty() { "-".to_owned() } else { trips.join(", ") },
         ]);
@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn a_row_says_what_the_loss_of_its_zone_stops() {
-        let overview = json!({
+        let cluster = json!({
             "nodes": [{"zone": "a", "leaders": 1}, {"zone": "a", "leaders": 1}, {"zone": "b"}],
             "shards": [{}, {}],
             "zones": [
@@ -54,11 +54,11 @@ mod tests {
                 {"zone": "b"},
             ],
         });
-        let table = text(&serde_json::from_value(overview).unwrap());
+        let table = text(&serde_json::from_value(cluster).unwrap());
         assert_eq!(
             Vec::from_iter(table.split_whitespace().skip(8)).join(" "),
             "a 2 2 2 of 2 shards, the catalog b 40.2 ms b 1 0 nothing -"
         );
-        assert_eq!(text(&ClusterOverview::default()), "");
+        assert_eq!(text(&ClusterReport::default()), "");
     }
 }

@@ -87,8 +87,8 @@ fn remove_application_text(survey: &mut Survey) {
         && let Some(prefix) = cluster.restoring_prefix.as_mut().filter(|it| !it.is_empty())
     {
         let named = restore_warning(&std::mem::replace(prefix, HIDDEN.into()));
-        for warning in cluster.warnings.iter_mut().filter(|warning| **warning == named) {
-            *warning = restore_warning(HIDDEN);
+        for warning in cluster.warnings.iter_mut().filter(|warning| warning.text == named) {
+            warning.text = restore_warning(HIDDEN);
         }
     }
 }

@@ -20,8 +20,7 @@ pub(crate) async fn run(arguments: RequestsArguments) -> Result<Exit, Failure> {
 async fn show(arguments: &RequestsArguments) -> Result<Exit, Failure> {
     let survey = survey::take(&arguments.connection, Depth::Figures).await?;
     let mut findings = doctor::findings(&survey);
-    findings
-        .retain(|finding| finding.severity != Severity::Notice || finding.check == "not_examined");
+    findings.retain(|finding| finding.severity != Severity::Notice);
     if survey.reports.is_empty() {
         let why: Vec<_> = findings.iter().map(headline).collect();
         return Err(Failure::not_done(format_args!(

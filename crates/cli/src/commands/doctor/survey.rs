@@ -49,7 +49,7 @@ struct Visit {
 }
 
 /// # Errors
-/// No endpoint says anything, or the credentials are refused.
+/// No endpoint says anything, the nodes run an unsupported version, or the credentials are refused.
 pub(super) async fn take(connection: &Connection, depth: Depth) -> Result<Survey, Failure> {
     let access = connection.access()?;
     let visit = |question: Question| {
@@ -66,6 +66,11 @@ pub(super) async fn take(connection: &Connection, depth: Depth) -> Result<Survey
         if let Some(error) = errors.max_by_key(|error| error.code().is_some()) {
             return Err(Failure::of_call(error, connection.output));
         }
+    }
+    if visits.iter().all(|visit| visit.cluster().is_none())
+        && let Some(error) = visits.iter().find_map(Visit::unreadable_cluster)
+    {
+        return Err(Failure::of_call(error, connection.output));
     }
     let mut survey = Survey::default();
     visits.sort_by_key(|visit| {
@@ -162,13 +167,9 @@ fn complete(mut survey: Survey, mut visits: Vec<Visit>) -> Survey {
             _ if survey.reports.iter().any(|known| known.node == name)
                 || survey.missing.iter().any(|known| known.name == name) => {}
             Ok(report) => survey.reports.push(DiagnosticsReport { node: name, ..report }),
-            Err(error) => survey.missing.push(Missing {
-                name,
-                port,
-                code: error.code(),
-                error: error.to_string(),
-                not_ready,
-            }),
+            Err(error) => {
+                survey.missing.push(Missing { name, port, error: error.to_string(), not_ready })
+            }
         }
     }
     survey.reports.sort_by(|one, other| (&one.role, &one.node).cmp(&(&other.role, &other.node)));
@@ -196,14 +197,17 @@ impl Visit {
         let asked = question.node.as_ref().map(|node| format!("&node={node}")).unwrap_or_default();
         let target = format!("/v1/diagnostics?full={}{asked}", question.depth == Depth::Full);
         let cluster = async {
-            if question.wants_cluster { Some(client.document("/v1/cluster").await) } else { None }
+            if question.wants_cluster {
+                Some(client.report().await.map(|(cluster, _)| cluster))
+            } else {
+                None
+            }
         };
         let (cluster, report) = tokio::join!(cluster, client.document(&target));
         let mut not_ready = Vec::new();
         // A router would answer with its own readiness.
-        if report.as_ref().is_err_and(|error| {
-            matches!(error.code(), Some(Code::Unavailable | Code::RouteNotFound))
-        }) && !question.is_relayed
+        if report.as_ref().is_err_and(|error| error.code() == Some(Code::Unavailable))
+            && !question.is_relayed
             && let Ok(readiness) = client.ready().await
             && !readiness.ready
         {
@@ -214,6 +218,11 @@ impl Visit {
 
     fn cluster(&self) -> Option<&ClusterReport> {
         self.cluster.as_ref()?.as_ref().ok()
+    }
+
+    fn unreadable_cluster(&self) -> Option<&Error> {
+        let error = self.cluster.as_ref()?.as_ref().err()?;
+        matches!(error.failure, ringfort_client::Failure::Malformed(_)).then_some(error)
     }
 
     fn is_empty(&self) -> bool {
@@ -233,7 +242,7 @@ impl Visit {
             && (cluster.quorum == Some(false)
                 || cluster.shards.iter().any(|shard| shard.state == ShardState::NoLeader))
             && polls.tick().await < end
-            && let Ok(newer) = self.client.document("/v1/cluster").await
+            && let Ok((newer, _)) = self.client.report().await
         {
             cluster = newer;
         }

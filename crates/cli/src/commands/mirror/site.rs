@@ -63,7 +63,8 @@ impl<'a> Site<'a> {
 
     /// The id of the cluster, if it answers.
     pub(super) async fn id(&self) -> Option<String> {
-        self.client.cluster().await.ok().map(|cluster| cluster.cluster_id)
+        let cluster = self.client.document::<ringfort_client::Cluster>("/v1/cluster").await;
+        cluster.ok().map(|cluster| cluster.cluster_id)
     }
 
     /// Waits until the cluster has left some states. Fails if it has given up the command.

@@ -1,35 +1,22 @@
 //! Locks are refused where a node evicts: their deadlines are the earliest, so they would be removed first.
 
-use serde::Deserialize;
+use ringfort_request::status::{NodeState, NodeView, NodesDocument};
 
 use super::LockError;
 use crate::client::Client;
 
-/// The part of `GET /v1/cluster/nodes` that matters here. Every user may read it.
-#[derive(Deserialize)]
-struct Nodes {
-    nodes: Vec<Node>,
-}
-
-#[derive(Deserialize)]
-struct Node {
-    id: String,
-    state: String,
-    evicts: Option<bool>,
-}
-
 /// Succeeds if no node evicts.
 pub(super) async fn check(client: &Client) -> Result<(), LockError> {
-    let Nodes { nodes } = client.read_json("/v1/cluster/nodes".into()).await?;
+    let NodesDocument { nodes, .. } = client.read_json("/v1/cluster/nodes".into()).await?;
     judge(&nodes)
 }
 
-fn judge(nodes: &[Node]) -> Result<(), LockError> {
+fn judge(nodes: &[NodeView]) -> Result<(), LockError> {
     if let Some(node) = nodes.iter().find(|node| node.evicts == Some(true)) {
         return Err(LockError::Evicts(node.id.clone()));
     }
     // A node that is down evicts nothing, and must not block all locks. Holders check again while they renew.
-    match nodes.iter().find(|node| node.evicts.is_none() && node.state == "active") {
+    match nodes.iter().find(|node| node.evicts.is_none() && node.state == NodeState::Active) {
         Some(node) => Err(LockError::EvictionUnknown(node.id.clone())),
         None => Ok(()),
     }
@@ -48,8 +35,12 @@ mod tests {
             (Some(true), "active", None, "Err(Evicts(\"a\"))"),
             (Some(false), "active", None, "Err(EvictionUnknown(\"b\"))"),
         ] {
-            let node =
-                |id: &str, state: &str, evicts| Node { id: id.into(), state: state.into(), evicts };
+            let node = |id: &str, state: &str, evicts| NodeView {
+                id: id.into(),
+                state: state.into(),
+                evicts,
+                ..NodeView::default()
+            };
             let nodes = [node("a", "draining", own), node("b", state, other)];
             assert_eq!(format!("{:?}", judge(&nodes)), expected);
         }

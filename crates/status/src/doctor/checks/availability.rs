@@ -8,6 +8,7 @@ use super::remedies::needs_recovery;
 use crate::doctor::finding::Finding;
 use crate::doctor::finding::Severity::{Critical, Warning};
 use crate::doctor::survey::Survey;
+use crate::health::copies;
 use crate::text::counted;
 
 /// More shards than these are counted, not named.
@@ -92,7 +93,7 @@ pub(super) fn shards(cluster: &ClusterReport) -> Vec<Finding> {
         "lacks copies, and may not survive another failure",
         "lack copies, and may not survive another failure",
     ];
-    let short = such(&|shard| shard.state != ShardState::Closed && cluster.lacks_copies(shard), texts).map(|(summary, named, _)| {
+    let short = such(&|shard| shard.state != ShardState::Closed && copies::are_missing(cluster, shard), texts).map(|(summary, named, _)| {
         Finding::new(Warning, "under_replicated", summary)
             .evidence(named + &away(cluster))
             .remedy(match away(cluster).is_empty() {
@@ -102,7 +103,7 @@ pub(super) fn shards(cluster: &ClusterReport) -> Vec<Finding> {
                 false => "bring back or replace the nodes that are down, and do not stop any other node; `ringfort cluster status` shows the repair",
             })
     });
-    let fragile = cluster.fragility().map(|sentence| {
+    let fragile = copies::fragility(cluster).map(|sentence| {
         let evidence = format!(
             "{}, and a replication factor of {}",
             counted(cluster.nodes.len() as u64, "node"),

@@ -1,8 +1,7 @@
 //! What is wrong with single nodes and routers.
 
 use crate::diagnostics::{DiagnosticsReport, STREAMS_REMEDY};
-use crate::{ClusterReport, NodeState, NodeView, ProblemKind, ProblemView, Room};
-use ringfort_types::{Code, FullDisk, FullMemory, Lagging};
+use crate::{ClusterReport, NodeState, NodeView, ProblemKind, ProblemView, Room, WarningKind};
 
 use super::remedies::{RECOVER, can_give_up, has_other_holder};
 use crate::doctor::finding::Severity::{Critical, Notice, Warning};
@@ -252,75 +251,77 @@ pub(super) fn missing(survey: &Survey) -> Vec<Finding> {
         missing.not_ready.is_empty()
             && !nodes.clone().any(|node| may_be(missing, node) && node.state.is_silent())
     };
-    let finding = |missing: &Missing| {
-        match missing.code {
-        Some(Code::RouteNotFound) => Finding::new(Notice, "not_examined", "its version gives no diagnostics")
-            .remedy("upgrade it; if it is a router, no node can be asked through it until then"),
-        _ if survey.is_of_node => Finding::new(Warning, "unreachable", "it has not answered the other node, so it was not examined")
-            .remedy("if this persists, check its process and its log"),
-        _ => Finding::new(Warning, "unreachable", "it does not answer this command, so it was not examined")
-            .remedy("if its address cannot be reached from here, as within a container, give a router of this version as --endpoint; otherwise check its process"),
-    }
+    let (summary, remedy) = match survey.is_of_node {
+        true => (
+            "it has not answered the other node, so it was not examined",
+            "if this persists, check its process and its log",
+        ),
+        false => (
+            "it does not answer this command, so it was not examined",
+            "if its address cannot be reached from here, as within a container, give a router as --endpoint; otherwise check its process",
+        ),
     };
-    survey
-        .missing
-        .iter()
-        .filter(is_news)
-        .map(|of| finding(of).on(&of.name).evidence(&of.error))
-        .collect()
+    let finding = |of: &Missing| {
+        Finding::new(Warning, "unreachable", summary)
+            .on(&of.name)
+            .evidence(&of.error)
+            .remedy(remedy)
+    };
+    survey.missing.iter().filter(is_news).map(finding).collect()
 }
 
 /// The warnings of `cluster status` that no other finding has.
 pub(super) fn warnings(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding> {
     let evidence = format!("{} shows it in `ringfort cluster status`", cluster.answered_by);
-    let finding = |warning: &String| {
-        let disk = FullDisk::parse(warning).map(|full| (full.node, "disk", FREE_DISK));
-        if let Some((node, what, remedy)) = disk.or(FullMemory::parse(warning).map(|full| {
-            (full.node, "memory", free_memory(cluster.engines.get(full.node).map(String::as_str)))
-        })) {
-            let resources = survey.report_of(node).map(|report| &report.resources);
-            let own =
-                resources.and_then(
-                    |resources| if what == "disk" { resources.disk } else { resources.memory },
-                );
-            let full = room(what, Room { full: true, ..Room::default() }, remedy)?.on(node);
-            return (!own.is_some_and(|own| own.full)).then_some(full);
-        }
-        let is_of_mirror =
-            cluster.mirror.as_ref().is_some_and(|mirror| mirror.problem.as_ref() == Some(warning));
-        if is_of_mirror || warning.contains(" shards are closed; ") {
-            return None;
-        }
-        if let Some(prefix) = &cluster.restoring_prefix
-            && *warning == restore_warning(prefix)
-        {
-            let finding = Finding::new(Warning, "restore", unfinished_restore(prefix));
-            return Some(finding.remedy(RESTORE_REMEDY));
-        }
-        if let Some(lagging) = Lagging::parse(warning) {
-            let remedy = "do not stop any other node until this node has caught up; limits.snapshot_bytes_per_second limits the speed";
-            return Some(
-                Finding::new(Warning, "lagging", "its replicas are far behind")
-                    .on(lagging.node)
-                    .remedy(remedy),
-            );
-        }
-        let of_node = warning
-            .split_once(": ")
-            .filter(|(node, _)| cluster.nodes.iter().any(|known| known.id == *node));
-        let Some((node, sentence)) = of_node else {
-            return Some(Finding::of_sentence(Warning, "warning", warning));
+    let finding = |crate::Warning { kind, node, text }: &crate::Warning| {
+        let resources = survey.report_of(node).map(|report| &report.resources);
+        let full = |what: &str, own: Option<Room>, remedy: &str| {
+            let finding = room(what, Room { full: true, ..Room::default() }, remedy)?.on(node);
+            (!own.is_some_and(|own| own.full)).then_some(finding)
         };
-        let is_known = |report: &DiagnosticsReport| {
-            let mut own = report.resources.certificate_warnings.iter().chain(&report.trace_warning);
-            // The sizes in the warning about streams change, and its remedy does not.
-            let is_of_streams =
-                report.resources.streams_warning.is_some() && sentence.ends_with(STREAMS_REMEDY);
-            // Gossip may shorten a warning.
-            is_of_streams || own.any(|own| own.starts_with(sentence.trim_end_matches('…')))
-        };
-        (!survey.report_of(node).is_some_and(is_known))
-            .then(|| Finding::of_sentence(Warning, "warning", sentence).on(node))
+        match kind {
+            WarningKind::FullDisk => full("disk", resources.and_then(|own| own.disk), FREE_DISK),
+            WarningKind::FullMemory => {
+                let remedy = free_memory(cluster.engines.get(node).map(String::as_str));
+                full("memory", resources.and_then(|own| own.memory), remedy)
+            }
+            WarningKind::Lagging => {
+                let remedy = "do not stop any other node until this node has caught up; limits.snapshot_bytes_per_second limits the speed";
+                let finding = Finding::new(Warning, "lagging", "its replicas are far behind");
+                Some(finding.on(node).remedy(remedy))
+            }
+            WarningKind::ClosedShards => None,
+            _ => other_warning(cluster, survey, text),
+        }
     };
     cluster.warnings.iter().filter_map(finding).map(|finding| finding.evidence(&evidence)).collect()
+}
+
+/// The finding for a warning without a kind, unless the warning repeats what the survey has elsewhere.
+fn other_warning(cluster: &ClusterReport, survey: &Survey, warning: &str) -> Option<Finding> {
+    if cluster.mirror.as_ref().is_some_and(|mirror| mirror.problem.as_deref() == Some(warning)) {
+        return None;
+    }
+    if let Some(prefix) = &cluster.restoring_prefix
+        && warning == restore_warning(prefix)
+    {
+        let finding = Finding::new(Warning, "restore", unfinished_restore(prefix));
+        return Some(finding.remedy(RESTORE_REMEDY));
+    }
+    let of_node = warning
+        .split_once(": ")
+        .filter(|(node, _)| cluster.nodes.iter().any(|known| known.id == *node));
+    let Some((node, sentence)) = of_node else {
+        return Some(Finding::of_sentence(Warning, "warning", warning));
+    };
+    let is_known = |report: &DiagnosticsReport| {
+        let mut own = report.resources.certificate_warnings.iter().chain(&report.trace_warning);
+        // The sizes in the warning about streams change, and its remedy does not.
+        let is_of_streams =
+            report.resources.streams_warning.is_some() && sentence.ends_with(STREAMS_REMEDY);
+        // Gossip may shorten a warning.
+        is_of_streams || own.any(|own| own.starts_with(sentence.trim_end_matches('…')))
+    };
+    (!survey.report_of(node).is_some_and(is_known))
+        .then(|| Finding::of_sentence(Warning, "warning", sentence).on(node))
 }

@@ -1,11 +1,11 @@
 //! Keeps the doctor from advising a command that the cluster would refuse in its present state.
 
 use crate::doctor::finding::Finding;
-use crate::{ClusterReport, NodeState};
+use crate::{ClusterReport, NodeState, groups};
 
 pub(super) const RECOVER: &str = "see `ringfort cluster recover --help`";
 
-/// The words by which remedies ask for a change of the catalog. Many remedies arrive as sentences from nodes of any version.
+/// The words by which remedies ask for a change of the catalog. Many remedies arrive as sentences from nodes.
 const CHANGES: [&str; 10] = [
     "ringfort cluster set",
     "ringfort cluster drain",
@@ -22,7 +22,7 @@ const CHANGES: [&str; 10] = [
 /// Whether the cluster can remove or replace a lost node. The catalog, and each shard in which the node votes, need a majority without it.
 pub(super) fn can_give_up(cluster: &ClusterReport, node: &str) -> bool {
     let mut needed =
-        cluster.groups().filter(|group| group.is_catalog || group.voters.contains(&node));
+        groups::all(cluster).filter(|group| group.is_catalog || group.voters.contains(&node));
     !cluster.lacks_quorum() && needed.all(|group| group.has_majority_without(node))
 }
 
@@ -33,7 +33,7 @@ pub(super) fn has_other_holder(cluster: &ClusterReport, node: &str) -> bool {
 
 /// Whether a group has lost its majority. Otherwise `cluster recover` is refused.
 pub(super) fn needs_recovery(cluster: &ClusterReport) -> bool {
-    cluster.lacks_quorum() || cluster.groups().any(|group| !group.has_majority())
+    cluster.lacks_quorum() || groups::all(cluster).any(|group| !group.has_majority())
 }
 
 /// Marks the remedies that have to wait, because nothing can change the catalog while it has no majority.

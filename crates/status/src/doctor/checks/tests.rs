@@ -1,8 +1,8 @@
 use crate::diagnostics::{DiagnosticsReport, KeyName, KeyTraffic};
 use crate::{
-    ClusterReport, ConditionView, NodeState, NodeView, ProblemView, ReplicaView, Room, ShardView,
+    CatalogView, ClusterReport, ConditionView, NodeState, NodeView, ProblemView, ReplicaView, Room,
+    ShardView, Warning,
 };
-use ringfort_types::{Code, FullDisk};
 use serde_json::json;
 
 use super::*;
@@ -17,7 +17,7 @@ fn healthy() -> Survey {
         state: "active".into(),
         zone: "default".into(),
         capacity: 1.0,
-        version: "0.2.0".into(),
+        version: "0.5.0".into(),
         ..NodeView::default()
     };
     let replica = |id: &str| ReplicaView {
@@ -52,6 +52,7 @@ fn healthy() -> Survey {
         quorum: Some(true),
         nodes,
         shards,
+        catalog: CatalogView { leader: Some("a".into()), voters: NODES.map(String::from).into() },
         ..ClusterReport::default()
     };
     Survey { cluster: Some(cluster), reports: NODES.map(report).into(), ..Survey::default() }
@@ -74,9 +75,9 @@ fn found(change: impl FnOnce(&mut ClusterReport, &mut Survey)) -> Vec<String> {
         .collect()
 }
 
-fn silence(survey: &mut Survey, code: Option<Code>) {
+fn silence(survey: &mut Survey) {
     let name = survey.reports.remove(1).node;
-    survey.missing.push(Missing { name, code, error: "no answer".into(), ..Missing::default() });
+    survey.missing.push(Missing { name, error: "no answer".into(), ..Missing::default() });
 }
 
 #[test]
@@ -88,11 +89,10 @@ fn a_healthy_cluster_has_no_finding() {
 fn a_dead_node_comes_before_its_effects() {
     let dead = |cluster: &mut ClusterReport, survey: &mut Survey| {
         cluster.nodes[1].state = "down".into();
-        silence(survey, None);
+        silence(survey);
     };
     assert_eq!(found(dead), ["node_down b", "under_replicated -"]);
-    assert_eq!(found(|_, survey| silence(survey, None)), ["unreachable b"]);
-    assert_eq!(found(|_, survey| silence(survey, Some(Code::RouteNotFound))), ["not_examined b"]);
+    assert_eq!(found(|_, survey| silence(survey)), ["unreachable b"]);
     let minority = |cluster: &mut ClusterReport, survey: &mut Survey| {
         dead(cluster, survey);
         (cluster.quorum, cluster.shards[0].state) = (Some(false), "no_leader".into());
@@ -107,7 +107,7 @@ fn a_dead_node_comes_before_its_effects() {
 #[test]
 fn no_remedy_needs_a_lost_majority_or_contradicts_that_of_a_closed_shard() {
     let mut survey = healthy();
-    silence(&mut survey, None);
+    silence(&mut survey);
     let cluster = survey.cluster.as_mut().unwrap();
     (cluster.quorum, cluster.nodes[1].state) = (Some(false), "down".into());
     let down = all(&survey).into_iter().find(|of| of.check == "node_down").unwrap();
@@ -141,7 +141,7 @@ fn a_remedy_names_what_has_to_happen_before_its_command_works() {
     let mut survey = healthy();
     let cluster = survey.cluster.as_mut().unwrap();
     let (held_by, waits_for) = (vec!["a".into()], vec!["b".into()]);
-    cluster.upgrade = Some(crate::UpgradeView { held_by, waits_for, ..Default::default() });
+    cluster.upgrade = crate::UpgradeView { held_by, waits_for, ..Default::default() };
     cluster.quorum = Some(false);
     let remedy = all(&survey).pop().unwrap().remedy;
     assert!(
@@ -211,7 +211,7 @@ fn the_evidence_for_a_lost_node_leaves_the_remedy_to_the_finding() {
 #[test]
 fn an_unfinished_restore_is_one_finding() {
     let restoring = |cluster: &mut ClusterReport, _: &mut Survey| {
-        cluster.warnings.push(crate::health::restore_warning("r/"));
+        cluster.warnings.push(crate::health::restore_warning("r/").into());
         cluster.restoring_prefix = Some("r/".into());
     };
     assert_eq!(found(restoring), ["restore -"]);
@@ -226,9 +226,9 @@ fn what_a_node_says_itself_and_through_gossip_is_one_finding() {
         survey.reports[2].resources.memory =
             Some(Room { free_bytes: 199, reserve_bytes: 100, full: false });
         cluster.warnings = vec![
-            format!("a: {expiry}"),
-            FullDisk { node: "b" }.to_string(),
-            "c: other; do this".into(),
+            format!("a: {expiry}").into(),
+            Warning::full_disk("b"),
+            Warning::other("c: other; do this".into()),
         ];
         let problem = |kind: &str| ProblemView {
             kind: kind.into(),
@@ -295,7 +295,7 @@ fn two_zones_are_not_enough() {
 #[test]
 fn versions_and_shared_settings_have_to_agree() {
     let differ = |cluster: &mut ClusterReport, survey: &mut Survey| {
-        cluster.nodes[0].version = "0.1.0".into();
+        cluster.nodes[0].version = "0.4.0".into();
         survey.reports[2].settings.insert("limits.max_value_bytes".into(), json!("1MiB"));
         survey.reports[2].settings.insert("security.peer_cert".into(), json!(null));
     };

@@ -39,7 +39,7 @@ pub(super) fn versions(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding>
             .remedy("finish the upgrade, one process at a time")
     });
     let held =
-        cluster.upgrade.as_ref().filter(|upgrade| !upgrade.held_by.is_empty()).map(|upgrade| {
+        Some(&cluster.upgrade).filter(|upgrade| !upgrade.held_by.is_empty()).map(|upgrade| {
             let first = match upgrade.waits_for.join(", ") {
                 nodes if nodes.is_empty() => nodes,
                 nodes => format!("start the new version on {nodes}; then, "),

@@ -33,7 +33,7 @@ fn the_removal_of_a_lost_node_is_advised_only_if_the_cluster_accepts_it() {
 fn nodes_without_a_replica_of_the_catalog_also_see_that_a_cordon_is_done() {
     let mut run = Shape { nodes: 4, ..THREE }.cluster(RunOptions::default());
     Scene::begin(&mut run, Vec::new()).unwrap();
-    let catalog = run.report_of(0).unwrap().catalog.unwrap();
+    let catalog = run.report_of(0).unwrap().catalog;
     assert_eq!(catalog.voters.len(), 3);
     let leader = catalog.leader.unwrap();
     let node = ringfort_types::NodeId::parse(&leader).unwrap();

@@ -170,11 +170,21 @@ fn a_stuck_node_that_a_majority_needs_can_be_drained() {
     let dying = [3, 4].map(|node| Lasting::Reads(node, 1_500 * MILLI, Files::All));
     passes(Scene::begin(&mut run, dying.into()).unwrap().pass(GRACE));
     let report = run.report_of(0).unwrap();
-    assert!(report.shards.iter().any(|shard| report.working_copies(shard) == 1));
+    assert!(
+        report
+            .shards
+            .iter()
+            .any(|shard| ringfort_status::health::copies::working(&report, shard) == 1)
+    );
     run.command(Command::Drain(id(4))).unwrap();
     run.pass(10 * SECOND);
     let report = run.report_of(0).unwrap();
-    assert!(report.shards.iter().all(|shard| report.working_copies(shard) > 1));
+    assert!(
+        report
+            .shards
+            .iter()
+            .all(|shard| ringfort_status::health::copies::working(&report, shard) > 1)
+    );
 }
 
 #[test]

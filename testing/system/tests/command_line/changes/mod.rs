@@ -49,6 +49,7 @@ fn cluster(kind: &str, state: &str) -> serde_json::Value {
     let cause = if state == "waiting" { "the disk of c is full" } else { "" };
     json!({
         "nodes": [{"id": "a", "state": "active"}, {"id": "b", "state": "draining"}],
+        "catalog": {"voters": ["a"]},
         "tasks": [{
             "kind": kind, "node": "b", "state": state, "cause": cause, "remedy": "",
             "bytes_done": percent.parse::<u64>().unwrap() << 20, "bytes_total": 100 << 20,

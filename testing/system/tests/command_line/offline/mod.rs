@@ -65,12 +65,26 @@ fn a_cluster_is_formed_of_one_node_that_has_none_and_by_somebody_who_means_it() 
 fn the_node_that_shows_the_cluster_says_whether_it_is_ready() {
     let starting = scripted(|_| ("503 Service Unavailable", problem("it starts")));
     let serving = scripted(|line| match line {
-        "GET /v1/cluster HTTP/1.1" => ("200 OK", r#"{"answered_by":"b"}"#.into()),
+        "GET /v1/cluster HTTP/1.1" => {
+            ("200 OK", r#"{"answered_by":"b","catalog":{"voters":["b"]}}"#.into())
+        }
         "GET /readyz HTTP/1.1" => ("200 OK", "{}".into()),
         other => panic!("{other}"),
     });
     let ran = run(&["cluster", "status", "--endpoint", &starting, "--endpoint", &serving]).exits(0);
     assert!(ran.text().starts_with("healthy: "), "{ran:?}");
+}
+
+#[test]
+fn a_cluster_of_an_unsupported_version_is_not_judged() {
+    let old = scripted(|_| ("200 OK", r#"{"answered_by":"b"}"#.into()));
+    for command in [&["cluster", "status"][..], &["doctor"]] {
+        let ran = run(&[command, &["--endpoint", &old]].concat()).exits(3);
+        assert!(
+            ran.stderr.contains("older than version 0.4.0") && ran.stdout.is_empty(),
+            "{ran:?}"
+        );
+    }
 }
 
 #[test]

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
+use ringfort_client::Cluster as Report;
+use ringfort_client::status::WarningKind;
 use ringfort_testkit::http::Request;
 use ringfort_testkit::{Cluster, node_id, wait_until};
-use ringfort_types::Lagging;
 
 use crate::server::with_small_segments;
 
@@ -16,10 +17,8 @@ const PACE: &str = "limits.snapshot_bytes_per_second";
 fn await_lagging(cluster: &Cluster, expected: &[String]) -> Result<()> {
     cluster.live().into_iter().try_for_each(|by| {
         wait_until(&format!("node {by} to name {expected:?} as lagging"), TIMEOUT, || {
-            let document = cluster.document(by, "/v1/cluster")?;
-            let warnings = document["warnings"].as_array().context("no warnings")?;
-            let named = warnings.iter().filter_map(|warning| Lagging::parse(warning.as_str()?));
-            Ok(named.map(|lagging| lagging.node).eq(expected).then_some(()))
+            let report: Report = serde_json::from_value(cluster.document(by, "/v1/cluster")?)?;
+            Ok(report.warned_nodes(WarningKind::Lagging).into_iter().eq(expected).then_some(()))
         })
     })
 }

@@ -6,9 +6,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use ringfort_client::status::WarningKind;
 use ringfort_testkit::http::{HttpClient, Request, Response};
 use ringfort_testkit::{Server, ServerOptions, Tmpfs, wait_until};
-use ringfort_types::FullDisk;
 
 use crate::server::with_small_segments;
 
@@ -120,10 +120,9 @@ fn expect_told(client: &mut HttpClient, is_full: bool) -> Result<()> {
         let checks = ready.json()["checks"].clone();
         let mut checks = checks.as_array().into_iter().flatten();
         let check = checks.find(|check| check["name"] == "disk").context("no check of the disk")?;
-        let warnings = client.get("/v1/cluster")?.json()["warnings"].clone();
-        let mut warnings =
-            warnings.as_array().into_iter().flatten().filter_map(|warning| warning.as_str());
-        let is_warned_of = warnings.any(|warning| FullDisk::parse(warning).is_some());
+        let report: ringfort_client::Cluster =
+            serde_json::from_value(client.get("/v1/cluster")?.json())?;
+        let is_warned_of = !report.warned_nodes(WarningKind::FullDisk).is_empty();
         let metric = format!("\nringfort_disk_full {}\n", u8::from(is_full));
         let is_counted = client.get("/metrics")?.text().contains(&metric);
         Ok((check["ok"] != is_full && is_warned_of == is_full && is_counted).then_some(()))

@@ -1,20 +1,17 @@
-//! The document of `GET /v1/cluster`. A node builds it, the API writes it, and a router reads it.
-//!
-//! The types are the JSON: fields have the names and the order of its members. The messages of gRPC are converted from them, and the
-//! client library reads the JSON into its released types. A router may be newer or older than its nodes, so a missing member has its
-//! default, an unknown member is ignored, and an unknown state is kept.
+//! The document of `GET /v1/cluster`. The messages of gRPC are converted from it.
 
 use std::collections::BTreeMap;
 
 use ringfort_types::Token;
 use serde::{Deserialize, Serialize};
 
-use crate::{NodeState, ProblemKind, ReplicaRole, ShardState};
+use super::states::{NodeState, ProblemKind, ReplicaRole, ShardState};
+use super::warning::{Warning, WarningKind};
 
-/// The cluster as one node knows it.
+/// The cluster as one node knows it. The documents of backups and of mirrors belong to the code that runs those, so their types are parameters.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-pub struct ClusterReport {
+pub struct Report<Backups, Mirror> {
     /// The id of the cluster: 32 hexadecimal digits.
     pub cluster_id: String,
     /// The epoch of the map.
@@ -34,7 +31,7 @@ pub struct ClusterReport {
     /// All shards, sorted by id.
     pub shards: Vec<ShardView>,
     /// Warnings for the operator, such as differing settings, damage, or too few nodes.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
     /// What the cluster is doing with its nodes, the most important task first.
     pub tasks: Vec<TaskView>,
     /// The settings that can be changed while the cluster runs.
@@ -50,21 +47,18 @@ pub struct ClusterReport {
     /// The recoveries of the cluster, the oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub recoveries: Vec<RecoveryView>,
-    /// How far an upgrade is. `None`: unknown.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub upgrade: Option<UpgradeView>,
+    /// How far an upgrade is.
+    pub upgrade: UpgradeView,
     /// The schedule of backups, and how they went. `None`: there has been neither.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub backups: Option<crate::backups::BackupsView>,
+    pub backups: Option<Backups>,
     /// Its part in a mirror. `None`: the node knows of none.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub mirror: Option<ringfort_mirror::Status>,
-    /// Where the catalog is. `None`: the server is too old to report that.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub catalog: Option<CatalogView>,
-    /// The nodes whose replica of the catalog is quarantined. `None`: the server is too old to report them.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub catalog_quarantined_on: Option<Vec<String>>,
+    pub mirror: Option<Mirror>,
+    /// Where the catalog is.
+    pub catalog: CatalogView,
+    /// The nodes whose replica of the catalog is quarantined.
+    pub catalog_quarantined_on: Vec<String>,
     /// The prefix that an unfinished restore has closed, with unprintable bytes escaped. `None`: the responding node knows of no such restore.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restoring_prefix: Option<String>,
@@ -73,7 +67,7 @@ pub struct ClusterReport {
     pub quota_warnings: Vec<QuotaWarning>,
 }
 
-impl ClusterReport {
+impl<Backups, Mirror> Report<Backups, Mirror> {
     /// Fills in what follows from nodes and shards: the replicas and leaders of each node, and which shards are under-replicated.
     #[must_use]
     pub fn with_counts(mut self) -> Self {
@@ -104,19 +98,27 @@ impl ClusterReport {
     }
 
     /// The problems of all nodes, each with the id of its node.
-    pub(crate) fn problems(&self) -> impl Iterator<Item = (&str, &ProblemView)> {
+    pub fn problems(&self) -> impl Iterator<Item = (&str, &ProblemView)> {
         self.conditions
             .iter()
             .flat_map(|node| node.problems.iter().map(|problem| (node.node.as_str(), problem)))
     }
 
+    /// The nodes that the warnings of one kind name.
+    #[must_use]
+    pub fn warned_nodes(&self, kind: WarningKind) -> Vec<&str> {
+        self.warnings.iter().filter(|of| of.kind == kind).map(|of| of.node.as_str()).collect()
+    }
+
     /// Whether a node answers, although its replicas make no progress.
-    pub(crate) fn is_stuck(&self, id: &str) -> bool {
+    #[must_use]
+    pub fn is_stuck(&self, id: &str) -> bool {
         self.problems().any(|(node, problem)| node == id && problem.kind == ProblemKind::Stuck)
     }
 
     /// Whether the cluster lacks a quorum. While all nodes run, a node with a broken link may merely be cut off from the catalog's leader.
-    pub(crate) fn lacks_quorum(&self) -> bool {
+    #[must_use]
+    pub fn lacks_quorum(&self) -> bool {
         let is_cut_off = self.problems().any(|(node, problem)| {
             node == self.answered_by
                 && problem.kind == ProblemKind::BrokenLink
@@ -230,7 +232,7 @@ pub struct ReplicaView {
 }
 
 /// A change of the cluster's nodes or of the placement of its replicas that is under way.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct TaskView {
     /// `join`, `drain`, `remove`, `replicate` (the replication factor changed), `repair` or `balance`.
@@ -255,8 +257,9 @@ pub struct TaskView {
     pub remedy: String,
 }
 
-/// The settings of the cluster that can be changed while it runs.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+/// The settings of the cluster that can be changed while it runs. A node reports all of them. A backup stores this document too, and may
+/// lack the optional members.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct ClusterSettingsView {
     /// The number of replicas that each shard should have.
@@ -267,16 +270,16 @@ pub struct ClusterSettingsView {
     pub move_bytes_per_second: u64,
     /// The maximum number of replicas that each node receives at the same time.
     pub moves_max: u32,
-    /// How long a node may be down before other nodes rebuild its replicas. 0: for ever. `None`: a node of an earlier version has answered.
+    /// How long a node may be down before other nodes rebuild its replicas. 0: for ever.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repair_after_ms: Option<u64>,
     /// The zones in which leaders should be, the best first. Empty: all are equal.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub leader_zones: Vec<String>,
-    /// The interval between the heartbeats of a leader. `None`: a node of an earlier version has answered.
+    /// The interval between the heartbeats of a leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub heartbeat_ms: Option<u64>,
-    /// How long a follower waits for its leader. `None`: likewise.
+    /// How long a follower waits for its leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub election_timeout_ms: Option<u64>,
 }
@@ -290,7 +293,7 @@ pub struct ConditionView {
     pub state: NodeState,
     /// Why the node is in this state, what follows from it, and the remedy if there is one.
     pub reason: String,
-    /// The reason without its remedy. Empty if the reason has no remedy, or if the server is too old to report the two apart.
+    /// The reason without its remedy. Empty if the reason has no remedy.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub evidence: String,
     /// What the operator can do. Empty whenever `evidence` is empty.
@@ -333,7 +336,7 @@ pub struct ProblemView {
     /// Whether the problem by itself makes the cluster `degraded`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub grave: bool,
-    /// The other end of a bad link. `None` for other problems, and before version 0.4.0.
+    /// The other end of a bad link. `None` for other problems.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peer: Option<String>,
     /// The node that carries the traffic of a bad link.
@@ -428,11 +431,15 @@ pub mod hexadecimal {
         format!("{:016x}", token.0)
     }
 
-    pub(crate) fn serialize<S: Serializer>(token: &Token, to: S) -> Result<S::Ok, S::Error> {
+    /// # Errors
+    /// Those of the serializer.
+    pub fn serialize<S: Serializer>(token: &Token, to: S) -> Result<S::Ok, S::Error> {
         to.serialize_str(&text(*token))
     }
 
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Token, D::Error> {
+    /// # Errors
+    /// The value is not a hexadecimal number.
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Token, D::Error> {
         u64::from_str_radix(&String::deserialize(from)?, 16).map(Token).map_err(D::Error::custom)
     }
 }

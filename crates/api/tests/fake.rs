@@ -18,7 +18,7 @@ use ringfort_request::{
     Batch, BatchResults, ChangeOptions, ChangeOutcome, ClusterChange, Code, Condition, Context,
     DeadSettled, DeleteRange, Done, Found, Get, GetResult, Identity, Item, Limits, List, Note,
     Operation, OperationResult, Page, RangeDeleted, ReadyCheck, Refusal, SettingsUpdate,
-    StreamAnswer, StreamInfo, StreamRead, StreamState, Watch, WatchBatch, Write,
+    StreamAnswer, StreamInfo, StreamPart, StreamRead, StreamState, Watch, WatchBatch, Write,
 };
 use ringfort_status::{
     CatalogView, ClusterReport, ClusterSettingsView, ConditionView, NodeView, ReplicaView,
@@ -293,10 +293,9 @@ impl Keys for Fake {
         self.begin(context).await?;
         // No message comes.
         tokio::time::sleep(wait).await;
-        let groups = vec![
-            Default::default();
-            usize::from(read.level() >= ringfort_types::FeatureLevel::QUEUES)
-        ];
+        let is_of_group =
+            !matches!(read.part, None | Some(StreamPart::After(_) | StreamPart::Claimable(_)));
+        let groups = vec![Default::default(); usize::from(is_of_group)];
         Ok(StreamInfo { stream: StreamState { first_id: 1, ..StreamState::default() }, groups }
             .into())
     }

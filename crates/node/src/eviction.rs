@@ -53,8 +53,6 @@ pub enum EvictionState {
     On,
     /// Eviction is enabled, but none of the node's keys has a deadline.
     NoKeys,
-    /// Eviction is enabled, but some node runs an earlier version.
-    AwaitsUpgrade,
 }
 
 /// What a worker knows, or all workers together.
@@ -70,8 +68,6 @@ pub struct EvictionSurvey {
     pub wanted: u64,
     /// Stores are being flushed or compacted.
     pub is_writing: bool,
-    /// The feature level does not allow eviction yet.
-    pub awaits_upgrade: bool,
 }
 
 impl EvictionSurvey {
@@ -82,7 +78,6 @@ impl EvictionSurvey {
         self.unswept += other.unswept;
         self.wanted = self.wanted.max(other.wanted);
         self.is_writing |= other.is_writing;
-        self.awaits_upgrade |= other.awaits_upgrade;
     }
 }
 

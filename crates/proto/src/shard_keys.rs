@@ -1,6 +1,6 @@
 //! The keys that stand for shards in messages and in the log.
 //!
-//! Both formats encode a [`ShardWrite`] as the write of a key. Nodes of feature level 5 route the write by that key, and a shard
+//! Both formats encode a [`ShardWrite`] as the write of a key. The receiver routes the write by that key, and a shard
 //! remembers the answer to the delete of a range under it. So the choice of the keys is frozen.
 
 use std::cell::OnceCell;

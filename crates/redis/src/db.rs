@@ -16,7 +16,7 @@ use ringfort_request::redis::{
 };
 use ringfort_types::limits::TTL_MS_MAX;
 use ringfort_types::random::Random;
-use ringfort_types::{FeatureLevel, ShardTime, Version};
+use ringfort_types::{ShardTime, Version};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub use self::entry::Entry;
@@ -253,7 +253,6 @@ impl Db<'_> {
     pub fn publish(&mut self, channel: &[u8], is_sharded: bool, message: Bytes) -> Result<u32> {
         self.select_name(channel, true)?;
         if is_sharded {
-            self.check_level(FeatureLevel::SHARD_CHANNELS, "shard channels")?;
             self.key = keys::shard_channel(self.number(), channel).into();
         }
         self.check_write(message.len())?;
@@ -358,11 +357,6 @@ impl Db<'_> {
     pub(crate) fn sampler(&mut self, name: &[u8]) -> &mut Random {
         let [index, ..] = self.hash_of(Some(name)).to_le_bytes();
         &mut self.leader.samplers[usize::from(index)]
-    }
-
-    /// Refuses a feature whose data an earlier version could not read.
-    pub(crate) fn check_level(&self, needed: FeatureLevel, feature: &str) -> Result<()> {
-        Error::unless_level(self.leader.level, needed, feature)
     }
 
     /// The size at which a page is split.

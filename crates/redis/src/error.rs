@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 
 use ringfort_request::redis::Obstacle;
-use ringfort_types::FeatureLevel;
 
 pub type Result<T> = std::result::Result<T, Error>;
 
@@ -41,18 +40,6 @@ impl Error {
     pub(crate) fn or_long(self, allows_long: bool) -> Self {
         let is_limit = matches!(self, Self::Limit(_) | Self::Obstacle(Obstacle::Disk));
         if is_limit && allows_long { Obstacle::Long.into() } else { self }
-    }
-
-    /// Checks that the active feature level allows a feature, whose name is a plural.
-    pub fn unless_level(active: FeatureLevel, needed: FeatureLevel, feature: &str) -> Result<()> {
-        if active >= needed {
-            return Ok(());
-        }
-        Err(format!(
-            "ERR {feature} need feature level {}: upgrade all nodes, and run `ringfort cluster upgrade finish` if the upgrade is held",
-            needed.0
-        )
-        .into())
     }
 
     /// The failure of a command that has the wrong number of arguments.

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use ringfort_request::quota::Quotas;
 use ringfort_request::redis::Events;
-use ringfort_types::FeatureLevel;
 use ringfort_types::random::Random;
 
 use crate::cursors::Cursors;
@@ -66,8 +65,6 @@ pub struct Leader {
     pub script_host: Option<ScriptHost>,
     /// The keyspace events that programs publish.
     pub events: Events,
-    /// The active feature level.
-    pub level: FeatureLevel,
     /// The quotas for which programs compute their growth.
     pub quotas: Arc<Quotas>,
     #[cfg(feature = "lua")]
@@ -91,7 +88,6 @@ impl Leader {
             spare_bytes: usize::MAX,
             script_host: None,
             events: Events::default(),
-            level: FeatureLevel::NEWEST,
             quotas: Arc::default(),
             #[cfg(feature = "lua")]
             interpreter: crate::script::Interpreter::default(),
@@ -115,9 +111,7 @@ impl Leader {
 
     /// The leader for a long program, which has its own sandbox and its own random numbers.
     pub(crate) fn fork(&mut self, moment: Moment) -> Self {
-        let Self {
-            last_unix_us, page_bytes, limits, free_bytes, script_host, events, level, ..
-        } = *self;
+        let Self { last_unix_us, page_bytes, limits, free_bytes, script_host, events, .. } = *self;
         self.next_unix_us(moment);
         let (cursors, new) = (Arc::clone(&self.cursors), Self::new(self.random.next()));
         Self {
@@ -129,7 +123,6 @@ impl Leader {
             spare_bytes: self.spare_bytes,
             script_host,
             events,
-            level,
             quotas: Arc::clone(&self.quotas),
             ..new
         }

@@ -47,7 +47,7 @@ pub(crate) struct Stream {
     #[prost(uint64, optional, tag = 7)]
     pub(crate) mirrored: Option<u64>,
     /// Whether the stream was changed at the feature level of job queues. Only then does it use the following fields, because until
-    /// then its records must equal those on replicas of version 0.2.0.
+    /// then its records keep the stored format of level 5.
     #[prost(bool, tag = 8)]
     pub(crate) is_queue: bool,
     #[prost(bool, tag = 9)]

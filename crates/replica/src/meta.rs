@@ -6,7 +6,7 @@ use ringfort_types::ShardTime;
 use ringfort_types::limits::VERSION_MAX;
 
 const FORMAT: u8 = 1;
-/// The format while the store contains sessions. Versions without sessions refuse it.
+/// The format while the store contains sessions.
 const FORMAT_SESSIONS: u8 = 2;
 /// The format once the shard has recorded something.
 const FORMAT_HISTORY: u8 = 3;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::{ClockReadings, Seen};
 
-/// The longest time for which a leader holds its commit index during a cut. Leaders of version 0.2.0 end a hold after 100 ms.
+/// The longest time for which a leader holds its commit index during a cut.
 pub const HOLD_MAX: Duration = Duration::from_secs(1);
 /// The most keys in [`Cut::undecided_keys`].
 pub const UNDECIDED_KEYS_MAX: usize = 1000;
@@ -20,7 +20,7 @@ pub struct CutRead {
     /// Without a hold: it is answered when none of these transactions has a lock.
     #[prost(string, repeated, tag = 2)]
     pub resolved: Vec<String>,
-    /// Identifies the cut, so that the cut ends only its own hold. Nodes of version 0.2.0 send 0.
+    /// Identifies the cut, so that the cut ends only its own hold.
     #[prost(fixed64, tag = 3)]
     pub holder: u64,
     /// The shards that a partial cut leaves out, in ascending order. Sent only with a step that holds the commit index.
@@ -53,7 +53,8 @@ pub struct ShardState {
     /// The fingerprint of the history up to `position`.
     #[prost(fixed64, tag = 7)]
     pub fingerprint: u64,
-    /// How long a new cut has to wait, so that the shard is held for at most a tenth of the time. `None`: the leader runs version 0.2.0.
+    /// How long a new cut has to wait, so that the shard is held for at most a tenth of the time. Leaders always send this field,
+    /// because a node of version 0.4.0 shortens its holds if the field is absent.
     #[prost(uint64, optional, tag = 8)]
     pub wait_us: Option<u64>,
     /// The transactions in `locked` whose home is in [`CutRead::missing`].
@@ -88,7 +89,7 @@ pub struct ShardFigures {
     /// In a mirror: the label of the source's cut that it has, or [`BETWEEN_CUTS`](crate::BETWEEN_CUTS).
     #[prost(uint64, tag = 6)]
     pub mirrored: u64,
-    /// In a mirror: the Unix time of the shard's data, in milliseconds. 0 in a primary, even a fenced one, and from a leader of version 0.2.0.
+    /// In a mirror: the Unix time of the shard's data, in milliseconds. 0 in a primary, even a fenced one.
     #[prost(uint64, tag = 7)]
     pub as_of_unix_ms: u64,
 }
@@ -112,7 +113,7 @@ pub struct Cut {
     #[prost(bytes = "bytes", repeated, tag = 5)]
     pub undecided_keys: Vec<Bytes>,
     /// The time from the arrival of the request to the start of the hold that succeeded. The cut has every write that was acknowledged
-    /// by then. 0 from a node of version 0.2.0, and in a backup.
+    /// by then. 0 in a backup.
     #[prost(uint64, tag = 6)]
     pub delay_ms: u64,
     /// Only in the answer to a backup: the clocks of the node that answers.

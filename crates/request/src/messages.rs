@@ -40,19 +40,11 @@ pub struct StreamRead {
 }
 
 impl StreamRead {
-    /// The feature level that the leader must know.
+    /// The feature level that the leader must know. `None`: every supported level has this read.
     #[must_use]
-    pub fn level(&self) -> FeatureLevel {
-        match self.part {
-            Some(StreamPart::ClaimableExisting(_)) => FeatureLevel::GROUP_UPDATES,
-            Some(StreamPart::Pending(_) | StreamPart::Dead(_)) => FeatureLevel::QUEUES,
-            Some(StreamPart::Waiting(_) | StreamPart::Delayed(_) | StreamPart::Backlog(_)) => {
-                FeatureLevel::JOB_ERRORS
-            }
-            None | Some(StreamPart::After(_) | StreamPart::Claimable(_)) => {
-                FeatureLevel::OPERATIONS
-            }
-        }
+    pub fn level(&self) -> Option<FeatureLevel> {
+        matches!(self.part, Some(StreamPart::ClaimableExisting(_)))
+            .then_some(FeatureLevel::GROUP_UPDATES)
     }
 }
 
@@ -172,24 +164,12 @@ impl Consume {
         }
     }
 
-    /// The feature level that every replica must know. An earlier version would take a step that it does not know for a delete.
+    /// The feature level that every replica must know, because a replica takes an unknown step for a delete. `None`: every supported
+    /// level has this step.
     #[must_use]
-    pub fn level(&self) -> FeatureLevel {
-        match &self.step {
-            None | Some(ConsumeStep::Claim(_) | ConsumeStep::Ack(_)) => FeatureLevel::OPERATIONS,
-            Some(ConsumeStep::ClaimExisting(_) | ConsumeStep::Update(_)) => {
-                FeatureLevel::GROUP_UPDATES
-            }
-            Some(
-                ConsumeStep::SettleDead(_)
-                | ConsumeStep::Extend(Extend { has_timed_out: true, .. })
-                | ConsumeStep::Configure(GroupSettings { has_jitter: true, .. }),
-            ) => FeatureLevel::JOB_ERRORS,
-            Some(ConsumeStep::Release(release)) if !release.error.is_empty() => {
-                FeatureLevel::JOB_ERRORS
-            }
-            Some(_) => FeatureLevel::QUEUES,
-        }
+    pub fn level(&self) -> Option<FeatureLevel> {
+        matches!(self.step, Some(ConsumeStep::ClaimExisting(_) | ConsumeStep::Update(_)))
+            .then_some(FeatureLevel::GROUP_UPDATES)
     }
 }
 

@@ -223,18 +223,12 @@ impl Operation {
             || self.condition().value().is_some()
     }
 
-    /// The feature level that every replica must know.
+    /// The feature level that every replica must know. `None`: every supported level has this operation.
     #[must_use]
-    pub fn level(&self) -> FeatureLevel {
+    pub fn level(&self) -> Option<FeatureLevel> {
         match self {
-            Self::Get { .. } | Self::Put { .. } | Self::Delete { .. }
-                if self.condition().value().is_none() =>
-            {
-                FeatureLevel::FIRST
-            }
-            Self::Append { delay: Some(_), .. } => FeatureLevel::QUEUES,
             Self::Consume { consume, .. } => consume.level(),
-            _ => FeatureLevel::OPERATIONS,
+            _ => None,
         }
     }
 }

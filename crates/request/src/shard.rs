@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
-use ringfort_types::{FeatureLevel, ShardId};
+use ringfort_types::ShardId;
 
 use crate::redis::{RedisAnswer, RedisRequest, RedisWait, RedisWoken};
 use crate::response::mismatch;
@@ -116,21 +116,6 @@ impl ShardStep {
             Self::Restore(step) => step.encoded_len(),
             Self::Mirror(step) => step.encoded_len(),
         }
-    }
-
-    /// The feature level that every replica must know.
-    #[must_use]
-    pub fn level(&self) -> FeatureLevel {
-        let changes = match self {
-            Self::DeleteListed(_) => &[],
-            Self::Restore(step) => step.changes(),
-            Self::Mirror(step) => step.changes(),
-        };
-        if changes.iter().any(crate::Change::is_cancellation) {
-            return FeatureLevel::JOB_ERRORS;
-        }
-        let has_queues = changes.iter().any(|change| change.kind().is_of_queue());
-        if has_queues { FeatureLevel::QUEUES } else { FeatureLevel::OPERATIONS }
     }
 }
 

@@ -101,8 +101,6 @@ struct Open {
 struct Probed {
     /// The longest wait that a leader has named.
     wait: Duration,
-    /// Whether a leader runs version 0.2.0.
-    has_old_leader: bool,
     /// The shards that have not answered, if the cut is partial.
     silent: Vec<u32>,
 }
@@ -267,7 +265,6 @@ impl Open {
             Round::Probe => {
                 let wait = Duration::from_micros(state.wait_us.unwrap_or(0));
                 self.probed.wait = self.probed.wait.max(wait);
-                self.probed.has_old_leader |= state.wait_us.is_none();
             }
             Round::Hold => {
                 *own = ShardCut {
@@ -341,7 +338,7 @@ impl Open {
     }
 
     fn end_probe(&mut self, now: Monotonic, timing: Timing) -> Result<(), Refusal> {
-        let Probed { wait, has_old_leader, silent } = std::mem::take(&mut self.probed);
+        let Probed { wait, silent } = std::mem::take(&mut self.probed);
         let since = |shard| (shard, self.silent_since.get(&shard).copied().unwrap_or(self.began));
         self.silent_since = silent.into_iter().map(since).collect();
         if let Some(why) = self.failure.take() {
@@ -351,12 +348,10 @@ impl Open {
             return self.leave_out_silent(now, timing);
         }
         self.lacks_leader = false;
-        // A longer hold than an old leader grants would delay writes in vain.
-        let timing = if has_old_leader { Timing::default() } else { timing };
         let (probe, limit) = (now.since(self.began), timing.probe_max());
         if probe > limit {
             let why = format!(
-                "the leaders took {probe:?} to answer, and the limit is {limit:?}: look for a slow node with `ringfort doctor`. Between distant sites, set node.zone and upgrade all nodes"
+                "the leaders took {probe:?} to answer, and the limit is {limit:?}: look for a slow node with `ringfort doctor`. Between distant sites, set node.zone"
             );
             return self.fail(now, &why);
         }

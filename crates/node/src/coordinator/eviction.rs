@@ -104,7 +104,6 @@ impl Passes {
 
     pub(super) fn handle_survey(
         &mut self,
-        now: Monotonic,
         survey: EvictionSurvey,
         holdings: Holdings,
     ) -> Option<Action> {
@@ -115,10 +114,6 @@ impl Passes {
         }
         let mut survey = EvictionSurvey::default();
         all.iter().for_each(|(of_worker, _)| survey.add(*of_worker));
-        if survey.awaits_upgrade {
-            // A new cluster raises its feature level soon after its start.
-            return Some(self.suspend(now + INTERVAL_NEAR, EvictionState::AwaitsUpgrade));
-        }
         self.step = Step::Measuring(survey, all.iter().map(|(_, holdings)| *holdings).collect());
         Some(Action::Measure)
     }
@@ -130,7 +125,7 @@ impl Passes {
     ) -> Option<Action> {
         let Step::Measuring(survey, holdings) = &self.step else { return None };
         let Some(Measurement { space, memory, .. }) = measurement else {
-            return Some(self.suspend(now + INTERVAL, EvictionState::Off));
+            return Some(self.suspend(now + INTERVAL));
         };
         let space =
             Space { for_flushes: holdings.iter().map(Holdings::for_flushes).sum(), ..space };
@@ -160,9 +155,9 @@ impl Passes {
     }
 
     /// Ends a pass of a node that cannot evict.
-    fn suspend(&mut self, until: Monotonic, state: EvictionState) -> Action {
+    fn suspend(&mut self, until: Monotonic) -> Action {
         self.step = Step::Pausing { until, is_behind: false };
-        let (put_max, last_keys) = (u64::MAX, Vec::new());
+        let (state, put_max, last_keys) = (EvictionState::Off, u64::MAX, Vec::new());
         let orders =
             Orders { state, is_short: false, put_max, evictable: 0, last_keys, reclaim: None };
         Action::Order(vec![orders; self.layout.workers], None)
@@ -211,14 +206,15 @@ mod tests {
     const NOW: Monotonic = Monotonic(1);
 
     /// Runs a pass over two workers until both have answered the survey.
-    fn surveyed(awaits_upgrade: bool) -> (Passes, Option<Action>) {
+    fn surveyed() -> Passes {
         let mut passes = Passes::new(NOW, Layout { shards: 4, workers: 2 });
         assert!(matches!(passes.poll(NOW), Some(Action::Survey(NOW))));
-        let survey = EvictionSurvey { awaits_upgrade, ..EvictionSurvey::default() };
-        assert!(passes.handle_survey(NOW, survey, Holdings::default()).is_none());
+        let survey = EvictionSurvey::default();
+        assert!(passes.handle_survey(survey, Holdings::default()).is_none());
         assert!(passes.poll(NOW + INTERVAL).is_none(), "one pass at a time");
-        let action = passes.handle_survey(NOW, EvictionSurvey::default(), Holdings::default());
-        (passes, action)
+        let action = passes.handle_survey(survey, Holdings::default());
+        assert!(matches!(action, Some(Action::Measure)));
+        passes
     }
 
     fn disk(free: u64) -> Option<Measurement> {
@@ -238,15 +234,12 @@ mod tests {
 
     #[test]
     fn a_pass_without_need_searches_nothing() {
-        let (mut passes, action) = surveyed(true);
-        assert_eq!(orders(action)[1].state, EvictionState::AwaitsUpgrade);
-        assert_pause(&mut passes, INTERVAL_NEAR);
         for (measurement, state, pause) in [
             (None, EvictionState::Off, INTERVAL),
             (disk(10_000), EvictionState::On, INTERVAL),
             (disk(550), EvictionState::On, INTERVAL_NEAR),
         ] {
-            let (mut passes, _) = surveyed(false);
+            let mut passes = surveyed();
             assert_eq!(orders(passes.handle_measurement(NOW, measurement))[1].state, state);
             assert_eq!(passes.due(), None);
             assert_pause(&mut passes, pause);
@@ -262,7 +255,7 @@ mod tests {
             let survey = EvictionSurvey { data: 1_000 + bytes, ..EvictionSurvey::default() };
             passes.poll(now);
             for survey in [survey, EvictionSurvey::default()] {
-                passes.handle_survey(now, survey, Holdings::default());
+                passes.handle_survey(survey, Holdings::default());
             }
             passes.handle_measurement(now, disk(404));
             let place = EvictionPlace::parse(&[2, 0, 0, 0, 0, 0, 0, 0, 1]).unwrap();
@@ -281,7 +274,7 @@ mod tests {
 
     #[test]
     fn keys_go_to_their_worker_and_a_pass_that_is_behind_is_soon_repeated() {
-        let (mut passes, _) = surveyed(false);
+        let mut passes = surveyed();
         let action = passes.handle_measurement(NOW, disk(0));
         assert!(matches!(action, Some(Action::Search { at: NOW, need: 100 })), "{action:?}");
         let (group, place) = (GroupId::of_shard(ShardId(3)), [2, 0, 0, 0, 0, 0, 0, 0, 1]);

@@ -82,32 +82,15 @@ impl KeyRequest {
         }
     }
 
-    /// The feature level that all nodes must have for it.
-    pub(super) fn level(&self) -> FeatureLevel {
-        let own = match (self, self.identity()) {
-            (Self::Follow(follow), _) => match &follow.what {
+    /// The feature level that all nodes must have for it. `None`: every supported level has this request.
+    pub(super) fn level(&self) -> Option<FeatureLevel> {
+        match self {
+            Self::Follow(follow) => match &follow.what {
                 Followed::Stream(read) => read.level(),
-                Followed::Redis(_) => FeatureLevel::REDIS,
-                _ => FeatureLevel::OPERATIONS,
+                _ => None,
             },
-            (Self::ShardWrite(write), _) => write.step.level(),
-            (Self::Redis(..), _) => FeatureLevel::REDIS,
-            (
-                Self::Write(Write { operation: Operation::Consume { .. }, .. }),
-                Some(Identity::IdempotencyKey(_)),
-            ) => FeatureLevel::QUEUES,
-            (
-                Self::Txn(_)
-                | Self::Cut
-                | Self::PartialCut
-                | Self::DeleteRange(_)
-                | Self::List(List { reverse: true, .. } | List { of_streams: true, .. }),
-                _,
-            ) => FeatureLevel::OPERATIONS,
-            (_, Some(Identity::Session { .. })) => FeatureLevel::SESSIONS,
-            _ => FeatureLevel::FIRST,
-        };
-        self.operations().iter().map(Operation::level).fold(own, FeatureLevel::max)
+            _ => self.operations().iter().filter_map(Operation::level).max(),
+        }
     }
 
     /// The size of the keys and values that it brings.

@@ -48,7 +48,7 @@ impl Outlook {
 
 /// Whether a request may be executed at this active level. Otherwise it has to be held.
 pub(super) fn allows(active: FeatureLevel, request: &KeyRequest) -> bool {
-    active >= request.level().max(FeatureLevel::FLOOR)
+    active >= request.level().unwrap_or(FeatureLevel::FLOOR)
 }
 
 /// A request that waits for the level.

@@ -468,7 +468,7 @@ impl Coordinator {
                     self.send(0, Message::Surveyed(worker.eviction_survey(at), worker.holdings()));
                 }
                 Message::Surveyed(survey, holdings) => {
-                    self.continue_pass(|passes| passes.handle_survey(now, survey, holdings));
+                    self.continue_pass(|passes| passes.handle_survey(survey, holdings));
                 }
                 Message::Search { at, need } => {
                     let spans = worker.config.guards.has(NodeGuard::EvictionSpansWorkers);

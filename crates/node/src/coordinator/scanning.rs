@@ -2,7 +2,7 @@
 
 use ringfort_proto::{StreamId, peer};
 use ringfort_request::{Code, Context, List, Refusal, Scan};
-use ringfort_types::{FeatureLevel, Monotonic, NodeNumber, ShardId};
+use ringfort_types::{Monotonic, NodeNumber, ShardId};
 
 use super::parts::Split;
 use super::scans::{Action, PageRead, ScanInput, ScanStats};
@@ -99,11 +99,8 @@ impl Coordinator {
         is_stale: bool,
     ) {
         let (own, shards) = (worker.config.node, worker.shards_of(prefix));
-        let peers = PeerAccess(worker);
-        let stays_here = is_stale || !peers.has_level(FeatureLevel::STREAMS);
-        let at =
-            |(leader, led): (Option<_>, _)| (leader.filter(|_| !stays_here).unwrap_or(own), led);
-        let leaders = peers.leaders(&shards).into_iter().map(at).collect();
+        let at = |(leader, led): (Option<_>, _)| (leader.filter(|_| !is_stale).unwrap_or(own), led);
+        let leaders = PeerAccess(worker).leaders(&shards).into_iter().map(at).collect();
         self.send(stream.worker().into(), Message::Located(stream, leaders));
     }
 }

@@ -14,7 +14,7 @@
 //!   address never causes a refusal. The marks are not in the log, so damage of the log causes none either.
 //! - **Only writers announce.** A process announces no mark until it has written to its log. A copy that has done nothing cannot cause
 //!   the refusal of its original.
-//! - **Doubt admits.** A directory that has forgotten its marks, and a version without marks, are admitted.
+//! - **Doubt admits.** A directory that has forgotten its marks is admitted.
 //!
 //! # Not included
 //!

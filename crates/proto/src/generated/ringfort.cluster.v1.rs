@@ -241,7 +241,6 @@ pub mod formation_message {
         Propose(super::FormationRecord),
         #[prost(message, tag = "4")]
         Decided(super::FormationRecord),
-        /// Feature level 2.
         #[prost(message, tag = "9")]
         Join(super::JoinRequest),
         /// Responses: an introduction; the id of the cluster whose formation is granted; the sender's cluster; a refusal.
@@ -321,7 +320,7 @@ pub struct MembershipChange {
     /// The expected configuration. If the group has another one, it ignores the change. See docs/formats/configuration.md.
     #[prost(bytes = "bytes", tag = "6")]
     pub configuration: ::prost::bytes::Bytes,
-    /// Further changes, which take effect together with the first one. Feature level 2.
+    /// Further changes, which take effect together with the first one.
     #[prost(message, repeated, tag = "7")]
     pub further: ::prost::alloc::vec::Vec<FurtherChange>,
     #[prost(oneof = "membership_change::Change", tags = "3, 4, 5")]
@@ -363,7 +362,7 @@ pub struct Command {
     /// Nothing changes; the answer says what would.
     #[prost(bool, tag = "2")]
     pub dry_run: bool,
-    /// The sender knows that authentication is on, and has checked the permission. Feature level 3.
+    /// The sender knows that authentication is on, and has checked the permission.
     #[prost(bool, tag = "9")]
     pub is_authorized: bool,
     /// The command may give up the tolerance of a zone's loss. A leader of version 0.4.0 always lets it.
@@ -387,20 +386,18 @@ pub mod command {
         Remove(::prost::alloc::string::String),
         #[prost(message, tag = "7")]
         Set(super::SettingsChange),
-        /// Feature level 3.
         #[prost(message, tag = "8")]
         Accounts(super::AccountsCommand),
-        /// Only leaders that support feature level 5 answer these.
         #[prost(message, tag = "40")]
         SetNode(super::SetNodeCommand),
         #[prost(message, tag = "41")]
         FinishUpgrade(super::FinishUpgradeCommand),
         #[prost(message, tag = "42")]
         Backups(super::BackupsCommand),
-        /// Feature level 7. The new record `quotas`, with the version that it replaces. See docs/formats/catalog.md.
+        /// The new record `quotas`, with the version that it replaces. See docs/formats/catalog.md.
         #[prost(bytes, tag = "43")]
         Quotas(::prost::bytes::Bytes),
-        /// Feature level 7. The ids of nodes.
+        /// The ids of nodes.
         #[prost(string, tag = "44")]
         Cordon(::prost::alloc::string::String),
         #[prost(string, tag = "45")]
@@ -455,17 +452,15 @@ pub struct SettingsChange {
     pub move_bytes_per_second: ::core::option::Option<u64>,
     #[prost(uint32, optional, tag = "4")]
     pub moves_max: ::core::option::Option<u32>,
-    /// 0: never. Feature level 4.
+    /// 0: never.
     #[prost(uint64, optional, tag = "5")]
     pub repair_after_ms: ::core::option::Option<u64>,
-    /// Feature level 5, as are the following ones.
     #[prost(message, optional, tag = "6")]
     pub leader_zones: ::core::option::Option<Zones>,
     #[prost(uint64, optional, tag = "7")]
     pub heartbeat_ms: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "8")]
     pub election_timeout_ms: ::core::option::Option<u64>,
-    /// Feature level 7.
     #[prost(uint32, optional, tag = "9")]
     pub keyspace_events: ::core::option::Option<u32>,
 }
@@ -527,7 +522,7 @@ pub struct Task {
     #[prost(string, tag = "10")]
     pub remedy: ::prost::alloc::string::String,
 }
-/// Identifies a recovery from a lost majority. Feature level 4, like all messages about recoveries.
+/// Identifies a recovery from a lost majority.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecoveryId {
     /// How often the cluster was recovered.
@@ -575,7 +570,7 @@ pub struct NewMember {
     #[prost(message, repeated, tag = "70")]
     pub records: ::prost::alloc::vec::Vec<Record>,
 }
-/// A message on the formation channel: a member asks what the receiver says about itself. Earlier versions close the connection.
+/// A message on the formation channel: a member asks what the receiver says about itself.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InquiryMessage {
     #[prost(enumeration = "Inquiry", tag = "80")]
@@ -584,7 +579,7 @@ pub struct InquiryMessage {
     #[prost(bytes = "bytes", tag = "81")]
     pub answer: ::prost::bytes::Bytes,
 }
-/// A message on the formation channel: a member passes on `CLIENT LIST` or `CLIENT KILL`. Feature level 7.
+/// A message on the formation channel: a member passes on `CLIENT LIST` or `CLIENT KILL`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClientsQuestion {
     /// The subcommand and its arguments. There is at least one word.

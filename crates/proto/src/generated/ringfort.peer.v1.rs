@@ -32,7 +32,7 @@ pub struct Hello {
     /// The latest recovery that the sender has taken part in. Absent: none.
     #[prost(message, optional, tag = "10")]
     pub recovery: ::core::option::Option<super::super::cluster::v1::RecoveryId>,
-    /// The history of the sender's data directory. Absent: its version keeps none.
+    /// The history of the sender's data directory.
     #[prost(message, optional, tag = "50")]
     pub lineage: ::core::option::Option<Lineage>,
     /// The id of the intended receiver. Empty: unknown.
@@ -134,16 +134,15 @@ pub struct Frame {
     >,
     #[prost(message, repeated, tag = "20")]
     pub evictions: ::prost::alloc::vec::Vec<Eviction>,
-    /// Feature level 5.
     #[prost(message, repeated, tag = "21")]
     pub streams: ::prost::alloc::vec::Vec<StreamMessage>,
-    /// A `SubscriberNote`, see `docs/formats/redis.md`. Empty: none. Feature level 7.
+    /// A `SubscriberNote`, see `docs/formats/redis.md`. Empty: none.
     #[prost(bytes = "bytes", tag = "22")]
     pub subscriber_note: ::prost::bytes::Bytes,
-    /// A `UsageReport`, see `docs/formats/quotas.md`. Empty: none. Feature level 7.
+    /// A `UsageReport`, see `docs/formats/quotas.md`. Empty: none.
     #[prost(bytes = "bytes", tag = "23")]
     pub usage_report: ::prost::bytes::Bytes,
-    /// An `Echo`. Empty: none. Feature level 7.
+    /// An `Echo`. Empty: none.
     #[prost(bytes = "bytes", tag = "24")]
     pub echo: ::prost::bytes::Bytes,
     /// The count of the sender's newest mark. 0: none. The transport sets and reads it.
@@ -384,13 +383,12 @@ pub mod request {
         /// The operations of a batch that concern the shard.
         #[prost(message, tag = "14")]
         Part(super::Operations),
-        /// Needs feature level 5.
         #[prost(message, tag = "15")]
         Txn(::prost::alloc::boxed::Box<super::Txn>),
-        /// Needs feature level 5. A `Follow`, see `docs/formats/watch.md`.
+        /// A `Follow`, see `docs/formats/watch.md`.
         #[prost(bytes, tag = "16")]
         Follow(::prost::bytes::Bytes),
-        /// Needs feature level 6. A `RedisRequest`, see `docs/formats/redis.md`.
+        /// A `RedisRequest`, see `docs/formats/redis.md`.
         #[prost(bytes, tag = "17")]
         Redis(::prost::bytes::Bytes),
     }
@@ -509,7 +507,7 @@ pub mod operation {
         Put(super::Put),
         #[prost(message, tag = "4")]
         Delete(super::Delete),
-        /// This and the following ones need feature level 5. `ttl_ms` is absent.
+        /// `ttl_ms` is absent.
         #[prost(message, tag = "5")]
         PutKeepingTtl(super::Put),
         #[prost(message, tag = "6")]
@@ -537,7 +535,7 @@ pub mod operation {
         /// A `MirrorStep`, see `docs/formats/mirror.md`. `key` stands for the shard.
         #[prost(bytes, tag = "14")]
         Mirror(::prost::bytes::Bytes),
-        /// Needs feature level 6. `key` names a stream.
+        /// `key` names a stream.
         #[prost(message, tag = "15")]
         DelayedAppend(super::DelayedAppend),
     }
@@ -650,7 +648,6 @@ pub mod condition {
         Absent = 2,
         VersionIn = 3,
         VersionNotIn = 4,
-        /// Needs feature level 5.
         ValueIs = 5,
     }
     impl Kind {
@@ -741,10 +738,9 @@ pub struct List {
     /// The shards of the receiver to be listed.
     #[prost(uint32, repeated, tag = "9")]
     pub shards: ::prost::alloc::vec::Vec<u32>,
-    /// Needs feature level 5.
     #[prost(bool, tag = "10")]
     pub reverse: bool,
-    /// Lists the names of streams, without values. Needs feature level 5.
+    /// Lists the names of streams, without values.
     #[prost(bool, tag = "11")]
     pub of_streams: bool,
 }
@@ -754,7 +750,7 @@ pub struct Response {
     /// The id of the request.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// Absent: the request did not wait, or the sender has an earlier version.
+    /// Absent: the request did not wait.
     #[prost(message, optional, tag = "8")]
     pub stages: ::core::option::Option<Stages>,
     #[prost(oneof = "response::What", tags = "2, 3, 4, 5, 6, 7, 9")]
@@ -929,7 +925,7 @@ pub struct Refusal {
     pub failed_op: ::core::option::Option<u32>,
     #[prost(bool, tag = "6")]
     pub replayed: bool,
-    /// The name of the cause, as clients receive it. Version 0.2.0 sends none, and compares `detail`.
+    /// The name of the cause, as clients receive it.
     #[prost(string, optional, tag = "7")]
     pub cause: ::core::option::Option<::prost::alloc::string::String>,
     /// With the cause `not_primary`: the address of the primary, if it is known.
@@ -1047,7 +1043,7 @@ pub struct Gossip {
     /// Warnings for the operator, such as settings that differ from those of the cluster.
     #[prost(string, repeated, tag = "6")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The highest feature level that it supports. 0: level 1.
+    /// The highest feature level that it supports.
     #[prost(uint32, tag = "7")]
     pub feature_level: u32,
     /// The slowest sync of its log within the last seconds, in microseconds.
@@ -1068,7 +1064,7 @@ pub struct Gossip {
     /// Answers the check with this id: `epoch` contains everything that was committed when the check arrived. 0: no answer.
     #[prost(uint64, tag = "13")]
     pub checked: u64,
-    /// The sender's generation in the failure detector, from 1. 0: it does not run one. Feature level 4, as are the fields up to 19.
+    /// The sender's generation in the failure detector, from 1. 0: it does not run one.
     #[prost(uint64, tag = "14")]
     pub generation: u64,
     /// Counts the rumors that this process has started.
@@ -1129,7 +1125,7 @@ pub struct Health {
     /// Whether it cannot connect to a node that other nodes reach.
     #[prost(bool, tag = "8")]
     pub broken_link: bool,
-    /// Its disk or one of its workers makes almost no progress. Versions before 0.4.0 ignore this field and the following ones.
+    /// Its disk or one of its workers makes almost no progress.
     #[prost(bool, tag = "9")]
     pub stuck: bool,
     /// Most nodes reach it more slowly than they reach the other nodes of its zone.
@@ -1414,7 +1410,7 @@ pub struct DiskSpace {
     /// The sender is stopping and must not receive leadership. Absent: it is not.
     #[prost(bool, tag = "4")]
     pub stops: bool,
-    /// What the memory allows; `bytes` is at most this. Absent: unknown.
+    /// What the memory allows; `bytes` is at most this. Absent: the memory sets no limit.
     #[prost(uint64, optional, tag = "5")]
     pub memory_bytes: ::core::option::Option<u64>,
     /// How much memory the sender may use in total. 0: unknown.
@@ -1429,7 +1425,7 @@ pub struct DiskSpace {
     /// The largest growth of one put for which the sender makes room. Absent: any.
     #[prost(uint64, optional, tag = "12")]
     pub put_max_bytes: ::core::option::Option<u64>,
-    /// The room of the whole node. Only its first worker sends it. Absent there: the node has an earlier version, and every replica fits.
+    /// The room of the whole node. Only its first worker sends it.
     #[prost(message, optional, tag = "30")]
     pub room: ::core::option::Option<Room>,
     /// The sender's log takes no more entries, so it refuses deletes too.
@@ -1462,7 +1458,7 @@ pub struct Eviction {
     /// The last one, as the key of the record of its deadline (docs/formats/command.md).
     #[prost(bytes = "bytes", tag = "2")]
     pub last: ::prost::bytes::Bytes,
-    /// The Redis databases whose keys stay. Feature level 7.
+    /// The Redis databases whose keys stay.
     #[prost(uint32, repeated, tag = "3")]
     pub spared: ::prost::alloc::vec::Vec<u32>,
 }
@@ -1622,8 +1618,6 @@ pub enum EvictionState {
     On = 1,
     /// It would evict, but none of its keys has a deadline.
     NoKeys = 2,
-    /// It would evict, but the feature level does not allow that yet.
-    AwaitsUpgrade = 3,
 }
 impl EvictionState {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1635,7 +1629,6 @@ impl EvictionState {
             Self::Unspecified => "EVICTION_STATE_UNSPECIFIED",
             Self::On => "EVICTION_STATE_ON",
             Self::NoKeys => "EVICTION_STATE_NO_KEYS",
-            Self::AwaitsUpgrade => "EVICTION_STATE_AWAITS_UPGRADE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1644,7 +1637,6 @@ impl EvictionState {
             "EVICTION_STATE_UNSPECIFIED" => Some(Self::Unspecified),
             "EVICTION_STATE_ON" => Some(Self::On),
             "EVICTION_STATE_NO_KEYS" => Some(Self::NoKeys),
-            "EVICTION_STATE_AWAITS_UPGRADE" => Some(Self::AwaitsUpgrade),
             _ => None,
         }
     }

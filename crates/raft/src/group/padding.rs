@@ -9,7 +9,7 @@
 //! committed, the leader's log may be shorter, and only writes would extend it. So a follower that
 //! has caught up rejects the index of its last lost entry, and the leader appends empty entries up
 //! to that index. No append refers to an index after the leader's log, so the request cannot be
-//! mistaken. A leader of version 0.2.0 takes it for an ordinary rejection, and probes the follower.
+//! mistaken.
 
 use bytes::Bytes;
 use ringfort_types::{Index, ReplicaId};

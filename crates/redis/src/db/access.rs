@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use ringfort_request::redis::{Listing, Obstacle, Stored, keys};
-use ringfort_types::{FeatureLevel, Version};
+use ringfort_types::Version;
 
 use super::{Db, Entry, GUESSES_MAX, LIST_WORK, READ_WORK, WRITE_WORK};
 use crate::buffer::{Origin, Write};
@@ -67,9 +67,7 @@ impl Db<'_> {
 
     /// Whether a change of this stored value may be logged as a patch.
     pub(super) fn may_patch(&self, value: &[u8]) -> bool {
-        value.len() >= self.leader.limits.patched_bytes_min
-            && self.request.is_write()
-            && self.leader.level >= FeatureLevel::PATCHES
+        value.len() >= self.leader.limits.patched_bytes_min && self.request.is_write()
     }
 
     /// Lets a program go on as if a key that is not in memory were absent. The program is undone in the end, but the disk then reads

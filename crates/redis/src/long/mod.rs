@@ -31,8 +31,7 @@ use store::PausingStore;
 /// The memory of an element that a command has copied, besides its bytes.
 pub(crate) const ITEM_BYTES: usize = 48;
 /// Ends the error of a program that could not become long.
-pub(crate) const UNAVAILABLE: &str =
-    ". The limit is lifted when the cluster has feature level 7, and its log has disk space";
+pub(crate) const UNAVAILABLE: &str = ". The limit is lifted when the leader's log has disk space";
 /// A full node still gives long programs this much memory, which a program in a round could take too.
 const SHARED_BYTES_MIN: usize = 48 << 20;
 

@@ -68,13 +68,11 @@ pub struct Peers {
     others: BTreeMap<NodeNumber, Peer>,
     /// The nodes that grant leases: the voters of the catalog. A majority of all members can be lost while the cluster still works.
     voters: BTreeSet<NodeNumber>,
-    /// Whether all nodes know this protocol. Until then, a node needs no lease, and only answers.
-    is_enabled: bool,
     serial: u64,
     /// Since when the node asks for a lease, and until when it does so even without subscribers.
     leasing_since: Option<Monotonic>,
     leasing_until: Monotonic,
-    /// The subscribers from before the protocol was enabled stay until this time without a lease.
+    /// After a change of the voters, the subscribers stay until this time without a lease from the new voters.
     grace_until: Monotonic,
     has_lapsed: bool,
     /// The ids of the first question of this process, of the last question that was sent, and of the last one that is needed.
@@ -102,7 +100,6 @@ impl Peers {
             journal: Journal::default(),
             others: BTreeMap::new(),
             voters: BTreeSet::new(),
-            is_enabled: false,
             serial: 0,
             leasing_since: None,
             leasing_until: now,
@@ -149,20 +146,19 @@ impl Peers {
 
     /// The nodes for which a question is not settled yet.
     pub fn unsettled(&self, question: u64) -> impl Iterator<Item = NodeNumber> {
-        let open =
-            self.others.iter().filter(move |(_, peer)| self.is_enabled && peer.settled < question);
+        let open = self.others.iter().filter(move |(_, peer)| peer.settled < question);
         open.map(|(node, _)| *node)
     }
 }
 
 /// For the host's task.
 impl Peers {
-    /// Sets the members of the cluster, the voters among them, and whether all members know this protocol.
+    /// Sets the members of the cluster, and the voters among them. The node has no lease before the first call.
     pub fn set_members(
         &mut self,
         now: Monotonic,
-        (members, voters): (&BTreeSet<NodeNumber>, BTreeSet<NodeNumber>),
-        is_enabled: bool,
+        members: &BTreeSet<NodeNumber>,
+        voters: BTreeSet<NodeNumber>,
     ) {
         self.check_lease(now);
         self.others.retain(|node, _| members.contains(node));
@@ -179,7 +175,7 @@ impl Peers {
             // The leases of the earlier voters still run, so this node is no witness until those leases have ended.
             self.others.values_mut().for_each(|peer| peer.granted = Some(now));
         }
-        (self.voters, self.is_enabled) = (voters, is_enabled);
+        self.voters = voters;
         if had_lease {
             self.grace_until = lease_end;
         }
@@ -212,7 +208,7 @@ impl Peers {
         &mut self,
         now: Monotonic,
     ) -> (Vec<(NodeNumber, SubscriberNote)>, Option<Monotonic>) {
-        let is_leasing = self.is_enabled && (!self.own().is_empty() || now < self.leasing_until);
+        let is_leasing = !self.own().is_empty() || now < self.leasing_until;
         if is_leasing != self.leasing_since.is_some() {
             (self.leasing_since, self.grace_until) =
                 (is_leasing.then_some(now), if is_leasing { self.grace_until } else { now });
@@ -221,9 +217,8 @@ impl Peers {
             }
         }
         let mut due = Vec::from_iter(self.poll_question(now));
-        // Without the protocol, the host still has to notice when the protocol is enabled.
         if !self.own().is_empty() {
-            due.push(self.lease_end().unwrap_or(now + RENEWAL).max(now + PAUSE));
+            due.extend(self.lease_end().map(|end| end.max(now + PAUSE)));
         }
         for node in Vec::from_iter(self.others.keys().copied()) {
             due.extend(self.poll_report(now, node));
@@ -242,7 +237,7 @@ impl Peers {
     /// `None`: the node needs no lease.
     fn lease_end(&self) -> Option<Monotonic> {
         let needed = self.majority() - usize::from(self.voters.contains(&self.me));
-        let needed = needed.checked_sub(1).filter(|_| self.is_enabled)?;
+        let needed = needed.checked_sub(1)?;
         let mut leases =
             Vec::from_iter(self.voters.iter().filter_map(|node| self.others.get(node)?.lease));
         leases.sort_unstable();
@@ -286,7 +281,7 @@ impl Peers {
         let is_behind = peer.position.0 != self.journal.newest || peer.question > 0;
         let pause = match peer.awaited {
             _ if peer.is_report_due => return Some(now),
-            None if is_behind && (self.is_enabled || peer.question > 0) => PAUSE,
+            None if is_behind => PAUSE,
             _ if self.leasing_since.is_none() => return None,
             Some(_) if !self.has_lease(now) => RETRY,
             _ => RENEWAL,
@@ -303,8 +298,7 @@ impl Peers {
             self.journal.report(peer.position, if has_changes { self.report_bytes } else { 0 });
         self.serial += 1;
         (report.boot, report.serial) = (self.boot, self.serial);
-        report.lease_ns =
-            (self.leasing_since.is_some() || !self.journal.counts.is_empty()).then_some(now.0);
+        report.lease_ns = self.leasing_since.map(|_| now.0);
         if report.version == report.newest && peer.question > 0 {
             (report.question, report.grants) = (std::mem::take(&mut peer.question), grants);
         }

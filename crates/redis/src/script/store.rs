@@ -7,7 +7,6 @@
 
 use bytes::{Buf, Bytes};
 use ringfort_request::redis::keys::SCRIPTS;
-use ringfort_types::FeatureLevel;
 
 use super::source::{self, Digest};
 use crate::db::Db;
@@ -92,9 +91,8 @@ struct Ring {
 }
 
 impl Ring {
-    /// A leader of version 0.3.0 would not find a shared text, so all users are anonymous until the upgrade is finished.
     fn of(db: &Db<'_>, origin: Origin) -> Self {
-        let is_of_user = !db.user().is_empty() && db.leader.level >= FeatureLevel::SCRIPT_OWNERS;
+        let is_of_user = !db.user().is_empty();
         let mut prefix =
             if is_of_user { name(OF_USER, &source::digest(db.user())) } else { vec![SCRIPTS] };
         prefix.push(origin as u8);

@@ -3,7 +3,6 @@
 use ringfort_redis::testing::{Audit, Server};
 use ringfort_redis::{Admission, Db, Moment, Reply, Round, command};
 use ringfort_request::quota::{Quota, Quotas};
-use ringfort_types::FeatureLevel;
 
 use crate::long::request;
 use crate::types::{check, words};
@@ -106,16 +105,6 @@ fn only_changes_of_the_entries_abort_a_transaction_that_watches_a_stream() {
         let replies = delivered(1).run(&format!("WATCH x\n{commands}\nMULTI\nEXEC"));
         assert_eq!(replies.ends_with("*-1\r\n"), aborts, "{commands}");
     }
-}
-
-#[test]
-fn groups_and_shard_channels_wait_for_the_end_of_an_upgrade() {
-    let mut server = Server::new(1);
-    server.leader.level = FeatureLevel::REDIS;
-    for line in ["XGROUP CREATE x g 0 MKSTREAM", "SPUBLISH news 1"] {
-        assert!(server.run(line).contains("need feature level 7"), "{line}");
-    }
-    assert!(server.store.keys.is_empty() && server.store.messages.is_empty());
 }
 
 #[test]

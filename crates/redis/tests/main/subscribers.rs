@@ -63,7 +63,7 @@ impl World {
         // The catalog has an odd number of voters.
         let [members, voters] =
             [count, count - (count + 1) % 2].map(|end| BTreeSet::from_iter((0..end).map(number)));
-        peers.set_members(self.now, (&members, voters), true);
+        peers.set_members(self.now, &members, voters);
         peers.report_bytes = 8 << self.random.below(8);
         Node { peers, channels: BTreeSet::new(), questions: Vec::new(), paused_until: self.now }
     }
@@ -301,7 +301,7 @@ fn new_voters_prove_nothing_about_the_leases_of_the_earlier_voters() {
     let (members, voters) =
         (BTreeSet::from([0, 1, 2, 3].map(number)), BTreeSet::from([0, 1, 3].map(number)));
     for node in &mut world.nodes[1..] {
-        node.peers.set_members(world.now, (&members, voters.clone()), true);
+        node.peers.set_members(world.now, &members, voters.clone());
     }
     assert!(world.await_answer(1).is_some_and(|time| time >= LEASE) && world.lapsed == 1);
 }

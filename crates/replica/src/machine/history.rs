@@ -91,7 +91,7 @@ impl Machine {
             Change { kind: ChangeKind::Began.into(), version: record.salt, ..Change::default() };
         recording.apply(record, now, || self.add_record(began.clone(), Bytes::new()));
         if self.level >= FeatureLevel::FINGERPRINTS && self.meta.history.fingerprint == 0 {
-            // The readers from before the upgrade get a fingerprint, even if nothing is written.
+            // A history that began below this level gets a fingerprint, even if nothing is written.
             self.add_record(began, Bytes::new());
         }
         self.recording = recording;

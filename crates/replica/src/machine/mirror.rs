@@ -296,7 +296,7 @@ fn stored_cut(at: EntryContext, cut: &ShardCut) -> ShardCut {
     let restoring = cut.figures.restoring.take().filter(|_| has_level);
     cut.figures.restoring = restoring.as_deref().map(Bytes::copy_from_slice);
     if !has_level {
-        // Replicas of version 0.2.0 drop these fields.
+        // An entry of level 5 does not store these fields.
         (cut.fingerprint, cut.figures.as_of_unix_ms) = (0, 0);
     }
     cut

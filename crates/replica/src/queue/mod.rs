@@ -21,7 +21,7 @@
 //! Invariants:
 //! - A message that is removed before a group has finished it counts once as missed by that group.
 //! - The work of a command is bounded, whatever the number of parked and removed messages.
-//! - Until a stream [is a queue](Stream::is_queue), each command has exactly the effect that it has in version 0.2.0.
+//! - Until a stream [is a queue](Stream::is_queue), each command has exactly the effect that it has in an entry of level 5.
 
 use bytes::Bytes;
 use prost::Message;

@@ -61,7 +61,7 @@ impl Queue<'_> {
             }
             Retention => self.set_retention(id > 0),
             GroupDeleted => return self.repeat(|queue| queue.delete_group(&group().name)),
-            // Version 0.2.0 repeats the step only on a mirror.
+            // An entry of level 5 repeats the step only on a mirror.
             StreamDeleted if self.at.is_primary && !self.stream.is_queue => {
                 return self.delete_stream().map(drop);
             }

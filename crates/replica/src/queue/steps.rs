@@ -12,15 +12,32 @@ use super::{Queue, SEARCH_MAX};
 use crate::machine::MachineError;
 use crate::messages::{Parked, Pending};
 
+/// The lowest level by which a step is applied. A stored entry can have a lower level than its step needs, because its leader had an
+/// outdated copy of the catalog.
+fn implied_level(consume: &Consume) -> FeatureLevel {
+    match &consume.step {
+        None | Some(ConsumeStep::Claim(_) | ConsumeStep::Ack(_)) => FeatureLevel::OPERATIONS,
+        Some(
+            ConsumeStep::SettleDead(_)
+            | ConsumeStep::Extend(Extend { has_timed_out: true, .. })
+            | ConsumeStep::Configure(GroupSettings { has_jitter: true, .. }),
+        ) => FeatureLevel::JOB_ERRORS,
+        Some(ConsumeStep::Release(release)) if !release.error.is_empty() => {
+            FeatureLevel::JOB_ERRORS
+        }
+        Some(_) => consume.level().unwrap_or(FeatureLevel::QUEUES),
+    }
+}
+
 impl Queue<'_> {
     /// `None`: the stream has too many groups for another one.
     pub(crate) fn consume(
         &mut self,
         consume: &Consume,
     ) -> Result<Option<StreamAnswer>, MachineError> {
-        // A leader with an outdated copy of the catalog gives its entries a lower level than the cluster has.
-        self.stream.is_queue |= consume.level() >= FeatureLevel::QUEUES;
-        self.at.level = self.at.level.max(consume.level());
+        let level = implied_level(consume);
+        self.stream.is_queue |= level >= FeatureLevel::QUEUES;
+        self.at.level = self.at.level.max(level);
         let (name, exists) = (&consume.group, self.exists());
         let answer = match &consume.step {
             Some(ConsumeStep::Ack(ack)) => {

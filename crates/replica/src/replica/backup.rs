@@ -79,14 +79,6 @@ impl Replica {
                 break;
             }
         }
-        if !read.knows_queues && page.changes.iter().any(|change| change.kind().is_of_queue())
-            || !read.knows_cancellations && page.changes.iter().any(Change::is_cancellation)
-        {
-            return Ok(Attempted::UnknownToReader);
-        }
-        if !read.knows_cancellations {
-            page.changes.iter_mut().for_each(Change::drop_long_error);
-        }
         let bytes = page.changes.iter().map(Change::bytes).sum::<usize>() as u64;
         if read.room_bytes.is_some_and(|room| bytes > room) {
             page = BackupPage { withheld_bytes: Some(bytes), ..BackupPage::default() };

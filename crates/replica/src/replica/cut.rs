@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_request::{CutRead, ShardFigures, ShardRole, ShardState, UNDECIDED_KEYS_MAX};
-use ringfort_types::{FeatureLevel, Monotonic};
+use ringfort_types::Monotonic;
 
 use super::Replica;
 use super::follow::{Attempt, Attempted};
@@ -63,11 +63,8 @@ impl Replica {
         let closed_in_source = || mirror?.position.as_ref()?.figures.restoring.clone();
         let closed_here = self.machine.restore_claim().map(|claim| claim.prefix.clone());
         // A superseded shard has the time at which the other cluster was promoted, but may have accepted writes long after that.
-        // Below feature level 6, a fenced shard does not know whether it was superseded.
-        let may_be_superseded =
-            self.machine.is_disowned() || self.levels.active < FeatureLevel::FINGERPRINTS;
-        let copied =
-            mirror.filter(|mirror| mirror.role() != ShardRole::Fenced || !may_be_superseded);
+        let is_superseded = self.machine.is_disowned();
+        let copied = mirror.filter(|mirror| mirror.role() != ShardRole::Fenced || !is_superseded);
         ShardFigures {
             revision: self.revision().0,
             keys: self.size().keys,

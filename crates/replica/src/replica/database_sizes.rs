@@ -1,7 +1,7 @@
 //! Lets a leader log the ranges in which the [keys of Redis databases](crate::database_sizes) are counted.
 
 use ringfort_engine::{Range, StorageEngine};
-use ringfort_types::{FeatureLevel, Monotonic};
+use ringfort_types::Monotonic;
 
 use super::Replica;
 use super::quotas::may_read;
@@ -15,7 +15,6 @@ impl Replica {
     #[must_use]
     pub fn has_to_count_database(&self, keys_max: usize) -> bool {
         self.machine.database_sizes.wanted().is_some()
-            && self.levels.active >= FeatureLevel::QUOTAS
             && self.machine.size().keys > keys_max as u64
             && self.serves()
     }

@@ -51,8 +51,6 @@ pub enum Attempted<A = Response> {
     Restoring,
     /// Only a primary cluster serves this read, and this shard is not a primary.
     NotPrimary(Box<str>),
-    /// The answer would have changes that the reader does not know, because it is of an earlier version.
-    UnknownToReader,
 }
 
 /// Turns the answer into a response. The read is passed only so that the compiler checks the type of its answer.
@@ -62,7 +60,6 @@ fn respond<R: ShardRequest>(attempted: Attempted<R::Answer>, _read: &R) -> Attem
         Attempted::Unchanged => Attempted::Unchanged,
         Attempted::Later => Attempted::Later,
         Attempted::Restoring => Attempted::Restoring,
-        Attempted::UnknownToReader => Attempted::UnknownToReader,
         Attempted::NotPrimary(primary) => Attempted::NotPrimary(primary),
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine, Value};
 use ringfort_request::{Change, ChangeKind, HistoryPage, HistoryRead, Operation, Selector};
-use ringfort_types::{FeatureLevel, Key, Monotonic, NamespaceId, ShardTime};
+use ringfort_types::{Key, Monotonic, NamespaceId, ShardTime};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Replica;
@@ -257,14 +257,11 @@ impl Replica {
             read.is_feed,
             self.clock.now(now).advanced_by(keep + SLACK),
         );
-        let has_level = self.levels.active >= FeatureLevel::FINGERPRINTS;
-        let lacks = lacks || has_level && self.machine.history().fingerprint == 0;
+        let lacks = lacks || self.machine.history().fingerprint == 0;
         if lacks {
             let selectors = read.selectors.iter().map(Selector::shortened).collect();
-            self.raise_level(FeatureLevel::STREAMS);
-            let unique = xxh3_64_with_seed(&now.0.to_le_bytes(), self.seed);
             self.queue.record(&Record {
-                salt: if has_level { unique } else { 0 },
+                salt: xxh3_64_with_seed(&now.0.to_le_bytes(), self.seed),
                 selectors,
                 is_feed: read.is_feed,
                 keep_ms: millis(keep + keep / 4 + 2 * SLACK),
@@ -351,7 +348,6 @@ impl Replica {
         if is_malformed {
             return Err(MachineError::Malformed("history"));
         }
-        self.raise_level(FeatureLevel::STREAMS);
         self.queue.trim(trimmed);
         (self.queued.trims_history, self.is_trim_refused) = (true, false);
         self.tickets.push_back(None);

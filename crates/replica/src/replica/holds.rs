@@ -13,8 +13,6 @@ use ringfort_types::Monotonic;
 const SPACING: u32 = 10;
 /// The most cuts that hold a shard together. A further cut holds nothing, and fails unless the other holds cover it.
 const HOLDERS_MAX: usize = 64;
-/// The holder of all cuts that nodes of version 0.2.0 take. These cuts never wait, so charging them could keep other cuts waiting forever.
-const ANONYMOUS: u64 = 0;
 
 #[derive(Debug, Default)]
 pub(super) struct Holds {
@@ -49,8 +47,7 @@ impl Holds {
     }
 
     fn charge(&mut self, now: Monotonic) {
-        let named = self.ends.iter().filter(|(holder, _)| **holder != ANONYMOUS);
-        if let Some(end) = named.map(|(_, end)| now.min(*end)).max() {
+        if let Some(end) = self.ends.values().map(|end| now.min(*end)).max() {
             self.paid = self.paid.max(self.charged) + end.since(self.charged) * SPACING;
         }
         self.charged = self.charged.max(now);
@@ -89,12 +86,5 @@ mod tests {
         let mut holds = Holds::default();
         assert_eq!(holds.set(at(0), 1, at(60_000)), at(0) + HOLD_MAX);
         assert_eq!(holds.set(at(900), 2, at(1800)), at(0) + HOLD_MAX);
-    }
-
-    #[test]
-    fn the_holds_of_an_earlier_version_delay_no_cut() {
-        let mut holds = Holds::default();
-        assert_eq!(holds.set(at(0), ANONYMOUS, at(100)), at(100));
-        assert_eq!(holds.wait(at(100)), Duration::ZERO);
     }
 }

@@ -7,11 +7,10 @@
 //!   "k1"            k1                                  k1
 //! ```
 //!
-//! Applying compares keys byte by byte. This must not change, because replicas of older versions,
-//! which treat the quotes as part of the key, must get the same state. The leader therefore chooses
-//! the spelling. It writes the key as it was sent, so that a leader of an older version recognises
-//! the same request. But if the key is already known in the other spelling, the leader uses that
-//! one, and the request gets the remembered answer.
+//! Applying compares keys byte by byte. This must not change, because stored entries and remembered
+//! answers have both spellings. The leader therefore chooses the spelling. It writes the key as it
+//! was sent. But if the key is already known in the other spelling, the leader uses that one, and
+//! the request gets the remembered answer.
 //!
 //! Known keys are the remembered ones and those of this leader's pending commands. There are no
 //! others, because a new leader first applies everything that earlier ones committed.

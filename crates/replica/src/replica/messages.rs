@@ -139,7 +139,7 @@ impl Replica {
         look: impl Fn(&mut Queue<'_>) -> Result<T, MachineError>,
     ) -> Result<Option<T>, MachineError> {
         // The node that sent the read has seen its level, also if this node's copy of the catalog is outdated.
-        let level = self.levels.active.max(read.level());
+        let level = read.level().into_iter().fold(self.levels.active, Ord::max);
         let context = Context::of(self.clock.now(now), level, &self.machine.intake.mirror);
         let mut may_block = false;
         loop {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ringfort_request::Operation;
 use ringfort_request::redis::keys;
-use ringfort_types::{FeatureLevel, Index, Key, Monotonic, NamespaceId};
+use ringfort_types::{Index, Key, Monotonic, NamespaceId};
 
 use super::Replica;
 use crate::command::{ProgramAction, ProgramStep};
@@ -60,7 +60,6 @@ impl Replica {
     /// Proposes a step at once, and returns whether it has entered the log. The replica has to be polled.
     pub fn propose_step(&mut self, now: Monotonic, step: &ProgramStep) -> bool {
         let (now, applied) = (self.advance(now), self.raft.applied());
-        self.raise_level(FeatureLevel::LONG_PROGRAMS);
         // A round has to see the lock.
         self.rounds.is_queued |= matches!(step.action, Some(ProgramAction::Lock(_)));
         self.queue.program(step);

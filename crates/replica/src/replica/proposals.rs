@@ -3,7 +3,7 @@
 use ringfort_engine::StorageEngine;
 use ringfort_raft::ProposeError;
 use ringfort_request::Operation;
-use ringfort_types::{Applied, FeatureLevel, Monotonic, NamespaceId};
+use ringfort_types::{Applied, Monotonic, NamespaceId};
 
 use super::command_memory::{self, CommandMemory};
 use super::expiry::ExpiryState;
@@ -59,12 +59,11 @@ impl Replica {
         command: Submitted<'_>,
     ) -> Result<(), MachineError> {
         let Submitted { ticket, identity, atomic, operations, step, .. } = command;
-        // The node that accepted the request has seen these levels, even if this node's copy of the catalog is older.
-        if matches!(identity, CommandIdentity::Session(_)) {
-            self.raise_level(FeatureLevel::SESSIONS);
-        }
         for operation in operations {
-            self.raise_level(operation.level());
+            // The node that accepted the request has seen this level, even if this node's copy of the catalog is older.
+            if let Some(level) = operation.level() {
+                self.raise_level(level);
+            }
             if let Operation::Get { key } = operation {
                 self.note_read(key.as_bytes(), now);
             }
@@ -85,7 +84,6 @@ impl Replica {
         match step {
             None => self.queue.operations(NamespaceId::default(), identity, atomic, operations),
             Some(step) => {
-                self.raise_level(FeatureLevel::OPERATIONS);
                 self.locking.handle_queued(step, operations);
                 self.queue.step(NamespaceId::default(), step, identity, operations);
             }

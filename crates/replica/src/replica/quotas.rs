@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine};
 use ringfort_request::Operation;
 use ringfort_request::quota::{Quota, Quotas};
-use ringfort_types::{FeatureLevel, Index, Monotonic};
+use ringfort_types::{Index, Monotonic};
 
 use super::Replica;
 use super::caches::Cache;
@@ -118,7 +118,7 @@ impl Replica {
         self.led_quotas.caches.retain(|prefix, _| {
             logged.position_of_prefix(prefix).is_some_and(|it| logged.list[it].is_cache)
         });
-        // A cluster without quotas logs nothing, because it may not have their feature level.
+        // A cluster without quotas logs nothing.
         if wanted.version > logged.version && !(wanted.list.is_empty() && logged.list.is_empty()) {
             *rows_left = rows_left.saturating_sub(wanted.list.len());
             step.definitions = Some(wanted.clone());
@@ -172,7 +172,6 @@ impl Replica {
     /// Proposes a step together with the queued commands. Returns the index of the entry, unless Raft has refused the entry.
     pub(super) fn propose_quota_step(&mut self, now: Monotonic, step: &QuotaStep) -> Option<Index> {
         let now = self.advance(now);
-        self.raise_level(FeatureLevel::QUOTAS);
         self.queue.quota_step(step);
         self.tickets.push_back(None);
         self.propose(now);

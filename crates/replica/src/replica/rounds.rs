@@ -15,7 +15,7 @@
 use ringfort_engine::StorageEngine;
 use ringfort_request::redis::{Effect, Events, keys};
 use ringfort_request::{Operation, ShardStep};
-use ringfort_types::{FeatureLevel, Index, Monotonic, NamespaceId, SessionId, ShardTime};
+use ringfort_types::{Index, Monotonic, NamespaceId, SessionId, ShardTime};
 
 use super::Replica;
 use crate::command::Round;
@@ -114,9 +114,7 @@ impl Replica {
         let closes_redis = |closed: &bytes::Bytes| {
             closed.starts_with(keys::PREFIX) || keys::PREFIX.starts_with(closed)
         };
-        self.has_to_sweep()
-            && self.levels.active >= FeatureLevel::REDIS
-            && !self.restoring().is_some_and(closes_redis)
+        self.has_to_sweep() && !self.restoring().is_some_and(closes_redis)
     }
 
     /// The trees that may be garbage.
@@ -168,9 +166,6 @@ impl Replica {
 
     /// Sets the keyspace events of future proposals.
     pub fn set_keyspace_events(&mut self, events: Events) {
-        if events.is_on() {
-            self.raise_level(FeatureLevel::KEYSPACE_EVENTS);
-        }
         self.queue.events = events;
     }
 
@@ -179,17 +174,9 @@ impl Replica {
         self.queue.events
     }
 
-    /// The feature level of this replica's proposals.
-    #[must_use]
-    pub fn active_level(&self) -> FeatureLevel {
-        self.levels.active
-    }
-
     /// Queues the effects of a round.
     pub fn enqueue_round(&mut self, now: Monotonic, ticket: Ticket, round: &Round) {
         let now = self.advance(now);
-        // The node of the connection has seen this level, even if this node's copy of the catalog is older.
-        self.raise_level(FeatureLevel::REDIS);
         for effect in &round.effects {
             if let Effect::Put { due: Some(due), .. } | Effect::Patch { due: Some(due), .. } =
                 effect

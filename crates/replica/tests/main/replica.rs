@@ -711,8 +711,8 @@ fn the_estimate_for_a_get_includes_large_pending_values() {
     assert!(claimed(&host).remembered > 3 * large as u64);
 }
 
-const OLD: FeatureLevel = FeatureLevel(1);
-const NEW: FeatureLevel = FeatureLevel(2);
+const OLD: FeatureLevel = FeatureLevel(7);
+const NEW: FeatureLevel = FeatureLevel(8);
 
 fn stamped(host: &Host) -> FeatureLevel {
     FeatureLevel(host.entries.last().unwrap().payload[1])
@@ -756,6 +756,6 @@ fn a_replica_stops_before_an_entry_of_a_newer_level() {
         (newer, &DecodeError::Newer { format: 1, level: NEW, known: OLD })
     );
     let said = source.to_string();
-    assert!(said.contains("feature level 2") && said.contains("levels up to 1"), "{said}");
+    assert!(said.contains("feature level 8") && said.contains("levels up to 7"), "{said}");
     assert!(host.replica.applied() < newer);
 }

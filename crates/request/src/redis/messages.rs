@@ -154,7 +154,7 @@ pub struct RedisAnswer {
     /// What the next program has returned instead of a reply.
     #[prost(oneof = "Ending", tags = "3, 4, 5, 7, 8")]
     pub ending: Option<Ending>,
-    /// `None`: there is nothing to report, or the leader has version 0.3.0.
+    /// `None`: there is nothing to report.
     #[prost(message, optional, tag = 6)]
     pub activity: Option<Activity>,
     /// Whether a quota has refused one of the programs. Its reply is `OOM`, as on a full node.

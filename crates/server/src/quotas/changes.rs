@@ -15,8 +15,8 @@ use ringfort_cluster::control::{Command, CommandRequest};
 use ringfort_listener::clock;
 use ringfort_node::Wait;
 use ringfort_request::quota::{Quotas, QuotasStatus, QuotasVersion};
-use ringfort_request::{Cause, Code, QuotaChange, Refusal};
-use ringfort_types::{FeatureLevel, Monotonic};
+use ringfort_request::{Code, QuotaChange, Refusal};
+use ringfort_types::Monotonic;
 
 use super::view::status;
 use crate::cluster::catalog_waits::wait;
@@ -108,14 +108,7 @@ pub(super) async fn store(
 /// Stores definitions in the catalog, and waits until this node's copy has them.
 async fn replace(host: &Host, deadline: Monotonic, next: Quotas) -> Result<(), Refusal> {
     let request = CommandRequest::from(Command::Quotas(next));
-    cluster_changes::execute(host, request, deadline).await.map_err(|refusal| {
-        let has_level = host.shared.map().settings().feature_level >= FeatureLevel::QUOTAS;
-        if has_level || refusal.code != Code::Conflict {
-            return refusal;
-        }
-        let detail = format!("{}: {}", Cause::NeedsUpgrade, refusal.detail);
-        refusal.with_detail(detail).with_cause(Cause::NeedsUpgrade)
-    })?;
+    cluster_changes::execute(host, request, deadline).await?;
     wait(host, Wait::Confirmed, deadline).await.map(drop).map_err(|why| not_shown(&why))
 }
 

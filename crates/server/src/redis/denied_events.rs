@@ -5,10 +5,9 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use ringfort_redis::{Error, Result};
+use ringfort_redis::Result;
 use ringfort_request::redis::Events;
 use ringfort_request::redis::keys::Kind;
-use ringfort_types::FeatureLevel;
 
 /// Tokens can name any number of users, so only the latest ones are kept.
 const USERS_MAX: usize = 1024;
@@ -35,12 +34,7 @@ impl DeniedEvents {
     }
 
     /// Refuses subscriptions that would get no events with the present setting, or would miss events that their user was denied.
-    pub(super) fn check(
-        &self,
-        user: &str,
-        names: &[Bytes],
-        (present, level): (Events, FeatureLevel),
-    ) -> Result<()> {
+    pub(super) fn check(&self, user: &str, names: &[Bytes], present: Events) -> Result<()> {
         let Some(denied) = self.of(user) else { return Ok(()) };
         let misses = |name: &Bytes| {
             let channels = denied.0 & channels_of(name);
@@ -49,7 +43,6 @@ impl DeniedEvents {
         if !names.iter().any(|name| is_silent(name, present) || misses(name)) {
             return Ok(());
         }
-        Error::unless_level(level, FeatureLevel::REDIS_COUNTS, "keyspace events")?;
         let needed = names.iter().fold(present.0 | denied.0, |all, name| all | channels_of(name));
         Err(format!(
             "ERR keyspace events of this subscription are off, and this user's CONFIG SET was refused: as a user with the permission cluster, send CONFIG SET notify-keyspace-events {}",
@@ -128,9 +121,10 @@ mod tests {
             ("KEA", "Eg", "__keyevent@0__:rpush", true),
             ("KEA", "", "news", false),
         ] {
-            let (all, state) = (DeniedEvents::default(), (events(present), FeatureLevel::NEWEST));
+            let (all, setting) = (DeniedEvents::default(), events(present));
             all.note("ada", events(denied));
-            let results = ["ada", "bo"].map(|user| all.check(user, &[name.into()], state).is_err());
+            let results =
+                ["ada", "bo"].map(|user| all.check(user, &[name.into()], setting).is_err());
             assert_eq!(results, [is_refused, false], "{denied}, {present}, {name}");
         }
     }
@@ -140,12 +134,8 @@ mod tests {
         let all = DeniedEvents::default();
         all.note("ada", events("Eg"));
         all.note("ada", events("E$"));
-        let check = |present, level| {
-            all.check("ada", &["__keyspace@0__:*".into()], (events(present), level))
-        };
-        let advice = |present, level| format!("{:?}", check(present, level));
-        assert!(advice("", FeatureLevel::REDIS).contains("upgrade all nodes"));
-        assert!(advice("Ex", FeatureLevel::NEWEST).contains("notify-keyspace-events g$xKE"));
-        assert_eq!(check("g$xKE", FeatureLevel::NEWEST), Ok(()));
+        let check = |present| all.check("ada", &["__keyspace@0__:*".into()], events(present));
+        assert!(format!("{:?}", check("Ex")).contains("notify-keyspace-events g$xKE"));
+        assert_eq!(check("g$xKE"), Ok(()));
     }
 }

@@ -3,7 +3,7 @@
 
 use ringfort_cluster::control::{Addresses, Record};
 use ringfort_node::MemberInput;
-use ringfort_types::{FeatureLevel, NodeNumber};
+use ringfort_types::NodeNumber;
 
 use super::node::ClusterNode;
 use super::report::Count;
@@ -24,8 +24,7 @@ impl Run {
         let members = || process.map().members().map(|member| usize::from(member.number.0));
         let reached = members().filter(|to| *to == node || self.network.is_up(node, *to)).count();
         let is_cut = self.is_cut(node, other);
-        let has_rumors = process.map().settings().feature_level >= FeatureLevel::GOSSIP
-            && !self.knows_nobody(other);
+        let has_rumors = !self.knows_nobody(other);
         if has_rumors && 2 * reached > members().count() || is_cut || !self.random.one_in(4) {
             return;
         }

@@ -74,7 +74,7 @@ pub(super) fn choose(
     Call { operations, batch, stale, keyed, list: None, node: None, until_answered: false }
 }
 
-/// Chooses a call. `all_kinds`: also one of feature level 5.
+/// Chooses a call. `all_kinds`: also a transaction, a reverse listing or an operation on a counter.
 pub(super) fn choose_any(
     random: &mut Random,
     known: &mut BTreeMap<String, u64>,
@@ -324,7 +324,7 @@ pub(super) fn outcomes(call: &Call, reply: &Reply) -> Result<Vec<Outcome>, Viola
             operations().zip(results).map(|(operation, result)| one(operation, result)).collect()
         }
         Ok(_) => Err(no_answer(format!("{call:?} got {reply:?}"))),
-        // A key stayed locked, or the feature level has not risen.
+        // A key stayed locked.
         Err(refusal) if is_txn(call) && refusal.code == Code::Conflict => {
             let refusal = Err(Refusal { code: Code::Timeout, ..refusal.clone() });
             operations().map(|operation| one(operation, &refusal)).collect()
@@ -376,12 +376,6 @@ fn one(
                 Outcome::Refused { current_version: version.0 }
             }
             (Code::KeyNotFound, Some(_), _) if operation.is_of_counter() => Outcome::Absent,
-            // The feature level has not risen, because a node is down.
-            (Code::Conflict, None, Some(ringfort_types::Outcome::NotApplied))
-                if operation.is_of_counter() =>
-            {
-                Outcome::NotApplied
-            }
             (
                 Code::Unavailable | Code::Timeout | Code::Overloaded | Code::StorageFull,
                 None,

@@ -117,7 +117,7 @@ fn slow_every_write_is_acknowledged_while_a_cluster_grows_and_shrinks() {
 fn grow_and_shrink(seed: u64) {
     let mut run = usual_cluster(seed, 1, 8, |formed| formed);
     (run.clients.script_only, run.mix.retry_bytes_max) = (true, 16 << 20);
-    run.until(Run::has_detectors);
+    run.until(Run::is_upgraded);
     let mut loaded = Loaded { run, nodes: vec![0], sent: 0 };
     loaded.join([1, 2]);
     loaded.join([3, 4]);

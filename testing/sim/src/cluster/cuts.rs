@@ -116,10 +116,7 @@ impl Run {
         let cut: Cut = match reply.into_other().and_then(Response::into_cut) {
             Ok(cut) => cut,
             Err(refusal)
-                if matches!(
-                    refusal.code,
-                    Code::Timeout | Code::Unavailable | Code::Overloaded | Code::Conflict
-                ) =>
+                if matches!(refusal.code, Code::Timeout | Code::Unavailable | Code::Overloaded) =>
             {
                 return Ok(());
             }
@@ -206,7 +203,7 @@ mod tests {
     #[test]
     fn a_leader_that_is_lost_during_a_hold_stops_neither_writes_nor_later_cuts() {
         let mut run = usual_cluster(1, 3, 6, |formed| formed);
-        run.until(Run::has_detectors);
+        run.until(Run::is_upgraded);
         run.start_cuts();
         let taken = |run: &Run| run.totals.of(Count::CutsTaken);
         for (node, delay) in [(0, 500_000), (1, 900_000), (2, 1_300_000)] {

@@ -35,7 +35,7 @@ fn key(number: usize) -> String {
 fn short_of_memory(nodes: usize, mutant: Option<Mutant>) -> Run {
     let mut run = usual_cluster(1, nodes, SHARDS, |formed| formed);
     (run.options.mutant, run.mix.workers, run.clients.script_only) = (mutant, 2, true);
-    run.until(Run::has_detectors);
+    run.until(Run::is_upgraded);
     run.pass(3 * SECOND);
     for (number, minutes) in (0..KEYS).zip(60..) {
         let ttl_ms = (number >= PERMANENT).then_some(minutes * 60_000);

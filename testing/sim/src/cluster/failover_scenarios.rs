@@ -34,8 +34,8 @@ fn three_nodes(seed: u64) -> Run {
     usual_cluster(seed, 3, 4, |formed| formed)
 }
 
-/// Three nodes that ask for the lease of version 0.2.0, except those whose bit is set in `short_leases`.
-fn with_old_leases(seed: u64, short_leases: u64) -> Run {
+/// Three nodes that ask for a lease of 900 ms, except those whose bit is set in `short_leases`.
+fn with_long_leases(seed: u64, short_leases: u64) -> Run {
     let mut run = three_nodes(seed);
     (run.mix.settings.lease, run.mix.settings.lease_margin) =
         (Duration::from_millis(900), Duration::from_millis(100));
@@ -140,9 +140,9 @@ fn a_silent_leader_keeps_the_election_timeout() {
 }
 
 #[test]
-fn followers_wait_for_the_longer_lease_of_an_earlier_version() {
+fn followers_wait_for_the_longer_lease_of_their_leader() {
     for (seed, idle) in (0..SEEDS).flat_map(|seed| [(seed, 0), (seed, IDLE)]) {
-        let (mut run, leader) = started(with_old_leases(seed, 0b110));
+        let (mut run, leader) = started(with_long_leases(seed, 0b110));
         run.pass(idle);
         run.kill(leader);
         let pause_ms = run.time_put((leader + 1) % 3) / MILLI;
@@ -153,7 +153,7 @@ fn followers_wait_for_the_longer_lease_of_an_earlier_version() {
 
 /// Returns whether clients see a stale read while the followers' connections to a living leader are refused.
 fn reads_stale(seed: u64, idle: u64, mutant: Option<Mutant>) -> bool {
-    let mut run = with_old_leases(seed, seed);
+    let mut run = with_long_leases(seed, seed);
     run.options.mutant = mutant;
     let (mut run, leader) = started(run);
     run.pass(idle);
@@ -180,7 +180,7 @@ fn reads_stay_local_with_a_round_trip_of_100_ms_while_shards_quiesce_and_wake() 
     let mut run = usual_cluster(1, 3, 16, Formed::in_sites);
     run.mix.site_delays = [50 * MILLI; 3];
     run.clients.script_only = true;
-    run.until(Run::has_detectors);
+    run.until(Run::is_upgraded);
     run.command(lead_in(&[0])).unwrap();
     run.until(|run| {
         let is_near = (0..16).all(|shard| run.leader_of(ShardId(shard)) == Some(0));

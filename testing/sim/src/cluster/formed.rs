@@ -20,7 +20,7 @@ pub(super) struct Formed {
 }
 
 impl Formed {
-    /// Forms a cluster with this number of nodes.
+    /// Forms a cluster with this number of nodes. It has the level of the previous release until all nodes have run together.
     ///
     /// # Panics
     /// No cluster can have these settings.
@@ -35,7 +35,7 @@ impl Formed {
                 Reads::Lease => ReadsBy::Lease,
                 Reads::Index => ReadsBy::ReadIndex,
             },
-            feature_level: FeatureLevel::FIRST,
+            feature_level: FeatureLevel::FLOOR,
             balancer: BalancerSettings::default(),
             keyspace_events: 0,
         };

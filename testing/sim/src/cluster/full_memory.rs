@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use ringfort_check::{Condition, Operation, Outcome};
-use ringfort_types::{FeatureLevel, ShardId};
+use ringfort_types::ShardId;
 
 use super::Run;
 use super::clients::{Call, Wake, shard_of};
@@ -93,11 +93,7 @@ impl Run {
 
     /// All puts succeed. The keys with the earliest deadlines make room for them, and no permanent key does.
     fn fill_cache(&mut self, filled: &Filled) -> Result<(), Violation> {
-        let process = self.machines[filled.node].process.as_mut();
-        // The level does not rise while a damaged node stays down.
-        let can_evict =
-            |of: &&mut ClusterNode| of.map().settings().feature_level >= FeatureLevel::EVICTION;
-        let Some(process) = process.filter(can_evict) else { return Ok(()) };
+        let Some(process) = &mut self.machines[filled.node].process else { return Ok(()) };
         process.start_eviction();
         let keys = self.keys_on(filled, "c", CACHED);
         for (key, minutes) in keys.iter().zip(60..) {
@@ -198,7 +194,7 @@ mod tests {
     fn fill(nodes: usize, without: Option<NodeGuard>) -> Result<Run, Violation> {
         let mut run = usual_cluster(1, nodes, 4, |formed| formed);
         (run.options.mutant, run.mix.workers) = (without.map(Mutant::WithoutNode), 2);
-        run.until(Run::has_detectors);
+        run.until(Run::is_upgraded);
         run.heal().unwrap_or_else(|violation| panic!("{violation}"));
         run.fill_memory().map(|()| run)
     }

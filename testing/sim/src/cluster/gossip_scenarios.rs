@@ -18,7 +18,7 @@ use super::{Run, measure_gossip, measure_scale, number};
 /// A cluster that runs its failure detectors, and has spread its leaders.
 fn started(seed: u64, nodes: usize, shards: u32, form: fn(Formed) -> Formed) -> Run {
     let mut run = usual_cluster(seed, nodes, shards, form);
-    run.until(Run::has_detectors);
+    run.until(Run::is_upgraded);
     run.pass(3 * SECOND);
     run
 }
@@ -454,18 +454,4 @@ fn a_cluster_finishes_a_join_a_loss_and_a_rebalancing() {
     let mut moves = Vec::new();
     measure_scale(16, 5, 20, |phase| moves.push((phase.name, phase.moves > 0)));
     assert_eq!(moves, [("steady", false), ("join", true), ("loss", true), ("rebalance", true)]);
-}
-
-#[test]
-fn a_node_that_falls_silent_before_the_detectors_run_is_down_in_the_end() {
-    let mut run = usual_cluster(15, 3, 4, |formed| formed);
-    run.until_true("it is heard", |run| {
-        run.condition(2, 0).is_some_and(|it| it.reason == "it answers")
-    });
-    assert!(run.has_detectors().is_err());
-    [0, 1].into_iter().for_each(|node| run.power_off(node));
-    run.until_true("it is down", |run| {
-        run.condition(2, 0).is_some_and(|it| it.state == NodeState::Down)
-    });
-    assert!(run.reason(2, 0).starts_with("it is connected, but sends nothing"));
 }

@@ -66,7 +66,7 @@ impl Run {
         }
         self.operator.stop();
         // The level rises only while all nodes run, which the faults may have prevented.
-        self.run_until(self.now + HEAL, Self::members_have_detectors)?;
+        self.run_until(self.now + HEAL, Self::members_are_upgraded)?;
         let quiesce_after = nanos(self.mix.settings.quiesce_after);
         let latest = self.now + if quiesce_after > 0 { 2 * quiesce_after + SECOND } else { 0 };
         let mut leader = None;

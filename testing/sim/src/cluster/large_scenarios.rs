@@ -17,7 +17,7 @@ fn write_large_values(run: &mut Run) -> bool {
     run.mix.unapplied_bytes_max = WRITES * VALUE_BYTES;
     run.clients = Clients::new(&run.mix, &mut run.random);
     run.clients.script_only = true;
-    run.until(Run::has_detectors);
+    run.until(Run::is_upgraded);
     run.pass(15 * SECOND);
     let terms = run.terms();
     run.network.byte_time = 3 * run.mix.election() / VALUE_BYTES as u64;

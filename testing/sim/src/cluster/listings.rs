@@ -91,9 +91,7 @@ impl Run {
         let page = match (&reply.page, &reply.results) {
             (Some(page), _) => page,
             (None, Err(refusal))
-                if matches!(refusal.code, Code::Unavailable | Code::Timeout | Code::Overloaded)
-// The feature level has not risen, because a node is down.
-|| (listing.reverse && refusal.code == Code::Conflict) =>
+                if matches!(refusal.code, Code::Unavailable | Code::Timeout | Code::Overloaded) =>
             {
                 return self.finish_call(client, None, None);
             }

@@ -28,8 +28,7 @@ pub(super) struct Mix {
     pub(super) formed: Arc<Formed>,
     pub(super) workers: u16,
     pub(super) settings: Settings,
-    /// One bit for each node that asks for the short lease of [`Settings::with_timing`]. The others ask for the lease in `settings`,
-    /// as nodes of earlier versions do.
+    /// One bit for each node that asks for the short lease of [`Settings::with_timing`]. The others ask for the lease in `settings`.
     pub(super) short_leases: u64,
     pub(super) log: LogOptions,
     pub(super) payload_bytes_target: usize,

@@ -32,20 +32,20 @@ impl Run {
         self.conditions(node).into_iter().find(|condition| condition.node == id.as_str())
     }
 
-    /// Checks that all machines run at a feature level with a failure detector.
-    pub(super) fn has_detectors(&self) -> Result<(), String> {
-        (0..self.machines.len()).try_for_each(|node| self.has_detector(node))
+    /// Checks that all machines run at the newest feature level. The catalog then has a leader, which has heard from all nodes.
+    pub(super) fn is_upgraded(&self) -> Result<(), String> {
+        (0..self.machines.len()).try_for_each(|node| self.has_newest_level(node))
     }
 
     /// Checks that the running members do.
-    pub(super) fn members_have_detectors(&self) -> Result<(), String> {
-        self.running().try_for_each(|node| self.has_detector(node))
+    pub(super) fn members_are_upgraded(&self) -> Result<(), String> {
+        self.running().try_for_each(|node| self.has_newest_level(node))
     }
 
-    fn has_detector(&self, node: usize) -> Result<(), String> {
+    fn has_newest_level(&self, node: usize) -> Result<(), String> {
         let process = self.machines[node].process.as_ref();
         match process.map(|process| process.map().settings().feature_level) {
-            Some(level) if level >= FeatureLevel::GOSSIP => Ok(()),
+            Some(FeatureLevel::NEWEST) => Ok(()),
             level => Err(format!("node {node} is at {level:?}")),
         }
     }

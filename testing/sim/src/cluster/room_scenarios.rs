@@ -18,7 +18,7 @@ fn three(seed: u64) -> Run {
     let form = |formed: Formed| formed.with_repair_after(1_000);
     let mut run = usual_cluster(seed, 3, u32::try_from(SHARDS).unwrap(), form);
     run.mix.value_bytes = 4_000;
-    run.until(Run::has_detectors);
+    run.until(Run::is_upgraded);
     run.pass(10 * SECOND);
     run
 }
@@ -80,7 +80,7 @@ fn a_repair_waits_for_a_small_node_and_names_it_until_it_has_room() {
 fn without_the_guard_a_shard_moves_to_a_node_without_room() {
     let mut run = usual_cluster(6, 3, 4, |formed| formed);
     run.options.mutant = Some(Mutant::WithoutNode(NodeGuard::MovesNeedRoom));
-    run.until(Run::has_detectors);
+    run.until(Run::is_upgraded);
     join(&mut run, Size::Memory(2 << 20));
     let violation = run.run_until(run.now + TIMEOUT, |_| Err("no violation".into())).unwrap_err();
     assert_eq!(violation.name, "moves_need_room", "{violation}");

@@ -55,7 +55,7 @@ pub fn measure_scale(seed: u64, nodes: usize, shards: u32, mut report: impl FnMu
         formed.with_repair_after(REPAIR_AFTER_MS)
     });
     run.is_measured = true;
-    run.until(Run::has_detectors);
+    run.until(Run::is_upgraded);
     run.pass(10 * SECOND);
     report(&run.measure("steady", |run| run.pass(5 * SECOND)));
     report(&run.measure("join", |run| {
@@ -83,7 +83,7 @@ pub fn measure_scale(seed: u64, nodes: usize, shards: u32, mut report: impl FnMu
 pub fn measure_gossip(seed: u64, nodes: usize) -> Vec<(&'static str, u64)> {
     let mut run = usual_cluster(seed, nodes.min(FOUNDERS_MAX), 1, |formed| formed);
     run.is_measured = true;
-    run.until(Run::has_detectors);
+    run.until(Run::is_upgraded);
     while run.machines.len() < nodes {
         run.join_as(NEW_NAMES + run.machines.len(), None).expect("the node is admitted");
     }

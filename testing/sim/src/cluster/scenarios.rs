@@ -109,7 +109,7 @@ fn with_one_of_five_nodes_dead_a_replacement_joins_at_once() {
     run.check();
 }
 
-/// The feature level cannot rise without them, and a removal needs it.
+/// The feature level cannot rise without them.
 #[test]
 fn two_nodes_that_were_lost_before_their_versions_were_known_can_be_replaced() {
     let mut run = cluster(11, 5, 5, 2);

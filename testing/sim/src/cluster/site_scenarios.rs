@@ -23,7 +23,7 @@ const WITHOUT_AND_WITH_ZONES: [fn(Formed) -> Formed; 2] = [|formed| formed, Form
 fn stretched(seed: u64, nodes: usize, shards: u32) -> Run {
     let mut run = usual_cluster(seed, nodes, shards, Formed::in_sites);
     run.mix.site_delays = [20 * MILLI; 3];
-    run.until(Run::has_detectors);
+    run.until(Run::is_upgraded);
     run.command(lead_in(&[0, 1])).unwrap();
     run.until_led_in(0);
     run

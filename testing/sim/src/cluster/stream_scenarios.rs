@@ -14,7 +14,7 @@ use super::script::usual_cluster;
 /// Three nodes with 60 large values. The first has begun a stream of them, and has received items from the others.
 fn with_stream() -> Run {
     let mut run = usual_cluster(1, 3, 6, |formed| formed);
-    run.until(Run::has_detectors);
+    run.until(Run::is_upgraded);
     run.fill_shards(10);
     run.clients.script_only = true;
     run.await_calls();

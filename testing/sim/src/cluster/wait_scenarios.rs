@@ -11,7 +11,7 @@ use super::script::{id, usual_cluster};
 
 fn three() -> Run {
     let mut run = usual_cluster(1, 3, 2, |formed| formed);
-    run.until(Run::has_detectors);
+    run.until(Run::is_upgraded);
     run.pass(3 * SECOND);
     run
 }

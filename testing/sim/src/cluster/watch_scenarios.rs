@@ -6,7 +6,7 @@ use ringfort_request::{FROM_STATE, Note, Selector, Watch, WatchBatch, WatchFrom}
 use super::mix::{MILLI, SECOND};
 use super::mutants::{Mutant, try_mutant};
 use super::report::Count;
-use super::script::{TIMEOUT, usual_cluster};
+use super::script::usual_cluster;
 use super::{Run, RunOptions, run};
 
 #[test]
@@ -61,7 +61,7 @@ fn slow_history_that_ends_early_and_streams_that_inherit_are_caught() {
 #[test]
 fn quiet_watchers_get_progress_and_wake_no_shard() {
     let mut run = usual_cluster(1, 3, 320, |formed| formed);
-    run.until(Run::has_detectors);
+    run.until(Run::is_upgraded);
     run.start_watchers();
     run.pass(10 * SECOND);
     (run.clients.script_only, run.healed) = (true, true);
@@ -91,7 +91,7 @@ fn quiet_watchers_get_progress_and_wake_no_shard() {
 #[test]
 fn a_read_that_waits_for_a_majority_takes_no_turns() {
     let mut run = usual_cluster(1, 3, 1, |formed| formed);
-    run.until(Run::has_detectors);
+    run.until(Run::is_upgraded);
     run.start_watchers();
     run.pass(5 * SECOND);
     let leads = |node: &usize| run.machines[*node].process.as_ref().unwrap().shards()[0].leads;
@@ -107,21 +107,14 @@ fn a_read_that_waits_for_a_majority_takes_no_turns() {
     );
 }
 
-/// Opens a watch at the first node, as soon as the feature level allows it.
+/// Opens a watch at the first node.
 fn open(run: &mut Run, prefix: String, from: WatchFrom) -> (usize, WatchId) {
     let selector = Selector { prefix: prefix.into(), ..Selector::default() };
     let watch = Watch { selector, from, keys_only: false };
-    loop {
-        let now = run.machines[0].clock.at(run.now);
-        match run.machines[0].process.as_mut().unwrap().open_watch(now, 0, &watch) {
-            Ok(id) => {
-                run.plan_turns(0);
-                return id;
-            }
-            Err(refusal) => assert!(run.now < TIMEOUT, "{refusal:?}"),
-        }
-        run.pass(100 * MILLI);
-    }
+    let now = run.machines[0].clock.at(run.now);
+    let id = run.machines[0].process.as_mut().unwrap().open_watch(now, 0, &watch).unwrap();
+    run.plan_turns(0);
+    id
 }
 
 fn pull(run: &mut Run, id: (usize, WatchId)) -> Option<WatchBatch> {
@@ -135,7 +128,7 @@ fn pull(run: &mut Run, id: (usize, WatchId)) -> Option<WatchBatch> {
 #[test]
 fn a_quiet_watch_goes_on_while_others_keep_opening() {
     let mut run = usual_cluster(1, 3, 1, |formed| formed);
-    run.until(Run::has_detectors);
+    run.until(Run::is_upgraded);
     let first = open(&mut run, "quiet/".to_owned(), WatchFrom::Now);
     let mut notes = Vec::new();
     for name in 'a'..='o' {
@@ -151,7 +144,7 @@ fn a_quiet_watch_goes_on_while_others_keep_opening() {
 fn progress_confirms_nothing_before_the_state_is_complete() {
     let mut run = usual_cluster(1, 3, 1, |formed| formed);
     run.mix.limits.watch_page_bytes = 1;
-    run.until(Run::has_detectors);
+    run.until(Run::is_upgraded);
     run.pass(5 * SECOND);
     let id = open(&mut run, String::new(), WatchFrom::State);
     let mut notes = Vec::new();

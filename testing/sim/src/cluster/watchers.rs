@@ -173,8 +173,6 @@ impl Run {
                 watcher.connection =
                     Some(Connection { node, boot: machine.boot, id, opened: Some(self.now) });
             }
-            // The feature level has not risen.
-            Err(refusal) if refusal.code == Code::Conflict => return Ok(()),
             Err(refusal) => {
                 return Err(Violation {
                     name: "tokens_are_accepted",

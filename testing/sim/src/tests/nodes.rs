@@ -166,13 +166,6 @@ fn a_refused_trim_is_repeated_before_the_history_displaces_a_cache() {
     assert_eq!((outcome.violation, outcome.totals.of(Count::MemoriesFilled)), (None, 1));
 }
 
-/// In this seed the level rises only after the faults, and the node is lost before any failure detector has learned of it.
-#[test]
-fn a_node_is_noticed_when_it_is_lost_just_after_the_level_has_risen() {
-    let outcome = run_seed(8_501_176_502_903_427_799);
-    assert_eq!(outcome.totals.of(Count::NodesLost), 1);
-}
-
 #[test]
 #[ignore = "slow: new seeds in every run"]
 fn slow_fresh_seeds() {

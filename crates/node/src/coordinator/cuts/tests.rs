@@ -1,11 +1,8 @@
-//! A worker's cuts against scripted leaders, including leaders of version 0.2.0, which the simulator does not have.
+//! A worker's cuts against scripted leaders.
 
 use ringfort_request::{Followed, Principal, ShardAnswer, Trace};
 
 use super::*;
-
-const OLD: Option<u64> = None;
-const NEW: Option<u64> = Some(0);
 
 struct Bench {
     cuts: Cuts<()>,
@@ -28,13 +25,13 @@ impl Bench {
     }
 
     /// Answers the next round after `ms`, with each leader's wait and this index. Returns the hold that the round asked for.
-    fn round(&mut self, ms: u64, waits_us: [Option<u64>; 2], index: u64) -> Option<u64> {
+    fn round(&mut self, ms: u64, waits_us: [u64; 2], index: u64) -> Option<u64> {
         self.now = self.cuts.due().unwrap_or(self.now);
         let requests = Vec::from_iter(std::iter::from_fn(|| self.cuts.poll_request(self.now)));
         assert_eq!(requests.len(), 2);
         let Followed::Cut(CutRead { hold_us, .. }) = requests[0].2.what else { unreachable!() };
         self.now = self.now + Duration::from_millis(ms);
-        for ((sent, ..), wait_us) in requests.into_iter().zip(waits_us) {
+        for ((sent, ..), wait_us) in requests.into_iter().zip(waits_us.map(Some)) {
             let state = ShardAnswer::State(ShardState { index, wait_us, ..ShardState::default() });
             let answer = self.cuts.handle_result(self.now, sent, Ok(Response::Shard(state.into())));
             self.answer = answer.map(|((), answer)| answer);
@@ -59,27 +56,27 @@ impl Bench {
 }
 
 #[test]
-fn an_old_leader_keeps_the_limits_of_its_version() {
+fn a_slow_probe_is_repeated_before_anything_is_held() {
     let mut bench = Bench::new(Scope::AllShards);
-    assert_eq!(bench.round(110, [NEW, OLD], 1), None);
-    assert_eq!(bench.round(80, [NEW, OLD], 1), None, "the slow probe is repeated");
-    assert_eq!(bench.round(80, [NEW, OLD], 1), Some(100_000));
-    assert_eq!(bench.round(80, [NEW, OLD], 1), Some(0));
+    assert_eq!(bench.round(310, [0; 2], 1), None);
+    assert_eq!(bench.round(80, [0; 2], 1), None);
+    assert_eq!(bench.round(80, [0; 2], 1), Some(165_000));
+    assert_eq!(bench.round(80, [0; 2], 1), Some(0));
     assert!(bench.answer.unwrap().is_ok());
 }
 
 #[test]
 fn a_hold_that_a_leader_has_ended_early_gives_no_cut() {
     let mut bench = Bench::new(Scope::AllShards);
-    bench.round(110, [NEW; 2], 1);
-    assert_eq!(bench.round(110, [NEW; 2], 1), Some(225_000));
-    assert_eq!(bench.round(110, [OLD; 2], 2), Some(0));
+    bench.round(110, [0; 2], 1);
+    assert_eq!(bench.round(110, [0; 2], 1), Some(225_000));
+    assert_eq!(bench.round(110, [0; 2], 2), Some(0));
     assert!(bench.answer.is_none() && bench.cuts.due().is_some());
 }
 
 #[test]
 fn a_cut_waits_for_earlier_holds_once() {
-    let (mut bench, waits) = (Bench::new(Scope::AllShards), [NEW, Some(900_000)]);
+    let (mut bench, waits) = (Bench::new(Scope::AllShards), [0, 900_000]);
     bench.round(100, waits, 1);
     assert_eq!(bench.cuts.due(), Some(Monotonic(0) + Duration::from_secs(1)));
     assert_eq!(bench.round(100, waits, 1), None);
@@ -89,7 +86,7 @@ fn a_cut_waits_for_earlier_holds_once() {
 #[test]
 fn a_cut_whose_turn_comes_after_its_deadline_holds_nothing() {
     let mut bench = Bench::new(Scope::AllShards);
-    bench.round(100, [NEW, Some(4_800_000)], 1);
+    bench.round(100, [0, 4_800_000], 1);
     assert_eq!(bench.answer.unwrap().unwrap_err().code, Code::Timeout);
     assert!(!bench.cuts.has_requests());
 }
@@ -98,9 +95,9 @@ fn a_cut_whose_turn_comes_after_its_deadline_holds_nothing() {
 fn a_cut_that_has_no_time_for_another_attempt_says_why_its_hold_has_failed() {
     let mut bench = Bench::new(Scope::AllShards);
     for index in [1, 1, 2] {
-        bench.round(100, [NEW; 2], index);
+        bench.round(100, [0; 2], index);
     }
-    bench.round(100, [NEW, Some(4_000_000)], 2);
+    bench.round(100, [0, 4_000_000], 2);
     let detail = bench.answer.unwrap().unwrap_err().detail;
     assert!(detail.contains("the hold of shard 0 has ended"), "{detail}");
 }
@@ -116,14 +113,14 @@ fn a_shard_is_missing_only_if_it_stays_without_a_leader() {
 #[test]
 fn a_cut_reports_the_delay_of_the_hold_that_succeeded() {
     let mut bench = Bench::new(Scope::AllShards);
-    bench.round(100, [NEW, Some(900_000)], 1);
+    bench.round(100, [0, 900_000], 1);
     // The first attempt fails, because the index has changed at the release.
     for index in [1, 1, 2, 2] {
-        bench.round(100, [NEW; 2], index);
+        bench.round(100, [0; 2], index);
     }
     let held = bench.now.since(Monotonic(0));
-    bench.round(100, [NEW; 2], 2);
-    bench.round(100, [NEW; 2], 2);
+    bench.round(100, [0; 2], 2);
+    bench.round(100, [0; 2], 2);
     let cut = bench.answer.unwrap().and_then(Response::into_cut).unwrap();
     assert_eq!((cut.attempts, u128::from(cut.delay_ms)), (2, held.as_millis()));
 }

@@ -9,7 +9,7 @@ use ringfort_request::HOLD_MAX;
 
 /// A hold lasts at most this long and two probes. That is doubled for each attempt, up to the limit.
 const HOLD_MIN: Duration = Duration::from_millis(5);
-/// The limit of a probe and of a hold without any distance. Leaders of version 0.2.0 hold no longer than this.
+/// The limit of a probe and of a hold without any distance.
 const NEAR_LIMIT: Duration = Duration::from_millis(100);
 /// The pause after a failure, in holds.
 const PAUSE_HOLDS: u32 = 10;

@@ -45,13 +45,9 @@ impl Rooms {
         } else {
             self.full_logs.remove(&from);
         }
-        let room = match space.room {
-            Some(room) if room.measured => room.into(),
-            // The node runs an earlier version.
-            None if space.worker == 0 => NodeRoom::UNLIMITED,
-            _ => return,
-        };
-        self.peers.insert(from, room);
+        if let Some(room) = space.room.filter(|room| room.measured) {
+            self.peers.insert(from, room.into());
+        }
     }
 
     /// Forgets all other nodes than these.

@@ -9,7 +9,7 @@ use ringfort_log::Headroom;
 use ringfort_proto::peer::{self, Channel};
 use ringfort_raft::{Configuration, Guards, quorum_value};
 use ringfort_request::Code;
-use ringfort_types::{FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId};
+use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId};
 
 use super::capacities::Rooms;
 use super::exemptions::Reserves;
@@ -22,8 +22,6 @@ use crate::worker::maintenance::eviction::Eviction;
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
 /// At most this fraction of the disk is reserved for a snapshot that arrives beside the old files of its store.
 const COPY_SHARE: u64 = 16;
-/// From this level on, a follower without memory accepts small overwrites. An earlier version drops them, and so all deletes after them.
-const OVERWRITES_LEVEL: FeatureLevel = FeatureLevel(6);
 
 /// What refuses a put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -203,20 +201,13 @@ impl DiskAdmission {
     }
 
     /// Whether an overwrite that is charged `growth` bytes can be committed although a node is full, without taking the memory that
-    /// this node needs for its own work. `level` is the active feature level.
+    /// this node needs for its own work.
     pub(in crate::worker) fn can_overwrite(
         &self,
-        node: NodeNumber,
-        group: GroupId,
         configuration: &Configuration,
         growth: u64,
-        level: FeatureLevel,
     ) -> bool {
-        let followers_accept = level >= OVERWRITES_LEVEL
-            || self.memory.full_peer_for(node, group, || Some(configuration), growth).is_none();
-        followers_accept
-            && growth <= self.memory.intake_max()
-            && self.has_quorum_of_logs(configuration)
+        growth <= self.memory.intake_max() && self.has_quorum_of_logs(configuration)
     }
 
     /// Which disks keep a group from growing.
@@ -279,7 +270,6 @@ impl DiskAdmission {
         let is_peer_full = self.peers.full(now).next().is_some();
         self.reserves.handle_tick(now, self.headroom.is_short(), is_peer_full);
         let memory = self.memory.announced();
-        // Earlier versions know only this figure.
         let bytes = self.own().min(memory);
         let memory_bytes = (memory < u64::MAX).then_some(memory);
         let mut space = peer::DiskSpace {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use ringfort_proto::peer::{self, Channel};
 use ringfort_raft::Configuration;
 use ringfort_replica::EvictionPlace;
-use ringfort_types::{FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId};
+use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId};
 
 use crate::eviction::{EvictionState, EvictionSurvey, KEY_OVERHEAD_BYTES};
 use crate::worker::Worker;
@@ -73,7 +73,6 @@ impl Policy {
                 "too few keys have a time to live, or this write is so large that it would displace too many keys"
             }
             EvictionState::NoKeys => "no key with a time to live is left to evict",
-            EvictionState::AwaitsUpgrade => "eviction begins when all nodes are upgraded",
         };
         Some(Prospect::NoRoom(reason))
     }
@@ -150,7 +149,6 @@ impl Eviction {
             EvictionState::Off => peer::EvictionState::Unspecified,
             EvictionState::On => peer::EvictionState::On,
             EvictionState::NoKeys => peer::EvictionState::NoKeys,
-            EvictionState::AwaitsUpgrade => peer::EvictionState::AwaitsUpgrade,
         });
     }
 
@@ -169,7 +167,6 @@ impl Eviction {
             }
             peer::EvictionState::On => EvictionState::On,
             peer::EvictionState::NoKeys => EvictionState::NoKeys,
-            peer::EvictionState::AwaitsUpgrade => EvictionState::AwaitsUpgrade,
         };
         self.peers.insert(from, Policy { state, put_max: space.put_max_bytes });
     }
@@ -195,7 +192,6 @@ impl Worker {
             wanted: eviction.wanted_here.get(now).max(eviction.wanted_elsewhere.get(now)),
             unswept: open.map(|open| open.replica.unswept_bytes()).sum(),
             is_writing: !self.flushes.checkpoints.is_idle() || self.replicas.engine.is_compacting(),
-            awaits_upgrade: self.replicas.settings.levels.active < FeatureLevel::EVICTION,
         }
     }
 

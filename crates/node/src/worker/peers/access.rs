@@ -3,7 +3,7 @@
 use ringfort_cluster::Distances;
 use ringfort_proto::{ProducerId, StreamMessage};
 use ringfort_request::Credit;
-use ringfort_types::{FeatureLevel, NodeNumber, ShardId};
+use ringfort_types::{NodeNumber, ShardId};
 
 use crate::worker::Worker;
 
@@ -11,11 +11,6 @@ use crate::worker::Worker;
 pub(crate) struct PeerAccess<'a>(pub(crate) &'a mut Worker);
 
 impl PeerAccess<'_> {
-    /// Whether all nodes are known to support a feature level.
-    pub(crate) fn has_level(&self, level: FeatureLevel) -> bool {
-        self.0.placement.map().is_some_and(|map| map.settings().feature_level >= level)
-    }
-
     /// Divides shards of the worker by their leaders. `None`: no leader is known and reachable.
     pub(crate) fn leaders(&self, shards: &[ShardId]) -> Vec<(Option<NodeNumber>, Vec<ShardId>)> {
         self.0.forwarder.divide(shards)

@@ -12,7 +12,7 @@ use ringfort_redis::long::Outcome;
 use ringfort_redis::{Admission, Growth};
 use ringfort_replica::Replica;
 use ringfort_request::Code;
-use ringfort_types::{FeatureLevel, GroupId, Monotonic, NodeNumber};
+use ringfort_types::{GroupId, Monotonic, NodeNumber};
 
 use super::reply_pace::ReplyPace;
 use crate::worker::admission::{DiskAdmission, Full, growth};
@@ -222,7 +222,7 @@ impl<'a> Room<'a> {
         // An overwrite frees its memory at once, but not its space on a disk.
         let lacks_only_memory = matches!(full, Some(Full::Memory(_)))
             && is_disk_ready
-            && disk.can_overwrite(node, group, configuration, growth, FeatureLevel::REDIS);
+            && disk.can_overwrite(configuration, growth);
         let rewritten = program.value_bytes.saturating_sub(REWRITTEN_BYTES_MAX);
         let is_counted = !lacks_only_memory && rewritten > program.freed_bytes;
         let charge = program.net_bytes.max(if is_counted { rewritten } else { 0 }) as u64;

@@ -14,7 +14,7 @@ use ringfort_replica::{
 };
 use ringfort_request::redis::{Obstacle, PieceRequest, RedisAnswer, RedisRequest, Store};
 use ringfort_request::{Cause, Code, Refusal};
-use ringfort_types::{FeatureLevel, Monotonic, Outcome, SessionId};
+use ringfort_types::{Monotonic, Outcome, SessionId};
 
 use super::long::{LongPrograms, owner_of};
 use super::progress::FETCHES_MAX;
@@ -74,7 +74,7 @@ impl<'a> Runner<'a> {
         (now, moment): (Monotonic, Moment),
         is_round: bool,
     ) -> Self {
-        (leader.events, leader.level) = (replica.keyspace_events(), replica.active_level());
+        leader.events = replica.keyspace_events();
         let round = Round { term: replica.leader().term, time: moment.time, ..Round::default() };
         let (mut programs, sessions) = (ringfort_redis::Round::new(moment), BTreeSet::new());
         programs.patched_bytes_max = engine.fetch_bytes_max() / 2;
@@ -347,9 +347,7 @@ impl<'a> Runner<'a> {
         blocking_reads: Option<BlockingReads>,
         room: &mut Room<'_>,
     ) -> (Ran, u64) {
-        self.programs.allows_long = waiting.request.may_be_long
-            && self.has_log
-            && self.leader.level >= FeatureLevel::LONG_PROGRAMS;
+        self.programs.allows_long = waiting.request.may_be_long && self.has_log;
         if self.programs.allows_long
             && (waiting.is_long || waiting.progress.is_slow(self.leader.limits.first_attempt))
         {

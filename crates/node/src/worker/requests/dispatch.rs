@@ -383,8 +383,7 @@ impl Worker {
                 return Err(refused(kind, code, detail));
             }
             if let Some(full) = full {
-                let (node, level) = (self.config.node, self.replicas.settings.levels.active);
-                let may_draw = self.disk.can_overwrite(node, group, configuration, growth, level)
+                let may_draw = self.disk.can_overwrite(configuration, growth)
                     && replica.is_small_overwrite(engine, operations);
                 if may_draw {
                     let (reserves, workers) = (&self.disk.reserves, self.config.workers);

@@ -238,10 +238,6 @@ fn try_read(
             return Some(Ok(answer));
         }
         Ok(Attempted::Restoring) => return Some(Err(Refusal::of(Cause::Restoring))),
-        Ok(Attempted::UnknownToReader) => {
-            let detail = "the cluster has job queues with delays, dead messages or retention, which Ringfort 0.2.0 cannot copy, or with cancelled jobs, which 0.3.0 cannot copy: upgrade this mirror or this command";
-            return Some(Err(Refusal::new(Code::InvalidArgument, detail)));
-        }
         Ok(Attempted::NotPrimary(primary)) => {
             return Some(Err(Refusal::of(Cause::not_primary(&primary))));
         }

@@ -19,10 +19,7 @@ use crate::support::{Requests, context, shard_of};
 
 /// Gives all nodes the placements, and the first shard a leader. Returns the leader and the other two.
 pub(super) fn begin(seed: u64) -> (Trio, u16, [u16; 2]) {
-    begin_with(Trio::new(seed))
-}
-
-pub(super) fn begin_with(mut trio: Trio) -> (Trio, u16, [u16; 2]) {
+    let mut trio = Trio::new(seed);
     send_placements(&mut trio);
     let leader = trio.elect(SHARDS[0]);
     let mut others = (0..3).filter(|node| *node != leader);
@@ -240,11 +237,6 @@ fn other_nodes_learn_the_room_of_a_node_with_what_it_would_evict() {
     assert_eq!(known(&mut trio), Some(room(10_000)));
     trio.node(one).worker().set_eviction(EvictionState::On, false, u64::MAX);
     assert_eq!(known(&mut trio), Some(room(15_000)));
-    trio.tamper = Some(Box::new(|_, _, frame| {
-        frame.disk_space.iter_mut().for_each(|space| space.room = None);
-        true
-    }));
-    assert_eq!(known(&mut trio), Some(NodeRoom::UNLIMITED), "it has an earlier version");
 }
 
 /// A restore is refused if one of these rooms is full.

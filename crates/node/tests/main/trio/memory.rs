@@ -76,23 +76,6 @@ fn puts_that_use_up_the_measured_memory_are_repeated_later() {
     }
 }
 
-/// Earlier versions announce and read one figure, which stands for the disk: a quorum of nodes with space is enough.
-#[test]
-fn nodes_of_earlier_versions_count_full_memory_as_a_full_disk() {
-    let (mut trio, leader, [one, other]) = begin(81);
-    trio.tamper = Some(Box::new(|_, _, frame| {
-        if let Some(space) = &mut frame.disk_space {
-            (space.memory_bytes, space.memory_limit_bytes) = (None, 0);
-        }
-        true
-    }));
-    set_memory(&mut trio, one, 230);
-    put(&mut trio, leader, 100).unwrap();
-    set_memory(&mut trio, other, 230);
-    refused(put(&mut trio, leader, 100));
-    delete(&mut trio, leader);
-}
-
 /// A node that is almost out of memory takes deletes and no puts, whatever the leader knows.
 #[test]
 fn a_node_without_memory_accepts_no_entries_that_grow_it() {

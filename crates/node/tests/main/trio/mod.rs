@@ -42,7 +42,7 @@ use ringfort_types::{
     FeatureLevel, GroupId, Index, Key, Levels, Monotonic, NodeNumber, ReplicaId, ShardId,
 };
 
-use crate::feature_levels::{NEW, OLD};
+use crate::feature_levels::NEW;
 use crate::support::{Requests, context, options, shard_of};
 
 /// The shards with three replicas, of the four shards that keys are divided into.
@@ -99,7 +99,7 @@ fn node_options(node: u16, created_groups: CreatedGroups) -> SimNodeOptions {
         node: NodeNumber(node),
         initial_groups: Arc::new(initial_groups(node, 3)),
         raft: settings(),
-        levels: Levels { active: OLD, known: NEW },
+        levels: Levels { active: FeatureLevel::FLOOR, known: NEW },
         ..options(created_groups)
     }
 }
@@ -125,11 +125,6 @@ impl Trio {
 
     /// With other limits until a node starts again.
     fn limited(seed: u64, raft: Settings, limits: WorkerLimits) -> Self {
-        Self::at_level(seed, raft, limits, OLD)
-    }
-
-    /// With another feature level until a node starts again.
-    fn at_level(seed: u64, raft: Settings, limits: WorkerLimits, level: FeatureLevel) -> Self {
         let mut trio = Self {
             raft,
             nodes: Vec::new(),
@@ -149,7 +144,7 @@ impl Trio {
         for node in 0..3 {
             let disk = SimDisk::new(seed * 16 + u64::from(node));
             let mut options = node_options(node, CreatedGroups::None);
-            (options.raft, options.limits, options.levels.active) = (raft, limits, level);
+            (options.raft, options.limits) = (raft, limits);
             let mut started = SimNode::start(disk, options, trio.now).unwrap();
             started.settle().unwrap();
             assert!(started.has_groups());

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_node::WorkerLimits;
 use ringfort_request::{Condition, Operation, Refusal};
-use ringfort_types::{FeatureLevel, GroupId, Key, Version};
+use ringfort_types::{GroupId, Key, Version};
 
-use super::disk_space::{begin, begin_with, put, refused, set_space, write};
+use super::disk_space::{begin, put, refused, set_space, write};
 use super::memory::set_memory;
-use super::{SHARDS, Trio, settings};
+use super::{SHARDS, Trio};
 use crate::support::shard_of;
 
 const TTL: Option<Duration> = Some(Duration::from_secs(3600));
@@ -31,8 +30,7 @@ fn renew(trio: &mut Trio, leader: u16) -> Result<(), Refusal> {
 
 /// Three nodes with a lock, a value of 4,000 bytes, and one of 5,000 bytes.
 fn with_keys(seed: u64) -> (Trio, u16, [u16; 2]) {
-    let trio = Trio::at_level(seed, settings(), WorkerLimits::default(), FeatureLevel::NEWEST);
-    let (mut trio, leader, others) = begin_with(trio);
+    let (mut trio, leader, others) = begin(seed);
     for (number, bytes, ttl) in [(0, 32, TTL), (1, 4000, None), (2, 5000, None)] {
         write(&mut trio, leader, set(&key(number), bytes, ttl, Condition::Always)).unwrap();
     }
@@ -119,14 +117,4 @@ fn other_writes_with_a_time_to_live_leave_a_part_of_the_reserve_to_locks() {
         write(&mut trio, leader, set(&key(3), 4000, TTL, Condition::Always)).unwrap();
     }
     renew(&mut trio, leader).unwrap();
-}
-
-#[test]
-fn during_an_upgrade_no_overwrite_is_sent_to_a_follower_without_memory() {
-    let (mut trio, leader, [one, _]) = begin(94);
-    write(&mut trio, leader, set(&key(0), 32, TTL, Condition::Always)).unwrap();
-    set_memory(&mut trio, leader, 230);
-    renew(&mut trio, leader).unwrap();
-    set_memory(&mut trio, one, 230);
-    refused(renew(&mut trio, leader));
 }

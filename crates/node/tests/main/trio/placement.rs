@@ -21,7 +21,7 @@ use super::listings::send_placements;
 use super::quarantine::{DAMAGED, Damage, promote, replace, votes_again, with_damage};
 use super::{SHARDS, Trio, replica};
 use crate::control::formation;
-use crate::feature_levels::{NEW, OLD, map};
+use crate::feature_levels::{NEW, map};
 
 const SHARD: ShardId = SHARDS[0];
 const GROUP: GroupId = GroupId(SHARD.0 + 1);
@@ -181,7 +181,7 @@ fn a_replica_created_later_stamps_the_level_of_the_newest_map() {
     for _ in 0..20 {
         let leader = trio.elect(SHARD);
         trio.write(SHARD, 100);
-        assert_eq!(stamped.get(), if leader == DAMAGED { NEW } else { OLD });
+        assert_eq!(stamped.get(), if leader == DAMAGED { NEW } else { FeatureLevel::FLOOR });
         if leader == DAMAGED {
             return;
         }

@@ -3,14 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringfort_node::WorkerLimits;
 use ringfort_proto::peer::consensus::Body;
 use ringfort_request::quota::{Quota, Quotas, QuotasVersion};
 use ringfort_request::{Cause, Condition, Identity, Operation, Write};
 use ringfort_types::{FeatureLevel, Key, ReplicaId};
 
 use super::placement::map_with;
-use super::{SHARDS, Trio, settings};
+use super::{SHARDS, Trio};
 use crate::support::{Requests, context, shard_of};
 
 /// Sends a put of 1,000 bytes to a node. The key of the put is also its idempotency key.
@@ -27,7 +26,7 @@ fn put(trio: &mut Trio, node: u16, name: &str, id: u64) {
 
 #[test]
 fn a_new_leader_refuses_no_write_before_it_knows_the_earlier_attempts() {
-    let mut trio = Trio::at_level(72, settings(), WorkerLimits::default(), FeatureLevel::NEWEST);
+    let mut trio = Trio::new(72);
     let mut tags = (0..100).map(|number| format!("{{{number}}}"));
     let tag = tags.find(|tag| shard_of(&Key::new(tag.clone()).unwrap()) == SHARDS[0]).unwrap();
     let (name, prefix) = ("q".into(), tag.clone().into());

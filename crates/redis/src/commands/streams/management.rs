@@ -1,7 +1,6 @@
 //! `XGROUP`.
 
 use bytes::Bytes;
-use ringfort_types::FeatureLevel;
 
 use super::groups::Group;
 use super::id::Id;
@@ -37,7 +36,6 @@ pub(super) fn named_group(
 }
 
 fn create(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
-    db.check_level(FeatureLevel::CONSUMER_GROUPS, "consumer groups")?;
     let (makes_stream, entries_read) = parse_options(arguments, true)?;
     let mut stream =
         if makes_stream { Stream::open(db, &arguments[1])? } else { open(db, arguments)? };

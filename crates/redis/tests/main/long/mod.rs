@@ -15,7 +15,6 @@ use ringfort_redis::long::{Outcome, Run};
 use ringfort_redis::testing::Server;
 use ringfort_redis::{Admission, Moment, Protocol, Reply, Result, Round, ScriptHost};
 use ringfort_request::redis::{Call, Effect, Grants, Program, RedisRequest, keys};
-use ringfort_types::FeatureLevel;
 
 use crate::keys::{limit, texts};
 use crate::types::{filled, words};
@@ -137,7 +136,7 @@ fn short_and_long_programs_share_cursors_and_the_time() {
 }
 
 #[test]
-fn a_small_change_of_a_large_value_is_a_patch_from_level_7_on() {
+fn a_small_change_of_a_large_value_is_a_patch() {
     for line in [
         "PFADD p new",
         "EXPIRE a 9",
@@ -146,9 +145,11 @@ fn a_small_change_of_a_large_value_is_a_patch_from_level_7_on() {
         "SETRANGE a 70 b",
         "APPEND a b",
     ] {
-        let [whole, patched] = [FeatureLevel::REDIS, FeatureLevel::PATCHES].map(|level| {
+        let [whole, patched] = [false, true].map(|may_patch| {
             let mut server = Server::new(1);
-            server.leader.level = level;
+            if !may_patch {
+                server.leader.limits.patched_bytes_min = usize::MAX;
+            }
             server.call(&["SET", "a", &"a".repeat(1000)]);
             server.call(&crate::hyperloglog::pfadd("p", 2000));
             let (mut round, admit) = (Round::new(moment(&server)), &mut |_| Admission::Admit);
@@ -169,11 +170,13 @@ fn a_small_change_of_a_large_value_is_a_patch_from_level_7_on() {
 }
 
 #[test]
-fn a_small_change_of_a_large_collection_logs_few_bytes_from_level_7_on() {
+fn a_small_change_of_a_large_collection_logs_few_bytes() {
     for line in ["ZADD a # m#", "HSET a f# v", "LPUSH a element#", "XADD a * f #"] {
-        let [whole, patched] = [FeatureLevel::REDIS, FeatureLevel::PATCHES].map(|level| {
+        let [whole, patched] = [false, true].map(|may_patch| {
             let (mut server, mut logged) = (Server::new(1), 0);
-            server.leader.level = level;
+            if !may_patch {
+                server.leader.limits.patched_bytes_min = usize::MAX;
+            }
             let command = |number: u32| line.replace('#', &(number * 7919 % 3001).to_string());
             server.run(&Vec::from_iter((100..3000).map(command)).join("\n"));
             for number in 0..100 {

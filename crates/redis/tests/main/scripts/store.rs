@@ -3,7 +3,7 @@
 use ringfort_redis::testing::Server;
 use ringfort_redis::{Admission, Leader, Moment, Round};
 use ringfort_request::redis::{Call, Effect, Grants, Program, RedisRequest};
-use ringfort_types::{FeatureLevel, ShardTime};
+use ringfort_types::ShardTime;
 
 use super::{assert_has, call, eval};
 
@@ -138,16 +138,10 @@ fn the_stored_form_of_scripts_never_changes() {
 }
 
 #[test]
-fn the_scripts_of_a_user_get_their_own_form_only_at_level_7() {
-    for (level, fixture) in [
-        (6, include_str!("../../../fixtures/scripts-level6.txt")),
-        (7, include_str!("../../../fixtures/scripts-level7.txt")),
-    ] {
-        let server = &mut Server::new(1);
-        (server.connection.client.user, server.leader.level) = ("ada".into(), FeatureLevel(level));
-        load(server, "return 1");
-        eval(server, "return 2");
-        let found = crate::pages::dump(server);
-        assert!(found == fixture, "\n{found}");
-    }
+fn the_stored_form_of_the_scripts_of_a_user_never_changes() {
+    let server = &mut Server::new(1);
+    server.connection.client.user = "ada".into();
+    load(server, "return 1");
+    eval(server, "return 2");
+    assert_eq!(crate::pages::dump(server), include_str!("../../../fixtures/scripts-level7.txt"));
 }

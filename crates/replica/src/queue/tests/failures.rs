@@ -228,7 +228,7 @@ fn the_backlog_is_listed_completely_while_another_group_claims() {
 }
 
 #[test]
-fn a_job_stays_dead_when_its_long_error_is_dropped_for_version_0_3_0() {
+fn a_job_stays_dead_when_its_long_error_is_dropped() {
     let (mut store, mut copy) = (queue(1, 1, 0), Store::default());
     let receipts = store.claim("g", 1, 1);
     fail(&mut store, &receipts, &"e".repeat(300));

@@ -78,7 +78,7 @@ fn the_bytes_of_the_steps_of_level_8_never_change() {
         (ConsumeStep::Update(update), b"\x0a\x01g\x82\x01\x08\x08\x01\x10\x00\x18\x02\x20\x00"),
     ] {
         let consume = Consume::new("g".into(), Some(step));
-        assert_eq!((&consume.encode_to_vec()[..], consume.level()), (bytes, FeatureLevel(8)));
+        assert_eq!((&consume.encode_to_vec()[..], consume.level()), (bytes, Some(FeatureLevel(8))));
         assert_eq!(Consume::decode(bytes).unwrap(), consume);
     }
 }

@@ -12,7 +12,6 @@ use ringfort_redis::{Error, Reply, Result, SLOW_WORK, glob};
 use ringfort_request::quota::Quota;
 use ringfort_request::redis::Events;
 use ringfort_request::redis::keys::{self, DATABASES};
-use ringfort_types::FeatureLevel;
 
 use super::arguments::{forbidden, lower, unsupported};
 use super::other_nodes;
@@ -53,11 +52,6 @@ pub(super) async fn run(
     }
 }
 
-pub(super) fn can_set_events(host: &Host, client: &Client) -> bool {
-    client.login.may(Verb::Cluster)
-        && host.shared.map().settings().feature_level >= FeatureLevel::REDIS_COUNTS
-}
-
 /// Changes the setting for the whole cluster. Many programs set it at each start, so setting the present value needs no permission.
 async fn set_events(host: &Host, client: &Client, letters: &[u8]) -> Result<Reply> {
     let events = Events::parse(letters).map_err(|letter| {
@@ -76,10 +70,10 @@ async fn set_events(host: &Host, client: &Client, letters: &[u8]) -> Result<Repl
         }
         return Ok(Reply::OK);
     }
-    if events.is_on() && !can_set_events(host, client) {
-        other_nodes::deny_events(host, user, events).await.map_err(failed)?;
-    }
     if !client.login.may(Verb::Cluster) {
+        if events.is_on() {
+            other_nodes::deny_events(host, user, events).await.map_err(failed)?;
+        }
         return Err(forbidden(client.description.borrow().user(), "config|set"));
     }
     let change = SettingsChange { keyspace_events: Some(events.0), ..SettingsChange::default() };

@@ -7,7 +7,7 @@ use ringfort_proto::decode_message;
 use ringfort_redis::connection::PATIENCE;
 use ringfort_request::redis::Events;
 use ringfort_request::{Code, Refusal};
-use ringfort_types::{FeatureLevel, NodeNumber};
+use ringfort_types::NodeNumber;
 
 use super::arguments::lower;
 use super::this_node;
@@ -92,14 +92,12 @@ fn denial(user: String, events: Events) -> ClientsQuestion {
     ClientsQuestion { words, user: Some(user), after: 0 }
 }
 
-/// Before the feature level allows these questions, the commands concern only this node.
 async fn with_all<T>(
     host: &Host,
     only: Option<NodeNumber>,
     talk: impl AsyncFn(NodeNumber) -> Result<T, Refusal>,
 ) -> Result<Vec<(String, Result<T, Refusal>)>, Refusal> {
-    let is_allowed = host.shared.map().settings().feature_level >= FeatureLevel::REDIS_COUNTS;
-    let wanted = |node| is_allowed && only.is_none_or(|only| only == node);
+    let wanted = |node| only.is_none_or(|only| only == node);
     let in_turn = async |node| host.shared.redis.turns.take(node, talk(node)).await;
     with_others(host, PATIENCE, wanted, in_turn).await
 }

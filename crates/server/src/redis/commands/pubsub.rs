@@ -4,18 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use bytes::Bytes;
-use ringfort_listener::clock;
+use ringfort_auth::Verb;
 use ringfort_listener::log_throttle::LogThrottle;
-use ringfort_node::Wait;
-use ringfort_redis::connection::{self, PATIENCE, error_of};
+use ringfort_redis::connection::{self, error_of};
 use ringfort_redis::pubsub::Peers;
 use ringfort_redis::{Error, Reply, Result, glob};
 use ringfort_request::redis::Events;
-use ringfort_types::FeatureLevel;
 
 use super::arguments::{lower, unsupported};
-use super::config::can_set_events;
-use crate::cluster::catalog_waits::wait;
 use crate::redis::clients::Client;
 use crate::redis::denied_events::is_silent;
 use crate::redis::pubsub::Kind;
@@ -38,10 +34,7 @@ pub(super) async fn subscribe(
         () = client.until_closed() => return Err(CLOSING),
     };
     subscribers.check(client.id, kind, names, host.shared.inflight_bytes / 2)?;
-    if kind == Kind::ShardChannel {
-        let level = host.shared.map().settings().feature_level;
-        Error::unless_level(level, FeatureLevel::SHARD_CHANNELS, "shard channels")?;
-    } else {
+    if kind != Kind::ShardChannel {
         check_events(host, client, names)?;
     }
     // A subscriber that has been dropped must not get a new mailbox, which would hide its lost messages.
@@ -63,8 +56,7 @@ pub(super) async fn subscribe(
 /// events and cannot get them is refused.
 fn check_events(host: &Host, client: &Client, names: &[Bytes]) -> Result<()> {
     static SILENT: LogThrottle = LogThrottle::new();
-    let map = host.shared.map();
-    let (present, level) = (Events(map.settings().keyspace_events), map.settings().feature_level);
+    let present = Events(host.shared.map().settings().keyspace_events);
     if names.iter().any(|name| is_silent(name, present))
         && let Some(suppressed) = SILENT.due(Instant::now())
     {
@@ -74,11 +66,11 @@ fn check_events(host: &Host, client: &Client, names: &[Bytes]) -> Result<()> {
             "a Redis client subscribes to keyspace events, which are off: as a user with the permission cluster, send CONFIG SET notify-keyspace-events KEA"
         );
     }
-    if can_set_events(host, client) {
+    if client.login.may(Verb::Cluster) {
         return Ok(());
     }
     let description = client.description.borrow();
-    host.shared.redis.denied_events.check(description.user(), names, (present, level))
+    host.shared.redis.denied_events.check(description.user(), names, present)
 }
 
 /// `UNSUBSCRIBE` and its variants. The subscriptions stop counting at once, but still get the messages that are on their way.
@@ -146,13 +138,8 @@ pub(super) async fn pubsub(
 
 /// Reads the subscriptions of all nodes.
 async fn count<T>(host: &Host, client: &Client, read: impl FnOnce(&Peers) -> T) -> Result<T> {
-    let counting = async {
-        // The feature level of a new cluster rises at once, and another node may have learned that earlier.
-        if host.shared.map().settings().feature_level < FeatureLevel::REDIS {
-            wait(host, Wait::Confirmed, clock::now() + PATIENCE).await?;
-        }
-        host.shared.redis.broker.count(&host.shared.map(), read).await
-    };
+    let map = host.shared.map();
+    let counting = host.shared.redis.broker.count(&map, read);
     tokio::select! {
         biased;
         counted = counting => counted.map_err(|refusal| error_of(&refusal).into()),

@@ -123,7 +123,7 @@ impl Broker {
         read: impl FnOnce(&Peers) -> T,
     ) -> Result<T, Refusal> {
         let (mut progress, deadline) = (self.progress.subscribe(), Instant::now() + PATIENCE);
-        // Only the task's next turn is sure to know the present members and feature level.
+        // Only the task's next turn is sure to know the present members.
         let (question, turn) = {
             let mut all = self.subscribers();
             (all.peers.ask(clock::now()), all.turns)

@@ -9,7 +9,7 @@ use prost::Message;
 use ringfort_listener::clock;
 use ringfort_proto::decode_message;
 use ringfort_proto::peer::{Channel, Frame};
-use ringfort_types::{FeatureLevel, NodeNumber};
+use ringfort_types::NodeNumber;
 use tokio::time::sleep;
 
 use crate::worker::host::Host;
@@ -57,11 +57,7 @@ fn turn(host: &Host) -> Option<Duration> {
     let mut all = broker.subscribers();
     let now = clock::now();
     all.turns += 1;
-    all.peers.set_members(
-        now,
-        (&members, voters),
-        map.settings().feature_level >= FeatureLevel::REDIS_COUNTS,
-    );
+    all.peers.set_members(now, &members, voters);
     if all.peers.poll_lapse(now) {
         all.drop_all(
             "this node has had no contact with a majority of the catalog's voters for 10 seconds",

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use ringfort_node::MemberInput;
 use ringfort_raft::Role;
-use ringfort_types::FeatureLevel;
 
 use super::faults::Lasting;
 use super::requests::{Failure, Requests};
@@ -37,14 +36,7 @@ pub(super) struct Scene<'a> {
 impl<'a> Scene<'a> {
     /// Waits until a new cluster serves every kind of request, and then begins the faults.
     pub(super) fn begin(run: &'a mut Run, faults: Vec<Lasting>) -> Result<Self, Violation> {
-        run.run_until(TIMEOUT, |run| {
-            let has_level = |process: &ClusterNode| {
-                process.map().settings().feature_level == FeatureLevel::NEWEST
-            };
-            let all =
-                run.machines.iter().all(|machine| machine.process.as_ref().is_some_and(has_level));
-            all.then_some(()).ok_or_else(|| "the feature level does not rise".to_owned())
-        })?;
+        run.run_until(TIMEOUT, Run::is_upgraded)?;
         for node in 0..run.machines.len() {
             run.tell_member(
                 node,

@@ -305,7 +305,7 @@ fn floor(floors: &Floors, counter: &str) -> u64 {
     floors.get(counter).copied().unwrap_or(0)
 }
 
-/// A conflict is a locked key, or a feature level that has not risen yet.
+/// A conflict is a locked key.
 fn is_transient(code: Code) -> bool {
     matches!(
         code,

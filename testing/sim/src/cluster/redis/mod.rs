@@ -101,7 +101,7 @@ pub(super) struct Redis {
     subscriber: Subscriber,
 }
 
-/// Gives a cluster tiny limits, usually keyspace events, and what Redis commands need from the start.
+/// Gives a cluster tiny limits, usually keyspace events, and the newest feature level from the start.
 pub(super) fn prepare(seed: u64, mix: &mut Mix) {
     let formed = Arc::get_mut(&mut mix.formed).expect("no node has started");
     formed.record.settings.feature_level = FeatureLevel::NEWEST;

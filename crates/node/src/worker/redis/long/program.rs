@@ -262,8 +262,7 @@ impl Program {
             time,
             unix_ms: parts.unix_ms.map_or(time.0, |now| now.saturating_sub(age_ms)),
         };
-        (parts.leader.events, parts.leader.level) =
-            (parts.replica.keyspace_events(), parts.replica.active_level());
+        parts.leader.events = parts.replica.keyspace_events();
         parts.leader.spare_bytes = self.room(parts).spare_bytes();
         Run::new(parts.leader, Arc::clone(&self.request), moment, parts.free_bytes).map_or_else(
             Phase::Failing,

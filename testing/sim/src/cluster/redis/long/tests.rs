@@ -1,8 +1,6 @@
-use std::sync::Arc;
-
 use ringfort_request::redis::keys;
 use ringfort_request::{BackupRead, ShardRequest};
-use ringfort_types::{FeatureLevel, ShardId};
+use ringfort_types::ShardId;
 
 use super::scripts::set_many;
 use super::*;
@@ -259,22 +257,4 @@ fn the_history_of_a_program_exceeds_the_limit_for_five_minutes() {
     assert_eq!(read(&mut scene, start).changes.len(), 100);
     scene.pass(80 * SECOND);
     assert!(read(&mut scene, start).is_gone);
-}
-
-#[test]
-fn feature_level_6_logs_neither_a_program_nor_a_patch() {
-    let mut scene = Scene::long(0, 5, |run| {
-        Arc::get_mut(&mut run.mix.formed).unwrap().record.settings.feature_level =
-            FeatureLevel::REDIS;
-        // The level rises only while all nodes run.
-        run.machines[4].is_gone = true;
-    });
-    let write = |scene: &mut Scene| {
-        assert_eq!([&set_many(20, 1000), "APPEND 0 x"].map(|it| scene.call(0, it)), ["OK", "1001"]);
-        [Count::LongRuns, Count::RedisPatches].map(|count| counted(scene, count) > 0)
-    };
-    assert_eq!(write(&mut scene), [false; 2]);
-    scene.run.power_on(4);
-    scene.pass(20 * SECOND);
-    assert_eq!(write(&mut scene), [true; 2]);
 }

@@ -10,7 +10,6 @@ use ringfort_request::Refusal;
 use ringfort_status::backups::{
     BackupsView, Change, LOOK_EVERY, Proof, ScheduledBackup, Scheduler, Situation, Step,
 };
-use ringfort_types::FeatureLevel;
 use tokio::sync::watch;
 use tokio::time::Interval;
 
@@ -91,8 +90,7 @@ impl Runner {
             }
             Some(Step::Change(change)) => {
                 log(&change);
-                let level = self.host.shared.map().settings().feature_level;
-                let apply = |record: &mut BackupsView, now_ms| record.apply(&change, level, now_ms);
+                let apply = |record: &mut BackupsView, now_ms| record.apply(&change, now_ms);
                 let record = record::change(&self.host, clock::now() + CHANGE_TIME, apply).await?;
                 if let Some(schedule) = self.scheduler.handle_changed(&change, &record) {
                     self.run =
@@ -104,8 +102,7 @@ impl Runner {
     }
 
     async fn decide(&mut self, record: &BackupsView) -> Result<Option<Step>, Refusal> {
-        let (host, level) = (&self.host, self.host.shared.map().settings().feature_level);
-        let has_target = self.options.target.is_some() && level >= FeatureLevel::OPERATIONS;
+        let (host, has_target) = (&self.host, self.options.target.is_some());
         if !has_target && record.schedule.is_none() {
             return Ok(None);
         }
@@ -117,7 +114,6 @@ impl Runner {
             now: clock::now(),
             unix_ms: now_ms(),
             clock: &backup_clock,
-            level,
             hung_runs: self.run_threads.count().saturating_sub(self.run.is_some().into()),
             hung_checks: self.check_threads.count(),
             record,

@@ -1,7 +1,5 @@
 //! The changes that the nodes and the operator make to the record of the backups. `now_ms` is the present time on the changing node.
 
-use ringfort_types::FeatureLevel;
-
 use super::record::{HOUR, MINUTE, text};
 use super::{BackupRun, BackupsView, GoodBackup, Proof, Schedule, ScheduledBackup, WantedBackup};
 
@@ -33,14 +31,14 @@ pub enum Change {
 }
 
 impl BackupsView {
-    pub fn apply(&mut self, change: &Change, level: FeatureLevel, now_ms: u64) {
+    pub fn apply(&mut self, change: &Change, now_ms: u64) {
         match change {
             Change::Claim { node, replaces, is_silent } => {
                 if self.schedule.is_none() {
                     self.set_schedule(Schedule::default(), now_ms);
                 }
                 if self.run == *replaces && self.active().is_some() {
-                    self.claim(node, *is_silent, level, now_ms);
+                    self.claim(node, *is_silent, now_ms);
                 }
             }
             Change::Progress { node, has_advanced, problem } => {
@@ -142,22 +140,19 @@ impl BackupsView {
         }
     }
 
-    fn claim(&mut self, node: &str, is_silent: bool, level: FeatureLevel, now_ms: u64) {
+    fn claim(&mut self, node: &str, is_silent: bool, now_ms: u64) {
         if let Some(runner) = self.runner().filter(|_| is_silent).map(str::to_owned) {
             self.end(&runner, Some(&Err("the backup has stopped reporting".into())), now_ms);
         }
         self.wanted.iter_mut().for_each(|wanted| wanted.has_begun = true);
-        let (last, seen_unix_ms) = (
-            self.run.take().unwrap_or_default(),
-            (level >= FeatureLevel::BACKUP_PROOF).then_some(now_ms),
-        );
+        let last = self.run.take().unwrap_or_default();
         self.run = Some(BackupRun {
             node: node.to_owned(),
             began_unix_ms: now_ms,
             ended_unix_ms: None,
             is_interrupted: false,
-            seen_unix_ms,
-            progress_unix_ms: last.progress_unix_ms.or(seen_unix_ms),
+            seen_unix_ms: Some(now_ms),
+            progress_unix_ms: last.progress_unix_ms.or(Some(now_ms)),
             problem: None,
             ..last
         });

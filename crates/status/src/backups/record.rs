@@ -34,7 +34,7 @@ pub struct BackupsView {
     pub last_good: Option<GoodBackup>,
     /// When a continuous backup last lost its position.
     pub gap_unix_ms: Option<u64>,
-    /// The cause of that gap. It is stored from feature level 6.
+    /// The cause of that gap.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gap_reason: Option<String>,
     /// Why the older backups were not deleted the last time.
@@ -45,7 +45,7 @@ pub struct BackupsView {
     /// Only in answers: the present time, by the same clock as the other times. A time of 0 is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub now_unix_ms: Option<u64>,
-    /// The newest backup of the schedule. This and the following members are stored from feature level 7.
+    /// The newest backup of the schedule.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_scheduled: Option<ScheduledBackup>,
     /// A backup is needed before the next time of the schedule.
@@ -135,7 +135,7 @@ pub struct BackupRun {
     pub failures: u32,
     /// Why the last of them has.
     pub reason: String,
-    /// The last sign of life of the node. This and the following members are stored from feature level 7.
+    /// The last sign of life of the node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seen_unix_ms: Option<u64>,
     /// When this run or an earlier one last advanced. The retries after a failure do not count.
@@ -154,19 +154,19 @@ pub struct GoodBackup {
     pub name: String,
     /// The time of its data.
     pub unix_ms: u64,
-    /// The backup is continuous, and may have newer restore points that are not reported yet. This is stored from feature level 6.
+    /// The backup is continuous, and may have newer restore points that are not reported yet.
     #[serde(rename = "continuous", skip_serializing_if = "std::ops::Not::not")]
     pub is_continuous: bool,
-    /// The backup is not encrypted, although other backups in its target are. This is stored from feature level 6.
+    /// The backup is not encrypted, although other backups in its target are.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_encryption: bool,
     /// The backup is encrypted. This is stored from feature level 8.
     #[serde(rename = "encrypted", skip_serializing_if = "std::ops::Not::not")]
     pub is_encrypted: bool,
-    /// The backup has no keys and no messages. This is stored from feature level 7.
+    /// The backup has no keys and no messages.
     #[serde(rename = "empty", skip_serializing_if = "std::ops::Not::not")]
     pub is_empty: bool,
-    /// The backup was made by hand, so the nodes cannot check its files. This is stored from feature level 7.
+    /// The backup was made by hand, so the nodes cannot check its files.
     #[serde(rename = "manual", skip_serializing_if = "std::ops::Not::not")]
     pub is_manual: bool,
 }
@@ -359,6 +359,7 @@ mod tests {
         let files = Some(ringfort_request::ReportedFiles::default());
         let report = ringfort_request::BackupReport {
             name: "b".into(),
+            unix_ms: Some(5),
             is_encrypted: true,
             files,
             ..Default::default()

@@ -28,12 +28,10 @@ impl BackupsView {
             (None, None) if report.is_gap => {
                 let reason = report.gap_reason.as_deref();
                 self.gap_unix_ms = Some(now_ms);
-                self.gap_reason =
-                    reason.filter(|_| from.level >= FeatureLevel::BACKUP_DETAILS).map(text);
+                self.gap_reason = reason.map(text);
                 self.lose(&report.name, reason.unwrap_or_default(), now_ms);
             }
             (None, None) => self.note_point(report, from, now_ms),
-            _ if from.level < FeatureLevel::BACKUP_PROOF => {}
             (Some(manual), _) => self.note_manual(manual, report.is_continuous, now_ms),
             (_, Some(prefix)) => self.note_restore(prefix.is_empty(), now_ms),
         }
@@ -59,17 +57,15 @@ impl BackupsView {
         {
             return;
         }
-        let [has_details, has_proof] = [FeatureLevel::BACKUP_DETAILS, FeatureLevel::BACKUP_PROOF]
-            .map(|level| from.level >= level);
-        let files = report.files.as_ref().filter(|_| has_proof);
+        let files = report.files.as_ref();
         let backup = GoodBackup {
             name: text(&report.name),
             unix_ms,
-            is_continuous: report.is_continuous && has_details,
-            lacks_encryption: report.lacks_encryption && has_details,
+            is_continuous: report.is_continuous,
+            lacks_encryption: report.lacks_encryption,
             is_encrypted: report.is_encrypted && from.level >= FeatureLevel::BACKUP_ENCRYPTION,
             is_empty: files.is_some_and(|files| files.is_empty),
-            is_manual: from.node.is_none() && has_proof,
+            is_manual: from.node.is_none(),
         };
         if let Some((node, files)) = from.node.zip(files) {
             self.note_scheduled(node, backup.clone(), files, now_ms);
@@ -135,13 +131,12 @@ fn time_of_data(
     now_ms: u64,
 ) -> u64 {
     let newest_ms = now_ms.saturating_sub(mirror.and_then(|it| it.lag_ms).unwrap_or(0));
-    let unix_ms = match (report.unix_ms, report.sent_unix_ms) {
-        (Some(label), Some(sent)) if sent.abs_diff(now_ms) > DELAY_MAX_MS => {
+    let Some(label) = report.unix_ms else { return 0 };
+    let unix_ms = match report.sent_unix_ms {
+        Some(sent) if sent.abs_diff(now_ms) > DELAY_MAX_MS => {
             now_ms.saturating_sub(sent.saturating_sub(label))
         }
-        (Some(label), _) => label.min(now_ms),
-        // A report of version 0.2.0 has no time, and its backup is as old as this cluster's data.
-        (None, _) => newest_ms,
+        _ => label.min(now_ms),
     };
 
     // The label of a mirror's point hides the age of the data if the clock was set back since.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_types::{FeatureLevel, Monotonic, format_duration};
+use ringfort_types::{Monotonic, format_duration};
 
 use super::clock::SETTLING_TIME;
 use super::proof::{Action, Prover, Standing, Unchanged};
@@ -51,14 +51,13 @@ pub struct Situation<'a> {
     /// The node's wall clock.
     pub unix_ms: u64,
     pub clock: &'a BackupClock,
-    pub level: FeatureLevel,
     /// The node's copy of the stored record.
     pub record: &'a BackupsView,
     /// The conditions of all nodes.
     pub nodes: &'a [ConditionView],
     /// The run of this process, until the host has executed [`Step::Stop`].
     pub run: Option<LocalRun>,
-    /// The node has a target, and the cluster's feature level allows scheduled backups.
+    /// The node has a target.
     pub has_target: bool,
     /// The node is slow, stuck or cordoned, so it takes a run only if no other node does.
     pub is_impaired: bool,
@@ -187,9 +186,7 @@ impl Scheduler {
         let (reported, steps) = *self.reported.get_or_insert((now, 0));
         let is_news =
             record.run.as_ref().is_some_and(|stored| stored.problem.is_some() != problem.is_some());
-        if situation.level >= FeatureLevel::BACKUP_PROOF
-            && (is_news || now.since(reported) >= REPORT_EVERY)
-        {
+        if is_news || now.since(reported) >= REPORT_EVERY {
             self.reported = Some((now, run.steps));
             let (node, has_advanced) = (self.node.clone(), run.steps != steps);
             return Some(Step::Change(Change::Progress { node, has_advanced, problem }));
@@ -210,9 +207,8 @@ impl Scheduler {
         let (Situation { now, record, clock, .. }, now_ms) = (situation, view.now_unix_ms?);
         let down = record.runner().filter(|runner| situation.running().all(|node| node != *runner));
         let is_down = self.runner_down.duration(*now, down.map(drop)) >= DOWN_TIME;
-        let reporting = record.runner().filter(|_| situation.level >= FeatureLevel::BACKUP_PROOF);
-        let is_silent =
-            self.runner_silent.duration(*now, reporting.and(record.run.clone())) >= STALL_TIME;
+        let is_silent = self.runner_silent.duration(*now, record.runner().and(record.run.clone()))
+            >= STALL_TIME;
         if record.schedule.is_some()
             && !view.is_due_on(&self.node, now_ms, |_| is_down || is_silent)
         {

@@ -30,7 +30,6 @@ struct Node {
 struct Pair {
     record: BackupsView,
     nodes: [Node; 2],
-    level: FeatureLevel,
     second: u64,
 }
 
@@ -43,7 +42,7 @@ impl Pair {
         };
         let mut record = BackupsView::default();
         record.set_schedule(Schedule { continuous, ..Schedule::default() }, NOON);
-        Self { record, nodes: NAMES.map(node), level: FeatureLevel::NEWEST, second: 0 }
+        Self { record, nodes: NAMES.map(node), second: 0 }
     }
 
     /// Node a has made the nightly backup `first`.
@@ -86,7 +85,6 @@ impl Pair {
             now,
             unix_ms,
             clock: &node.clock,
-            level: self.level,
             record: &self.record,
             nodes,
             run: node.run.clone(),
@@ -104,7 +102,7 @@ impl Pair {
                 node.proof.iter().for_each(|it| node.scheduler.handle_checked(it.clone()));
             }
             Some(Step::Change(change)) => {
-                self.record.apply(&change, self.level, unix_ms);
+                self.record.apply(&change, unix_ms);
                 if let Some(schedule) = node.scheduler.handle_changed(&change, &self.record) {
                     node.run = Some(LocalRun {
                         schedule,
@@ -119,7 +117,11 @@ impl Pair {
     }
 
     fn report(&mut self, node: Option<usize>, report: &BackupReport) {
-        let from = Reporter { node: node.map(|node| NAMES[node]), level: self.level, mirror: None };
+        let from = Reporter {
+            node: node.map(|node| NAMES[node]),
+            level: FeatureLevel::NEWEST,
+            mirror: None,
+        };
         self.record.note(report, from, self.times(node.unwrap_or(0)).1);
     }
 
@@ -181,7 +183,7 @@ fn the_later_of_two_claims_begins_no_run() {
     let (mut pair, claim) =
         (Pair::new(false), Change::Claim { node: "b".into(), replaces: None, is_silent: false });
     pair.pass(1);
-    pair.record.apply(&claim, pair.level, NOON);
+    pair.record.apply(&claim, NOON);
     assert_eq!(pair.nodes[1].scheduler.handle_changed(&claim, &pair.record), None);
 }
 
@@ -366,16 +368,6 @@ fn a_backup_by_hand_that_falls_silent_is_shown_until_it_is_dismissed() {
     assert!(pair.warnings().contains("to /mnt/b that was started by hand has stopped"));
     pair.record.set_schedule(Schedule::default(), pair.times(0).1);
     assert_eq!(pair.warnings(), "");
-}
-
-#[test]
-fn level_6_stores_nothing_new_and_takes_no_run_from_a_node_that_cannot_report() {
-    let mut pair = Pair { level: FeatureLevel(6), ..Pair::new(true) };
-    pair.pass(1000);
-    assert_eq!(pair.warnings(), "");
-    pair.report(Some(0), &point("first", NOON));
-    let run = BackupRun { node: "a".into(), began_unix_ms: NOON + 1000, ..BackupRun::default() };
-    assert_eq!((pair.record.run, pair.record.last_scheduled), (Some(run), None));
 }
 
 #[test]

@@ -39,7 +39,7 @@ pub(super) async fn run(arguments: &ScheduleArguments) -> Result<Exit, Failure> 
     Ok(Exit::Done)
 }
 
-/// The present time by the clock of the record. Only nodes of version 0.3.0 and earlier leave that to this machine.
+/// The present time by the clock of the record.
 fn now_of(record: &BackupsView) -> u64 {
     record.now_unix_ms.unwrap_or_else(now_ms)
 }

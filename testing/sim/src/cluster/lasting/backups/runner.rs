@@ -16,7 +16,7 @@ use ringfort_status::backups::{
     BackupsView, Change, LOOK_EVERY, LocalRun, Proof, RETRY_TIMEOUT, Schedule, Scheduler,
     Situation, Step,
 };
-use ringfort_types::{FeatureLevel, Monotonic};
+use ringfort_types::Monotonic;
 
 use super::process::Process;
 use crate::cluster::Run;
@@ -124,7 +124,7 @@ impl Runner {
                 self.changing = Some(Box::pin(async move {
                     let result = process
                         .change(|record, now_ms| {
-                            record.apply(&change, FeatureLevel::NEWEST, now_ms);
+                            record.apply(&change, now_ms);
                         })
                         .await;
                     (change, result)
@@ -144,7 +144,6 @@ impl Runner {
             run: self.local.clone(),
             has_target: true,
             clock: member.backup_clock(),
-            level: FeatureLevel::NEWEST,
             hung_runs: 0,
             hung_checks: 0,
             is_impaired: member.is_impaired(),

@@ -30,12 +30,9 @@ const LEVEL: i32 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Start = 1,
-    Block = 2,
     Manifest = 3,
-    /// A block with changes of job queues. Ringfort 0.2.0 would take such changes for puts, and refuses this kind.
-    QueueBlock = 4,
-    /// A block with a cancelled job. Ringfort 0.3.0 would run that job, and refuses this kind.
-    JobBlock = 5,
+    /// Stored files also have blocks with the numbers 2 and 4. A release that would misread some changes refuses this number.
+    Block = 5,
 }
 
 /// Seals or opens the frames of one file, in order. A checksum covers the file and the place of its frame.
@@ -110,15 +107,18 @@ impl Frames {
             return None;
         }
         let (head, mut payload) = covered.split_at_mut_checked(FRAME_HEAD_BYTES)?;
-        let kind = [Kind::Start, Kind::Block, Kind::Manifest, Kind::QueueBlock, Kind::JobBlock]
-            .into_iter()
-            .find(|kind| *kind as u8 == head[4])?;
+        let kind = match head[4] {
+            1 => Kind::Start,
+            3 => Kind::Manifest,
+            2 | 4 | 5 => Kind::Block,
+            _ => return None,
+        };
         if let Some(cipher) = &self.cipher {
-            payload = cipher.open_in_place(self.nonce(), Aad::from([kind as u8]), payload).ok()?;
+            payload = cipher.open_in_place(self.nonce(), Aad::from([head[4]]), payload).ok()?;
         }
         let len = usize::try_from(zstd::zstd_safe::get_frame_content_size(payload).ok()??).ok()?;
         let len_max = match kind {
-            Kind::Block | Kind::QueueBlock | Kind::JobBlock => PAYLOAD_BYTES_MAX,
+            Kind::Block => PAYLOAD_BYTES_MAX,
             Kind::Start | Kind::Manifest => PAYLOAD_BYTES_MAX / 8,
         };
         self.number += 1;

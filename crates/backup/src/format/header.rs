@@ -6,8 +6,7 @@
 //! random   if clocks differ: random(12)  "clk:"  seconds earlier(4)  seconds later(4)
 //! ```
 //!
-//! The id of the key and the uncertainty of the labels are parts of the salt, so that earlier versions, which take those parts as random
-//! bytes, can read the file.
+//! The id of the key and the uncertainty of the labels are parts of the salt. A file without these marks has random bytes there.
 
 use std::fmt;
 

@@ -43,8 +43,7 @@ pub(crate) struct Entry {
     pub(crate) copy: u32,
     #[prost(message, required, tag = 3)]
     pub(crate) change: Change,
-    /// Only in a file: the value of a change with a [long error](Change::has_long_error). The change itself then lacks that error, so
-    /// that Ringfort 0.3.0 can restore it.
+    /// Files of version 0.4.0 have the value of a change with a job's long error here. The reader moves that value into the change.
     #[prost(bytes = "bytes", optional, tag = 4)]
     pub(crate) whole_value: Option<Bytes>,
 }
@@ -110,5 +109,20 @@ impl Manifest {
     /// The range that was being restored, and that the point therefore lacks.
     pub(crate) fn incomplete(&self) -> Option<&Bytes> {
         self.cut.shards.iter().find_map(|shard| shard.figures.restoring.as_ref())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_whole_value_replaces_the_value_of_its_change() {
+        let block = |value: &'static str, whole_value: Option<Bytes>| {
+            let change = Change { value: value.into(), ..Change::default() };
+            Block { entries: vec![Entry { change, whole_value, ..Entry::default() }] }
+        };
+        let stored = block("short", Some("whole".into())).encode_to_vec();
+        assert_eq!(Block::decode_bounded(stored.into()), Some(block("whole", None)));
     }
 }

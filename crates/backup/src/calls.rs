@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use ringfort_request::{
-    Backoff, BackupCall, BackupRequest, BackupStep, Description, Intent, Origin, is_transient,
+    Backoff, BackupCall, BackupRequest, Description, Intent, Origin, floor, is_transient,
 };
 use ringfort_types::Monotonic;
 use ringfort_types::limits::SHARDS_MAX;
@@ -67,7 +67,7 @@ pub(crate) struct Calls<'a> {
 }
 
 impl<'a> Calls<'a> {
-    /// Asks a cluster what it is.
+    /// Asks a cluster what it is, and refuses a cluster that is too old.
     pub(crate) async fn open(
         host: &'a dyn Host,
         intent: Intent,
@@ -78,6 +78,12 @@ impl<'a> Calls<'a> {
         if !(1..=SHARDS_MAX).contains(&description.shards) {
             return Err(malformed());
         }
+        floor::check_cluster(&description, "the cluster").map_err(|refusal| {
+            Error::Cluster(format!(
+                "{}. Until then, use the `ringfort` of the cluster's own version",
+                refusal.detail
+            ))
+        })?;
         calls.origin = Some(description.origin.clone());
         Ok((calls, description))
     }
@@ -96,7 +102,6 @@ impl<'a> Calls<'a> {
             BackupCall { origin: self.origin.clone(), shard, step: Some(request.into_step()) };
         let (body, began, mut pause) =
             (Bytes::from(call.encode_to_vec()), self.host.now(), BACKOFF.min);
-        let is_partial_cut = matches!(call.step, Some(BackupStep::PartialCut(_)));
         drop(call);
         loop {
             let CallError { status, message } = match self.host.call(body.clone()).await {
@@ -107,14 +112,9 @@ impl<'a> Calls<'a> {
                 Some(410) => return Err(Error::Gap(message)),
                 Some(404) => {
                     return Err(Error::Cluster(format!(
-                        "backups need version 0.2 or later on all nodes and routers: {message}"
+                        "backups need {} or later on all nodes and routers: {message}",
+                        floor::RELEASE
                     )));
-                }
-                // This step has no arguments, so only a node that does not know the step finds it invalid.
-                Some(400) if is_partial_cut => {
-                    return Err(Error::Cluster(
-                        "the nodes are too old for a partial backup: --partial needs version 0.3 or later on all nodes and routers".into(),
-                    ));
                 }
                 // A wrong address is reported at once.
                 None if self.origin.is_none() => Duration::ZERO,
@@ -148,7 +148,9 @@ mod tests {
     impl Cluster for Flapping {
         fn call(&self, _: Bytes) -> Reply<'_> {
             Box::pin(std::future::ready(if self.0.replace(!self.0.get()) {
-                Ok(Description { shards: 1, ..Description::default() }.encode_to_vec().into())
+                Ok(Description { shards: 1, feature_level: 7, ..Description::default() }
+                    .encode_to_vec()
+                    .into())
             } else {
                 Err(CallError { status: None, message: "no answer".into() })
             }))

@@ -278,9 +278,7 @@ impl<'a> Copier<'a> {
             cursor,
             keep_ms: self.keep_ms,
             seen: checked.clone(),
-            knows_queues: true,
-            knows_cancellations: true,
-            ..BackupRead::default()
+            ..BackupRead::of_this_version()
         };
         let (calls, number) = (self.calls.clone(), u32::try_from(shard).unwrap_or(u32::MAX));
         let activity = self.activity;
@@ -298,7 +296,6 @@ impl<'a> Copier<'a> {
 
     async fn store(&mut self, writer: &mut Writer, answered: Answered) -> Result<(), Error> {
         let Answered { shard, asked, checked, page } = answered;
-        // Below feature level 6 there are no fingerprints, and only positions that go backwards show a rollback.
         if page.contradicts(&checked) {
             return self.start_over(shard);
         }

@@ -4,7 +4,6 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use ringfort_request::{BackupReport, Intent, ManualReport};
-use ringfort_types::FeatureLevel;
 
 use crate::calls::Calls;
 use crate::{Error, Host};
@@ -52,16 +51,14 @@ pub async fn announced<T>(
 }
 
 impl<'a> Manual<'a> {
-    /// Sets `known` once the cluster takes such reports. An earlier version would mistake them for a good backup.
+    /// Sets `known` once the cluster has answered.
     async fn keep_reporting(self, known: &mut Option<Calls<'a>>) -> Infallible {
         if !self.is_continuous {
             self.host.sleep(SHOWN_AFTER).await;
         }
         loop {
             // The backup itself tells the operator why the cluster cannot be opened.
-            if let Ok((calls, cluster)) =
-                Calls::open(self.host, Intent::default(), REPORT_TIMEOUT).await
-                && cluster.feature_level >= FeatureLevel::BACKUP_PROOF.0.into()
+            if let Ok((calls, _)) = Calls::open(self.host, Intent::default(), REPORT_TIMEOUT).await
             {
                 self.send(known.insert(calls), (self.problem)(), false).await;
             }

@@ -100,7 +100,7 @@ impl Leaderless {
         {
             *part = ShardCut::default();
         }
-        let manifest = point::labelled(calls, (clock, asked), cut).await?;
+        let manifest = point::labelled(clock, asked, cut);
         let controls = match self.includes_catalog {
             true => calls.call(0, LocalControlsRead {}).await?,
             false => calls.call(0, ControlsRead {}).await?,

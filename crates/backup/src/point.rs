@@ -1,6 +1,6 @@
 //! Takes the cut of a restore point, and labels the point with the time of its data.
 
-use ringfort_request::{ControlsRead, Cut, MirrorRead, TakeCut};
+use ringfort_request::{ControlsRead, Cut, TakeCut};
 use ringfort_types::Monotonic;
 
 use crate::Error;
@@ -11,30 +11,19 @@ use crate::format::Manifest;
 /// Takes a cut of all shards, and then reads users, roles and settings.
 pub(crate) async fn take(calls: &Calls<'_>, clock: &mut LabelClock<'_>) -> Result<Manifest, Error> {
     let asked = calls.host.now();
-    let manifest = labelled(calls, (clock, asked), calls.call(0, TakeCut {}).await?).await?;
+    let manifest = labelled(clock, asked, calls.call(0, TakeCut {}).await?);
     Ok(Manifest { controls: calls.call(0, ControlsRead {}).await?, ..manifest })
 }
 
 /// Begins the manifest of a cut that was requested at `asked`, and has just arrived.
-pub(crate) async fn labelled(
-    calls: &Calls<'_>,
-    (clock, asked): (&mut LabelClock<'_>, Monotonic),
-    cut: Cut,
-) -> Result<Manifest, Error> {
+pub(crate) fn labelled(clock: &mut LabelClock<'_>, asked: Monotonic, cut: Cut) -> Manifest {
     // The time is rounded up, so the state is never later than the label.
     let now_ms = clock.compare(asked, cut.clocks) + 1;
-    let is_mirror = cut.shards.first().is_some_and(|shard| shard.figures.mirrored != 0);
-    let as_of_ms = match cut.as_of_unix_ms() {
-        // A mirror of version 0.2.0 does not put the time of its data into a cut.
-        None if is_mirror => {
-            Some(calls.call(0, MirrorRead { settled: false }).await?.shard.as_of_unix_ms)
-        }
-        known => known,
-    };
-    Ok(Manifest {
+    let as_of_ms = cut.as_of_unix_ms();
+    Manifest {
         unix_ms: as_of_ms.map_or(now_ms, |as_of_ms| as_of_ms.min(now_ms)),
         taken_unix_ms: as_of_ms.map(|_| now_ms),
         cut: Cut { delay_ms: 0, clocks: None, ..cut },
         ..Manifest::default()
-    })
+    }
 }

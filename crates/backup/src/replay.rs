@@ -39,7 +39,7 @@ pub struct Verified {
     /// What it lacks, if it is a partial backup.
     pub partial: Option<Lacking>,
     pub(crate) uncertainty: Uncertainty,
-    /// The number of labels that were raised to follow the label before. Version 0.3.0 did that after its clock had stepped back.
+    /// The number of labels that were raised to follow the label before. Files of version 0.3.0 have such labels after a clock has stepped back.
     pub(crate) raised_labels: u64,
     pub(crate) manifest: Manifest,
     /// Of each file.

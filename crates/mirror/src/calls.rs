@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use ringfort_request::{
     BackupCall, BackupRequest, Cause, Code, ControlsRead, Description, Intent, MirrorAction,
-    MirrorAnswer, MirrorRead, MirrorStep, Origin, QuotaChange, Refusal,
+    MirrorAnswer, MirrorRead, MirrorStep, Origin, QuotaChange, Refusal, floor,
 };
 use ringfort_types::{Monotonic, Outcome};
 
@@ -150,6 +150,11 @@ pub(crate) async fn describe_other(
     urls: &[String],
 ) -> Result<Description, Refusal> {
     other(clusters, (urls, None), 0, Intent::default()).await
+}
+
+/// Refuses another cluster that is too old for a mirror. A fence and a promotion never depend on this check.
+pub(crate) fn check_floor(other: &Description) -> Result<(), Refusal> {
+    floor::check_cluster(other, "the other cluster")
 }
 
 /// Reads the users and roles of the other cluster.

@@ -1,7 +1,6 @@
 //! The commands of operators. Each checks both clusters, and changes only the own record.
 
 use ringfort_request::{Cause, Code, Description, Refusal};
-use ringfort_types::FeatureLevel;
 use serde::{Deserialize, Serialize};
 
 use crate::calls::{self, Host, Met, describe, meet};
@@ -92,7 +91,7 @@ pub async fn command(
             "this can lose writes, so it needs accept_loss",
         ));
     }
-    check_flags(command, &own)?;
+    check_flags(command)?;
     // After a recovery or a rollback, only the other cluster may know the latest generation.
     let may_be_outdated = record.recovery != own.origin.recovery
         || record.halt() != Halt::None
@@ -113,6 +112,9 @@ pub async fn command(
         _ => Some(meet(host, &command.peer).await?),
     };
     met.iter().try_for_each(|met| check_pair(&own, &met.description))?;
+    if !matches!(command.action, Action::Promote | Action::Fence) {
+        met.iter().try_for_each(|met| calls::check_floor(&met.description))?;
+    }
     let starts = command.action == Action::Start && record.state() == State::Serving;
     if starts && !all_are_empty(&Shards::new(host)).await? {
         return Err(conflict(NOT_EMPTY));
@@ -145,7 +147,7 @@ pub async fn command(
     Err(calls::overtaken())
 }
 
-fn check_flags(command: &Command, own: &Description) -> Result<(), Refusal> {
+fn check_flags(command: &Command) -> Result<(), Refusal> {
     if command.drill && command.action != Action::Start {
         return Err(Refusal::not_applied(
             Code::InvalidArgument,
@@ -157,10 +159,6 @@ fn check_flags(command: &Command, own: &Description) -> Result<(), Refusal> {
             Code::InvalidArgument,
             "replace_mirror belongs to the actions start and pair",
         ));
-    }
-    // A node of an earlier version would drop the mark from the record.
-    if command.drill && own.feature_level < FeatureLevel::DRILLS.0.into() {
-        return Err(conflict(Cause::NeedsUpgrade.to_string()).with_cause(Cause::NeedsUpgrade));
     }
     Ok(())
 }
@@ -381,8 +379,7 @@ impl Given<'_> {
                 "the mirror does not follow, or is more than 10 s behind: see its `ringfort mirror status`",
             ));
         }
-        // Version 0.2.0 does not report its level.
-        let their_level = met.description.feature_level.max(FeatureLevel::STREAMS.0.into());
+        let their_level = met.description.feature_level;
         if their_level < self.own.feature_level {
             return Err(conflict(format!(
                 "the mirror has only feature level {their_level}, so it would refuse requests that this cluster serves: finish the mirror's upgrade first"

@@ -28,9 +28,7 @@ async fn list(
         bytes_max: LISTED_BYTES,
         listed: Some(Bytes::new()),
         has_answers,
-        knows_queues: true,
-        knows_cancellations: true,
-        ..BackupRead::default()
+        ..BackupRead::of_this_version()
     };
     calls::own(clusters, shard, read).await
 }

@@ -33,7 +33,7 @@ pub async fn handle_promotion(host: &impl Host, promotion: Promotion) -> Result<
 }
 
 impl Record {
-    /// The record of a primary that has seen the record of its partner. A partner of version 0.3.0 does not remember promotions.
+    /// The record of a primary that has seen the record of its partner. Without `remembers_promotions`, only generations and times decide.
     pub(crate) fn facing(&self, theirs: &Self, remembers_promotions: bool) -> Self {
         let (mut next, is_rival) = (self.clone(), theirs.role_name() == "primary");
         // A cluster that was put back has forgotten generations. Its promotion is still the latest decision of an operator.

@@ -36,9 +36,7 @@ pub(crate) async fn read_page<'s, H: Host>(
         keep_ms: u64::MAX,
         has_answers: true,
         seen,
-        knows_queues: true,
-        knows_cancellations: true,
-        ..BackupRead::default()
+        ..BackupRead::of_this_version()
     };
     let (page, reservation) = loop {
         // A page ends with the change that fills it, whose size only the source knows.

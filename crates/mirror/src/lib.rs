@@ -39,6 +39,7 @@ mod fencing;
 mod follow;
 mod lost;
 mod patience;
+mod problem;
 mod progress;
 mod record;
 mod recovery;

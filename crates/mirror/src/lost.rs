@@ -1,7 +1,7 @@
 //! Finds the writes of an old primary that its promoted mirror lacks.
 
 use bytes::Bytes;
-use ringfort_request::{BackupPage, BackupRead, Change, Code, Refusal, Seen, ShardCut};
+use ringfort_request::{BackupPage, BackupRead, Change, Code, Refusal, Seen, ShardCut, floor};
 
 use crate::calls::{self, Clusters, describe, malformed, meet};
 use crate::follow::PAGE_BYTES;
@@ -21,7 +21,7 @@ pub enum Lost {
 /// Passes all that was lost to `save`. The own cluster is the old primary, and is fenced.
 ///
 /// # Errors
-/// It is not fenced, the other one does not serve, a cluster does not answer, or `save` has failed.
+/// It is not fenced, the other one does not serve, a cluster is too old or does not answer, or `save` has failed.
 pub async fn lost_writes(
     clusters: &impl Clusters,
     mut save: impl FnMut(Lost) -> Result<(), Refusal>,
@@ -31,6 +31,8 @@ pub async fn lost_writes(
         return Err(Refusal::new(Code::Conflict, "this cluster is not a fenced old primary"));
     }
     let met = meet(clusters, &record.peer()?.urls).await?;
+    floor::check_cluster(&own, "this cluster")?;
+    calls::check_floor(&met.description)?;
     // While it opens, a shard may still lack the last cut, whose writes would then count as lost.
     if met.record.state() != State::Serving {
         return Err(Refusal::new(Code::Conflict, "the other cluster does not serve yet"));
@@ -56,15 +58,8 @@ async fn read(
     cursor: Option<Bytes>,
     seen: Vec<Seen>,
 ) -> Result<BackupPage, Refusal> {
-    let read = BackupRead {
-        after,
-        cursor,
-        seen,
-        bytes_max: PAGE_BYTES,
-        knows_queues: true,
-        knows_cancellations: true,
-        ..BackupRead::default()
-    };
+    let read =
+        BackupRead { after, cursor, seen, bytes_max: PAGE_BYTES, ..BackupRead::of_this_version() };
     calls::own(clusters, shard, read).await
 }
 

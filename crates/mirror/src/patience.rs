@@ -1,6 +1,6 @@
 //! Repeats the calls of a long cut.
 //!
-//! A failed cut discards all that it has staged if it ends a copy, or below feature level 7, and the next cut is longer still. Without
+//! A failed cut discards all that it has staged if it ends a copy, and the next cut is longer still. Without
 //! repetitions, a mirror whose link fails now and then would never catch up.
 
 use std::cell::Cell;

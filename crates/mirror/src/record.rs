@@ -4,6 +4,7 @@ use prost::Message;
 use ringfort_request::{Cause, Code, CompleteCut, Origin, Refusal, StoredRecord};
 
 use crate::calls::Met;
+use crate::problem;
 
 /// The time of data whose age is unknown. A staleness that counts from 1970 is never too low.
 pub(crate) const UNKNOWN_TIME: u64 = 0;
@@ -87,7 +88,7 @@ pub(crate) struct Record {
     pub(crate) is_restoring: bool,
     #[prost(uint32, tag = 12)]
     pub(crate) copied_shards: u32,
-    /// Why the runner does not get on. Empty: it does.
+    /// Why the runner does not get on, in the form of [`problem::encode`]. Empty: it does.
     #[prost(string, tag = 13)]
     pub(crate) problem: String,
     /// Why the last command was given up. Empty: it was not.
@@ -227,7 +228,12 @@ impl Record {
 
     /// Whether this mirror has found that its source has lost writes.
     pub(crate) fn has_rolled_back_source(&self) -> bool {
-        self.problem.starts_with(&Cause::SourceRolledBack.to_string())
+        self.cause() == Some(Cause::SourceRolledBack)
+    }
+
+    /// The cause of the problem, if the source was rolled back or replaced.
+    pub(crate) fn cause(&self) -> Option<Cause> {
+        problem::decode(&self.problem)
     }
 
     /// Adds what a cluster that names this one as its partner knows better: its own identity, and a generation that a recovery of this

@@ -6,8 +6,8 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use ringfort_request::{
-    Cause, Code, CompleteCut, Controls, ControlsRead, Cut, Origin, QuotaChange, Refusal, ShardRole,
-    TakeCut,
+    Cause, Code, CompleteCut, Controls, ControlsRead, Cut, Intent, Origin, QuotaChange, Refusal,
+    ShardRole, TakeCut,
 };
 use ringfort_types::Monotonic;
 
@@ -17,7 +17,7 @@ use crate::patience::Patience;
 use crate::record::{Halt, Peer, Record, State};
 use crate::rollback::{AccountsHistory, Rollback};
 use crate::shards::Shards;
-use crate::{copy, follow};
+use crate::{copy, follow, problem};
 
 /// The pauses during a switchover, between two cuts, and otherwise. Many shards make that between cuts longer.
 const QUICK: Duration = Duration::from_millis(25);
@@ -26,6 +26,8 @@ const PER_SHARD: Duration = Duration::from_micros(500);
 const SLOW: Duration = Duration::from_secs(1);
 /// How often a shard without changes is read. It records for at least 15 s without a read.
 const KEEP_EVERY: Duration = Duration::from_secs(5);
+/// How often the feature level of the source is checked.
+const LEVEL_EVERY: Duration = Duration::from_secs(5);
 /// How long a source may not name its mirror before that is reported. `mirror start` tells the source only after it has started the mirror.
 const PAIRING_TIME: Duration = Duration::from_secs(3);
 /// The pause after a shard has failed to take its copy of the record, so that such a shard delays the other work only rarely.
@@ -54,6 +56,8 @@ pub struct Runner<'a, H> {
     keep_due: Monotonic,
     /// Since when this runner knows that all shards have their latest cut or role.
     caught_up: Option<Monotonic>,
+    /// When the level of the source has to be checked again.
+    level_due: Monotonic,
     /// Since when the source has not named this mirror.
     unpaired: Option<Monotonic>,
     addresses: AddressSearch,
@@ -81,6 +85,7 @@ impl<'a, H: Host> Runner<'a, H> {
             controls: None,
             keep_due: Monotonic(0),
             caught_up: None,
+            level_due: Monotonic(0),
             unpaired: None,
             addresses: AddressSearch::default(),
             timers: primary::Timers::default(),
@@ -164,14 +169,7 @@ impl<'a, H: Host> Runner<'a, H> {
     async fn note(&mut self, refusal: Option<&Refusal>) -> Result<(), Refusal> {
         let mut record = self.record.clone();
         if record.halt() == Halt::None || record.is_unconfirmed() {
-            let text = |of: &Refusal| match of.cause.as_deref() {
-                // The record stores these causes as their sentences.
-                Some(cause @ (Cause::SourceReplaced | Cause::SourceRolledBack)) => {
-                    cause.to_string().into()
-                }
-                _ => of.detail.clone(),
-            };
-            record.problem = refusal.map(text).unwrap_or_default().into_owned();
+            record.problem = refusal.map(problem::encode).unwrap_or_default().to_owned();
             let follows =
                 matches!(record.state(), State::Copying | State::Following | State::HandedOver);
             match refusal.filter(|_| follows).map(|refusal| refusal.code) {
@@ -328,6 +326,7 @@ impl<'a, H: Host> Runner<'a, H> {
     async fn copy(&mut self) -> Result<(), Refusal> {
         let source = self.record.peer()?.clone();
         self.check_source(&source.record(self.shards.host).await?)?;
+        self.check_level(&source).await?;
         self.copy_controls(&source).await?;
         self.claim().await?;
         let copied = Cell::new(0);
@@ -361,6 +360,7 @@ impl<'a, H: Host> Runner<'a, H> {
             State::HandingOver if has_final_cut || !theirs.is_fenced => return Ok(QUICK),
             _ => self.check_source(&theirs)?,
         }
+        self.check_level(&source).await?;
         self.note_pairing(theirs.knows(&own.cluster_id)).await?;
         let is_final = is_successor && theirs.state() == State::HandingOver;
         self.take_cut(&source, if is_final { theirs.handover } else { 0 }).await?;
@@ -387,6 +387,16 @@ impl<'a, H: Host> Runner<'a, H> {
             State::Serving | State::HandingOver | State::Opening => Ok(()),
             _ => Err(Refusal::new(Code::Conflict, "the other cluster is no longer the primary")),
         }
+    }
+
+    /// Refuses a source that is too old. A source can also become too old, by starting from earlier disks.
+    async fn check_level(&mut self, source: &Peer) -> Result<(), Refusal> {
+        let host = self.shards.host;
+        if host.now() >= self.level_due {
+            calls::check_floor(&source.call(host, 0, Intent::default()).await?)?;
+            self.level_due = host.now() + LEVEL_EVERY;
+        }
+        Ok(())
     }
 
     /// Stages a cut in all shards, declares it complete, and applies it.

@@ -203,7 +203,7 @@ fn problem(record: &Record, lag_ms: u64) -> Option<String> {
 /// Why a mirror with a complete copy is broken, and the commands that work in that case.
 fn cause_and_remedy(record: &Record) -> String {
     const KEEP: &str = "`ringfort mirror promote --accept-loss` to keep the data of this mirror";
-    if record.problem.contains(&Cause::SourceReplaced.to_string()) {
+    if record.cause() == Some(Cause::SourceReplaced) {
         format!(
             "the primary was replaced by another cluster. Run {KEEP}. If that cluster has taken over by a switchover or a promotion, run `ringfort mirror resync` instead"
         )

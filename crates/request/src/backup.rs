@@ -31,11 +31,10 @@ pub struct BackupRead {
     /// What the reader has seen of the history: at most [`BackupRead::SEEN_MAX`] positions, such as that of its last page and that of a cut.
     #[prost(message, repeated, tag = 8)]
     pub seen: Vec<Seen>,
-    /// Whether the reader knows the [changes of job queues](crate::ChangeKind::is_of_queue). Otherwise a page with such a change is refused.
+    /// Whether the reader knows the [changes of job queues](crate::ChangeKind::is_of_queue). Leaders of version 0.4.0 need this flag.
     #[prost(bool, tag = 9)]
     pub knows_queues: bool,
-    /// The same for [cancelled messages](Change::is_cancellation), which a mirror of version 0.3.0 would deliver. A reader that does not
-    /// know them gets no long errors either.
+    /// Whether the reader knows cancelled jobs. A leader [refuses](crate::floor::check_reader) a read without this flag.
     #[prost(bool, tag = 10)]
     pub knows_cancellations: bool,
 }
@@ -43,6 +42,12 @@ pub struct BackupRead {
 impl BackupRead {
     /// The most positions that one read has checked.
     pub const SEEN_MAX: usize = 2;
+
+    /// A read that asks for nothing yet, and declares what this version knows.
+    #[must_use]
+    pub fn of_this_version() -> Self {
+        Self { knows_queues: true, knows_cancellations: true, ..Self::default() }
+    }
 }
 
 /// The answer to a [`BackupRead`].
@@ -87,8 +92,7 @@ pub struct BackupPage {
 impl BackupPage {
     /// Whether this page comes from a history that does not contain everything in `seen`.
     ///
-    /// A leader of version 0.2.0 checks nothing, and sends no fingerprint. It can answer for a position that had a fingerprint only if
-    /// its cluster was put back to disks from before the upgrade.
+    /// A history that has a fingerprint keeps one. So a page without a fingerprint comes from disks that are older than that history.
     #[must_use]
     pub fn contradicts(&self, seen: &[Seen]) -> bool {
         let was_unchecked = |seen: &Seen| {
@@ -118,7 +122,7 @@ pub struct GroupState {
     /// How often each pending message was claimed, in the order of `pending`.
     #[prost(uint64, repeated, tag = 4)]
     pub deliveries: Vec<u64>,
-    /// How many messages the group has claimed once, missed, or left out at its start. Ringfort 0.2.0 does not count them.
+    /// How many messages the group has claimed once, missed, or left out at its start. Backups of Ringfort 0.2.0 lack the count.
     #[prost(uint64, optional, tag = 5)]
     pub passed: Option<u64>,
     #[prost(uint64, tag = 6)]
@@ -145,36 +149,10 @@ pub struct ParkedState {
     /// A stream numbers its delayed messages from 1, in the order in which their delays end. 0 means that the message has no number yet.
     #[prost(uint64, tag = 4)]
     pub turn: u64,
-    /// Clusters below feature level 7 leave the failure out.
+    /// Why the message was given back, if that is known.
     #[prost(message, optional, tag = 5)]
     pub failure: Option<crate::JobFailure>,
     /// The group has discarded this delayed message before its first delivery.
     #[prost(bool, tag = 6)]
     pub is_cancelled: bool,
-}
-
-impl Change {
-    /// Whether the change has a job's error that is too long for a restore of version 0.3.0.
-    #[must_use]
-    pub fn has_long_error(&self) -> bool {
-        self.kind() == crate::ChangeKind::Parked && self.value.len() > 2 * crate::GROUP_BYTES_MAX
-    }
-
-    /// Removes a failure with [such an error](Self::has_long_error).
-    pub fn drop_long_error(&mut self) {
-        use prost::Message;
-        if self.has_long_error()
-            && let Ok(state) = ParkedState::decode(self.value.clone())
-        {
-            self.value = ParkedState { failure: None, ..state }.encode_to_vec().into();
-        }
-    }
-
-    /// Whether the change says that a group has cancelled a delayed message. Such a change needs feature level 7.
-    #[must_use]
-    pub fn is_cancellation(&self) -> bool {
-        self.kind() == crate::ChangeKind::Parked
-            && <ParkedState as prost::Message>::decode(self.value.clone())
-                .is_ok_and(|state| state.is_cancelled)
-    }
 }

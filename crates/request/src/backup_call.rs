@@ -97,7 +97,7 @@ pub struct Description {
     /// The number of shards in the cluster.
     #[prost(uint32, tag = 2)]
     pub shards: u32,
-    /// `None`: the node runs version 0.3.0 or earlier.
+    /// The clocks of the node that answers.
     #[prost(message, optional, tag = 15)]
     pub clocks: Option<ClockReadings>,
     /// The cluster's setting `limits.max_value_bytes`.
@@ -109,13 +109,13 @@ pub struct Description {
     /// The nodes whose room is known.
     #[prost(message, repeated, tag = 5)]
     pub nodes: Vec<NodeCapacity>,
-    /// The cluster's active feature level. Ringfort 0.2.0 leaves it 0.
+    /// The cluster's active feature level.
     #[prost(uint32, tag = 6)]
     pub feature_level: u32,
     /// The quotas that overlap with [`Intent::restores`], in the order of their prefixes.
     #[prost(message, repeated, tag = 7)]
     pub quotas: Vec<QuotaUsage>,
-    /// The advertised client address of each node, as `host:port`. Empty from version 0.3.0.
+    /// The advertised client address of each node, as `host:port`.
     #[prost(string, repeated, tag = 20)]
     pub addresses: Vec<String>,
     /// Whether the cluster is known to make no scheduled backups.
@@ -152,7 +152,7 @@ pub struct NodeCapacity {
     /// The number of bytes by which the node's data may grow.
     #[prost(uint64, tag = 3)]
     pub room_bytes: u64,
-    /// Whether one of the node's shards refuses new data because this node is full. Version 0.2.0 never says so.
+    /// Whether one of the node's shards refuses new data because this node is full.
     #[prost(bool, tag = 4)]
     pub is_full: bool,
 }

@@ -18,7 +18,7 @@ pub struct BackupReport {
     /// Why older backups could not be deleted. Empty: they were. `None`: that was not tried.
     #[prost(string, optional, tag = 3)]
     pub retention_problem: Option<String>,
-    /// The time of the restore point's data, in milliseconds of Unix time. Version 0.2.0 sends no time.
+    /// The time of the restore point's data, in milliseconds of Unix time. `None`: the report has no restore point.
     #[prost(uint64, optional, tag = 4)]
     pub unix_ms: Option<u64>,
     /// The backup goes on, and stores more restore points than it reports.
@@ -35,11 +35,10 @@ pub struct BackupReport {
     pub sent_unix_ms: Option<u64>,
     #[prost(message, optional, tag = 9)]
     pub files: Option<ReportedFiles>,
-    /// From feature level 7: the report is only a sign of life.
+    /// The report is only a sign of life.
     #[prost(message, optional, tag = 10)]
     pub manual: Option<ManualReport>,
-    /// From feature level 7: the report only says that a restore has written data which the cluster's backups lack. The value is the
-    /// restored prefix.
+    /// The report only says that a restore has written data which the cluster's backups lack. The value is the restored prefix.
     #[prost(bytes = "bytes", optional, tag = 11)]
     pub restored: Option<Bytes>,
     /// The backup is encrypted.

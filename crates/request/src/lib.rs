@@ -12,6 +12,7 @@ mod backup_call;
 mod backup_report;
 mod cut;
 mod fingerprint;
+pub mod floor;
 mod follow;
 mod history;
 mod jump;

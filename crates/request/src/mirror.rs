@@ -145,7 +145,7 @@ pub struct MirrorAnswer {
     /// The part of that history which the shard would keep in the first second of a lack of room.
     #[prost(uint64, tag = 7)]
     pub history_safe_bytes: u64,
-    /// The size that the history may reach however much the other shards record. 0 from a leader of version 0.3.0.
+    /// The size that the history may reach however much the other shards record.
     #[prost(uint64, tag = 8)]
     pub history_share_bytes: u64,
 }

@@ -27,6 +27,7 @@ pub(super) struct State {
     /// For each shard, the value of each change. Every change writes a new key.
     pub(super) histories: [Vec<u8>; SHARDS as usize],
     pub(super) lacks_fingerprints: bool,
+    pub(super) is_below_floor: bool,
     pub(super) leaderless: Vec<u32>,
     pub(super) is_catalog_down: bool,
     /// How far the wall clock of the backup's machine is ahead.
@@ -119,8 +120,9 @@ impl State {
         match call.step.unwrap() {
             BackupStep::Describe(_) => {
                 let origin = Origin { cluster_id: "a".repeat(32), recovery: 0 };
+                let feature_level = if self.is_below_floor { 6 } else { 7 };
                 Some(
-                    Description { origin, shards: SHARDS, ..Description::default() }
+                    Description { origin, shards: SHARDS, feature_level, ..Description::default() }
                         .encode_to_vec(),
                 )
             }

@@ -109,6 +109,14 @@ async fn continue_for(backup: Backup<'_>, intervals: Continuous, seconds: u64) -
 }
 
 #[test]
+fn a_cluster_below_the_floor_is_refused_before_a_file_is_begun() {
+    let site = Site::new(|state: &mut State| state.is_below_floor = true);
+    let error = site.run(async |backup| create(backup).await).unwrap_err();
+    assert!(matches!(&error, Error::Cluster(why) if why.contains("to Ringfort 0.4.0")), "{error}");
+    assert!(site.store.files().is_empty());
+}
+
+#[test]
 fn a_full_backup_has_one_history_whenever_the_rollback_comes() {
     let mut restarts = 0;
     for call in 2..20 {

@@ -33,7 +33,7 @@ pub(crate) use retention::{discard, rotate};
 
 const AUTOMATIC: &str = "-auto";
 const CLUSTER_DIGITS: usize = 8;
-/// Partial backups are kept apart, because version 0.2.0 would choose any file at the top of a target.
+/// The directory that keeps partial backups apart from those that a restore may choose.
 pub(crate) const PARTIAL_DIRECTORY: &str = "partial";
 
 /// The files of a restore point, in order.

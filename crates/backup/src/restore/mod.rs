@@ -20,7 +20,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_request::{BackupReport, ControlsRead, Description, Intent};
-use ringfort_types::FeatureLevel;
 
 use crate::calls::Calls;
 use crate::{Choice, EncryptionKey, Error, Event, Host, Observer, Target, Verified, format_time};
@@ -32,8 +31,6 @@ use quotas::QuotaNeeds;
 
 /// Nodes report space that has become free within this time.
 const FREED_SPACE_TIME: Duration = Duration::from_secs(5);
-const QUOTAS_NEED_UPGRADE: &str =
-    "the quotas are not restored, because the cluster is below feature level 7: finish the upgrade";
 
 /// What is restored, and where.
 #[derive(Clone)]
@@ -319,16 +316,9 @@ impl Prepared<'_> {
     /// Restores users, roles, settings and quotas. Fails if the prefix of a quota is left without any quota.
     async fn put_controls(&self, remarks: &mut Vec<String>) -> Result<(), Error> {
         let (calls, wanted) = (&self.claims.calls, &self.verified.manifest.controls);
-        let has_quotas = self.description.feature_level >= FeatureLevel::QUOTAS.0.into();
-        let mut controls = wanted.clone();
-        // A node of version 0.3.0 would ignore the quotas without a remark.
-        controls.quotas.retain(|_| has_quotas);
-        remarks.extend(calls.call(0, controls).await?.lines);
+        remarks.extend(calls.call(0, wanted.clone()).await?.lines);
         if wanted.quotas.is_empty() {
             return Ok(());
-        }
-        if !has_quotas {
-            return Err(Error::Cluster(QUOTAS_NEED_UPGRADE.into()));
         }
         let present = calls.call(0, ControlsRead {}).await?.quotas;
         let mut wanted = wanted.quotas.iter();
@@ -343,10 +333,9 @@ impl Prepared<'_> {
     /// Tells the cluster that its backups lack the restored data. A restore of a prefix from the cluster's own backup tells nothing,
     /// because a new backup would contain the mistake that is being undone, and the next restore would choose that backup.
     async fn ask_for_backup(&self) {
-        let Description { origin, feature_level, .. } = &self.description;
+        let origin = &self.description.origin;
         let report = BackupReport { restored: Some(self.range.clone()), ..BackupReport::default() };
         if (self.range.is_empty() || self.verified.cluster_id != origin.cluster_id)
-            && *feature_level >= FeatureLevel::BACKUP_PROOF.0.into()
             && let Err(error) = self.claims.calls.call(0, report).await
         {
             (self.restore.observer)(Event::Warning(format!(
@@ -369,12 +358,7 @@ impl Prepared<'_> {
             }
             for entry in entries {
                 number += 1;
-                if let Some(mut change) = mapping.change(&self.verified.manifest, entry) {
-                    if self.description.feature_level
-                        < ringfort_types::FeatureLevel::JOB_ERRORS.0.into()
-                    {
-                        change.drop_long_error();
-                    }
+                if let Some(change) = mapping.change(&self.verified.manifest, entry) {
                     loader.add(number, change).await?;
                 }
             }

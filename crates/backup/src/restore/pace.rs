@@ -47,8 +47,8 @@ pub(super) struct Pace<'a> {
 impl<'a> Pace<'a> {
     pub(super) async fn new(calls: Calls<'a>, observer: Observer<'a>) -> Result<Self, Error> {
         let first = calls.call(0, MirrorRead::default()).await?;
-        // A cluster without a record has never had a mirror, and version 0.3.0 states no share.
-        let awaits_mirror = first.record.epoch > 0 && first.history_share_bytes > 0
+        // A cluster without a record has never had a mirror.
+        let awaits_mirror = first.record.epoch > 0
             // A failure that lasts is reported when the first load has to wait.
             && calls.call(0, MirrorProgressRead {}).await.ok().is_none_or(|it| it.has_mirror);
         let window = (first.history_share_bytes / HISTORY_PER_WINDOW).max(BATCH_BYTES_MIN);
@@ -139,7 +139,8 @@ mod tests {
                 }
                 .encode_to_vec(),
                 BackupStep::MirrorProgress(_) => (self.mirror)().encode_to_vec(),
-                _ => Description { shards: 1, ..Description::default() }.encode_to_vec(),
+                _ => Description { shards: 1, feature_level: 7, ..Description::default() }
+                    .encode_to_vec(),
             };
             Box::pin(std::future::ready(Ok(answer.into())))
         }

@@ -112,9 +112,7 @@ pub(super) async fn list_prefix(
         cursor,
         bytes_max: PAGE_BYTES,
         listed: Some(prefix.clone()),
-        knows_queues: true,
-        knows_cancellations: true,
-        ..BackupRead::default()
+        ..BackupRead::of_this_version()
     };
     calls.call(shard, read).await
 }

@@ -6,16 +6,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use ringfort_request::redis::keys::{self, CollectionHead, Kind};
+use ringfort_request::redis::keys::{self, CollectionHead};
 use ringfort_request::{Change, ChangeKind};
 
 use super::mapping::Mapping;
 use super::range;
 use crate::Error;
 use crate::calls::Calls;
-
-/// The beginning of the entry that a stream has once it has had a consumer group: the lengths of its key and value, and its key.
-const GROUPS_COUNTER: &[u8] = b"\x11\x10\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0i";
 
 /// The large collections in the files of a restore point, including those that a later change has deleted.
 #[derive(Default)]
@@ -45,15 +42,6 @@ impl Collections {
             None => Ok(()),
         }
     }
-}
-
-/// Whether a change writes a part of a stream that has had a consumer group. Ringfort 0.3.0 takes such a stream for damaged.
-pub(super) fn has_consumer_groups(change: &Change) -> bool {
-    let stream =
-        CollectionHead::decode(&change.value).filter(|(head, _)| head.kind == Kind::Stream);
-    let entries = keys::page_content(&change.value).or(stream.map(|(_, entries)| entries));
-    change.kind() == ChangeKind::Put
-        && entries.unwrap_or_default().windows(GROUPS_COUNTER.len()).any(|it| it == GROUPS_COUNTER)
 }
 
 /// Refuses a restore that divides a database with pages in the cluster.

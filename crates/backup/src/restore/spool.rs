@@ -1,7 +1,7 @@
 //! The local copy of a restore point, from which a restore writes.
 //!
 //! Retention may delete a backup at any time. No marker in the source could prevent that, because the restore may have read-only
-//! credentials, and because earlier versions would ignore the marker. So a restore copies the entries while it verifies them.
+//! credentials. So a restore copies the entries while it verifies them.
 //!
 //! The copy is one file in the format of a backup, and is encrypted if the backup is. Entries outside the restored prefix are stored
 //! empty, so that they take no space and all entries keep their numbers. The file stays until the restore has ended, for `--resume`.

@@ -1,14 +1,13 @@
 //! What a restore point needs of a cluster, and whether the cluster has it.
 
-use ringfort_request::{Change, ChangeKind, Description};
-use ringfort_types::FeatureLevel;
+use ringfort_request::{ChangeKind, Description};
 use ringfort_types::limits::KEY_BYTES_MAX;
 
 use super::claims::CALL_BYTES;
 use super::mapping::Mapping;
 use super::quotas::QuotaNeeds;
 use super::range::Present;
-use super::redis::{Collections, has_consumer_groups};
+use super::redis::Collections;
 use super::spool::SpoolWriter;
 use crate::replay::Replay;
 use crate::{Error, Verified};
@@ -28,8 +27,6 @@ pub(super) struct Needs {
     entry_bytes_max: u64,
     /// The room of the items, without later changes.
     copied_bytes: u64,
-    /// The highest feature level that an entry needs, and the function that needs it.
-    level: Option<(FeatureLevel, &'static str)>,
     pub(super) collections: Collections,
     pub(super) quotas: QuotaNeeds,
 }
@@ -50,7 +47,6 @@ pub(super) async fn read(
             let Some(rest) = change.key.strip_prefix(prefix).map(<[u8]>::len) else { continue };
             let (least, most) = needs.rests.unwrap_or((rest, rest));
             needs.rests = Some((least.min(rest), most.max(rest)));
-            needs.level = needs.level.max(level_of(change));
             if matches!(change.kind(), ChangeKind::Put | ChangeKind::Appended) {
                 needs.value_bytes_max = needs.value_bytes_max.max(change.value.len() as u64);
             }
@@ -62,16 +58,6 @@ pub(super) async fn read(
         }
     }
     Ok((replay.finish()?, needs))
-}
-
-fn level_of(change: &Change) -> Option<(FeatureLevel, &'static str)> {
-    if change.is_cancellation() {
-        return Some((FeatureLevel::JOB_ERRORS, "cancelled jobs"));
-    }
-    if has_consumer_groups(change) {
-        return Some((FeatureLevel::CONSUMER_GROUPS, "Redis streams with consumer groups"));
-    }
-    change.kind().is_of_queue().then_some((FeatureLevel::QUEUES, "job queues"))
 }
 
 impl Needs {
@@ -97,13 +83,6 @@ impl Needs {
             let bytes = if least == 0 { least } else { most };
             return Err(Error::Usage(format!(
                 "with --into, a key would have {bytes} bytes; keys have 1 to {KEY_BYTES_MAX}"
-            )));
-        }
-        if let Some((FeatureLevel(level), function)) = self.level
-            && cluster.feature_level < level.into()
-        {
-            return Err(Error::Cluster(format!(
-                "the backup has {function}, which need feature level {level}: upgrade all nodes, and run `ringfort cluster upgrade finish` if the upgrade is held"
             )));
         }
         let value = self.value_bytes_max;

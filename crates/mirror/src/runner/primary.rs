@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use prost::Message;
 use ringfort_request::{Cause, Code, Origin, Promotion, QuotaChange, Refusal, ShardRole};
-use ringfort_types::{FeatureLevel, Monotonic};
+use ringfort_types::Monotonic;
 
 use super::{CANCELLED, QUICK, Runner, SLOW, another_history};
 use crate::calls::{self, Host, meet};
@@ -90,8 +90,9 @@ impl<H: Host> Runner<'_, H> {
         if !record.knows(&met.peer.origin.cluster_id) {
             return Err(Refusal::of(Cause::MirrorReplaced));
         }
-        let remembers = met.description.feature_level >= FeatureLevel::DRILLS.0.into();
-        let record = record.facing(theirs, remembers && theirs.knows(&own.cluster_id));
+        // A mirror that is too old is only reported, because its promotion must still fence this cluster.
+        let floor = calls::check_floor(&met.description);
+        let record = record.facing(theirs, floor.is_ok() && theirs.knows(&own.cluster_id));
         if record != self.record {
             self.write(record.clone()).await?;
         }
@@ -123,6 +124,7 @@ impl<H: Host> Runner<'_, H> {
                 "the mirror is broken, because this cluster was recovered or put back to an earlier state. The mirror may have the only copy of the lost writes: {SEE_THERE}"
             ),
             (_, Halt::Broken) => format!("the mirror is broken: {SEE_THERE}"),
+            _ if floor.is_err() => return floor.map(|()| SLOW),
             (State::Following, _) if met.age_ms > LAG_MS_MAX => {
                 format!("the mirror is more than 10 s behind: {SEE_THERE}")
             }

@@ -27,7 +27,11 @@ struct Model {
     staged: RefCell<Vec<(u64, String)>>,
     /// Whether changes of quotas fail.
     refuses_quotas: Cell<bool>,
-    /// Whether the shard has the feature level of resumable cuts.
+    /// Whether the other cluster has only feature level 6.
+    is_other_old: Cell<bool>,
+    /// The record of the other cluster.
+    theirs: RefCell<Record>,
+    /// Whether the shard keeps the pages of an interrupted cut, as it does once its copy has ended.
     resumes: bool,
     now: Cell<Monotonic>,
     unix_ms: Cell<u64>,
@@ -57,6 +61,10 @@ impl Model {
 
     fn problem(&self) -> String {
         Record::of(&self.own.borrow().record).unwrap().problem
+    }
+
+    fn peer(&self) -> Peer {
+        Record::of(&self.own.borrow().record).unwrap().peer.unwrap()
     }
 
     fn read(&self, after: u64) -> Result<BackupPage, Refusal> {
@@ -89,6 +97,16 @@ impl Clusters for Model {
             _ if self.is_cut_off.get() => return Err(Refusal::new(Code::Unavailable, "no link")),
             BackupStep::Cut(_) => Cut { shards: vec![end], ..Cut::default() }.encode_to_vec(),
             BackupStep::Read(read) => self.read(read.after.unwrap())?.encode_to_vec(),
+            BackupStep::Describe(_) => {
+                let feature_level = if self.is_other_old.get() { 6 } else { 7 };
+                let origin = self.peer().origin;
+                Description { origin, feature_level, ..Description::default() }.encode_to_vec()
+            }
+            BackupStep::Mirror(_) => {
+                let content = self.theirs.borrow().encode_to_vec().into();
+                let record = StoredRecord { epoch: 1, content };
+                MirrorAnswer { record, ..MirrorAnswer::default() }.encode_to_vec()
+            }
             _ => Vec::new(),
         }))
     }
@@ -296,4 +314,55 @@ fn a_primary_obeys_only_a_later_generation_of_its_paired_mirror() {
             .now_or_never();
         assert_eq!(model.status().state, state, "{sender} {generation}: {handled:?}");
     }
+}
+
+const TOO_OLD: &str = "the other cluster has feature level 6";
+
+fn west() -> Peer {
+    Peer { origin: Origin { cluster_id: "west".into(), recovery: 0 }, ..Peer::default() }
+}
+
+#[test]
+fn a_mirror_waits_for_the_upgrade_of_its_source_and_then_continues() {
+    let model = Model::new(&[], &[]);
+    let mut runner = Runner::new(&model);
+    model.is_other_old.set(true);
+    assert_eq!([(); 2].map(|()| round(&mut runner)), [Some(Code::Conflict); 2]);
+    let status = model.status();
+    assert!(status.problem.as_ref().unwrap().starts_with(TOO_OLD), "{status:?}");
+    assert!(status.state == "following" && model.staged.borrow().is_empty());
+    model.is_other_old.set(false);
+    assert_eq!((round(&mut runner), model.status().problem), (None, None));
+    model.assert_each_page_is_staged_once();
+}
+
+#[test]
+fn a_cluster_that_is_too_old_can_be_fenced_against_but_is_no_partner() {
+    use crate::Action::{Fence, Pair, Rejoin, Resync, Start, Switchover};
+
+    let model = Model::with_record(&Record { peer: Some(west()), ..Record::default() });
+    model.is_other_old.set(true);
+    model.theirs.borrow_mut().generation = 2;
+    let run = |action| {
+        let command = crate::Command::new(action, Vec::new());
+        crate::command(&model, &command, true).now_or_never().unwrap()
+    };
+    for action in [Start, Pair, Switchover, Rejoin, Resync] {
+        assert!(run(action).unwrap_err().detail.starts_with(TOO_OLD), "{action:?}");
+    }
+    run(Fence).unwrap();
+}
+
+#[test]
+fn a_primary_reports_a_mirror_that_is_too_old_and_still_obeys_its_promotion() {
+    let model = Model::with_record(&Record { peer: Some(west()), ..Record::default() });
+    let following = Record::default().entering(State::Following);
+    model.theirs.replace(Record { peer: Some(Peer::default()), ..following });
+    model.is_other_old.set(true);
+    let mut runner = Runner::new(&model);
+    round(&mut runner);
+    assert!(model.problem().starts_with(TOO_OLD), "{}", model.problem());
+    model.theirs.replace_with(|it| Record { generation: 2, ..it.entering(State::Serving) });
+    round(&mut runner);
+    assert_eq!(model.status().state, "fencing");
 }

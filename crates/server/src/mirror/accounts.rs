@@ -8,8 +8,8 @@ use std::time::Duration;
 use ringfort_auth::{Accounts, Caller, Change, Receipt};
 use ringfort_listener::clock;
 use ringfort_mirror::Status;
-use ringfort_request::{Cause, Code, Context, Refusal};
-use ringfort_types::{FeatureLevel, Monotonic, Outcome};
+use ringfort_request::{Code, Context, Refusal};
+use ringfort_types::{Monotonic, Outcome};
 
 use super::calls::Calls;
 use super::every;
@@ -22,8 +22,6 @@ const GLANCE: Duration = Duration::from_millis(500);
 /// How long a revocation waits for the other cluster at most, and how often it asks a mirror.
 const OTHER_TIME: Duration = Duration::from_secs(3);
 const MIRROR_EVERY: Duration = Duration::from_millis(100);
-/// The first level at which all nodes keep the list of users that were shut out.
-const SHUT_OUT_LEVEL: FeatureLevel = FeatureLevel(6);
 
 /// Changes the accounts, as far as the cluster's role allows it. On a primary, success means that a later switchover keeps the change.
 pub(crate) async fn change(
@@ -92,10 +90,6 @@ async fn shut_out(
     name: &str,
     primary: Vec<String>,
 ) -> Result<Receipt, Refusal> {
-    if host.shared.map().settings().feature_level < SHUT_OUT_LEVEL {
-        let refusal = Refusal::not_applied(Code::Conflict, Cause::NeedsUpgrade.to_string());
-        return Err(refusal.with_cause(Cause::NeedsUpgrade));
-    }
     let change = Change::ShutOut(name.to_owned());
     let mut receipt =
         account_changes::change(host, context.deadline, Some(caller), &change).await?;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_backup::CallTime;
 use ringfort_client::{Client, Credentials, Endpoint, Error, Failure, Options, Security, Tls};
-use ringfort_request::{Cause, Code, Refusal};
+use ringfort_request::{Cause, Code, Refusal, floor};
 use ringfort_types::text_file;
 
 use crate::options::MirrorOptions;
@@ -131,7 +131,10 @@ fn refusal_of(error: &Error) -> Refusal {
             let remedy = format!("; {}", Cause::PeerDenied);
             refusal(Code::Conflict, &remedy).with_cause(Cause::PeerDenied)
         }
-        404 => refusal(Code::Conflict, "; it needs version 0.2 or later on all nodes and routers"),
+        404 => {
+            let remedy = format!("; it needs {} or later on all nodes and routers", floor::RELEASE);
+            refusal(Code::Conflict, &remedy)
+        }
         _ if error.is_transient() => refusal(Code::Unavailable, ""),
         _ => refusal(Code::Conflict, ""),
     }

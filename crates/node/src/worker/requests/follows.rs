@@ -91,6 +91,11 @@ pub(in crate::worker) fn serve(
             waiter,
         );
     }
+    if let Followed::Backup(read) = &follow.what
+        && let Err(refusal) = ringfort_request::floor::check_reader(read)
+    {
+        return Some(Err(refusal));
+    }
     let keep = Some(worker.config.history.age_max).filter(|_| !worker.disk.is_exhausted());
     let attempt =
         Attempt { asked: now, timeout: Some(left), may_wait: true, keep, ..Attempt::default() };

@@ -41,6 +41,11 @@ fn failures(store: &mut Store) -> Vec<(JobEnd, String, u64)> {
     failures.map(|failure| (failure.end(), failure.error, failure.unix_ms.unwrap())).collect()
 }
 
+fn is_cancellation(change: &Change) -> bool {
+    let state = <ringfort_request::ParkedState as prost::Message>::decode(change.value.clone());
+    change.kind() == ringfort_request::ChangeKind::Parked && state.is_ok_and(|it| it.is_cancelled)
+}
+
 #[test]
 fn a_dead_job_has_the_cause_and_the_time_of_its_failure_also_on_a_mirror() {
     let mut store = queue(3, 1, 0);
@@ -71,7 +76,7 @@ fn a_dead_job_has_the_cause_and_the_time_of_its_failure_also_on_a_mirror() {
     assert!(discard(&mut store, "g", id));
     let text = store.dump();
     assert!(text == include_str!("../../../fixtures/queue-level7.txt"), "\n{text}");
-    assert_eq!(store.notes.iter().filter(|change| change.is_cancellation()).count(), 1);
+    assert_eq!(store.notes.iter().filter(|change| is_cancellation(change)).count(), 1);
 
     for (level, kept) in [(None, 3), (Some(FeatureLevel::QUEUES), 0)] {
         let mut mirror = Store { is_mirror: true, level, ..Store::default() };
@@ -194,7 +199,7 @@ fn a_cancelled_job_has_no_age_and_with_retention_leaves_no_mark() {
     store.step("", ConsumeStep::RemoveFinished(true));
     store.notes.clear();
     assert!(discard(&mut store, "g", late) && store.stored().is_empty());
-    assert!(!store.notes.iter().any(Change::is_cancellation));
+    assert!(!store.notes.iter().any(is_cancellation));
 }
 
 #[test]
@@ -225,15 +230,4 @@ fn the_backlog_is_listed_completely_while_another_group_claims() {
         cursor = page.next;
         store.claim("other", 9, 1000);
     }
-}
-
-#[test]
-fn a_job_stays_dead_when_its_long_error_is_dropped() {
-    let (mut store, mut copy) = (queue(1, 1, 0), Store::default());
-    let receipts = store.claim("g", 1, 1);
-    fail(&mut store, &receipts, &"e".repeat(300));
-    store.notes.iter_mut().for_each(Change::drop_long_error);
-    assert!(store.notes.iter().all(|change| change.value.len() <= 256));
-    copy.follow(&mut store);
-    assert_eq!(copy.dead("g"), [1]);
 }

@@ -97,7 +97,7 @@ impl Scene {
         self.ask(
             node,
             shard,
-            BackupRead { after, cursor, bytes_max, keep_ms, ..Default::default() },
+            BackupRead { after, cursor, bytes_max, keep_ms, ..BackupRead::of_this_version() },
         )
     }
 

@@ -183,14 +183,8 @@ pub(super) async fn items_of(world: &World, site: usize) -> Result<Items, Refusa
     for shard in 0..world.shards {
         let (mut after, mut cursor) = (None, Some(Bytes::new()));
         while cursor.is_some() {
-            let read = BackupRead {
-                after,
-                cursor,
-                bytes_max: 1 << 20,
-                knows_queues: true,
-                knows_cancellations: true,
-                ..BackupRead::default()
-            };
+            let read =
+                BackupRead { after, cursor, bytes_max: 1 << 20, ..BackupRead::of_this_version() };
             let call = BackupCall { origin: None, shard, step: Some(BackupStep::Read(read)) };
             let page = BackupPage::decode(host.own(call).await?).expect("the host has encoded it");
             if page.is_gone {

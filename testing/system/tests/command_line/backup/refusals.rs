@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use prost::Message;
-use ringfort_request::{BACKUP_MEDIA_TYPE, BackupCall, BackupReport, BackupStep};
+use ringfort_request::{BACKUP_MEDIA_TYPE, BackupCall, BackupRead, BackupReport, BackupStep};
 use ringfort_testkit::http::Request;
 use ringfort_testkit::{Process, Shim, ShimOptions, Tmpfs};
 
@@ -265,4 +265,18 @@ fn an_older_backup_replaces_keys_only_if_it_is_chosen() {
     shell.ok("backup create own/");
     shell.run("backup restore new/ --replace --yes").exits(2).says(&format!("--point {new}"));
     shell.ok(&format!("backup restore new/ --replace --yes --point {new}"));
+}
+
+#[test]
+fn a_read_of_an_older_command_or_mirror_is_refused_with_the_upgrade_step() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), cluster(1, |_, options| options));
+    let shell = Shell::new(home.path(), nodes.ports());
+    let read = BackupRead { knows_queues: true, ..BackupRead::default() };
+    let body =
+        &BackupCall { step: Some(BackupStep::Read(read)), ..BackupCall::default() }.encode_to_vec();
+    let headers = &[("Content-Type", BACKUP_MEDIA_TYPE)];
+    let request = Request { method: "POST", target: "/v1/backup", headers, body };
+    let answer = shell.http().send(&request).unwrap();
+    assert_eq!(answer.status, 409);
+    assert!(answer.text().contains("upgrade it to Ringfort 0.4.0"), "{}", answer.text());
 }

@@ -246,7 +246,7 @@ fn the_history_of_a_program_exceeds_the_limit_for_five_minutes() {
             cursor,
             bytes_max: 1 << 20,
             keep_ms: 900_000,
-            ..BackupRead::default()
+            ..BackupRead::of_this_version()
         };
         let (request, expected) = read.to_shard(ShardId(0));
         expected.answer(scene.answer(request.into()).into_other()).unwrap()

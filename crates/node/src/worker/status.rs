@@ -153,10 +153,10 @@ impl Worker {
     }
 
     /// Groups whose replica here is to be replaced under a new id, with that replica and the reason. Includes the catalog.
-    pub fn quarantined(&self) -> impl Iterator<Item = (GroupId, ReplicaId, &str)> {
+    pub fn quarantined(&self) -> impl Iterator<Item = (GroupId, ReplicaId, String)> {
         self.replicas.groups().iter().filter_map(|group| match self.replicas.slot(*group)? {
             Slot::Closed(closed) if closed.quarantined => {
-                Some((*group, closed.replica, closed.reason.as_str()))
+                Some((*group, closed.replica, closed.reason.to_string()))
             }
             _ => None,
         })
@@ -179,8 +179,8 @@ impl Worker {
                 shard,
                 replica: closed.replica,
                 leads: false,
-                closed: Some(closed.reason.clone()),
-                quarantined: closed.quarantined.then(|| closed.reason.clone()),
+                closed: Some(closed.reason.to_string()),
+                quarantined: closed.quarantined.then(|| closed.reason.to_string()),
                 size: StoreSize::default(),
                 stored,
                 status: None,

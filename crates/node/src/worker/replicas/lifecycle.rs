@@ -308,7 +308,7 @@ impl Worker {
                 let (replica, left) = (*replica, *left);
                 self.remove_store(group, left);
                 if let Err(error) = self.start_blank(group, replica) {
-                    let reason = describe(&error);
+                    let reason = describe(&error).into();
                     let generation = Generation(0);
                     let (quarantined, in_log) = (true, true);
                     let closed = ClosedGroup { replica, reason, quarantined, in_log, generation };

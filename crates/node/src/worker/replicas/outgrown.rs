@@ -27,7 +27,7 @@ impl Worker {
         let owns_disk = self.disk.owned_at >= Some(since);
         if self.now.since(since) >= PATIENCE && owns_disk && self.should_make_way(group) {
             let what = "it has fallen behind, and the disk has no space for a new copy beside the old copy";
-            drop(self.close_for(group, &reason_of(true, what, RESTORE)));
+            drop(self.close_for(group, reason_of(true, what, RESTORE)));
         }
     }
 

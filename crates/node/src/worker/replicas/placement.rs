@@ -218,7 +218,7 @@ impl Worker {
             let voter = here.clone().filter(|replica| replica.is_voter()).map(|replica| replica.id);
             // A damaged log can bring an earlier replica back. Ids rise, so a later voter was here.
             if voter.max().is_some_and(|voter| voter > held || voter == held && is_blank) {
-                drop(self.close_for(group, "the replica that voted here is lost"));
+                drop(self.close_for(group, "the replica that voted here is lost".into()));
             }
         }
         let lost = here.clone().find(|replica| replica.is_voter()).map(|voter| voter.id);

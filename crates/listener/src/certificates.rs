@@ -79,6 +79,11 @@ impl Certificates {
         refused.chain(self.findings().present_warnings()).collect()
     }
 
+    /// Those of the [warnings](Self::warnings) whose file has expired.
+    pub fn expired(&self) -> Vec<String> {
+        self.findings().expired()
+    }
+
     /// A copy, so that no lock is held while files are read.
     fn sets(&self) -> Vec<Arc<dyn Set>> {
         self.sets.lock().unwrap_or_else(PoisonError::into_inner).clone()

@@ -304,6 +304,7 @@ impl Serving for RouterBackend {
     fn resources(&self) -> Resources {
         Resources {
             certificate_warnings: self.shared.certificates.warnings(),
+            expired_certificates: self.shared.certificates.expired(),
             ..Resources::default()
         }
     }

@@ -20,6 +20,8 @@ pub struct Resources {
     pub slowest_sync_us: Option<u64>,
     /// What is wrong with certificates and revocation lists, or soon will be.
     pub certificate_warnings: Vec<String>,
+    /// Those of the warnings whose file has expired.
+    pub expired_certificates: Vec<String>,
 }
 
 /// The room on a disk, or in the memory.

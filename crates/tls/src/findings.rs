@@ -34,4 +34,12 @@ impl Findings {
         let expiring = self.expiries.iter().filter_map(|expiry| expiry.warning(UnixTime::now()));
         self.warnings.iter().cloned().chain(expiring).collect()
     }
+
+    /// The warnings about files that have expired.
+    #[must_use]
+    pub fn expired(&self) -> Vec<String> {
+        let now = UnixTime::now();
+        let expired = self.expiries.iter().filter(|expiry| expiry.days_left(now) < 0.0);
+        expired.filter_map(|expiry| expiry.warning(now)).collect()
+    }
 }

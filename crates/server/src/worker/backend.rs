@@ -455,6 +455,7 @@ impl Serving for NodeBackend {
                 .try_into()
                 .ok(),
             certificate_warnings: shared.certificates.warnings(),
+            expired_certificates: shared.certificates.expired(),
         }
     }
 

@@ -170,7 +170,8 @@ pub(super) fn resources(survey: &Survey) -> Vec<Finding> {
             findings.push(finding.evidence(super::queues::largest(survey).unwrap_or_else(unknown)));
         }
         for warning in &resources.certificate_warnings {
-            let severity = if warning.contains("has expired") { Critical } else { Warning };
+            let severity =
+                if resources.expired_certificates.contains(warning) { Critical } else { Warning };
             let evidence = "the certificates that the process has in use; `ringfort certs show FILE` has the dates";
             findings.push(
                 Finding::of_sentence(severity, "certificate", warning).on(node).evidence(evidence),

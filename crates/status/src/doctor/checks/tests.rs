@@ -218,6 +218,20 @@ fn an_unfinished_restore_is_one_finding() {
 }
 
 #[test]
+fn only_an_expired_certificate_is_critical() {
+    for (is_expired, severity) in [(true, Severity::Critical), (false, Severity::Warning)] {
+        let mut survey = healthy();
+        let resources = &mut survey.reports[0].resources;
+        resources.certificate_warnings.push("the file `has expired.pem` is doubtful".into());
+        if is_expired {
+            resources.expired_certificates.clone_from(&resources.certificate_warnings);
+        }
+        let found = findings(&survey).into_iter().find(|it| it.check == "certificate");
+        assert_eq!(found.unwrap().severity, severity);
+    }
+}
+
+#[test]
 fn what_a_node_says_itself_and_through_gossip_is_one_finding() {
     let both = |cluster: &mut ClusterReport, survey: &mut Survey| {
         let expiry = "security.peer_cert expires within 3 days: renew the file";

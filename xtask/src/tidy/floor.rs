@@ -31,7 +31,7 @@ pub(super) fn check(files: &[TextFile]) -> Vec<Finding> {
     };
     let is_old = |after: &str| {
         let level = match after.strip_prefix("::") {
-            // A name without a number of its own is an alias, and only old levels have those.
+            // An alias could hide an old level.
             Some(name) if name.starts_with(char::is_uppercase) => level_of(word(name)).or(Some(0)),
             _ => after.strip_prefix('(').and_then(|number| word(number).parse().ok()),
         };

@@ -27,7 +27,7 @@ fn control() -> ControlPlane {
         heartbeat: Duration::from_millis(100),
         election_timeout: Duration::from_secs(1),
         reads: ReadsBy::Lease,
-        feature_level: FeatureLevel::GOSSIP,
+        feature_level: FeatureLevel(4),
         balancer: BalancerSettings::default(),
         keyspace_events: 0,
     };

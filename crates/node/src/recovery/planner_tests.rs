@@ -197,10 +197,8 @@ fn a_recovery_pauses_caches_and_supersedes_all_quotas_that_shards_have_logged() 
         Quotas::clone(plan.unwrap().catalog.map().unwrap().quotas())
     };
     assert_eq!(recovered(catalog()), Quotas::default(), "an earlier level logs no quotas");
-    let settings = ClusterSettings {
-        feature_level: FeatureLevel::QUOTAS,
-        ..*catalog().map().unwrap().settings()
-    };
+    let settings =
+        ClusterSettings { feature_level: FeatureLevel(7), ..*catalog().map().unwrap().settings() };
     let without = changed(catalog(), RecordKey::Settings, RecordValue::Settings(settings));
     assert_eq!(recovered(without.clone()).version.recovery, 1);
     let cache =

@@ -127,7 +127,7 @@ fn each_key_of_a_redis_database_counts_once_in_the_bytes_of_the_fixture() {
     bench.quota_step(&puts("/b /c /y"), &first);
     payload.quota_step(&first);
     let record = records(&bench, 0).into_iter().find(|it| it.starts_with("0009")).unwrap();
-    let found = format!("{}\n{record}\n", hex(&payload.finish(bench.now, FeatureLevel::QUOTAS)));
+    let found = format!("{}\n{record}\n", hex(&payload.finish(bench.now, FeatureLevel(7))));
     assert!(found == include_str!("../../fixtures/database-sizes-level7.txt"), "\n{found}");
     bench.quota_step(&[delete("{redis3}/b"), put_if("{redis3}/x", "2", Condition::Absent)], &last);
     let lock = lock_of(bench.step(&prepare(1, false), &puts("/z")));
@@ -208,7 +208,7 @@ fn the_bytes_of_steps_and_their_records_never_change() {
     }
     let found = format!(
         "{}\n{}\n",
-        hex(&payload.finish(bench.now, FeatureLevel::QUOTAS)),
+        hex(&payload.finish(bench.now, FeatureLevel(7))),
         records(&bench, 0).join("\n")
     );
     assert!(found == include_str!("../../fixtures/quotas-level7.txt"), "\n{found}");

@@ -25,7 +25,7 @@ fn apply(bench: &mut Bench, term: Term) -> Bytes {
     let answers = vec![RememberedAnswer { session: SessionId(7), sequence: 2, answer }];
     let mut payload = PayloadBuilder::new();
     payload.round(&Round { term: Term(1), time: ShardTime(5), effects, answers });
-    let payload = payload.finish(ShardTime(6), FeatureLevel::REDIS);
+    let payload = payload.finish(ShardTime(6), FeatureLevel(6));
     let entries = [Entry { term, index: Index(1), payload: payload.clone() }];
     let applied = bench.machine.apply(&mut bench.engine, &entries, &mut ApplyOutput::default());
     assert_eq!(applied.ok(), Some(1));
@@ -75,7 +75,7 @@ fn the_bytes_of_an_entry_with_keyspace_events_never_change() {
         false,
         &[put("{redis3}/a", "1")],
     );
-    let payload = payload.finish(ShardTime(6), FeatureLevel::KEYSPACE_EVENTS);
+    let payload = payload.finish(ShardTime(6), FeatureLevel(7));
     let (channel, message) = Events::parse(b"KEA").unwrap().record(3, b"a", "set");
     let found = format!("{}\n{}={}\n", hex(&payload), hex(&channel), hex(&message));
     assert!(found == include_str!("../../fixtures/events-level7.txt"), "\n{found}");

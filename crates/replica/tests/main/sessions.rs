@@ -141,7 +141,7 @@ fn entries_and_records_keep_their_bytes() {
     let (mut bench, mut payload) = (Bench::new(), PayloadBuilder::new());
     fill(&mut payload);
     bench.entry(fill);
-    let payload = hex(&payload.finish(bench.now, FeatureLevel::SESSIONS));
+    let payload = hex(&payload.finish(bench.now, FeatureLevel(3)));
     let found = format!("{payload}\n{}\n", records(&bench, 0).join("\n"));
     assert_eq!(found, include_str!("../../fixtures/sessions-level3.txt"));
 }

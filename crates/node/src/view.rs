@@ -230,7 +230,7 @@ impl<'a> WorkerView<'a> {
     }
 
     /// The replicas that are to be replaced, with the reasons.
-    pub fn quarantined(&self) -> impl Iterator<Item = (GroupId, ReplicaId, &'a str)> + use<'a> {
+    pub fn quarantined(&self) -> impl Iterator<Item = (GroupId, ReplicaId, String)> + use<'a> {
         self.0.quarantined()
     }
 }

@@ -219,14 +219,17 @@ fn an_unfinished_restore_is_one_finding() {
 
 #[test]
 fn only_an_expired_certificate_is_critical() {
-    for (is_expired, severity) in [(true, Severity::Critical), (false, Severity::Warning)] {
+    for (is_expired, severity) in
+        [(true, crate::doctor::Severity::Critical), (false, crate::doctor::Severity::Warning)]
+    {
         let mut survey = healthy();
         let resources = &mut survey.reports[0].resources;
         resources.certificate_warnings.push("the file `has expired.pem` is doubtful".into());
         if is_expired {
             resources.expired_certificates.clone_from(&resources.certificate_warnings);
         }
-        let found = findings(&survey).into_iter().find(|it| it.check == "certificate");
+        let found =
+            crate::doctor::findings(&survey).into_iter().find(|it| it.check == "certificate");
         assert_eq!(found.unwrap().severity, severity);
     }
 }

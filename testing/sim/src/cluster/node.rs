@@ -484,7 +484,7 @@ impl ClusterNode {
     }
 
     /// The reason for the quarantine of the catalog's replica, if it is quarantined.
-    pub(super) fn catalog_damage(&self) -> Option<&str> {
+    pub(super) fn catalog_damage(&self) -> Option<String> {
         let catalog =
             |(group, _, reason): (GroupId, _, _)| group.shard().is_none().then_some(reason);
         self.drivers[0].view().quarantined().find_map(catalog)

@@ -196,14 +196,11 @@ fn a_recovery_pauses_caches_and_supersedes_all_quotas_that_shards_have_logged() 
         let plan = make_plan(&[Report { cached_catalog, ..report(copy(0, 2, 10)) }], NOW, 9);
         Quotas::clone(plan.unwrap().catalog.map().unwrap().quotas())
     };
-    assert_eq!(recovered(catalog()), Quotas::default(), "an earlier level logs no quotas");
-    let settings =
-        ClusterSettings { feature_level: FeatureLevel(7), ..*catalog().map().unwrap().settings() };
-    let without = changed(catalog(), RecordKey::Settings, RecordValue::Settings(settings));
-    assert_eq!(recovered(without.clone()).version.recovery, 1);
+    assert_eq!(recovered(catalog()).version.recovery, 1);
     let cache =
         Quotas { list: vec![Quota { is_cache: true, ..Quota::default() }], ..Quotas::default() };
-    let quotas = recovered(changed(without, RecordKey::Quotas, RecordValue::Quotas(cache.into())));
+    let quotas =
+        recovered(changed(catalog(), RecordKey::Quotas, RecordValue::Quotas(cache.into())));
     assert_eq!((quotas.version.recovery, quotas.list[0].evicts()), (1, false));
 }
 

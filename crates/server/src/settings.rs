@@ -97,7 +97,7 @@ pub(crate) fn cluster_settings(options: &ServerOptions) -> Result<ClusterSetting
 /// A cluster's settings as its Raft groups have them.
 pub(crate) fn raft_settings(settings: &ClusterSettings, options: &ServerOptions) -> Settings {
     let untimed = Settings {
-        // Nodes of version 0.2.0 and earlier ask for leases of almost this length.
+        // The timeout of the formation never changes, so it bounds every lease that a node may have granted before its start.
         lease_max: settings.election_timeout,
         reads: match settings.reads {
             ReadsBy::Lease => RaftReads::Lease,

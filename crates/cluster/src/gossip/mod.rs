@@ -13,8 +13,6 @@
 //! The protocol is SWIM, as the `foca` crate implements it. Each of its packets travels inside the sender's *status*, the message `Gossip`.
 //! Every contact therefore also compares epochs and renews addresses, version and health. A *rumor* is a status that other nodes pass on.
 //!
-//! Below feature level 4 there is no failure detector, and each node sends its status to all others every second.
-//!
 //! # Invariants
 //!
 //! - Only nodes of the map are probed.

@@ -90,7 +90,7 @@ pub struct Links {
 }
 
 impl Links {
-    /// The echo for a node, which the host sends about once a second. `None`: the cluster's feature level has no echoes.
+    /// The echo for a node, which the host sends about once a second. `None`: the node is not known as a member yet.
     pub fn echo(&mut self, now: Monotonic, to: NodeNumber) -> Option<Echo> {
         let (time, link) = (self.clock.at(now), self.links.get(&to)?);
         let good = |(node, since): (&NodeNumber, &Duration)| {

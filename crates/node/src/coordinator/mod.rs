@@ -77,7 +77,7 @@ pub struct CoordinatorMessage(Message);
 
 #[derive(Clone, Debug)]
 enum Message {
-    /// A worker asks which feature levels the cluster has.
+    /// A worker asks whether the feature level is about to rise.
     AskLevel {
         from: usize,
     },

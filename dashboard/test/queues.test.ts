@@ -135,12 +135,19 @@ test("binary values are shown as hex, and large values are read on request", asy
   await tab.sees("fourth");
 });
 
-test("all dead messages are retried", async () => {
+test("all pages of dead messages are retried", async () => {
   await deadQueue("held", 2);
   const tab = await open(`${ui}?name=held`);
+  // With pages of one message, "Retry all" has to follow the cursor.
+  let pages = 0;
+  await tab.page.route(/\/dead\?limit=1000/, (route) => {
+    pages += 1;
+    return route.continue({ url: route.request().url().replace("limit=1000", "limit=1") });
+  });
   await tab.click("Retry all");
   await tab.finish("Retry all");
   await tab.sees("Retried 2 dead messages");
+  assert(pages >= 2);
   await link(tab, "Waiting 2").waitFor();
 });
 

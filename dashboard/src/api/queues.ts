@@ -11,6 +11,8 @@ const PAGE_JOBS = 10;
 const PAGE_BYTES = 1 << 20;
 /** The server may return empty pages while it skips messages. So many are followed for one click. */
 const EMPTY_PAGES_MAX = 100;
+/** The most ids of one request. */
+const IDS_MAX = 1000;
 
 export type State = (typeof STATES)[number];
 export type Step = "retry" | "discard";
@@ -86,9 +88,18 @@ export async function settle(queue: Queue, step: Step, ids: number[]): Promise<n
   return results.filter(({ status }) => status === 200).length;
 }
 
-/** Retries or discards all dead messages, and returns their number. */
+/**
+ * Retries or discards all dead messages, and returns their number. The listing ascends by id, so a message that dies again is not retried twice.
+ * Unlike `{"all":true}`, each request is short, so a long list cannot make it time out and begin again.
+ */
 export async function settleAll(queue: Queue, step: Step): Promise<number> {
-  const path = `${pathOf(queue.name, queue.group)}/${step}`;
-  const { count } = await call<{ count: number }>(path, { method: "POST", body: { all: true } });
+  let count = 0;
+  let cursor: string | null = null;
+  do {
+    const page: Listing = await list(queue, "dead", IDS_MAX, cursor);
+    const ids = page.items.map(({ id }) => id);
+    if (ids.length > 0) count += await settle(queue, step, ids);
+    cursor = page.next_cursor;
+  } while (cursor);
   return count;
 }

@@ -205,10 +205,19 @@ impl Queue<'_> {
         Ok(())
     }
 
+    /// Retries page by page. One request for all would begin again after each timeout, and might never reach the end while jobs die again.
     async fn retry_all(&self, group: &str) -> Result<(), Failure> {
-        let retried = self.call(async || self.stream.retry_all(group).await).await?;
-        self.answer(&retried.to_string(), &json!({ "retried": retried, "not_found": [] }));
-        Ok(())
+        let (mut retried, mut cursor) = (0, None);
+        loop {
+            let page = self.page(List::Dead, group, MESSAGES_MAX, cursor.as_deref()).await?;
+            let ids: Vec<_> = page.items.iter().map(|message| message.id).collect();
+            retried += ids.len() - self.apply(Change::Retry, group, &ids).await?.len();
+            cursor = page.next_cursor;
+            if cursor.is_none() {
+                self.answer(&retried.to_string(), &json!({ "retried": retried, "not_found": [] }));
+                return Ok(());
+            }
+        }
     }
 
     async fn change(&self, change: Change, group: &str, ids: &[u64]) -> Result<Exit, Failure> {

@@ -143,7 +143,7 @@ pub(crate) fn outcome(text: Option<&str>, status: StatusCode) -> Outcome {
     }
 }
 
-/// The code of a response without one. Such responses usually come from another program.
+/// The code of a response without a known one. Such responses come from another program, or from a later version.
 pub(crate) fn code_of_status(status: StatusCode) -> Code {
     // `key_not_found` is a statement about a key, which only Ringfort can make.
     if status == StatusCode::NOT_FOUND {
@@ -151,6 +151,10 @@ pub(crate) fn code_of_status(status: StatusCode) -> Code {
     }
     if status == StatusCode::REQUEST_TIMEOUT {
         return Code::Timeout;
+    }
+    // The other codes with this status would make the client leave its session or its cluster.
+    if status == StatusCode::CONFLICT {
+        return Code::Conflict;
     }
     let known = Code::ALL.into_iter().find(|code| code.status() == status.as_u16());
     known.unwrap_or(if status.is_client_error() { Code::InvalidArgument } else { Code::Internal })
@@ -306,6 +310,7 @@ mod tests {
         assert_eq!(other.to_string(), "internal: HTTP status 502 (Bad Gateway)");
         let late = refusal(408, "<html>");
         assert_eq!((late.code, late.outcome), (Code::Timeout, Some(Outcome::Unknown)));
+        assert_eq!(refusal(409, r#"{"code":"of_a_later_version"}"#).code, Code::Conflict);
         let absent = refusal(404, "<html>");
         assert_eq!((absent.code, absent.outcome), (Code::RouteNotFound, Some(Outcome::NotApplied)));
         let body = r#"{"code":"precondition_failed","detail":"no","outcome":"not_applied","current_version":3}"#;

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use ringfort_client::{Client, ConnectError, Endpoint, Error, Readiness};
+use ringfort_status::FailedCheck;
 use ringfort_types::{Code, Outcome};
 use tokio::time::Instant;
 
@@ -63,7 +64,7 @@ async fn replays(client: &Client, endpoint: &Endpoint) -> bool {
 }
 
 /// The checks that a node fails, without those that only wait for another step of its start.
-pub(crate) fn failed_checks(readiness: &Readiness) -> Vec<String> {
+pub(crate) fn failed_checks(readiness: &Readiness) -> Vec<FailedCheck> {
     let failed = readiness.checks.iter().filter(|check| !check.ok);
     ringfort_status::health::causes(failed.map(|check| (&*check.name, &*check.detail)))
 }

@@ -12,11 +12,13 @@ pub mod backups;
 pub mod cordon;
 pub mod diagnostics;
 pub mod doctor;
+mod failed_check;
 mod groups;
 pub mod health;
 mod resources;
 pub mod text;
 
+pub use failed_check::FailedCheck;
 pub use resources::{Resources, Room};
 pub use ringfort_request::status::{
     CatalogView, ClusterSettingsView, ConditionView, NodeState, NodeView, ProblemKind, ProblemView,

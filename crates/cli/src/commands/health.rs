@@ -20,13 +20,13 @@ pub(crate) async fn run(arguments: HealthArguments) -> Result<Exit, Failure> {
         false => client.ready().await,
     };
     let readiness = readiness.map_err(|error| Failure::of_call(&error, connection.output))?;
-    let failing = failed_checks(&readiness);
+    let failing = ringfort_status::FailedCheck::describe(&failed_checks(&readiness));
     match connection.output {
         Format::Json => {
             output::print_json(&json!({ "ready": readiness.ready, "checks": readiness.checks }))?;
         }
         Format::Table if readiness.ready => output::print_line("ready")?,
-        Format::Table => output::print_line(&format!("not ready: {}", failing.join("; ")))?,
+        Format::Table => output::print_line(&format!("not ready: {failing}"))?,
     }
     Ok(if readiness.ready { Exit::Done } else { Exit::NotDone })
 }

@@ -6,6 +6,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::{Deserialize, Serialize};
 
 use super::{QueuesView, RequestRecord, TrafficView};
+use crate::failed_check::FailedCheck;
 use crate::resources::Resources;
 use crate::text::escape;
 
@@ -25,7 +26,7 @@ pub struct DiagnosticsReport {
     /// The source revision of its executable.
     pub revision: String,
     /// The checks of `/readyz` that fail, each with its reason.
-    pub not_ready: Vec<String>,
+    pub not_ready: Vec<FailedCheck>,
     /// Its disk, memory and certificates.
     pub resources: Resources,
     /// Why traces are lost.

@@ -2,6 +2,7 @@
 
 use crate::ClusterReport;
 use crate::diagnostics::{DiagnosticsReport, LocksView, TrafficView};
+use crate::failed_check::FailedCheck;
 
 /// What the cluster and its processes say.
 #[derive(Debug, Default)]
@@ -30,7 +31,7 @@ pub struct Missing {
     /// Why there is no answer.
     pub error: String,
     /// Its failed checks of `/readyz`, which needs neither credentials nor a majority.
-    pub not_ready: Vec<String>,
+    pub not_ready: Vec<FailedCheck>,
 }
 
 impl Survey {

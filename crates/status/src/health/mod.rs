@@ -17,6 +17,7 @@ pub mod copies;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use crate::failed_check::FailedCheck;
 use crate::{
     ClusterReport, NodeState, ProblemKind, ReplicaRole, ReplicaView, ShardState, WarningKind,
 };
@@ -107,17 +108,20 @@ impl fmt::Display for Health {
     }
 }
 
-/// Formats the names and details of failed readiness checks as `name: detail`. A starting node fails `replayed`, `joined` and `routes`, but
+/// Collects failed readiness checks from their names and details. A starting node fails `replayed`, `joined` and `routes`, but
 /// two of these checks only wait for the third, and are left out.
 #[must_use]
-pub fn causes<'a>(failed: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<String> {
+pub fn causes<'a>(failed: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<FailedCheck> {
     let mut failed: Vec<_> = failed.collect();
     if let [replayed @ ("replayed", _), joined @ ("joined", _), routes @ ("routes", _)] = failed[..]
     {
         // During the replay, the other two checks wait for the same thing.
         failed = vec![if joined.1 == routes.1 { replayed } else { joined }];
     }
-    failed.iter().map(|(name, detail)| format!("{name}: {detail}")).collect()
+    failed
+        .into_iter()
+        .map(|(name, detail)| FailedCheck { name: name.into(), detail: detail.into() })
+        .collect()
 }
 
 /// The warning about the range that an unfinished restore has closed. The prefix is already escaped.

@@ -73,7 +73,7 @@ pub(super) async fn overview<B: Administration>(
     let findings = doctor::findings(&survey);
     let mut cluster = survey.cluster.take().unwrap_or_default();
     let own = survey.reports.iter().find(|report| report.node == cluster.answered_by);
-    let not_ready = own.and_then(|own| own.not_ready.first()?.split(':').next());
+    let not_ready = own.and_then(|own| own.not_ready.first()).map(|check| check.name.as_str());
     let (health, shards) = (Health::of(&cluster, not_ready), std::mem::take(&mut cluster.shards));
     let copies = shards.iter().map(|shard| copies::working(&cluster, shard)).min();
     Ok(Reply::json(render(&Overview {

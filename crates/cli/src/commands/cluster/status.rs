@@ -34,7 +34,7 @@ pub(super) fn health(cluster: &ClusterReport, readiness: &Readiness) -> Health {
 
 /// The checks that do not hold, and why.
 pub(super) fn failed(readiness: &Readiness) -> String {
-    crate::starting::failed_checks(readiness).join("; ")
+    ringfort_status::FailedCheck::describe(&crate::starting::failed_checks(readiness))
 }
 
 /// The document for programs.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ringfort_client::{Client, Endpoint, Error};
 use ringfort_status::diagnostics::DiagnosticsReport;
 use ringfort_status::doctor::{Missing, Survey};
-use ringfort_status::{ClusterReport, NodeState, ShardState};
+use ringfort_status::{ClusterReport, FailedCheck, NodeState, ShardState};
 use ringfort_types::{Code, NodeId};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -45,7 +45,7 @@ struct Visit {
     question: Question,
     cluster: Option<Result<ClusterReport, Error>>,
     report: Result<DiagnosticsReport, Error>,
-    not_ready: Vec<String>,
+    not_ready: Vec<FailedCheck>,
 }
 
 /// # Errors

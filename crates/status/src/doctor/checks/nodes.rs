@@ -7,6 +7,7 @@ use super::remedies::{RECOVER, can_give_up, has_other_holder};
 use crate::doctor::finding::Severity::{Critical, Notice, Warning};
 use crate::doctor::finding::{Culprit, Finding};
 use crate::doctor::survey::{Missing, Survey};
+use crate::failed_check::FailedCheck;
 use crate::health::{RESTORE_REMEDY, restore_warning, unfinished_restore};
 use crate::text::{date, human_size};
 
@@ -35,8 +36,8 @@ pub(super) fn lost(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding> {
         let since = since.map(|seconds| format!(" since {}", date(seconds))).unwrap_or_default();
         let id = &node.id;
         let culprit = match survey.report_of(id).is_some()
-            && !fails(survey, id, "joined:")
-            && !fails(survey, id, "workers:")
+            && !fails(survey, id, "joined")
+            && !fails(survey, id, "workers")
         {
             true => Culprit::Link { from: cluster.answered_by.clone(), to: Some(id.clone()) },
             false => Culprit::Node(id.clone()),
@@ -65,11 +66,11 @@ fn remedy_of_lost(cluster: &ClusterReport, survey: &Survey, node: &NodeView) -> 
         }
         false => RECOVER.to_owned(),
     };
-    if fails(survey, id, "workers:") {
+    if fails(survey, id, "workers") {
         return HUNG_WORKER.to_owned();
     }
     // The member's own data directory would have told the process its cluster.
-    if fails(survey, id, "joined:") {
+    if fails(survey, id, "joined") {
         return format!(
             "node {id} runs with another data directory, so the cluster refuses it. Start the node with its original directory. If that directory is lost, {}",
             replace("the node")
@@ -93,11 +94,11 @@ fn remedy_of_lost(cluster: &ClusterReport, survey: &Survey, node: &NodeView) -> 
     }
 }
 
-/// Whether the process of a member fails the check of `/readyz` with this beginning.
+/// Whether the process of a member fails the check of `/readyz` with this name.
 fn fails(survey: &Survey, id: &str, name: &str) -> bool {
     let silent = survey.missing.iter().filter(|of| of.name == id).map(|of| &of.not_ready);
     let answered = survey.report_of(id).map(|report| &report.not_ready);
-    silent.chain(answered).flatten().any(|check| check.starts_with(name))
+    silent.chain(answered).flatten().any(|check| check.name == name)
 }
 
 /// What nodes have announced about their disks, processors, links and clocks.
@@ -218,24 +219,24 @@ pub(super) fn not_ready(survey: &Survey) -> Vec<Finding> {
         answered.chain(survey.missing.iter().map(|missing| (&missing.name, &missing.not_ready)));
     all.filter(|(_, checks)| !checks.is_empty() && !is_explained)
         .map(|(name, checks)| {
-            let fails = |check: &str| checks.iter().any(|failed| failed.starts_with(check));
-            let (severity, remedy) = if fails("stays:") {
+            let fails = |check: &str| checks.iter().any(|failed| failed.name == check);
+            let (severity, remedy) = if fails("stays") {
                 (Notice, "the process is stopping: wait until it has exited or restarted")
-            } else if fails("joined:") {
+            } else if fails("joined") {
                 (Critical, "the node is not a member of a cluster: follow the advice in the evidence")
-            } else if fails("workers:") {
+            } else if fails("workers") {
                 (Critical, HUNG_WORKER)
-            } else if fails("replayed:") {
+            } else if fails("replayed") {
                 (Warning, "wait until the node has replayed its log")
-            } else if fails("role:") {
+            } else if fails("role") {
                 (Critical, "wait until the recovered cluster has asked its mirror; `ringfort mirror status` shows the state")
-            } else if fails("nodes:") {
+            } else if fails("nodes") {
                 (Critical, "start the nodes, or correct router.nodes, the certificates or the network; the router's log has details")
             } else {
                 (Critical, "start the nodes that this node cannot reach, or repair the network to them")
             };
-            let finding = Finding::new(severity, "not_ready", "it runs, but cannot serve").evidence(checks.join("; ")).remedy(remedy);
-            if fails("workers:") { finding.on(name) } else { finding.seen_on(name) }
+            let finding = Finding::new(severity, "not_ready", "it runs, but cannot serve").evidence(FailedCheck::describe(checks)).remedy(remedy);
+            if fails("workers") { finding.on(name) } else { finding.seen_on(name) }
         })
         .collect()
 }

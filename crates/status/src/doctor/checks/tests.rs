@@ -96,7 +96,7 @@ fn a_dead_node_comes_before_its_effects() {
     let minority = |cluster: &mut ClusterReport, survey: &mut Survey| {
         dead(cluster, survey);
         (cluster.quorum, cluster.shards[0].state) = (Some(false), "no_leader".into());
-        survey.reports[0].not_ready.push("routes: none".into());
+        survey.reports[0].not_ready.push(String::from("routes: none").into());
     };
     assert_eq!(
         found(minority),
@@ -154,7 +154,7 @@ fn a_remedy_names_what_has_to_happen_before_its_command_works() {
 fn a_node_whose_worker_hangs_is_not_taken_for_a_network_problem() {
     let mut survey = healthy();
     survey.cluster.as_mut().unwrap().nodes[1].state = NodeState::Down;
-    survey.reports[1].not_ready.push("workers: no answer".into());
+    survey.reports[1].not_ready.push(String::from("workers: no answer").into());
     let names_disk =
         |of: &Finding| of.culprits == [Culprit::Node("b".into())] && of.remedy.contains("disk");
     assert_eq!(Vec::from_iter(all(&survey).iter().map(names_disk)), [true; 2]);
@@ -189,7 +189,7 @@ fn a_node_with_another_data_directory_is_not_taken_for_a_network_problem() {
     survey.cluster.as_mut().unwrap().nodes[1].state = "down".into();
     assert!(remedy(&survey).contains("Allow connections"));
     assert!(matches!(all(&survey)[0].culprits[..], [Culprit::Link { .. }]));
-    survey.reports[1].not_ready.push("joined: refused".into());
+    survey.reports[1].not_ready.push(String::from("joined: refused").into());
     let culprits = all(&survey).into_iter().flat_map(|finding| finding.culprits);
     assert_eq!(Vec::from_iter(culprits), [Culprit::Node("b".into())]);
     assert!(remedy(&survey).ends_with("`--replace b`"));

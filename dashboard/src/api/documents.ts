@@ -95,6 +95,7 @@ export interface Finding {
   summary: string;
   evidence: string;
   remedy: string;
+  about_backups?: boolean;
 }
 
 export interface Room {

@@ -29,9 +29,7 @@ export function BackupsPage(): JSX.Element {
       <PageHead title="Backups" />
       <Loaded from={polled}>
         {(overview) => {
-          const findings = overview.findings.filter(
-            ({ check, summary }) => check === "restore" || /\bbackups?\b/.test(summary),
-          );
+          const findings = overview.findings.filter((finding) => finding.about_backups);
           return (
             <>
               {findings.length > 0 && (

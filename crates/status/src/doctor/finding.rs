@@ -46,6 +46,9 @@ pub struct Finding {
     pub evidence: String,
     /// What the operator can do.
     pub remedy: String,
+    /// Whether it concerns backups or a restore.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub about_backups: bool,
     /// What is at fault. Empty if the finding describes an effect, the load or the configuration.
     #[serde(skip)]
     pub culprits: Vec<Culprit>,
@@ -61,6 +64,7 @@ impl Finding {
             summary,
             evidence: String::new(),
             remedy: String::new(),
+            about_backups: false,
             culprits: Vec::new(),
         }
     }

@@ -308,13 +308,19 @@ fn other_warning(cluster: &ClusterReport, survey: &Survey, warning: &str) -> Opt
         && warning == restore_warning(prefix)
     {
         let finding = Finding::new(Warning, "restore", unfinished_restore(prefix));
-        return Some(finding.remedy(RESTORE_REMEDY));
+        return Some(Finding { about_backups: true, ..finding.remedy(RESTORE_REMEDY) });
     }
     let of_node = warning
         .split_once(": ")
         .filter(|(node, _)| cluster.nodes.iter().any(|known| known.id == *node));
     let Some((node, sentence)) = of_node else {
-        return Some(Finding::of_sentence(Warning, "warning", warning));
+        let own =
+            cluster.backups.as_ref().and_then(|record| Some(record.warnings(record.now_unix_ms?)));
+        let about_backups = own.iter().flatten().any(|own| own == warning);
+        return Some(Finding {
+            about_backups,
+            ..Finding::of_sentence(Warning, "warning", warning)
+        });
     };
     let is_known = |report: &DiagnosticsReport| {
         let mut own = report.resources.certificate_warnings.iter().chain(&report.trace_warning);

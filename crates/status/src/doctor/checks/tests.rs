@@ -86,6 +86,22 @@ fn a_healthy_cluster_has_no_finding() {
 }
 
 #[test]
+fn a_finding_is_about_backups_by_its_origin_and_not_by_its_words() {
+    let record = crate::backups::BackupsView {
+        retention_problem: Some("the target is read-only".into()),
+        now_unix_ms: Some(1),
+        ..crate::backups::BackupsView::default()
+    };
+    let mut survey = healthy();
+    let cluster = survey.cluster.as_mut().unwrap();
+    cluster.warnings.extend(record.warnings(1).into_iter().map(Warning::other));
+    cluster.warnings.push(Warning::other("the zone backup is far away".into()));
+    cluster.backups = Some(record);
+    let findings = all(&survey).into_iter().filter(|of| of.check == "warning");
+    assert_eq!(findings.map(|of| of.about_backups).collect::<Vec<_>>(), [true, false]);
+}
+
+#[test]
 fn a_dead_node_comes_before_its_effects() {
     let dead = |cluster: &mut ClusterReport, survey: &mut Survey| {
         cluster.nodes[1].state = "down".into();

@@ -77,7 +77,7 @@ pub(super) fn settings(survey: &Survey) -> Vec<Finding> {
             .remedy(
                 "use the same value everywhere, and restart the affected processes one at a time",
             );
-            Some(finding)
+            Some(Finding { about_backups: key.starts_with("backup."), ..finding })
         })
         .collect()
 }

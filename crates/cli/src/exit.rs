@@ -92,6 +92,9 @@ impl Failure {
         if let Some(hint) = withheld.or_else(|| hint(error.code()?)) {
             message += &format!("\n{hint}");
         }
+        if error.code() == Some(Code::MethodNotAllowed) {
+            message += "\nIf the server is older than this command line, upgrade it, or use the command line of its version.";
+        }
         let failure = Self { exit, message, document, cause: error.refusal_cause() };
         withheld.into_iter().fold(failure, |failure, why| failure.with_member("hint", json!(why)))
     }
@@ -211,6 +214,12 @@ mod tests {
             retry_after: None,
         };
         error(F::Refused(Box::new(rejection)), outcome)
+    }
+
+    #[test]
+    fn a_method_that_the_server_lacks_leaves_a_way_forward() {
+        let error = refused(Refusal::not_applied(Code::MethodNotAllowed, "no PATCH"));
+        assert!(Failure::of_call(&error, Format::Table).message.contains("upgrade it"));
     }
 
     #[test]

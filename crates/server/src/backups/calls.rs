@@ -145,6 +145,10 @@ async fn describe(
     restored: Option<Bytes>,
 ) -> Result<Description, Refusal> {
     let (map, limits) = (host.shared.map(), host.shared.limits);
+    // A caller gives up on a level that is too low. This level is about to rise, or is only the first entry that a new node has replayed.
+    if let Some(reason) = map.below_floor() {
+        return Err(Refusal::not_applied(Code::Unavailable, reason));
+    }
     let rooms = host.on_worker(0, |worker| worker.rooms()).await?;
     let capacity = |member: &ringfort_cluster::control::MapMember| {
         let held = map.shards().iter().filter(|shard| {

@@ -3,8 +3,10 @@
 //! The nodes start at other addresses than those in their catalog.
 
 use anyhow::{Result, ensure};
+use prost::Message;
+use ringfort_request::{BACKUP_MEDIA_TYPE, BackupCall, BackupStep, Intent};
 use ringfort_testkit::command_line::run_in;
-use ringfort_testkit::http::HttpClient;
+use ringfort_testkit::http::{HttpClient, Request};
 use ringfort_testkit::{Cluster, node_id, retry};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -93,6 +95,21 @@ fn start_without_one_node(archive: &[u8]) -> Result<()> {
     old.compare(2)?;
     check_new_data(&mut old.client(2))?;
     finish_jobs(&mut old.client(2), &old.answers)
+}
+
+#[test]
+fn a_backup_or_a_mirror_is_told_to_wait_until_the_level_has_risen() -> Result<()> {
+    let mut old = Released::unpack(LEVEL_6)?;
+    old.nodes.spawn(0)?;
+    let step = Some(BackupStep::Describe(Intent::default()));
+    let body = &BackupCall { step, ..BackupCall::default() }.encode_to_vec();
+    let headers = &[("Content-Type", BACKUP_MEDIA_TYPE)];
+    let request = Request { method: "POST", target: "/v1/backup", headers, body };
+    retry("the node to say why it does not describe its cluster", TIMEOUT, || {
+        let answer = old.client(0).send(&request)?;
+        ensure!(answer.status == 503 && answer.text().contains("level 7"), "{}", answer.text());
+        Ok(())
+    })
 }
 
 #[test]

@@ -17,7 +17,7 @@ const UNSTATED_LEVEL: u32 = 5;
 /// # Errors
 /// The cluster runs an older release, or has not finished its upgrade.
 pub fn check_cluster(cluster: &Description, name: &str) -> Result<(), Refusal> {
-    let level = cluster.feature_level.max(UNSTATED_LEVEL);
+    let level = if cluster.feature_level == 0 { UNSTATED_LEVEL } else { cluster.feature_level };
     if level >= FeatureLevel::FLOOR.0.into() {
         return Ok(());
     }
@@ -27,7 +27,7 @@ pub fn check_cluster(cluster: &Description, name: &str) -> Result<(), Refusal> {
     ))
 }
 
-/// Checks the sender of a read. Every backup, restore and mirror reads a shard before it stores anything.
+/// Checks the sender of a read. Every backup, mirror and new restore reads a shard before it stores anything.
 ///
 /// # Errors
 /// The sender is of an older release, and would misread some changes of job queues.
@@ -62,7 +62,7 @@ mod tests {
             check_cluster(&Description { feature_level, ..Description::default() }, "the source")
         };
         assert_eq!([7, 8, 1000].map(check), [Ok(()), Ok(()), Ok(())]);
-        for (stated, level) in [(0, 5), (5, 5), (6, 6)] {
+        for (stated, level) in [(0, 5), (4, 4), (6, 6)] {
             let detail = format!(
                 "the source has feature level {level}, but a version with level {} needs at least level 7: upgrade the source to Ringfort 0.4.0 or later, and finish that upgrade",
                 FeatureLevel::NEWEST.0

@@ -82,7 +82,7 @@ pub struct MirrorShard {
     /// is repeated.
     #[prost(uint64, tag = 17)]
     pub disowned_ms: u64,
-    /// Whether `staged` covers exactly the staged changes, so that a later cut can add to them. It is stored from feature level 7.
+    /// Whether `staged` covers exactly the staged changes, so that a later cut can add to them.
     #[prost(bool, tag = 18)]
     pub is_resumable: bool,
 }

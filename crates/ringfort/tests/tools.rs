@@ -49,6 +49,13 @@ fn check_config_shows_the_settings_or_the_line_of_an_error() -> Result<()> {
     std::fs::write(dir.path().join("good.toml"), "[node]\nid = \"fern\"\n")?;
     std::fs::write(dir.path().join("bad.toml"), "[cluster]\nshards = \"many\"\n")?;
     assert!(run_in(dir.path(), "check-config good.toml").exits(0).text().contains("fern"));
+    std::fs::write(dir.path().join("unmarked"), "a\0".repeat(32)).unwrap();
+    let secrets = "--set backup.key_file=unmarked --set mirror.password_file=unmarked";
+    let command = format!("check-config good.toml -o json --set mirror.user=m {secrets}");
+    let checked = run_in(dir.path(), &command).exits(0).text();
+    for warning in ["backups will fail", "the mirror cannot log in"] {
+        assert!(checked.contains(warning), "{checked}");
+    }
     run_in(dir.path(), "check-config bad.toml").exits(2).says("bad.toml:2: cluster.shards");
     Ok(())
 }

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use ringfort_auth::JwksSource;
+use ringfort_backup::EncryptionKey;
 use ringfort_client::Endpoint;
 use ringfort_server::{AUTH_MARKER, is_password_file_spent};
 use ringfort_types::text_file;
@@ -126,12 +127,26 @@ pub(crate) fn warnings(settings: &Settings) -> Vec<String> {
     warnings
 }
 
-/// The warnings that a process would have about its certificates and the keys of its identity provider. A URL is not read.
+/// The warnings that a process would have about its certificates, secrets and the keys of its identity provider. A URL is not read.
 pub(crate) fn file_warnings(settings: &Settings) -> Vec<String> {
     let keys = settings.auth.jwks_file.clone().map(JwksSource::File);
     // Errors are reported as problems.
     let of_keys = keys.and_then(|keys| keys.check(&settings.auth.jwt_algorithms).ok());
-    [host::certificate_warnings(settings), of_keys.unwrap_or_default()].concat()
+    [host::certificate_warnings(settings), of_keys.unwrap_or_default(), secret_warnings(settings)]
+        .concat()
+}
+
+/// A node starts without these files, and reads them when it needs them.
+fn secret_warnings(settings: &Settings) -> Vec<String> {
+    let key = settings.backup.key_file.as_deref().filter(|path| path.is_file());
+    let of_key = key.and_then(|path| EncryptionKey::read(path).err());
+    let password = settings.mirror.password_file.as_deref().filter(|path| path.is_file());
+    let of_password =
+        password.and_then(|path| unfit_file(path, |bytes| text_file::only_line(bytes).map(drop)));
+    let of_key = of_key.map(|why| format!("scheduled backups will fail, because {why}"));
+    let of_password =
+        of_password.map(|why| format!("the mirror cannot log in: mirror.password_file {why}"));
+    of_key.into_iter().chain(of_password).collect()
 }
 
 fn unfit_password_file(settings: &Settings) -> Option<String> {

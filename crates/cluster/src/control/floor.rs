@@ -44,7 +44,7 @@ pub(super) fn held_level(map: &ClusterMap) -> FeatureLevel {
 pub(super) fn own_hold_refusal(map: &ClusterMap) -> Option<String> {
     let (level, floor) = (map.settings().feature_level, FeatureLevel::FLOOR);
     (level < floor).then(|| format!(
-        "the data directory has feature level {level}, and this version has to raise it to level {floor} at least, which cannot be undone. Start the node without cluster.hold_upgrade. To keep a way back, upgrade the cluster to version 0.4.0 first, and finish that upgrade"
+        "the data directory has feature level {level}, and this version has to raise it to level {floor} at least, which cannot be undone. Start the node without cluster.hold_upgrade. To keep a way back, upgrade the cluster to version 0.4.0 first, and run this node with that version until its `cluster status` shows level {floor}"
     ))
 }
 

@@ -430,5 +430,5 @@ fn the_cache_of_another_cluster_is_ignored() {
     let other = FormationRecord { cluster_id: ringfort_types::ClusterId(99), ..formation(4) };
     let cached = CatalogCopy::initial(&other);
     let control = ControlPlane::new(NodeNumber(0), formation(3), Some(cached)).unwrap();
-    assert_eq!(control.catalog(), &copy());
+    assert_eq!(control.catalog(), &CatalogCopy::initial(&formation(3)));
 }

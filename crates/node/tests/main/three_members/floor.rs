@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringfort_cluster::control::{
-    Command, CommandRefusalKind, ControlEffect, ControlPlane, Gossip, SettingsChange,
+    CatalogCopy, Command, CommandRefusalKind, ControlEffect, ControlPlane, Gossip, SettingsChange,
 };
 use ringfort_node::host::Settings;
 use ringfort_types::{BootId, Epoch, FeatureLevel, Monotonic, NodeNumber};
@@ -50,8 +50,10 @@ fn a_leader_that_holds_the_upgrade_stops_instead_of_raising_the_level() {
     let refusal = members.command(Command::Set(change), false).unwrap_err();
     assert_eq!(refusal.kind, CommandRefusalKind::Unavailable);
 
-    // The next start finds the saved catalog.
-    let saved = members.nodes[0].1.catalog().clone();
+    // A saved catalog shows the level at the start.
+    let catalog = members.nodes[0].1.catalog();
+    let records = catalog.records().collect();
+    let saved = CatalogCopy::from_records(catalog.cluster_id(), Epoch(2), records).unwrap();
     let mut control = ControlPlane::new(NodeNumber(0), formation(1), Some(saved)).unwrap();
     assert!(control.hold_upgrade().unwrap_err().contains("has feature level 1"));
 }

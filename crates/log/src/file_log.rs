@@ -36,9 +36,7 @@ use crate::options::opening_bytes;
 use crate::record_writer::DroppedGroup;
 use crate::segment_pool::SegmentPool;
 use crate::submission_queue::SubmissionQueue;
-use crate::{
-    Headroom, LogEvent, LogOptions, LogStats, LogStore, SourceId, Submission, SubmissionId,
-};
+use crate::{Headroom, LogEvent, LogOptions, LogStats, SourceId, Submission, SubmissionId};
 use fill::Fill;
 
 /// The state that reopening passes to the running log.
@@ -372,8 +370,12 @@ impl FileLog {
     }
 }
 
-impl LogStore for FileLog {
-    fn submit(&mut self, now: Monotonic, submission: Submission) {
+/// The interface of the log. After each input, the host executes all operations of
+/// [`Self::poll_disk`] and handles all events of [`Self::poll_event`].
+impl FileLog {
+    /// Submits writes. The log never refuses a submission: each worker limits its own operations in
+    /// progress.
+    pub fn submit(&mut self, now: Monotonic, submission: Submission) {
         if self.failed {
             return;
         }
@@ -384,7 +386,8 @@ impl LogStore for FileLog {
         self.advance(now);
     }
 
-    fn handle_disk(&mut self, now: Monotonic, completion: DiskCompletion) {
+    /// Takes the result of a disk operation.
+    pub fn handle_disk(&mut self, now: Monotonic, completion: DiskCompletion) {
         if self.failed {
             return;
         }
@@ -408,11 +411,13 @@ impl LogStore for FileLog {
         self.advance(now);
     }
 
-    fn handle_timer(&mut self, now: Monotonic) {
+    /// Must be called at the time that [`Self::poll_timer`] returns.
+    pub fn handle_timer(&mut self, now: Monotonic) {
         self.advance(now);
     }
 
-    fn set_log_bytes_target(&mut self, bytes: u64) {
+    /// Sets the target length of the log, see [`LogOptions::log_bytes_target`].
+    pub fn set_log_bytes_target(&mut self, bytes: u64) {
         let bytes = bytes.max(2 * self.options.segment_bytes);
         self.compactor.set_target(bytes, self.chain.file_bytes());
         if !self.failed {
@@ -421,12 +426,15 @@ impl LogStore for FileLog {
         }
     }
 
-    fn set_low_disk_space(&mut self, now: Monotonic, is_low: bool) {
+    /// Sets whether free disk space is low. If so, fewer segments are kept ready.
+    pub fn set_low_disk_space(&mut self, now: Monotonic, is_low: bool) {
         self.pool.set_low_disk_space(is_low);
         self.advance(now);
     }
 
-    fn poll_timer(&self) -> Option<Monotonic> {
+    /// When to call [`Self::handle_timer`] next.
+    #[must_use]
+    pub fn poll_timer(&self) -> Option<Monotonic> {
         if self.failed {
             return None;
         }
@@ -437,15 +445,19 @@ impl LogStore for FileLog {
         [batch, marker, self.pool.timer()].into_iter().flatten().min()
     }
 
-    fn poll_disk(&mut self) -> Option<DiskRequest> {
+    /// The next disk operation to execute.
+    pub fn poll_disk(&mut self) -> Option<DiskRequest> {
         self.disk.pop_front()
     }
 
-    fn poll_event(&mut self) -> Option<LogEvent> {
+    /// The next event.
+    pub fn poll_event(&mut self) -> Option<LogEvent> {
         self.events.pop_front()
     }
 
-    fn stats(&self) -> LogStats {
+    /// Current counters.
+    #[must_use]
+    pub fn stats(&self) -> LogStats {
         LogStats {
             segments_recycled: self.pool.recycled,
             segments: (self.chain.len() + self.pool.files()) as u64,

@@ -1,10 +1,9 @@
 //! The write-ahead log of a node. All its replicas share it.
 //!
-//! [`LogStore`] is the interface. [`FileLog`] keeps the log in segment files; [`reopen()`] opens it
-//! and reports its content and any damage. [`MemoryLog`] implements the same interface without a
-//! disk.
+//! [`FileLog`] keeps the log in segment files; [`reopen()`] opens it and reports its content and any
+//! damage.
 //!
-//! Both logs are state machines without I/O: the host polls disk operations and events from them,
+//! The log is a state machine without I/O: the host polls disk operations and events from it,
 //! and passes in completions and the time. Only [`reopen()`] blocks; it runs at start.
 //!
 //! # Invariants
@@ -41,7 +40,6 @@ mod format;
 mod group;
 mod group_commit;
 mod live;
-mod memory_log;
 mod opening;
 mod options;
 mod record_writer;
@@ -53,10 +51,9 @@ mod submission_queue;
 pub use error::LogError;
 pub use file_log::FileLog;
 pub use format::FORMAT_VERSION;
-pub use memory_log::MemoryLog;
 pub use options::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 pub use reopen::{inspect, load_payloads_of, reopen};
 pub use store::{
-    Base, Damage, DamageKind, GroupWrite, Headroom, LogEvent, LogOptions, LogStats, LogStore,
-    ReopenedGroup, ReopenedLog, SourceId, Submission, SubmissionId,
+    Base, Damage, DamageKind, GroupWrite, Headroom, LogEvent, LogOptions, LogStats, ReopenedGroup,
+    ReopenedLog, SourceId, Submission, SubmissionId,
 };

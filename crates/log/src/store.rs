@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::reopen::PayloadPlace;
-use ringfort_disk::{DiskCompletion, DiskError, DiskRequest, FileName};
-use ringfort_types::{Applied, Entry, GroupId, HardState, Index, Monotonic, ReplicaId, Term};
+use ringfort_disk::{DiskError, FileName};
+use ringfort_types::{Applied, Entry, GroupId, HardState, Index, ReplicaId, Term};
 
 /// A source of submissions: a worker, numbered from 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -264,36 +264,4 @@ pub struct ReopenedLog {
     /// Damage may have hidden the creation of groups. A group that is missing here may exist, and
     /// may have voted and acknowledged. The log keeps this flag forever.
     pub groups_may_be_missing: bool,
-}
-
-/// The interface of the log. After each input, the host executes all operations of
-/// [`LogStore::poll_disk`] and handles all events of [`LogStore::poll_event`].
-pub trait LogStore {
-    /// Submits writes. The log never refuses a submission: each worker limits its own operations in
-    /// progress.
-    fn submit(&mut self, now: Monotonic, submission: Submission);
-
-    /// Takes the result of a disk operation.
-    fn handle_disk(&mut self, now: Monotonic, completion: DiskCompletion);
-
-    /// Must be called at the time that [`LogStore::poll_timer`] returns.
-    fn handle_timer(&mut self, now: Monotonic);
-
-    /// Sets the target length of the log, see [`LogOptions::log_bytes_target`].
-    fn set_log_bytes_target(&mut self, bytes: u64);
-
-    /// Sets whether free disk space is low. If so, fewer segments are kept ready.
-    fn set_low_disk_space(&mut self, now: Monotonic, is_low: bool);
-
-    /// When to call [`LogStore::handle_timer`] next.
-    fn poll_timer(&self) -> Option<Monotonic>;
-
-    /// The next disk operation to execute.
-    fn poll_disk(&mut self) -> Option<DiskRequest>;
-
-    /// The next event.
-    fn poll_event(&mut self) -> Option<LogEvent>;
-
-    /// Current counters.
-    fn stats(&self) -> LogStats;
 }

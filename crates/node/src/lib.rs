@@ -216,8 +216,8 @@ pub mod host {
         TablesId,
     };
     pub use ringfort_log::{
-        FileLog, GroupWrite, Headroom, LogError, LogEvent, LogOptions, LogStats, LogStore,
-        SourceId, Submission, SubmissionId, inspect as inspect_log, reopen,
+        FileLog, GroupWrite, Headroom, LogError, LogEvent, LogOptions, LogStats, SourceId,
+        Submission, SubmissionId, inspect as inspect_log, reopen,
     };
     pub use ringfort_placement::{
         Capacity, MemberState, Replica, ReplicationFactor, Role as ReplicaRole, ShardPlacement,

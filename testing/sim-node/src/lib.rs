@@ -11,7 +11,7 @@ use std::time::Duration;
 use ringfort_cluster::control::{CreatedGroups, InitialGroups};
 use ringfort_disk::{DiskCompletion, DiskRequest, OperationId};
 use ringfort_engine::{Job, MemoryEngine, MemoryOptions, StorageEngine};
-use ringfort_log::{FileLog, LogEvent, LogOptions, LogStore, SourceId, reopen};
+use ringfort_log::{FileLog, LogEvent, LogOptions, SourceId, reopen};
 use ringfort_node::{
     Handle, NodeGuards, OpenOptions, Opened, PartId, Waiter, Worker, WorkerConfig, WorkerError,
     WorkerLimits, creation_submission, open, split_by_worker,

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use ringfort_disk::{
     Disk, DiskAnswer, DiskCompletion, DiskError, DiskErrorKind, DiskOperation, FileName,
 };
-use ringfort_log::{FileLog, LogEvent, LogStore};
+use ringfort_log::{FileLog, LogEvent};
 use ringfort_types::Monotonic;
 
 /// The data directory.

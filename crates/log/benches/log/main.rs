@@ -19,8 +19,7 @@ use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use host::{Directory, Host, instant};
 use ringfort_disk::{DiskAnswer, DiskCompletion};
 use ringfort_log::{
-    Base, FileLog, GroupWrite, LogEvent, LogOptions, LogStore, SourceId, Submission, SubmissionId,
-    reopen,
+    Base, FileLog, GroupWrite, LogEvent, LogOptions, SourceId, Submission, SubmissionId, reopen,
 };
 use ringfort_types::{Applied, Entry, GroupId, Index, Monotonic, ReplicaId, Term};
 

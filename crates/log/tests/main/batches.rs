@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringfort_disk::{DiskErrorKind, Lane};
-use ringfort_log::{GroupWrite, LogOptions, LogStore, SourceId, Submission};
+use ringfort_log::{GroupWrite, LogOptions, SourceId, Submission};
 use ringfort_types::{GroupId, HardState};
 
 use crate::support::client::{Client, entry, restart};

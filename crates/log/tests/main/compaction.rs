@@ -2,7 +2,7 @@
 //! as damage.
 
 use ringfort_disk::{FileName, Lane};
-use ringfort_log::{DamageKind, LogStore};
+use ringfort_log::DamageKind;
 use ringfort_types::GroupId;
 
 use crate::support::client::{Client, entry, fill_segment, newest_used, restart};

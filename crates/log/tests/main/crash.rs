@@ -1,7 +1,7 @@
 //! Power losses and process crashes at every relevant moment.
 
 use ringfort_disk::Lane;
-use ringfort_log::{Base, GroupWrite, LogStore};
+use ringfort_log::{Base, GroupWrite};
 use ringfort_sim_disk::{PowerLoss, SimDisk};
 use ringfort_sim_random::Random;
 use ringfort_types::{Applied, GroupId};

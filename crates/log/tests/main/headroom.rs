@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ringfort_disk::{Disk, FileName, Lane};
-use ringfort_log::{GroupWrite, Headroom, LogError, LogOptions, LogStore};
+use ringfort_log::{GroupWrite, Headroom, LogError, LogOptions};
 use ringfort_sim_disk::PowerLoss;
 use ringfort_types::{Entry, GroupId, Index, ReplicaId};
 

@@ -1,7 +1,7 @@
 //! Ready segments: how many are needed, and the order in which they are used.
 
 use ringfort_disk::Lane;
-use ringfort_log::{LogOptions, LogStore};
+use ringfort_log::LogOptions;
 use ringfort_sim_disk::PowerLoss;
 use ringfort_sim_random::Random;
 use ringfort_types::{GroupId, Index};

@@ -2,16 +2,14 @@
 
 use ringfort_disk::{Disk, DiskOperation, FileName, Lane};
 use ringfort_log::{
-    DamageKind, GroupWrite, LogError, LogOptions, LogStore, ReopenedGroup, ReopenedLog,
-    load_payloads_of, reopen,
+    DamageKind, GroupWrite, LogError, LogOptions, ReopenedGroup, ReopenedLog, load_payloads_of,
+    reopen,
 };
 use ringfort_sim_disk::{PowerLoss, SimDisk};
 use ringfort_types::{GroupId, Index, Monotonic, ReplicaId};
 
 use crate::support::client::{Client, entry, fill_segment, newest_used, restart};
 use crate::support::host::{Host, small_options};
-use crate::support::model::Model;
-use crate::support::trace::Trace;
 
 /// A flipped bit in the last batch is detected only if a marker follows.
 #[test]
@@ -286,29 +284,4 @@ fn payloads_that_reopening_leaves_on_disk_are_read_later() {
     assert!(disk.flip_bit(&file, at, 0));
     load_payloads_of(&mut disk, reopened.groups.values_mut(), u64::MAX);
     assert!(reopened.groups.values_mut().any(|group| group.load_payloads(&mut disk).is_err()));
-}
-
-/// The log in memory reports and keeps the same as the log on disk.
-#[test]
-fn memory_log_and_file_log_agree() {
-    for seed in 0..20 {
-        let mut trace = Trace::new(seed);
-        let mut model = Model::default();
-        let mut host = Host::fresh(seed, small_options());
-        let mut memory = ringfort_log::MemoryLog::new();
-        for _ in 0..100 {
-            let submission = trace.submission(&model.newest);
-            model.submit(&submission);
-            memory.submit(host.now, submission.clone());
-            host.submit(submission);
-        }
-        let said = host.settle();
-        for (source, id) in said.durable {
-            model.durable(source, id);
-        }
-        let (_, reopened) = restart(host);
-        model.check(&reopened);
-        model.check(&memory.reopened());
-        assert_eq!(reopened.groups.len(), memory.reopened().groups.len());
-    }
 }

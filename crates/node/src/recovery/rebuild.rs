@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use ringfort_cluster::control::{InitialGroups, Record, RecoveryId};
 use ringfort_disk::{Disk, DiskCompletion};
 use ringfort_engine::{Generation, Retention, StorageEngine};
-use ringfort_log::{Base, GroupWrite, LogEvent, LogStore, ReopenedGroup};
+use ringfort_log::{Base, FileLog, GroupWrite, LogEvent, ReopenedGroup};
 use ringfort_raft::Configuration;
 use ringfort_replica::command::{CommandIdentity, PayloadBuilder};
 use ringfort_replica::{Machine, NewHistory, RoleChange};
@@ -77,7 +77,7 @@ pub fn build_stores(
 /// The disk failed, or is full.
 pub fn switch_log(
     disk: &mut dyn Disk,
-    log: &mut dyn LogStore,
+    log: &mut FileLog,
     (plan, built): (&Plan, &BuiltStores),
     parts: &[WorkerPart],
     engine: &mut dyn StorageEngine,
@@ -108,7 +108,7 @@ pub fn switch_log(
 
 fn write_durably(
     disk: &mut dyn Disk,
-    log: &mut dyn LogStore,
+    log: &mut FileLog,
     writes: Vec<GroupWrite>,
     mut now: Monotonic,
 ) -> Result<(), CopyError> {

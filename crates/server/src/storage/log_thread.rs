@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 use ringfort_disk::{Disk, DiskCompletion, DiskError, DiskOperation, DiskRequest, Lane};
 use ringfort_listener::clock;
 use ringfort_node::Input;
-use ringfort_node::host::{FileLog, Headroom, LogEvent, LogStore, SourceId, Submission};
+use ringfort_node::host::{FileLog, Headroom, LogEvent, SourceId, Submission};
 use ringfort_node::log_target;
 
 use crate::fatal;

@@ -28,7 +28,7 @@ use ringfort_cluster::control::{
 };
 use ringfort_disk::{DiskCompletion, DiskRequest, OperationId};
 use ringfort_engine::Job;
-use ringfort_log::{FileLog, LogOptions, LogStats, LogStore, Submission, reopen};
+use ringfort_log::{FileLog, LogOptions, LogStats, Submission, reopen};
 use ringfort_node::Tally;
 use ringfort_node::recovery::Plan;
 use ringfort_node::{

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ringfort_disk::{Disk, FileName};
-use ringfort_log::{Base, GroupWrite, LogStore, ReopenedLog, SourceId, Submission, SubmissionId};
+use ringfort_log::{Base, GroupWrite, ReopenedLog, SourceId, Submission, SubmissionId};
 use ringfort_sim_disk::PowerLoss;
 use ringfort_types::{Applied, Entry, GroupId, Index, ReplicaId, Term};
 

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use ringfort_disk::{DiskError, DiskOperation, Lane};
-use ringfort_log::{
-    FileLog, Headroom, LogError, LogEvent, LogOptions, LogStore, ReopenedLog, Submission,
-};
+use ringfort_log::{FileLog, Headroom, LogError, LogEvent, LogOptions, ReopenedLog, Submission};
 use ringfort_sim_disk::SimDisk;
 use ringfort_types::{GroupId, Monotonic};
 

@@ -8,6 +8,7 @@
 //! - A key does not expire before its deadline, and has expired at the end.
 
 mod expiry;
+mod log;
 mod node;
 mod random;
 mod scripts;

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use ringfort_engine::{MemoryEngine, StorageEngine};
-use ringfort_log::{Base, GroupWrite, LogStore, MemoryLog, SourceId, Submission, SubmissionId};
+use ringfort_log::{Base, GroupWrite, ReopenedGroup};
 use ringfort_raft::{Configuration, DataLoss, Guards, Message, PersistId, Settings, SnapshotMeta};
 use ringfort_replica::{ClockMark, Install, Output, Replica, ReplicaConfig};
 use ringfort_types::{FeatureLevel, Levels, Monotonic, ReplicaId};
 
+use super::log;
 use crate::support::{GROUP, engine};
 
 /// The configuration of all replicas in a cluster.
@@ -41,7 +42,7 @@ pub(crate) struct Node {
     pub(crate) stalled: bool,
     setup: Setup,
     starts: u64,
-    log: MemoryLog,
+    log: ReopenedGroup,
     pending: VecDeque<Pending>,
     /// The content of each generation.
     files: BTreeMap<u64, Vec<Bytes>>,
@@ -56,8 +57,6 @@ pub(crate) struct Node {
 impl Node {
     /// A new replica. It joins if the setup has no initial configuration.
     pub(crate) fn new(id: ReplicaId, setup: Setup) -> Self {
-        let mut log = MemoryLog::new();
-        submit(&mut log, vec![GroupWrite::Create { group: GROUP, replica: id }]);
         Self {
             id,
             replica: None,
@@ -65,7 +64,7 @@ impl Node {
             stalled: false,
             setup,
             starts: 0,
-            log,
+            log: ReopenedGroup::default(),
             pending: VecDeque::new(),
             files: BTreeMap::new(),
             generation: 0,
@@ -78,7 +77,7 @@ impl Node {
     /// Starts it with the durable state.
     pub(crate) fn start(&mut self, now: Monotonic) {
         self.starts += 1;
-        let reopened = self.log.reopened().groups.remove(&GROUP).unwrap();
+        let reopened = self.log.clone();
         self.engine = engine();
         if reopened.base.generation > 0 {
             let file = self.files[&reopened.base.generation].clone();
@@ -107,7 +106,7 @@ impl Node {
     /// Stops it. The first `durable` pending writes became durable without being reported.
     pub(crate) fn crash(&mut self, durable: usize) {
         for pending in self.pending.drain(..).take(durable) {
-            submit(&mut self.log, pending.writes);
+            log::apply(&mut self.log, pending.writes);
         }
         self.replica = None;
         self.installing = None;
@@ -181,7 +180,7 @@ impl Node {
             return false;
         }
         let Some(pending) = self.pending.pop_front() else { return false };
-        submit(&mut self.log, pending.writes);
+        log::apply(&mut self.log, pending.writes);
         let replica = self.replica.as_mut().unwrap();
         for id in pending.persists {
             replica.handle_persisted(Monotonic::default(), id);
@@ -205,8 +204,7 @@ impl Node {
 
     /// Bytes of the entries in the durable log, as the replica counts them.
     pub(crate) fn durable_log_bytes(&self) -> u64 {
-        let reopened = self.log.reopened().groups.remove(&GROUP).unwrap();
-        reopened.entries.iter().map(|entry| entry.payload.len() as u64 + 64).sum()
+        self.log.entries.iter().map(|entry| entry.payload.len() as u64 + 64).sum()
     }
 
     pub(crate) fn is_installing(&self) -> bool {
@@ -216,12 +214,6 @@ impl Node {
     pub(crate) fn hash(&self) -> u128 {
         self.replica.as_ref().unwrap().state_hash(&self.engine).unwrap()
     }
-}
-
-fn submit(log: &mut MemoryLog, writes: Vec<GroupWrite>) {
-    let submission = Submission { source: SourceId(0), id: SubmissionId(1), writes, operations: 0 };
-    log.submit(Monotonic(0), submission);
-    while log.poll_event().is_some() {}
 }
 
 fn stream_of(engine: &mut MemoryEngine) -> Vec<Bytes> {

@@ -3,7 +3,6 @@
 use ringfort_cluster::control::{CommandRequest, MembershipChange};
 use ringfort_disk::DiskCompletion;
 use ringfort_engine::JobDone;
-use ringfort_log::LogStore;
 use ringfort_node::{
     Connection, Holdings, Input, KeyRequest, Measurement, MemberInput, Memory, MemoryShare, Space,
     UnsentReason, WorkerMessage, log_target,

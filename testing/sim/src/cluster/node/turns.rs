@@ -1,7 +1,7 @@
 //! The turns of the threads.
 
 use ringfort_disk::{DiskOperation, DiskRequest, OperationId};
-use ringfort_log::{LogEvent, LogStore, SourceId, SubmissionId};
+use ringfort_log::{LogEvent, SourceId, SubmissionId};
 use ringfort_node::{DiskOwner, Handle, Input, Output, WorkerMessage};
 use ringfort_request::{RequestResult, Response};
 use ringfort_sim_node::Stopped;

@@ -32,7 +32,7 @@ pub(crate) async fn connect_channels(
             .initial_connection_window_size(WINDOW_BYTES)
             .connect()
             .await
-            .map_err(|error| Failure::new("connection", chain(&error)))?;
+            .map_err(|error| Failure::new("connection", chain(error)))?;
         channels.push(channel);
     }
     Ok(channels)
@@ -55,7 +55,7 @@ impl Caller {
         let authorization =
             credentials.map(|credentials| credentials.authorization().try_into()).transpose();
         let authorization =
-            authorization.map_err(|error| Failure::new("unauthenticated", chain(&error)))?;
+            authorization.map_err(|error| Failure::new("unauthenticated", chain(error)))?;
         Ok(Self { grpc: Grpc::new(channel), timeout, authorization })
     }
 
@@ -67,7 +67,7 @@ impl Caller {
     {
         let path = PathAndQuery::from_static(path);
         let call = async {
-            let not_ready = |error| Failure::new("connection", chain(&error));
+            let not_ready = |error| Failure::new("connection", chain(error));
             self.grpc.ready().await.map_err(not_ready)?;
             let codec = ProstCodec::<Q, A>::default();
             let mut request = Request::new(message);
@@ -88,13 +88,6 @@ impl Caller {
 }
 
 /// Formats an error with its causes, because the text of tonic's errors is only `transport error`.
-fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text.push_str(": ");
-        text.push_str(&cause.to_string());
-        source = cause.source();
-    }
-    text
+fn chain(error: impl std::error::Error + Send + Sync + 'static) -> String {
+    format!("{:#}", anyhow::Error::new(error))
 }

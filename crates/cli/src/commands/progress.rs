@@ -53,5 +53,5 @@ impl Progress {
 
 /// A number of keys in words.
 pub(super) fn keys(count: u64) -> String {
-    format!("{} key{}", output::grouped(count), if count == 1 { "" } else { "s" })
+    ringfort_status::text::counted(count, "key")
 }

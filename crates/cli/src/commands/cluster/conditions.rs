@@ -1,7 +1,5 @@
 //! The conditions of nodes as text: why a node is not active, since when, and what is wrong with those that run.
 
-use std::time::SystemTime;
-
 use ringfort_status::{ConditionView, NodeState, ProblemKind, ProblemView};
 
 use crate::output;
@@ -46,12 +44,6 @@ pub(super) fn text(conditions: &[ConditionView], said: &Said<'_>, now_unix_ms: u
 /// How long the node has been in its state.
 fn age(condition: &ConditionView, now_unix_ms: u64) -> Option<String> {
     condition.since_unix_ms.map(|since| output::span(now_unix_ms.saturating_sub(since)))
-}
-
-/// The wall clock in milliseconds of Unix time.
-pub(super) fn now_unix_ms() -> u64 {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

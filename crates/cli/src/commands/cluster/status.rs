@@ -116,7 +116,7 @@ pub(super) fn text(cluster: &ClusterReport, readiness: &Readiness, has_bars: boo
     text += &zones::text(cluster);
     let full_disks = cluster.warned_nodes(WarningKind::FullDisk);
     let said = conditions::Said { remedies: &health.remedies, full_disks };
-    let conditions = conditions::text(&cluster.conditions, &said, conditions::now_unix_ms());
+    let conditions = conditions::text(&cluster.conditions, &said, ringfort_backup::now_ms());
     if !conditions.is_empty() {
         text += &format!("\n{conditions}");
     }

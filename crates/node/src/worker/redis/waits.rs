@@ -64,6 +64,7 @@ struct Line {
     drained: Option<u64>,
 }
 
+#[derive(Default)]
 pub(super) struct Waits {
     waits: BTreeMap<WaitId, Wait>,
     lines: BTreeMap<LineId, Line>,
@@ -77,23 +78,6 @@ pub(super) struct Waits {
     bytes: usize,
     /// The number of waits with a consumer group.
     pub(super) consumers: usize,
-}
-
-impl Default for Waits {
-    fn default() -> Self {
-        let (waits, lines, deadlines, groups, changed, postponed) = Default::default();
-        Self {
-            waits,
-            lines,
-            deadlines,
-            groups,
-            changed,
-            postponed,
-            last: 0,
-            bytes: 0,
-            consumers: 0,
-        }
-    }
 }
 
 impl Waits {

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{Hash, Hasher};
-use std::time::SystemTime;
 
 use redis::{RedisWrite, ToRedisArgs, Value};
 
@@ -142,7 +141,7 @@ impl Pending {
     }
 
     pub(super) fn idle_ms(&self) -> u64 {
-        unix_ms().saturating_sub(self.delivered_unix_ms)
+        ringfort_backup::now_ms().saturating_sub(self.delivered_unix_ms)
     }
 }
 
@@ -216,7 +215,7 @@ async fn read_pending(
     while let Some(first) = next.take() {
         let page: Vec<Value> =
             database.ask(command("XPENDING", (name, group, first, "+", PENDING_PAGE))).await?;
-        let (now_ms, has_more) = (unix_ms(), page.len() == PENDING_PAGE);
+        let (now_ms, has_more) = (ringfort_backup::now_ms(), page.len() == PENDING_PAGE);
         for entry in page {
             let (id, owner, idle_ms, deliveries): (Word, _, u64, _) = parse(Some(entry))?;
             // `XCLAIM` would replace a time before 1970 by the present time.
@@ -227,9 +226,4 @@ async fn read_pending(
         }
     }
     Ok(pending)
-}
-
-fn unix_ms() -> u64 {
-    u64::try_from(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis())
-        .unwrap_or(u64::MAX)
 }

@@ -1,7 +1,5 @@
 //! The ids of forwarded requests.
 
-use std::fmt;
-
 /// Identifies a request that a worker has forwarded. The high 16 bits are the worker, so that the response is delivered to it.
 /// The low 48 bits are a counter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -30,11 +28,5 @@ impl RequestId {
     #[must_use]
     pub fn counter(self) -> u64 {
         self.0 & Self::COUNTER_MAX
-    }
-}
-
-impl fmt::Display for RequestId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.worker(), self.counter())
     }
 }

@@ -92,14 +92,6 @@ impl Stages {
         self.micros[stage as usize]
     }
 
-    /// The time of a stage, if the request has passed it.
-    #[must_use]
-    pub fn time(&self, stage: Stage) -> Option<Duration> {
-        Some(self.micros(stage))
-            .filter(|micros| *micros > 0)
-            .map(|micros| Duration::from_micros(micros.into()))
-    }
-
     /// The time on the node that served the request, in microseconds.
     #[must_use]
     pub fn served_micros(&self) -> u64 {
@@ -138,8 +130,8 @@ mod tests {
     #[test]
     fn a_stage_that_took_no_time_was_still_passed() {
         let stages = stages(&[(Stage::Queue, 0), (Stage::Apply, u64::MAX)]);
-        assert_eq!(stages.time(Stage::Queue), Some(Duration::from_micros(1)));
-        assert_eq!((stages.time(Stage::Scan), stages.micros(Stage::Apply)), (None, u32::MAX));
+        assert_eq!(stages.micros(Stage::Queue), 1);
+        assert_eq!((stages.micros(Stage::Scan), stages.micros(Stage::Apply)), (0, u32::MAX));
     }
 
     #[test]

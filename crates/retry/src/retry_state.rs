@@ -85,12 +85,6 @@ impl RetryState {
         self.deadline - RETRY_MARGIN
     }
 
-    /// Whether the request can be executed twice.
-    #[must_use]
-    pub fn safety(&self) -> RetrySafety {
-        self.safety
-    }
-
     /// Whether the request is a write and an attempt may have applied it.
     #[must_use]
     pub fn may_be_applied(&self) -> bool {

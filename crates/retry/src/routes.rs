@@ -70,12 +70,6 @@ impl Routes {
         }
     }
 
-    /// The node that sends the requests.
-    #[must_use]
-    pub fn own(&self) -> Option<NodeNumber> {
-        self.own
-    }
-
     /// The epoch of the shard map.
     #[must_use]
     pub fn epoch(&self) -> Epoch {

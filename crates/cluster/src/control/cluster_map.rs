@@ -5,9 +5,7 @@ use std::sync::Arc;
 
 use ringfort_placement::{MemberState, Members, Replica, ShardPlacement, Zone, zone_rank};
 use ringfort_request::quota::Quotas;
-use ringfort_types::{
-    ClusterId, Epoch, GroupId, NodeId, NodeNumber, ReplicaId, ShardId, Token, shard_of_token,
-};
+use ringfort_types::{ClusterId, Epoch, GroupId, NodeId, NodeNumber, ReplicaId, ShardId};
 
 use super::formation_record::{Addresses, NodeInfo, NodeName};
 use super::settings::ClusterSettings;
@@ -360,11 +358,5 @@ impl ClusterMap {
     #[must_use]
     pub fn replicas(&self, shard: ShardId) -> &[Replica] {
         self.shard(shard).map_or(&[], ShardPlacement::replicas)
-    }
-
-    /// The shard that holds a token.
-    #[must_use]
-    pub fn shard_of_token(&self, token: Token) -> ShardId {
-        shard_of_token(token, self.settings.shards)
     }
 }

@@ -130,12 +130,6 @@ impl Worker {
         reach
     }
 
-    /// A hash of a shard's state; `None` if the shard is closed or not here.
-    #[must_use]
-    pub fn state_hash(&self, shard: ShardId) -> Option<u128> {
-        self.applied_state(GroupId::of_shard(shard)).map(|(_, hash)| hash)
-    }
-
     /// The last entry that a group has applied, and a hash of its whole state; `None` if the group is closed or not here. Replicas with the
     /// same index must have the same term and hash.
     #[must_use]

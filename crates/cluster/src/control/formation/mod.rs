@@ -337,12 +337,6 @@ impl Formation {
         self.state.formed.as_ref()
     }
 
-    /// The durable state.
-    #[must_use]
-    pub fn state(&self) -> &FormationState {
-        &self.state
-    }
-
     fn me(&self) -> &NodeName {
         &self.config.me.name
     }

@@ -70,20 +70,7 @@ impl Otel {
                 otel.assign(key, value, name);
             }
         }
-        let attributes = get("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default();
-        let pairs = attributes.split(',').filter_map(|pair| pair.split_once('='));
-        for (key, value) in pairs.map(|(key, value)| (key.trim(), value.trim())) {
-            const VARIABLE: &str = "OTEL_RESOURCE_ATTRIBUTES";
-            match percent_encoding::percent_decode_str(value).decode_utf8() {
-                Ok(name) if key == "service.name" => {
-                    otel.assign("tracing.service_name", name.into_owned(), VARIABLE);
-                }
-                Ok(_) => {}
-                Err(_) => otel
-                    .warnings
-                    .push(format!("{key} in {VARIABLE} is ignored: it is not valid UTF-8")),
-            }
-        }
+        otel.assign_attributes(&get("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default());
         if let Some(name) = get("OTEL_SERVICE_NAME") {
             otel.assign("tracing.service_name", name, "OTEL_SERVICE_NAME");
         }
@@ -129,6 +116,22 @@ impl Otel {
             otel.assign("tracing.endpoint", "off".into(), "OTEL_SDK_DISABLED");
         }
         otel
+    }
+
+    fn assign_attributes(&mut self, attributes: &str) {
+        const VARIABLE: &str = "OTEL_RESOURCE_ATTRIBUTES";
+        let pairs = attributes.split(',').filter_map(|pair| pair.split_once('='));
+        for (key, value) in pairs.map(|(key, value)| (key.trim(), value.trim())) {
+            match percent_encoding::percent_decode_str(value).decode_utf8() {
+                Ok(name) if key == "service.name" => {
+                    self.assign("tracing.service_name", name.into_owned(), VARIABLE);
+                }
+                Ok(_) => {}
+                Err(_) => self
+                    .warnings
+                    .push(format!("{key} in {VARIABLE} is ignored: it is not valid UTF-8")),
+            }
+        }
     }
 
     fn assign_sampler(&mut self, sampler: &str, argument: Option<String>) {

@@ -19,8 +19,8 @@ use bytes::Bytes;
 use ringfort_cluster::control::{
     Addresses, CatalogCopy, ClusterMap, CommandId, CommandRequest, CommandResult, ControlEffect,
     ControlPlane, Freshness, GroupReport, IntroductionTimer, MembershipChange, NodeName,
-    PeerStatus, ProposalId, ProposalOutcome, Record, RecordUpdate, Task, UpgradeState, get_answer,
-    get_command, put_answer, put_command,
+    PeerStatus, ProposalId, ProposalOutcome, Record, RecordUpdate, Task, UpgradeState, Verdict,
+    get_answer, get_command, put_answer, put_command,
 };
 use ringfort_cluster::{
     Conditions, Contact, GossipStats, Gossiper, Health, NodeRoom, RoundTrips, Rules, SlowNodes,
@@ -173,6 +173,12 @@ impl Member {
     #[must_use]
     pub fn contact(&self, now: Monotonic, node: NodeNumber, link: Option<bool>) -> Contact {
         Contact::of(now, &self.control, node, (link, self.unconnected.get(&node).copied()))
+    }
+
+    /// What the failure detector says about another node.
+    #[must_use]
+    pub fn verdict(&self, node: NodeNumber) -> Option<Verdict> {
+        self.control.verdict(node).map(|(verdict, _)| verdict)
     }
 
     /// Whether this node is slow or cordoned, and should leave jobs to other nodes.

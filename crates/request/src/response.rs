@@ -74,6 +74,12 @@ pub fn aged_within(
 }
 
 impl Response {
+    /// The response to an operation that was executed for this request.
+    #[must_use]
+    pub fn done(done: Done) -> Self {
+        Self::Operation(OperationResult { done, replayed: false })
+    }
+
     /// Returns the result of a read.
     ///
     /// # Errors

@@ -68,6 +68,13 @@ impl<R: ShardRequest> Expected<R> {
     }
 }
 
+impl<R> Default for Expected<R> {
+    /// For a sender that has passed its request to a host, which addresses it.
+    fn default() -> Self {
+        Self(PhantomData)
+    }
+}
+
 impl<R> Clone for Expected<R> {
     fn clone(&self) -> Self {
         *self

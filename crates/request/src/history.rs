@@ -99,7 +99,7 @@ pub enum ChangeKind {
     GroupDeleted = 12,
     /// The answer to a write with an idempotency key is remembered. Key and value are those of its record. Only mirrors get this.
     Answer = 13,
-    /// The same as [`ChangeKind::Group`], for a group that Ringfort 0.2.0 cannot represent.
+    /// The same as [`ChangeKind::Group`], for a group that uses the functions of job queues.
     QueueGroup = 14,
     /// The message with this id is [delayed, waiting or dead](crate::ParkedState). The deadline is the end of its delay.
     Parked = 15,
@@ -117,7 +117,7 @@ impl ChangeKind {
             || self.is_of_queue()
     }
 
-    /// Whether the kind is unknown to Ringfort 0.2.0, and needs feature level 6.
+    /// Whether only a job queue has this kind of change.
     #[must_use]
     pub fn is_of_queue(self) -> bool {
         matches!(self, Self::QueueGroup | Self::Parked | Self::Unparked | Self::Retention)

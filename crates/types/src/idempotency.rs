@@ -1,7 +1,7 @@
 //! The two forms of an idempotency key: plain, as in `k1`, or as a string of HTTP structured fields, as in `"k1"`.
 //!
-//! Both forms are the same key. Keys are sent and stored in the form in which they arrived, because nodes of earlier versions treat the
-//! quotes as part of the key. A repeated request in the same form is thus recognised by every node.
+//! Both forms are the same key. Keys are sent and stored in the form in which they arrived, and stored entries are applied by
+//! comparing the bytes. So the leader looks for both forms before it proposes a write.
 //!
 //! # Sources
 //! draft-ietf-httpapi-idempotency-key-header, which has a string; RFC 8941, section 3.3.3, for what a string is.

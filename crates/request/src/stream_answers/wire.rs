@@ -262,10 +262,7 @@ impl From<GroupListing> for StreamAnswer {
 
 impl From<StreamAnswer> for GroupListing {
     fn from(mut wire: StreamAnswer) -> Self {
-        // Version 0.3.0 sends no cursor, and its next page begins after the last item.
-        let id =
-            wire.items.last().filter(|_| wire.through == 0).map_or(wire.through, |last| last.id);
-        let next = wire.more.then_some(GroupCursor { time: wire.through_time, id });
+        let next = wire.more.then_some(GroupCursor { time: wire.through_time, id: wire.through });
         Self { stream: wire.stream(), group: wire.groups.pop(), items: wire.items, next }
     }
 }

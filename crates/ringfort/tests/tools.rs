@@ -52,7 +52,7 @@ fn check_config_shows_the_settings_or_the_line_of_an_error() -> Result<()> {
     std::fs::write(dir.path().join("unmarked"), "a\0".repeat(32)).unwrap();
     let secrets = "--set backup.key_file=unmarked --set mirror.password_file=unmarked";
     let command = format!("check-config good.toml -o json --set mirror.user=m {secrets}");
-    let checked = run_in(dir.path(), &command).exits(0).text();
+    let checked = run_in(dir.path(), &command).exits(0).text().to_owned();
     for warning in ["backups will fail", "the mirror cannot log in"] {
         assert!(checked.contains(warning), "{checked}");
     }

@@ -168,7 +168,7 @@ fn complete(mut survey: Survey, mut visits: Vec<Visit>) -> Survey {
                 || survey.missing.iter().any(|known| known.name == name) => {}
             Ok(report) => survey.reports.push(DiagnosticsReport { node: name, ..report }),
             Err(error) => {
-                survey.missing.push(Missing { name, port, error: error.to_string(), not_ready })
+                survey.missing.push(Missing { name, port, error: error.to_string(), not_ready });
             }
         }
     }

@@ -10,7 +10,9 @@ use super::routed::Routed;
 use super::support::{TIMEOUT, await_log, await_whoami, manage, whoami};
 
 /// `root`, with a certificate, from 192.0.2.7.
-const FORWARDED_ROOT: &str = "Ringfort-Router cm9vdA.CAQ6CTE5Mi4wLjIuNw";
+const FORWARDED_ROOT: &str = "Ringfort-Router cm9vdA.CAQ6CTE5Mi4wLjIuN0oIAQAAAAAAAAA";
+/// The same without the id of the certificate, which a node needs for its revocation lists.
+const WITHOUT_CERTIFICATE: &str = "Ringfort-Router cm9vdA.CAQ6CTE5Mi4wLjIuNw";
 
 /// Waits until the router is not ready for a reason, and checks that it executes nothing.
 fn await_refusal(router: &Router, reason: &str) -> Result<()> {
@@ -59,6 +61,9 @@ fn only_a_router_of_the_peer_ca_forwards_users_and_reads_the_accounts() -> Resul
             whoami(&mut forwarding.with_header("Authorization", "Ringfort-Router cm9vdA.!"))?
                 == 401
         );
+
+        let older = routed.certified(node, Some(own))?;
+        ensure!(whoami(&mut older.with_header("Authorization", WITHOUT_CERTIFICATE))? == 401);
 
         let router = routed.router()?;
         ensure!(whoami(&mut router.client().with_header("Authorization", FORWARDED_ROOT))? == 401);

@@ -130,13 +130,14 @@ fn moves_under_way_count_against_the_room() {
 fn a_move_stops_when_its_receiver_loses_its_room() {
     let mut run = three(4);
     run.fill_shards(1);
+    // A founder that is behind at the restart would need one of the slow snapshots too.
+    run.clients.script_only = true;
+    run.until_settled();
     run.mix.snapshot_bytes_per_second = 1 << 10;
     run.mix.settings.snapshot_chunk_bytes = 1 << 10;
     run.mix.settings.trailing_bytes = 0;
     (0..3).for_each(|node| run.end_process(node, false));
     run.until(Run::all_up);
-    // While clients write, followers apply each entry a heartbeat later than their leader.
-    run.clients.script_only = true;
     run.until_settled();
     run.clients.script_only = false;
     run.start_clients();

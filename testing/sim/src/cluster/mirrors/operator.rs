@@ -126,9 +126,11 @@ pub(super) async fn settle(world: &World) -> usize {
                     drop(command(world, site, Action::Start, false).await);
                 }
                 // A mirror that was recovered without any data has to be told its role.
-                ("stopped", _) | ("unconfirmed", "serving") => {
+                ("unconfirmed", "serving") => {
+                    world.count("mirrors told their role");
                     drop(command(world, site, Action::Start, false).await);
                 }
+                ("stopped", _) => drop(command(world, site, Action::Start, false).await),
                 ("broken", _) => resync(world, site).await,
                 ("fenced", _) => drop(rejoin(world, site).await),
                 _ => {}

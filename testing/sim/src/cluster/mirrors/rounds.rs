@@ -225,7 +225,11 @@ impl Round<'_> {
             }
             let status = ringfort_mirror::status(&Site::new(world, site)).await;
             // Survivors without any data have no lag, and ask the operator for their role.
-            if !knows_role || status.is_ok_and(|it| it.promotable && it.lag_ms.is_none()) {
+            let asks = status.is_ok_and(|it| it.promotable && it.lag_ms.is_none());
+            if knows_role && asks {
+                world.count("primaries told their role");
+            }
+            if !knows_role || asks {
                 drop(operator::command(world, site, Action::Promote, false).await);
             }
             world.pause(200 * MILLI).await;

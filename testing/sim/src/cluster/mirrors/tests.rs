@@ -53,21 +53,17 @@ fn slow_a_mirror_catches_up_although_few_changes_fit_into_the_cache() {
     assert_eq!(run(102, 6, None).err(), None);
 }
 
-/// In this seed, a mirror is recovered without any data, and refuses writes until the operator names its role.
+/// In these seeds, a mirror is recovered without any data. It refuses writes and backups until the operator names its role.
 #[test]
 fn a_mirror_that_was_recovered_without_data_follows_again() {
-    assert!(passed(9_320_536).0.get("recoveries of a mirror") > Some(&0));
-}
-
-/// In this seed, a backup asks for a cut before the operator names the role.
-#[test]
-fn a_mirror_that_was_recovered_without_data_gives_no_empty_backup() {
-    assert!(run(10_310_032, 20, None).unwrap().0.get("recoveries of a mirror") > Some(&0));
+    for seed in [12_700_008, 12_700_071] {
+        assert!(run(seed, 20, None).unwrap().0.get("mirrors told their role") > Some(&0));
+    }
 }
 
 #[test]
 fn a_primary_that_was_recovered_without_data_serves_after_a_promotion() {
-    assert!(run(10_310_194, 20, None).unwrap().0.get("recoveries of a primary") > Some(&0));
+    assert!(run(12_701_007, 20, None).unwrap().0.get("primaries told their role") > Some(&0));
 }
 
 /// In this seed, the sweeper looks at a collection whose key has expired, and the mirror takes a cut before the key is removed.

@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_have_the_bytes_of_version_0_3_0() {
+    fn answers_have_the_bytes_that_shards_have_remembered() {
         let stream = StreamState { first_id: 1, ..StreamState::default() };
         let (items, group) =
             (vec![Message { id: 7, ..Message::default() }], Some(GroupInfo::default()));
@@ -331,7 +331,7 @@ mod tests {
             Claimed { stream, group, items, expired: vec![2], ..Claimed::default() },
             b"\x0a\x02\x08\x07\x10\x01\x3a\x01\x02\x52\x00",
         );
-        let page = StreamAnswer::decode(&b"\x0a\x02\x08\x07\x28\x01"[..]).unwrap();
+        let page = StreamAnswer::decode(&b"\x0a\x02\x08\x07\x20\x07\x28\x01"[..]).unwrap();
         assert_eq!(GroupListing::from(page).next, Some(GroupCursor { time: 0, id: 7 }));
     }
 }

@@ -138,6 +138,8 @@ fn settings_are_read_and_changed() {
         ];
         let changes = changes.map(|change| (ClusterChange::Set(change), false));
         assert_eq!(*house.fake.changes.borrow(), changes);
+        assert_eq!(patch(&house, r#"{"reads":"lease"}"#).await.json()["reads"], "lease");
+        assert_eq!(patch(&house, r#"{"reads":"fast"}"#).await.status, 400);
     });
 }
 

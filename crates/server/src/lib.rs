@@ -68,7 +68,7 @@ pub use fatal::EXIT_DISK_FAILED;
 pub use metrics::LOG_LINES_LOST;
 pub use options::{
     AuthOptions, BackupOptions, ClientTlsOptions, ClusterOptions, EngineKind, HistoryLimits,
-    LimitOptions, ListenOptions, MirrorOptions, NodeOptions, ProcessOptions, RaftOptions, Reads,
+    LimitOptions, ListenOptions, MirrorOptions, NodeOptions, ProcessOptions, RaftOptions,
     ServerOptions, StorageOptions, WhenFull,
 };
 pub use peers::{PeerTlsFiles, TlsError};

@@ -12,6 +12,7 @@ pub use ringfort_listener::options::{AuthOptions, ClientTlsOptions};
 pub use ringfort_node::HistoryLimits;
 use ringfort_node::WORKERS_MAX;
 use ringfort_redis::ProgramLimits;
+use ringfort_types::request::ReadsBy;
 use ringfort_types::{NodeId, limits};
 
 use crate::peers::PeerTlsFiles;
@@ -356,16 +357,6 @@ impl Default for LimitOptions {
     }
 }
 
-/// How linearizable reads are made safe.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Reads {
-    /// By the leader's lease: no message per read. Safe while no clock drifts beyond the bound.
-    #[default]
-    Lease,
-    /// By asking a majority, one round for a batch of reads. Safe even if clocks cannot be trusted.
-    ReadIndex,
-}
-
 /// Consensus. Counts at formation.
 #[derive(Clone, Debug)]
 pub struct RaftOptions {
@@ -375,7 +366,7 @@ pub struct RaftOptions {
     /// time; longer: a slow disk or network costs no leader.
     pub election_timeout: Duration,
     /// How linearizable reads are made safe.
-    pub reads: Reads,
+    pub reads: ReadsBy,
 }
 
 impl Default for RaftOptions {
@@ -383,7 +374,7 @@ impl Default for RaftOptions {
         Self {
             heartbeat: Duration::from_millis(100),
             election_timeout: Duration::from_secs(1),
-            reads: Reads::default(),
+            reads: ReadsBy::default(),
         }
     }
 }

@@ -2,17 +2,15 @@
 
 use std::time::Duration;
 
-use ringfort_cluster::control::{BalancerSettings, ClusterSettings, ReadsBy};
-use ringfort_node::host::{
-    Capacity, LogOptions, Reads as RaftReads, ReplicationFactor, Settings, SourceId,
-};
+use ringfort_cluster::control::{BalancerSettings, ClusterSettings};
+use ringfort_node::host::{Capacity, LogOptions, Reads, ReplicationFactor, Settings, SourceId};
 use ringfort_node::{NodeGuards, WorkerConfig, WorkerLimits};
 use ringfort_proto::FRAME_BYTES_MAX;
 use ringfort_redis::ProgramLimits;
 use ringfort_request::Limits;
 use ringfort_types::{BootId, FeatureLevel, NodeNumber, limits};
 
-use crate::options::{EngineKind, Reads, ServerOptions, WhenFull};
+use crate::options::{EngineKind, ServerOptions, WhenFull};
 use crate::start::start_error::StartError;
 use crate::storage::memory::memory_limit;
 
@@ -82,10 +80,7 @@ pub(crate) fn cluster_settings(options: &ServerOptions) -> Result<ClusterSetting
             .map_err(|error| wrong("cluster.replication_factor", error.to_string()))?,
         heartbeat: options.raft.heartbeat,
         election_timeout: options.raft.election_timeout,
-        reads: match options.raft.reads {
-            Reads::Lease => ReadsBy::Lease,
-            Reads::ReadIndex => ReadsBy::ReadIndex,
-        },
+        reads: options.raft.reads,
         feature_level: FeatureLevel::FLOOR,
         balancer: BalancerSettings::default(),
         keyspace_events: 0,
@@ -99,10 +94,8 @@ pub(crate) fn raft_settings(settings: &ClusterSettings, options: &ServerOptions)
     let untimed = Settings {
         // The timeout of the formation never changes, so it bounds every lease that a node may have granted before its start.
         lease_max: settings.election_timeout,
-        reads: match settings.reads {
-            ReadsBy::Lease => RaftReads::Lease,
-            ReadsBy::ReadIndex => RaftReads::Index,
-        },
+        // Workers take the way of reading from the map. Until then, they trust no clock.
+        reads: Reads::Index,
         quiesce_after: QUIESCE_AFTER,
         // The worker bounds what is proposed and not applied.
         uncommitted_bytes_max: usize::MAX,

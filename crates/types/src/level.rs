@@ -38,6 +38,8 @@ impl FeatureLevel {
     pub const BACKUP_ENCRYPTION: Self = Self(8);
     /// A consumer group changes single settings, and a claim can require that its group exists.
     pub const GROUP_UPDATES: Self = Self(8);
+    /// A cluster can change how it confirms reads.
+    pub const READS_SETTING: Self = Self(8);
     /// The highest level that this version supports. It increases with every change that an earlier version could not apply.
     pub const NEWEST: Self = Self(8);
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::{Key, Version};
 pub use cluster::{
-    ChangeOptions, ChangeOutcome, ClusterChange, ClusterSettingsChange, SettingsUpdate,
+    ChangeOptions, ChangeOutcome, ClusterChange, ClusterSettingsChange, ReadsBy, SettingsUpdate,
 };
 
 /// The name of an authenticated client. `None` is the anonymous principal. Cheap to clone.

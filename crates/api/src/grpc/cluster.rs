@@ -4,6 +4,7 @@ use ringfort_request::{
     ChangeOptions, ChangeOutcome, ClusterChange, ClusterSettingsChange, Refusal, SettingsUpdate,
 };
 use ringfort_status::ShardView;
+use ringfort_types::request::ReadsBy;
 use ringfort_types::{NamespaceId, NodeId};
 
 use super::call::Call;
@@ -73,6 +74,7 @@ pub(super) async fn update_settings<B: Administration>(
         leader_zones,
         heartbeat_ms,
         election_timeout_ms,
+        reads,
     } = settings.unwrap_or_default();
     let mut update = SettingsUpdate::from(ClusterSettingsChange {
         replication_factor,
@@ -84,6 +86,8 @@ pub(super) async fn update_settings<B: Administration>(
     update.leader_zones = leader_zones.map(|zones| zones.names);
     update.heartbeat_ms = heartbeat_ms;
     update.election_timeout_ms = election_timeout_ms;
+    let unknown = || invalid("reads must be read_index or lease");
+    update.reads = reads.map(|name| ReadsBy::named(&name).ok_or_else(unknown)).transpose()?;
     if update == SettingsUpdate::default() {
         return Err(invalid("the request sets no field of settings"));
     }

@@ -25,6 +25,7 @@ pub(super) fn status(cluster: &ClusterReport) -> v1::GetStatusResponse {
             leader_zones: Some(v1::Zones { names: cluster.settings.leader_zones.clone() }),
             heartbeat_ms: cluster.settings.heartbeat_ms,
             election_timeout_ms: cluster.settings.election_timeout_ms,
+            reads: cluster.settings.reads.clone(),
         }),
         conditions: cluster.conditions.iter().map(condition).collect(),
         zones: cluster.zones.iter().map(zone).collect(),

@@ -101,6 +101,7 @@ fn action_of_settings(update: &SettingsUpdate) -> String {
         update.leader_zones.as_ref().map(|zones| format!("leader_zones {zones:?}")),
         update.heartbeat_ms.map(|value| format!("heartbeat_ms {value}")),
         update.election_timeout_ms.map(|value| format!("election_timeout_ms {value}")),
+        update.reads.map(|reads| format!("reads {}", reads.as_str())),
     ];
     format!("set {}", values.into_iter().flatten().collect::<Vec<_>>().join(", "))
 }

@@ -174,9 +174,16 @@ async fn put_settings<B: Administration>(
         ref leader_zones,
         heartbeat_ms,
         election_timeout_ms,
+        ref reads,
     } = settings;
     let (cluster, mut lines) = (backend.cluster(context).await?, Vec::new());
     let present = &cluster.settings;
+    if let Some(reads) = reads.as_ref().filter(|_| *reads != present.reads) {
+        lines.push(format!(
+            "reads={:.20} is not restored: whether leases are safe depends on this cluster's machines; `ringfort cluster set` changes it",
+            reads.escape_debug().to_string()
+        ));
+    }
     let rises = factor > present.replication_factor && factor as usize <= cluster.nodes.len();
     if factor != present.replication_factor && !rises {
         let why = match factor > present.replication_factor {

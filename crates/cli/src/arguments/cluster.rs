@@ -31,6 +31,8 @@ Settings:
   leader_zones=a,b           the zones in which leaders should be, the best first; empty: any
   heartbeat=100ms            the interval between the heartbeats of a leader
   election_timeout=2s        how long followers wait for a leader; at least five heartbeats
+  reads=lease                leaders answer reads without asking a majority, and trust their clocks;
+                             `read_index`: they ask
 
 Without a setting, the command shows the current values.
 

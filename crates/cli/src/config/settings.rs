@@ -7,7 +7,7 @@ use ringfort_client::{Endpoint, NodeAddress};
 use ringfort_otlp::Protocol;
 use ringfort_server::{
     AuthOptions, ClusterOptions, EngineKind, HistoryLimits, LimitOptions, ListenOptions,
-    NodeOptions, ProcessOptions, RaftOptions, Reads, StorageOptions, WhenFull,
+    NodeOptions, ProcessOptions, RaftOptions, StorageOptions, WhenFull,
 };
 
 use super::role::Role;
@@ -80,10 +80,6 @@ pub(crate) const ENGINES: [(&str, EngineKind); 3] =
 /// The names of what a full node can do.
 pub(crate) const WHEN_FULL: [(&str, WhenFull); 2] =
     [("refuse", WhenFull::Refuse), ("evict", WhenFull::Evict)];
-
-/// The names of the ways in which linearizable reads are made safe.
-pub(crate) const READS: [(&str, Reads); 2] =
-    [("lease", Reads::Lease), ("read_index", Reads::ReadIndex)];
 
 /// The names of the transports of traces. `None`: the endpoint decides.
 pub(crate) const PROTOCOLS: [(&str, Option<Protocol>); 3] =

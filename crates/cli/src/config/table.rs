@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ringfort_types::request::ReadsBy;
 use ringfort_types::{NodeId, format_duration, limits};
 use serde_json::json;
 
 use super::readers::{
     FOUNDERS_MAX, backup_target, choice, jwt_algorithms, name_servers, node_id, seeds, zone,
 };
-use super::settings::{ENGINES, PROTOCOLS, READS, Settings, WHEN_FULL};
+use super::settings::{ENGINES, PROTOCOLS, Settings, WHEN_FULL};
 use super::urls;
 use super::value::{Value, Wrong, format_size};
 use crate::logging::{Filter, Format, Output};
@@ -363,8 +364,8 @@ pub(crate) static SETTINGS: &[Setting] = &[
     },
     Setting {
         key: "raft.reads",
-        set: set!(raft.reads, |value| choice(value, &READS)?),
-        show: |s| json!(name_of(s.raft.reads, &READS)),
+        set: set!(raft.reads, |value| choice(value, &ReadsBy::NAMES)?),
+        show: |s| json!(s.raft.reads.as_str()),
     },
     Setting {
         key: "security.insecure",

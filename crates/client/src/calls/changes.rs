@@ -172,6 +172,7 @@ fn body_of(update: &SettingsUpdate) -> String {
         ("leader_zones", update.leader_zones.clone().map(serde_json::Value::from)),
         ("heartbeat_ms", update.heartbeat_ms.map(serde_json::Value::from)),
         ("election_timeout_ms", update.election_timeout_ms.map(serde_json::Value::from)),
+        ("reads", update.reads.map(|reads| reads.as_str().into())),
     ];
     let given = members.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
     serde_json::Value::Object(given.collect()).to_string()

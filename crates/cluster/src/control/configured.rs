@@ -1,7 +1,7 @@
 //! Compares a node's configuration with what the catalog has instead. A warning ends when its remedy has changed the catalog.
 
 use ringfort_placement::{Capacity, Zone};
-use ringfort_types::NodeNumber;
+use ringfort_types::{FeatureLevel, NodeNumber};
 
 use super::cluster_map::ClusterMap;
 use super::settings::ClusterSettings;
@@ -16,6 +16,8 @@ pub struct Configured {
     settings: ClusterSettings,
     /// The replication factor differed at the start. A later change by a command is no reason for every node to warn.
     has_other_factor: bool,
+    /// The same for the way of reading, if a command could change it then.
+    has_other_reads: bool,
 }
 
 impl Configured {
@@ -29,7 +31,9 @@ impl Configured {
         settings: ClusterSettings,
     ) -> Self {
         let has_other_factor = settings.replication_factor != map.settings().replication_factor;
-        Self { me, zone, capacity, settings, has_other_factor }
+        let has_other_reads = settings.reads != map.settings().reads
+            && map.settings().feature_level >= FeatureLevel::READS_SETTING;
+        Self { me, zone, capacity, settings, has_other_factor, has_other_reads }
     }
 
     /// One warning with a remedy for each difference from the map.
@@ -38,6 +42,9 @@ impl Configured {
         let mut settings = self.settings;
         if !self.has_other_factor {
             settings.replication_factor = map.settings().replication_factor;
+        }
+        if !self.has_other_reads {
+            settings.reads = map.settings().reads;
         }
         let (formed, Timing { heartbeat, election_timeout }) = (map.settings(), map.timing());
         if settings.heartbeat == formed.heartbeat {

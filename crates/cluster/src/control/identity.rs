@@ -4,13 +4,14 @@
 //! converted to a cluster with one founder. `docs/formats/README.md` describes the layout.
 
 use ringfort_placement::{Capacity, ReplicationFactor, Zone};
+use ringfort_types::request::ReadsBy;
 use ringfort_types::{ClusterId, FeatureLevel, Incarnation, NODE_NUMBER_MAX, NodeId, NodeNumber};
 use serde::{Deserialize, Serialize};
 
 use super::catalog::RecoveryId;
 use super::formation::{FormationState, Grant};
 use super::formation_record::{FormationRecord, NodeInfo, NodeName, RecordError};
-use super::settings::{BalancerSettings, ClusterSettings, ReadsBy, millis};
+use super::settings::{BalancerSettings, ClusterSettings, millis};
 
 /// The newest format of the file, which a node uses once its cluster was recovered.
 pub const IDENTITY_FORMAT: u32 = 5;
@@ -400,11 +401,7 @@ fn get_formation(file: FormationFile) -> Result<FormationRecord, IdentityError> 
                 .map_err(|_| IdentityError::Field("capacity_hundredths"))?,
         })
     };
-    let reads = match file.reads.as_str() {
-        "lease" => ReadsBy::Lease,
-        "read_index" => ReadsBy::ReadIndex,
-        _ => return Err(IdentityError::Field("reads")),
-    };
+    let reads = ReadsBy::named(&file.reads).ok_or(IdentityError::Field("reads"))?;
     let settings = ClusterSettings {
         shards: file.shards,
         replication_factor: ReplicationFactor::new(file.replication_factor)

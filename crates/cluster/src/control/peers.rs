@@ -35,6 +35,8 @@ pub struct Gossip {
     pub level: FeatureLevel,
     /// The higher feature level that the node supports, if the node is holding back the upgrade.
     pub withheld: Option<FeatureLevel>,
+    /// Whether the node's configuration names leases for reads.
+    pub is_lease_configured: bool,
     /// The slowest recent sync of the node's log.
     pub sync: Duration,
     /// What the cluster does with its nodes, if the node leads the catalog.
@@ -56,6 +58,8 @@ pub struct PeerStatus {
     pub level: FeatureLevel,
     /// The higher feature level that the node supports, if the node is holding back the upgrade.
     pub withheld: Option<FeatureLevel>,
+    /// Whether the node's configuration names leases for reads.
+    pub is_lease_configured: bool,
     /// The slowest recent sync of the node's log.
     pub sync: Duration,
 }
@@ -78,6 +82,8 @@ pub(super) struct Peers {
     pub(super) has_detector: bool,
     /// The feature level at which this node holds the upgrade.
     pub(super) held_level: Option<FeatureLevel>,
+    /// Whether this node's configuration names leases for reads.
+    pub(super) is_lease_configured: bool,
     next_gossip: Monotonic,
     /// The version of the accounts in this node's copy of the catalog, and whether it is new.
     accounts: (Option<Version>, bool),
@@ -94,6 +100,10 @@ struct Peer {
 }
 
 impl Peers {
+    pub(super) fn new(is_lease_configured: bool) -> Self {
+        Self { is_lease_configured, ..Self::default() }
+    }
+
     pub(super) fn status(&self, node: NodeNumber) -> Option<&PeerStatus> {
         self.peers.get(&node)?.status.as_ref()
     }
@@ -114,8 +124,14 @@ impl Peers {
     ) -> NodeLife {
         if node == me {
             let (level, withheld) = self.own_levels();
-            let (liveness, level, version) = (Liveness::Alive, Some(level), String::new());
-            return NodeLife { liveness, is_heard: true, level, withheld, version };
+            return NodeLife {
+                liveness: Liveness::Alive,
+                is_heard: true,
+                level: Some(level),
+                withheld,
+                is_lease_configured: self.is_lease_configured,
+                version: String::new(),
+            };
         }
         let status = self.status(node);
         NodeLife {
@@ -123,6 +139,7 @@ impl Peers {
             is_heard: self.signs.heard_within(now, node, STOPPED_AFTER),
             level: status.map(|status| status.level),
             withheld: status.and_then(|status| status.withheld),
+            is_lease_configured: status.is_some_and(|status| status.is_lease_configured),
             version: status.map(|status| status.version.clone()).unwrap_or_default(),
         }
     }
@@ -147,13 +164,32 @@ impl Peers {
     }
 
     pub(super) fn handle_gossip(&mut self, now: Monotonic, from: NodeNumber, gossip: Gossip) {
-        let Gossip { epoch, boot, version, warnings, level, withheld, sync, .. } = gossip;
+        let Gossip {
+            epoch,
+            boot,
+            version,
+            warnings,
+            level,
+            withheld,
+            is_lease_configured,
+            sync,
+            ..
+        } = gossip;
         let peer = self.peers.entry(from).or_default();
         if peer.boot.replace(boot).is_some_and(|previous| previous != boot) {
             // A restarted node may have lost what it was sent.
             *peer = Peer { boot: Some(boot), ..Peer::default() };
         }
-        peer.status = Some(PeerStatus { at: now, epoch, version, warnings, level, withheld, sync });
+        peer.status = Some(PeerStatus {
+            at: now,
+            epoch,
+            version,
+            warnings,
+            level,
+            withheld,
+            is_lease_configured,
+            sync,
+        });
     }
 
     /// Compares the epoch of another node's map with this node's own.

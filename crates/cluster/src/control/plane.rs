@@ -9,6 +9,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringfort_types::request::ReadsBy;
 use ringfort_types::{BootId, Epoch, GroupId, Monotonic, NodeNumber};
 
 use super::addresses::AnnouncedAddresses;
@@ -81,6 +82,7 @@ impl ControlPlane {
         let catalog = cached.unwrap_or_else(|| CatalogCopy::initial(&formation));
         let map = Arc::new(catalog.map()?);
         let effects = VecDeque::from([ControlEffect::Map(Arc::clone(&map))]);
+        let peers = Peers::new(formation.settings.reads == ReadsBy::Lease);
         Ok(Self {
             me,
             formation,
@@ -90,7 +92,7 @@ impl ControlPlane {
             presumes_authentication: false,
             own: None,
             announced: AnnouncedAddresses::default(),
-            peers: Peers::default(),
+            peers,
             absences: Absences::default(),
             stuck: Stuck::default(),
             reporter: Reporter::default(),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ringfort_placement::{ReplicationFactor, ReplicationFactorError};
 use ringfort_types::limits::SHARDS_MAX;
+use ringfort_types::request::ReadsBy;
 use ringfort_types::{FeatureLevel, format_duration};
 
 /// The minimum election timeout, in heartbeats.
@@ -15,28 +16,6 @@ const TIMING_MS_MAX: u64 = 600_000;
 /// How long a node may be down before other nodes rebuild its replicas, unless the cluster has a setting. It is longer than a restart
 /// of a machine takes.
 pub const REPAIR_AFTER: Duration = Duration::from_secs(600);
-
-/// How a leader confirms linearizable reads.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum ReadsBy {
-    /// The leader relies on its lease. If a hypervisor stops the leader's clock, the leader can serve stale reads for up to one election
-    /// timeout.
-    #[default]
-    Lease,
-    /// The leader contacts a quorum. This is safe on hosts whose clocks may stop.
-    ReadIndex,
-}
-
-impl ReadsBy {
-    /// The value in the configuration.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Lease => "lease",
-            Self::ReadIndex => "read_index",
-        }
-    }
-}
 
 /// How replicas move between nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -131,6 +110,16 @@ impl ClusterSettings {
         Ok(())
     }
 
+    /// These settings at a higher feature level. A cluster stops trusting clocks as soon as its level permits that change, unless a
+    /// node's configuration names leases.
+    pub(super) fn raised_to(mut self, level: FeatureLevel, is_lease_configured: bool) -> Self {
+        let permits_change = |level| level >= FeatureLevel::READS_SETTING;
+        if permits_change(level) && !permits_change(self.feature_level) && !is_lease_configured {
+            self.reads = ReadsBy::ReadIndex;
+        }
+        Self { feature_level: level, ..self }
+    }
+
     /// Compares the settings with a node's configuration. Returns one warning for each difference, for `cluster status`.
     #[must_use]
     pub fn warnings(&self, configured: &Self) -> Vec<String> {
@@ -154,11 +143,11 @@ impl ClusterSettings {
         differ
             .map(|(name, configured, cluster)| {
                 let why = match name {
-                    "cluster.replication_factor" | "raft.heartbeat" | "raft.election_timeout" => format!(
+                    "cluster.shards" => format!("as set when it was formed: configure {cluster} and restart the node"),
+                    _ => format!(
                         "which `ringfort cluster set {}={configured}` changes. Run that, or configure {cluster} and restart the node",
                         name.trim_start_matches("cluster.").trim_start_matches("raft.")
                     ),
-                    _ => format!("as set when it was formed: configure {cluster} and restart the node"),
                 };
                 format!(
                     "{name} is configured as {configured}, but the cluster uses {cluster}, {why}"
@@ -230,6 +219,6 @@ mod tests {
         assert_eq!(warnings.len(), 2, "{warnings:?}");
         assert!(warnings[0].contains("cluster.shards is configured as 32"), "{warnings:?}");
         assert!(warnings[0].contains("the cluster uses 64"), "{warnings:?}");
-        assert!(warnings[1].contains("read_index"), "{warnings:?}");
+        assert!(warnings[1].contains("`ringfort cluster set reads=read_index`"), "{warnings:?}");
     }
 }

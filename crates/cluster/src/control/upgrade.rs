@@ -39,6 +39,11 @@ impl UpgradeState {
     }
 }
 
+/// Whether the configuration of some member names leases for reads. The level rises only when all members have said so or not.
+pub(super) fn is_lease_configured(map: &ClusterMap, life: &dyn Fn(NodeNumber) -> NodeLife) -> bool {
+    map.members().any(|member| life(member.number).is_lease_configured)
+}
+
 impl NodeLife {
     /// Whether the node's version is known to support a level, whether the node holds the upgrade or not.
     fn supports(&self, level: FeatureLevel) -> bool {

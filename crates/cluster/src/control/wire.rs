@@ -8,6 +8,7 @@ use ringfort_placement::{Capacity, MemberState, ReplicationFactor, Role, Zone};
 use ringfort_proto::cluster as pb;
 use ringfort_proto::peer;
 use ringfort_request::quota::Quotas;
+use ringfort_types::request::ReadsBy;
 use ringfort_types::{
     BootId, ClusterId, Epoch, FeatureLevel, Incarnation, NODE_NUMBER_MAX, NodeId, NodeNumber,
     ReplicaId, Version,
@@ -22,7 +23,7 @@ use super::formation::{
     RequestKind, ResponseKind,
 };
 use super::formation_record::{FormationRecord, NodeInfo, NodeName};
-use super::settings::{BalancerSettings, ClusterSettings, ReadsBy};
+use super::settings::{BalancerSettings, ClusterSettings};
 use super::sites::SiteSettings;
 
 /// A message or record is malformed.
@@ -312,18 +313,26 @@ pub(super) fn get_id(bytes: &[u8], field: &'static str) -> Result<u128, WireErro
     bytes.try_into().map(u128::from_be_bytes).map_err(|_| wrong(field))
 }
 
+pub(super) fn put_reads(reads: ReadsBy) -> i32 {
+    if reads == ReadsBy::Lease { pb::Reads::Lease } else { pb::Reads::ReadIndex }.into()
+}
+
+pub(super) fn get_reads(reads: i32) -> Option<ReadsBy> {
+    match pb::Reads::try_from(reads).ok()? {
+        pb::Reads::Lease => Some(ReadsBy::Lease),
+        pb::Reads::ReadIndex => Some(ReadsBy::ReadIndex),
+        pb::Reads::Unspecified => None,
+    }
+}
+
 fn put_settings(settings: &ClusterSettings) -> pb::Settings {
     let micros = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
-    let reads = match settings.reads {
-        ReadsBy::Lease => pb::Reads::Lease,
-        ReadsBy::ReadIndex => pb::Reads::ReadIndex,
-    };
     pb::Settings {
         shards: settings.shards,
         replication_factor: u32::try_from(settings.replication_factor.get()).unwrap_or(u32::MAX),
         heartbeat_us: micros(settings.heartbeat),
         election_timeout_us: micros(settings.election_timeout),
-        reads: reads.into(),
+        reads: put_reads(settings.reads),
         feature_level: settings.feature_level.0.into(),
         balancer_paused: settings.balancer.is_paused,
         move_bytes_per_second: settings.balancer.bytes_per_second,
@@ -341,11 +350,7 @@ pub(super) fn get_level(settings: &pb::Settings) -> FeatureLevel {
 fn get_settings(settings: &pb::Settings) -> Result<ClusterSettings, WireError> {
     let factor = u8::try_from(settings.replication_factor).ok();
     let factor = factor.and_then(|factor| ReplicationFactor::new(factor).ok());
-    let reads = match pb::Reads::try_from(settings.reads) {
-        Ok(pb::Reads::Lease) => ReadsBy::Lease,
-        Ok(pb::Reads::ReadIndex) => ReadsBy::ReadIndex,
-        _ => return Err(wrong("settings.reads")),
-    };
+    let reads = get_reads(settings.reads).ok_or(wrong("settings.reads"))?;
     Ok(ClusterSettings {
         shards: settings.shards,
         replication_factor: factor.ok_or(wrong("settings.replication_factor"))?,

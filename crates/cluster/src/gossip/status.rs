@@ -65,6 +65,7 @@ impl OwnStatus {
             warnings: self.warnings.clone(),
             feature_level: level.0.into(),
             withheld_level: withheld.map_or(0, |level| level.0.into()),
+            is_lease_configured: control.is_lease_configured(),
             sync_us: u64::try_from(control.sync().as_micros()).unwrap_or(u64::MAX),
             engine: self.engine.to_owned(),
             health: Some(health.into()),
@@ -116,6 +117,7 @@ pub(crate) fn decode_status(status: peer::Gossip) -> Option<Gossip> {
         warnings: bounded(&status.warnings),
         level: level(status.feature_level),
         withheld: (status.withheld_level > 0).then(|| level(status.withheld_level)),
+        is_lease_configured: status.is_lease_configured,
         sync: Duration::from_micros(status.sync_us),
         tasks: status.leads_catalog.then(|| get_tasks(status.tasks)),
     })

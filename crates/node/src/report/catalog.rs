@@ -27,6 +27,7 @@ pub fn settings(map: &ClusterMap) -> ClusterSettingsView {
         leader_zones: map.sites().leader_zones.iter().map(|zone| zone.0.to_string()).collect(),
         heartbeat_ms: map.timing().heartbeat.as_millis().try_into().ok(),
         election_timeout_ms: map.timing().election_timeout.as_millis().try_into().ok(),
+        reads: Some(map.settings().reads.as_str().to_owned()),
     }
 }
 

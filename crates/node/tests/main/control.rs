@@ -58,6 +58,7 @@ pub(crate) fn gossip(epoch: Epoch, boot: BootId, addresses: Option<Addresses>) -
         warnings: Vec::new(),
         level: FeatureLevel::FLOOR,
         withheld: None,
+        is_lease_configured: false,
         sync: Duration::ZERO,
         tasks: None,
     }

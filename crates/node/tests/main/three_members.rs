@@ -3,6 +3,7 @@
 
 mod changes;
 mod floor;
+mod way_of_reading;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,6 +72,9 @@ impl Members {
     ) -> Self {
         let mut record = formation(nodes);
         record.settings.feature_level = level;
+        if raft.reads == Reads::Index {
+            record.settings.reads = ringfort_types::request::ReadsBy::ReadIndex;
+        }
         let now = Monotonic(1_000_000_000);
         let start = |number: u16| {
             let node = NodeNumber(number);

@@ -463,6 +463,9 @@ pub struct SettingsChange {
     pub election_timeout_ms: ::core::option::Option<u64>,
     #[prost(uint32, optional, tag = "9")]
     pub keyspace_events: ::core::option::Option<u32>,
+    /// Feature level 8.
+    #[prost(enumeration = "Reads", optional, tag = "10")]
+    pub reads: ::core::option::Option<i32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CommandAnswer {

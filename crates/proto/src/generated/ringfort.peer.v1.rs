@@ -1090,6 +1090,9 @@ pub struct Gossip {
     /// The sender's nearest node in each other zone, for at most 16 zones. Rumors have none.
     #[prost(message, repeated, tag = "42")]
     pub round_trips: ::prost::alloc::vec::Vec<RoundTrip>,
+    /// The sender's configuration names leases for reads, so the cluster keeps them when it reaches feature level 8.
+    #[prost(bool, tag = "50")]
+    pub is_lease_configured: bool,
 }
 /// The time from the sender to a node and back.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -37,11 +37,12 @@ impl Group {
     pub fn set_timing(&mut self, now: Monotonic, new: &Settings) {
         self.advance(now);
         let settings = &mut self.config.settings;
-        if settings.lease != new.lease {
+        if (settings.lease, settings.reads) != (new.lease, new.reads) {
             self.lease_changed = Some(self.now);
         }
         (settings.heartbeat, settings.election_timeout) = (new.heartbeat, new.election_timeout);
         (settings.lease, settings.lease_margin) = (new.lease, new.lease_margin);
+        settings.reads = new.reads;
     }
 
     /// Sends a round of heartbeats.

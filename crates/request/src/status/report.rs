@@ -282,6 +282,9 @@ pub struct ClusterSettingsView {
     /// How long a follower waits for its leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub election_timeout_ms: Option<u64>,
+    /// How leaders confirm linearizable reads: `read_index` or `lease`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reads: Option<String>,
 }
 
 /// The condition of a node, as the responding node knows it.

@@ -183,6 +183,7 @@ fn settings(update: &SettingsUpdate) -> Result<SettingsChange, Refusal> {
         heartbeat_ms: update.heartbeat_ms,
         election_timeout_ms: update.election_timeout_ms,
         keyspace_events: None,
+        reads: update.reads,
     })
 }
 

@@ -65,11 +65,7 @@ pub(crate) fn reopen_node(
     let mut control = ControlPlane::new(*number, record.clone(), cached).map_err(|error| {
         StartError::Setting { setting: "identity.json", reason: error.to_string() }
     })?;
-    if options.cluster.hold_upgrade {
-        let refused = |reason| StartError::Setting { setting: "cluster.hold_upgrade", reason };
-        control.hold_upgrade().map_err(refused)?;
-        upgrade::log_hold(&control);
-    }
+    configure_upgrade(&mut control, options)?;
     let shards = record.settings.shards;
     let seed = random::u64().map_err(system("random bytes"))?;
     let mut engines = Engines::open(options, disk, seed)?;
@@ -172,4 +168,18 @@ impl WorkerOpener {
         let give_way = &mut std::thread::yield_now;
         open(disk, part, &self.options, clock::now(), engine, give_way)
     }
+}
+
+/// Tells the control plane what the configuration says about a rise of the feature level.
+fn configure_upgrade(
+    control: &mut ControlPlane,
+    options: &ServerOptions,
+) -> Result<(), StartError> {
+    control.configure_reads(options.raft.reads);
+    if options.cluster.hold_upgrade {
+        let refused = |reason| StartError::Setting { setting: "cluster.hold_upgrade", reason };
+        control.hold_upgrade().map_err(refused)?;
+        upgrade::log_hold(control);
+    }
+    Ok(())
 }

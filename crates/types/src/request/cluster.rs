@@ -62,6 +62,41 @@ pub struct SettingsUpdate {
     pub heartbeat_ms: Option<u64>,
     /// How long a follower waits for its leader, in milliseconds.
     pub election_timeout_ms: Option<u64>,
+    /// How leaders confirm linearizable reads.
+    pub reads: Option<ReadsBy>,
+}
+
+/// How a leader confirms linearizable reads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum ReadsBy {
+    /// The leader relies on its lease, and sends no message. If a hypervisor stops the leader's clock, the leader can return an
+    /// overwritten value.
+    Lease,
+    /// The leader asks a quorum, once for a batch of reads. No clock is involved.
+    #[default]
+    ReadIndex,
+}
+
+impl ReadsBy {
+    /// All values, each with its name in the configuration and in the API.
+    pub const NAMES: [(&str, Self); 2] =
+        [(Self::Lease.as_str(), Self::Lease), (Self::ReadIndex.as_str(), Self::ReadIndex)];
+
+    /// The name in the configuration and in the API.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Lease => "lease",
+            Self::ReadIndex => "read_index",
+        }
+    }
+
+    /// The value with this name, if there is one.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        Self::NAMES.iter().find(|(known, _)| *known == name).map(|(_, reads)| *reads)
+    }
 }
 
 impl From<ClusterSettingsChange> for SettingsUpdate {

@@ -868,6 +868,9 @@ pub struct Settings {
     /// How long a follower waits for its leader.
     #[prost(uint64, optional, tag = "8")]
     pub election_timeout_ms: ::core::option::Option<u64>,
+    /// How leaders confirm linearizable reads: `read_index`, or `lease`, which trusts the clock.
+    #[prost(string, optional, tag = "9")]
+    pub reads: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Zones {

@@ -10,6 +10,7 @@ use ringfort_request::{
     ChangeOptions, ClusterChange, ClusterSettingsChange, Code, Refusal, SettingsUpdate,
 };
 use ringfort_status::ClusterSettingsView;
+use ringfort_types::request::ReadsBy;
 use ringfort_types::{NodeId, Outcome};
 use serde::Serialize;
 
@@ -131,6 +132,7 @@ fn changed(before: ClusterSettingsView, update: &SettingsUpdate) -> ClusterSetti
         leader_zones: update.leader_zones.clone().unwrap_or(before.leader_zones),
         heartbeat_ms: update.heartbeat_ms.or(before.heartbeat_ms),
         election_timeout_ms: update.election_timeout_ms.or(before.election_timeout_ms),
+        reads: update.reads.map(|reads| reads.as_str().to_owned()).or(before.reads),
     }
 }
 
@@ -174,6 +176,8 @@ async fn read_settings<B: Administration>(
         heartbeat_ms: Option<Member<'a>>,
         #[serde(borrow)]
         election_timeout_ms: Option<Member<'a>>,
+        #[serde(borrow)]
+        reads: Option<Member<'a>>,
     }
 
     let upload = json_body::read(backend, head, body, LIMIT, call.deadline(head)).await?;
@@ -198,9 +202,10 @@ async fn read_settings<B: Administration>(
         given.heartbeat_ms.map(|member| member.whole("heartbeat_ms")).transpose()?;
     change.election_timeout_ms =
         given.election_timeout_ms.map(|member| member.whole("election_timeout_ms")).transpose()?;
+    change.reads = given.reads.map(|member| member.choice("reads", &ReadsBy::NAMES)).transpose()?;
     if change == SettingsUpdate::default() {
         return Err(invalid(
-            "the body names no setting: replication_factor, balancer, move_bytes_per_second, moves_max, repair_after_ms, leader_zones, heartbeat_ms or election_timeout_ms",
+            "the body names no setting: replication_factor, balancer, move_bytes_per_second, moves_max, repair_after_ms, leader_zones, heartbeat_ms, election_timeout_ms or reads",
         ));
     }
     Ok(change)

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use ringfort_status::ClusterSettingsView;
-use ringfort_types::request::SettingsUpdate;
-use ringfort_types::{format_duration, parse_duration};
+use ringfort_status::{ClusterReport, ClusterSettingsView};
+use ringfort_types::request::{ReadsBy, SettingsUpdate};
+use ringfort_types::{FeatureLevel, format_duration, parse_duration};
 
 use crate::config::value::{format_size, parse_size};
 use crate::exit::Failure;
@@ -31,6 +31,7 @@ pub(super) fn parse(assignments: &[String]) -> Result<SettingsUpdate, Failure> {
             "election_timeout" => {
                 update.election_timeout_ms.replace(time_ms(name, value)?).is_none()
             }
+            "reads" => update.reads.replace(reads(value)?).is_none(),
             _ => return Err(unknown(name)),
         };
         if !is_new {
@@ -63,17 +64,31 @@ pub(super) fn text(settings: &ClusterSettingsView) -> String {
             table.add_row([name, &format_duration(Duration::from_millis(millis))]);
         }
     }
+    if let Some(reads) = &settings.reads {
+        table.add_row(["reads", reads]);
+    }
     if !settings.leader_zones.is_empty() {
         table.add_row(["leader_zones", &settings.leader_zones.join(",")]);
     }
     output::table_text(table)
 }
 
+/// What `cluster status` says about a cluster that reads by leases, as a line.
+pub(super) fn leases_text(cluster: &ClusterReport) -> Option<String> {
+    let change = if FeatureLevel(cluster.upgrade.feature_level) < FeatureLevel::READS_SETTING {
+        "they change to read_index at the end of the upgrade, unless a node has raft.reads = \"lease\""
+    } else {
+        "`ringfort cluster set reads=read_index` changes that"
+    };
+    (cluster.settings.reads.as_deref() == Some(ReadsBy::Lease.as_str()))
+        .then(|| format!("reads rely on leases, and so on clocks that never stop; {change}\n"))
+}
+
 fn unknown(name: &str) -> Failure {
     let what = match name {
         "shards" => "the number of shards never changes",
         _ => {
-            "the settings are replication_factor, balancer, move_rate, moves_max, repair_after, leader_zones, heartbeat and election_timeout"
+            "the settings are replication_factor, balancer, move_rate, moves_max, repair_after, leader_zones, heartbeat, election_timeout and reads"
         }
     };
     Failure::usage(format_args!("{name:?} cannot be set: {what}"))
@@ -92,6 +107,12 @@ fn is_paused(value: &str) -> Result<bool, Failure> {
         "paused" => Ok(true),
         _ => Err(Failure::usage(format_args!("balancer must be on or paused; got {value:?}"))),
     }
+}
+
+fn reads(value: &str) -> Result<ReadsBy, Failure> {
+    ReadsBy::named(&value.to_ascii_lowercase()).ok_or_else(|| {
+        Failure::usage(format_args!("reads must be read_index or lease; got {value:?}"))
+    })
 }
 
 /// The time in milliseconds, or 0 for `off`.

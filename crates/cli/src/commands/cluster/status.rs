@@ -102,6 +102,7 @@ pub(super) fn text(cluster: &ClusterReport, readiness: &Readiness, has_bars: boo
     }
     // A level that is too low is among the reasons, and allows no return to an earlier version.
     text.extend(cluster.level_shortfall().is_none().then(|| upgrade::text(&cluster.upgrade)));
+    text.extend(super::settings::leases_text(cluster));
     if let Some(tables) = &cluster.tables {
         text += &format!("tables of {}: {}\n", cluster.answered_by, tables_text(tables));
     }

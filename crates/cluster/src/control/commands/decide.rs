@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use ringfort_placement::{
     DrainProblem, MemberState, Placement, Replica, ShardPlacement, drain_problem, removal_report,
 };
+use ringfort_types::request::ReadsBy;
 use ringfort_types::{
     Epoch, FeatureLevel, GroupId, NODE_NUMBER_MAX, NodeId, NodeNumber, ShardId, Version,
     format_duration, join_names,
@@ -47,6 +48,8 @@ pub(in super::super) struct NodeLife {
     pub(in super::super) level: Option<FeatureLevel>,
     /// The higher feature level that the node supports, if the node is holding back the upgrade.
     pub(in super::super) withheld: Option<FeatureLevel>,
+    /// Whether the node's configuration names leases for reads.
+    pub(in super::super) is_lease_configured: bool,
     /// The version of the node's executable, or empty if the version is unknown.
     pub(in super::super) version: String,
 }
@@ -465,6 +468,14 @@ impl Situation<'_> {
         if let Some(events) = change.keyspace_events {
             new.keyspace_events = events;
             texts.push("the keyspace events are set".into());
+        }
+        if let Some(reads) = change.reads {
+            self.check_reads_can_change()?;
+            new.reads = reads;
+            texts.push(match reads {
+                ReadsBy::Lease => "leaders answer reads from their leases, so a machine whose clock stops can return an overwritten value".into(),
+                _ => "leaders ask a majority before they answer reads".into(),
+            });
         }
         let value = RecordValue::Settings(new);
         // The catalog's settings exist since its formation, also where a copy has them from the formation record.

@@ -16,6 +16,10 @@ pub(in super::super) fn refuse_for_earlier_leader(
     if request.command == Command::FinishUpgrade {
         return Some(earlier);
     }
+    // It would confirm a setting that it does not know.
+    if matches!(&request.command, Command::Set(change) if change.reads.is_some()) {
+        return Some(earlier);
+    }
     // It would also give up the tolerance of a zone's loss without asking.
     match decide(situation, request) {
         Decision::Answer(Err(refusal)) if refusal.kind == CommandRefusalKind::ZoneRisk => {

@@ -27,6 +27,7 @@ mod zones;
 
 use ringfort_placement::{Capacity, ReplicationFactor, Zone};
 use ringfort_request::quota::Quotas;
+use ringfort_types::request::ReadsBy;
 use ringfort_types::{FeatureLevel, NodeId, NodeNumber, ShardId, Version};
 
 use super::catalog::AccountsRecord;
@@ -105,6 +106,8 @@ pub struct SettingsChange {
     pub election_timeout_ms: Option<u64>,
     /// The flags of the keyspace events that Redis subscribers get.
     pub keyspace_events: Option<u16>,
+    /// How leaders confirm linearizable reads.
+    pub reads: Option<ReadsBy>,
 }
 
 /// New values for the placement of a node's replicas. `None`: unchanged.

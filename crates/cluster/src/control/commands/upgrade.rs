@@ -4,7 +4,7 @@ use ringfort_types::{FeatureLevel, NodeId, NodeNumber, join_names};
 
 use super::super::catalog::{RecordKey, RecordValue};
 use super::super::effect::RecordUpdate;
-use super::super::upgrade::UpgradeState;
+use super::super::upgrade::{UpgradeState, is_lease_configured};
 use super::CommandRefusal;
 use super::decide::{Decision, Situation, conflict, done, nothing_to_do, unavailable};
 
@@ -36,9 +36,9 @@ impl Situation<'_> {
                 join_names(&silent, "and")
             )));
         }
-        let mut settings = *settings;
-        settings.feature_level = newest;
-        let value = RecordValue::Settings(settings);
+        let value = RecordValue::Settings(
+            settings.raised_to(newest, is_lease_configured(self.map, self.nodes)),
+        );
         let done = done(format!(
             "the feature level rises from {active} to {newest}, and no node can return to an earlier version"
         ));
@@ -46,6 +46,17 @@ impl Situation<'_> {
             updates: vec![RecordUpdate { key: RecordKey::Settings, version, value }],
             done,
         }
+    }
+
+    /// Refuses a change of the way of reading while a node may run a version that would ignore that change.
+    pub(super) fn check_reads_can_change(&self) -> Result<(), CommandRefusal> {
+        let (active, needed) = (self.map.settings().feature_level, FeatureLevel::READS_SETTING);
+        if active < needed {
+            return Err(conflict(format!(
+                "reads can be set from feature level {needed} on, and the cluster has level {active}: upgrade all nodes, and run `ringfort cluster upgrade finish` if the upgrade is held"
+            )));
+        }
+        Ok(())
     }
 
     /// Whether the feature level rises without this member: all others permit a higher level.

@@ -8,7 +8,7 @@ use ringfort_types::{FeatureLevel, NodeId, NodeNumber, ShardId, Version};
 use super::super::formation::JoinRequest;
 use super::super::formation_record::TEXT_BYTES_MAX;
 use super::super::sites::{get_zones, put_zones};
-use super::super::wire::{WireError, get_node, get_quotas, put_node, wrong};
+use super::super::wire::{WireError, get_node, get_quotas, get_reads, put_node, put_reads, wrong};
 use super::{
     Command, CommandDone, CommandId, CommandRefusal, CommandRefusalKind, CommandRequest,
     CommandResult, NodeChange, SettingsChange,
@@ -53,6 +53,7 @@ pub fn put_command(id: CommandId, request: &CommandRequest, is_authorized: bool)
             heartbeat_ms: change.heartbeat_ms,
             election_timeout_ms: change.election_timeout_ms,
             keyspace_events: change.keyspace_events.map(u32::from),
+            reads: change.reads.map(put_reads),
             leader_zones: change
                 .leader_zones
                 .as_deref()
@@ -121,6 +122,10 @@ pub fn get_command(command: pb::Command) -> Result<(CommandId, CommandRequest), 
                     .map(u16::try_from)
                     .transpose()
                     .map_err(|_| wrong("command.set.keyspace_events"))?,
+                reads: change
+                    .reads
+                    .map(|reads| get_reads(reads).ok_or(wrong("command.set.reads")))
+                    .transpose()?,
                 leader_zones: change.leader_zones.map(|zones| get_zones(zones.names)),
             })
         }

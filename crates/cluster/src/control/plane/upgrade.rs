@@ -1,5 +1,6 @@
 //! What this node says and knows about an upgrade.
 
+use ringfort_types::request::ReadsBy;
 use ringfort_types::{FeatureLevel, Monotonic};
 
 use super::super::catalog::FORMATION_EPOCH;
@@ -21,6 +22,17 @@ impl ControlPlane {
         let level = floor::held_level(&self.map);
         self.peers.held_level = Some(level).filter(|level| *level < FeatureLevel::NEWEST);
         Ok(())
+    }
+
+    /// Sets the way of reading that this node's configuration names, which is otherwise that of the formation. Leases keep the cluster
+    /// from changing to `read_index` when its feature level rises.
+    pub fn configure_reads(&mut self, reads: ReadsBy) {
+        self.peers.is_lease_configured = reads == ReadsBy::Lease;
+    }
+
+    /// Whether this node's configuration names leases for reads.
+    pub(crate) fn is_lease_configured(&self) -> bool {
+        self.peers.is_lease_configured
     }
 
     /// Why this node has to stop: a hold keeps the cluster at a level that this version does not serve.

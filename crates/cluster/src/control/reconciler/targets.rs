@@ -14,6 +14,7 @@ use super::super::cluster_map::ClusterMap;
 use super::super::commands::{Liveness, NodeLife};
 use super::super::effect::RecordUpdate;
 use super::super::floor;
+use super::super::upgrade::is_lease_configured;
 use super::records::group_update;
 
 /// Raises the feature level when all nodes are known to support the next one, or when a majority has to lift the cluster to the floor.
@@ -35,8 +36,7 @@ pub(super) fn next_level(
     if common <= settings.feature_level {
         return None;
     }
-    let mut settings = *settings;
-    settings.feature_level = common;
+    let settings = settings.raised_to(common, is_lease_configured(map, life));
     Some(RecordUpdate { key: RecordKey::Settings, version, value: RecordValue::Settings(settings) })
 }
 

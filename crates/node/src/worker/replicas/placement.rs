@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ringfort_cluster::control::ClusterMap;
+use ringfort_cluster::control::{ClusterMap, ReadsBy};
 use ringfort_engine::Generation;
 use ringfort_placement::ShardPlacement;
+use ringfort_raft::{Reads, Settings};
 use ringfort_request::redis::Events;
 use ringfort_types::{Epoch, FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId, ShardId};
 
@@ -20,8 +21,8 @@ use crate::worker::{
 pub(in crate::worker) struct Placement {
     /// The newest map.
     map: Option<Arc<ClusterMap>>,
-    /// The settings of Raft at the start, once a map has changed their timeouts.
-    formed: Option<ringfort_raft::Settings>,
+    /// The settings of Raft before the first map changed them.
+    formed: Option<Settings>,
     /// A placement was received since the start.
     is_known: bool,
     /// A step of the map was not possible when the map came, and is tried again.
@@ -263,15 +264,18 @@ impl Worker {
     }
 }
 
-/// Gives all replicas, and those created later, the timeouts that the cluster has set.
+/// Gives all replicas, and those created later, the timeouts and the way of reading that the cluster has set.
 pub(in crate::worker) fn tick_timing(worker: &mut Worker, now: Monotonic) {
-    let Some(timing) = worker.placement.map().and_then(|map| map.sites().timing) else { return };
+    let Some(map) = worker.placement.map() else { return };
+    let (timing, reads) = (map.sites().timing, raft_reads(map.settings().reads));
     let raft = &mut worker.replicas.settings.raft;
-    if (raft.heartbeat, raft.election_timeout) == (timing.heartbeat, timing.election_timeout) {
+    let formed = *worker.placement.formed.get_or_insert(*raft);
+    let timed = timing
+        .map_or(formed, |timing| formed.with_timing(timing.heartbeat, timing.election_timeout));
+    let new = Settings { reads, ..timed };
+    if new == *raft {
         return;
     }
-    let formed = *worker.placement.formed.get_or_insert(*raft);
-    let new = formed.with_timing(timing.heartbeat, timing.election_timeout);
     *raft = new;
     worker.forwarder.set_leaderless_max(new.election_timeout * LEADERLESS_TIMEOUTS);
     for group in worker.replicas.groups().to_vec() {
@@ -279,4 +283,8 @@ pub(in crate::worker) fn tick_timing(worker: &mut Worker, now: Monotonic) {
             open.replica.set_timing(now, &new);
         }
     }
+}
+
+fn raft_reads(reads: ReadsBy) -> Reads {
+    if reads == ReadsBy::Lease { Reads::Lease } else { Reads::Index }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ringfort_cluster::control::{
     CatalogCopy, Command, CommandRefusalKind, CommandRequest, CommandResult, Configured,
-    ControlEffect, ControlPlane, Gossip, NodeChange, SettingsChange, UpgradeState,
+    ControlEffect, ControlPlane, Gossip, NodeChange, ReadsBy, SettingsChange, UpgradeState,
 };
 use ringfort_node::host::{Capacity, ReplicationFactor, Settings, Zone};
 use ringfort_request::QuotaChange;
@@ -164,6 +164,7 @@ fn refusal_beside_previous_release(command: Command) -> Option<String> {
             warnings: Vec::new(),
             level: PREVIOUS,
             withheld,
+            is_lease_configured: false,
             sync: Duration::ZERO,
             tasks: None,
         };
@@ -185,6 +186,8 @@ fn a_command_is_refused_at_once_only_while_a_release_that_lacks_it_may_lead_the_
     let refusal = refusal_beside_previous_release(Command::FinishUpgrade);
     assert_eq!(refusal.unwrap(), "node n2 runs version 0.4.0: upgrade it first");
     assert_eq!(refusal_beside_previous_release(set_zone()), None);
+    let reads = SettingsChange { reads: Some(ReadsBy::ReadIndex), ..SettingsChange::default() };
+    assert!(refusal_beside_previous_release(Command::Set(reads)).is_some());
 }
 
 #[test]

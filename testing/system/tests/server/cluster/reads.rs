@@ -1,4 +1,4 @@
-//! `reads = "read_index"`: no leader answers a read before a majority has said that it still leads.
+//! By default, no leader answers a read before a majority has said that it still leads.
 
 use std::time::Duration;
 
@@ -42,8 +42,7 @@ fn leader(cluster: &Cluster) -> Result<usize> {
 
 #[test]
 fn without_leases_a_majority_is_asked_before_each_read() -> Result<()> {
-    let mut cluster =
-        Cluster::start(3, 3, |_, options| options.for_failover().set("raft.reads", "read_index"))?;
+    let mut cluster = Cluster::start(3, 3, |_, options| options.for_failover())?;
     let old = leader(&cluster)?;
     let others: Vec<_> = cluster.live().into_iter().filter(|node| *node != old).collect();
     put(&mut bounded(&cluster, others[0]), "first")?;

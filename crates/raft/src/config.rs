@@ -18,6 +18,8 @@ pub struct Config {
     pub priority: Priority,
     /// Whether the replica may become leader, by an election or by a transfer. It votes in either case.
     pub may_lead: bool,
+    /// Whether the host carries term checks. They then confirm the reads of [`Reads::Index`] instead of heartbeats.
+    pub host_checks_terms: bool,
     /// Settings that all replicas of all groups share.
     pub settings: Settings,
     /// The enabled checks: all of them, except in tests.
@@ -33,6 +35,7 @@ impl Config {
             seed,
             priority: Priority::Normal,
             may_lead: true,
+            host_checks_terms: false,
             settings: Settings::default(),
             guards: Guards::default(),
         }
@@ -63,7 +66,7 @@ pub enum Reads {
     /// [`Reads::Index`].
     #[default]
     Lease,
-    /// By a round of heartbeats for each batch of reads. Does not depend on clocks.
+    /// By a term check or a round of heartbeats for each batch of reads. Does not depend on clocks.
     Index,
 }
 

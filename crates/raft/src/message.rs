@@ -25,7 +25,7 @@ pub struct Message {
     pub body: Body,
 }
 
-/// Number of a leader's heartbeat round within its term, from 1.
+/// Number of a leader's heartbeat round, or of its term check, within its term, from 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Round(pub u64);
 

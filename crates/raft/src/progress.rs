@@ -95,6 +95,8 @@ pub(crate) struct Progress {
     pub(crate) progressed: Monotonic,
     /// The latest round of heartbeats that the peer acknowledged.
     pub(crate) round: Round,
+    /// The latest term check that the peer confirmed.
+    pub(crate) check: Round,
     /// The peer votes for no other replica until this time of the leader's clock.
     pub(crate) lease_until: Monotonic,
     /// The peer's commit index when it answered the latest round.
@@ -123,6 +125,7 @@ impl Progress {
             advanced: now,
             progressed: now,
             round: Round(0),
+            check: Round(0),
             lease_until: Monotonic(0),
             commit: Index(0),
         }
@@ -326,10 +329,11 @@ impl Progress {
             advanced: _,
             progressed: _,
             round,
+            check,
             lease_until: _,
             commit,
         } = self;
         (id, matched, next, state, unanswered, catching_up, awaits_spilled).hash(hasher);
-        (inflight, acknowledged, is_absent, round, commit).hash(hasher);
+        (inflight, acknowledged, is_absent, round, check, commit).hash(hasher);
     }
 }

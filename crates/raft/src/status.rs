@@ -60,8 +60,12 @@ counters! {
     transfers,
     /// Reads confirmed by lease.
     reads_by_lease,
-    /// Reads confirmed by a round of heartbeats.
+    /// Reads confirmed by a quorum: by a round of heartbeats, a term check or a witness.
     reads_by_round,
+    /// Term checks begun for new reads.
+    term_checks,
+    /// Term checks begun because a voter did not answer in time.
+    term_checks_repeated,
     /// Snapshots started for peers.
     snapshots_begun,
     /// Snapshots continued after an interruption.

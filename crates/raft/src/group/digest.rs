@@ -81,6 +81,8 @@ fn digest_leader(leader: &Leader, hasher: &mut impl Hasher) {
         round,
         rounds: _,
         round_wanted,
+        check,
+        check_wanted,
         reads,
         early_reads,
         transfer,
@@ -92,6 +94,7 @@ fn digest_leader(leader: &Leader, hasher: &mut impl Hasher) {
         hold_ns,
     } = leader;
     (term_start, round, round_wanted, reads, early_reads, transfer).hash(hasher);
+    (check, check_wanted).hash(hasher);
     (lease_forfeited, uncommitted_bytes, change_begun, *hold_ns > 0).hash(hasher);
     peers.iter().for_each(|peer| peer.digest(hasher));
 }

@@ -77,7 +77,7 @@ impl Group {
 
     /// Whether this replica does not know its group. If it ever did, it may have voted, so it must
     /// not confirm that there is no newer term.
-    fn is_blank(&self) -> bool {
+    pub(super) fn is_blank(&self) -> bool {
         self.configuration().is_blank() && self.has(Guard::BlankRefused)
     }
 

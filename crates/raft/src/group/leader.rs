@@ -32,7 +32,11 @@ pub(super) struct Leader {
     pub(super) rounds: VecDeque<Monotonic>,
     /// A read waits for a round that is not sent yet.
     pub(super) round_wanted: bool,
-    /// Reads that wait for a round, in order.
+    /// The latest term check.
+    pub(super) check: Round,
+    /// A read waits for a term check that has not begun.
+    pub(super) check_wanted: bool,
+    /// Reads that wait for a round or a term check, in order.
     pub(super) reads: VecDeque<PendingRead>,
     /// Reads that wait for the first commit of the term.
     pub(super) early_reads: Vec<Reader>,
@@ -100,6 +104,8 @@ impl Group {
             round: Round(0),
             rounds: VecDeque::new(),
             round_wanted: true,
+            check: Round(0),
+            check_wanted: false,
             reads: VecDeque::new(),
             early_reads: Vec::new(),
             transfer: None,

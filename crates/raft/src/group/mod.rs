@@ -27,6 +27,7 @@ mod reads;
 mod replication;
 mod snapshot;
 mod spill;
+mod term_checks;
 mod transfer;
 
 use std::collections::VecDeque;

@@ -3,7 +3,7 @@
 //! A leader quiesces its group when all members have acknowledged its last entry and know that it
 //! is committed. It informs them, and they quiesce too if they agree. From then on, the host
 //! monitors nodes instead of groups. It wakes a group when a node with one of its replicas fails or
-//! restarts. Any message, proposal or read wakes the group too.
+//! restarts. Any message or proposal wakes the group too, and so does a read that no term check confirms.
 //!
 //! The host may declare a minority of the members absent. The group then quiesces without those
 //! members. They may lack entries, so no coalesced heartbeat may cover them.
@@ -56,7 +56,7 @@ impl Group {
         let is_present = |id| !self.is_absent(id);
         let known = known
             && quorum_value(self.configuration(), self.config.guards, is_present) == Some(true);
-        let quiet = leader.reads.is_empty()
+        let quiet = leader.reads.iter().all(|read| read.is_checked)
             && leader.early_reads.is_empty()
             && leader.transfer.is_none()
             && !self.configuration().is_joint();

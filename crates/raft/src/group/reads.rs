@@ -8,7 +8,8 @@
 //!
 //! A confirmed read has the commit index of the time when it arrived, and can be served when that
 //! is applied. The leader numbers its rounds, so the answer to an earlier one never confirms a
-//! later read (dissertation, section 6.4).
+//! later read (dissertation, section 6.4). With a host that carries `term_checks`, a check takes the
+//! place of the round.
 
 use ringfort_types::{Index, Monotonic, ReplicaId};
 
@@ -17,6 +18,7 @@ use crate::config::Reads;
 use crate::effects::{ProposeError, ReadId, ReadReady};
 use crate::guard::Guard;
 use crate::message::{Body, Round};
+use crate::progress::Progress;
 use crate::quorum::quorum_value;
 
 /// Largest number of waiting reads from other replicas. Further ones are dropped, and their senders
@@ -37,7 +39,11 @@ pub(super) enum Reader {
 pub(super) struct PendingRead {
     pub(super) reader: Reader,
     index: Index,
+    /// The first round of heartbeats, and the first term check, that began after the read.
     round: Round,
+    pub(super) check: Round,
+    /// Whether the host sees to the confirmation, so that the group may be quiesced meanwhile.
+    pub(super) is_checked: bool,
 }
 
 impl Group {
@@ -49,15 +55,25 @@ impl Group {
     /// This replica is not the leader and knows none. Nothing changed.
     pub fn read(&mut self, now: Monotonic, id: ReadId) -> Result<(), ProposeError> {
         self.advance(now);
-        self.wake_up();
+        if self.wakes_for_reads() {
+            self.wake_up();
+        }
         match (&self.state, self.leader) {
             (State::Leader(_), _) => self.begin_read(Reader::Here(id)),
+            // The leader would count this replica as a witness of its own read.
+            (State::Follower(_), Some(_)) if self.is_blank() => {}
             (State::Follower(_), Some(leader)) => {
                 self.send(leader, Body::ReadIndex { read: id, nonce: self.config.seed });
             }
             _ => return Err(ProposeError::NotLeader(self.leader())),
         }
         Ok(())
+    }
+
+    /// Whether [`Group::read`] wakes a quiesced group.
+    #[must_use]
+    pub fn wakes_for_reads(&self) -> bool {
+        !self.checks_terms() || !matches!(self.state, State::Leader(_))
     }
 
     /// Whether a read can be served from the applied state now: this replica is leader, has
@@ -67,9 +83,15 @@ impl Group {
     #[must_use]
     #[inline]
     pub fn can_read_now(&self, now: Monotonic) -> bool {
+        self.has_applied_all() && self.holds_lease(now)
+    }
+
+    /// Whether this replica is leader, and has applied everything that it or an earlier leader has committed.
+    #[inline]
+    pub(super) fn has_applied_all(&self) -> bool {
         let State::Leader(leader) = &self.state else { return false };
         let committed = self.commit >= leader.term_start || !self.has(Guard::ReadNeedsTermCommit);
-        committed && self.applied == self.commit && self.holds_lease(now)
+        committed && self.applied == self.commit
     }
 
     /// Whether this replica is leader and has applied everything from earlier terms. Another leader
@@ -102,8 +124,11 @@ impl Group {
     }
 
     fn begin_read(&mut self, reader: Reader) {
+        let keeps_awake = self.wakes_for_reads() || matches!(reader, Reader::There { .. });
         let State::Leader(leader) = &mut self.state else { return };
-        leader.busy = self.now;
+        if keeps_awake {
+            leader.busy = self.now;
+        }
         if self.commit < leader.term_start && self.config.guards.has(Guard::ReadNeedsTermCommit) {
             // The leader does not know yet which earlier entries are committed.
             leader.early_reads.push(reader);
@@ -126,29 +151,40 @@ impl Group {
             self.counters.reads_by_lease += 1;
             return self.answer_read(reader, self.commit);
         }
-        let counts = self.has(Guard::ReadRoundCounts);
+        let (is_checked, counts) = (self.checks_terms(), self.has(Guard::ReadRoundCounts));
+        // A replica asks after its read began, and its question has this leader's term.
+        if let Reader::There { replica, .. } = reader
+            && is_checked
+            && self.is_quorum_with(replica)
+        {
+            self.counters.reads_by_round += 1;
+            return self.answer_read(reader, self.commit);
+        }
         let State::Leader(leader) = &mut self.state else { return };
-        let next = if counts { leader.round.0 + 1 } else { leader.round.0.max(1) };
-        leader.round_wanted = true;
-        leader.reads.push_back(PendingRead { reader, index: self.commit, round: Round(next) });
+        let next = |latest: Round| Round(if counts { latest.0 + 1 } else { latest.0.max(1) });
+        let (round, check) = (next(leader.round), next(leader.check));
+        leader.round_wanted |= !is_checked;
+        leader.check_wanted |= is_checked;
+        let index = self.commit;
+        leader.reads.push_back(PendingRead { reader, index, round, check, is_checked });
     }
 
-    /// Confirms the reads whose round a quorum has answered.
+    /// Confirms the reads whose round or term check a quorum has answered.
     pub(super) fn confirm_reads(&mut self) {
         let State::Leader(leader) = &self.state else { return };
         if leader.reads.is_empty() {
             return;
         }
         let me = self.config.replica;
-        let answered = |id| match leader.peer(id) {
-            _ if id == me => leader.round,
-            Some(peer) => peer.round,
-            None => Round(0),
+        let of_quorum = |own: Round, of_peer: fn(&Progress) -> Round| {
+            let answered = |id| if id == me { Some(own) } else { leader.peer(id).map(of_peer) };
+            quorum_value(self.configuration(), self.config.guards, answered).flatten()
         };
-        let confirmed =
-            quorum_value(self.configuration(), self.config.guards, answered).unwrap_or_default();
+        let round = of_quorum(leader.round, |peer| peer.round).unwrap_or_default();
+        let check = of_quorum(leader.check, |peer| peer.check).unwrap_or_default();
+        let is_confirmed = |read: &mut PendingRead| read.round <= round || read.check <= check;
         while let State::Leader(leader) = &mut self.state
-            && let Some(read) = leader.reads.pop_front_if(|read| read.round <= confirmed)
+            && let Some(read) = leader.reads.pop_front_if(is_confirmed)
         {
             self.counters.reads_by_round += 1;
             self.answer_read(read.reader, read.index);

@@ -8,8 +8,8 @@
 //!   lease renewed for all the others ◀───────────────────── CoalescedHeartbeatAck(round, version, exceptions)
 //! ```
 //!
-//! A heartbeat names the newest round that its sender knows to be acknowledged. So it was sent after that round, and groups that are
-//! quiesced under leases have not changed before it was sent. This tells a follower how old its state may be.
+//! A heartbeat names the newest round that was acknowledged while its sender is certain to have led all groups of the set. The quiesced
+//! groups have not changed before that acknowledgement, which tells a follower how old its state may be.
 //!
 //! The set is sent until its version is acknowledged. Rounds are counted by each sending worker, and each worker of the other node
 //! acknowledges for its own groups. A node that receives nothing for an election timeout wakes the groups between the two nodes, a few at a
@@ -47,6 +47,8 @@ pub(crate) struct ToNode {
     round: u64,
     /// When the newest rounds were sent, in order.
     sent: VecDeque<Monotonic>,
+    /// The newest rounds that all workers of that node have acknowledged, in order, and when that became known.
+    complete: VecDeque<(u64, Monotonic)>,
     /// When that node last acknowledged the set, or when the set became non-empty.
     heard: Monotonic,
 }
@@ -65,7 +67,7 @@ pub(crate) struct Beat<'a> {
     pub(crate) version: u64,
     /// The set, if it has to be sent; empty otherwise.
     pub(crate) set: &'a [Led],
-    /// The newest round that all workers of that node have acknowledged; 0 if there is none.
+    /// The newest round that all workers of that node acknowledged while the groups had no other leader; 0 if there is none.
     pub(crate) acknowledged: u64,
 }
 
@@ -101,8 +103,13 @@ pub(crate) struct Heartbeats {
 }
 
 impl ToNode {
-    /// Updates the set and starts a round; `None` if no group is quiesced.
-    pub(crate) fn begin(&mut self, now: Monotonic, mut set: Vec<Led>) -> Option<Beat<'_>> {
+    /// Updates the set and starts a round; `None` if no group is quiesced. No group of the set had a later leader before `led_until`.
+    pub(crate) fn begin(
+        &mut self,
+        now: Monotonic,
+        mut set: Vec<Led>,
+        led_until: Monotonic,
+    ) -> Option<Beat<'_>> {
         set.sort_unstable();
         if self.set != set {
             if self.set.is_empty() {
@@ -124,11 +131,12 @@ impl ToNode {
         self.sent.push_back(now);
         let version = self.version;
         let known = !self.known.is_empty() && self.known.values().all(|is| is.version == version);
+        let certain = self.complete.iter().rev().find(|(_, at)| *at < led_until);
         Some(Beat {
             round: self.round,
             version,
             set: if known { &[] } else { &self.set },
-            acknowledged: self.known.values().map(|is| is.round).min().unwrap_or(0),
+            acknowledged: certain.map_or(0, |(round, _)| *round),
         })
     }
 
@@ -152,6 +160,13 @@ impl ToNode {
         }
         self.known.insert(by, Known { version, round });
         self.heard = now;
+        let complete = self.known.values().map(|is| is.round).min().unwrap_or(0);
+        if self.complete.back().is_none_or(|(newest, _)| *newest < complete) {
+            if self.complete.len() == ROUNDS_MAX {
+                self.complete.pop_front();
+            }
+            self.complete.push_back((complete, now));
+        }
         let back = usize::try_from(self.round - round).ok()?;
         let sent = *self.sent.get(self.sent.len().checked_sub(back + 1)?)?;
         let covered = self.set.iter().zip(&self.since).filter(|(led, since)| {
@@ -163,6 +178,7 @@ impl ToNode {
     /// Notes that a worker of the node does not know the set.
     pub(crate) fn handle_unknown_set(&mut self, by: u32) {
         self.known.insert(by, Known::default());
+        self.complete.clear();
     }
 
     /// The groups to wake, if the node has acknowledged nothing for `timeout`.
@@ -279,11 +295,25 @@ mod tests {
     #[test]
     fn a_late_acknowledgement_covers_only_the_groups_that_have_stayed_in_the_set() {
         let (mut node, now) = (ToNode::default(), Monotonic(1));
-        let first = node.begin(now, vec![led(0), led(1), led(2)]).unwrap();
+        let first = node.begin(now, vec![led(0), led(1), led(2)], now).unwrap();
         let (round, version) = (first.round, first.version);
-        node.begin(Monotonic(2), vec![led(0), led(2)]);
-        node.begin(Monotonic(3), vec![led(0), led(1), Led { term: Term(2), ..led(2) }, led(3)]);
+        node.begin(Monotonic(2), vec![led(0), led(2)], now);
+        let set = vec![led(0), led(1), Led { term: Term(2), ..led(2) }, led(3)];
+        node.begin(Monotonic(3), set, now);
         let covered = node.acknowledged(Monotonic(4), round, version, (0, 1));
         assert_eq!(covered, Some((now, vec![led(0)])));
+    }
+
+    #[test]
+    fn a_heartbeat_names_only_a_round_that_was_acknowledged_during_a_certain_leadership() {
+        let mut node = ToNode::default();
+        for round in 1..=3 {
+            node.begin(Monotonic(10 * round), vec![led(0)], Monotonic(0));
+            node.acknowledged(Monotonic(10 * round + 1), round, 1, (0, 1));
+        }
+        let named = [0, 21, 22, u64::MAX].map(|led_until| {
+            node.begin(Monotonic(40), vec![led(0)], Monotonic(led_until)).unwrap().acknowledged
+        });
+        assert_eq!(named, [0, 1, 2, 3]);
     }
 }

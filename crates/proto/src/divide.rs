@@ -29,6 +29,8 @@ impl Frame {
             subscriber_note,
             usage_report,
             echo,
+            term_checks,
+            term_answers,
             mark: _,
         } = self;
         consensus.is_empty()
@@ -50,11 +52,13 @@ impl Frame {
             && removed_replicas.is_empty()
             && evictions.is_empty()
             && streams.is_empty()
+            && term_checks.is_empty()
+            && term_answers.is_empty()
     }
 
     /// Passes each worker its part of the frame, in the original order. Workers without a part are skipped.
     ///
-    /// - Raft messages, requests and evictions go to the worker that owns their shard, and those of the catalog to worker 0.
+    /// - Raft messages, term checks and their answers, requests and evictions go to the worker that owns their shard, and those of the catalog to worker 0.
     /// - Responses go to the worker that sent the request.
     /// - The messages of a stream go to the worker that its id names, modulo the number of workers.
     /// - Heartbeats, disk space and the usage of quotas go to every worker.
@@ -93,6 +97,8 @@ impl Frame {
             subscriber_note,
             usage_report,
             echo,
+            term_checks,
+            term_answers,
             mark: _,
         } = self;
         let mut parts = vec![Self::default(); workers.into()];
@@ -123,6 +129,12 @@ impl Frame {
         }
         for eviction in evictions {
             parts[usize::from(owner(GroupId(eviction.group), workers))].evictions.push(eviction);
+        }
+        for check in term_checks {
+            parts[usize::from(owner(GroupId(check.group), workers))].term_checks.push(check);
+        }
+        for answer in term_answers {
+            parts[usize::from(owner(GroupId(answer.group), workers))].term_answers.push(answer);
         }
         for ack in heartbeat_acks {
             let worker = u16::try_from(ack.worker % u32::from(workers)).unwrap_or_default();

@@ -46,15 +46,20 @@ impl ForwardedRequest {
     /// The message for a cluster whose shards have these keys.
     #[must_use]
     pub fn into_wire(self, shard_keys: &ShardKeys) -> peer::Request {
+        let milliseconds = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
+        let max_staleness = self.request.max_staleness();
         peer::Request {
             id: self.id.0,
             shard: self.shard.0,
             replica: self.replica.unwrap_or_default().0,
             epoch: self.epoch.0,
-            timeout_ms: u32::try_from(self.timeout.as_millis()).unwrap_or(u32::MAX),
+            timeout_ms: milliseconds(self.timeout),
+            max_staleness_ms: max_staleness.map_or(0, |limit| milliseconds(limit).max(1)),
             principal: self.principal.as_str().to_owned(),
             trace: self.trace.parent,
             what: Some(request_to_wire(self.request, shard_keys)),
+            // The sender adds the witness from its own replica.
+            ..peer::Request::default()
         }
     }
 }
@@ -64,6 +69,15 @@ impl TryFrom<peer::Request> for ForwardedRequest {
 
     fn try_from(wire: peer::Request) -> Result<Self, DecodeError> {
         let principal = (!wire.principal.is_empty()).then(|| Arc::from(wire.principal));
+        let what = wire.what.ok_or(DecodeError::missing("request.what"))?;
+        let mut request = request_of_wire(ShardId(wire.shard), what)?;
+        let limit_ms = Some(wire.max_staleness_ms).filter(|limit_ms| *limit_ms > 0);
+        let limit = limit_ms.map(|limit_ms| Duration::from_millis(limit_ms.into()));
+        match &mut request {
+            Request::Get(get) => get.max_staleness = limit,
+            Request::List { list, .. } => list.max_staleness = limit,
+            _ => {}
+        }
         Ok(Self {
             id: RequestId(wire.id),
             shard: ShardId(wire.shard),
@@ -72,10 +86,7 @@ impl TryFrom<peer::Request> for ForwardedRequest {
             timeout: Duration::from_millis(wire.timeout_ms.into()),
             principal: Principal(principal),
             trace: wire.trace.into(),
-            request: request_of_wire(
-                ShardId(wire.shard),
-                wire.what.ok_or(DecodeError::missing("request.what"))?,
-            )?,
+            request,
         })
     }
 }

@@ -84,6 +84,7 @@ fn field(holder: Holder, tag: u32) -> Option<(Holder, usize)> {
         (Holder::Frame, 8) => (Holder::Item, size_of::<cluster::GroupReport>()),
         (Holder::Frame, 9) => (Holder::Item, size_of::<cluster::MembershipChange>()),
         (Holder::Frame, 10) | (Holder::Heartbeat, 3) => (Holder::Item, size_of::<peer::LedGroup>()),
+        (Holder::Frame, 15 | 16) => (Holder::Item, size_of::<peer::TermCheck>()),
         (Holder::Frame, 21) => (Holder::Stream, size_of::<peer::StreamMessage>()),
         (Holder::Stream, 3) => (Holder::StreamOpen, 0),
         (Holder::Stream, 6) => (Holder::StreamItem, 0),

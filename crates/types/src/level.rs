@@ -36,6 +36,8 @@ impl FeatureLevel {
     pub const FLOOR: Self = Self(7);
     /// The record of the backups says whether a backup is encrypted.
     pub const BACKUP_ENCRYPTION: Self = Self(8);
+    /// One message between two nodes confirms the reads of all their shards.
+    pub const TERM_CHECKS: Self = Self(8);
     /// A consumer group changes single settings, and a claim can require that its group exists.
     pub const GROUP_UPDATES: Self = Self(8);
     /// A cluster can change how it confirms reads.

@@ -13,7 +13,7 @@
 //! | [`redis`] | the rounds of Redis programs, and long programs |
 //! | [`replicas`] | the replicas, and their creation, repair and removal |
 //! | [`leadership`] | announcements and transfers of leaderships |
-//! | [`peers`] | frames, heartbeats and requests between nodes |
+//! | [`peers`] | frames, heartbeats, term checks and requests between nodes |
 //! | [`maintenance`] | flushes, compactions, eviction, retention and surveys |
 //!
 //! [`turn`] and [`tick`] order the work of these parts, and [`submissions`] passes their writes to the log.
@@ -35,6 +35,7 @@ pub use maintenance::retention::HistoryLimits;
 pub(crate) use maintenance::retention::trims;
 pub(crate) use peers::access::PeerAccess;
 use peers::forwarding::Forwarding;
+use peers::term_checks::TermChecks;
 use redis::Rounds;
 pub use redis::{LongProgram, RoundStats};
 pub(crate) use replicas::closed::{ClosedGroup, RESTORE, RESTORE_LOG, has_others, reason_of};
@@ -213,6 +214,7 @@ pub struct Worker {
     placement: Placement,
     leaders: Leaders,
     heartbeats: Heartbeats,
+    term_checks: TermChecks,
     disk: DiskAdmission,
     batching: ProposalBatching,
     pub(crate) pace: Pace,
@@ -255,6 +257,7 @@ impl Worker {
             placement: Placement::default(),
             leaders: Leaders::default(),
             heartbeats: Heartbeats::default(),
+            term_checks: TermChecks::default(),
             disk: DiskAdmission::default(),
             batching: ProposalBatching::default(),
             pace: Pace::default(),

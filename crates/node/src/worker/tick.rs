@@ -20,6 +20,8 @@ impl Worker {
         self.expire_stale(now);
         tick_timing(self, now);
         self.tick_heartbeats(now);
+        let distances = &self.forwarder.distances;
+        self.term_checks.handle_tick(now, &mut self.replicas, distances, &mut self.outbox);
         self.tick_leads(now);
         self.tick_disk(now);
         self.tick_compactions(now);

@@ -97,6 +97,7 @@ impl Worker {
             || self.quotas.due
             || self.requests.transactions.has_work()
             || self.forwarder.due
+            || self.term_checks.has_work()
             || self.spills.has_work()
             || self.replicas.clocks.has_request()
     }
@@ -205,6 +206,7 @@ impl Worker {
         let lost = self.requests.pending.lose(out.lost);
         self.answer_unfinished(lost);
         self.poll_large(now);
+        self.term_checks.poll(&mut self.replicas, &self.forwarder.distances, &mut self.outbox);
     }
 
     /// Polls the groups that have work. Stops after a limited number of applied bytes; the remaining groups are polled first in the next
@@ -250,6 +252,9 @@ impl Worker {
                 self.redis.unswept.insert(group);
             }
             self.redis.counting.note(group, &open.replica);
+            if open.replica.wants_term_check() {
+                self.term_checks.want(group);
+            }
             has_quotas |= !open.replica.quotas().list.is_empty();
             let is_held = matches!(polled, Ok(true)) && !open.held;
             open.held |= is_held;
@@ -361,7 +366,8 @@ impl Worker {
         self.submissions.submit(Writes { writes, record: Some(record), ..Writes::default() });
     }
 
-    fn finish_read(&mut self, now: Monotonic, ticket: Ticket) {
+    /// Serves a read whose replica has confirmed that it leads.
+    pub(super) fn finish_read(&mut self, now: Monotonic, ticket: Ticket) {
         let (group, key) = match self.requests.reads.remove(&ticket) {
             Some((group, Wanted::Key(key))) => (group, key),
             Some((group, Wanted::Together(operations))) => {

@@ -145,6 +145,11 @@ pub struct Frame {
     /// An `Echo`. Empty: none.
     #[prost(bytes = "bytes", tag = "24")]
     pub echo: ::prost::bytes::Bytes,
+    /// Questions of leaders that confirm reads, and their answers. Level 8.
+    #[prost(message, repeated, tag = "15")]
+    pub term_checks: ::prost::alloc::vec::Vec<TermCheck>,
+    #[prost(message, repeated, tag = "16")]
+    pub term_answers: ::prost::alloc::vec::Vec<TermCheck>,
     /// The count of the sender's newest mark. 0: none. The transport sets and reads it.
     #[prost(uint64, tag = "50")]
     pub mark: u64,
@@ -364,6 +369,14 @@ pub struct Request {
     /// The W3C trace context (`traceparent`). Empty: none.
     #[prost(bytes = "bytes", tag = "7")]
     pub trace: ::prost::bytes::Bytes,
+    /// The sender's replica of the shard, and its term when this attempt left. 0: none. Level 8.
+    #[prost(uint64, tag = "8")]
+    pub witness: u64,
+    #[prost(uint64, tag = "9")]
+    pub witness_term: u64,
+    /// The limit of a stale get or listing, at least 1. 0: none. Level 8.
+    #[prost(uint32, tag = "20")]
+    pub max_staleness_ms: u32,
     #[prost(oneof = "request::What", tags = "10, 11, 12, 13, 14, 15, 16, 17")]
     pub what: ::core::option::Option<request::What>,
 }
@@ -1399,6 +1412,24 @@ pub struct CoalescedHeartbeat {
     /// The latest round that every worker of the receiver has acknowledged. 0 if some of the groups may have another leader.
     #[prost(uint64, tag = "7")]
     pub acknowledged: u64,
+}
+/// A leader asks a voter whether it knows a later term. The answer repeats the question.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TermCheck {
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+    /// The replica that is asked.
+    #[prost(uint64, tag = "2")]
+    pub voter: u64,
+    /// The leader's term.
+    #[prost(uint64, tag = "3")]
+    pub term: u64,
+    /// Counts the leader's checks in this term.
+    #[prost(uint64, tag = "4")]
+    pub round: u64,
+    /// In an answer: the voter is in that term or an earlier one.
+    #[prost(bool, tag = "5")]
+    pub confirms: bool,
 }
 /// How much the groups of one of the sender's workers may grow, according to the free disk space and the free memory.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -3,7 +3,7 @@
 use ringfort_proto::RequestId;
 use ringfort_proto::peer::{
     CatalogDelta, CoalescedHeartbeat, CoalescedHeartbeatAck, Consensus, DiskSpace, Frame, Get,
-    Gossip, List, Request, Response, request::What,
+    Gossip, List, Request, Response, TermCheck, request::What,
 };
 
 fn divided(frame: Frame, workers: u16) -> Vec<(u16, Frame)> {
@@ -84,6 +84,16 @@ fn a_heartbeat_goes_to_every_worker_and_its_acknowledgement_to_the_sender() {
     let ack = CoalescedHeartbeatAck { worker: 1, ..CoalescedHeartbeatAck::default() };
     let frame = Frame { heartbeat_acks: vec![ack], ..Frame::default() };
     assert_eq!(divided(frame.clone(), 2), [(1, frame)]);
+}
+
+#[test]
+fn term_checks_and_their_answers_go_to_the_workers_of_their_groups() {
+    let frame = |groups: &[u32]| {
+        let check = |group: &u32| TermCheck { group: *group, ..TermCheck::default() };
+        let checks = Vec::from_iter(groups.iter().map(check));
+        Frame { term_checks: checks.clone(), term_answers: checks, ..Frame::default() }
+    };
+    assert_eq!(divided(frame(&[0, 1, 2, 3]), 2), [(0, frame(&[0, 1, 3])), (1, frame(&[2]))]);
 }
 
 #[test]

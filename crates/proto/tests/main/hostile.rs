@@ -142,7 +142,7 @@ fn a_frame_of_tiny_items_is_refused() {
     let answer = size_of::<peer::Response>();
     let each = size_of::<peer::BatchResult>();
     let refusal = size_of::<peer::Refusal>();
-    let cases: [Case<'_>; 20] = [
+    let cases: [Case<'_>; 21] = [
         (1, &[], &[], message, 0),
         (3, &[], &[9, 1], size_of::<peer::Entry>(), message),
         (1, &within(14, &[]), &[], message + size_of::<peer::Snapshot>(), 0),
@@ -162,6 +162,7 @@ fn a_frame_of_tiny_items_is_refused() {
         (10, &[], &[], size_of::<peer::LedGroup>(), 0),
         (6, &[], &[4], size_of::<String>(), 0),
         (7, &[], &[], size_of::<peer::CoalescedHeartbeatAck>(), 0),
+        (15, &[], &[], size_of::<peer::TermCheck>(), 0),
         // With an additional number.
         (2, &[24, 0], &[], request, 0),
     ];

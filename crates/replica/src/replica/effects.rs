@@ -67,7 +67,7 @@ impl Replica {
             apply = &apply[applied..];
             has_rewritten = self.machine.rewritten_bytes > 0;
         }
-        self.confirm_reads(&reads, out);
+        self.reads.confirm_all(reads.into_iter(), self.raft.applied(), &mut out.reads);
         self.fail_reads(&reads_lost, out);
         if let Some((role, term)) = role {
             out.roles.push((self.group, role, term));

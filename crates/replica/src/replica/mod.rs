@@ -89,6 +89,7 @@ mod snapshots;
 mod state;
 mod submitted;
 mod survey;
+mod term_checks;
 
 #[derive(Debug)]
 struct Proposal {

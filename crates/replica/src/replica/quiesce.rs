@@ -73,6 +73,18 @@ impl Replica {
         follows
     }
 
+    /// A time before which this quiesced leader had no successor, as far as `member` may rely on it. A member that handles a heartbeat
+    /// of this leader is a witness itself.
+    #[must_use]
+    pub fn has_led_until(&self, now: Monotonic, member: ReplicaId) -> Monotonic {
+        let is_witnessed = self.checks_terms() && self.can_read_with(member, self.leader().term);
+        if is_witnessed || self.can_read_now(now) {
+            return Monotonic(u64::MAX);
+        }
+        let led = self.raft.last_leadership().filter(|_| self.checks_terms());
+        led.map_or(Monotonic(0), |(_, until)| until)
+    }
+
     /// Handles the acknowledgement of a heartbeat to a member's node that was sent at `sent` and
     /// does not list this group.
     pub fn handle_coalesced_ack(

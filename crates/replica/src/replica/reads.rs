@@ -5,11 +5,14 @@
 //!       └──────── everything committed by then is included ───────────┘  staleness: at most now - probe sent
 //! ```
 //!
-//! A leader answers a probe only after it has confirmed its leadership, by its lease or by a round
-//! of heartbeats. Everything acknowledged before the probe was sent is therefore at or below the
+//! A leader answers a probe only after it has confirmed its leadership, by its lease or by a
+//! quorum. Everything acknowledged before the probe was sent is therefore at or below the
 //! index in the answer. A probe is a read by the replica itself. It is sent for stale reads, and
 //! periodically while entries arrive, so that the staleness is known even if all other replicas
 //! fail. For a quiesced group, heartbeats between nodes replace probes.
+//!
+//! A linearizable read that waits for a probe uses times only to tell which of the two came first,
+//! so a clock that has stopped does no harm. [`Replica::handle_read_arrival`] decides a tie.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -54,6 +57,8 @@ pub(super) struct Reads {
     answered: Option<(Index, Monotonic)>,
     /// Everything acknowledged before this time is applied here.
     fresh: Option<Monotonic>,
+    /// When the latest read arrived that may wait for a probe.
+    arrived: Monotonic,
     /// When the last periodic probe was sent, and the applied index at that time.
     kept: Option<(Monotonic, Index)>,
 }
@@ -73,6 +78,35 @@ impl Reads {
     pub(super) fn give_up(&mut self) -> Vec<Ticket> {
         let waiting = self.waiting.drain(..).map(|(_, ticket)| ticket);
         waiting.chain(self.confirmed.drain(..).map(|(_, ticket)| ticket)).collect()
+    }
+
+    /// Handles confirmations, and adds the reads whose index is applied to `out`. Reads are confirmed in the order of their indexes.
+    pub(super) fn confirm_all(
+        &mut self,
+        ready: impl Iterator<Item = ReadReady>,
+        applied: Index,
+        out: &mut Vec<Ticket>,
+    ) {
+        self.settle(applied);
+        for ready in ready {
+            self.confirm(ready);
+            self.settle(applied);
+        }
+        while let Some((_, ticket)) = self.confirmed.pop_front_if(|(index, _)| *index <= applied) {
+            out.push(ticket);
+        }
+    }
+
+    pub(super) fn has_probes(&self) -> bool {
+        !self.probes.is_empty()
+    }
+
+    /// Whether a probe is under way that makes another one needless. A term check costs so little that a read does not wait for the
+    /// end of one that began before it, as long as no awaited probe would be forgotten.
+    fn awaits_probe(&self, now: Monotonic, is_cheap: bool) -> bool {
+        let Some((_, sent)) = self.probes.last() else { return false };
+        let is_too_early = is_cheap && *sent < self.arrived && self.probes.len() < PROBES_MAX / 2;
+        now.since(*sent) < PROBE_TIMEOUT && !is_too_early
     }
 
     fn confirm(&mut self, ready: ReadReady) {
@@ -106,17 +140,55 @@ impl Reads {
 
 impl Replica {
     /// Queues a read until it can be served. It is returned in [`Output::reads`], or in
-    /// [`Output::lost`] or [`Output::refused`] if this replica is not the leader.
+    /// [`Output::lost`] or [`Output::refused`] if this replica is not the leader, or by
+    /// [`Replica::handle_term_confirmed`].
     pub fn enqueue_read(&mut self, now: Monotonic, ticket: Ticket) {
         // Use the current time, not that of the last call: the process may have been paused, and
         // the lease may have expired.
         let now = self.advance(now);
-        self.handle_wake(now);
-        let id = self.reads.next();
+        let id = self.begin_read(now);
         match self.raft.read(now, id) {
             Ok(()) => self.reads.waiting.push_back((id, ticket)),
             Err(error) => self.refused.push((ticket, error)),
         }
+    }
+
+    fn begin_read(&mut self, now: Monotonic) -> ReadId {
+        if self.raft.wakes_for_reads() {
+            self.handle_wake(now);
+        }
+        self.reads.next()
+    }
+
+    /// Handles the arrival of a read that waits until the replica is [current](Self::is_current) for `now`. The probes so far are older
+    /// than the read, even if the clock has shown the same time for them.
+    pub fn handle_read_arrival(&mut self, now: Monotonic) {
+        self.advance(now);
+        let (reads, before) = (&mut self.reads, Monotonic(now.0.saturating_sub(1)));
+        reads.arrived = reads.arrived.max(now);
+        let probes = reads.probes.iter_mut().map(|(_, sent)| sent);
+        let answered = reads.answered.iter_mut().map(|(_, sent)| sent);
+        for sent in probes.chain(answered).chain(&mut reads.fresh) {
+            *sent = before.min(*sent);
+        }
+    }
+
+    /// Whether a stale read that arrived at `since` has to wait until the replica is [current](Self::is_current). Without a lease, even
+    /// a leader's state can be too old for a low limit, and no other replica would do better.
+    #[must_use]
+    pub fn is_too_old_for(
+        &self,
+        now: Monotonic,
+        since: Monotonic,
+        limit: Option<Duration>,
+    ) -> bool {
+        let is_too_old = |limit: Duration| {
+            let left = limit.saturating_sub(limit / 10);
+            now.since(since) < limit && self.staleness(now).is_none_or(|bound| bound > left)
+        };
+        !self.raft.wakes_for_reads()
+            && limit.is_some_and(is_too_old)
+            && !self.is_current(now, since)
     }
 
     /// The largest possible age of the applied state. `None` if it is not known since the start.
@@ -141,11 +213,10 @@ impl Replica {
     /// [`Replica::is_current`].
     pub fn probe(&mut self, now: Monotonic) -> ProbeOutcome {
         let now = self.advance(now);
-        if self.reads.probes.last().is_some_and(|(_, sent)| now.since(*sent) < PROBE_TIMEOUT) {
+        if self.reads.awaits_probe(now, !self.raft.wakes_for_reads()) {
             return ProbeOutcome::Waiting;
         }
-        self.handle_wake(now);
-        let id = self.reads.next();
+        let id = self.begin_read(now);
         if self.raft.read(now, id).is_err() {
             return ProbeOutcome::NoLeader;
         }
@@ -168,20 +239,6 @@ impl Replica {
             && self.probe(now) == ProbeOutcome::Sent
         {
             self.reads.kept = Some((now, applied));
-        }
-    }
-
-    /// Returns the reads whose index is applied. They were confirmed in the order of their indexes.
-    pub(super) fn confirm_reads(&mut self, ready: &[ReadReady], out: &mut Output) {
-        for ready in ready {
-            self.reads.confirm(*ready);
-        }
-        let applied = self.raft.applied();
-        self.reads.settle(applied);
-        while let Some((_, ticket)) =
-            self.reads.confirmed.pop_front_if(|(index, _)| *index <= applied)
-        {
-            out.reads.push(ticket);
         }
     }
 

@@ -97,14 +97,7 @@ impl RaftTotals {
             counter(encoder, name, help, value)?;
         }
         encode_held(encoder, counters)?;
-        let reads = [("lease", counters.reads_by_lease), ("round", counters.reads_by_round)];
-        by_label(
-            encoder,
-            "ringfort_raft_reads",
-            "Linearizable reads that leaders here confirmed, by the method",
-            "by",
-            &reads,
-        )?;
+        encode_reads(encoder, counters)?;
         let dropped = [
             ("misaddressed", counters.dropped_misaddressed),
             ("stale", counters.dropped_stale),
@@ -141,6 +134,17 @@ impl RaftTotals {
         }
         Ok(())
     }
+}
+
+fn encode_reads(encoder: &mut DescriptorEncoder<'_>, counters: &Counters) -> Encoded {
+    let reads = [("lease", counters.reads_by_lease), ("round", counters.reads_by_round)];
+    let help = "Linearizable reads that leaders here confirmed, by the method";
+    by_label(encoder, "ringfort_raft_reads", help, "by", &reads)?;
+    let help =
+        "Rounds in which a leader here asked the nearest voters to confirm its waiting reads";
+    counter(encoder, "ringfort_raft_read_rounds", help, counters.term_checks)?;
+    let help = "Rounds in which a leader here asked all voters, because a node did not confirm reads in time";
+    counter(encoder, "ringfort_raft_read_rounds_repeated", help, counters.term_checks_repeated)
 }
 
 fn encode_held(encoder: &mut DescriptorEncoder<'_>, counters: &Counters) -> Encoded {

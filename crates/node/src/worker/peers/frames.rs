@@ -6,6 +6,7 @@ use ringfort_proto::peer::{self, Channel, Frame};
 use ringfort_raft::{Body, Message, ReportedLoss};
 use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId};
 
+use super::term_checks;
 use crate::forward::ForwardStats;
 use crate::outbox::UnsentReason;
 use crate::worker::Worker;
@@ -22,6 +23,16 @@ impl Worker {
         }
         for ack in &frame.heartbeat_acks {
             self.handle_coalesced_ack(now, from, ack);
+        }
+        if !frame.term_checks.is_empty() {
+            term_checks::answer(from, frame.term_checks, &self.replicas, &mut self.outbox);
+        }
+        if !frame.term_answers.is_empty() {
+            self.now = self.now.max(now);
+            let answers = &frame.term_answers;
+            for ticket in self.term_checks.handle_answers(now, from, answers, &mut self.replicas) {
+                self.finish_read(now, ticket);
+            }
         }
         for led in &frame.led_groups {
             self.handle_led(now, from, led);
@@ -167,6 +178,7 @@ impl Worker {
     /// Handles the loss of the connection for consensus to a node.
     pub fn handle_consensus_down(&mut self, now: Monotonic, node: NodeNumber) {
         self.leaders.zones.calm_since.remove(&node);
+        self.term_checks.handle_disconnected(node);
         for group in self.replicas.groups().to_vec() {
             let Ok(open) = self.replicas.get_mut(group) else { continue };
             let members = open.replica.configuration().members();

@@ -55,36 +55,36 @@ impl Worker {
         }
     }
 
-    /// The quiesced groups that this worker leads, by the nodes of their other members; and whether the leases of all of them are valid.
-    fn quiesced_sets(&self, now: Monotonic) -> (BTreeMap<NodeNumber, Vec<Led>>, bool) {
-        let mut sets: BTreeMap<NodeNumber, Vec<Led>> = BTreeMap::new();
-        let mut certain = true;
+    /// The quiesced groups that this worker leads, by the nodes of their other members; and until when it certainly led those groups.
+    fn quiesced_sets(&self, now: Monotonic) -> BTreeMap<NodeNumber, (Vec<Led>, Monotonic)> {
+        let mut sets: BTreeMap<NodeNumber, (Vec<Led>, Monotonic)> = BTreeMap::new();
         for group in self.replicas.groups() {
             let Ok(open) = self.replicas.get(*group) else { continue };
             let replica = &open.replica;
             if !replica.is_quiesced() || !replica.leads() {
                 continue;
             }
-            certain &= replica.can_read_now(now);
             let (leader, term) = (replica.id(), replica.leader().term);
             for member in replica.configuration().members() {
                 if member != leader && !replica.is_absent(member) {
-                    let led = Led { group: *group, leader, term, member };
-                    sets.entry(member.node()).or_default().push(led);
+                    let until = replica.has_led_until(now, member);
+                    let (set, led_until) = sets.entry(member.node()).or_insert((Vec::new(), until));
+                    set.push(Led { group: *group, leader, term, member });
+                    *led_until = until.min(*led_until);
                 }
             }
         }
-        (sets, certain)
+        sets
     }
 
     fn send_pair_heartbeats(&mut self, now: Monotonic) {
-        let (mut sets, certain) = self.quiesced_sets(now);
+        let mut sets = self.quiesced_sets(now);
         for node in self.heartbeats.sent.keys() {
             sets.entry(*node).or_default();
         }
-        for (node, set) in sets {
+        for (node, (set, led_until)) in sets {
             let to_node = self.heartbeats.sent.entry(node).or_default();
-            let Some(beat) = to_node.begin(now, set) else { continue };
+            let Some(beat) = to_node.begin(now, set, led_until) else { continue };
             let led = |led: &Led| peer::LedGroup {
                 group: led.group.0,
                 from: led.leader.0,
@@ -98,7 +98,7 @@ impl Worker {
                 lease_us: microseconds(self.replicas.settings.raft.lease),
                 boot_id: boot_bytes(self.config.boot),
                 worker: self.config.source.0.into(),
-                acknowledged: if certain { beat.acknowledged } else { 0 },
+                acknowledged: beat.acknowledged,
             };
             self.outbox.frame(node, Channel::Consensus).heartbeat = Some(heartbeat);
         }

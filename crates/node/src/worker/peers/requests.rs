@@ -7,9 +7,10 @@ use ringfort_request::{
     Code, Consistency, Context, Done, GetResult, Operation, OperationResult, Refusal, Request,
     RequestResult, Response, ShardAnswer, Stages, TxnStep,
 };
-use ringfort_types::{Monotonic, NodeNumber, ReplicaId, ShardId, Term};
+use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId, ShardId, Term};
 
 use super::forwarding::Forwarding;
+use super::term_checks::Witness;
 use crate::forward::{Forwardable, Forwarded, Returned};
 use crate::guard::NodeGuard;
 use crate::outbox::Outbox;
@@ -60,7 +61,14 @@ impl Worker {
                 };
                 let (node, id, waits) =
                     (attempt.node, attempt.id, matches!(request, Request::Follow(_)));
-                self.outbox.request(node, request.bytes(), forward.into_wire(&self.shard_keys));
+                let mut wire = forward.into_wire(&self.shard_keys);
+                if may_read_at_once(request)
+                    && let Some(replica) = self.replicas.replica(GroupId::of_shard(*shard))
+                    && let Some(term) = replica.witnessed_term().filter(|_| replica.checks_terms())
+                {
+                    (wire.witness, wire.witness_term) = (replica.id().0, term.0);
+                }
+                self.outbox.request(node, request.bytes(), wire);
                 if let Some(Some(forwarding)) = self.forwarder.waiter_at(node, id) {
                     forwarding.handle_sent(now, node, waits);
                 }
@@ -160,8 +168,19 @@ impl Worker {
         wire: peer::Request,
     ) {
         let id = RequestId(wire.id);
+        let (replica, term) = (ReplicaId(wire.witness), Term(wire.witness_term));
+        let has_witness = wire.witness != 0 && replica.node() == from;
         match ForwardedRequest::try_from(wire) {
-            Ok(forward) => self.handle_forwarded(now, from, forward),
+            Ok(forward) => {
+                let is_known = has_witness && forward.shard.0 < self.config.shards;
+                self.term_checks.witness = is_known.then(|| Witness {
+                    group: GroupId::of_shard(forward.shard),
+                    replica,
+                    term,
+                });
+                self.handle_forwarded(now, from, forward);
+                self.term_checks.witness = None;
+            }
             // Nothing was executed, and the answer says why.
             Err(error) => {
                 self.stats.frames_malformed += 1;
@@ -317,6 +336,15 @@ pub(in crate::worker) fn fit_for_peer(
     match outbox.fits(to, response.read_bytes()) {
         true => Ok(response),
         false => response.limit_values(0, &Refusal::new(Code::Overloaded, TOO_MANY_ANSWERS)),
+    }
+}
+
+/// Whether a witness can save the leader a term check for a request.
+fn may_read_at_once(request: &Request) -> bool {
+    match request {
+        Request::Get(_) | Request::Operations { .. } | Request::Redis(..) => true,
+        Request::Txn(txn) => txn.step == TxnStep::Read,
+        _ => false,
     }
 }
 

@@ -232,8 +232,8 @@ pub(super) fn serve(
             .queues
             .get(&group)
             .is_none_or(|queue| queue.rests_until <= now && !queue.owes_round);
-    let is_current = !config.guards.has(NodeGuard::RedisReadsAreConfirmed)
-        || worker.replicas.get(group).is_ok_and(|open| open.replica.can_read_now(now));
+    let is_current =
+        !config.guards.has(NodeGuard::RedisReadsAreConfirmed) || worker.can_read_now(now, shard);
     let mut pause = None;
     if may_run && is_current && !waiting.request.is_write() {
         let ran = with_turn(worker, now, group, |turn| turn.read(&mut waiting));
@@ -251,6 +251,7 @@ pub(super) fn serve(
         }
     }
     waiting.waiter = waiter();
+    worker.replicas.handle_read_arrival(now, group);
     let rounds = &mut worker.redis;
     (rounds.len, rounds.bytes, rounds.due) = (rounds.len + 1, rounds.bytes + waiting.bytes, true);
     let own = rounds.by_database.entry(waiting.request.database).or_default();

@@ -147,6 +147,9 @@ impl Worker {
         for group in self.replicas.groups().to_vec() {
             if let Ok(open) = self.replicas.get_mut(group) {
                 open.replica.raise_level(active);
+                if active >= FeatureLevel::TERM_CHECKS {
+                    open.replica.allow_term_checks();
+                }
                 open.replica.set_keyspace_events(events);
             }
         }

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use ringfort_engine::{Generation, StorageEngine};
 use ringfort_replica::{Load, Replica};
 use ringfort_request::{Code, Refusal};
-use ringfort_types::{GroupId, Index, Monotonic, ReplicaId, ShardId};
+use ringfort_types::{FeatureLevel, GroupId, Index, Monotonic, ReplicaId, ShardId};
 
 use super::closed::{ClosedGroup, closed};
 use super::install::Installing;
@@ -179,9 +179,12 @@ impl Replicas {
     pub(in crate::worker) fn open(
         &mut self,
         group: GroupId,
-        replica: Replica,
+        mut replica: Replica,
         generation: Generation,
     ) {
+        if self.settings.levels.active >= FeatureLevel::TERM_CHECKS {
+            replica.allow_term_checks();
+        }
         let healing = replica.has_lost_entries();
         let stored = self.engine.size(group).map_or(0, |size| size.bytes);
         let open = OpenReplica {
@@ -212,6 +215,21 @@ impl Replicas {
         match self.slot(group) {
             Some(Slot::Open(open)) => Ok(open),
             slot => Err(not_open(group, slot)),
+        }
+    }
+
+    /// As [`Replicas::get`], without the cost of a refusal.
+    pub(in crate::worker) fn replica(&self, group: GroupId) -> Option<&Replica> {
+        match self.slot(group)? {
+            Slot::Open(open) => Some(&open.replica),
+            _ => None,
+        }
+    }
+
+    /// See [`Replica::handle_read_arrival`].
+    pub(in crate::worker) fn handle_read_arrival(&mut self, now: Monotonic, group: GroupId) {
+        if let Some(Slot::Open(open)) = self.slot_mut(group) {
+            open.replica.handle_read_arrival(now);
         }
     }
 

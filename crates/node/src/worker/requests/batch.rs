@@ -186,10 +186,6 @@ impl Worker {
         writes.map(|(index, (_, operation))| (self.shard_of(operation.key()), index)).collect()
     }
 
-    fn can_read_now(&self, now: Monotonic, shard: ShardId) -> bool {
-        self.replicas.of_shard(shard).is_ok_and(|open| open.replica.can_read_now(now))
-    }
-
     fn enqueue_one(
         &mut self,
         now: Monotonic,

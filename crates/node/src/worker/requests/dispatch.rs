@@ -94,7 +94,7 @@ impl Worker {
                         replica.staleness_of(now, &get.key)
                     }) =>
             {
-                self.get_stale(now, context, shard, &get.key, waiter)
+                self.get_stale(now, context, shard, &get, waiter)
             }
             (request, Some(shard)) if self.place_of(shard) == Place::Here => {
                 self.serve(now, context, shard, request, waiter)
@@ -133,7 +133,7 @@ impl Worker {
     ) -> Option<RequestResult> {
         match request {
             Request::Get(get) if get.consistency == Consistency::Stale => {
-                self.get_stale(now, context, shard, &get.key, waiter)
+                self.get_stale(now, context, shard, &get, waiter)
             }
             Request::Get(get) => self.get_here(now, context, shard, &get.key, waiter),
             Request::Write(write) => {
@@ -166,6 +166,13 @@ impl Worker {
         }
     }
 
+    /// Whether a linearizable read of the request that is being handled can be served from a shard's applied state.
+    pub(in crate::worker) fn can_read_now(&self, now: Monotonic, shard: ShardId) -> bool {
+        let group = GroupId::of_shard(shard);
+        let replica = self.replicas.replica(group);
+        replica.is_some_and(|replica| self.term_checks.can_read_now(now, group, replica))
+    }
+
     /// Reads one key of a shard that this node leads.
     pub(in crate::worker) fn get_here(
         &mut self,
@@ -180,10 +187,10 @@ impl Worker {
             Err(refusal) => return Some(Err(refusal)),
         };
         let accepts = !open.replica.leads() && !self.config.guards.has(NodeGuard::OnlyLeadersServe);
-        if !open.replica.can_read_now(now) && !accepts {
+        let group = GroupId::of_shard(shard);
+        if !self.term_checks.can_read_now(now, group, &open.replica) && !accepts {
             return self.get_later(now, shard, context, Wanted::Key(key.clone()), waiter);
         }
-        let group = GroupId::of_shard(shard);
         match open.replica.get(self.replicas.engine.as_ref(), now, key) {
             Ok(ReadResult::Found(found)) => {
                 Some(Ok(Response::Read(GetResult { found, staleness_ms: None })))
@@ -226,7 +233,10 @@ impl Worker {
                     self.requests.pending.insert(now, context.deadline, Kind::Read, waiter());
                 open.replica.enqueue_read(now, ticket);
                 self.requests.reads.insert(ticket, (group, wanted));
-                self.replicas.mark_dirty(group);
+                match open.replica.wants_term_check() {
+                    true => self.term_checks.want(group),
+                    false => self.replicas.mark_dirty(group),
+                }
                 None
             }
             Ok(_) => Some(Err(Refusal::of(Cause::NoLeader))),

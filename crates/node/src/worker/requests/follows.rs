@@ -1,6 +1,6 @@
 //! Reads that wait for news of a shard that this worker leads. Owns them.
 //!
-//! A read is tried when it arrives, after its replica was polled, and ten times a second. It wakes no quiesced group, unless that has no lease.
+//! A read is tried when it arrives, after its replica was polled, and ten times a second. It wakes no quiesced group, unless that has neither a lease nor term checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -102,6 +102,7 @@ pub(in crate::worker) fn serve(
     let waits_until = now + left.min(follow.wait);
     let mut read =
         Read { what: follow.what, attempt, waits_until, deadline: now + left, seen: None };
+    worker.replicas.handle_read_arrival(now, group);
     let result = try_read(worker, now, group, &mut read);
     let follows = &mut worker.requests.follows;
     if result.is_none() {

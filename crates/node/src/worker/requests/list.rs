@@ -160,6 +160,11 @@ impl Worker {
             let detail = "the request's time passed before it was begun";
             return Err(Refusal::new(Code::Timeout, detail));
         }
+        if list.consistency != Consistency::Stale || list.max_staleness.is_some() {
+            for shard in &shards {
+                self.replicas.handle_read_arrival(now, GroupId::of_shard(*shard));
+            }
+        }
         if list.consistency == Consistency::Stale {
             shards.iter().for_each(|shard| renew_bound(self, now, *shard));
         }
@@ -366,6 +371,10 @@ impl Worker {
                 self.stale.lag(now, replica).map_err(ListError::Refused)?;
             } else if let Some(shard) = replica.not_primary() {
                 return Err(ListError::Refused(shard.refusal()));
+            }
+            if stale && replica.is_too_old_for(now, listing.asked(), listing.list().max_staleness) {
+                ready = Err(ListError::NotYet);
+                continue;
             }
             let readable = match stale {
                 true => replica.staleness_of_range(now, &range).is_some(),

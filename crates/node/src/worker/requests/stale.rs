@@ -3,13 +3,14 @@
 //! If a bound is known, the read is answered at once, and the leader is probed to keep the bound small. If none is known yet, the read
 //! waits for the leader's first answer, at most for [`BOUND_WAIT_MAX`].
 //!
-//! A read with a limit that this replica cannot keep is [forwarded](crate::forward) instead.
+//! A read with a limit that this replica cannot keep is [forwarded](crate::forward) instead. A leader without a lease confirms such
+//! a read like a linearizable one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringfort_replica::{ProbeOutcome, Replica};
-use ringfort_request::{Cause, Code, Context, GetResult, Refusal, RequestResult, Response};
+use ringfort_request::{Cause, Code, Context, Get, GetResult, Refusal, RequestResult, Response};
 use ringfort_types::{GroupId, Key, Monotonic, ShardId};
 
 use super::dispatch::Place;
@@ -74,7 +75,8 @@ impl StaleReads {
 struct Waiting {
     ticket: ringfort_replica::Ticket,
     key: Key,
-    until: Monotonic,
+    since: Monotonic,
+    limit: Option<Duration>,
 }
 
 impl Worker {
@@ -89,15 +91,19 @@ impl Worker {
         now: Monotonic,
         context: &Context,
         shard: ShardId,
-        key: &Key,
+        get: &Get,
         waiter: impl FnOnce() -> Waiter,
     ) -> Option<RequestResult> {
-        let group = GroupId::of_shard(shard);
+        let (group, key, limit) = (GroupId::of_shard(shard), &get.key, get.max_staleness);
         let open = match self.replicas.get_mut(group) {
             Ok(open) => open,
             Err(refusal) => return Some(Err(refusal)),
         };
-        let bound = open.replica.staleness(now);
+        let is_too_old = open.replica.is_too_old_for(now, now, limit);
+        if is_too_old {
+            open.replica.handle_read_arrival(now);
+        }
+        let bound = open.replica.staleness(now).filter(|_| !is_too_old);
         let mut probed = ProbeOutcome::Waiting;
         if bound.is_none_or(|bound| bound > renewed_above(&open.replica)) {
             probed = open.replica.probe(now);
@@ -107,7 +113,7 @@ impl Worker {
             }
         }
         if bound.is_some() {
-            return Some(self.read_stale(now, group, key).map(Response::Read));
+            return Some(self.read_stale(now, group, key, Duration::ZERO).map(Response::Read));
         }
         if probed == ProbeOutcome::NoLeader {
             return Some(Err(no_bound()));
@@ -116,8 +122,7 @@ impl Worker {
             return Some(Err(self.overloaded(false)));
         }
         let ticket = self.requests.pending.insert(now, context.deadline, Kind::Read, waiter());
-        let until = now + BOUND_WAIT_MAX;
-        let waiting = Waiting { ticket, key: key.clone(), until };
+        let waiting = Waiting { ticket, key: key.clone(), since: now, limit };
         self.stale.waiting.entry(group).or_default().push(waiting);
         None
     }
@@ -127,13 +132,14 @@ impl Worker {
         now: Monotonic,
         group: GroupId,
         key: &Key,
+        waited: Duration,
     ) -> Result<GetResult, Refusal> {
         let open = self.replicas.get(group)?;
         if open.replica.is_key_restoring(key) {
             return Err(Refusal::of(Cause::Restoring));
         }
         let Some(bound) = open.replica.staleness_of(now, key) else { return Err(no_bound()) };
-        let bound = bound.max(self.stale.lag(now, &open.replica)?);
+        let bound = bound.saturating_sub(waited).max(self.stale.lag(now, &open.replica)?);
         open.replica.note_read(key.as_bytes(), now);
         match open.replica.get_applied(self.replicas.engine.as_ref(), now, key) {
             Ok(found) => Ok(GetResult { found, staleness_ms: Some(milliseconds(bound)) }),
@@ -141,29 +147,42 @@ impl Worker {
         }
     }
 
-    /// Answers the waiting stale reads of a group once a bound is known.
+    /// Answers the waiting stale reads of a group for which a bound is known that is as low as it can get.
     pub(in crate::worker) fn finish_stale(&mut self, now: Monotonic, group: GroupId) {
-        if !self.stale.waiting.contains_key(&group) {
+        let Some(waiting) = self.stale.waiting.get_mut(&group) else { return };
+        let Some(replica) = self.replicas.replica(group) else { return };
+        if replica.staleness(now).is_none() {
             return;
         }
-        let bound =
-            self.replicas.get_mut(group).is_ok_and(|open| open.replica.staleness(now).is_some());
-        if !bound {
-            return;
-        }
-        for Waiting { ticket, key, .. } in self.stale.waiting.remove(&group).unwrap_or_default() {
-            let got = self.read_stale(now, group, &key);
+        let is_ready = |read: &mut Waiting| !replica.is_too_old_for(now, read.since, read.limit);
+        let ready = Vec::from_iter(waiting.extract_if(.., is_ready));
+        let is_checked = replica.leads() && replica.checks_terms();
+        for Waiting { ticket, key, since, .. } in ready {
+            // The age counts from the read's arrival, and whoever judges it adds the time since then.
+            let waited = if is_checked { now.since(since) } else { Duration::ZERO };
+            let got = self.read_stale(now, group, &key, waited);
             self.respond(ticket, got.map(Response::Read));
         }
     }
 
     /// Refuses stale reads that have waited too long, and drops those that were answered otherwise.
     pub(in crate::worker) fn expire_stale(&mut self, now: Monotonic) {
+        for group in Vec::from_iter(self.stale.waiting.keys().copied()) {
+            self.finish_stale(now, group);
+            // A read may have arrived while no further probe could be sent.
+            if self.stale.waiting.get(&group).is_some_and(|waiting| !waiting.is_empty())
+                && let Ok(open) = self.replicas.get_mut(group)
+                && open.replica.leads()
+                && open.replica.confirm_leadership(now)
+            {
+                self.replicas.mark_dirty(group);
+            }
+        }
         let mut late = Vec::new();
         let pending = &self.requests.pending;
         self.stale.waiting.retain(|_, waiting| {
             waiting.retain(|waiting| {
-                let is_late = waiting.until <= now;
+                let is_late = now.since(waiting.since) >= BOUND_WAIT_MAX;
                 if is_late {
                     late.push(waiting.ticket);
                 }

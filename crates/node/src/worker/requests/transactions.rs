@@ -77,7 +77,7 @@ impl TxnAccess<'_> {
             };
             return self.0.enqueue(now, &command, waiter).err().map(Err);
         }
-        match self.replica(txn.shard).is_some_and(|replica| replica.can_read_now(now)) {
+        match self.0.can_read_now(now, txn.shard) {
             true => Some(self.read(now, group, &txn.operations)),
             false => {
                 self.0.get_later(now, txn.shard, context, Wanted::Together(txn.operations), waiter)

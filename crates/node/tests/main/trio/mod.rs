@@ -21,6 +21,7 @@ mod slow_links;
 mod spills;
 mod staging;
 mod stale_reads;
+mod term_checks;
 mod traces;
 mod without_leases;
 
@@ -125,6 +126,11 @@ impl Trio {
 
     /// With other limits until a node starts again.
     fn limited(seed: u64, raft: Settings, limits: WorkerLimits) -> Self {
+        Self::at_level(seed, raft, limits, FeatureLevel::FLOOR)
+    }
+
+    /// With another active level until a node starts again.
+    fn at_level(seed: u64, raft: Settings, limits: WorkerLimits, level: FeatureLevel) -> Self {
         let mut trio = Self {
             raft,
             nodes: Vec::new(),
@@ -144,7 +150,7 @@ impl Trio {
         for node in 0..3 {
             let disk = SimDisk::new(seed * 16 + u64::from(node));
             let mut options = node_options(node, CreatedGroups::None);
-            (options.raft, options.limits) = (raft, limits);
+            (options.raft, options.limits, options.levels.active) = (raft, limits, level);
             let mut started = SimNode::start(disk, options, trio.now).unwrap();
             started.settle().unwrap();
             assert!(started.has_groups());

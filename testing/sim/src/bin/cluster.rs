@@ -81,6 +81,9 @@ struct Arguments {
     /// Tenants overfill caches and quotas, which change meanwhile
     #[arg(long)]
     quotas: bool,
+    /// Reads need no clock, and machines are often paused with stopped clocks; by default the seed chooses
+    #[arg(long, conflicts_with = "lasting")]
+    stopped_clocks: bool,
     /// One or two faults stay, and the status and the liveness are checked meanwhile
     #[arg(long, conflicts_with_all = ["on_disk", "outages", "counters", "sites", "redis", "quotas", "full"])]
     lasting: bool,
@@ -179,6 +182,7 @@ impl Arguments {
             sites: self.sites,
             redis: self.redis,
             quotas: self.quotas,
+            stopped_clocks: self.stopped_clocks,
             trace: self.trace,
         }
     }
@@ -215,10 +219,11 @@ fn print_violation(outcome: &Outcome, arguments: &Arguments) -> bool {
     let sites = if arguments.sites { " --sites" } else { "" };
     let redis = if arguments.redis { " --redis" } else { "" };
     let quotas = if arguments.quotas { " --quotas" } else { "" };
+    let stops = if arguments.stopped_clocks { " --stopped-clocks" } else { "" };
     let lasting = if arguments.lasting { " --lasting" } else { "" };
     let backups = if arguments.backups { " --backups" } else { "" };
     println!(
-        "  cargo run --release -p ringfort-sim --bin cluster -- --seed {seed} --seconds {seconds}{on_disk}{outages}{counters}{sites}{redis}{quotas}{lasting}{backups} --trace"
+        "  cargo run --release -p ringfort-sim --bin cluster -- --seed {seed} --seconds {seconds}{on_disk}{outages}{counters}{sites}{redis}{quotas}{stops}{lasting}{backups} --trace"
     );
     true
 }

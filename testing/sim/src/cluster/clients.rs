@@ -575,7 +575,8 @@ impl Run {
                 let least = if self.sizes.evicts { 0 } else { ttl.saturating_sub(slack(*ttl)) };
                 *ttl = least.saturating_sub(1).max(1);
             }
-            let staleness_us = staleness_ms.map(|ms| (ms + slack(ms) + 1) * 1_000);
+            let real = |ms: u64| self.stops.real_time(self.now, (ms + slack(ms) + 1) * MILLI);
+            let staleness_us = staleness_ms.map(|ms| real(ms).div_ceil(1_000));
             self.clients.history.push(Asking {
                 client: u32::try_from(client).unwrap_or(u32::MAX),
                 key: key.clone(),

@@ -7,7 +7,6 @@ use ringfort_types::GroupId;
 use super::Run;
 use super::lease_attack::LeaseAttack;
 use super::mix::{MILLI, SECOND};
-use super::mutants::Mutant;
 use super::network::{LinkId, Network};
 use super::queue::Event;
 use super::report::Count;
@@ -177,6 +176,7 @@ impl Run {
     /// Ends a process, or also the power of its machine.
     pub(super) fn end_process(&mut self, node: usize, power: bool) {
         let Some(process) = self.machines[node].end() else { return };
+        self.machines[node].clock.resume(self.now);
         match (self.machines[node].runs_copy, self.is_member(node)) {
             (true, _) => {}
             (false, true) => {
@@ -250,7 +250,7 @@ impl Run {
 
     fn pause(&mut self, node: usize) {
         let time = self.random.between(20 * MILLI, 4 * SECOND);
-        self.pause_for(node, time);
+        self.pause_machine_for(node, time);
     }
 
     pub(super) fn pause_for(&mut self, node: usize, time: u64) {
@@ -259,9 +259,6 @@ impl Run {
             return;
         }
         machine.paused = true;
-        if self.options.mutant == Some(Mutant::ClockStops) {
-            machine.clock.set_drift(self.now, -999_999);
-        }
         self.totals.add(Count::Pauses, 1);
         let boot = machine.boot;
         self.trace(|| format!("node {node} is paused"));
@@ -358,9 +355,7 @@ impl Run {
             Undo::Resume { node, boot } => {
                 if self.machines[node].boot == boot {
                     self.machines[node].paused = false;
-                    if self.options.mutant == Some(Mutant::ClockStops) {
-                        self.machines[node].clock.set_drift(self.now, 0);
-                    }
+                    self.machines[node].clock.resume(self.now);
                     self.trace(|| format!("node {node} resumes"));
                     self.plan_turns(node);
                 }
@@ -414,11 +409,8 @@ impl Run {
             let machine = &mut self.machines[node];
             machine.disk.heal();
             machine.tables.heal();
-            if std::mem::take(&mut machine.paused)
-                && self.options.mutant == Some(Mutant::ClockStops)
-            {
-                machine.clock.set_drift(self.now, 0);
-            }
+            machine.paused = false;
+            machine.clock.resume(self.now);
             machine.stalled_until = [self.now; 2];
             machine.sync_delay = 0;
             if machine.held_until > self.now {

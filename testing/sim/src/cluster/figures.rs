@@ -14,6 +14,7 @@ pub const REQUIRED: &[Count] = &[
     Count::Recycled,
     Count::EntriesRewritten,
     Count::LeaseReads,
+    Count::StoppedClocks,
     Count::StaleMapsCorrected,
     Count::Quarantines,
     Count::Replayed,

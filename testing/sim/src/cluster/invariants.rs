@@ -200,13 +200,14 @@ impl Run {
         self.versions_are_used_once()
     }
 
-    /// How late a key may expire: the contract's bound, the time during which some shard had no leader, and drift. Where nodes
-    /// evict, the history has the least time to live for each key, so the longest one is added.
+    /// How late a key may expire: the contract's bound, the time during which some shard had no leader, drift, and a stopped clock.
+    /// Where nodes evict, the history has the least time to live for each key, so the longest one is added.
     pub(super) fn expiry_late_us(&self) -> u64 {
         let drift = super::calls::TTL_MAX_MS * 1_000 * 3 * self.mix.drift / 1_000_000;
         1_000_000
             + u64::from(self.sizes.evicts) * super::calls::TTL_MAX_MS * 1_000
             + drift
+            + self.stops.longest() / 1_000
             + self.leaderless / 1_000
             + super::clock::nanos(self.mix.settings.election_timeout) / 500
     }

@@ -28,7 +28,7 @@ enum Method {
     Clocks,
     /// The voters restart whose promises support the lease.
     Restart,
-    /// The leader is paused and does not notice it.
+    /// The leader is paused and does not notice it. Its clock may [stop](super::stopped_clocks).
     Pause,
     /// The connections to the leader break and are refused. The leader's own connections stay open, and carry nothing.
     Refusal,
@@ -60,6 +60,7 @@ impl Run {
         let is_there = |key: &String| shard_of(key, self.mix.shards) == shard;
         let key = (0..).map(|salt| format!("c{number}.{salt}")).find(is_there);
         let method = match self.random.index(5) {
+            _ if self.options.stopped_clocks => Method::Pause,
             4 => Method::Refusal,
             0 | 1 if self.mix.drift > 0 => Method::Clocks,
             0 | 2 => Method::Restart,
@@ -83,7 +84,7 @@ impl Run {
             Method::Pause => {
                 self.cut_off_leader(leader, &others);
                 let time = 2 * election + self.random.below(election);
-                self.pause_for(leader, time);
+                self.pause_machine_for(leader, time);
                 time - time / 16
             }
         };

@@ -134,6 +134,13 @@ impl Mix {
         }
     }
 
+    /// Sets how reads are confirmed, in a cluster whose formation is the plain one.
+    pub(super) fn set_reads(&mut self, reads: Reads) {
+        self.settings.reads = reads;
+        let replicas = self.formed.record.settings.replication_factor.get();
+        self.formed = Arc::new(Formed::new(self.nodes, replicas, self.shards, &self.settings));
+    }
+
     /// The mean time between two faults of a kind; 0 for never.
     pub(super) fn every(&self, fault: Fault) -> u64 {
         self.every[fault as usize]
@@ -166,7 +173,7 @@ fn settings(random: &mut Random) -> Settings {
         lease_margin: millis(margin),
         lease_max: millis(lease),
         stall_timeout: millis(random.between(500, 3_000)),
-        reads: if random.one_in(4) { Reads::Index } else { Reads::Lease },
+        reads: if random.one_in(4) { Reads::Lease } else { Reads::Index },
         append_bytes_max: 1 << random.between(8, 20),
         append_entries_max: 1 << random.between(0, 10),
         inflight_messages_max: 1 << random.between(0, 6),

@@ -18,7 +18,8 @@
 //!
 //! # Model
 //! - Time is virtual and jumps from one event to the next. Each machine has a monotonic clock with a random start and a
-//!   drift within the bound that leases allow for. It goes on while its process is paused. Wall clocks are exact.
+//!   drift within the bound that leases allow for. It goes on while its process is paused, except in most pauses of
+//!   runs with `read_index` ([`stopped_clocks`]). Wall clocks are exact.
 //! - A process consists of threads. The seed chooses which thread takes the next turn, so log and workers interleave as
 //!   on a real machine.
 //! - A cluster starts from the record that its formation leaves. The catalog is a group like the others. Its changes
@@ -118,6 +119,7 @@ mod sites;
 mod sizes;
 #[cfg(test)]
 mod steady_scenarios;
+mod stopped_clocks;
 #[cfg(test)]
 mod stream_scenarios;
 mod sweeper;
@@ -159,6 +161,7 @@ use outages::Outages;
 use queue::{Event, Queue};
 use sites::Sites;
 use sizes::Sizes;
+use stopped_clocks::Stops;
 
 pub use figures::{Figures, POINTS, REQUIRED};
 pub use jobs::QueueDefect;
@@ -189,6 +192,8 @@ pub struct RunOptions {
     pub redis: bool,
     /// Tenants overfill caches and quotas, which change meanwhile.
     pub quotas: bool,
+    /// Reads use `read_index`, and machines are often paused with stopped clocks. Otherwise the seed chooses.
+    pub stopped_clocks: bool,
     /// Prints the events to standard output.
     pub trace: bool,
 }
@@ -214,6 +219,7 @@ struct Run {
     clones: Clones,
     sites: Sites,
     sizes: Sizes,
+    stops: Stops,
     disk_engines: DiskEngines,
     /// The plan of the latest recovery from a lost majority.
     recovery: Option<Arc<Plan>>,
@@ -246,6 +252,7 @@ impl Run {
     fn new(options: RunOptions) -> Self {
         let mut random = Random::new(options.seed);
         let mut mix = Mix::choose(&mut random);
+        Stops::prepare(&options, &mut mix);
         let mut buggify = Buggify::choose(options.seed);
         buggify.lower(&mut mix);
         if options.mutant == Some(Mutant::Drift) {
@@ -321,6 +328,7 @@ impl Run {
             clones: Clones::none(options.seed),
             sites: Sites::none(),
             sizes: Sizes::default(),
+            stops: Stops::default(),
             disk_engines,
             recovery: None,
             is_measured: false,
@@ -346,6 +354,7 @@ impl Run {
     }
 
     fn run(&mut self) -> Result<(), Violation> {
+        self.stops = Stops::choose(&self.options, &self.mix);
         self.plan_start();
         if self.options.counters {
             self.choose_watch_limits();

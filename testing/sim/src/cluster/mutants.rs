@@ -45,7 +45,7 @@ pub enum Mutant {
     AnswersLost,
     /// Requests between nodes arrive twice.
     RequestsDoubled,
-    /// A machine's clock stops while its process is paused.
+    /// A machine's clock stops while its process is paused, although reads trust leases.
     ClockStops,
     /// Clocks drift five times as much as leases allow.
     Drift,
@@ -67,6 +67,17 @@ impl Mutant {
     /// Whether the mutant changes only engines on disk.
     pub(super) fn needs_tables(self) -> bool {
         matches!(self, Self::Tables(_) | Self::WithoutTables(_))
+    }
+
+    /// Whether the mutant changes only reads by lease.
+    pub(super) fn needs_leases(self) -> bool {
+        use Guard as G;
+        matches!(
+            self,
+            Self::ClockStops
+                | Self::Drift
+                | Self::Without(G::LeaseMargin | G::QuietAfterStart | G::EarlyElectionKeepsLease)
+        )
     }
 
     /// Whether the mutant changes only transactions, watches, cuts, streams or job queues.

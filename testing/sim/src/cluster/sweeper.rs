@@ -213,6 +213,7 @@ mod tests {
                 sites: false,
                 redis: false,
                 quotas: false,
+                stopped_clocks: false,
                 trace,
             });
             assert!(outcome.violation.is_none(), "{:?}", outcome.violation);

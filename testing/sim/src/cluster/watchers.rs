@@ -292,6 +292,7 @@ impl Run {
                 // It was measured by clocks that drift, over a read that waits.
                 let behind_ms =
                     behind_ms + 2 + (behind_ms + 4_000) * 3 * self.mix.drift / 1_000_000;
+                let behind_ms = self.stops.real_time(self.now, behind_ms * MILLI).div_ceil(MILLI);
                 lines.push(Line::Progress(behind_ms * 1_000));
                 watcher.confirmed = self.now.saturating_sub(behind_ms * MILLI);
                 watcher.away_max = watcher.away_max.max(self.now - watcher.attended);

@@ -32,6 +32,7 @@ fn options(seed: u64) -> RunOptions {
         sites: false,
         redis: false,
         quotas: false,
+        stopped_clocks: false,
         trace: false,
     }
 }
@@ -112,6 +113,7 @@ fn fixed_seeds_pass_and_are_deterministic() {
         Count::Unknown,
         Count::Listings,
         Count::LeaseAttacks,
+        Count::StoppedClocks,
         Count::MembershipChanges,
         Count::Joins,
         Count::Moves,

@@ -316,7 +316,9 @@ impl Run {
         }
         let (node, machine) = (socket.node, &self.machines[socket.node]);
         let worker = (node, socket.boot, client % usize::from(self.mix.workers));
-        let (clock, seed) = (machine.clock, redis.random.next_u64());
+        let (mut clock, seed) = (machine.clock, redis.random.next_u64());
+        // The connection looks again after a while, also if the machine's own clock has stopped.
+        clock.resume(self.now);
         let sessions = redis.sessions.entry(worker).or_insert_with(|| Sessions::new(seed));
         let now = clock.at(self.now);
         let next = match machine.paused {

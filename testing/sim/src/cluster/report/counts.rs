@@ -239,6 +239,8 @@ counts! {
     PowerLosses = "power_losses",
     /// Paused processes.
     Pauses = "pauses",
+    /// Those during which the machine's clock stopped.
+    StoppedClocks = "pauses_with_stopped_clocks",
     /// Partitions.
     Partitions = "partitions",
     /// Leaders deposed while they may hold a lease.

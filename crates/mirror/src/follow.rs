@@ -76,7 +76,9 @@ fn gone(shard: u32) -> Refusal {
 
 /// A change with what is left of its time to live, when the source's shard has this time.
 pub(crate) fn for_mirror(change: Change, clock_ms: u64) -> Change {
-    let ttl_ms = change.due_ms.map(|due| due.saturating_sub(clock_ms).min(TTL_MS_MAX));
+    // The source keeps an answer beyond its deadline by the time of an outage, so the mirror takes every answer.
+    let least_ms = u64::from(change.kind() == ChangeKind::Answer);
+    let ttl_ms = change.due_ms.map(|due| due.saturating_sub(clock_ms).clamp(least_ms, TTL_MS_MAX));
     let change = Change { position: 0, txn: String::new(), due_ms: None, ttl_ms, ..change };
     // An expired message only takes its id. A mirror that catches up would store such messages much faster than it removes them.
     if change.kind() == ChangeKind::Appended && ttl_ms == Some(0) {
@@ -173,6 +175,13 @@ mod tests {
                 assert_eq!(part.has(at, txn), expected, "{at} {txn} after {read}");
             }
         }
+    }
+
+    #[test]
+    fn an_answer_from_before_an_outage_of_the_source_is_mirrored() {
+        let kind = ChangeKind::Answer.into();
+        let answer = Change { kind, due_ms: Some(100), ..Change::default() };
+        assert_eq!(for_mirror(answer, 86_400_000).ttl_ms, Some(1));
     }
 
     #[test]

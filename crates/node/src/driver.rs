@@ -205,7 +205,7 @@ impl Driver {
                     input.pass_to(now, member);
                 }
             }
-            Input::WallClock(unix_ms) => worker.stale.set_wall_clock(now, unix_ms),
+            Input::WallClock(unix_ms) => worker.handle_wall_clock(now, unix_ms),
             Input::Measured(measurement) => self.handle_measurement(measurement),
             Input::SurveyStreams { elsewhere } => queues::begin(worker, now, elsewhere),
             Input::StartEviction => self.coordinator.start_eviction(now),

@@ -59,6 +59,10 @@ pub enum NodeGuard {
     CutsNeedTheirHold,
     /// A cut has the parts of committed transactions that were still locked.
     CutsHaveLateParts,
+    /// A new leader counts the time for which its shard was down.
+    DowntimeIsCounted,
+    /// A new leader counts only the downtime that a majority confirms.
+    DowntimeNeedsMajority,
     /// A round of Redis programs runs only after the other writes of Redis keys have been applied.
     RoundsWaitForWrites,
     /// Other writes and new locks of Redis keys are held back while programs wait for them, so that no program starves.

@@ -139,6 +139,7 @@ mod checkpoint;
 mod clocks;
 mod conversion;
 mod coordinator;
+mod downtime;
 mod driver;
 mod eviction;
 mod forward;

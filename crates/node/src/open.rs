@@ -22,6 +22,7 @@ use ringfort_replica::{MachineError, stored_configuration};
 use ringfort_types::{Entry, GroupId, Levels, Monotonic, NodeNumber, ReplicaId};
 
 use crate::clocks::Clocks;
+use crate::downtime::SavedReadings;
 use crate::long_log::{LongLogOptions, apply_long_log};
 use crate::spills;
 use crate::worker::{
@@ -252,7 +253,8 @@ fn new_worker(
         expire_keys_max: options.worker.limits.expire_keys_max,
     };
     let clocks = Clocks::open(disk, number, options.machine_boot, shards);
-    Worker::new(now, config, settings, engine, clocks)
+    let readings = SavedReadings::open(disk, number, options.machine_boot, shards);
+    Worker::new(now, config, settings, engine, (clocks, readings))
 }
 
 /// The submission that creates the new groups of all workers. It must be durable before anything else is

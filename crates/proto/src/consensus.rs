@@ -147,6 +147,7 @@ impl TryFrom<consensus::Body> for Body {
             },
             Wire::Sleep(wire) => Self::Quiesce { last: position(wire.last_term, wire.last_index) },
             Wire::OldTerm(peer::OldTerm {}) => Self::OldTerm,
+            Wire::ShardClock(_) => return Err(DecodeError::missing("consensus.body")),
         })
     }
 }

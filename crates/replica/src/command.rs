@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! payload    format(1) = 1   level(1)   stamp(8)   [08  events(2)]   command…
+//!            format(1) = 1   level(1)   stamp(8)   10  downtime in ms(8)  retires clocks(1)
 //! command    01 operations   flags(1)  identity  count(v)  operation…
 //!            03 expire       count(v)  { data key(v,…)  version(8) }…
 //!            04 step of a transaction, see `txn_command.rs`
@@ -56,6 +57,7 @@ use ringfort_types::{FeatureLevel, Key, NamespaceId, SessionId, ShardTime, Versi
 
 use crate::layout::{DATA_PREFIX_BYTES, put_data_key};
 pub use crate::meta::Trimmed;
+pub use crate::outages::Downtime;
 pub use crate::program::{Piece, ProgramAction, ProgramOwner, ProgramStep};
 pub use crate::quota_command::{CacheEviction, CountedRange, QuotaStep, Victim};
 pub use crate::recording::Record;
@@ -84,6 +86,8 @@ const SMALL_PAYLOAD_BYTES: usize = 384;
 const HEADER_BYTES: usize = 10;
 /// Announces the flags of keyspace events after the header. No command has this number.
 const EVENTS: u8 = 8;
+/// Announces a [`Downtime`] after the header. No command has this number.
+const DOWNTIME: u8 = 0x10;
 
 /// The identity of a command, by which a retry is recognised.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -410,6 +414,13 @@ impl PayloadBuilder {
             false => self.buffer.split().freeze(),
         }
     }
+}
+
+/// The payload of the entry that ends an outage. It has no command.
+#[must_use]
+pub fn downtime_payload(stamp: ShardTime, level: FeatureLevel, downtime: Downtime) -> Bytes {
+    let (ms, retires) = (downtime.ms.to_le_bytes(), u8::from(downtime.retires_clocks));
+    [&[FORMAT, level.0][..], &stamp.0.to_le_bytes(), &[DOWNTIME], &ms, &[retires]].concat().into()
 }
 
 /// The hash by which the retry of a transaction is recognised.

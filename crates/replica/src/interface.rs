@@ -1,5 +1,7 @@
 //! The configuration of a replica and the output of its turns.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use ringfort_log::{Base, GroupWrite};
 use ringfort_raft::{
@@ -8,7 +10,7 @@ use ringfort_raft::{
 use ringfort_types::{Entry, GroupId, HardState, Levels, ReplicaId, Term};
 
 use crate::machine::{Answer, ApplyOutput};
-use crate::replica::{ClockMark, Milestones};
+use crate::replica::{ClockChange, ClockMark, ClockReading, Milestones};
 
 /// Identifies a request. The worker chooses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -59,6 +61,12 @@ pub struct Output {
     pub persists: Vec<(GroupId, PersistId)>,
     /// Messages to send to other replicas. They need not wait for the writes.
     pub messages: Vec<(GroupId, Message)>,
+    /// Questions and answers about the time of shards, for other replicas. They may be lost.
+    pub clock_messages: Vec<(GroupId, ClockMessage)>,
+    /// Set if the host has to save the [readings of the clocks](crate::Replica::clock_reading) again.
+    pub clock_change: Option<ClockChange>,
+    /// The outages that new leaders have ended.
+    pub downtimes: Vec<CountedDowntime>,
     /// Snapshot chunks to send when bandwidth allows, with
     /// [`Replica::send_chunk`](crate::Replica::send_chunk).
     pub chunks: Vec<ChunkRequest>,
@@ -86,6 +94,34 @@ pub struct Output {
     pub refused: Vec<(Ticket, ProposeError)>,
     /// Buffers for applying entries, reused by all replicas of a turn.
     pub(crate) apply: ApplyOutput,
+}
+
+/// A question about the time of a shard, or its answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClockMessage {
+    pub from: ReplicaId,
+    pub to: ReplicaId,
+    /// The term of the replica that asks.
+    pub term: Term,
+    pub body: ClockBody,
+}
+
+/// The content of a [`ClockMessage`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClockBody {
+    /// A new leader asks a voter, or a follower asks its leader.
+    Question,
+    /// `None`: the sender knows nothing about the time.
+    Answer(Option<ClockReading>),
+}
+
+/// The downtime that a new leader has counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CountedDowntime {
+    /// How long the shard had no leader.
+    pub counted: Duration,
+    /// How much longer a minority of the voters says that it was.
+    pub unconfirmed: Duration,
 }
 
 /// A request about the entries that a leader has spilled from its memory. Only replicas with the setting `spills` make these requests.

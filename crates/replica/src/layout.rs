@@ -11,13 +11,14 @@
 //!   00 07                                     the definitions of quotas: `Quotas` in protobuf
 //!   00 08 prefix…                             the usage of a quota: `UsageRecord` in protobuf
 //!   00 09 database(4)                         the number of keys in a Redis database: `SizeRecord` in protobuf
+//!   00 10                                     the downtime that the shard has counted: `Outages` in protobuf
 //!   01 namespace(4) key…                      data: flags(1) version(8) [deadline(8)] value…
 //!   02 deadline(8) namespace(4) key…          expiry: version(8)
 //!   03 namespace(4) p(2) principal… i(1) idempotency key… position(2) key…
 //!                                             remembered answer to a write with an idempotency key
 //!   04 session(8) principal…                  session: lowest open sequence, deadline, open answers
 //!   05 session(8) principal… sequence(8)      answers that are too long for the record of their session
-//!   06 deadline(8) key of kind 03, 04 or 0b…  when to delete that key: empty
+//!   06 deadline(8) key of kind 03, 04 or 0b…  when to delete that key: [downtime so far(8)]
 //!   07 home(4) term(8) number(8)              the lock of a transaction, see `locks.rs`
 //!   08 home(4) term(8) number(8)              a commit that this shard has decided: the locks in other shards
 //!   09 position(8)                            a record of the history, see `history.rs`
@@ -57,6 +58,8 @@ pub(crate) const SPARED_HISTORY: &[u8] = &[0, 6];
 pub(crate) const QUOTAS: &[u8] = &[0, 7];
 const USAGE: &[u8] = &[0, 8];
 const DATABASE_SIZE: &[u8] = &[0, 9];
+/// The key of the downtime that the shard has counted.
+pub(crate) const OUTAGES: &[u8] = &[0, 0x10];
 /// First byte of data keys.
 pub(crate) const DATA: u8 = 1;
 const EXPIRY: u8 = 2;
@@ -252,6 +255,11 @@ pub(crate) fn is_session_key(key: &[u8]) -> bool {
 /// The key of a session of Redis connections. No user has a name with a zero byte.
 pub(crate) fn redis_session_key(session: SessionId) -> Bytes {
     session_key(session, REDIS_PRINCIPAL)
+}
+
+/// Whether the key of a session's record belongs to Redis connections.
+pub(crate) fn is_redis_session_key(key: &[u8]) -> bool {
+    key.get(1 + size_of::<u64>()..) == Some(REDIS_PRINCIPAL)
 }
 
 /// The key of the long answers to one request of a session.

@@ -26,7 +26,8 @@
 //! - **Expiry is never early.** A replica's estimate of the shard's time never runs ahead of the time
 //!   stamps in its log, applied or not. This holds for every leader. A restarted process continues
 //!   from the saved clock, unless the machine was rebooted or the log has a newer time stamp
-//!   ([`ClockMark`]). Only an eviction ([`Replica::evict`], [`Replica::work_on_cache`]) removes a key before its deadline.
+//!   ([`ClockMark`]). A new leader adds only the downtime that a majority confirms ([`Replica::count_downtime`]).
+//!   Only an eviction ([`Replica::evict`], [`Replica::work_on_cache`]) removes a key before its deadline.
 //! - **Expired keys stay invisible.** Once a time stamp at or after a key's deadline is applied, no
 //!   read returns the key. For commands it exists until an entry removes it; the leader therefore puts
 //!   that removal in front of every command that touches an expired key. A command waits while the
@@ -66,6 +67,7 @@ mod machine;
 mod messages;
 mod meta;
 mod orphans;
+mod outages;
 mod program;
 mod queue;
 mod quota_command;
@@ -84,7 +86,8 @@ mod varint;
 pub use fetch::{Fetcher, fetch_key, fetch_list};
 pub use figures::QueueFigures;
 pub use interface::{
-    ChunkRequest, Install, Load, Output, ReplicaConfig, ReplicaStatus, SpillRequest, Ticket,
+    ChunkRequest, ClockBody, ClockMessage, CountedDowntime, Install, Load, Output, ReplicaConfig,
+    ReplicaStatus, SpillRequest, Ticket,
 };
 pub use machine::{
     Answer, ApplyOutput, ExpiredKeys, Machine, MachineError, NewHistory, Recalled, Removed, Reply,
@@ -94,9 +97,10 @@ pub use orphans::Orphans;
 pub use program::{ProgramPhase, ProgramRecord};
 pub use read::{ListPage, ListQuery, ReadResult, first_keys};
 pub use replica::{
-    Attempt, Attempted, BlockingReads, CacheProgress, ClockMark, CommandMemory, Demand, Evictable,
-    EvictionPlace, HeldLock, LargestPuts, Milestones, Offer, Pressure, ProbeOutcome, Reading,
-    RedisReader, Replica, RoundWait, Submitted, SurveyStep,
+    Attempt, Attempted, BlockingReads, CLOCK_TOLERANCE, CacheProgress, ClockChange, ClockMark,
+    ClockReading, CommandMemory, Confirmation, Demand, Evictable, EvictionPlace, HeldLock,
+    LargestPuts, Milestones, Offer, Pressure, ProbeOutcome, Reading, RedisReader, Replica,
+    RoundWait, Submitted, SurveyStep,
 };
 pub use retry::encode_reply;
 pub use usage::{Counter, Tally, UsageRecord};

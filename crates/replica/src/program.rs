@@ -137,7 +137,7 @@ impl Round {
 /// limit before a mirror or a backup may read any of its changes.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct SparedHistory {
-    /// Bytes by the minute of the shard's time.
+    /// Bytes by the minute of the shard's time, without its downtime.
     #[prost(btree_map = "uint64, uint64", tag = 1)]
     minutes: BTreeMap<u64, u64>,
 }

@@ -128,6 +128,11 @@ impl Recording {
         }
     }
 
+    /// Extends all recordings by the milliseconds of an outage, during which no reader could extend them.
+    pub(crate) fn prolong(&mut self, ms: u64) {
+        self.entries.iter_mut().for_each(|entry| entry.until = entry.until.saturating_add(ms));
+    }
+
     /// Removes and returns the selectors whose time is over.
     pub(crate) fn take_lapsed(&mut self, now: ShardTime) -> Vec<Selector> {
         self.entries

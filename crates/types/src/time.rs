@@ -34,7 +34,7 @@ impl Sub<Duration> for Monotonic {
 }
 
 /// The time of a shard, in milliseconds: the latest timestamp in its log, advanced by the leader's monotonic clock. It starts near 0,
-/// stops while the shard has no leader, and never goes back.
+/// and never goes back. After an outage, it jumps forward by the downtime that a majority confirms.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShardTime(pub u64);
 

@@ -56,6 +56,7 @@ use submissions::Submissions;
 
 use crate::batching::ProposalBatching;
 use crate::clocks::Clocks;
+use crate::downtime::SavedReadings;
 use crate::forward::{ForwardConfig, Forwarder};
 use crate::guard::NodeGuards;
 use crate::heartbeats::Heartbeats;
@@ -192,6 +193,8 @@ pub struct WorkerStats {
     pub spilled_reads: u64,
     /// Spills that were given up while a peer needed them.
     pub spills_abandoned: u64,
+    /// The longest downtime that a leader on this worker has counted.
+    pub downtime_max: std::time::Duration,
     /// The rounds of Redis programs.
     pub rounds: RoundStats,
     /// The Raft counters of replicas that are closed or were removed, so that sums over all replicas never fall.
@@ -239,7 +242,7 @@ impl Worker {
         config: WorkerConfig,
         settings: ReplicaSettings,
         engine: Box<dyn StorageEngine>,
-        clocks: Clocks,
+        clocks: (Clocks, SavedReadings),
     ) -> Self {
         let redis_seed = settings.seed ^ u64::from(config.source.0).rotate_left(41);
         Self {

@@ -18,6 +18,7 @@ impl Worker {
         self.now = self.now.max(now);
         self.replicas.clocks.handle_tick(now);
         self.expire_stale(now);
+        self.tick_downtime(now);
         tick_timing(self, now);
         self.tick_heartbeats(now);
         let distances = &self.forwarder.distances;

@@ -15,9 +15,9 @@ use super::requests::follows;
 use super::requests::table::Wanted;
 use super::submissions::Writes;
 use super::{TxnAccess, Waiter, Worker, WorkerError, quotas, redis};
-use crate::clocks;
 use crate::pending::{Kind, result_of};
 use crate::spills::Spills;
+use crate::{clocks, downtime};
 
 impl Worker {
     /// Handles the durability of a submission and of all earlier ones from the same source.
@@ -63,6 +63,10 @@ impl Worker {
             self.replicas.clocks.handle_written();
             return Ok(());
         }
+        if completion.id == downtime::OPERATION {
+            self.handle_readings_saved(completion.result.err());
+            return Ok(());
+        }
         if Spills::owns(completion.id) {
             self.spills.handle_disk(completion);
             return Ok(());
@@ -100,6 +104,7 @@ impl Worker {
             || self.term_checks.has_work()
             || self.spills.has_work()
             || self.replicas.clocks.has_request()
+            || self.replicas.readings.has_request()
     }
 
     /// Applies the committed entries of a group before the first turn, and without the limits of a turn. Entries with so many bytes of payloads
@@ -127,6 +132,7 @@ impl Worker {
         for (group, message) in out.messages.drain(..) {
             self.outbox.message(group, message);
         }
+        self.poll_downtime(&mut out);
     }
 
     /// Runs one turn.
@@ -166,6 +172,7 @@ impl Worker {
         for (group, message) in out.messages.drain(..) {
             self.outbox.message(group, message);
         }
+        self.poll_downtime(&mut out);
         if out.has_followed_write {
             self.pace.handle_followed_write(now);
         }
@@ -428,6 +435,7 @@ impl Worker {
     /// The next disk operation to execute.
     pub fn poll_disk(&mut self) -> Option<DiskRequest> {
         let request = self.replicas.clocks.poll_disk().or_else(|| self.spills.poll_disk());
+        let request = request.or_else(|| self.replicas.readings.poll_disk());
         request.or_else(|| self.replicas.engine.poll_disk())
     }
 

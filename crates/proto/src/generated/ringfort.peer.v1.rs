@@ -170,7 +170,7 @@ pub struct Consensus {
     pub term: u64,
     #[prost(
         oneof = "consensus::Body",
-        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20"
+        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 30"
     )]
     pub body: ::core::option::Option<consensus::Body>,
 }
@@ -210,6 +210,8 @@ pub mod consensus {
         Sleep(super::Sleep),
         #[prost(message, tag = "20")]
         OldTerm(super::OldTerm),
+        #[prost(message, tag = "30")]
+        ShardClock(super::ShardClock),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -345,6 +347,19 @@ pub struct Sleep {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OldTerm {}
+/// A question about the time of a shard, or its answer. It is not for Raft. See `docs/formats/downtime.md`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShardClock {
+    #[prost(bool, tag = "1")]
+    pub is_answer: bool,
+    /// The term of the leader whose clock the sender has last followed. 0: none.
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    #[prost(uint64, tag = "3")]
+    pub time_ms: u64,
+    #[prost(uint64, tag = "4")]
+    pub led_until_ms: u64,
+}
 /// A forwarded request of a client.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Request {

@@ -49,6 +49,16 @@ impl Group {
         self.confirm_early_reads();
     }
 
+    /// Makes a new leader wait for the commit of `index` as it waits for the first entry of its term: until then it confirms no read,
+    /// changes no member, and has not [applied to its term](Self::has_applied_to_current_term). `index` is not before that first entry, and
+    /// may be beyond the log until a later call. The first call of a term must come before the term's effects are polled.
+    pub fn set_term_start(&mut self, index: Index) {
+        if let State::Leader(leader) = &mut self.state {
+            leader.term_start = index;
+        }
+        self.confirm_early_reads();
+    }
+
     /// The highest index that a quorum has durably.
     fn quorum_index(&self) -> Option<Index> {
         let State::Leader(leader) = &self.state else { return None };

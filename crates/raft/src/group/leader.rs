@@ -21,7 +21,7 @@ use crate::quorum::quorum_value;
 /// The state that only a leader has.
 #[derive(Clone, Debug)]
 pub(super) struct Leader {
-    /// Index of the first entry of this term.
+    /// Index of the first entry of this term, or a later index that the host has set.
     pub(super) term_start: Index,
     /// The other members of the effective configuration, by id.
     pub(super) peers: Vec<Progress>,

@@ -8,8 +8,8 @@ use ringfort_types::limits::BATCH_OPERATIONS_MAX;
 use ringfort_types::{FeatureLevel, SessionId, ShardTime, Version};
 
 use super::{
-    Action, Command, CommandIdentity, CommandOperation, EVENTS, FORMAT, HEADER_BYTES, Listed,
-    MessageAction, Operations, ProgramStep, Record, SessionWrite, Trimmed,
+    Action, Command, CommandIdentity, CommandOperation, DOWNTIME, Downtime, EVENTS, FORMAT,
+    HEADER_BYTES, Listed, MessageAction, Operations, ProgramStep, Record, SessionWrite, Trimmed,
 };
 use crate::layout::DATA_PREFIX_BYTES;
 use crate::varint::{read_bytes, read_count, read_data_key, read_varint};
@@ -45,6 +45,8 @@ pub struct PayloadReader {
     pub level: FeatureLevel,
     /// The keyspace events that the entry publishes.
     pub events: Events,
+    /// Set if the entry ends an outage.
+    pub downtime: Option<Downtime>,
     rest: Bytes,
     total: usize,
 }
@@ -71,7 +73,14 @@ impl PayloadReader {
             }
             _ => Events::default(),
         };
-        Ok(Self { stamp, level, events, rest: payload, total })
+        let downtime = match payload[..] {
+            [DOWNTIME, _, _, _, _, _, _, _, _, 0 | 1] if level >= FeatureLevel::DOWNTIME => {
+                payload.advance(1);
+                Some(Downtime { ms: payload.get_u64_le(), retires_clocks: payload.get_u8() == 1 })
+            }
+            _ => None,
+        };
+        Ok(Self { stamp, level, events, downtime, rest: payload, total })
     }
 
     /// The next command; `None` at the end.

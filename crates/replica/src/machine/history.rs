@@ -111,7 +111,7 @@ impl Machine {
         }
     }
 
-    fn store_recording(&mut self) {
+    pub(super) fn store_recording(&mut self) {
         self.staged.put(
             Bytes::from_static(layout::RECORDING),
             self.recording.encode_to_vec().into(),

@@ -112,12 +112,12 @@ impl Machine {
         // What is deleted must not depend on where the engine cuts a scan.
         while next.is_none() {
             let range = Range::new(&start, Some(layout::FORGET_ALL.1));
-            let scanned = engine.scan_heads(self.group, range, FORGET_MAX, &mut |key, _| {
+            let scanned = engine.scan_heads(self.group, range, FORGET_MAX, &mut |key, value| {
                 next = layout::parse_forget_key(key).map(|(time, _)| time);
                 if next.take_if(|time| *time <= now && due.len() < count_max).is_none() {
                     return ScanControl::Stop;
                 }
-                due.push(Bytes::copy_from_slice(key));
+                due.push((Bytes::copy_from_slice(key), self.downtime_since(value.bytes())));
                 ScanControl::Continue
             })?;
             let Some(last) = scanned.cut_after else { break };
@@ -127,11 +127,14 @@ impl Machine {
         }
         self.next_forget = next;
         let mut messages = BTreeMap::<Bytes, Vec<u64>>::new();
-        for forget_key in due {
-            let (_, record_key) = layout::parse_forget_key(&forget_key)
+        for (forget_key, downtime_ms) in due {
+            let (time, record_key) = layout::parse_forget_key(&forget_key)
                 .ok_or(MachineError::Malformed("forget key"))?;
             let record_key = forget_key.slice_ref(record_key);
             self.staged.delete(forget_key.clone());
+            if self.postpone(engine, now, &record_key, (time, downtime_ms))? {
+                continue;
+            }
             if let Some((id, name)) = layout::parse_message_key(&record_key) {
                 messages.entry(record_key.slice_ref(name)).or_default().push(id);
                 continue;

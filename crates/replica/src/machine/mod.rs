@@ -26,6 +26,7 @@ use crate::layout;
 use crate::locks::Locks;
 use crate::meta::Meta;
 use crate::orphans::Orphans;
+use crate::outages::Outages;
 use crate::recording::Recording;
 use crate::removals::Removals;
 use crate::staged::StagedWrites;
@@ -39,6 +40,7 @@ pub use sessions::Recalled;
 
 mod counter;
 mod database_sizes;
+mod downtime;
 mod due;
 mod events;
 mod history;
@@ -240,6 +242,7 @@ pub struct Machine {
     pub(crate) usage: Usage,
     pub(crate) database_sizes: DatabaseSizes,
     pub(crate) recording: Recording,
+    pub(crate) outages: Outages,
     pub(crate) intake: Intake,
     /// The feature level of the entry that is being applied.
     level: FeatureLevel,
@@ -332,6 +335,7 @@ impl Machine {
             usage: Usage::default(),
             database_sizes: DatabaseSizes::default(),
             recording: Recording::default(),
+            outages: Outages::default(),
             intake: Intake::default(),
             level: FeatureLevel::FIRST,
             events: Events::default(),
@@ -340,6 +344,7 @@ impl Machine {
             stream_changes: crate::messages::Changes::default(),
         };
         machine.load_recording(engine)?;
+        machine.outages = machine.load(engine, layout::OUTAGES)?.unwrap_or_default();
         machine.load_restore(engine)?;
         machine.load_mirror(engine)?;
         machine.load_transactions(engine)?;
@@ -470,6 +475,11 @@ impl Machine {
         self.meta.time = self.meta.time.max(reader.stamp);
         let at = EntryContext { stamp: self.meta.time, level: reader.level, term: position.term };
         (self.level, self.events) = (at.level, reader.events);
+        if let Some(downtime) = reader.downtime {
+            // The entry forgets nothing, so that the first read after an outage does not wait for that work.
+            self.end_outage(at, downtime);
+            return Ok(());
+        }
         if self.next_forget.is_some_and(|due| due <= at.stamp) {
             // Deleting expired answers scans the store, so the staged changes must be written
             // first.

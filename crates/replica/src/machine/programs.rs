@@ -177,7 +177,9 @@ impl Machine {
             (self.meta.history.total, program.applied + program.steps_left() == 1);
         self.apply_round(engine, at, round)?;
         if self.meta.history.total > before && !is_only {
-            self.programs.spared.add(at.stamp, self.meta.history.total - before);
+            self.programs
+                .spared
+                .add(self.outages.uptime(at.stamp), self.meta.history.total - before);
             self.save(Bytes::from_static(layout::SPARED_HISTORY), &self.programs.spared.clone());
         }
         program.applied += 1;

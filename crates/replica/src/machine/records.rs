@@ -26,7 +26,8 @@ impl Machine {
     }
 
     pub(super) fn forget_at(&mut self, due: ShardTime, key: &Bytes) {
-        self.staged.put(layout::forget_key(due, key), Bytes::new(), Bytes::new());
+        let value = self.forget_value(key);
+        self.staged.put(layout::forget_key(due, key), value, Bytes::new());
         self.next_forget = Some(self.next_forget.map_or(due, |next| next.min(due)));
     }
 }

@@ -198,6 +198,29 @@ impl Machine {
         Ok(())
     }
 
+    /// Gives a session the downtime back that has passed since its forget key was created. The caller has deleted that key.
+    pub(super) fn postpone_session(
+        &mut self,
+        engine: &dyn StorageEngine,
+        now: ShardTime,
+        key: Bytes,
+        downtime_ms: u64,
+    ) -> Result<(), MachineError> {
+        let stored = self.stored_session(engine, &key)?.ok_or(MALFORMED)?;
+        let mut session = Session::decode(&stored).ok_or(MALFORMED)?;
+        let memory_ms =
+            if layout::is_redis_session_key(&key) { REDIS_MEMORY_MS } else { RETRY_MEMORY_MS };
+        // The new deadline no longer shows whether the session was last used before a promotion.
+        session.lowest_open = self.lowest_trusted(session, memory_ms);
+        // The session may have been used since the outage, and then needs none of that time.
+        let whole_ms = session.requests().next().map_or(SESSION_CLOSED_MS, |_| memory_ms + 1);
+        let postponed = session.due.0.saturating_add(downtime_ms);
+        session.due = ShardTime(postponed.min(now.0.saturating_add(whole_ms)));
+        self.forget_at(session.due, &key);
+        self.replace(key, Some(stored.len()), Some(session.encode(|_| true, None)));
+        Ok(())
+    }
+
     /// Whether applying a write would only answer it. `None`: the session has no readable record, or does not list the request.
     pub(crate) fn has_answer(
         &self,

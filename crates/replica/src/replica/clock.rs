@@ -29,6 +29,9 @@
 //! Marks are local. They never enter a log or a snapshot, because they differ between replicas.
 //! More frequent time stamps after a start would need no file, but would only reduce the loss, and
 //! would cost every replica a sync for each of them.
+//!
+//! Time that no mark covers, such as that of a power loss, is added when a new leader counts the
+//! [downtime](super::downtime).
 
 use ringfort_raft::Position;
 use ringfort_types::{Entry, FeatureLevel, HardState, Monotonic, ShardTime, Term};
@@ -75,6 +78,13 @@ impl ShardClock {
     pub(super) fn now(&self, now: Monotonic) -> ShardTime {
         self.stamp.advanced_by(now.since(self.since))
     }
+
+    /// Sets the clock of a new leader forward to `time`, unless it is there already.
+    pub(super) fn advance_to(&mut self, time: ShardTime, now: Monotonic) {
+        if time > self.now(now) {
+            (self.stamp, self.since) = (time, now);
+        }
+    }
 }
 
 impl Replica {
@@ -116,12 +126,18 @@ impl Replica {
                     .raft
                     .entries_from(upto.index.next())
                     .iter()
-                    .all(|entry| stamp_of(entry).is_none())
+                    .all(|entry| header_of(entry).is_none())
         };
         let is_later = stamp.advanced_by(self.now.since(since)) >= self.clock.now(self.now);
         if is_later && (has_led || ends_there()) {
             (self.clock.stamp, self.clock.since) = (stamp, since);
         }
+    }
+
+    /// Starts the clock again from the applied state, which a snapshot has replaced.
+    pub(super) fn reset_clock(&mut self) {
+        self.clock = ShardClock::new(self.machine.time(), self.now);
+        self.time.witness.handle_old(self.raft.leader().term, self.machine.time());
     }
 
     fn is_only_voter(&self) -> bool {
@@ -147,24 +163,33 @@ impl Replica {
             false => (applied.next(), self.machine.time()),
         };
         let mut newest = known;
-        let mut came = false;
+        let mut came = None;
         for entry in self.raft.entries_from(from) {
-            let Some(stamp) = stamp_of(&entry) else { continue };
+            let Some(PayloadReader { stamp, downtime, .. }) = header_of(&entry) else { continue };
             newest = newest.max(stamp);
+            if downtime.is_some() {
+                self.time.outage_end = stamp;
+            }
             // The clock continues from this replica's own time stamps.
-            came |= entry.term != led;
+            if entry.term != led {
+                came = Some(Position { term: entry.term, index: entry.index });
+            }
         }
         (self.clock.upto, self.clock.newest) = (last, newest);
-        if came {
-            self.clock.led = Term(0);
-            (self.clock.stamp, self.clock.since) = (newest, self.now);
+        let Some(Position { term, index }) = came else { return };
+        self.clock.led = Term(0);
+        (self.clock.stamp, self.clock.since) = (newest, self.now);
+        let is_of_leader = self.raft.followed_leader().is_some() && term == self.raft.leader().term;
+        match is_of_leader && index > self.raft.commit() {
+            true => self.time.witness.handle_current(self.now, term, newest),
+            false => self.time.witness.handle_old(term, newest),
         }
     }
 }
 
-fn stamp_of(entry: &Entry) -> Option<ShardTime> {
+fn header_of(entry: &Entry) -> Option<PayloadReader> {
     // The feature level does not matter, because the time stamp is always in the same place.
     // Entries without commands have none. A malformed or newer entry stops the replica when it is
     // applied.
-    PayloadReader::new(entry.payload.clone(), FeatureLevel(u8::MAX)).ok().map(|reader| reader.stamp)
+    PayloadReader::new(entry.payload.clone(), FeatureLevel(u8::MAX)).ok()
 }

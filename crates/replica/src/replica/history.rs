@@ -103,7 +103,7 @@ impl Replica {
             return Ok(Attempted::Unchanged);
         }
         page.waited_ms = millis(now.since(attempt.asked));
-        // The age of a lock from before a restart is unknown: the shard's time has stood still.
+        // The age of a lock from before a restart is unknown: the shard's time may have stood still.
         let age_of =
             |selector| self.staleness_of_range(now, &names_of(selector)).map_or(u64::MAX, millis);
         page.age_ms = read.selectors.iter().map(age_of).max().unwrap_or(0);
@@ -317,9 +317,11 @@ impl Replica {
         fetches: &mut u8,
     ) -> Result<bool, MachineError> {
         let (extent, time) = (self.machine.history(), self.clock.now(now));
-        let is_old =
-            extent.bytes() > 0 && extent.trimmed.oldest.advanced_by(age_max + age_max / 8) <= time;
-        if !self.serves() || !is_old && extent.bytes() <= bytes_max {
+        let outages = &self.machine.outages;
+        let is_old = extent.bytes() > 0
+            && outages.postponed(extent.trimmed.oldest).advanced_by(age_max + age_max / 8) <= time;
+        if !self.serves() || self.has_unapplied_downtime() || !is_old && extent.bytes() <= bytes_max
+        {
             return Ok(false);
         }
         let (start, end) =
@@ -337,7 +339,7 @@ impl Replica {
                 return ScanControl::Stop;
             };
             trimmed.oldest = stamp;
-            let is_kept = stamp.advanced_by(age_max) > time
+            let is_kept = outages.postponed(stamp).advanced_by(age_max) > time
                 && extent.total.saturating_sub(trimmed.bytes) <= bytes_max - bytes_max / 8;
             if is_kept || trimmed.through - extent.trimmed.through == TRIM_MAX as u64 {
                 return ScanControl::Stop;

@@ -2,8 +2,8 @@
 
 use ringfort_engine::StorageEngine;
 use ringfort_request::{
-    JobState, MESSAGES_MAX, Message, MessagesRead, Operation, Selector, StreamAnswer, StreamPart,
-    StreamRead,
+    JobState, MARKS_STREAM, MESSAGES_MAX, Message, MessagesRead, Operation, Selector, StreamAnswer,
+    StreamPart, StreamRead,
 };
 use ringfort_types::Monotonic;
 
@@ -118,7 +118,8 @@ impl Replica {
             answer.through = *id;
             let Some(head) = engine.head(self.group, key)? else { continue };
             let head = MessageHead::decode(head.bytes())?;
-            if !head.has_expired(self.clock.now(now))
+            // A mark outlasts its deadline by the downtime since, as the history does.
+            if (!head.has_expired(self.clock.now(now)) || read.name == MARKS_STREAM)
                 && let Some(stored) = engine.get(self.group, key)?
             {
                 bytes += stored.len();

@@ -35,6 +35,7 @@ pub use clock::ClockMark;
 use clock::ShardClock;
 pub use command_memory::{CommandMemory, LargestPuts};
 use deferred::DeferredCommands;
+pub use downtime::Confirmation;
 pub use eviction::{Evictable, EvictionPlace};
 use expiry::ExpiryState;
 pub use follow::{Attempt, Attempted};
@@ -53,6 +54,7 @@ use snapshots::Snapshots;
 pub use submitted::Submitted;
 use survey::Survey;
 pub use survey::SurveyStep;
+pub use witness::{CLOCK_TOLERANCE, ClockChange, ClockReading};
 
 mod backup;
 mod caches;
@@ -61,6 +63,7 @@ mod command_memory;
 mod cut;
 mod database_sizes;
 mod deferred;
+mod downtime;
 mod effects;
 mod eviction;
 mod expiry;
@@ -90,6 +93,8 @@ mod state;
 mod submitted;
 mod survey;
 mod term_checks;
+mod testimony;
+mod witness;
 
 #[derive(Debug)]
 struct Proposal {
@@ -125,6 +130,7 @@ pub struct Replica {
     machine: Machine,
     levels: Levels,
     clock: ShardClock,
+    time: downtime::Timekeeping,
     /// The log position of the newest [`ClockMark`].
     marked: Position,
     base: Base,
@@ -210,6 +216,7 @@ impl Replica {
             id: config.replica,
             raft: Group::new(raft_config, restored, now),
             clock: ShardClock::new(machine.time(), now),
+            time: downtime::Timekeeping::default(),
             marked: Position::default(),
             machine,
             levels: config.levels,
@@ -493,6 +500,7 @@ impl Replica {
             || !self.refused.is_empty()
             || !self.locking.answers.is_empty()
             || self.raft.has_effects()
+            || self.is_counting()
     }
 
     /// Whether the last poll left committed entries unapplied to keep the turn short. Another poll

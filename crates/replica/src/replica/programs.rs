@@ -84,7 +84,8 @@ impl Replica {
     /// The part of the history that long programs have added lately, in bytes. Mirrors and backups need time to read that part.
     #[must_use]
     pub fn spared_history_bytes(&self, now: Monotonic) -> u64 {
-        self.machine.programs.spared.bytes(self.clock.now(now)).min(self.history_bytes())
+        let uptime = self.machine.outages.uptime(self.clock.now(now));
+        self.machine.programs.spared.bytes(uptime).min(self.history_bytes())
     }
 
     /// The bytes that committed programs are still going to add to the history.

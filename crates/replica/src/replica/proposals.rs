@@ -176,7 +176,9 @@ impl Replica {
         let bytes = payload.len() + read;
         // Later payloads of this turn may have operations of the same batch on the same key, which
         // must not overtake refused ones.
-        let refused = self.refusing.map_or(Ok(()), Err);
+        // The time stamp of a leader that has not counted the downtime would hide that time from all replicas.
+        let too_early = self.is_counting().then_some(ProposeError::TooMuchUncommitted);
+        let refused = self.refusing.or(too_early).map_or(Ok(()), Err);
         match refused.and_then(|()| self.raft.propose(now, payload)) {
             Ok(position) => {
                 self.stamped = now;

@@ -41,6 +41,7 @@ impl Replica {
         let due = self.machine.awaits_time()
             || self.machine.next_forget().is_some()
             || self.has_transactions()
+            || self.is_counting()
             || !self.locking.is_idle();
         let rests = self.queue.is_empty() && self.deferred.is_empty() && self.refused.is_empty();
         self.raft.is_quiesced()

@@ -22,7 +22,6 @@ use ringfort_raft::{Position, SnapshotEffect, SnapshotId, SnapshotMeta};
 use ringfort_types::{Entry, Index, Monotonic, ReplicaId};
 
 use super::Replica;
-use super::clock::ShardClock;
 use super::log_size::LogSize;
 use crate::interface::{ChunkRequest, Install, Output, SpillRequest};
 use crate::machine::{Machine, MachineError};
@@ -441,7 +440,7 @@ impl Replica {
         if *self.machine.configuration() != snapshot.configuration {
             return Err(differs("another configuration"));
         }
-        self.clock = ShardClock::new(self.machine.time(), self.now);
+        self.reset_clock();
         Ok(())
     }
 
@@ -463,6 +462,6 @@ impl Replica {
         self.log_size = LogSize::new(base.applied.index, base.applied.index, &[]);
         self.raft.handle_installed(id);
         // The clock may have followed time stamps of the removed entries.
-        self.clock = ShardClock::new(self.machine.time(), self.now);
+        self.reset_clock();
     }
 }

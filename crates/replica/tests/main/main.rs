@@ -7,6 +7,7 @@ mod cluster;
 mod codec;
 mod counting;
 mod determinism;
+mod downtime;
 mod fingerprints;
 mod history;
 mod idempotency;

@@ -5,7 +5,7 @@ use ringfort_node::lineage::LINEAGE_FILE;
 
 use crate::cluster::recovery::files::{OUTDATED_MARKER, PLAN_FILE};
 
-const DATA_PREFIXES: [&str; 4] = ["log-", "snap-", "clocks-", "spill-"];
+const DATA_PREFIXES: [&str; 5] = ["log-", "snap-", "clocks-", "downtime-", "spill-"];
 const DATA_NAMES: [&str; 7] =
     [CATALOG_FILE, LINEAGE_FILE, PLAN_FILE, OUTDATED_MARKER, "root.reset", "tables", "rocksdb"];
 

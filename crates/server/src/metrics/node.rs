@@ -158,6 +158,10 @@ impl NodeMetrics {
         ] {
             counter(encoder, name, help, value)?;
         }
+        let help =
+            "The longest downtime that this node has counted for times to live since its start";
+        let downtime = self.workers.iter().map(|stats| stats.downtime_max.as_secs()).max();
+        gauge(encoder, "ringfort_downtime_counted_seconds", help, downtime.unwrap_or(0))?;
         let help = "Keys removed before their deadline to free space, in shards that this node led";
         counter(encoder, "ringfort_keys_evicted", help, self.engine.keys_evicted)?;
         counter(

@@ -84,6 +84,9 @@ struct Arguments {
     /// Reads need no clock, and machines are often paused with stopped clocks; by default the seed chooses
     #[arg(long, conflicts_with = "lasting")]
     stopped_clocks: bool,
+    /// All nodes go down together, and wall clocks step or are wrong
+    #[arg(long, conflicts_with_all = ["counters", "redis", "quotas", "lasting"])]
+    clocks: bool,
     /// One or two faults stay, and the status and the liveness are checked meanwhile
     #[arg(long, conflicts_with_all = ["on_disk", "outages", "counters", "sites", "redis", "quotas", "full"])]
     lasting: bool,
@@ -183,6 +186,7 @@ impl Arguments {
             redis: self.redis,
             quotas: self.quotas,
             stopped_clocks: self.stopped_clocks,
+            clocks: self.clocks,
             trace: self.trace,
         }
     }
@@ -219,11 +223,12 @@ fn print_violation(outcome: &Outcome, arguments: &Arguments) -> bool {
     let sites = if arguments.sites { " --sites" } else { "" };
     let redis = if arguments.redis { " --redis" } else { "" };
     let quotas = if arguments.quotas { " --quotas" } else { "" };
+    let clocks = if arguments.clocks { " --clocks" } else { "" };
     let stops = if arguments.stopped_clocks { " --stopped-clocks" } else { "" };
     let lasting = if arguments.lasting { " --lasting" } else { "" };
     let backups = if arguments.backups { " --backups" } else { "" };
     println!(
-        "  cargo run --release -p ringfort-sim --bin cluster -- --seed {seed} --seconds {seconds}{on_disk}{outages}{counters}{sites}{redis}{quotas}{stops}{lasting}{backups} --trace"
+        "  cargo run --release -p ringfort-sim --bin cluster -- --seed {seed} --seconds {seconds}{on_disk}{outages}{counters}{sites}{redis}{quotas}{stops}{clocks}{lasting}{backups} --trace"
     );
     true
 }

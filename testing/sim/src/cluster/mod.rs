@@ -19,7 +19,7 @@
 //! # Model
 //! - Time is virtual and jumps from one event to the next. Each machine has a monotonic clock with a random start and a
 //!   drift within the bound that leases allow for. It goes on while its process is paused, except in most pauses of
-//!   runs with `read_index` ([`stopped_clocks`]). Wall clocks are exact.
+//!   runs with `read_index` ([`stopped_clocks`]). Wall clocks are exact, unless [`blackouts`] step them.
 //! - A process consists of threads. The seed chooses which thread takes the next turn, so log and workers interleave as
 //!   on a real machine.
 //! - A cluster starts from the record that its formation leaves. The catalog is a group like the others. Its changes
@@ -47,6 +47,7 @@
 //! Deterministic simulation as in FoundationDB and TigerBeetle (VOPR); swarm testing after Groce et al.
 
 mod addresses;
+mod blackouts;
 mod buggify;
 mod calls;
 #[cfg(test)]
@@ -143,6 +144,7 @@ use ringfort_sim_disk::SimDisk;
 use ringfort_sim_random::Random;
 use ringfort_types::NodeNumber;
 
+use blackouts::Blackouts;
 use buggify::Buggify;
 use clients::Clients;
 use clock::Clock;
@@ -194,6 +196,8 @@ pub struct RunOptions {
     pub quotas: bool,
     /// Reads use `read_index`, and machines are often paused with stopped clocks. Otherwise the seed chooses.
     pub stopped_clocks: bool,
+    /// All nodes go down together, and wall clocks step or are wrong.
+    pub clocks: bool,
     /// Prints the events to standard output.
     pub trace: bool,
 }
@@ -216,6 +220,7 @@ struct Run {
     copies: Copies,
     operator: Operator,
     outages: Outages,
+    blackouts: Blackouts,
     clones: Clones,
     sites: Sites,
     sizes: Sizes,
@@ -260,7 +265,12 @@ impl Run {
         }
         let outages = Outages::choose(options.seed, options.outages, &mut mix);
         let sites = Sites::choose(&options, &mut mix);
-        let operator = Operator::choose(options.seed, mix.nodes);
+        let blackouts = Blackouts::choose(&options, &mut mix);
+        // An operator could leave the node with the wrong clock as the only voter of a shard.
+        let operator = match options.clocks {
+            true => Operator::idle(mix.nodes),
+            false => Operator::choose(options.seed, mix.nodes),
+        };
         let disk_engines = DiskEngines::choose(&options);
         let clones = Clones::choose(&options);
         let mut sizes = Sizes::choose(&options);
@@ -274,6 +284,7 @@ impl Run {
         }
         Self {
             outages,
+            blackouts,
             clones,
             sites,
             sizes,
@@ -325,6 +336,7 @@ impl Run {
             copies: Copies::default(),
             operator,
             outages: Outages::none(),
+            blackouts: Blackouts::none(options.seed),
             clones: Clones::none(options.seed),
             sites: Sites::none(),
             sizes: Sizes::default(),
@@ -375,6 +387,7 @@ impl Run {
         }
         self.plan_operator();
         self.plan_outage();
+        self.plan_blackout();
         self.plan_site_event();
         self.plan_cloning();
         let until = self.options.seconds * SECOND;
@@ -385,6 +398,9 @@ impl Run {
         self.heal()?;
         self.check_tenants()?;
         self.check_redis()?;
+        if self.options.clocks {
+            self.check_blackouts(2)?;
+        }
         self.return_all_removed();
         self.lose_a_node()?;
         self.check_history()?;

@@ -109,6 +109,12 @@ impl Mutant {
         )
     }
 
+    /// Whether the mutant changes only how downtime is counted.
+    fn needs_clocks(self) -> bool {
+        use NodeGuard as G;
+        matches!(self, Self::WithoutNode(G::DowntimeIsCounted | G::DowntimeNeedsMajority))
+    }
+
     /// Whether a run has enough of the rare events that can reveal the mutant.
     fn may_show_in(self, run: &Run) -> bool {
         let has_damage = (1..=30 * SECOND).contains(&run.mix.every(Fault::Damage));
@@ -166,6 +172,8 @@ pub fn mutants() -> Vec<(&'static str, Mutant)> {
         ("a stale map is accepted", Mutant::WithoutNode(NodeGuard::OnlyLeadersServe)),
         ("a sleeper is forgotten", Mutant::WithoutNode(NodeGuard::QuiescedAreMonitored)),
         ("a pending put cannot expire", Mutant::WithoutNode(NodeGuard::PendingPutsExpire)),
+        ("downtime is not counted", Mutant::WithoutNode(NodeGuard::DowntimeIsCounted)),
+        ("downtime rests on one clock", Mutant::WithoutNode(NodeGuard::DowntimeNeedsMajority)),
         ("acknowledged before a quorum has it", Mutant::Without(G::CommitByQuorum)),
         ("acknowledged before it is durable", Mutant::Without(G::AckDurable)),
         ("votes for older logs", Mutant::Without(G::VoteComparesLogs)),
@@ -274,6 +282,7 @@ pub fn try_mutant(mutant: Mutant, first: u64, seeds_max: u64, seconds: u64) -> T
             seconds,
             mutant: Some(mutant),
             counters: mutant.needs_counters(),
+            clocks: mutant.needs_clocks(),
             ..RunOptions::default()
         };
         if !mutant.may_show_in(&Run::new(options)) {

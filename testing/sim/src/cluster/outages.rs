@@ -26,6 +26,8 @@ pub(super) enum Outage {
     Quicken(usize),
     /// Something happens to the [sites](super::sites).
     Site,
+    /// A fault of the [blackouts](super::blackouts).
+    Blackout,
 }
 
 /// The outages of a seed.
@@ -72,6 +74,7 @@ impl Run {
             Outage::Flap { node, left } => self.flap(node, left),
             Outage::Quicken(node) => self.machines[node].sync_delay = 0,
             Outage::Site => self.handle_site_event(),
+            Outage::Blackout => self.handle_blackout(),
         }
     }
 

@@ -154,6 +154,7 @@ impl Totals {
         self.add(Count::SegmentWaits, log.segment_waits);
         for stats in workers {
             self.add(Count::Flushes, stats.flushes);
+            self.add(Count::DowntimesCounted, (!stats.downtime_max.is_zero()).into());
             self.add(Count::FlushesFailed, stats.flushes_failed);
             self.add(Count::Timeouts, stats.timeouts);
             self.add(Count::ChunksUrgent, stats.chunks_urgent);

@@ -214,6 +214,7 @@ mod tests {
                 redis: false,
                 quotas: false,
                 stopped_clocks: false,
+                clocks: false,
                 trace,
             });
             assert!(outcome.violation.is_none(), "{:?}", outcome.violation);

@@ -97,9 +97,7 @@ impl Run {
     fn began(&mut self, node: usize, mut process: ClusterNode, findings: &[String]) {
         let now = self.machines[node].clock.at(self.now);
         process.handle_member(now, MemberInput::WallClock(self.wall_clock(node)));
-        if self.options.redis {
-            process.handle_wall_clock(now, self.unix_ms());
-        }
+        process.handle_wall_clock(now, self.stepped_wall_clock(node));
         if self.sizes.evicts {
             process.start_eviction();
         }
@@ -245,9 +243,10 @@ impl Run {
         let house = self.random.one_in(HOUSEKEEPING_TICKS);
         self.hand_over(node);
         self.store_ledger(node);
-        let work = self.disk_work(node);
+        let (work, unix_ms) = (self.disk_work(node), self.stepped_wall_clock(node));
         let machine = &mut self.machines[node];
         if let Some(process) = machine.process.as_mut().filter(|_| !machine.paused) {
+            process.handle_wall_clock(machine.clock.at(self.now), unix_ms);
             process.handle_tick(work);
             if house {
                 self.measure_room(node);

@@ -2,7 +2,8 @@
 //!
 //! A [`Ledger`] sees what all engines write, in the layout of `docs/formats/watch.md`, and remembers the records that shards have removed.
 //!
-//! - A trim may remove a record that has reached `history.max_age`, or that does not fit into its shard's share of `history.max_bytes`.
+//! - A trim may remove a record that has reached `history.max_age` without the downtime since, or that does not fit into its shard's share
+//!   of `history.max_bytes`.
 //! - A watch may end with `history_gone` only if a record after its token was trimmed, or if the watcher was away for `history.max_age`.
 
 use std::collections::BTreeMap;
@@ -25,6 +26,8 @@ use super::report::{Count, Violation};
 const COUNTERS: u8 = 0x00;
 const HISTORY: u8 = 0x09;
 const MESSAGE: u8 = 0x0b;
+/// The second byte of the key of the outages that a shard has counted.
+const OUTAGES: u8 = 0x10;
 /// Where the counters have the shard's time, and the bytes of all records so far.
 const TIME_OFFSET: usize = 9;
 const TOTAL_OFFSET: usize = 57;
@@ -48,6 +51,8 @@ struct Written {
     /// The position at which a recording has last ended.
     lapses: Positions,
     marks: BTreeMap<u64, Bytes>,
+    /// By shard and the shard's time at its end, the milliseconds of each outage.
+    outages: BTreeMap<(ShardId, u64), u64>,
     unchecked: Vec<Trim>,
 }
 
@@ -59,6 +64,20 @@ struct Trim {
     age_ms: u64,
     /// The size of this record and all later records.
     bytes: u64,
+}
+
+#[derive(Message)]
+struct Outages {
+    #[prost(message, repeated, tag = 1)]
+    list: Vec<Outage>,
+}
+
+#[derive(Message)]
+struct Outage {
+    #[prost(uint64, tag = 1)]
+    end: u64,
+    #[prost(uint64, tag = 2)]
+    ms: u64,
 }
 
 #[derive(Message)]
@@ -87,6 +106,11 @@ impl Ledger {
             match operation {
                 WriteOperation::Put { key, head, body } => match key[..] {
                     [COUNTERS] => counters = Some(head),
+                    [COUNTERS, OUTAGES] => {
+                        let outages = Outages::decode(&head[..]).expect("a node has encoded it");
+                        let newest = outages.list.last().map(|it| ((shard, it.end), it.ms));
+                        self.written().outages.extend(newest);
+                    }
                     [HISTORY, ..] => self.written().add(shard, (&key[1..]).get_u64(), head, body),
                     [MESSAGE, ..] if key.ends_with(MARKS_STREAM) => {
                         self.written().marks.insert((&key[9..]).get_u64(), body.clone());
@@ -157,7 +181,9 @@ impl Written {
         let Some((stamp, _)) = self.records.get(&(shard, position)) else { return };
         let before = self.records.get(&(shard, position - 1)).map_or(0, |(_, total)| *total);
         let [time, total] = [TIME_OFFSET, TOTAL_OFFSET].map(|at| (&counters[at..]).get_u64_le());
-        let (age_ms, bytes) = (time.saturating_sub(*stamp), total.saturating_sub(before));
+        let outages = self.outages.range((shard, stamp + 1)..(shard, time.max(*stamp) + 1));
+        let down_ms: u64 = outages.map(|(_, ms)| ms).sum();
+        let (age_ms, bytes) = (time.saturating_sub(stamp + down_ms), total.saturating_sub(before));
         self.unchecked.push(Trim { shard, position, age_ms, bytes });
     }
 }

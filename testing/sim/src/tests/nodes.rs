@@ -33,6 +33,7 @@ fn options(seed: u64) -> RunOptions {
         redis: false,
         quotas: false,
         stopped_clocks: false,
+        clocks: false,
         trace: false,
     }
 }

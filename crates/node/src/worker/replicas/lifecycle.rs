@@ -35,11 +35,12 @@ use std::collections::BTreeMap;
 use ringfort_engine::{Generation, Retention};
 use ringfort_log::{Base, GroupWrite};
 use ringfort_raft::{Change, ChangeError, Configuration, DataLoss, Guards, Settings};
-use ringfort_replica::{ClockMark, MachineError, Replica, ReplicaConfig};
+use ringfort_replica::{ClockMark, Confirmation, MachineError, Replica, ReplicaConfig};
 use ringfort_request::redis::Events;
 use ringfort_types::{Entry, GroupId, HardState, Index, Levels, ReplicaId};
 
 use super::table::{OpenReplica, Slot};
+use crate::guard::NodeGuard;
 use crate::worker::maintenance::flush::Record;
 use crate::worker::{ClosedGroup, Worker, describe};
 
@@ -341,6 +342,13 @@ impl Worker {
         let config = self.replicas.settings.config(group, reopened, clock);
         let mut replica = Replica::new(config, self.replicas.engine.as_ref(), self.now)?;
         replica.set_keyspace_events(self.replicas.settings.keyspace_events);
+        if group != GroupId::CATALOG && self.config.guards.has(NodeGuard::DowntimeIsCounted) {
+            let confirmation = match self.config.guards.has(NodeGuard::DowntimeNeedsMajority) {
+                true => Confirmation::Majority,
+                false => Confirmation::AnyVoter,
+            };
+            replica.count_downtime(confirmation, self.replicas.readings.has_inherited(group));
+        }
         self.replicas.open(group, replica, generation);
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 pub(super) mod backlog;
 pub(super) mod closed;
+mod downtime;
 pub(super) mod install;
 pub(super) mod lifecycle;
 pub(super) mod outgrown;

@@ -12,6 +12,8 @@ use super::closed::{ClosedGroup, closed};
 use super::install::Installing;
 use super::lifecycle::ReplicaSettings;
 use crate::clocks::Clocks;
+use crate::downtime::SavedReadings;
+use crate::downtime::Unreported;
 use crate::reclaim::Garbage;
 use crate::worker::name_of;
 
@@ -82,6 +84,9 @@ pub(in crate::worker) struct Replicas {
     pub(in crate::worker) settings: ReplicaSettings,
     /// The saved clocks of the shards.
     pub(in crate::worker) clocks: Clocks,
+    /// What the next process needs to count its downtime.
+    pub(in crate::worker) readings: SavedReadings,
+    pub(in crate::worker) unreported: Option<Unreported>,
     /// How much history the replicas keep.
     pub(in crate::worker) retention: crate::worker::maintenance::retention::Retention,
     /// The shards whose streams are being surveyed.
@@ -105,7 +110,7 @@ impl Replicas {
         shards: u32,
         settings: ReplicaSettings,
         engine: Box<dyn StorageEngine>,
-        clocks: Clocks,
+        (clocks, readings): (Clocks, SavedReadings),
     ) -> Self {
         let groups = shards as usize + 1;
         Self {
@@ -114,6 +119,8 @@ impl Replicas {
             retention: crate::worker::maintenance::retention::Retention::default(),
             surveys: crate::worker::maintenance::queues::Surveys::default(),
             clocks,
+            readings,
+            unreported: None,
             slots: (0..groups).map(|_| None).collect(),
             own: Vec::new(),
             quiet: vec![Quiet::No; groups],

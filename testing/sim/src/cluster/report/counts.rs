@@ -271,6 +271,12 @@ counts! {
     SnapshotsOfMoves = "snapshots_during_moves",
     /// Failures of nodes that fail again and again.
     Flaps = "flaps",
+    /// Outages of all nodes, or of all but one.
+    Blackouts = "blackouts",
+    /// Steps of a wall clock.
+    ClockSteps = "clock_steps",
+    /// Workers that have counted downtime during the life of their process.
+    DowntimesCounted = "downtimes_counted",
     /// Long cuts in one direction.
     OneWayCuts = "one_way_cuts",
     /// Nodes that restarted at another address.

@@ -98,14 +98,30 @@ impl<'a> Calls<'a> {
         shard: u32,
         request: R,
     ) -> Result<R::Answer, Error> {
-        let call =
-            BackupCall { origin: self.origin.clone(), shard, step: Some(request.into_step()) };
-        let (body, began, mut pause) =
-            (Bytes::from(call.encode_to_vec()), self.host.now(), BACKOFF.min);
-        drop(call);
+        let body = self.encode(shard, request);
+        R::Answer::decode(self.retry(|| body.clone()).await?).map_err(|_| malformed())
+    }
+
+    /// Like [`Self::call`], with a new request for each attempt.
+    pub(crate) async fn call_with<R: BackupRequest>(
+        &self,
+        shard: u32,
+        request: impl Fn() -> R,
+    ) -> Result<R::Answer, Error> {
+        let answer = self.retry(|| self.encode(shard, request())).await?;
+        R::Answer::decode(answer).map_err(|_| malformed())
+    }
+
+    fn encode(&self, shard: u32, request: impl BackupRequest) -> Bytes {
+        let step = Some(request.into_step());
+        BackupCall { origin: self.origin.clone(), shard, step }.encode_to_vec().into()
+    }
+
+    async fn retry(&self, body: impl Fn() -> Bytes) -> Result<Bytes, Error> {
+        let (began, mut pause) = (self.host.now(), BACKOFF.min);
         loop {
-            let CallError { status, message } = match self.host.call(body.clone()).await {
-                Ok(answer) => return R::Answer::decode(answer).map_err(|_| malformed()),
+            let CallError { status, message } = match self.host.call(body()).await {
+                Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
             let retry_timeout = match status {

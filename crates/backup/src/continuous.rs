@@ -15,7 +15,7 @@ use crate::calls::ReconnectingCluster;
 use crate::copier::Copier;
 use crate::create::{Full, Kind, full, open, report};
 use crate::format::{Manifest, Start, Writer, salt_with};
-use crate::{Backup, EncryptionKey, Error, Event, Uncertainty, find_loss, repository};
+use crate::{Backup, EncryptionKey, Error, Event, Expected, Uncertainty, find_loss, repository};
 
 /// A cluster without changes gets a restore point this often.
 const IDLE_POINT_EVERY: Duration = Duration::from_secs(300);
@@ -57,7 +57,7 @@ type Following<'a> = Pin<Box<dyn Future<Output = Result<Infallible, Error>> + 'a
 struct Signals {
     /// The number of backups in a row that have lost files.
     losses: Cell<u32>,
-    /// The labels no longer follow the clocks, so the next full backup is due.
+    /// The labels no longer follow the clocks, or the key was replaced, so the next full backup is due.
     is_outdated: watch::Sender<bool>,
     /// Changes are being followed.
     is_following: Cell<bool>,
@@ -130,6 +130,8 @@ async fn repeat(
             key: stored.key.clone(),
             files: stored.report.files.clone().unwrap_or_default(),
             stored_uncertainty: Uncertainty::default(),
+            checks: 0,
+            has_old_key: false,
             report: BackupReport { unix_ms: None, ..stored.report.clone() },
             report_due: backup.host.now() + REPORT_EVERY,
         };
@@ -191,6 +193,10 @@ struct Chain<'a> {
     files: ReportedFiles,
     /// The uncertainty of the labels that the newest file of changes states.
     stored_uncertainty: Uncertainty,
+    /// How often the files were checked.
+    checks: u64,
+    /// At the last check, the key file had another key than `key`.
+    has_old_key: bool,
 }
 
 impl<'a> Chain<'a> {
@@ -255,7 +261,7 @@ impl<'a> Chain<'a> {
                 .timeout(every, wants_last_point.wait_for(|wants_last_point| *wants_last_point));
             let is_last = self.copier.read_during(writer, pause).await?.is_some();
             let manifest = self.copier.reach_cut(writer).await?;
-            signals.is_outdated.send_replace(self.copier.clock.is_outdated());
+            signals.is_outdated.send_replace(self.copier.clock.is_outdated() || self.has_old_key);
             let is_new = self.has_unstored_step()
                 || self.copier.last.as_ref().is_none_or(|last| differs(last, &manifest));
             let has_keys = manifest.incomplete().is_none_or(|prefix| !prefix.is_empty());
@@ -272,28 +278,32 @@ impl<'a> Chain<'a> {
 
     /// Looks for a loss among the files so far.
     fn list_files(
-        &self,
+        &mut self,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<String>, Error>> + use<'a> {
         let (Backup { host, target, .. }, name) = (self.backup, self.start.name.clone());
         let ReportedFiles { count, bytes, .. } = self.files;
+        let (key, round) = (self.key.clone(), self.checks);
+        self.checks += 1;
         async move {
-            let loss = host.timeout(limit, find_loss(target, &name, count, bytes)).await;
+            let backup = Expected { name: &name, count, bytes, key: key.as_ref() };
+            let loss = host.timeout(limit, find_loss(target, backup, round)).await;
             loss.ok_or_else(|| {
-                Error::Target(format!("the listing takes over {} s", limit.as_secs()))
+                Error::Target(format!("the check takes over {} s", limit.as_secs()))
             })?
         }
     }
 
-    /// Fails with a gap if a file is lost, for example through a rule of the bucket. A listing that fails proves nothing.
+    /// Fails with a gap if a file is lost, for example through a rule of the bucket. A check that fails proves nothing.
     async fn require_files(
         &mut self,
         loss: Result<Option<String>, Error>,
         signals: &Signals,
     ) -> Result<(), Error> {
+        let key_problem = self.check_key();
         let (observer, name) = (self.backup.observer, &self.start.name);
         let unlisted = match loss {
-            Ok(None) => None,
+            Ok(None) => key_problem,
             Ok(Some(why)) => {
                 signals.losses.update(|losses| losses.saturating_add(1));
                 let (name, gap_reason) = (name.clone(), Some(why.clone()));
@@ -311,11 +321,26 @@ impl<'a> Chain<'a> {
         };
         if let (None, Some(why)) = (&self.files.unlisted, &unlisted) {
             observer(Event::Warning(format!(
-                "it is unknown whether the backup still has all its files: {why}"
+                "it is unknown whether the backup can be restored: {why}"
             )));
+        }
+        // An idle cluster may have no new point for minutes, and must learn of the change now.
+        if self.files.unlisted.is_some() != unlisted.is_some() {
+            let last = self.copier.last.as_ref().filter(|last| last.incomplete().is_none());
+            self.report.unix_ms = self.report.unix_ms.or(last.map(|last| last.unix_ms));
         }
         self.files.unlisted = unlisted;
         Ok(())
+    }
+
+    /// Says why the key file would not open this backup. The changes continue, because the operator may still have the key.
+    fn check_key(&mut self) -> Option<String> {
+        let own = self.key.as_ref()?;
+        let _wait = self.backup.target.activity.wait("the key file");
+        let present = (self.backup.key)();
+        self.has_old_key = present.as_ref().is_ok_and(|present| present.as_ref() != Some(own));
+        let replaced = "the key file has a new key, with which a new full backup begins";
+        present.err().map(|error| error.to_string()).or(self.has_old_key.then(|| replaced.into()))
     }
 
     async fn send_report(&mut self) {

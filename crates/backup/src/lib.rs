@@ -25,6 +25,7 @@
 //! - The label of a restore point is the time of its data. All labels of one backup come from a clock without steps.
 //! - A restore writes nothing before it has read all of its files, and applies each change once. It deletes keys only when
 //!   retention cannot take those files away.
+//! - A restore makes no key expire early, and revives no expired key unless it is asked to.
 //! - Memory depends on the number of shards and on the largest value, not on the amount of data.
 
 mod activity;
@@ -63,9 +64,9 @@ pub use host::{CallError, Cluster, Host, Reply, Sleep, SystemHost};
 pub use manual::{Manual, announced};
 pub use replay::{Lacking, Verified, verify};
 pub use repository::{
-    Choice, Listed, ListedPoint, Point, PointId, Problem, Retention, choose, find_loss, list,
-    list_points,
+    Choice, Expected, Listed, ListedPoint, Point, PointId, Problem, Retention, choose, find_loss,
+    list, list_points,
 };
-pub use restore::{Abandoned, Prepared, Restore, Restored, abandon, prepare};
+pub use restore::{Abandoned, Expired, Prepared, Restore, Restored, abandon, prepare};
 pub use target::{Access, Fault, MemoryStore, Place, Target};
 pub use time::{format_time, now_ms, parse_time};

@@ -23,7 +23,7 @@ pub(crate) fn labelled(clock: &mut LabelClock<'_>, asked: Monotonic, cut: Cut) -
     Manifest {
         unix_ms: as_of_ms.map_or(now_ms, |as_of_ms| as_of_ms.min(now_ms)),
         taken_unix_ms: as_of_ms.map(|_| now_ms),
-        cut: Cut { delay_ms: 0, clocks: None, ..cut },
+        cut: Cut { delay_ms: 0, ..cut },
         ..Manifest::default()
     }
 }

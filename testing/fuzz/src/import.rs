@@ -23,7 +23,7 @@ pub(crate) fn read(input: &[u8]) -> bool {
     for format in [FileFormat::Jsonl, FileFormat::Csv] {
         let mut export = file::header(format).as_bytes().to_vec();
         for item in &items {
-            file::write_item(&mut export, format, item).expect("memory takes it");
+            file::write_item(&mut export, format, item, 0).expect("memory takes it");
         }
         assert_eq!(items_of(export), items, "{format:?}");
     }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use ringfort_request::{Change, Controls, Cut, Origin};
+use ringfort_request::{Change, Controls, Cut, Origin, ShardCut};
 
 /// A block ends with the entry that reaches this size, in [`Change::bytes`].
 pub(super) const BLOCK_BYTES: usize = 2 << 20;
@@ -99,6 +99,14 @@ impl Manifest {
 
     pub(crate) fn bytes(&self) -> u64 {
         self.cut.shards.iter().fold(0, |sum, shard| sum.saturating_add(shard.figures.bytes))
+    }
+
+    /// The part of the cut for a shard. `None`: the entries of this copy do not count.
+    pub(crate) fn cut_of(&self, shard: u32, copy: u32) -> Option<&ShardCut> {
+        self.cut
+            .shards
+            .get(shard as usize)
+            .filter(|_| self.copies.get(shard as usize) == Some(&copy))
     }
 
     /// Whether the point lacks shards, or may lack changes of users, roles and settings.

@@ -1,48 +1,125 @@
-//! Finds out whether a backup is still whole. A reader that finds damage marks the backup, so that others need not read every backup.
+//! Finds out whether a backup can still be restored. A reader that finds damage marks the backup, so that others need not read every backup.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::{Point, changes_of, is_automatic, name_of, path_of, sequence_of};
-use crate::format::has_valid_checksums;
+use crate::format::{HEADER_BYTES, Header, has_valid_checksums};
 use crate::target::Stored;
-use crate::{Error, Event, Observer, Target};
+use crate::{Encryption, EncryptionKey, Error, Event, Observer, Target};
 
-/// Says why a backup cannot be restored any more, whose first `count` files were written with `bytes` in all. `None`: the files
-/// exist with their size, and no reader has found damage. Their content is not read.
+/// Each read costs a request, so the files of a longer chain take turns.
+const READS_PER_ROUND: u64 = 256;
+/// Every file is read within this many checks.
+const ROUNDS_MAX: u64 = 30;
+/// The number of files that are read at a time.
+const READS_MAX: usize = 16;
+
+/// A backup as it was written.
+#[derive(Clone, Copy)]
+pub struct Expected<'a> {
+    pub name: &'a str,
+    /// The number of files that were reported, and their size. The backup may have later files.
+    pub count: u64,
+    pub bytes: u64,
+    /// The key that a restore would have.
+    pub key: Option<&'a EncryptionKey>,
+}
+
+/// Says why a backup cannot be restored now. `None`: the files exist with their size, their headers can be read and fit the key, and no
+/// reader has found damage. `round` counts the checks.
+///
+/// Only a read shows that a file can be read: S3 lists an object and tells its size also if the object is archived.
 ///
 /// # Errors
-/// The files cannot be listed, which proves nothing.
+/// The check could not be made, which proves nothing.
 pub async fn find_loss(
     target: &Target,
-    name: &str,
-    count: u64,
-    bytes: u64,
+    backup: Expected<'_>,
+    round: u64,
 ) -> Result<Option<String>, Error> {
-    let Some(mut found) = target.size(&path_of(name, 0)).await? else {
-        return Ok(Some(format!("the full backup {name} is missing")));
-    };
-    let listed = target.files(&changes_of(name)).await?;
-    // A continuous backup that has ended may have stored points after its last report.
-    let last = listed.iter().filter_map(|file| sequence_of(&file.path)).max().unwrap_or(0);
-    for sequence in 1..count.max(last) {
-        let path = path_of(name, sequence);
-        let size = match listed.binary_search_by(|file| file.path.cmp(&path)) {
-            Ok(place) if listed[place].bytes > 0 => Some(listed[place].bytes),
-            // Some stores list new files late.
-            _ => target.size(&path).await?,
-        };
-        let Some(size) = size else {
-            return Ok(Some(format!("{} is missing", target.name_of(&path))));
-        };
-        found = found.saturating_add(if sequence < count { size } else { 0 });
+    match backup.check(target, round).await {
+        Err(Error::Damaged(why)) => Ok(Some(why)),
+        other => other.map(|()| None),
     }
-    if found != bytes {
-        return Ok(Some(format!(
-            "the files of the backup {name} have {found} bytes instead of {bytes}"
-        )));
+}
+
+impl Expected<'_> {
+    /// A loss is an [`Error::Damaged`].
+    async fn check(self, target: &Target, round: u64) -> Result<(), Error> {
+        let Self { name, count, bytes, .. } = self;
+        let mut files = vec![self.find(target, 0).await?];
+        let listed = target.files(&changes_of(name)).await?;
+        // A continuous backup that has ended may have stored points after its last report.
+        let last = listed.iter().filter_map(|file| sequence_of(&file.path)).max().unwrap_or(0);
+        for sequence in 1..count.max(last + 1) {
+            let path = path_of(name, sequence);
+            files.push(match listed.binary_search_by(|file| file.path.cmp(&path)) {
+                Ok(place) if listed[place].bytes > 0 => listed[place].clone(),
+                // Some stores list new files late.
+                _ => self.find(target, sequence).await?,
+            });
+        }
+        let found = (0..count).zip(&files).fold(0, |sum, (_, file)| file.bytes.saturating_add(sum));
+        if found != bytes {
+            return Err(Error::Damaged(format!(
+                "the files of the backup {name} have {found} bytes instead of {bytes}"
+            )));
+        }
+        let rounds = (files.len() as u64).div_ceil(READS_PER_ROUND).min(ROUNDS_MAX);
+        let due = (0..).zip(&files).filter(|(at, _)| *at == 0 || at % rounds == round % rounds);
+        let reads = stream::iter(due).map(|(_, file): (u64, _)| self.read_header(target, file));
+        reads.buffered(READS_MAX).try_collect::<()>().await?;
+        if is_automatic(name) && find_marker(target, name).await?.is_some() {
+            return Err(Error::Damaged(format!(
+                "a verification has found damage in the backup {name}"
+            )));
+        }
+        Ok(())
     }
-    let is_marked = is_automatic(name) && find_marker(target, name).await?.is_some();
-    Ok(is_marked.then(|| format!("a verification has found damage in the backup {name}")))
+
+    async fn find(self, target: &Target, sequence: u64) -> Result<Stored, Error> {
+        let path = path_of(self.name, sequence);
+        let bytes = self.judge(target, &path, target.size(&path).await).await?;
+        Ok(Stored { bytes: bytes.ok_or_else(|| missing(target, &path))?, path })
+    }
+
+    async fn read_header(self, target: &Target, file: &Stored) -> Result<(), Error> {
+        let read = self.judge(target, &file.path, target.head(file, HEADER_BYTES).await).await?;
+        let problem = match (Header::decode(&read), self.key) {
+            (Err(_), _) => "is damaged in its header",
+            (Ok(header), _) if header.encryption() == Encryption::Plain => return Ok(()),
+            (Ok(header), Some(key)) if header.opens_with(key) => return Ok(()),
+            (Ok(_), Some(_)) => "is encrypted with another key than the one in backup.key_file",
+            (Ok(_), None) => "is encrypted, but backup.key_file is not set",
+        };
+        Err(Error::Damaged(format!("{} {problem}", target.name_of(&file.path))))
+    }
+
+    /// Decides whether the refusal of one file is a loss. The status does not tell: S3 answers 403 also for a file that does not exist,
+    /// and for credentials that have expired.
+    async fn judge<T>(
+        self,
+        target: &Target,
+        path: &Path,
+        result: Result<T, Error>,
+    ) -> Result<T, Error> {
+        let Err(Error::File(why)) = result else { return result };
+        let listed = target.files(path.parent().unwrap_or(Path::new(""))).await?;
+        Err(if listed.iter().all(|file| file.path != path) {
+            missing(target, path)
+        } else if is_automatic(self.name) {
+            Error::Damaged(why)
+        } else {
+            // Only automatic backups are verified. The credentials of another backup may never have allowed reading.
+            Error::File(why)
+        })
+    }
+}
+
+fn missing(target: &Target, path: &Path) -> Error {
+    Error::Damaged(format!("{} is missing", target.name_of(path)))
 }
 
 /// Tells retention that the backup of a point is damaged, or else warns.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ringfort_request::{Cut, ShardCut};
 
-use super::{Candidates, PARTIAL_DIRECTORY, new_name, path_of, rotate};
+use super::{Candidates, Expected, PARTIAL_DIRECTORY, find_loss, new_name, path_of, rotate};
 use crate::format::{Manifest, Start, Writer};
 use crate::replay::Replay;
 use crate::{
@@ -271,8 +271,24 @@ async fn a_loss_is_found_also_behind_the_reported_files() {
     let store = MemoryStore::default();
     let (name, target) = (write(&store, &[1, 2, 3, 4]).await, Target::in_memory(&store));
     let bytes = store.files()[&path_of(&name, 0)].len() as u64;
-    assert_eq!(crate::find_loss(&target, &name, 1, bytes).await, Ok(None));
+    let backup = Expected { name: &name, count: 1, bytes, key: None };
+    assert_eq!(find_loss(&target, backup, 0).await, Ok(None));
     store.remove(&path_of(&name, 2));
-    let loss = crate::find_loss(&target, &name, 1, bytes).await.unwrap();
+    let loss = find_loss(&target, backup, 0).await.unwrap();
     assert!(loss.unwrap().ends_with("0000000002.rfb is missing"));
+}
+
+#[tokio::test]
+async fn the_files_of_a_long_chain_are_read_in_turns() {
+    let store = MemoryStore::default();
+    let name = write(&store, &Vec::from_iter(1..=600)).await;
+    let bytes = store.files().values().map(|content| content.len() as u64).sum();
+    let backup = Expected { name: &name, count: 600, bytes, key: None };
+    for (part, expected) in [("auto.rfb", 3), ("0000000001", 1), ("0000000599", 1)] {
+        let (target, mut losses) = (refusing(&store, Access::Read, part), 0);
+        for round in 7..10 {
+            losses += find_loss(&target, backup, round).await.unwrap().iter().count();
+        }
+        assert_eq!(losses, expected, "{part}");
+    }
 }

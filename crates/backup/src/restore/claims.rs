@@ -12,6 +12,7 @@ use ringfort_request::{
 };
 
 use super::Restore;
+use super::age::Age;
 use super::pace::Pace;
 use super::spool::SpoolId;
 use crate::calls::Calls;
@@ -65,6 +66,9 @@ pub(super) struct Plan {
     /// The local copy of the point, on the machine of the last process that has made one.
     #[prost(message, optional, tag = 11)]
     pub(super) spool: Option<SpoolId>,
+    /// The age of the point does not count against its deadlines.
+    #[prost(bool, tag = 12)]
+    pub(super) with_expired: bool,
 }
 
 impl Plan {
@@ -80,6 +84,8 @@ pub(super) struct Claims<'a> {
     pub(super) states: Vec<RestoreState>,
     /// The size of a load, in [`ringfort_request::Change::bytes`]. That also bounds the number of its changes.
     pub(super) batch_bytes: usize,
+    /// Each load is shortened by this age when the load is sent.
+    pub(super) age: Age,
     pace: Pace<'a>,
     range: Bytes,
     /// This process may have closed the range, and has not opened it.
@@ -99,7 +105,8 @@ impl<'a> Claims<'a> {
         let pace = Pace::new(calls.clone(), observer).await?;
         let batch_bytes =
             usize::try_from(batch_bytes.min(pace.batch_bytes_max)).unwrap_or(usize::MAX);
-        Ok(Self { calls, states, batch_bytes, pace, range: Bytes::new(), is_closed: false })
+        let (age, range) = (Age::default(), Bytes::new());
+        Ok(Self { calls, states, batch_bytes, age, pace, range, is_closed: false })
     }
 
     /// The range and the plan of the restore that is under way.
@@ -155,6 +162,7 @@ impl<'a> Claims<'a> {
         } else if has_range && (&restore.prefix, wanted) != (&plan.prefix, &range)
             || restore.replaces && !plan.replaces
             || restore.with_users && !plan.with_users
+            || restore.with_expired && !plan.with_expired
         {
             Err(Error::Usage(format!(
                 "{which} was interrupted, and had other options: give only the source and --resume"
@@ -215,6 +223,7 @@ impl<'a> Claims<'a> {
         Ok(())
     }
 
+    /// The changes have the times to live that they had at the point.
     pub(super) async fn load(
         &self,
         shard: u32,
@@ -224,6 +233,7 @@ impl<'a> Claims<'a> {
         let (serial, through) = (self.states[shard as usize].serial, load.through);
         let bytes = load.changes.iter().map(|change| change.bytes() as u64).sum();
         self.pace.admit(shard, bytes).await;
+        self.age.follow_jump(&self.calls).await?;
         let state = self
             .step(shard, RestoreStep { floor, load: Some(load), ..RestoreStep::default() })
             .await?;
@@ -290,7 +300,15 @@ impl<'a> Claims<'a> {
         let opened = claim.as_ref().filter(|_| step.plan.is_none() && step.load.is_none());
         let prefix = opened.map_or(&self.range, |claim| &claim.prefix).clone();
         let step = RestoreStep { serial: *serial, prefix, ..step };
-        self.calls.call(shard, step).await
+        // A load may have waited for hours, and may be retried for long.
+        let aged = || {
+            let (mut step, expiry) = (step.clone(), self.age.expiry(self.calls.host));
+            for change in step.load.iter_mut().flat_map(|load| &mut load.changes) {
+                *change = expiry.apply(std::mem::take(change));
+            }
+            step
+        };
+        self.calls.call_with(shard, aged).await
     }
 }
 

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use ringfort_request::{Change, ChangeKind};
+use ringfort_types::limits::TTL_MS_MAX;
 
+use super::age::Expiry;
 use super::claims::Plan;
 use crate::format::{Entry, Manifest};
 use crate::{Error, Verified};
@@ -47,42 +49,29 @@ impl Mapping {
         self.left_out.as_ref().is_none_or(|prefix| !name.starts_with(prefix))
     }
 
-    /// `None`: the entry is not a part of the restore.
+    /// The change has the time to live that it had at the point. `None`: the entry is not a part of the restore.
     pub(super) fn change(
         &self,
         manifest: &Manifest,
+        expiry: Expiry,
         Entry { shard, copy, change, .. }: Entry,
     ) -> Option<Change> {
-        let cut = manifest.cut.shards.get(shard as usize)?;
-        if manifest.copies.get(shard as usize) != Some(&copy)
-            || !cut.has(change.position, &change.txn)
-        {
-            return None;
-        }
+        let cut =
+            manifest.cut_of(shard, copy).filter(|cut| cut.has(change.position, &change.txn))?;
         let key = self.name(&change.key).filter(|name| self.covers(name))?;
-        let now_ms = if change.kind().is_of_stream() { cut.figures.clock_ms } else { cut.time_ms };
-        let ttl_ms = change
-            .due_ms
-            .map(|due| due.saturating_sub(now_ms).min(ringfort_types::limits::TTL_MS_MAX));
-        let (kind, value) = match (change.kind(), ttl_ms) {
-            (ChangeKind::Put, Some(0)) | (ChangeKind::Expire, _) => {
-                (ChangeKind::Delete, Bytes::new())
-            }
-            // Its id stays taken.
-            (ChangeKind::Appended, Some(0)) | (ChangeKind::Stream, _) => {
-                (ChangeKind::Stream, Bytes::new())
-            }
-            (kind, _) => (kind, change.value),
+        let (is_of_stream, due_ms) = (change.kind().is_of_stream(), change.due_ms);
+        let ttl_ms =
+            due_ms.map(|due| expiry.left_at_point_ms(cut, is_of_stream, due).min(TTL_MS_MAX));
+        let (kind, value) = match change.kind() {
+            ChangeKind::Expire => (ChangeKind::Delete, Bytes::new()),
+            ChangeKind::Stream => (ChangeKind::Stream, Bytes::new()),
+            kind => (kind, change.value),
         };
-        let version = if kind.is_of_stream() { change.version } else { 0 };
-        Some(Change {
-            kind: kind.into(),
-            key,
-            version,
-            ttl_ms: ttl_ms.filter(|ttl| *ttl > 0),
-            value,
-            ..Change::default()
-        })
+        let version = if is_of_stream { change.version } else { 0 };
+        let change = Change { kind: kind.into(), key, version, ttl_ms, value, ..Change::default() };
+        // An expired value should not wait in a batch, nor count against the rate.
+        let is_live = due_ms.is_none_or(|due_ms| expiry.is_live(cut, is_of_stream, due_ms));
+        Some(if is_live { change } else { expiry.apply(change) })
     }
 
     /// The name in the cluster. `None`: it is outside the range.

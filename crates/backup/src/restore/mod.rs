@@ -5,7 +5,9 @@
 //!        (prepare)          └──────────────── resume or abandon from anywhere ────────────────┘
 //! ```
 
+mod age;
 mod claims;
+mod expired;
 mod input;
 mod loader;
 mod mapping;
@@ -15,6 +17,8 @@ mod range;
 mod redis;
 mod spool;
 mod survey;
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 
@@ -23,7 +27,10 @@ use ringfort_request::{BackupReport, ControlsRead, Description, Intent};
 
 use crate::calls::Calls;
 use crate::{Choice, EncryptionKey, Error, Event, Host, Observer, Target, Verified, format_time};
+use age::{Age, Reading};
 use claims::{Claims, Plan, Stage};
+use expired::Deadlines;
+pub use expired::Expired;
 use input::Input;
 use loader::Loader;
 use mapping::Mapping;
@@ -54,6 +61,8 @@ pub struct Restore<'a> {
     pub replaces: bool,
     /// Users, roles, settings and quotas are restored too.
     pub with_users: bool,
+    /// Keys, messages and delays get the time that they had left at the point, however old the point is.
+    pub with_expired: bool,
     /// It continues an interrupted restore, whose point and options count.
     pub resumes: bool,
     /// The most bytes of keys and values that it writes in a second.
@@ -78,6 +87,9 @@ pub struct Prepared<'a> {
     pub left_out: Option<Bytes>,
     /// Users, roles, settings and quotas are restored too.
     pub with_users: bool,
+    /// Keys and messages that have expired since the point are restored too.
+    pub with_expired: bool,
+    deadlines: Deadlines,
     restore: Restore<'a>,
     input: Input<'a>,
     description: Description,
@@ -90,6 +102,8 @@ pub struct Prepared<'a> {
 pub struct Restored {
     /// The number of keys. `None`: an earlier attempt had written them all.
     pub keys: Option<u64>,
+    /// What has expired between the point and the end of the restore.
+    pub expired: Expired,
     /// What the operator should know about users and settings.
     pub remarks: Vec<String>,
     /// Why users, settings or quotas are not restored, although that was asked for.
@@ -116,18 +130,32 @@ pub enum Abandoned {
 pub async fn prepare(restore: Restore<'_>) -> Result<Prepared<'_>, Error> {
     let Restore { host, retry_timeout, .. } = restore;
     let (calls, description) = Calls::open(host, Intent::default(), retry_timeout).await?;
-    let claims = Claims::inspect(calls.clone(), &description, restore.observer).await?;
+    let mut claims = Claims::inspect(calls.clone(), &description, restore.observer).await?;
     let (earlier, range) = claims.to_continue(&restore)?;
     let with_users = earlier.as_ref().map_or(restore.with_users, |plan| plan.with_users);
     let intent = Intent { restores: Some(range.clone()), puts_controls: with_users };
-    let quotas = Calls::open(host, intent.clone(), retry_timeout).await?.1.quotas;
-    let (mut input, verified, needs) = match &earlier {
+    let with_expired = earlier.as_ref().map_or(restore.with_expired, |plan| plan.with_expired);
+    let asked = host.now();
+    let Description { quotas, clocks, .. } =
+        Calls::open(host, intent.clone(), retry_timeout).await?.1;
+    let reading = Reading::new(host, asked, clocks);
+    if !with_expired && earlier.as_ref().is_none_or(|plan| plan.stage() != Stage::Opening) {
+        reading.check(restore.resumes)?;
+    }
+    let (mut input, verified, mut needs) = match &earlier {
         Some(plan) => Input::resume(&restore, plan).await?,
         None => Input::choose(&restore, QuotaNeeds::new(&quotas, range.clone())).await?,
     };
     let prefix = earlier.as_ref().map_or(&restore.prefix, |plan| &plan.prefix).clone();
     let mapping = Mapping::new(&verified, prefix.clone(), range.clone())?;
     needs.check_limits(&mapping, &description)?;
+    let (age, doubt) = Age::new(host, &verified, reading, !with_expired);
+    if let Some(doubt) = doubt.filter(|_| needs.deadlines.has_any && !with_expired) {
+        (restore.observer)(Event::Warning(doubt));
+    }
+    needs.deadlines.is_estimate |= mapping.left_out.is_some() || !reading.agrees();
+    let expiry = age.expiry(host);
+    claims.age = age;
     let (left_out, mut replaced) = (mapping.left_out.clone(), 0);
     let plan = match earlier {
         Some(plan) => plan,
@@ -140,11 +168,12 @@ pub async fn prepare(restore: Restore<'_>) -> Result<Prepared<'_>, Error> {
             // The usage may have changed while the backup was verified.
             let quotas =
                 if quotas.is_empty() { quotas } else { calls.call(0, intent).await?.quotas };
-            for warning in needs.quotas.check(&verified.manifest, &quotas, present)? {
+            for warning in needs.quotas.check((&verified.manifest, expiry), &quotas, present)? {
                 (restore.observer)(Event::Warning(warning));
             }
-            let fits =
-                |cluster: &Description| needs.check_room(&verified, &mapping, cluster, present);
+            let fits = |cluster: &Description| {
+                needs.check_room((&verified, expiry), &mapping, cluster, present)
+            };
             find_room(&restore, &calls, &mut input, present.items > 0, fits).await?;
             replaced = present.items;
             Plan {
@@ -154,6 +183,7 @@ pub async fn prepare(restore: Restore<'_>) -> Result<Prepared<'_>, Error> {
                 prefix: prefix.clone(),
                 replaces: restore.replaces,
                 with_users,
+                with_expired,
                 left_out: left_out.clone(),
                 ..Plan::default()
             }
@@ -167,6 +197,8 @@ pub async fn prepare(restore: Restore<'_>) -> Result<Prepared<'_>, Error> {
         replaced,
         left_out,
         with_users,
+        with_expired,
+        deadlines: needs.deadlines,
         restore,
         input,
         description,
@@ -234,6 +266,12 @@ async fn find_room(
 }
 
 impl Prepared<'_> {
+    /// The keys and messages of the range that have expired between the point and now.
+    #[must_use]
+    pub fn expired(&self) -> Expired {
+        self.deadlines.count(&self.verified.manifest, self.claims.age.present(self.restore.host))
+    }
+
     /// Writes the point.
     ///
     /// # Errors
@@ -310,7 +348,7 @@ impl Prepared<'_> {
         }
         self.claims.open(floor).await?;
         self.ask_for_backup().await;
-        Ok(restored)
+        Ok(Restored { expired: self.expired(), ..restored })
     }
 
     /// Restores users, roles, settings and quotas. Fails if the prefix of a quota is left without any quota.
@@ -356,9 +394,10 @@ impl Prepared<'_> {
                     "a file of the backup was replaced since it was verified".into(),
                 ));
             }
+            let expiry = self.claims.age.expiry(self.restore.host);
             for entry in entries {
                 number += 1;
-                if let Some(change) = mapping.change(&self.verified.manifest, entry) {
+                if let Some(change) = mapping.change(&self.verified.manifest, expiry, entry) {
                     loader.add(number, change).await?;
                 }
             }

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use ringfort_request::quota::{self, Quotas, RECORD_BYTES};
 use ringfort_request::{ChangeKind, QuotaUsage};
 
+use super::age::Expiry;
 use super::range::Present;
 use crate::Error;
 use crate::format::{Entry, Manifest};
@@ -77,14 +78,14 @@ impl QuotaNeeds {
     /// `replaced` is what the restore deletes first.
     pub(super) fn check(
         &self,
-        manifest: &Manifest,
+        (manifest, expiry): (&Manifest, Expiry),
         present: &[QuotaUsage],
         replaced: Present,
     ) -> Result<Vec<String>, Error> {
         let mut warnings = Vec::new();
         for QuotaUsage { quota, used_bytes } in present {
             let position = self.quotas.position_of_prefix(&quota.prefix);
-            let written = position.map_or(0, |at| self.samples[at].bytes(manifest));
+            let written = position.map_or(0, |at| self.samples[at].bytes(manifest, expiry));
             let Some(limit) = quota.enforced_limit().filter(|_| written > 0) else { continue };
             let kept = match quota.prefix.starts_with(&self.range) {
                 true => 0,
@@ -118,12 +119,12 @@ impl Sample {
         }
     }
 
-    /// The size of all records, without those that have expired at the restore point.
-    fn bytes(&self, manifest: &Manifest) -> u64 {
+    /// The size of all records, without those that have expired.
+    fn bytes(&self, manifest: &Manifest, expiry: Expiry) -> u64 {
         let sizes = self.records.values().filter_map(|record| {
             let cut = manifest.cut.shards.get(record.shard)?;
-            let now_ms = if record.is_of_stream { cut.figures.clock_ms } else { cut.time_ms };
-            let is_live = record.due_ms.is_none_or(|due_ms| due_ms > now_ms);
+            let is_live =
+                record.due_ms.is_none_or(|due_ms| expiry.is_live(cut, record.is_of_stream, due_ms));
             is_live.then_some(record.bytes.max(self.threshold_bytes))
         });
         sizes.fold(0, u64::saturating_add)
@@ -174,7 +175,10 @@ mod tests {
         ]);
         let warnings = |used, is_cache, items| {
             let replaced = Present { items, bytes: 22 * items };
-            needs.check(&manifest, &shop(used, is_cache), replaced).ok().map(|all| all.len())
+            needs
+                .check((&manifest, Expiry::AtPoint), &shop(used, is_cache), replaced)
+                .ok()
+                .map(|all| all.len())
         };
         assert_eq!([warnings(400, false, 0), warnings(401, false, 0)], [Some(0), None]);
         assert_eq!([warnings(5000, false, 4), warnings(5000, false, 3)], [Some(0), None]);
@@ -187,6 +191,6 @@ mod tests {
         let (needs, manifest) =
             survey((0..).zip(sizes).map(|(n, bytes)| (ChangeKind::Put, n, bytes, None)));
         assert!(needs.samples[0].records.len() <= RECORDS_MAX);
-        assert!(needs.samples[0].bytes(&manifest).abs_diff(10_000_000) < 400_000);
+        assert!(needs.samples[0].bytes(&manifest, Expiry::AtPoint).abs_diff(10_000_000) < 400_000);
     }
 }

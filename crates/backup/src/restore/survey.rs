@@ -3,7 +3,9 @@
 use ringfort_request::{ChangeKind, Description};
 use ringfort_types::limits::KEY_BYTES_MAX;
 
+use super::age::Expiry;
 use super::claims::CALL_BYTES;
+use super::expired::Deadlines;
 use super::mapping::Mapping;
 use super::quotas::QuotaNeeds;
 use super::range::Present;
@@ -29,6 +31,7 @@ pub(super) struct Needs {
     copied_bytes: u64,
     pub(super) collections: Collections,
     pub(super) quotas: QuotaNeeds,
+    pub(super) deadlines: Deadlines,
 }
 
 /// Reads all files, and passes their entries to the local copy.
@@ -42,9 +45,11 @@ pub(super) async fn read(
     while let Some(entries) = replay.next().await? {
         spool.add(&entries, prefix).await;
         entries.iter().for_each(|entry| needs.quotas.note(entry, prefix));
-        for change in entries.iter().map(|entry| &entry.change) {
+        for entry in &entries {
+            let change = &entry.change;
             needs.collections.note(change, prefix);
             let Some(rest) = change.key.strip_prefix(prefix).map(<[u8]>::len) else { continue };
+            needs.deadlines.note(entry);
             let (least, most) = needs.rests.unwrap_or((rest, rest));
             needs.rests = Some((least.min(rest), most.max(rest)));
             if matches!(change.kind(), ChangeKind::Put | ChangeKind::Appended) {
@@ -57,7 +62,9 @@ pub(super) async fn read(
             }
         }
     }
-    Ok((replay.finish()?, needs))
+    let verified = replay.finish()?;
+    needs.deadlines.finish(&verified.manifest);
+    Ok((verified, needs))
 }
 
 impl Needs {
@@ -102,7 +109,7 @@ impl Needs {
     /// Keys are taken to be spread evenly over the shards.
     pub(super) fn check_room(
         &self,
-        verified: &Verified,
+        (verified, expiry): (&Verified, Expiry),
         mapping: &Mapping,
         cluster: &Description,
         present: Present,
@@ -110,6 +117,10 @@ impl Needs {
         let whole =
             verified.manifest.bytes().saturating_add(verified.keys.saturating_mul(OVERHEAD_BYTES));
         let needed = if mapping.prefix.is_empty() { whole } else { self.copied_bytes.min(whole) };
+        let expired = self.deadlines.count(&verified.manifest, expiry);
+        let needed = needed
+            .saturating_sub(expired.bytes)
+            .saturating_sub((expired.keys + expired.messages) * OVERHEAD_BYTES);
         let deleted = present.bytes + present.items * OVERHEAD_BYTES;
         for node in &cluster.nodes {
             let share_of = |bytes: u64| {

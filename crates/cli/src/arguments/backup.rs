@@ -130,6 +130,9 @@ pub(crate) struct RestoreArguments {
     /// Also restore users, roles, settings and quotas
     #[arg(long)]
     pub(crate) with_users: bool,
+    /// Also restore the keys and messages that have expired since the backup; all get the time to live that they had left then
+    #[arg(long)]
+    pub(crate) with_expired: bool,
     /// Continue an interrupted restore, with its point and options
     #[arg(long)]
     pub(crate) resume: bool,

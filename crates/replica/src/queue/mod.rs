@@ -117,6 +117,11 @@ impl Context {
         self.level >= FeatureLevel::GROUP_UPDATES
     }
 
+    /// Whether a restore drops the state of a job whose message has expired.
+    fn drops_expired_jobs(&self) -> bool {
+        self.level >= FeatureLevel::GROUP_UPDATES
+    }
+
     /// The end of a lease or a delay. Time stamps are rounded down, and the additional millisecond keeps it from ending early.
     fn after(&self, ms: u64) -> u64 {
         self.now.0.saturating_add(ms).saturating_add(1)

@@ -143,6 +143,10 @@ impl Queue<'_> {
         let due = due.unwrap_or(self.at.now).0;
         if !state.group.is_empty() {
             let Some(group) = self.restored_group(&state.group)? else { return Ok(()) };
+            if self.at.is_primary && self.at.drops_expired_jobs() && self.message(id)?.is_none() {
+                // The message has expired since the backup. Or it has not been copied yet, and then its state is copied after it.
+                return Ok(());
+            }
             let deliveries = state.deliveries.min(VERSION_MAX);
             let failure = state.failure.clone().filter(|_| self.at.has_job_errors());
             let (is_dead, is_cancelled) =

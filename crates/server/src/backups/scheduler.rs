@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use ringfort_backup::{find_loss, now_ms};
+use ringfort_backup::{EncryptionKey, Expected, find_loss, now_ms};
 use ringfort_listener::clock;
 use ringfort_node::Member;
 use ringfort_request::Refusal;
@@ -32,6 +32,8 @@ struct Runner {
     run: Option<Run>,
     /// The search for a loss among the files of the last backup.
     check: Option<Thread<Option<String>>>,
+    /// The number of checks that have begun.
+    checks: u64,
     run_threads: Threads,
     check_threads: Threads,
 }
@@ -46,6 +48,7 @@ pub(crate) async fn run(host: Rc<Host>, options: BackupOptions, phases: watch::R
         looks,
         run: None,
         check: None,
+        checks: 0,
         run_threads: Threads::default(),
         check_threads: Threads::default(),
     };
@@ -82,9 +85,13 @@ impl Runner {
             None => {}
             Some(Step::Stop) => self.stop().await,
             Some(Step::Check(ScheduledBackup { backup, files, bytes, .. })) => {
-                let options = self.options.clone();
+                let (options, round) = (self.options.clone(), self.checks);
+                self.checks += 1;
                 let check = async move |_| {
-                    find_loss(&open_target(&options)?, &backup.name, files, bytes).await
+                    let key = options.key_file.as_deref().map(EncryptionKey::read).transpose()?;
+                    let backup =
+                        Expected { name: &backup.name, count: files, bytes, key: key.as_ref() };
+                    find_loss(&open_target(&options)?, backup, round).await
                 };
                 self.check = Some(self.check_threads.spawn(check));
             }

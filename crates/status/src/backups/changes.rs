@@ -131,10 +131,12 @@ impl BackupsView {
                 );
                 self.lose(&backup.name, &reason, now_ms);
             }
-            Proof::Unknown(why) => last.problem = Some(text(&format!("on node {node}, {why}"))),
-            Proof::NodeIsLost => {
-                let why = format!("the backup may be on a disk of the lost node {}", last.node);
-                (last.proven_unix_ms, last.problem) = (None, Some(why));
+            Proof::Unknown(_) | Proof::NodeIsLost => {
+                let why = match proof {
+                    Proof::Unknown(why) => format!("on node {node}, {why}"),
+                    _ => format!("the backup may be on a disk of the lost node {}", last.node),
+                };
+                (last.proven_unix_ms, last.problem) = (None, Some(text(&why)));
                 self.last_good.take_if(|good| good.name == backup.name);
             }
         }

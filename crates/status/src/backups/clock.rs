@@ -122,6 +122,8 @@ impl BackupClock {
                 *time = now_ms.saturating_sub(age_ms);
             }
         }
+        let unproven = record.unproven(now_ms).map(|last| last.backup.name.clone());
+        record.last_good.take_if(|good| Some(&good.name) == unproven.as_ref());
         record.manual.retain(|it| {
             now_ms.saturating_sub(it.seen_unix_ms) < if it.is_continuous { 7 * DAY } else { HOUR }
         });

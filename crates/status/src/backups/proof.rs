@@ -1,4 +1,4 @@
-//! Decides when a node checks that the files of the last scheduled backup still exist.
+//! Decides when a node checks that the last scheduled backup can still be restored.
 //!
 //! The node that has last seen the files checks them, because the target may be its own disk. The other nodes take over if that node is
 //! lost, or proves nothing for a long time.
@@ -24,9 +24,9 @@ const SEARCH_TIME: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Proof {
     Whole,
-    /// A file is missing or damaged.
+    /// A file is missing, damaged or unreadable, or the key does not open the backup.
     Lost(String),
-    /// The files could not be listed.
+    /// The check could not be made.
     Unknown(String),
     /// The node that has last seen the files is lost, and no other node has found them.
     NodeIsLost,
@@ -115,7 +115,7 @@ impl Prover {
                 Proof::Whole => {
                     !standing.is_holder || last.problem.is_some() || standing.age >= STORE_EVERY
                 }
-                Proof::Unknown(_) => last.problem.is_none(),
+                Proof::Unknown(_) => last.problem.is_none() || last.proven_unix_ms.is_some(),
                 Proof::Lost(_) | Proof::NodeIsLost => true,
             };
             // The result is offered until the record has it, or until the next check is due.

@@ -181,7 +181,7 @@ pub struct ScheduledBackup {
     /// The number of files, and their size.
     pub files: u64,
     pub bytes: u64,
-    /// When the files were last seen. `None`: that node is lost, so the backup is not good until a node finds the files.
+    /// When the files were last read. `None`: a check has failed or that node is lost, so the backup is not good until a check succeeds.
     pub proven_unix_ms: Option<u64>,
     /// Why the latest check has proven nothing.
     pub problem: Option<String>,

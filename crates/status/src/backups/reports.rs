@@ -70,7 +70,11 @@ impl BackupsView {
         if let Some((node, files)) = from.node.zip(files) {
             self.note_scheduled(node, backup.clone(), files, now_ms);
         }
-        self.offer(backup, now_ms);
+        if files.is_some_and(|files| files.unlisted.is_some()) {
+            self.last_good.take_if(|good| good.name == backup.name);
+        } else {
+            self.offer(backup, now_ms);
+        }
     }
 
     fn note_scheduled(
@@ -85,14 +89,12 @@ impl BackupsView {
         self.last_good.take_if(|good| !good.is_manual);
         self.losses.take_if(|_| earlier.is_some());
         self.wanted = None;
-        let earlier_proof =
-            earlier.and_then(|earlier| earlier.proven_unix_ms).filter(|_| files.unlisted.is_some());
         self.last_scheduled = Some(ScheduledBackup {
             backup,
             node: node.to_owned(),
             files: files.count,
             bytes: files.bytes,
-            proven_unix_ms: Some(earlier_proof.unwrap_or(now_ms)),
+            proven_unix_ms: files.unlisted.is_none().then_some(now_ms),
             problem: files.unlisted.as_deref().map(text),
         });
     }

@@ -247,17 +247,43 @@ fn a_lost_backup_is_not_good_while_the_schedule_is_off() {
 }
 
 #[test]
-fn a_check_that_hangs_restarts_nothing_and_is_shown() {
+fn a_check_that_hangs_restarts_nothing_and_is_no_proof() {
     let mut pair = Pair::after_a_backup();
     (pair.nodes[0].proof, pair.nodes[1].proof) = (None, None);
     pair.pass(125);
-    assert!(pair.warnings().contains("does not answer") && !pair.is_overdue());
+    assert!(pair.warnings().contains("does not answer") && pair.is_overdue());
+    assert_eq!(pair.good(), None);
     pair.pass(3600);
     assert!(pair.is_overdue() && pair.record.runner().is_none());
     assert_eq!(pair.nodes.each_ref().map(|node| node.hung_checks), [3; 2]);
     (pair.nodes[1].proof, pair.nodes[1].hung_checks) = (Some(Proof::Whole), 0);
     pair.pass(65);
-    assert_eq!(pair.warnings(), "");
+    assert_eq!((pair.good(), &*pair.warnings()), (Some("first"), ""));
+}
+
+#[test]
+fn a_backup_that_no_node_checks_stops_being_good() {
+    let mut pair = Pair::after_a_backup();
+    pair.nodes.iter_mut().for_each(|node| node.is_frozen = true);
+    for (seconds, is_good) in [(3500, true), (200, false)] {
+        pair.pass(seconds);
+        assert_eq!(pair.view().0.last_good.is_some(), is_good);
+    }
+}
+
+#[test]
+fn a_continuous_backup_is_good_only_while_its_checks_succeed() {
+    for node in [Some(0), None] {
+        let mut pair = Pair::new(true);
+        for (unlisted, good) in
+            [(None, Some("chain")), (Some("refused"), None), (None, Some("chain"))]
+        {
+            let mut report = point("chain", NOON);
+            report.files.as_mut().unwrap().unlisted = unlisted.map(Into::into);
+            pair.report(node, &report);
+            assert_eq!(pair.good(), good);
+        }
+    }
 }
 
 #[test]

@@ -83,7 +83,7 @@ impl BackupsView {
         warnings
     }
 
-    /// The last scheduled backup, if no node has seen its files for an hour.
+    /// The last scheduled backup, if its latest check has failed, or no node has checked it for an hour.
     #[must_use]
     pub fn unproven(&self, now_ms: u64) -> Option<&ScheduledBackup> {
         let is_old = |proven_ms| now_ms.saturating_sub(proven_ms) > HOUR;
@@ -99,8 +99,8 @@ impl BackupsView {
         });
         let unlisted = self.last_scheduled.as_ref().filter(|last| last.problem.is_some());
         let unproven = unlisted.or(self.unproven(now_ms)).map(|ScheduledBackup { backup, node, problem, .. }| {
-            let why = problem.clone().unwrap_or(format!("node {node} has not listed its files recently"));
-            format!("it is unknown whether the backup {} still exists: {why}. Check backup.target on the nodes", backup.name)
+            let why = problem.clone().unwrap_or(format!("node {node} has not checked its files recently"));
+            format!("it is unknown whether the backup {} can be restored, so it does not count as good: {why}. Check backup.target and backup.key_file on the nodes", backup.name)
         });
         [
             failed.map(|run| {

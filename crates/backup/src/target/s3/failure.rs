@@ -7,13 +7,16 @@ use ringfort_request::RetryOf;
 use super::xml;
 
 /// The codes of answers that a later attempt can overcome, although their status is not 5xx.
-const TRANSIENT_CODES: [&str; 8] = [
+const TRANSIENT_CODES: [&str; 10] = [
     "RequestTimeout",
     "IncompleteBody",
     "BadDigest",
     "XAmzContentSHA256Mismatch",
     "ConditionalRequestConflict",
     "OperationAborted",
+    // The service that keeps the keys of encrypted objects has a rate limit.
+    "ThrottlingException",
+    "KMS.ThrottlingException",
     // The completion of an upload reports these two with the status 200.
     "InternalError",
     "SlowDown",
@@ -103,6 +106,9 @@ impl Failure {
             (_, "InvalidObjectState") => Some(
                 "The object is archived: restore it in S3 first, for example with `aws s3api restore-object`",
             ),
+            (_, code) if code.starts_with("KMS.") => {
+                Some("Enable the KMS key of the object, or cancel the deletion of that key")
+            }
             (_, "ObjectLocked") => Some("The object can be deleted when its lock has expired"),
             (403, _) => Some(
                 "Check the permissions of the S3 user, and the object's encryption key, retention period and legal hold",

@@ -5,10 +5,11 @@ use std::ffi::OsString;
 
 use bytes::Bytes;
 use ringfort_backup::{
-    Abandoned, Choice, Event, Host, Place, Prepared, Restore, Target, format_time,
+    Abandoned, Choice, Event, Expired, Host, Place, Prepared, Restore, Target, format_time,
 };
 use ringfort_client::Client;
 use ringfort_status::ClusterReport;
+use ringfort_status::text::counted;
 use serde_json::json;
 
 use super::reading::{keys_of, lacks, lacks_document, refuse_terminal};
@@ -89,6 +90,7 @@ async fn restore(
         into: bytes(&arguments.into),
         replaces: arguments.replace,
         with_users: arguments.with_users,
+        with_expired: arguments.with_expired,
         resumes: arguments.resume,
         rate: arguments.rate,
         retry_timeout: retries.retry_for,
@@ -115,10 +117,11 @@ async fn restore(
 
 async fn write(prepared: Prepared<'_>, format: Format, display: &Display) -> Result<Exit, Failure> {
     let (mut document, with_users) = (document(&prepared, false), prepared.with_users);
-    let whence = whence(&prepared);
+    let (whence, with_expired) = (whence(&prepared), prepared.with_expired);
     let restored = prepared.run().await?;
     display.clear();
     (document["keys"], document["remarks"]) = (json!(restored.keys), json!(restored.remarks));
+    add_expired(&mut document, restored.expired);
     if format == Format::Json {
         output::print_answer(&document);
     } else {
@@ -126,6 +129,12 @@ async fn write(prepared: Prepared<'_>, format: Format, display: &Display) -> Res
             "restored {} {whence}",
             restored.keys.map_or("all keys".into(), keys)
         ));
+        if let Some(expired) = expired(restored.expired) {
+            output::say(&match with_expired {
+                true => format!("revived {expired}"),
+                false => format!("left out {expired}; --with-expired restores expired keys too"),
+            });
+        }
         if with_users && restored.users_error.is_none() {
             output::say("restored users, roles and settings");
         }
@@ -192,7 +201,25 @@ fn plan(prepared: &Prepared<'_>, replaces: bool) -> String {
         }
     };
     let users = if prepared.with_users { ", with users, roles and settings" } else { "" };
-    format!("restore all keys {}{users}{deletes}", whence(prepared))
+    let word = if prepared.with_expired { "including" } else { "except" };
+    let expired =
+        expired(prepared.expired()).map(|it| format!(", {word} {it}")).unwrap_or_default();
+    format!("restore all keys {}{expired}{users}{deletes}", whence(prepared))
+}
+
+/// Such as "5 keys and 1 message that have expired". `None`: nothing has expired.
+fn expired(Expired { keys, messages, is_estimate, .. }: Expired) -> Option<String> {
+    let parts = [(keys, "key"), (messages, "message")].into_iter().filter(|(count, _)| *count > 0);
+    let parts = Vec::from_iter(parts.map(|(count, noun)| counted(count, noun)));
+    let about = if is_estimate { "about " } else { "" };
+    let verb = if keys + messages == 1 { "has" } else { "have" };
+    (!parts.is_empty()).then(|| format!("{about}{} that {verb} expired", parts.join(" and ")))
+}
+
+fn add_expired(document: &mut serde_json::Value, expired: Expired) {
+    document["expired"] = expired.keys.into();
+    document["expired_messages"] = expired.messages.into();
+    document["expired_is_estimate"] = expired.is_estimate.into();
 }
 
 /// Completes the sentence "restored 5 keys …".
@@ -211,7 +238,7 @@ fn whence(prepared: &Prepared<'_>) -> String {
 
 fn document(prepared: &Prepared<'_>, is_dry_run: bool) -> serde_json::Value {
     let verified = &prepared.verified;
-    json!({
+    let mut document = json!({
         "name": verified.name,
         "cluster_id": verified.cluster_id,
         "time": format_time(verified.unix_ms),
@@ -220,8 +247,11 @@ fn document(prepared: &Prepared<'_>, is_dry_run: bool) -> serde_json::Value {
         "left_out": prepared.left_out.as_deref().map(output::escape),
         "partial": verified.partial.is_some(),
         "lacks": verified.partial.as_ref().map(lacks_document),
+        "with_expired": prepared.with_expired,
         "dry_run": is_dry_run,
-    })
+    });
+    add_expired(&mut document, prepared.expired());
+    document
 }
 
 fn range(prefix: &[u8]) -> String {

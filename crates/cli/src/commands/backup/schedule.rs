@@ -51,12 +51,7 @@ pub(in crate::commands) fn summary(record: &BackupsView) -> String {
     let good = record.last_good.as_ref().map(|good| {
         // A continuous backup stores more restore points than it reports.
         let bound = if good.is_continuous || is_scheduled_continuously { "at most " } else { "" };
-        let is_unproven = record.unproven(now_ms).is_some_and(|last| last.backup.name == good.name);
-        let note = match (is_unproven, good.is_empty) {
-            (true, _) => ", but may no longer exist",
-            (_, true) => ", and is empty",
-            _ => "",
-        };
+        let note = if good.is_empty { ", and is empty" } else { "" };
         match good.unix_ms {
             0 => format!("the last good backup has an unknown age{note}"),
             unix_ms => format!(

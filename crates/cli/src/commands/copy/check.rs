@@ -18,12 +18,15 @@ const PROBLEMS_MAX: usize = 10;
 /// An input without problems.
 pub(super) struct Checked {
     pub(super) keys: u64,
+    /// How many of the keys have expired since their export.
+    pub(super) expired: u64,
     pub(super) notes: Vec<Problem>,
 }
 
 #[derive(Default)]
 struct Findings {
     keys: u64,
+    expired: u64,
     problems: Vec<Problem>,
     /// There may be more problems than these.
     has_more: bool,
@@ -46,9 +49,9 @@ pub(super) fn check(
     };
     bar.finish_and_clear();
     input.ensure_unchanged()?;
-    let Findings { keys, problems, has_more, notes } = findings;
+    let Findings { keys, expired, problems, has_more, notes } = findings;
     if problems.is_empty() {
-        return Ok(Checked { keys, notes: notes.into_sorted() });
+        return Ok(Checked { keys, expired, notes: notes.into_sorted() });
     }
     let lines = Vec::from_iter(problems.iter().map(|problem| located(input, problem)));
     let more = if has_more { "These are only the first problems. " } else { "" };
@@ -68,12 +71,14 @@ pub(super) fn documents(problems: &[Problem]) -> Value {
 }
 
 fn examine(input: &Input, hints: &Hints, mut rows: Rows<'_>) -> Result<Findings, Failure> {
-    let (mut keys, mut problems) = (0, Vec::new());
+    let (mut keys, mut expired, mut problems) = (0, 0, Vec::new());
+    let now_ms = ringfort_backup::now_ms();
     let mut duplicates = Duplicates::default();
     while problems.len() <= PROBLEMS_MAX {
         match rows.next() {
             Ok(Some(row)) => {
                 keys += 1;
+                expired += u64::from(row.has_expired(now_ms));
                 duplicates.add(row.key.as_bytes(), row.line).map_err(|error| no_room(&error))?;
                 let fault = write_fault(row.key.as_bytes(), Some(&row.value[..]));
                 problems.extend(fault.map(|cause| Problem { line: row.line, cause: cause.into() }));
@@ -105,7 +110,7 @@ fn examine(input: &Input, hints: &Hints, mut rows: Rows<'_>) -> Result<Findings,
     }));
     problems.sort_by_key(|problem| problem.line);
     problems.truncate(PROBLEMS_MAX);
-    Ok(Findings { keys, problems, has_more, notes: rows.notes })
+    Ok(Findings { keys, expired, problems, has_more, notes: rows.notes })
 }
 
 /// The key of each repetition that lies within one line. A whole JSON document can be one line, so the line alone would not help.

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use indicatif::ProgressBar;
+use ringfort_backup::now_ms;
 use ringfort_client::{Client, Identity, ListQuery};
 use ringfort_types::limits::LIST_LIMIT_MAX;
 use ringfort_types::request::Item;
@@ -25,6 +26,9 @@ use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
 
 const BUFFER_BYTES: usize = 256 << 10;
+
+/// The items of a page, and the Unix time at which they have arrived.
+type Page = (Vec<Item>, u64);
 
 pub(crate) async fn run(arguments: ExportArguments) -> Result<Exit, Failure> {
     let format = arguments.connection.output;
@@ -118,7 +122,7 @@ fn format_of(path: Option<&Path>) -> FileFormat {
 async fn list(
     arguments: &ExportArguments,
     client: &Client,
-    queue: mpsc::Sender<Vec<Item>>,
+    queue: mpsc::Sender<Page>,
     bar: &ProgressBar,
 ) -> Result<(u64, Omitted), Failure> {
     let ExportArguments { connection, prefix, .. } = arguments;
@@ -156,7 +160,7 @@ async fn list(
         count += page.items.len() as u64;
         query.cursor = page.next_cursor;
         // A writer that has closed the queue returns its error.
-        let is_closed = queue.send(page.items).await.is_err();
+        let is_closed = queue.send((page.items, now_ms())).await.is_err();
         bar.set_position(count);
         if is_closed || query.cursor.is_none() {
             return Ok((count, omitted));
@@ -165,13 +169,13 @@ async fn list(
 }
 
 /// Writes the pages. Without a first page, it writes no header either.
-fn write(file: File, format: FileFormat, mut pages: mpsc::Receiver<Vec<Item>>) -> io::Result<File> {
+fn write(file: File, format: FileFormat, mut pages: mpsc::Receiver<Page>) -> io::Result<File> {
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, file);
     let mut header = file::header(format);
-    while let Some(items) = pages.blocking_recv() {
+    while let Some((items, listed_ms)) = pages.blocking_recv() {
         out.write_all(std::mem::take(&mut header).as_bytes())?;
         for item in &items {
-            file::write_item(&mut out, format, item)?;
+            file::write_item(&mut out, format, item, listed_ms)?;
         }
         out.flush()?;
     }

@@ -90,11 +90,13 @@ pub(crate) async fn run(arguments: ImportArguments) -> Result<Exit, Failure> {
     let read = joined(reading.await);
     sender.bar.finish_and_clear();
 
-    let Tally { imported, skipped, .. } = &sender.tally;
+    let Tally { imported, skipped, expired, .. } = &sender.tally;
     let (failure, line) = match (sender.stop.take(), read) {
         (Some(Stop { error, line }), _) => (Failure::of_call(&error, format), line),
         (None, Err(failure)) => (failure, None),
-        (None, Ok(())) if imported.get() + skipped.get() != checked.keys => (input.changed(), None),
+        (None, Ok(())) if imported.get() + skipped.get() + expired.get() != checked.keys => {
+            (input.changed(), None)
+        }
         (None, Ok(())) => {
             report_success(&sender.tally, &checked, format);
             return Ok(Exit::Done);
@@ -205,10 +207,12 @@ fn report_check(checked: &Checked, format: Format) -> Result<(), Failure> {
     match format {
         Format::Table => {
             output::say(&format!("checked {}; nothing was written", keys(checked.keys)));
+            say_expired(checked.expired);
         }
         Format::Json => {
             let notes = check::documents(&checked.notes);
-            output::print_json(&json!({ "checked": checked.keys, "notes": notes }))?;
+            let document = json!({ "checked": checked.keys, "notes": notes });
+            output::print_json(&with_expired(document, checked.expired))?;
         }
     }
     Ok(())
@@ -218,14 +222,32 @@ fn report_success(tally: &Tally, checked: &Checked, format: Format) {
     let (imported, skipped) = (tally.imported.get(), tally.skipped.get());
     match format {
         Format::Table if checked.keys == 0 => output::say("imported 0 keys: the input has no rows"),
-        Format::Table => output::say(&format!("imported {}{}", keys(imported), skipping(skipped))),
+        Format::Table => {
+            output::say(&format!("imported {}{}", keys(imported), skipping(skipped)));
+            say_expired(tally.expired.get());
+        }
         Format::Json => {
             let notes = check::documents(&checked.notes);
-            output::print_answer(
-                &json!({ "imported": imported, "skipped": skipped, "notes": notes }),
-            );
+            let document = json!({ "imported": imported, "skipped": skipped, "notes": notes });
+            output::print_answer(&with_expired(document, tally.expired.get()));
         }
     }
+}
+
+fn say_expired(expired: u64) {
+    if expired > 0 {
+        output::say(&format!(
+            "expired since the export, and left out: {}. To import expired keys too, add --ignore-column exported_unix_ms",
+            keys(expired)
+        ));
+    }
+}
+
+fn with_expired(mut document: serde_json::Value, expired: u64) -> serde_json::Value {
+    if expired > 0 {
+        document["expired"] = expired.into();
+    }
+    document
 }
 
 fn skipping(skipped: u64) -> String {
@@ -258,7 +280,7 @@ fn report_failure(
         }
         output::say(&format!("{text}. The import can be repeated."));
     }
-    let missing = total.saturating_sub(imported + skipped + unknown);
+    let missing = total.saturating_sub(imported + skipped + unknown + tally.expired.get());
     [("imported", imported), ("skipped", skipped), ("unknown", unknown), ("not_imported", missing)]
         .into_iter()
         .fold(failure.in_format(format), |failure, (name, n)| failure.with_member(name, n.into()))

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::time::Instant;
 
 use indicatif::ProgressBar;
+use ringfort_backup::now_ms;
 use ringfort_client::request::{Condition, Done, Operation};
 use ringfort_client::{BatchError, BatchResult, Client, Error, Failure, PutOptions, Rejection};
 use ringfort_request::is_transient;
@@ -24,6 +25,8 @@ pub(super) struct Tally {
     pub(super) imported: Cell<u64>,
     /// The key existed, and `--if-absent` was given.
     pub(super) skipped: Cell<u64>,
+    /// The key has expired since its export.
+    pub(super) expired: Cell<u64>,
     /// The row may have been written, or may still be.
     pub(super) unknown: Cell<u64>,
 }
@@ -66,10 +69,15 @@ impl Sender {
         let (mut size, mut size_max) = (open.len(), open.len());
         let mut streak = Streak::default();
         while !open.is_empty() && !self.is_stopped() {
+            let now_ms = now_ms();
+            self.drop_expired(&mut open, now_ms);
+            if open.is_empty() {
+                break;
+            }
             let (before, paced) = (open.len(), self.pace.rows(Instant::now()));
             let part = Vec::from_iter(open.drain(..size.min(paced).min(before)));
             let (count, half) = (part.len(), part.len().div_ceil(2));
-            let failed = match self.request(&part).await {
+            let failed = match self.request(&part, now_ms).await {
                 Ok(results) => {
                     size = size_max.min(2 * size);
                     self.handle_results(part, results, &mut open)
@@ -96,11 +104,19 @@ impl Sender {
         self.tally.unknown.update(|count| count + unknown);
     }
 
+    fn drop_expired(&self, open: &mut VecDeque<Open>, now_ms: u64) {
+        let before = open.len();
+        open.retain(|open| !open.row.has_expired(now_ms));
+        let expired = (before - open.len()) as u64;
+        self.tally.expired.update(|count| count + expired);
+        self.bar.inc(expired);
+    }
+
     /// One row is sent as a plain put. Its value does not grow by base64 then, so every value that the cluster takes fits.
-    async fn request(&self, part: &[Open]) -> Result<Vec<BatchResult>, Error> {
+    async fn request(&self, part: &[Open], now_ms: u64) -> Result<Vec<BatchResult>, Error> {
         if let [Open { row, .. }] = part {
             let condition = self.condition.clone();
-            let options = PutOptions { ttl: row.ttl, condition, idempotency_key: None };
+            let options = PutOptions { ttl: row.ttl_at(now_ms), condition, idempotency_key: None };
             let put = async || self.client.put(&row.key, row.value.clone(), &options).await;
             return match self.connection.call_raw(&self.client, put).await {
                 Ok(written) => Ok(vec![Ok(Done::Put(written.version))]),
@@ -113,7 +129,7 @@ impl Sender {
         let puts = Vec::from_iter(part.iter().map(|Open { row, .. }| Operation::Put {
             key: row.key.clone(),
             value: row.value.clone(),
-            ttl: row.ttl,
+            ttl: row.ttl_at(now_ms),
             condition: self.condition.clone(),
         }));
         let batch =

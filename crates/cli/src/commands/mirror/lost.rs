@@ -124,7 +124,7 @@ async fn back_up(arguments: &RejoinArguments) -> Result<String, Failure> {
     }
     let key = if made.key_id.is_some() { " --key-file FILE" } else { "" };
     Ok(format!(
-        "backed up this cluster to {location}, which has {ONLY_IN_BACKUP}. To read them, run `ringfort backup restore {location} --prefix PREFIX --into UNUSED{key}` on the new primary"
+        "backed up this cluster to {location}, which has {ONLY_IN_BACKUP}. To read them, run `ringfort backup restore {location} --prefix PREFIX --into UNUSED{key}` on the new primary. Add --with-expired for keys that have expired by then"
     ))
 }
 

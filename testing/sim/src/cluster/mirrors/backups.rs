@@ -186,6 +186,7 @@ async fn restore(
         into: None,
         replaces: true,
         with_users: false,
+        with_expired: false,
         resumes,
         rate: None,
         retry_timeout: RETRY_TIMEOUT,
@@ -242,7 +243,9 @@ async fn read_point(
     at_ms: u64,
 ) -> Result<(Verified, Items), Violation> {
     let model = RefCell::new(Model::default());
-    let host = Process(world, async |call: BackupCall| Ok(model.borrow_mut().answer(call)));
+    let host = Process(world, async |call: BackupCall| {
+        Ok(model.borrow_mut().answer(call, world.unix_ms()))
+    });
     let source = Target::in_memory(&world.stores[site]);
     let point = restore(&host, (&source, None), &Cell::new(at_ms), false).await;
     let point = point.map_err(|error| {
@@ -259,9 +262,9 @@ struct Model {
 }
 
 impl Model {
-    fn answer(&mut self, call: BackupCall) -> Bytes {
+    fn answer(&mut self, call: BackupCall, unix_ms: u64) -> Bytes {
         match call.step {
-            Some(BackupStep::Describe(_)) => return description(Origin::default(), 1),
+            Some(BackupStep::Describe(_)) => return description(Origin::default(), 1, unix_ms),
             Some(BackupStep::Inspect(_)) => {}
             Some(BackupStep::Restore(step)) => {
                 let RestoreStep { prefix, plan, load, .. } =

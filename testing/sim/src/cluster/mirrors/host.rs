@@ -35,12 +35,18 @@ pub(super) struct Site<'a> {
 }
 
 /// What a cluster says about itself.
-pub(super) fn description(origin: Origin, shards: u32) -> Bytes {
+pub(super) fn description(origin: Origin, shards: u32, unix_ms: u64) -> Bytes {
     let (value_bytes_max, request_bytes_max) = (REQUEST_BYTES_MAX, REQUEST_BYTES_MAX);
     let description = Description {
         feature_level: ringfort_types::FeatureLevel::NEWEST.0.into(),
         origin,
         shards,
+        clocks: Some(ringfort_request::ClockReadings {
+            agreed_ms: unix_ms,
+            earliest_ms: unix_ms,
+            latest_ms: unix_ms,
+            is_mirror: false,
+        }),
         value_bytes_max,
         request_bytes_max,
         ..Description::default()
@@ -85,7 +91,9 @@ impl<'a> Site<'a> {
         }
         let ignores_fingerprints = self.world.mutant == Some(Mutant::NoFingerprints);
         let answer = match step.expect("a call has a step") {
-            BackupStep::Describe(_) => return Ok(description(origin, self.world.shards)),
+            BackupStep::Describe(_) => {
+                return Ok(description(origin, self.world.shards, self.world.unix_ms()));
+            }
             BackupStep::PartialCut(_) => {
                 let reply = self.world.ask(site, KeyRequest::PartialCut).await?;
                 reply.into_other()?.into_cut()?.encode_to_vec()

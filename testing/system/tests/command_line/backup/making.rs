@@ -278,8 +278,9 @@ fn each_fixture_is_restored_with_all_its_keys() {
         ("mirror-v1", "", 6),
         ("clocks-v1", "", 1),
         ("large-v1", "", 7),
+        ("dated-v1", "", 2),
     ] {
-        shell.ok(&format!("backup restore f/{name}.rfb --into {name}/ {options}"));
+        shell.ok(&format!("backup restore f/{name}.rfb --into {name}/ --with-expired {options}"));
         assert_eq!(shell.items(&format!("{name}/")).len(), keys, "{name}");
     }
 }

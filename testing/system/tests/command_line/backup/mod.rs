@@ -1,6 +1,7 @@
 //! `ringfort backup` against real nodes.
 
 mod continuous;
+mod expiry;
 mod interrupted;
 mod making;
 mod reading;
@@ -185,8 +186,8 @@ fn the_files_of_the_first_format_are_restored() {
         ringfort_testkit::binary::workspace_dir().unwrap().join("crates/backup/fixtures");
     std::os::unix::fs::symlink(fixtures, home.path().join("f")).unwrap();
     let shell = Shell::new(home.path(), nodes.ports());
-    shell.ok("backup restore f/plain-v1.rfb --into plain/");
-    shell.ok("backup restore f/encrypted-v1 --key-file f/key.txt --into changed/ --with-users");
+    shell.ok("backup restore f/plain-v1.rfb --into plain/ --with-expired");
+    shell.ok("backup restore f/encrypted-v1 --key-file f/key.txt --into changed/ --with-users --with-expired");
     let values = |prefix| {
         Vec::from_iter(
             shell

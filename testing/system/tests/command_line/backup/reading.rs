@@ -81,6 +81,7 @@ fn replacing<'a>(host: &'a dyn Host, [source, spool]: &'a [Target; 2]) -> Restor
         into: None,
         replaces: true,
         with_users: false,
+        with_expired: false,
         resumes: false,
         rate: None,
         retry_timeout: Duration::from_secs(30),

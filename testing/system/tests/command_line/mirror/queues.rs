@@ -60,7 +60,7 @@ fn the_first_backup_with_a_queue_is_restored() {
         ringfort_testkit::binary::workspace_dir().unwrap().join("crates/backup/fixtures");
     std::os::unix::fs::symlink(fixtures, home.path().join("f")).unwrap();
     let shell = Shell::new(home.path(), nodes.ports());
-    shell.ok("backup restore f/queue-v1.rfb");
+    shell.ok("backup restore f/queue-v1.rfb --with-expired");
     check(&shell, "jobs");
 }
 

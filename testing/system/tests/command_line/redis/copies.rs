@@ -51,13 +51,29 @@ fn the_first_backup_with_a_redis_database_is_restored() -> anyhow::Result<()> {
     let shell = Shell::new(server.home(), vec![server.port()]);
     let database = Database::of(&shell, 3);
     assert_eq!(database.steps(), 0);
-    shell.ok("backup restore b.rfb");
+    shell.ok("backup restore b.rfb --with-expired");
     database.grow(1);
     assert_eq!(database.audit(), 301);
     assert_eq!(database.call("GET text\nHGET small field"), "$4 kept $5 value");
     let [mut client] = connect([port])?;
     let script = "EVALSHA bc70ae583496ef68242126e5f723b4224435af02 0";
     expect(&mut client, &[("SELECT 3", "+OK"), (script, ":7")])
+}
+
+#[test]
+fn the_pages_of_a_collection_that_has_expired_since_the_backup_are_swept() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), single());
+    let shell = Shell::new(home.path(), nodes.ports());
+    let database = Database::of(&shell, 3);
+    database.call(&format!("RPUSH list{}\nEXPIRE list 5", " an-element".repeat(2000)));
+    shell.ok("backup create b.rfb");
+    let restore = "backup restore b.rfb --prefix {redis3} --into {redis9}";
+    until("the expiry", || {
+        shell.ok(&format!("{restore} --dry-run -o json")).json()["expired"] == 1
+    });
+    shell.ok(restore).says("left out 1 key that has expired");
+    assert_eq!(Database::of(&shell, 9).call("EXISTS list\nDBSIZE"), ":0 :0");
+    until("the sweeper", || shell.ok("kv count --prefix {redis9}").text().trim() == "0");
 }
 
 #[test]
@@ -139,6 +155,7 @@ async fn pages_that_appear_after_the_first_check_still_stop_the_restore() {
         into: Some("{redis3}~".into()),
         replaces: true,
         with_users: false,
+        with_expired: false,
         resumes: false,
         rate: None,
         retry_timeout: Duration::ZERO,

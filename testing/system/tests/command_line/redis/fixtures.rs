@@ -85,7 +85,7 @@ fn the_first_backup_of_level_7_is_restored() -> Result<()> {
     let (server, port) = start(|options| options)?;
     std::fs::write(server.home().join("b.rfb"), BACKUP)?;
     let shell = Shell::new(server.home(), vec![server.port()]);
-    shell.ok("backup restore b.rfb --with-users");
+    shell.ok("backup restore b.rfb --with-users --with-expired");
     let listed = |route: &str, member| -> Result<_> {
         Ok(members(&shell.http().get(&format!("/v1/streams/{route}"))?.json()["items"], member))
     };

@@ -1,5 +1,6 @@
 //! What real buckets do, against a server on loopback.
 
+mod proof;
 mod server;
 
 use std::path::Path;

@@ -19,6 +19,20 @@ pub(crate) struct Row {
     pub(crate) key: Key,
     pub(crate) value: Bytes,
     pub(crate) ttl: Option<Duration>,
+    /// The Unix time from which `ttl` counts, in milliseconds. `None`: it counts from the import.
+    pub(crate) exported_ms: Option<u64>,
+}
+
+impl Row {
+    /// The time to live that is left at this Unix time.
+    pub(crate) fn ttl_at(&self, now_ms: u64) -> Option<Duration> {
+        let age_ms = self.exported_ms.map_or(0, |exported_ms| now_ms.saturating_sub(exported_ms));
+        self.ttl.map(|ttl| ttl.saturating_sub(Duration::from_millis(age_ms)))
+    }
+
+    pub(crate) fn has_expired(&self, now_ms: u64) -> bool {
+        self.ttl_at(now_ms) == Some(Duration::ZERO)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,14 +44,24 @@ pub(super) enum Field {
     Ttl,
     TtlMs,
     TtlS,
+    Exported,
 }
 
 impl Field {
-    pub(super) const ALL: [Self; 7] =
-        [Self::Key, Self::KeyB64, Self::Value, Self::ValueB64, Self::Ttl, Self::TtlMs, Self::TtlS];
+    pub(super) const ALL: [Self; 8] = [
+        Self::Key,
+        Self::KeyB64,
+        Self::Value,
+        Self::ValueB64,
+        Self::Ttl,
+        Self::TtlMs,
+        Self::TtlS,
+        Self::Exported,
+    ];
 
     pub(super) fn name(self) -> &'static str {
-        ["key", "key_b64", "value", "value_b64", "ttl", "ttl_ms", "ttl_s"][self as usize]
+        ["key", "key_b64", "value", "value_b64", "ttl", "ttl_ms", "ttl_s", "exported_unix_ms"]
+            [self as usize]
     }
 
     pub(super) fn is_key(self) -> bool {
@@ -78,7 +102,16 @@ impl Fields {
             let most = human_size(REQUEST_BYTES_MAX as u64);
             return Err(format!("the value has more than {most}: no cluster takes it"));
         }
-        Ok(Row { line, key, value, ttl: self.ttl()? })
+        Ok(Row { line, key, value, ttl: self.ttl()?, exported_ms: self.exported_ms()? })
+    }
+
+    fn exported_ms(&self) -> Result<Option<u64>, String> {
+        let text = self.0[Field::Exported as usize].as_deref().map(str::trim);
+        let name = Field::Exported.name();
+        let parse = |text| {
+            whole(text).map_err(|_| format!("{name} {} must be a whole number", shown(text)))
+        };
+        text.filter(|text| !text.is_empty()).map(parse).transpose()
     }
 
     fn bytes(&mut self, plain: Field, encoded: Field) -> Result<Option<Bytes>, String> {

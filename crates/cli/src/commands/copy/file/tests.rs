@@ -57,7 +57,7 @@ fn item(key: &[u8], value: &[u8], ttl_ms: Option<u64>) -> Item {
 fn exported(format: FileFormat, items: &[Item]) -> String {
     let mut file = header(format).as_bytes().to_vec();
     for item in items {
-        write_item(&mut file, format, item).unwrap();
+        write_item(&mut file, format, item, 5000).unwrap();
     }
     String::from_utf8(file).unwrap()
 }
@@ -97,7 +97,7 @@ fn an_export_has_the_documented_form() {
     assert_eq!(exported(FileFormat::Csv, &items), csv);
     let jsonl = exported(FileFormat::Jsonl, &items);
     assert!(
-        jsonl.starts_with("{\"key\":\"a\",\"value\":\"=1+1\",\"version\":7,\"ttl_ms\":30000}\n")
+        jsonl.starts_with("{\"key\":\"a\",\"value\":\"=1+1\",\"version\":7,\"ttl_ms\":30000,\"exported_unix_ms\":5000}\n")
     );
     assert!(jsonl.ends_with("{\"key_b64\":\"/w==\",\"value_b64\":\"+w==\",\"version\":7}\n"));
 }

@@ -21,16 +21,27 @@ pub(crate) fn header(format: FileFormat) -> &'static str {
     }
 }
 
-pub(crate) fn write_item(out: &mut impl Write, format: FileFormat, item: &Item) -> io::Result<()> {
+/// `listed_ms` is the Unix time at which the item has arrived.
+pub(crate) fn write_item(
+    out: &mut impl Write,
+    format: FileFormat,
+    item: &Item,
+    listed_ms: u64,
+) -> io::Result<()> {
     // A key in its last millisecond must still be importable.
     let ttl_ms = item.ttl_ms.map(|ms| ms.clamp(1, TTL_MS_MAX));
     match format {
-        FileFormat::Jsonl => write_object(out, item, ttl_ms),
+        FileFormat::Jsonl => write_object(out, item, ttl_ms, listed_ms),
         FileFormat::Csv => write_record(out, item, ttl_ms),
     }
 }
 
-fn write_object(out: &mut impl Write, item: &Item, ttl_ms: Option<u64>) -> io::Result<()> {
+fn write_object(
+    out: &mut impl Write,
+    item: &Item,
+    ttl_ms: Option<u64>,
+    listed_ms: u64,
+) -> io::Result<()> {
     for (before, name, bytes) in [('{', "key", item.key.as_bytes()), (',', "value", &item.value)] {
         if let Ok(text) = str::from_utf8(bytes) {
             write!(out, "{before}\"{name}\":")?;
@@ -41,7 +52,7 @@ fn write_object(out: &mut impl Write, item: &Item, ttl_ms: Option<u64>) -> io::R
     }
     write!(out, ",\"version\":{}", item.version.0)?;
     if let Some(ttl_ms) = ttl_ms {
-        write!(out, ",\"ttl_ms\":{ttl_ms}")?;
+        write!(out, ",\"ttl_ms\":{ttl_ms},\"exported_unix_ms\":{listed_ms}")?;
     }
     out.write_all(b"}\n")
 }

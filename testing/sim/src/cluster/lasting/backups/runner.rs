@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use ringfort_backup::{
-    Access, Activity, Backup, Continuous, EncryptionKey, Event, Fault, Host, MemoryStore,
+    Access, Activity, Backup, Continuous, EncryptionKey, Event, Expected, Fault, Host, MemoryStore,
     Retention, Target, continuously, create, find_loss,
 };
 use ringfort_request::Refusal;
@@ -113,9 +113,11 @@ impl Runner {
             None => {}
             Some(Step::Stop) => (self.local, self.backup) = (None, None),
             Some(Step::Check(last)) => {
-                let target = Target::in_memory(&self.store);
+                let (target, key) = (Target::in_memory(&self.store), self.key.clone());
                 self.check = Some(Box::pin(async move {
-                    let loss = find_loss(&target, &last.backup.name, last.files, last.bytes).await;
+                    let (name, count, bytes) = (&*last.backup.name, last.files, last.bytes);
+                    let backup = Expected { name, count, bytes, key: key.as_ref() };
+                    let loss = find_loss(&target, backup, 0).await;
                     loss.map_err(|error| error.to_string()).into()
                 }));
             }

@@ -40,7 +40,7 @@ impl<'a> WorkerView<'a> {
     /// The records of long Redis programs in all its replicas.
     #[must_use]
     pub fn program_records(&self) -> Vec<crate::ProgramRecord> {
-        open_shards(self.0).flat_map(|(_, replica)| replica.programs().values().copied()).collect()
+        open_shards(self.0).flat_map(|(_, replica)| replica.programs().values().cloned()).collect()
     }
 
     /// The quotas of the cluster, with their usage in all shards.

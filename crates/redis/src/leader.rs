@@ -40,6 +40,14 @@ impl Default for ProgramLimits {
     }
 }
 
+impl ProgramLimits {
+    /// The most keys that a flush removes in a round, or in one step.
+    #[must_use]
+    pub fn flush_keys(&self) -> usize {
+        (self.piece_bytes / 256).max(2)
+    }
+}
+
 /// What a worker keeps between rounds. None of it is replicated.
 #[derive(Debug)]
 pub struct Leader {
@@ -65,6 +73,8 @@ pub struct Leader {
     pub script_host: Option<ScriptHost>,
     /// The keyspace events that programs publish.
     pub events: Events,
+    /// Whether all replicas can remove the keys of a flush by ranges.
+    pub can_flush: bool,
     /// The quotas for which programs compute their growth.
     pub quotas: Arc<Quotas>,
     #[cfg(feature = "lua")]
@@ -88,6 +98,7 @@ impl Leader {
             spare_bytes: usize::MAX,
             script_host: None,
             events: Events::default(),
+            can_flush: true,
             quotas: Arc::default(),
             #[cfg(feature = "lua")]
             interpreter: crate::script::Interpreter::default(),
@@ -123,6 +134,7 @@ impl Leader {
             spare_bytes: self.spare_bytes,
             script_host,
             events,
+            can_flush: self.can_flush,
             quotas: Arc::clone(&self.quotas),
             ..new
         }

@@ -28,6 +28,7 @@ pub mod connection;
 mod cursors;
 mod db;
 mod error;
+pub mod flush;
 pub mod glob;
 mod help;
 mod key_map;

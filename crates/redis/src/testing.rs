@@ -10,7 +10,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use ringfort_request::redis::{
-    DatabaseSize, Effect, Listing, Obstacle, RedisAnswer, RedisRequest, Store, Stored,
+    DatabaseSize, Effect, Listing, Obstacle, RedisAnswer, RedisRequest, Store, Stored, keys,
 };
 use ringfort_types::limits::{REQUEST_BYTES_MAX_DEFAULT, VALUE_BYTES_MAX_DEFAULT};
 use ringfort_types::{Monotonic, ShardTime, Version};
@@ -18,7 +18,7 @@ use ringfort_types::{Monotonic, ShardTime, Version};
 pub use crate::collection::audit::{Audit, audit, forge};
 use crate::connection::{Action, Client, Connection, Limits, Sessions};
 use crate::{Admission, Db, Leader, Moment, Reply, Round};
-use crate::{long, sweeper};
+use crate::{flush, long, sweeper};
 
 /// The keys of all databases.
 #[derive(Clone, Debug, Default)]
@@ -83,14 +83,24 @@ impl Store for MemoryStore {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Listing, Obstacle> {
+        let mut listing = self.list_stored(prefix, after, limit)?;
+        listing.keys.retain(|key| self.is_alive(&self.keys[key]));
+        Ok(listing)
+    }
+
+    fn list_stored(
+        &mut self,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Listing, Obstacle> {
         let after = after.filter(|after| *after >= prefix);
         let start = after.map_or(Bound::Included(prefix), Bound::Excluded);
         let range = self.keys.range::<[u8], _>((start, Bound::Unbounded));
         let range = range.take_while(|(key, _)| key.starts_with(prefix));
         let examined: Vec<_> = range.take(limit.max(1)).collect();
         let last = examined.last().filter(|_| examined.len() >= limit);
-        let alive = examined.iter().filter(|(_, stored)| self.is_alive(stored));
-        let keys = alive.map(|(key, _)| Bytes::clone(key)).collect();
+        let keys = examined.iter().map(|(key, _)| Bytes::clone(key)).collect();
         Ok(Listing { keys, resume_after: last.map(|(key, _)| Bytes::clone(key)) })
     }
 
@@ -200,6 +210,12 @@ impl Server {
                 ..RedisAnswer::default()
             };
         }
+        if request.finds_empty {
+            let empty =
+                flush::empty_databases(&mut self.store, request.database, 0..keys::DATABASES);
+            let empty_databases = empty.expect("a store in memory has no obstacles");
+            return RedisAnswer { empty_databases, ..RedisAnswer::default() };
+        }
         let (mut round, admit) = (Round::new(self.moment()), &mut |_| Admission::Admit);
         round.allows_long = self.allows_long;
         let answer = round.run((&mut self.store, &mut self.leader), request, admit);
@@ -223,6 +239,11 @@ impl Server {
             0,
             if request.takes_pieces { self.leader.limits.piece_bytes } else { usize::MAX },
         );
+        if outcome.flushes {
+            let prefix = keys::key(request.database, b"");
+            let flushed = self.store.keys.keys().filter(|key| key.starts_with(&prefix));
+            self.store.apply(flushed.map(|key| Effect::Delete { key: key.clone() }).collect());
+        }
         self.store.apply(outcome.take_effects(usize::MAX).0);
         self.pieces = std::mem::take(&mut outcome.reply).into();
         Ok(std::mem::take(&mut outcome.answer))

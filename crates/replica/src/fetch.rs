@@ -13,8 +13,8 @@ use ringfort_request::{Change, ChangeKind, MirrorAction, MirrorShard, MirrorStep
 use ringfort_types::{Entry, FeatureLevel, GroupId, Key, NamespaceId, ShardTime};
 
 use crate::command::{
-    Action, Command, CommandIdentity, MessageAction, PayloadReader, ProgramAction, ProgramStep,
-    QuotaStep, Round, SessionWrite,
+    Action, Command, CommandIdentity, CountedRange, MessageAction, PayloadReader, ProgramAction,
+    ProgramStep, QuotaStep, Round, SessionWrite,
 };
 use crate::machine::{Machine, decode_page};
 use crate::program::{ProgramPhase, ProgramRecord};
@@ -190,6 +190,7 @@ impl<'a> Fetcher<'a> {
         let encoded = match (step.action, record) {
             (Some(ProgramAction::Stage(piece)), _) if piece.is_last => Some(piece.content),
             (Some(ProgramAction::Drop(round)), _) => Some(round),
+            (Some(ProgramAction::Flush(range)), _) => return self.range(group, &range),
             (Some(ProgramAction::Advance(())), Some(record)) => {
                 self.rewritten_bytes += batches::REWRITTEN_BYTES;
                 let key = layout::piece_key(step.id, record.next_piece());
@@ -209,13 +210,17 @@ impl<'a> Fetcher<'a> {
         }
     }
 
+    /// Adds a range that a step counts or removes.
+    fn range(&mut self, group: GroupId, CountedRange { start, end, .. }: &CountedRange) {
+        let is_ready = self.engine.fetch_range(group, Range::new(start, Some(end)), COUNT_ROWS);
+        self.note(group, is_ready);
+        self.rewritten_bytes += batches::COUNTED_RANGE_BYTES;
+    }
+
     /// Adds the ranges that a step of quotas counts, and the keys that the step evicts.
     fn quota_step(&mut self, group: GroupId, step: QuotaStep) {
         for counted in step.counts.iter().chain(&step.database) {
-            let range = Range::new(&counted.start, Some(&counted.end));
-            let is_ready = self.engine.fetch_range(group, range, COUNT_ROWS);
-            self.note(group, is_ready);
-            self.rewritten_bytes += batches::COUNTED_RANGE_BYTES;
+            self.range(group, counted);
         }
         for victim in step.eviction.into_iter().flat_map(|it| it.victims) {
             self.key(group, victim.data_key, false);

@@ -202,6 +202,15 @@ impl Locks {
         self.program_of(data_key).is_some_and(|it| it.phase() == ProgramPhase::Committed)
     }
 
+    /// Whether a committed flush is about to remove a record of the store.
+    #[inline]
+    pub(crate) fn is_flushed(&self, store_key: &[u8]) -> bool {
+        !self.by_database.is_empty()
+            && store_key.first() == Some(&layout::DATA)
+            && self.program_of(store_key).is_some_and(|it| it.unflushed.is_some())
+            && keys::is_name(&store_key[DATA_PREFIX_BYTES..])
+    }
+
     /// The long programs that have locked a part of a range.
     pub(crate) fn programs_within(
         &self,
@@ -215,9 +224,9 @@ impl Locks {
     }
 
     /// Takes the new state of a program that holds a lock, or has just ended its lock.
-    pub(crate) fn set_program(&mut self, program: ProgramRecord) {
+    pub(crate) fn set_program(&mut self, program: &ProgramRecord) {
         if program.holds_lock() {
-            self.by_database.insert(program.owner.database, program);
+            self.by_database.insert(program.owner.database, program.clone());
         } else {
             self.by_database.remove(&program.owner.database);
             self.ended += 1;

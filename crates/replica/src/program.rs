@@ -1,7 +1,7 @@
 //! The steps of a long Redis program in the log, and its record in the store (`docs/formats/redis.md`).
 //!
 //! ```text
-//!            Stage…              Advance…
+//!            Stage…              Flush…, Advance…
 //!   Lock ─▶ Running ─ last Stage ─▶ Committed ─▶ Replying, if the reply has pieces
 //!              └────── Drop ──────▶ Dropped ◀── Drop ──┘
 //!                                   Advance…
@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use bytes::{Bytes, BytesMut};
 use ringfort_types::ShardTime;
 
+use crate::quota_command::CountedRange;
 use crate::round_command::{self, Round};
 
 /// One command of a long program. A step that does not fit the program's phase has no effect.
@@ -22,7 +23,7 @@ pub struct ProgramStep {
     /// A random number that names one run of the program.
     #[prost(fixed64, tag = 1)]
     pub id: u64,
-    #[prost(oneof = "ProgramAction", tags = "2, 3, 4, 5")]
+    #[prost(oneof = "ProgramAction", tags = "2, 3, 4, 5, 6")]
     pub action: Option<ProgramAction>,
 }
 
@@ -39,6 +40,9 @@ pub enum ProgramAction {
     /// Ends a program that is not committed, or frees a reply. The encoded round may have an answer to remember.
     #[prost(bytes = "bytes", tag = 5)]
     Drop(Bytes),
+    /// Removes the keys of a range, if the flush has got exactly as far as its start. The range's prefix is empty.
+    #[prost(message, tag = 6)]
+    Flush(CountedRange),
 }
 
 /// The request to which a program belongs.
@@ -65,6 +69,9 @@ pub struct Piece {
     /// The last piece has the answer to remember, and commits the program.
     #[prost(bool, tag = 4)]
     pub is_last: bool,
+    /// In the last piece: all keys of the database are removed before the first effect is applied.
+    #[prost(bool, tag = 5)]
+    pub flushes: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
@@ -76,7 +83,7 @@ pub enum ProgramPhase {
 }
 
 /// What all replicas know about a long program.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ProgramRecord {
     #[prost(message, required, tag = 1)]
     pub owner: ProgramOwner,
@@ -96,6 +103,12 @@ pub struct ProgramRecord {
     /// The size of the pieces in the store.
     #[prost(uint64, tag = 7)]
     pub bytes: u64,
+    /// While the committed program empties its database: the data key at which the next step begins.
+    #[prost(bytes = "bytes", optional, tag = 8)]
+    pub unflushed: Option<Bytes>,
+    /// What the unfinished flush has added to the history. No mirror or backup can use that part yet, so the history's limit spares it.
+    #[prost(uint64, tag = 9)]
+    pub flushed_history_bytes: u64,
 }
 
 impl ProgramRecord {
@@ -104,10 +117,11 @@ impl ProgramRecord {
         matches!(self.phase(), ProgramPhase::Running | ProgramPhase::Committed)
     }
 
-    /// How many further steps [`ProgramAction::Advance`] the phase needs.
+    /// How many further steps [`ProgramAction::Advance`] the phase needs. None is possible before a flush has ended.
     #[must_use]
     pub fn steps_left(&self) -> u32 {
         match self.phase() {
+            ProgramPhase::Committed if self.unflushed.is_some() => 0,
             ProgramPhase::Committed => self.pieces.saturating_sub(self.next_piece()),
             ProgramPhase::Dropped => self.pieces,
             ProgramPhase::Running | ProgramPhase::Replying => 0,

@@ -35,12 +35,13 @@ pub(crate) struct Times<'a> {
 }
 
 impl Times<'_> {
-    /// Whether a key with this deadline has expired.
+    /// Whether a key with this deadline has expired. A flush hides its keys in the same way, so that no stale read sees half of it.
     pub(crate) fn is_expired(self, data_key: &[u8], due: Option<ShardTime>) -> bool {
         let had_passed =
             |due: ShardTime| self.locks.program_of(data_key).is_none_or(|it| due.0 <= it.time_ms);
         due.is_some_and(|due| due <= self.applied && had_passed(due))
             && self.locks.of_key(data_key).is_none()
+            || self.locks.is_flushed(data_key)
     }
 }
 

@@ -38,6 +38,8 @@ impl FeatureLevel {
     pub const BACKUP_ENCRYPTION: Self = Self(8);
     /// One message between two nodes confirms the reads of all their shards.
     pub const TERM_CHECKS: Self = Self(8);
+    /// Replicas remove the keys of a flushed Redis database by ranges.
+    pub const FLUSHES: Self = Self(8);
     /// A consumer group changes single settings, and a claim can require that its group exists.
     pub const GROUP_UPDATES: Self = Self(8);
     /// A cluster can change how it confirms reads.

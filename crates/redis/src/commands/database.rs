@@ -8,6 +8,7 @@ use crate::command::Command;
 use crate::cursors::Pace;
 use crate::db::{Db, Mode, Size};
 use crate::error::{Error, Result};
+use crate::flush::flushdb;
 use crate::glob;
 use crate::long::{ITEM_BYTES, Large};
 use crate::number::integer;
@@ -137,28 +138,6 @@ fn dbsize(db: &mut Db<'_>, _: &[Bytes]) -> Result<Reply> {
         })?;
     }
     Ok(Reply::count(count))
-}
-
-fn flushdb(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
-    match arguments {
-        [] => {}
-        [mode] if matches!(&lowered(mode)[..], b"async" | b"sync") => {}
-        _ => return Err(Error::SYNTAX),
-    }
-    db.check_whole_database()?;
-    // The removals of a step must fit into a program, even if every name has the greatest length.
-    let limit = (db.program_bytes_max() / (8 << 10)).clamp(1, LISTING_KEYS_MAX);
-    let mut has_keys = false;
-    walk(db, b"", limit, |db, names| {
-        prefetch(db, &names);
-        has_keys |= !names.is_empty();
-        names.iter().try_for_each(|name| db.remove(name).map(drop))
-    })?;
-    // A first step that has found only deleted keys is followed by further steps.
-    if db.resumed_after().is_none() && (has_keys || db.running.ending.is_some()) {
-        db.running.activity.flushed_unix_ms = Some(db.unix_ms());
-    }
-    Ok(Reply::OK)
 }
 
 /// Visits the names with a prefix, in listings of `limit` keys: those of one step if the command can work in steps, and otherwise all.

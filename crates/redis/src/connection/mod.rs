@@ -10,6 +10,7 @@
 //! ```
 
 mod exchange;
+mod flush_all;
 mod intake;
 mod pipeline;
 mod progress;
@@ -21,7 +22,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use ringfort_request::redis::keys::DATABASES;
 use ringfort_request::redis::{
     Call, Ending, Program, RedisAnswer, RedisRequest, RedisWait, RedisWoken,
 };
@@ -30,6 +30,7 @@ use ringfort_types::Monotonic;
 
 use exchange::{Exchange, Verdict};
 pub use exchange::{PATIENCE, error_of};
+use flush_all::FlushAll;
 pub use intake::Client;
 use intake::{Intake, Taken};
 pub use pipeline::Finished;
@@ -42,6 +43,7 @@ use transaction::Transaction;
 
 use crate::command::Command;
 use crate::error::Error;
+use crate::flush;
 use crate::parser::{Parser, ProtocolError};
 use crate::reply::{Protocol, Reply};
 
@@ -96,8 +98,8 @@ pub struct Connection {
     blocking: Option<Blocking>,
     steps: Steps,
     download: Option<Download>,
-    /// The database that `FLUSHALL` has reached.
-    flushing: u32,
+    /// Is present while the only program is that of `FLUSHALL`.
+    flush_all: Option<FlushAll>,
     /// The client has closed its side. The commands that have arrived still run, up to the first blocking one.
     has_input_ended: bool,
     /// The node stops, so no command may block any more.
@@ -121,7 +123,7 @@ impl Connection {
             blocking: None,
             steps: Steps::default(),
             download: None,
-            flushing: 0,
+            flush_all: None,
             has_input_ended: false,
             is_stopping: false,
             is_closing: false,
@@ -206,7 +208,8 @@ impl Connection {
         result: Result<RedisAnswer, Refusal>,
     ) {
         let Some(exchange) = &mut self.exchange else { return };
-        let programs = exchange.request.programs.len();
+        let finds_empty = exchange.request.finds_empty;
+        let programs = if finds_empty { 1 } else { exchange.request.programs.len() };
         match &result {
             Ok(RedisAnswer { ending: Some(Ending::Running(())), .. }) => {
                 return exchange.handle_progress(now);
@@ -214,13 +217,14 @@ impl Connection {
             _ if self.download.is_some() => return self.handle_piece(now, sessions, result),
             _ => {}
         }
-        let result = result.and_then(|answer| checked(answer, programs));
+        let result = result.and_then(|it| if finds_empty { Ok(it) } else { checked(it, programs) });
         let verdict = result.as_ref().err().map(|refusal| exchange.handle_refusal(now, refusal));
         if verdict == Some(Verdict::Retry) {
             return;
         }
         self.end_exchange(now, sessions, result.as_ref().map_or(0, prost::Message::encoded_len));
         match (result, verdict) {
+            (Ok(answer), _) if finds_empty => self.handle_empty(&answer.empty_databases),
             (Ok(answer), _) => self.deliver(now, answer),
             (_, Some(Verdict::Fail(error))) => {
                 (0..programs).for_each(|_| self.finish_first_with(&Reply::error(error.clone())));
@@ -354,8 +358,10 @@ impl Connection {
             "flushall" if !self.client.may_flush_all() => Reply::error(
                 "NOPERM FLUSHALL needs the permissions read and write on all databases: use FLUSHDB for one database",
             ),
+            "flushall" if flush::check_arguments(&words[1..]).is_err() => Error::SYNTAX.into(),
             "watch" | "flushall" => {
                 if command.name == "flushall" {
+                    self.flush_all = Some(FlushAll::new());
                     words[0] = Bytes::from_static(b"flushdb");
                 }
                 let calls = vec![Call { arguments: words, ..Call::default() }];
@@ -393,26 +399,36 @@ impl Connection {
         Ok(Reply::OK)
     }
 
-    fn is_flushing_all(&self) -> bool {
-        self.pipeline.queue.front().is_some_and(|first| first.command.name == "flushall")
+    fn handle_empty(&mut self, databases: &[u32]) {
+        let Some(all) = &mut self.flush_all else { return };
+        all.handle_empty(databases);
+        if all.database().is_none() {
+            self.finish_first_with(&Reply::OK);
+        }
     }
 
     /// The database of the first program.
     fn database(&self) -> u32 {
-        if self.is_flushing_all() { self.flushing } else { self.client.database }
+        self.flush_all.as_ref().and_then(FlushAll::database).unwrap_or(self.client.database)
     }
 
     fn send(&mut self, now: Monotonic, sessions: &mut Sessions) {
         let queue = &self.pipeline.queue;
         let database = self.database();
-        let session = queue.iter().any(|queued| queued.writes).then(|| sessions.borrow(database));
+        let finds_empty = self.flush_all.as_ref().is_some_and(|all| !all.flushes_next);
+        let writes = !finds_empty && queue.iter().any(|queued| queued.writes);
+        let session = writes.then(|| sessions.borrow(database));
         let has_script = queue.iter().any(|queued| queued.has_script);
         let request = RedisRequest {
             database,
             is_resp3: self.client.protocol == Protocol::Resp3,
             session: session.map_or_else(|| sessions.name_read(), |session| session.id),
             sequence: session.map_or(0, |session| session.sequence),
-            programs: std::mem::take(&mut self.pipeline.programs),
+            programs: if finds_empty {
+                Vec::new()
+            } else {
+                std::mem::take(&mut self.pipeline.programs)
+            },
             grants: self.client.grants.clone(),
             value_bytes_max: self.limits.value_bytes_max as u64,
             program_bytes_max: self.limits.request_bytes_max as u64,
@@ -424,6 +440,7 @@ impl Connection {
             // A message for a subscriber could get between two pieces.
             takes_pieces: self.client.subscriptions == 0,
             piece: None,
+            finds_empty,
         };
         self.exchange = Some(Exchange::new(now, request));
     }
@@ -435,7 +452,9 @@ impl Connection {
             let session = Session { id: request.session, sequence: request.sequence };
             sessions.give_back(now, (request.database, session), answer_bytes);
         }
-        self.pipeline.programs = request.programs;
+        if !request.finds_empty {
+            self.pipeline.programs = request.programs;
+        }
     }
 
     fn deliver(&mut self, now: Monotonic, answer: RedisAnswer) {
@@ -490,15 +509,16 @@ impl Connection {
     fn finish_first(&mut self, reply: &[u8]) {
         (self.blocking, self.steps) = (None, Steps::default());
         let has_failed = reply.starts_with(b"-");
-        if self.is_flushing_all() && !has_failed && self.flushing + 1 < DATABASES {
-            self.flushing += 1;
-            self.pipeline.programs[0].resume_after = None;
-            return;
+        if let Some(all) = self.flush_all.as_mut().filter(|_| !has_failed) {
+            all.handle_flushed();
+            if all.database().is_some() {
+                return;
+            }
         }
         if has_failed && self.pipeline.queue.front().is_some_and(|it| it.command.name == "watch") {
             self.transaction.fail_watch();
         }
-        self.flushing = 0;
+        self.flush_all = None;
         self.pipeline.programs.remove(0);
         self.pipeline.finish_first(reply);
     }

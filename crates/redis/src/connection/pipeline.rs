@@ -45,7 +45,9 @@ pub(super) struct Pipeline {
 }
 
 impl Pipeline {
-    pub(super) fn push(&mut self, command: &'static Command, program: Program, flags: u8) {
+    pub(super) fn push(&mut self, command: &'static Command, mut program: Program, flags: u8) {
+        // A leader of version 0.4.0 would otherwise flush in steps.
+        program.is_whole |= matches!(command.name, "flushdb" | "flushall");
         let (bytes, following) = (program.bytes(), Vec::new());
         let (writes, has_script) = (flags & Command::WRITES != 0, flags & Command::IS_SCRIPT != 0);
         let mut words = program.calls.iter().flat_map(|call| &call.arguments);

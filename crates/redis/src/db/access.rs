@@ -134,7 +134,7 @@ impl Db<'_> {
         self.check_size(0).map(|()| earlier)
     }
 
-    pub(super) fn check_write(&self, len: usize) -> Result<()> {
+    pub(crate) fn check_write(&self, len: usize) -> Result<()> {
         if !self.request.is_write() {
             return Err(Error::of("ERR a request that only reads cannot write"));
         }

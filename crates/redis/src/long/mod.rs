@@ -216,7 +216,8 @@ fn execute(mut leader: Leader, request: &RedisRequest, moment: Moment) -> Result
     let program: &Program = request.programs.first().ok_or(Error::SYNTAX)?;
     let names =
         names_in(std::slice::from_ref(program)).filter(|it| it.len() <= keys::NAME_BYTES_MAX);
-    let mut store = PausingStore { upcoming: names.map(|name| keys::key(request.database, name)) };
+    let upcoming = names.map(|name| keys::key(request.database, name));
+    let mut store = PausingStore { upcoming, is_flushed: false };
     let (mut buffer, mut rest) = (Buffer::single(), Vec::new());
     let mut db = Db::new((&mut store, &mut buffer), &mut leader, request, (moment, Mode::Long));
     let result = run_program(&mut db, program, &mut rest)
@@ -228,5 +229,7 @@ fn execute(mut leader: Leader, request: &RedisRequest, moment: Moment) -> Result
     dispose(leader.interpreter);
     let (ending, growth) = result?;
     let answer = RedisAnswer { ending, activity: Some(activity), ..RedisAnswer::default() };
-    Ok(Outcome::new((answer, reply), (buffer, growth), leader.script_host))
+    let mut outcome = Outcome::new((answer, reply), (buffer, growth), leader.script_host);
+    outcome.flushes = store.is_flushed;
+    Ok(outcome)
 }

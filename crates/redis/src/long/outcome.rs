@@ -19,6 +19,8 @@ pub struct Outcome {
     pub reply: VecDeque<Bytes>,
     /// `bytes` and `effects` fall as the effects are taken.
     pub growth: Growth,
+    /// Whether all keys of the database have to be removed before the effects are applied.
+    pub flushes: bool,
     effects: Option<Peekable<Box<dyn Iterator<Item = Effect> + Send>>>,
     host: Option<ScriptHost>,
 }
@@ -30,7 +32,8 @@ impl Outcome {
         host: Option<ScriptHost>,
     ) -> Self {
         let effects: Box<dyn Iterator<Item = Effect> + Send> = Box::new(buffer.into_effects());
-        Self { answer, reply: reply.into(), growth, effects: Some(effects.peekable()), host }
+        let effects = Some(effects.peekable());
+        Self { answer, reply: reply.into(), growth, flushes: false, effects, host }
     }
 
     #[must_use]

@@ -1,7 +1,7 @@
 //! The store of a long program. A read that misses the engine's cache pauses the program, instead of undoing it.
 
 use bytes::Bytes;
-use ringfort_request::redis::{DatabaseSize, Listing, Obstacle, Store, Stored};
+use ringfort_request::redis::{DatabaseSize, Listing, Obstacle, Store, Stored, keys};
 use ringfort_types::Version;
 
 use super::Pause;
@@ -15,21 +15,26 @@ const LOOKS_MAX: usize = 2048;
 pub(super) struct PausingStore<K> {
     /// The keys that the program has named, and that have not been prefetched.
     pub(super) upcoming: K,
+    /// Whether the program has flushed its database, so that only its own later keys exist.
+    pub(super) is_flushed: bool,
 }
 
 impl<K: Iterator<Item = Bytes>> PausingStore<K> {
-    fn read<T>(
+    fn read<T: Default>(
         &mut self,
         key: &[u8],
         read: impl Fn(&mut dyn Store) -> Result<T, Obstacle>,
     ) -> Result<T, Obstacle> {
+        if self.is_flushed && keys::is_name(key) {
+            return Ok(T::default());
+        }
         let mut misses = 0;
         loop {
             match with_store(&read).ok_or(Obstacle::Failure)? {
                 Err(Obstacle::Fetch) => misses += 1,
                 result => return result,
             }
-            if misses == 1 && ringfort_request::redis::keys::is_name(key) {
+            if misses == 1 && keys::is_name(key) {
                 let keys = self.upcoming.by_ref().take(LOOKS_MAX);
                 with_store(|store| {
                     keys.filter(|key| !store.prefetch(key)).take(READS_AHEAD).count()
@@ -55,7 +60,21 @@ impl<K: Iterator<Item = Bytes>> Store for PausingStore<K> {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Listing, Obstacle> {
-        self.read(b"", |store| store.list(prefix, after, limit))
+        self.read(prefix, |store| store.list(prefix, after, limit))
+    }
+
+    fn list_stored(
+        &mut self,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Listing, Obstacle> {
+        self.read(prefix, |store| store.list_stored(prefix, after, limit))
+    }
+
+    fn flush(&mut self) -> bool {
+        self.is_flushed = true;
+        true
     }
 
     fn prefetch(&mut self, key: &[u8]) -> bool {
@@ -67,6 +86,9 @@ impl<K: Iterator<Item = Bytes>> Store for PausingStore<K> {
     }
 
     fn database_size(&mut self, database: u32) -> Result<DatabaseSize, Obstacle> {
+        if self.is_flushed {
+            return Ok(DatabaseSize { keys: Some(0), examined: 0, has_counter: true });
+        }
         self.read(b"", |store| store.database_size(database))
     }
 

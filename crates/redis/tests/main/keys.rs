@@ -43,17 +43,6 @@ fn commands_on_a_large_database_agree_in_steps_and_in_a_block() {
 }
 
 #[test]
-fn a_database_beyond_the_limit_of_a_program_is_flushed_in_steps() {
-    let mut server = server_with_keys(3000);
-    limit(&mut server, 1024, 16 << 10);
-    assert!(server.run("KEYS *").contains("limits.max_request_bytes"));
-    assert!(server.run("MULTI\nFLUSHDB\nEXEC").contains("changed nothing"));
-    assert_eq!(server.store.keys.len(), 3000);
-    assert_eq!(server.run("SELECT 1\nSET a 1\nSELECT 0\nFLUSHDB ASYNC"), "+OK\r\n".repeat(4));
-    assert_eq!(server.store.keys.len(), 1);
-}
-
-#[test]
 fn flushall_empties_every_database() {
     let mut server = server_with_keys(3000);
     assert_eq!(

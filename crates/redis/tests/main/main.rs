@@ -4,6 +4,7 @@ mod any_input;
 mod any_pages;
 mod cold;
 mod differential;
+mod flushes;
 mod general;
 mod groups;
 mod hyperloglog;

@@ -3,6 +3,7 @@
 //! Invariants:
 //! - While a database is locked, only the pieces of its program change its keys.
 //! - A program changes nothing before all its pieces are stored. Afterwards every piece is applied once, in any term.
+//! - A flush removes every key of the database before the first piece is applied.
 //! - The answer is remembered by the same command that ends the lock.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,12 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Buf, Bytes};
 use prost::Message;
 use ringfort_engine::{Range, ScanControl, StorageEngine};
-use ringfort_request::ShardRole;
-use ringfort_request::redis::keys;
+use ringfort_request::redis::{Events, keys};
+use ringfort_request::{ChangeKind, ShardRole};
 use ringfort_types::ShardTime;
 
 use super::{EntryContext, Machine, MachineError};
-use crate::command::{Piece, ProgramAction, ProgramStep, RememberedAnswer, Round};
+use crate::command::{CountedRange, Piece, ProgramAction, ProgramStep, RememberedAnswer, Round};
+use crate::database_sizes::range_of_names;
 use crate::layout::{self, PROGRAM};
 use crate::locks::database_range;
 use crate::program::{ProgramPhase, ProgramRecord, SparedHistory};
@@ -45,7 +47,7 @@ impl Machine {
         )?;
         self.programs.by_id = records.into_iter().collect::<Option<_>>().ok_or(MALFORMED)?;
         for program in self.programs.by_id.values().filter(|it| it.holds_lock()) {
-            self.locks.set_program(*program);
+            self.locks.set_program(program);
         }
         Ok(())
     }
@@ -73,9 +75,10 @@ impl Machine {
         at: EntryContext,
         ProgramStep { id, action }: ProgramStep,
     ) -> Result<(), MachineError> {
-        let known = self.programs.by_id.get(&id).copied();
-        let mut program = known.unwrap_or_default();
-        match (action.ok_or(MALFORMED)?, known.map(|it| it.phase())) {
+        let known = self.programs.by_id.get(&id);
+        let (mut program, phase) =
+            (known.cloned().unwrap_or_default(), known.map(ProgramRecord::phase));
+        match (action.ok_or(MALFORMED)?, phase) {
             (ProgramAction::Lock(owner), None) if self.can_lock(owner.database) => {
                 (program.owner, program.time_ms) = (owner, at.stamp.0);
             }
@@ -90,6 +93,11 @@ impl Machine {
             }
             (ProgramAction::Advance(()), _) if program.steps_left() > 0 => {
                 self.advance(engine, at, id, &mut program)?;
+            }
+            (ProgramAction::Flush(range), _)
+                if program.unflushed.as_ref() == Some(&range.start) =>
+            {
+                self.flush(engine, at, &mut program, &range)?;
             }
             (ProgramAction::Drop(mut round), phase) if phase != Some(ProgramPhase::Committed) => {
                 let answers = round_command::read(&mut round).ok_or(MALFORMED)?.answers;
@@ -118,6 +126,7 @@ impl Machine {
                 ProgramPhase::Replying | ProgramPhase::Dropped => true,
             };
             if !goes_on {
+                (program.unflushed, program.flushed_history_bytes) = (None, 0);
                 program.set_phase(ProgramPhase::Dropped);
                 self.save_program(id, program);
             }
@@ -131,8 +140,48 @@ impl Machine {
         program.reply_pieces += u32::from(piece.is_reply);
         if piece.is_last && !piece.is_reply {
             program.set_phase(ProgramPhase::Committed);
+            program.unflushed = piece.flushes.then(|| range_of_names(program.owner.database).0);
         }
         self.staged.put(layout::piece_key(id, piece.number), piece.content, Bytes::new());
+    }
+
+    /// Removes the keys of a range. The database is locked, so every replica finds the keys that the leader has seen there.
+    fn flush(
+        &mut self,
+        engine: &dyn StorageEngine,
+        at: EntryContext,
+        program: &mut ProgramRecord,
+        CountedRange { start, end, .. }: &CountedRange,
+    ) -> Result<(), MachineError> {
+        let (_, end_of_names) = range_of_names(program.owner.database);
+        if end <= start || *end > end_of_names {
+            return Ok(());
+        }
+        let (events, history_bytes) = (self.events, self.meta.history.total);
+        // As in Redis, a flush publishes no event `del`.
+        self.events = events.only(Events::EXPIRED);
+        for key in self.keys_within(engine, start, end)? {
+            if let Some(before) = self.before_round(engine, &key, ShardTime(program.time_ms))? {
+                self.delete(ChangeKind::Delete, &key, &before);
+            }
+        }
+        self.events = events;
+        self.rewritten_bytes += batches::REWRITTEN_BYTES;
+        program.flushed_history_bytes += self.meta.history.total - history_bytes;
+        // A slice would keep its whole entry in memory.
+        program.unflushed = (*end < end_of_names).then(|| Bytes::copy_from_slice(end));
+        if program.unflushed.is_none() {
+            self.spare(at, std::mem::take(&mut program.flushed_history_bytes));
+        }
+        Ok(())
+    }
+
+    /// Exempts these new bytes of the history from the history's limit for a while.
+    fn spare(&mut self, at: EntryContext, bytes: u64) {
+        if bytes > 0 {
+            self.programs.spared.add(self.outages.uptime(at.stamp), bytes);
+            self.save(Bytes::from_static(layout::SPARED_HISTORY), &self.programs.spared.clone());
+        }
     }
 
     /// Deletes the next piece, after applying it if the program is committed.
@@ -176,11 +225,8 @@ impl Machine {
         let (before, is_only) =
             (self.meta.history.total, program.applied + program.steps_left() == 1);
         self.apply_round(engine, at, round)?;
-        if self.meta.history.total > before && !is_only {
-            self.programs
-                .spared
-                .add(self.outages.uptime(at.stamp), self.meta.history.total - before);
-            self.save(Bytes::from_static(layout::SPARED_HISTORY), &self.programs.spared.clone());
+        if !is_only {
+            self.spare(at, self.meta.history.total - before);
         }
         program.applied += 1;
         if program.steps_left() == 0 {
@@ -193,11 +239,11 @@ impl Machine {
     fn save_program(&mut self, id: u64, program: ProgramRecord) {
         let before = self.programs.by_id.remove(&id);
         if program.holds_lock() || before.is_some_and(|it| it.holds_lock()) {
-            self.locks.set_program(program);
+            self.locks.set_program(&program);
         }
         if program.holds_lock() || program.pieces > 0 {
-            self.programs.by_id.insert(id, program);
             self.save(layout::program_key(id), &program);
+            self.programs.by_id.insert(id, program);
         } else {
             debug_assert_eq!(program.bytes, 0, "a piece outlasts its record");
             self.staged.delete(layout::program_key(id));

@@ -101,7 +101,7 @@ impl Machine {
     }
 
     /// The value that the programs saw. A key that had expired for them is removed first, so that watchers see its expiry.
-    fn before_round(
+    pub(super) fn before_round(
         &mut self,
         engine: &dyn StorageEngine,
         data_key: &Bytes,

@@ -2,13 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use bytes::Bytes;
+use ringfort_engine::{Range, StorageEngine};
 use ringfort_request::Operation;
 use ringfort_request::redis::keys;
-use ringfort_types::{Index, Key, Monotonic, NamespaceId};
+use ringfort_types::{FeatureLevel, Index, Key, Monotonic, NamespaceId};
 
 use super::Replica;
-use crate::command::{ProgramAction, ProgramStep};
+use super::quotas::may_read;
+use crate::command::{CountedRange, ProgramAction, ProgramStep};
+use crate::database_sizes::range_of_names;
+use crate::machine::MachineError;
 use crate::program::{ProgramPhase, ProgramRecord};
+use crate::usage::COUNT_ROWS;
 
 /// The part of a leader's programs that the applied state does not show yet.
 #[derive(Debug, Default)]
@@ -17,6 +23,10 @@ pub(super) struct OwnPrograms {
     claimed: BTreeSet<u32>,
     /// The entries of steps that may not be applied yet, each with the id of its program.
     steps: VecDeque<(Index, u64)>,
+    /// By database: where the last proposed step of a flush ends.
+    flushed: BTreeMap<u32, Bytes>,
+    /// The attempts to read the next keys of a flush that have asked the disk.
+    fetches: u32,
 }
 
 impl OwnPrograms {
@@ -68,7 +78,54 @@ impl Replica {
         let proposal = self.proposed.back().filter(|_| self.refusing.is_none());
         self.programs.steps.retain(|(index, _)| *index > applied);
         self.programs.steps.extend(proposal.map(|it| (it.position.index, step.id)));
+        if let (Some(ProgramAction::Flush(range)), Some(record), Some(_)) =
+            (&step.action, self.machine.programs.by_id.get(&step.id), proposal)
+        {
+            self.programs.flushed.insert(record.owner.database, range.end.clone());
+        }
         proposal.is_some()
+    }
+
+    /// Whether all nodes can apply [`ProgramAction::Flush`].
+    #[must_use]
+    pub fn can_flush(&self) -> bool {
+        self.levels.active >= FeatureLevel::FLUSHES
+    }
+
+    /// The usage that a flush frees in the quota with a prefix. If the quota reaches beyond the database, that is unknown, and counts as 0.
+    #[must_use]
+    pub fn flushed_usage(&self, database: u32, prefix: &[u8]) -> u64 {
+        let is_within = prefix.starts_with(&keys::key(database, b""));
+        let position = self.quotas().position_of_prefix(prefix).filter(|_| is_within);
+        position.map_or(0, |position| self.quota_counters()[position].record.tally.key_bytes)
+    }
+
+    /// The step that removes at most `keys_max` further keys for a program. `None`: no step is left to propose, or the disk reads first.
+    ///
+    /// # Errors
+    /// The engine failed. The replica must stop.
+    pub fn next_flush_step(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        id: u64,
+        keys_max: usize,
+    ) -> Result<Option<ProgramAction>, MachineError> {
+        let Some(ProgramRecord { owner, unflushed: Some(applied), .. }) = self.programs().get(&id)
+        else {
+            return Ok(None);
+        };
+        let proposed = self.programs.flushed.get(&owner.database);
+        let start = proposed.filter(|_| self.steps_under_way(id) > 0).unwrap_or(applied).clone();
+        let (group, (_, end)) = (self.group, range_of_names(owner.database));
+        let fetch = |engine: &mut dyn StorageEngine| {
+            engine.fetch_range(group, Range::new(&start, Some(&end)), COUNT_ROWS)
+        };
+        if start >= end || !may_read(engine, &mut self.programs.fetches, fetch) {
+            return Ok(None);
+        }
+        let rest = CountedRange { start, end, prefix: Bytes::new() };
+        let range = self.shorten(engine, rest, &mut keys_max.clamp(1, COUNT_ROWS))?;
+        Ok(Some(ProgramAction::Flush(range)))
     }
 
     /// The number of a program's steps that are proposed and not applied.
@@ -85,7 +142,9 @@ impl Replica {
     #[must_use]
     pub fn spared_history_bytes(&self, now: Monotonic) -> u64 {
         let uptime = self.machine.outages.uptime(self.clock.now(now));
-        self.machine.programs.spared.bytes(uptime).min(self.history_bytes())
+        let flushed: u64 = self.committed_programs().map(|it| it.flushed_history_bytes).sum();
+        (self.machine.programs.spared.bytes(uptime) + flushed)
+            .min(self.history_bytes())
     }
 
     /// The bytes that committed programs are still going to add to the history.

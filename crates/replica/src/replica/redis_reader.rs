@@ -222,6 +222,39 @@ impl<'a> RedisReader<'a> {
         if is_in_doubt { Err(Obstacle::Lock) } else { Ok(()) }
     }
 
+    fn listing(
+        &mut self,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+        shows_expired: bool,
+    ) -> Result<Listing, Obstacle> {
+        let query = ListQuery {
+            namespace: NamespaceId::default(),
+            prefix: Bytes::copy_from_slice(prefix),
+            start: after.map(layout::after).unwrap_or_default(),
+            end: None,
+            after: None,
+            reverse: false,
+            limit: limit.max(1),
+            records_max: limit.max(1),
+            key_bytes_max: LISTING_BYTES_MAX,
+        };
+        let (replica, now) = (self.replica, self.now);
+        let is_in_memory = fetch_list(self.engine, replica.group, &query);
+        self.may_read(is_in_memory)?;
+        let applied = if self.reading.is_round { now } else { replica.machine.time() };
+        let applied = if shows_expired { ShardTime(0) } else { applied };
+        let times = Times { applied, now, locks: &replica.machine.locks };
+        let page = self.checked(read::list(self.engine, replica.group, &query, times))?;
+        let resume_after = page.behind.as_ref().map(Key::to_bytes);
+        let end = resume_after.as_deref().map(layout::after);
+        self.check_range(read::bounds(&ListQuery { end, ..query }))?;
+        self.is_expired(page.first_due.filter(|_| !shows_expired))?;
+        let keys = page.items.iter().map(|item| item.key.to_bytes()).collect();
+        Ok(Listing { keys, resume_after })
+    }
+
     fn head_and_value(&self) -> Result<Option<(Head, Bytes)>, MachineError> {
         let Some(stored) = self.engine.get(self.replica.group, &self.data_key)? else {
             return Ok(None);
@@ -259,29 +292,16 @@ impl Store for RedisReader<'_> {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Listing, Obstacle> {
-        let query = ListQuery {
-            namespace: NamespaceId::default(),
-            prefix: Bytes::copy_from_slice(prefix),
-            start: after.map(layout::after).unwrap_or_default(),
-            end: None,
-            after: None,
-            reverse: false,
-            limit: limit.max(1),
-            records_max: limit.max(1),
-            key_bytes_max: LISTING_BYTES_MAX,
-        };
-        let (replica, now) = (self.replica, self.now);
-        let is_in_memory = fetch_list(self.engine, replica.group, &query);
-        self.may_read(is_in_memory)?;
-        let applied = if self.reading.is_round { now } else { replica.machine.time() };
-        let times = Times { applied, now, locks: &replica.machine.locks };
-        let page = self.checked(read::list(self.engine, replica.group, &query, times))?;
-        let resume_after = page.behind.as_ref().map(Key::to_bytes);
-        let end = resume_after.as_deref().map(layout::after);
-        self.check_range(read::bounds(&ListQuery { end, ..query }))?;
-        self.is_expired(page.first_due)?;
-        let keys = page.items.iter().map(|item| item.key.to_bytes()).collect();
-        Ok(Listing { keys, resume_after })
+        self.listing(prefix, after, limit, false)
+    }
+
+    fn list_stored(
+        &mut self,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Listing, Obstacle> {
+        self.listing(prefix, after, limit, true)
     }
 
     fn prefetch(&mut self, key: &[u8]) -> bool {

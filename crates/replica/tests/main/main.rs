@@ -9,6 +9,7 @@ mod counting;
 mod determinism;
 mod downtime;
 mod fingerprints;
+mod flushes;
 mod history;
 mod idempotency;
 mod in_place;

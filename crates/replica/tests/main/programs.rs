@@ -45,7 +45,8 @@ fn round(effects: Vec<Effect>) -> Round {
 /// A program that patches [`A`] and sets [`B`], up to the release of its reply.
 fn steps() -> [ProgramStep; 8] {
     let stage = |number, content| {
-        ProgramAction::Stage(Piece { number, content, is_reply: number == 0, is_last: number == 2 })
+        let (is_reply, is_last) = (number == 0, number == 2);
+        ProgramAction::Stage(Piece { number, content, is_reply, is_last, flushes: false })
     };
     let answers =
         vec![RememberedAnswer { session: SessionId(7), sequence: 2, answer: "answer".into() }];

@@ -49,6 +49,9 @@ pub struct RedisRequest {
     /// A request with this field has no programs.
     #[prost(message, optional, tag = 14)]
     pub piece: Option<PieceRequest>,
+    /// Asks for [`RedisAnswer::empty_databases`]. Such a request has no programs.
+    #[prost(bool, tag = 20)]
+    pub finds_empty: bool,
 }
 
 impl RedisRequest {
@@ -160,6 +163,9 @@ pub struct RedisAnswer {
     /// Whether a quota has refused one of the programs. Its reply is `OOM`, as on a full node.
     #[prost(bool, tag = 9)]
     pub exceeds_quota: bool,
+    /// Databases of the shard that store no key. The list may be incomplete.
+    #[prost(uint32, repeated, tag = 20)]
+    pub empty_databases: Vec<u32>,
 }
 
 /// What the programs of an answer have done, for the figures and the logs of the connection's node.

@@ -23,6 +23,21 @@ pub trait Store {
         limit: usize,
     ) -> Result<Listing, Obstacle>;
 
+    /// Like [`Self::list`], but includes the expired keys that have not been removed.
+    fn list_stored(
+        &mut self,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Listing, Obstacle> {
+        self.list(prefix, after, limit)
+    }
+
+    /// Hides all keys that clients can name, and has them removed before the program's effects. Returns false if the store cannot do that.
+    fn flush(&mut self) -> bool {
+        false
+    }
+
     /// Begins to read a key from the disk, if the key is not in memory. Returns whether the key is in memory.
     fn prefetch(&mut self, key: &[u8]) -> bool;
 

@@ -128,9 +128,13 @@ fn details(request: &RedisRequest, login: &Login, shard: ShardId) -> RedisDetail
     let calls = || request.programs.iter().flat_map(|program| &program.calls);
     let words = calls().next().map(|call| &call.arguments[..]).unwrap_or_default();
     let command = words.first().and_then(|name| command::find(name));
+    let unnamed = match request.piece {
+        Some(_) => "reply",
+        None if request.finds_empty => "flushall",
+        None => "exec",
+    };
     RedisDetails {
-        command: command
-            .map_or(if request.piece.is_some() { "reply" } else { "exec" }, |command| command.name),
+        command: command.map_or(unnamed, |command| command.name),
         commands: calls().count(),
         key: command::first_key(request).unwrap_or_default(),
         shard,

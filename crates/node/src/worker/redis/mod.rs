@@ -387,13 +387,18 @@ pub(super) fn tick(worker: &mut Worker, now: Monotonic) {
 
 /// The result of a request whose time has passed.
 fn late_result(worker: &mut Worker, now: Monotonic, waiting: &Waiting) -> RequestResult {
-    if waiting.is_running && worker.config.guards.has(NodeGuard::LongProgramsAreInDoubt) {
+    let holder =
+        worker.long_programs(now).into_iter().find(|it| it.database == waiting.request.database);
+    // A committed flush always ends, and nobody can stop it, so its database is not reported as busy.
+    let awaits_flush =
+        waiting.request.may_be_long && holder.as_ref().is_some_and(|it| it.is_flushing);
+    if awaits_flush
+        || waiting.is_running && worker.config.guards.has(NodeGuard::LongProgramsAreInDoubt)
+    {
         return Ok(
             RedisAnswer { ending: Some(Ending::Running(())), ..RedisAnswer::default() }.into()
         );
     }
-    let holder =
-        worker.long_programs(now).into_iter().find(|it| it.database == waiting.request.database);
     if holder.is_none()
         && let Some(quota) = waiting.awaited_quota
     {

@@ -7,12 +7,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use ringfort_engine::StorageEngine;
-use ringfort_redis::{Admission, Growth, Leader, Moment, Reply, long, requests_in_series};
+use ringfort_redis::{Admission, Growth, Leader, Moment, Reply, flush, long, requests_in_series};
 use ringfort_replica::command::{RememberedAnswer, Round};
 use ringfort_replica::{
     BlockingReads, MachineError, Orphans, Reading, Recalled, RedisReader, Replica,
 };
-use ringfort_request::redis::{Obstacle, PieceRequest, RedisAnswer, RedisRequest, Store};
+use ringfort_request::redis::{Obstacle, PieceRequest, RedisAnswer, RedisRequest, Store, keys};
 use ringfort_request::{Cause, Code, Refusal};
 use ringfort_types::{Monotonic, Outcome, SessionId};
 
@@ -161,7 +161,9 @@ impl<'a> Runner<'a> {
         let ran = ran
             .or_else(|| self.await_own(waiting))
             .or_else(|| self.check(&waiting.request, waiting.since));
-        let ran = ran.or_else(|| self.await_other(&waiting.request));
+        let ran = ran
+            .or_else(|| self.await_other(&waiting.request))
+            .or_else(|| self.find_empty(&waiting.request, blocking.is_some()));
         let (ran, hits) = ran.map_or_else(|| self.execute(waiting, blocking, room), |ran| (ran, 0));
         if !matches!(ran, Ran::Paused(Pause::Fetch)) {
             return ran;
@@ -273,6 +275,37 @@ impl<'a> Runner<'a> {
             )),
             Err(_) => Ran::Paused(Pause::Fetch),
         }
+    }
+
+    /// Tells `FLUSHALL` which databases of the shard need no flush, if the request asks for that.
+    fn find_empty(&mut self, request: &RedisRequest, has_waited: bool) -> Option<Ran> {
+        if !request.finds_empty {
+            return None;
+        }
+        let (replica, shards) = (self.replica, self.config.shards);
+        let shard = keys::shard_of(request.database, shards);
+        let databases = (request.database..keys::DATABASES).filter(|database| {
+            keys::shard_of(*database, shards) == shard
+                && !replica.locked_databases().contains_key(database)
+                && !replica.is_database_restoring(*database)
+        });
+        let reading = Reading {
+            is_round: false,
+            blocking_reads: None,
+            sees_locks: true,
+            sees_removals: true,
+        };
+        let mut store = RedisReader::new((replica, self.engine), self.now, reading);
+        let empty = flush::empty_databases(&mut store, request.database, databases);
+        self.failure = store.failure;
+        Some(match empty {
+            Ok(empty_databases) => {
+                Ran::Answered(RedisAnswer { empty_databases, ..RedisAnswer::default() })
+            }
+            // The engine's cache may be too small, and the database can always be flushed instead.
+            Err(Obstacle::Fetch) if has_waited => Ran::Answered(RedisAnswer::default()),
+            Err(_) => Ran::Paused(Pause::Fetch),
+        })
     }
 
     /// Pauses a request for which a long program runs, or has run under an earlier leader.

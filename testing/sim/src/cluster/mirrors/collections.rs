@@ -1,7 +1,8 @@
 //! Redis collections with tiny pages in the primary, and their checks.
 //!
 //! One client sends [edits](crate::cluster::redis::sent_edit). Any copy of the database says which edits it has, so the same replay checks a
-//! primary after any change of roles, a restored cluster and a restore point.
+//! primary after any change of roles, a restored cluster and a restore point. The client also flushes and refills another database, and
+//! no copy may have a part of such a block.
 
 use ringfort_node::{KeyRequest, ProgramPhase};
 use ringfort_redis::connection::Sessions;
@@ -12,7 +13,7 @@ use super::world::World;
 use super::{audit, operator};
 use crate::cluster::mix::MILLI;
 use crate::cluster::node::Reply;
-use crate::cluster::redis::{Link, Next, Seen, Value, release, sent_edit};
+use crate::cluster::redis::{Link, Next, Seen, Value, release, sent_edit, sent_refill};
 use crate::cluster::report::Violation;
 
 /// The numbers of bases and of promotions. No write is lost while both stay the same.
@@ -50,6 +51,11 @@ pub(super) async fn run(world: &World) {
             _ => {
                 world.count("Redis edits acknowledged");
                 world.journal.borrow_mut().edits.push(Edit { id, reply, era });
+                if id % 3 == 0
+                    && call(world, site, &mut sessions[site], &sent_refill(id)).await == "OK OK"
+                {
+                    world.count("Redis flushes acknowledged");
+                }
             }
         }
     }

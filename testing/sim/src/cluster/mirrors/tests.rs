@@ -19,6 +19,7 @@ fn mirrors_and_backups_keep_their_promises_under_faults() {
         "rejoins",
         "faults: steps of wall clocks",
         "Redis edits acknowledged",
+        "Redis flushes acknowledged",
         "long programs: beside eviction",
         "long programs: half applied when a cut began",
         "rollbacks of a primary",

@@ -366,3 +366,14 @@ fn a_refused_script_can_be_called_by_its_digest() {
     assert!(scene.call(0, "EVALSHA ad3b5fc64b94527303c44f45fa552f822c0bf331 0").contains("OOM"));
     assert_eq!(scene.call(0, "DBSIZE"), "0");
 }
+
+#[test]
+fn a_flush_frees_a_full_quota_for_the_later_writes_of_its_block() {
+    let mut scene =
+        Scene::with(13_400_070, 1, |run| run.mix.limits.redis_programs.piece_bytes = 512);
+    scene.fill(&scene.in_database(""), 0..20);
+    scene.set(&scene.in_database(""), 10_000, false);
+    assert!(scene.call(0, "SET new 1").contains("OOM"));
+    assert_eq!(scene.call(0, "MULTI;FLUSHDB;SET new 1;EXEC"), "OK OK");
+    assert!(scene.usage().used_bytes < 1000);
+}

@@ -4,13 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ringfort_redis::testing::{Server, audit};
-use ringfort_request::redis::Effect;
+use ringfort_request::redis::{Effect, keys};
 
 use super::deliveries::jobs_in;
 use super::replies::Value;
 use super::task::CREATE_GROUP;
 use super::{edits, require};
 use crate::cluster::report::Violation;
+
+/// The database that each [`sent_refill`] flushes, and the number of keys that the block then sets.
+const REFILLED_DATABASE: u32 = 200;
+const REFILLED_KEYS: usize = 6;
+
+/// A block that replaces all keys of a database by keys whose names end with `id`.
+pub(in crate::cluster) fn sent_refill(id: u64) -> String {
+    let pairs = String::from_iter((0..REFILLED_KEYS).map(|key| format!(" refill{key}:{id} {id}")));
+    format!("SELECT {REFILLED_DATABASE};MULTI;FLUSHDB;MSET{pairs};EXEC")
+}
 
 /// The Ringfort keys that belong to Redis, with their values.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -47,6 +57,7 @@ impl Database {
     /// Checks that the order of the edits explains the collections and the replies.
     pub(in crate::cluster) fn check_edits(&self, seen: &Seen) -> Result<(), Violation> {
         self.unswept()?;
+        self.check_refills()?;
         let (order, mut stored, mut model) = (self.ids("order"), self.server(), Server::new(0));
         model.leader.page_bytes = 1 << 19;
         let ids = BTreeSet::from_iter(&order);
@@ -86,6 +97,15 @@ impl Database {
             ))
         };
         [[read("c0", "0"), read("c1", "0")].concat(), read("c0", ">")]
+    }
+
+    /// Checks that the keys of [`sent_refill`] are exactly those of one block, if there are any.
+    fn check_refills(&self) -> Result<(), Violation> {
+        let prefix = keys::key(REFILLED_DATABASE, b"refill");
+        let found = self.0.iter().filter(|(key, _)| key.starts_with(&prefix));
+        let ids = Vec::from_iter(found.map(|(_, id)| id));
+        let is_whole = ids.iter().all(|id| *id == ids[0] && ids.len() == REFILLED_KEYS);
+        require(is_whole, "redis_flushes_are_atomic", &format!("the keys have the ids {ids:?}"))
     }
 
     /// The pages without a collection. Fails if a collection is damaged.

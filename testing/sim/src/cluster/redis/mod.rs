@@ -32,7 +32,7 @@ use ringfort_request::redis::{Events, keys};
 use ringfort_sim_random::Random;
 use ringfort_types::FeatureLevel;
 
-pub(super) use self::database::{Database, Seen};
+pub(super) use self::database::{Database, Seen, sent_refill};
 pub(super) use self::edits::sent_edit;
 use self::ledger::{Floors, Ledger};
 pub(super) use self::link::{Link, Next, release};

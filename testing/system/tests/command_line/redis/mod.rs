@@ -8,6 +8,7 @@ mod events;
 mod failover;
 mod features;
 mod fixtures;
+mod flushes;
 mod http;
 mod import;
 mod key_api;

@@ -31,6 +31,8 @@ pub(super) use turn::poll;
 
 /// The most steps of one program that are in the log and not applied. Other writes of the shard wait behind these steps.
 const STEPS_MAX: usize = 4;
+/// The same for a flush. Its steps are tiny, and a million keys would take a thousand round trips without several of them under way.
+const FLUSH_STEPS_MAX: usize = 8;
 
 fn killed(victim: &RedisRequest) -> Error {
     Error::of(match victim.programs.first().is_some_and(|it| it.is_block && !victim.has_script) {

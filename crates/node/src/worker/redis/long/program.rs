@@ -170,7 +170,7 @@ impl Program {
 
     /// Does a bounded amount of work, which may leave a [step](Self::step). Returns whether there was any.
     pub(super) fn poll(&mut self, parts: &mut Parts<'_>) -> bool {
-        let record = parts.replica.programs().get(&self.id).copied();
+        let record = parts.replica.programs().get(&self.id);
         let (under_way, database) = (parts.replica.steps_under_way(self.id), self.request.database);
         let is_stalled = parts.now.since(self.progressed) >= STALL_MAX;
         let next = match (&self.phase, record) {
@@ -254,7 +254,7 @@ impl Program {
         };
     }
 
-    fn start(&self, parts: &mut Parts<'_>, record: ProgramRecord) -> Phase {
+    fn start(&self, parts: &mut Parts<'_>, record: &ProgramRecord) -> Phase {
         parts.stats.long_runs += 1;
         let time = ShardTime(record.time_ms);
         let age_ms = parts.replica.shard_time(parts.now).millis_since(time);
@@ -263,6 +263,7 @@ impl Program {
             unix_ms: parts.unix_ms.map_or(time.0, |now| now.saturating_sub(age_ms)),
         };
         parts.leader.events = parts.replica.keyspace_events();
+        parts.leader.can_flush = parts.replica.can_flush();
         parts.leader.spare_bytes = self.room(parts).spare_bytes();
         Run::new(parts.leader, Arc::clone(&self.request), moment, parts.free_bytes).map_or_else(
             Phase::Failing,
@@ -270,7 +271,7 @@ impl Program {
         )
     }
 
-    fn run_slice(&mut self, parts: &mut Parts<'_>, record: ProgramRecord) -> Option<Phase> {
+    fn run_slice(&mut self, parts: &mut Parts<'_>, record: &ProgramRecord) -> Option<Phase> {
         // Eviction goes on, so that other writers do not take the room that was made for this run.
         if let Some(growth) = self.reserved.filter(|growth| self.room(parts).lacks(*growth)) {
             parts.events.push(Event::ProgramLacksRoom(self.request.database, growth));
@@ -304,6 +305,9 @@ impl Program {
     }
 
     fn handle_outcome(&mut self, parts: &mut Parts<'_>, mut outcome: Outcome) -> Phase {
+        for growth in outcome.growth.quotas.iter_mut().filter(|_| outcome.flushes) {
+            growth.old_bytes += parts.replica.flushed_usage(self.request.database, &growth.prefix);
+        }
         if let Verdict::Refuse(refusal) =
             parts.ledger.judge_program(parts.now, &outcome.growth.quotas, true)
         {
@@ -322,7 +326,8 @@ impl Program {
                 .min(INLINE_PIECES_MAX * piece_bytes),
         };
         outcome.place_reply(self.id, inline_bytes_max.max(INLINE_BYTES_MIN));
-        if request.is_write() && (outcome.growth.effects > 0 || !outcome.reply.is_empty()) {
+        let has_effects = outcome.flushes || outcome.growth.effects > 0;
+        if request.is_write() && (has_effects || !outcome.reply.is_empty()) {
             return Phase::Staging { outcome: Box::new(outcome), pieces: 0, is_exempt: false };
         }
         self.end(
@@ -333,7 +338,7 @@ impl Program {
     }
 
     /// Makes the next piece a step, if there is room.
-    fn stage(&mut self, parts: &mut Parts<'_>, record: ProgramRecord) -> Option<Phase> {
+    fn stage(&mut self, parts: &mut Parts<'_>, record: &ProgramRecord) -> Option<Phase> {
         if parts.disk.is_exhausted() {
             return Some(Phase::Failing(Error::of(
                 "OOM command not allowed: the disk has no space for the log",
@@ -358,6 +363,7 @@ impl Program {
         piece.content = outcome.reply.pop_front().unwrap_or_else(|| {
             let effects;
             (effects, piece.is_last) = outcome.take_effects(piece_bytes);
+            piece.flushes = piece.is_last && outcome.flushes;
             parts.stats.count_patches(&effects);
             let answers =
                 Vec::from_iter(piece.is_last.then(|| receipt(&self.request, &outcome.answer)));

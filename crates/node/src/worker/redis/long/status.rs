@@ -20,6 +20,8 @@ pub struct LongProgram {
     pub age: Duration,
     /// Whether the program's effects are being applied, so that `SCRIPT KILL` comes too late.
     pub is_committed: bool,
+    /// Whether the replicas remove the keys of a flush.
+    pub is_flushing: bool,
     /// The program is the first one of this request. `None`: an earlier leader has run the program.
     pub request: Option<Arc<RedisRequest>>,
 }
@@ -62,6 +64,7 @@ impl LongPrograms {
                     database: *database,
                     age: Duration::from_millis(time.millis_since(ShardTime(lock.time_ms))),
                     is_committed: lock.phase() == ProgramPhase::Committed,
+                    is_flushing: lock.unflushed.is_some(),
                     request: request.filter(|it| owner_of(it) == lock.owner).cloned(),
                 }
             }));

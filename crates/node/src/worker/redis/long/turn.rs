@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use ringfort_engine::StorageEngine;
 use ringfort_replica::command::{ProgramAction, ProgramStep, Round};
-use ringfort_replica::{ProgramPhase, Replica};
+use ringfort_replica::{MachineError, ProgramPhase, Replica};
 use ringfort_types::{GroupId, Monotonic};
 
 use super::program::{Parts, Phase};
-use super::{LongPrograms, STEPS_MAX};
+use super::{FLUSH_STEPS_MAX, LongPrograms, STEPS_MAX};
 use crate::guard::NodeGuard;
 use crate::worker::redis::queue::Pause;
 use crate::worker::redis::turn::{Event, Turn};
@@ -26,6 +27,7 @@ pub(in crate::worker::redis) fn poll(turn: &mut Turn<'_>) -> bool {
     }
     let long = &mut turn.rounds.long;
     let inherits = turn.config.guards.has(NodeGuard::LongProgramsAreInherited);
+    let flush_keys = turn.rounds.leader.limits.flush_keys();
     let needs_poll = turn.replicas.update(group, |open, engine| {
         let locks =
             long.of_group(group).any(|it| matches!(it.phase, Phase::Locking) && it.step.is_some());
@@ -39,7 +41,13 @@ pub(in crate::worker::redis) fn poll(turn: &mut Turn<'_>) -> bool {
         let locking = long.of_group(group).filter(|it| matches!(it.phase, Phase::Locking));
         let has_released =
             open.replica.claim_databases(locking.map(|it| it.request.database).collect());
-        may_propose && propose(long, now, (group, &mut open.replica), inherits) || has_released
+        if !may_propose {
+            return has_released;
+        }
+        let proposed =
+            propose(long, now, (group, &mut open.replica, engine), (inherits, flush_keys));
+        proposed.map_err(|error| turn.events.push(Event::Failed(error))).unwrap_or(false)
+            || has_released
     });
     needs_poll.unwrap_or(false)
 }
@@ -104,9 +112,9 @@ fn work(turn: &mut Turn<'_>) {
 fn propose(
     long: &mut LongPrograms,
     now: Monotonic,
-    (group, replica): (GroupId, &mut Replica),
-    inherits: bool,
-) -> bool {
+    (group, replica, engine): (GroupId, &mut Replica, &mut dyn StorageEngine),
+    (inherits, flush_keys): (bool, usize),
+) -> Result<bool, MachineError> {
     let (mut has_proposed, mut is_refused) = (false, false);
     let mut propose = |replica: &mut Replica, step: &ProgramStep| {
         has_proposed = true;
@@ -127,6 +135,10 @@ fn propose(
         };
         let action = match replica.steps_under_way(id) {
             0 if is_needless => ProgramAction::Drop(Round::default().to_bytes()),
+            steps if steps < FLUSH_STEPS_MAX && record.unflushed.is_some() => {
+                let Some(step) = replica.next_flush_step(engine, id, flush_keys)? else { continue };
+                step
+            }
             steps if steps < STEPS_MAX.min(record.steps_left() as usize) => {
                 ProgramAction::Advance(())
             }
@@ -135,5 +147,5 @@ fn propose(
         long.is_due |= propose(replica, &ProgramStep { id, action: Some(action) });
     }
     long.groups.entry(group).or_default().is_refused = is_refused;
-    has_proposed
+    Ok(has_proposed)
 }

@@ -1,5 +1,7 @@
 //! Makes ordinary Redis programs long, and observes them (`docs/rfd/0046-long-redis-programs.md`).
 
+#[cfg(test)]
+mod flush_tests;
 pub(super) mod scripts;
 #[cfg(test)]
 mod tests;

@@ -22,7 +22,7 @@ fn counted(scene: &Scene, count: Count) -> u64 {
 }
 
 /// Lets new connections use another database of the same shard.
-fn select_neighbour(scene: &mut Scene) {
+pub(super) fn select_neighbour(scene: &mut Scene) {
     let is_neighbour =
         |it: &u32| *it != scene.database && keys::shard_of(*it, SHARDS) == ShardId(0);
     scene.database = (0..keys::DATABASES).find(is_neighbour).unwrap();

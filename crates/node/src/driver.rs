@@ -59,12 +59,13 @@ impl Driver {
     /// handle for a request of the driver itself. Only the parts of such a request get responses.
     #[must_use]
     pub fn new(
-        worker: Worker,
+        mut worker: Worker,
         mut member: Option<Member>,
         cluster: ClusterId,
         started: Monotonic,
         internal: fn() -> Handle,
     ) -> Self {
+        worker.set_cluster(cluster);
         let config = &worker.config;
         if let Some(member) = &mut member {
             member.gossiper.monitor.set_workers(config.workers.into());

@@ -30,15 +30,6 @@ use crate::reply::{Protocol, Reply};
 use crate::series::Series;
 use crate::{Leader, long, stream_changes};
 
-/// What a counter says about the size of a database.
-pub(crate) enum Size {
-    Known(u64),
-    /// The database has no counter yet, and the caller may write all its keys. A listing may lock the database.
-    Uncounted,
-    /// A listing must not lock the database. A reader could otherwise hold it again and again, and no key expires under the lock.
-    Unknown,
-}
-
 /// The work that a program may do without a pause, in nanoseconds. It is far below an election timeout.
 pub(crate) const WORK_MAX: u64 = 200_000_000;
 /// The estimated times of a call, a read, a listed key, and a first write, which also has to be logged and applied.
@@ -65,6 +56,8 @@ pub(crate) struct Running {
     /// Whether the command is a program by itself. Only such a command can block, or work in steps.
     pub(crate) is_alone: bool,
     pub(crate) resume_after: Option<Bytes>,
+    /// See [`Program::counts_deadlines`].
+    pub(crate) counts_deadlines: bool,
     pub(crate) receivers: u32,
     /// The program's reply to `TIME`, once the program has asked.
     unix_us: Option<u64>,
@@ -180,21 +173,20 @@ impl Db<'_> {
         Ok(listing)
     }
 
-    /// The number of keys that the caller may read.
-    pub(crate) fn size(&mut self) -> Result<Size> {
+    /// What a counter says about the keys that the caller may read.
+    pub(crate) fn size(&mut self) -> Result<DatabaseSize> {
         self.select(keys::NAMES, b"");
         if !self.is_granted(false) {
-            return Ok(Size::Unknown);
+            return Ok(DatabaseSize::default());
         }
-        let DatabaseSize { keys, examined, has_counter } =
-            self.store.database_size(self.request.database)?;
-        self.spend(READ_WORK + LIST_WORK * examined + 10 * self.buffer.totals.effects as u64)?;
-        Ok(match keys {
-            Some(keys) => {
-                Size::Known(keys.saturating_add_signed(self.buffer.added_keys(&self.key)))
-            }
-            None if !has_counter && self.is_granted(true) => Size::Uncounted,
-            None => Size::Unknown,
+        let size = self.store.database_size(self.request.database)?;
+        self.spend(READ_WORK + LIST_WORK * size.examined + 10 * self.buffer.totals.effects as u64)?;
+        // A program that counts deadlines writes nothing, so it counts as running before the round.
+        let added =
+            |db: &Self| if db.running.counts_deadlines { 0 } else { db.buffer.added_keys(&db.key) };
+        Ok(DatabaseSize {
+            keys: size.keys.map(|keys| keys.saturating_add_signed(added(self))),
+            ..size
         })
     }
 
@@ -331,6 +323,11 @@ impl Db<'_> {
         self.moment.unix_ms
     }
 
+    /// The shard's time. It stands still during a round.
+    pub(crate) fn time(&self) -> ShardTime {
+        self.moment.time
+    }
+
     /// The time of the program, in microseconds of Unix time.
     pub(crate) fn unix_us(&mut self) -> u64 {
         *self.running.unix_us.get_or_insert_with(|| self.leader.next_unix_us(self.moment))
@@ -447,6 +444,11 @@ impl Db<'_> {
     #[must_use]
     pub fn can_work_in_steps(&self) -> bool {
         self.running.is_alone
+    }
+
+    /// Whether the command may meet [`Obstacle::Long`](ringfort_request::redis::Obstacle::Long) to become a [listing](long::Listing).
+    pub(crate) fn can_become_listing(&self) -> bool {
+        self.running.is_alone && self.running.resume_after.is_none() && self.request.may_be_long
     }
 
     /// The name after which this step of the command begins. `None`: this is the first step.

@@ -42,6 +42,13 @@ impl Error {
         if is_limit && allows_long { Obstacle::Long.into() } else { self }
     }
 
+    /// The failure of a long program whose caller takes no reply in pieces.
+    pub(crate) fn reply_too_long(limit: impl std::fmt::Display) -> Self {
+        Self::Limit(format!(
+            "ERR the reply exceeds {limit} bytes (limits.max_request_bytes), and nothing was changed: only a connection to listen.redis without subscriptions can receive more"
+        ))
+    }
+
     /// The failure of a command that has the wrong number of arguments.
     #[must_use]
     pub fn arity(command: &str) -> Self {

@@ -71,6 +71,8 @@ pub struct Leader {
     /// By about how many bytes a command that removes data may let its shard grow, also if a node is full.
     pub spare_bytes: usize,
     pub script_host: Option<ScriptHost>,
+    /// Tells the clocks of this cluster's shards from those of other clusters. `None`: consumer groups may not store a clock yet.
+    pub clock_id: Option<u64>,
     /// The keyspace events that programs publish.
     pub events: Events,
     /// Whether all replicas can remove the keys of a flush by ranges.
@@ -97,6 +99,7 @@ impl Leader {
             free_bytes: u64::MAX,
             spare_bytes: usize::MAX,
             script_host: None,
+            clock_id: None,
             events: Events::default(),
             can_flush: true,
             quotas: Arc::default(),
@@ -132,6 +135,7 @@ impl Leader {
             limits,
             free_bytes,
             spare_bytes: self.spare_bytes,
+            clock_id: self.clock_id,
             script_host,
             events,
             can_flush: self.can_flush,

@@ -349,6 +349,7 @@ pub(crate) fn run_program(
     db.running = Running::default();
     (db.running.is_alone, db.running.resume_after) =
         (!program.is_block && !program.is_whole, program.resume_after.clone());
+    db.running.counts_deadlines = program.counts_deadlines;
     let start = out.len();
     for watched in &program.watched {
         if db.has_changed(watched)? {

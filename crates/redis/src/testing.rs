@@ -10,7 +10,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use ringfort_request::redis::{
-    DatabaseSize, Effect, Listing, Obstacle, RedisAnswer, RedisRequest, Store, Stored, keys,
+    Effect, Listing, Obstacle, RedisAnswer, RedisRequest, Store, Stored, keys,
 };
 use ringfort_types::limits::{REQUEST_BYTES_MAX_DEFAULT, VALUE_BYTES_MAX_DEFAULT};
 use ringfort_types::{Monotonic, ShardTime, Version};
@@ -27,8 +27,6 @@ pub struct MemoryStore {
     /// The messages that were published, each with its channel.
     pub messages: Vec<(Bytes, Bytes)>,
     pub time: ShardTime,
-    /// Whether the store acts as if too many expired keys kept its counters from giving a size.
-    pub has_mass_expiry: bool,
     revision: u64,
     /// The revision of the last effect on each key.
     touched: BTreeMap<Bytes, Version>,
@@ -65,10 +63,6 @@ impl MemoryStore {
 }
 
 impl Store for MemoryStore {
-    fn database_size(&mut self, _: u32) -> Result<DatabaseSize, Obstacle> {
-        Ok(DatabaseSize { has_counter: self.has_mass_expiry, ..DatabaseSize::default() })
-    }
-
     fn get(&mut self, key: &[u8]) -> Result<Option<Stored>, Obstacle> {
         Ok(self.keys.get(key).filter(|stored| self.is_alive(stored)).cloned())
     }
@@ -143,9 +137,11 @@ pub struct Server {
 impl Server {
     #[must_use]
     pub fn new(seed: u64) -> Self {
+        let mut leader = Leader::new(seed);
+        leader.clock_id = Some(1);
         Self {
             store: MemoryStore::default(),
-            leader: Leader::new(seed),
+            leader,
             connection: Self::connect(),
             epoch_ms: 1_800_000_000_000,
             allows_long: false,
@@ -227,13 +223,9 @@ impl Server {
     }
 
     fn execute_long(&mut self, request: &RedisRequest) -> crate::Result<RedisAnswer> {
-        let (moment, free_bytes) = (self.moment(), self.leader.free_bytes);
-        let mut run = long::Run::new(&mut self.leader, request.clone().into(), moment, free_bytes)?;
-        let mut outcome = loop {
-            self.slices += 1;
-            if let Ok(result) = run.resume(&mut self.store) {
-                break result?;
-            }
+        let mut outcome = match long::Listing::of(request, self.leader.limits) {
+            Some(listing) => self.list(listing)?,
+            None => self.run_slices(request)?,
         };
         outcome.place_reply(
             0,
@@ -247,6 +239,27 @@ impl Server {
         self.store.apply(outcome.take_effects(usize::MAX).0);
         self.pieces = std::mem::take(&mut outcome.reply).into();
         Ok(std::mem::take(&mut outcome.answer))
+    }
+
+    fn list(&self, mut listing: long::Listing) -> crate::Result<long::Outcome> {
+        let (prefix, store) = (listing.prefix(), &self.store);
+        for (key, stored) in &store.keys {
+            if key.starts_with(&prefix) && store.is_alive(stored) {
+                listing.add(key, stored.due.map(|due| due.millis_since(store.time)))?;
+            }
+        }
+        Ok(listing.finish(std::time::Duration::ZERO))
+    }
+
+    fn run_slices(&mut self, request: &RedisRequest) -> crate::Result<long::Outcome> {
+        let (moment, free_bytes) = (self.moment(), self.leader.free_bytes);
+        let mut run = long::Run::new(&mut self.leader, request.clone().into(), moment, free_bytes)?;
+        loop {
+            self.slices += 1;
+            if let Ok(result) = run.resume(&mut self.store) {
+                return result;
+            }
+        }
     }
 
     /// Runs a function as a program of database 0, and applies its effects.

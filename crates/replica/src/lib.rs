@@ -61,6 +61,7 @@ mod fetch;
 mod figures;
 mod history;
 mod interface;
+mod key_snapshots;
 mod layout;
 mod locks;
 mod machine;
@@ -89,6 +90,7 @@ pub use interface::{
     ChunkRequest, ClockBody, ClockMessage, CountedDowntime, Install, Load, Output, ReplicaConfig,
     ReplicaStatus, SpillRequest, Ticket,
 };
+pub use key_snapshots::{KeySnapshot, SnapshotKey};
 pub use machine::{
     Answer, ApplyOutput, ExpiredKeys, Machine, MachineError, NewHistory, Recalled, Removed, Reply,
     RoleChange, Unsuitable, stored_configuration,
@@ -100,7 +102,7 @@ pub use replica::{
     Attempt, Attempted, BlockingReads, CLOCK_TOLERANCE, CacheProgress, ClockChange, ClockMark,
     ClockReading, CommandMemory, Confirmation, Demand, Evictable, EvictionPlace, HeldLock,
     LargestPuts, Milestones, Offer, Pressure, ProbeOutcome, Reading, RedisReader, Replica,
-    RoundWait, Submitted, SurveyStep,
+    RoundWait, SnapshotPage, Submitted, SurveyStep,
 };
 pub use retry::encode_reply;
 pub use usage::{Counter, Tally, UsageRecord};

@@ -77,11 +77,6 @@ impl StagedWrites {
         self.operations.iter().map(key_of)
     }
 
-    /// Whether the last change of a key removes the key.
-    pub(crate) fn removes(&self, key: &[u8]) -> bool {
-        matches!(self.find(key), Some(WriteOperation::Delete { .. }))
-    }
-
     /// Sets a key.
     pub(crate) fn put(&mut self, key: Bytes, head: Bytes, body: Bytes) {
         self.stage(WriteOperation::Put { key, head, body });

@@ -40,6 +40,8 @@ impl FeatureLevel {
     pub const TERM_CHECKS: Self = Self(8);
     /// Replicas remove the keys of a flushed Redis database by ranges.
     pub const FLUSHES: Self = Self(8);
+    /// The counters of Redis databases include the deadlines, and Redis's consumer groups have clocks of their own.
+    pub const REDIS_FIGURES: Self = Self(8);
     /// A consumer group changes single settings, and a claim can require that its group exists.
     pub const GROUP_UPDATES: Self = Self(8);
     /// A cluster can change how it confirms reads.

@@ -1,16 +1,17 @@
 //! Commands that walk over the keys of a database.
 
 use bytes::Bytes;
+use ringfort_request::redis::{DatabaseSize, Expiring, Obstacle};
 
 use super::lowered;
 use super::random_key::randomkey;
 use crate::command::Command;
 use crate::cursors::Pace;
-use crate::db::{Db, Mode, Size};
+use crate::db::Db;
 use crate::error::{Error, Result};
 use crate::flush::flushdb;
 use crate::glob;
-use crate::long::{ITEM_BYTES, Large};
+use crate::long::{ITEM_BYTES, Large, size_reply};
 use crate::number::integer;
 use crate::reply::Reply;
 
@@ -107,7 +108,7 @@ fn scan(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
 fn keys(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let (pattern, mut found, mut bytes) = (&arguments[0], Large(Vec::new()), 0);
     let prefix = prefix_of(db, pattern)?;
-    walk(db, &prefix, LISTING_KEYS_MAX, |db, names| {
+    list(db, &prefix, |db, names| {
         for name in names {
             if glob::matches(pattern, &name, |work| db.spend(work))? {
                 bytes += name.len();
@@ -121,23 +122,39 @@ fn keys(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
 }
 
 fn dbsize(db: &mut Db<'_>, _: &[Bytes]) -> Result<Reply> {
-    if db.resumed_after().is_none() {
-        match db.size()? {
-            Size::Known(size) => return Ok(Reply::count(size)),
-            // The sum of several steps can be a number of keys that never existed, so the listing is one program if it may become long.
-            Size::Uncounted => db.running.is_alone &= db.mode == Mode::Short,
-            Size::Unknown => {}
-        }
+    let counts_deadlines = db.running.counts_deadlines && db.can_become_listing();
+    if db.resumed_after().is_none()
+        && let DatabaseSize { keys: Some(keys), expiring, .. } = db.size()?
+        && (expiring.is_some() || !counts_deadlines)
+    {
+        return Ok(size_reply(keys, expiring.filter(|_| counts_deadlines)));
     }
     let prefixes = if db.can_work_in_steps() { vec![Bytes::new()] } else { db.readable_prefixes() };
     let mut count = 0;
     for prefix in prefixes {
-        walk(db, &prefix, LISTING_KEYS_MAX, |_, names| {
-            count += names.len();
+        list(db, &prefix, |_, names| {
+            count += names.len() as u64;
             Ok(())
         })?;
     }
-    Ok(Reply::count(count))
+    // Only a listing has the deadlines of the keys.
+    if counts_deadlines && count > 0 {
+        return Err(Obstacle::Long.into());
+    }
+    Ok(size_reply(count, counts_deadlines.then(Expiring::default)))
+}
+
+/// Visits the names with a prefix. If they are many, the command runs again as a [listing](crate::long::Listing) where that is possible.
+fn list(
+    db: &mut Db<'_>,
+    prefix: &[u8],
+    mut visit: impl FnMut(&mut Db<'_>, Vec<Bytes>) -> Result<()>,
+) -> Result<()> {
+    if !db.can_become_listing() {
+        return walk(db, prefix, LISTING_KEYS_MAX, visit);
+    }
+    let first = db.names(prefix, None, LISTING_KEYS_MAX)?;
+    if first.resume_after.is_some() { Err(Obstacle::Long.into()) } else { visit(db, first.keys) }
 }
 
 /// Visits the names with a prefix, in listings of `limit` keys: those of one step if the command can work in steps, and otherwise all.

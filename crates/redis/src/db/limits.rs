@@ -119,9 +119,7 @@ impl Db<'_> {
     pub(crate) fn check_reply(&self, bytes: usize) -> Result<()> {
         let (bytes, limit) = (bytes + self.piece_bytes(), clamped(self.request.program_bytes_max));
         if self.is_long() && !self.request.takes_pieces && bytes > limit {
-            return Err(Error::Limit(format!(
-                "ERR the reply exceeds {limit} bytes (limits.max_request_bytes), and nothing was changed: only a connection to listen.redis without subscriptions can receive more"
-            )));
+            return Err(Error::reply_too_long(limit));
         }
         self.check_size(bytes)
     }

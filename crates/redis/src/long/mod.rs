@@ -4,6 +4,7 @@
 //! coroutine, which pauses when a slice has had its work or a read needs the disk. Time and memory are checked between slices.
 
 mod fiber;
+mod listing;
 mod outcome;
 mod pacing;
 mod store;
@@ -24,6 +25,8 @@ use fiber::Fiber;
 pub(crate) use fiber::{dispose, is_running, note_bytes, pace, pause_if_due};
 #[cfg(feature = "lua")]
 pub(crate) use fiber::{note_output_bytes, note_script_bytes};
+pub use listing::Listing;
+pub(crate) use listing::size_reply;
 pub use outcome::Outcome;
 pub(crate) use pacing::{Large, paced};
 use store::PausingStore;
@@ -49,7 +52,7 @@ pub struct Run {
     fiber: Fiber<Result<Outcome>>,
     limits: ProgramLimits,
     bytes_max: usize,
-    /// Whether the program is a script of a user who may write nothing in the database.
+    /// Whether the program runs a script or lists keys, for a user who may write nothing in the database.
     is_of_reader: bool,
     cpu_time: Duration,
     /// Why the program has to stop.
@@ -70,7 +73,7 @@ impl Run {
         let mut leader = leader.fork(moment);
         leader.free_bytes = free_bytes;
         let (limits, bytes_max) = (leader.limits, leader.long_bytes_max());
-        let is_of_reader = is_script_of_reader(&request);
+        let is_of_reader = is_limited_for_reader(&request);
         let fiber = Fiber::new(leader.script_host, move || execute(leader, &request, moment))
             .map_err(|error| {
                 format!("OOM the program got no stack, and changed nothing: {error}")
@@ -130,7 +133,7 @@ impl Run {
         } else if self.is_of_reader && nanos(time) > WORK_MAX {
             late(
                 Duration::from_nanos(WORK_MAX),
-                "a longer script needs a user with a write grant in the database",
+                "a longer script needs a user with a write grant in the database, and so does a longer block with KEYS or DBSIZE",
             )
         } else if self.bytes() > self.bytes_max {
             out_of_memory(self.bytes_max, self.limits.bytes)
@@ -173,7 +176,8 @@ pub fn is_kill(request: &RedisRequest) -> bool {
 }
 
 /// The error of a program that may use `bytes_max`, while the setting allows `configured`.
-pub(crate) fn out_of_memory(bytes_max: usize, configured: usize) -> Error {
+#[must_use]
+pub fn out_of_memory(bytes_max: usize, configured: usize) -> Error {
     let remedy = match bytes_max < configured {
         true => {
             "the node has too little free memory for limits.redis_program_bytes, so give the node more memory"
@@ -202,13 +206,13 @@ pub(crate) fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-fn is_script_of_reader(request: &RedisRequest) -> bool {
+fn is_limited_for_reader(request: &RedisRequest) -> bool {
     let all = keys::key(request.database, b"");
     let overlaps = |prefix: &Bytes| prefix.starts_with(&all) || all.starts_with(prefix);
     let calls = request.programs.iter().take(1).flat_map(|program| &program.calls);
     let mut commands = calls.filter_map(|call| command::find(call.arguments.first()?));
     request.grants.as_ref().is_some_and(|grants| !grants.write.iter().any(overlaps))
-        && commands.any(|command| command.has(Command::IS_SCRIPT))
+        && commands.any(|it| it.has(Command::IS_SCRIPT) || ["keys", "dbsize"].contains(&it.name))
 }
 
 /// The function of the coroutine.

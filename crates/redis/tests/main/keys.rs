@@ -32,7 +32,7 @@ pub(crate) fn texts(reply: &str) -> Vec<String> {
 }
 
 #[test]
-fn commands_on_a_large_database_agree_in_steps_and_in_a_block() {
+fn commands_on_a_large_database_agree_alone_and_in_a_block() {
     let mut server = server_with_keys(3000);
     let all = server.run("KEYS *");
     assert_eq!(BTreeSet::from_iter(texts(&all)).len(), 3000);

@@ -8,6 +8,7 @@ mod flushes;
 mod general;
 mod groups;
 mod hyperloglog;
+mod idle_times;
 mod keys;
 mod long;
 mod manual;

@@ -52,15 +52,18 @@ fn the_collections_of_the_fixture_are_read_and_written() {
 }
 
 #[test]
-fn the_consumer_groups_of_the_fixture_are_read_and_written() {
-    let mut written = Server::new(1);
-    written.run("XGROUP CREATE x g 0 MKSTREAM\nXADD x 1 f v\nXADD x 2 f v\nXGROUP CREATE x h $");
-    written.run("XREADGROUP GROUP g a COUNT 1 STREAMS x >\nXGROUP CREATECONSUMER x g b");
-    compare_fixture(
-        written,
-        include_str!("../../fixtures/groups-level7.txt"),
-        "XINFO STREAM x FULL",
-    );
+fn the_consumer_groups_of_the_fixtures_are_read_and_written() {
+    for (clock_id, fixture) in [
+        (None, include_str!("../../fixtures/groups-level7.txt")),
+        (Some(1), include_str!("../../fixtures/groups-level8.txt")),
+    ] {
+        let mut written = Server::new(1);
+        written.leader.clock_id = clock_id;
+        written
+            .run("XGROUP CREATE x g 0 MKSTREAM\nXADD x 1 f v\nXADD x 2 f v\nXGROUP CREATE x h $");
+        written.run("XREADGROUP GROUP g a COUNT 1 STREAMS x >\nXGROUP CREATECONSUMER x g b");
+        compare_fixture(written, fixture, "XINFO STREAM x FULL");
+    }
 }
 
 fn compare_fixture(mut written: Server, fixture: &str, reads: &str) {

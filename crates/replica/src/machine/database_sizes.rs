@@ -7,8 +7,8 @@ use ringfort_request::redis::keys::DATABASES;
 
 use super::{Machine, MachineError};
 use crate::command::CountedRange;
-use crate::database_sizes::{SizeRecord, database_of};
-use crate::layout;
+use crate::database_sizes::{Presence, SizeRecord, database_of};
+use crate::layout::{self, Head};
 
 impl Machine {
     pub(super) fn load_database_sizes(
@@ -35,15 +35,19 @@ impl Machine {
         CountedRange { start, end, .. }: &CountedRange,
     ) -> Result<(), MachineError> {
         if let Some(database) = database_of(start)
-            && let Some(rest) = self.database_sizes.uncounted(database)
+            && let Some(rest) = self.database_sizes.uncounted(database, self.level)
             && rest.start == start
             && start < end
             && *end <= rest.end
         {
+            let presence = |key: &Bytes| -> Result<Presence, MachineError> {
+                let stored = self.staged.head(engine, self.group, key)?;
+                Ok(stored.and_then(|(it, _)| Some(Head::decode(it.bytes())?.0)).into())
+            };
             let found = self.keys_within(engine, start, end)?;
-            let keys = found.iter().filter(|key| !self.staged.removes(key)).count() as u64;
+            let keys = found.iter().map(presence).collect::<Result<_, _>>()?;
             let uncounted = (*end < rest.end).then(|| Bytes::copy_from_slice(end));
-            self.database_sizes.advance(database, SizeRecord { keys, uncounted });
+            self.database_sizes.advance((database, self.level), keys, uncounted);
         }
         Ok(())
     }

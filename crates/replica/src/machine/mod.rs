@@ -22,6 +22,7 @@ use ringfort_types::{
 use crate::batches;
 use crate::command::{Command, DecodeError, PayloadReader};
 use crate::database_sizes::DatabaseSizes;
+use crate::key_snapshots::KeySnapshots;
 use crate::layout;
 use crate::locks::Locks;
 use crate::meta::Meta;
@@ -238,6 +239,7 @@ pub struct Machine {
     last_removal: Version,
     /// When Redis keys were removed. It is not a part of the state.
     pub(crate) removals: Removals,
+    pub(crate) key_snapshots: KeySnapshots,
     pub(crate) orphans: Orphans,
     pub(crate) usage: Usage,
     pub(crate) database_sizes: DatabaseSizes,
@@ -331,6 +333,7 @@ impl Machine {
             prepared_since: None,
             last_removal: Version(meta.revision),
             removals: Removals::new(Version(meta.revision), hash_seed),
+            key_snapshots: KeySnapshots::default(),
             orphans: Orphans::new(meta.keys > 0 && group.shard().is_some()),
             usage: Usage::default(),
             database_sizes: DatabaseSizes::default(),
@@ -512,6 +515,7 @@ impl Machine {
         self.usage.save(&mut self.staged);
         self.database_sizes.save(&mut self.staged);
         let mut operations = self.staged.take();
+        self.key_snapshots.displace((&*engine, self.group), &operations)?;
         operations.push(WriteOperation::Put {
             key: Bytes::from_static(layout::META),
             head: self.meta.encode(),

@@ -256,9 +256,7 @@ impl Machine {
             Some(&value),
         );
         self.usage.note_key(&data_key, before.map(OldValue::parts), Some(&value));
-        if before.is_none() {
-            self.database_sizes.note(&data_key, 1);
-        }
+        self.database_sizes.note(&data_key, before.map(|it| it.head), Some(head));
         self.meta.keys += 1;
         self.meta.bytes += key_and_value_bytes(&data_key, value.len());
         if let Some(due) = due {
@@ -296,7 +294,7 @@ impl Machine {
         self.remove_old_value(data_key, Some(before));
         self.orphans.note(&data_key[DATA_PREFIX_BYTES..], Some(before.parts()), None);
         self.usage.note_key(data_key, Some(before.parts()), None);
-        self.database_sizes.note(data_key, -1);
+        self.database_sizes.note(data_key, Some(before.head), None);
         self.staged.delete(data_key.clone());
         // A transaction took its version when it locked the key, and the lock has kept `WATCH` waiting since.
         self.removals.note(&data_key[DATA_PREFIX_BYTES..], version);

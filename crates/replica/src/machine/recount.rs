@@ -6,7 +6,7 @@ use ringfort_request::MARKS_STREAM;
 use ringfort_request::quota::{plain_usage, usage_of};
 
 use super::{Machine, MachineError};
-use crate::database_sizes::range_of_names;
+use crate::database_sizes::{DeadlinesRecord, Presence, SizeRecord, range_of_names};
 use crate::layout::{self, DATA_PREFIX_BYTES, Head};
 use crate::messages::{MessageHead, Parked};
 use crate::usage::Tally;
@@ -32,15 +32,25 @@ impl Machine {
             ScanControl::Continue
         })?;
         for (database, record) in &self.database_sizes.records {
-            let ((start, end), mut found) = (range_of_names(*database), Tally::default());
-            engine.scan(self.group, Range::new(&start, Some(&end)), &mut |key, _| {
-                found.keys += u64::from(record.covers(key));
+            let (start, end) = range_of_names(*database);
+            let deadlines = record.deadlines.map(|_| DeadlinesRecord::default());
+            let mut found = SizeRecord { deadlines, ..SizeRecord::default() };
+            engine.scan(self.group, Range::new(&start, Some(&end)), &mut |key, value| {
+                let head = Head::decode(value).filter(|_| record.covers(key));
+                found.replace(Presence::Absent, head.map(|(head, _)| head).into());
                 ScanControl::Continue
             })?;
-            all.push((Tally { keys: record.keys, ..Tally::default() }, found));
+            all.extend(tallies(record).into_iter().zip(tallies(&found)));
         }
         Ok(all)
     }
+}
+
+/// The keys of a database, those with a deadline, and a remainder of the sum of the deadlines, each as a number of keys.
+fn tallies(record: &SizeRecord) -> [Tally; 3] {
+    let deadlines = record.deadlines.unwrap_or_default();
+    let sum = u64::try_from(deadlines.sum() % u128::from(u64::MAX)).unwrap_or(0);
+    [record.keys, deadlines.keys, sum].map(|keys| Tally { keys, ..Tally::default() })
 }
 
 fn usage_of_record<'a>(key: &'a [u8], value: &[u8]) -> Option<(&'a [u8], Tally)> {

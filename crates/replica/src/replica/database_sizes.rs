@@ -30,8 +30,8 @@ impl Replica {
     ) -> Result<bool, MachineError> {
         let (sizes, group) = (&self.machine.database_sizes, self.group);
         let is_free = self.applied() >= self.led_quotas.last_step && *rows_left > 0;
-        let Some(rest) = sizes.wanted().filter(|_| is_free).and_then(|it| sizes.uncounted(it))
-        else {
+        let wanted = sizes.wanted().filter(|_| is_free);
+        let Some(rest) = wanted.and_then(|it| sizes.uncounted(it, self.levels.active)) else {
             return Ok(false);
         };
         let range = Range::new(&rest.start, Some(&rest.end));

@@ -47,7 +47,7 @@ use log_size::LogSize;
 pub use milestones::Milestones;
 pub use reads::ProbeOutcome;
 use reads::Reads;
-pub use redis_reader::{BlockingReads, Reading, RedisReader};
+pub use redis_reader::{BlockingReads, Reading, RedisReader, SnapshotPage};
 use rounds::RoundOrder;
 pub use rounds::RoundWait;
 use snapshots::Snapshots;

@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use ringfort_engine::{Range, ScanControl, StorageEngine, Value};
-use ringfort_request::redis::{DatabaseSize, Listing, Obstacle, Store, Stored};
-use ringfort_types::{Key, Monotonic, NamespaceId, ShardTime, Version};
+use ringfort_request::redis::{DatabaseSize, Expiring, Listing, Obstacle, Store, Stored};
+use ringfort_types::{FeatureLevel, Key, Monotonic, NamespaceId, ShardTime, Version};
 
 use super::Replica;
-use crate::database_sizes::{database_of, range_of_names};
+use crate::database_sizes::{Presence, SizeRecord, database_of, range_of_names};
 use crate::fetch::fetch_list;
+use crate::key_snapshots::{KeySnapshot, SnapshotKey};
 use crate::layout::{self, Head};
+use crate::locks::Locks;
 use crate::machine::MachineError;
 use crate::read::{self, ListQuery, Times};
 
@@ -41,6 +43,14 @@ pub struct BlockingReads {
     pub time: Option<(fn() -> Duration, Duration)>,
     /// What a further read meets.
     pub then: Obstacle,
+}
+
+/// A part of a [`KeySnapshot`].
+#[derive(Debug)]
+pub struct SnapshotPage {
+    pub keys: Vec<SnapshotKey>,
+    /// The number of further records that were examined.
+    pub skipped: usize,
 }
 
 /// Implements [`Store`] for one moment of a replica.
@@ -113,6 +123,50 @@ impl<'a> RedisReader<'a> {
         self.checked(piece.map_err(MachineError::from))
     }
 
+    /// Takes a snapshot of the keys with a prefix.
+    ///
+    /// # Errors
+    /// A transaction may have changed such a key, or a key of the shard has expired only by this replica's clock.
+    pub fn snapshot(&self, prefix: Bytes) -> Result<KeySnapshot, Obstacle> {
+        let (start, end) = read::bounds(&query(prefix.clone(), None, 1));
+        self.check_range((start.clone(), end.clone()))?;
+        if !self.reading.is_round && self.replica.awaits_stamp(self.now) {
+            return Err(Obstacle::Expiry);
+        }
+        let snapshots = &self.replica.machine.key_snapshots;
+        Ok(snapshots.open((prefix, start..end), self.replica.revision(), self.now))
+    }
+
+    /// Continues a snapshot that is not lost, with at most `limit` keys. `None`: all keys have been read.
+    ///
+    /// # Errors
+    /// The engine reads from the disk first, or has failed.
+    pub fn read_snapshot(
+        &mut self,
+        snapshot: &KeySnapshot,
+        limit: usize,
+    ) -> Result<Option<SnapshotPage>, Obstacle> {
+        let mut state = snapshot.state();
+        let keys = state.take_displaced(limit);
+        if !keys.is_empty() || state.rest.is_empty() {
+            return Ok((!keys.is_empty()).then_some(SnapshotPage { keys, skipped: 0 }));
+        }
+        let start = state.rest.start.slice(layout::DATA_PREFIX_BYTES..);
+        let query = ListQuery { start, ..query(snapshot.prefix.clone(), None, limit) };
+        let is_in_memory = fetch_list(self.engine, self.replica.group, &query);
+        self.may_read(is_in_memory)?;
+        // Later locks must not keep a key from having expired.
+        let times = Times { applied: state.time, now: state.time, locks: &Locks::default() };
+        let page = self.checked(read::list(self.engine, self.replica.group, &query, times))?;
+        state.rest.start = match page.behind {
+            Some(key) => layout::after(&layout::data_key(query.namespace, key.as_bytes())),
+            None => state.rest.end.clone(),
+        };
+        let old = page.items.into_iter().filter(|item| item.version <= state.revision);
+        let keys = Vec::from_iter(old.map(|item| (item.key.to_bytes(), item.ttl_ms)));
+        Ok(Some(SnapshotPage { skipped: page.records.saturating_sub(keys.len()), keys }))
+    }
+
     /// Makes a key the current one, unless it is locked against this use.
     fn select(&mut self, key: &[u8], is_write: bool) -> Result<(), Obstacle> {
         self.set_data_key(key);
@@ -176,7 +230,11 @@ impl<'a> RedisReader<'a> {
     }
 
     /// Takes the expired keys that have not been removed from the counter of a database, unless the shard has too many such keys.
-    fn without_expired(&mut self, database: u32, mut keys: u64) -> Result<DatabaseSize, Obstacle> {
+    fn without_expired(
+        &mut self,
+        database: u32,
+        mut counted: SizeRecord,
+    ) -> Result<DatabaseSize, Obstacle> {
         let (machine, group, now) = (&self.replica.machine, self.replica.group, self.now);
         let (times, (_, end)) =
             (Times { applied: now, now, locks: &machine.locks }, layout::expiry_range(now));
@@ -192,7 +250,7 @@ impl<'a> RedisReader<'a> {
             );
             // The cache may be too small for all these reads, and each attempt begins with the first. A listing always makes progress.
             if !is_in_memory && self.blocked > 0 {
-                return Ok(DatabaseSize { keys: None, examined, has_counter: true });
+                return Ok(DatabaseSize { examined, ..DatabaseSize::default() });
             }
             self.may_read(is_in_memory)?;
             let (range, mut rows) = (Range::new(&start, Some(&end)), 0);
@@ -201,7 +259,8 @@ impl<'a> RedisReader<'a> {
                     && database_of(&data_key) == Some(database)
                     && times.is_expired(&data_key, Some(due))
                 {
-                    (keys, last_due) = (keys.saturating_sub(1), Some(due));
+                    counted.replace(Presence::Until(due), Presence::Absent);
+                    last_due = Some(due);
                 }
                 rows += 1;
                 next = (rows == EXPIRED_ROWS).then(|| layout::after(key));
@@ -212,7 +271,12 @@ impl<'a> RedisReader<'a> {
             examined += (rows + scanned.skipped) as u64;
         }
         self.is_expired(last_due)?;
-        Ok(DatabaseSize { keys: next.is_none().then_some(keys), examined, has_counter: true })
+        let counted = next.is_none().then_some(counted);
+        let expiring = counted.as_ref().and_then(|it| it.deadlines).map(|it| Expiring {
+            keys: it.keys,
+            remaining_ms: it.sum().saturating_sub(u128::from(it.keys) * u128::from(now.0)),
+        });
+        Ok(DatabaseSize { keys: counted.map(|it| it.keys), examined, expiring })
     }
 
     /// Meets an obstacle if a transaction may have changed a range of data keys.
@@ -229,17 +293,7 @@ impl<'a> RedisReader<'a> {
         limit: usize,
         shows_expired: bool,
     ) -> Result<Listing, Obstacle> {
-        let query = ListQuery {
-            namespace: NamespaceId::default(),
-            prefix: Bytes::copy_from_slice(prefix),
-            start: after.map(layout::after).unwrap_or_default(),
-            end: None,
-            after: None,
-            reverse: false,
-            limit: limit.max(1),
-            records_max: limit.max(1),
-            key_bytes_max: LISTING_BYTES_MAX,
-        };
+        let query = query(Bytes::copy_from_slice(prefix), after, limit);
         let (replica, now) = (self.replica, self.now);
         let is_in_memory = fetch_list(self.engine, replica.group, &query);
         self.may_read(is_in_memory)?;
@@ -264,6 +318,34 @@ impl<'a> RedisReader<'a> {
         let mut value = stored.into_bytes();
         value.advance(len);
         Ok(Some((head, value)))
+    }
+}
+
+impl Replica {
+    /// Whether a key may have expired by `time`, although no applied time stamp says so.
+    #[must_use]
+    pub fn awaits_stamp(&self, time: ShardTime) -> bool {
+        self.machine.time() < time && self.machine.next_due().is_some_and(|due| due <= time)
+    }
+
+    /// The feature level of this replica's proposals.
+    #[must_use]
+    pub fn active_level(&self) -> FeatureLevel {
+        self.levels.active
+    }
+}
+
+fn query(prefix: Bytes, after: Option<&[u8]>, limit: usize) -> ListQuery {
+    ListQuery {
+        namespace: NamespaceId::default(),
+        prefix,
+        start: after.map(layout::after).unwrap_or_default(),
+        end: None,
+        after: None,
+        reverse: false,
+        limit: limit.max(1),
+        records_max: limit.max(1),
+        key_bytes_max: LISTING_BYTES_MAX,
     }
 }
 
@@ -330,11 +412,12 @@ impl Store for RedisReader<'_> {
     }
 
     fn database_size(&mut self, database: u32) -> Result<DatabaseSize, Obstacle> {
-        let Some(keys) = self.replica.machine.database_sizes.keys(database) else {
+        let sizes = &self.replica.machine.database_sizes;
+        let Some(counted) = sizes.counted(database, self.replica.levels.active).cloned() else {
             return Ok(DatabaseSize::default());
         };
         self.check_range(range_of_names(database))?;
-        self.without_expired(database, keys)
+        self.without_expired(database, counted)
     }
 
     fn revision(&self) -> Version {

@@ -122,6 +122,7 @@ fn each_key_of_a_redis_database_counts_once_in_the_bytes_of_the_fixture() {
         Vec::from_iter(names.split(' ').map(|it| put(&format!("{{redis3}}{it}"), "1")))
     };
     let (mut bench, mut payload) = (Bench::new(), PayloadBuilder::new());
+    bench.level = FeatureLevel::FLOOR;
     bench.quota_step(&puts("/a /b /x ~p1"), &last);
     bench.quota_step(&[delete("{redis3}/a")], &first);
     bench.quota_step(&puts("/b /c /y"), &first);
@@ -135,6 +136,24 @@ fn each_key_of_a_redis_database_counts_once_in_the_bytes_of_the_fixture() {
     bench.step(&resolve(1, lock), &[]);
     bench.quota_step(&[], &first);
     assert_eq!(bench.machine.recount(&bench.engine).unwrap()[0].0.keys, 5);
+
+    // The next level counts again, and includes the deadlines.
+    let brief = |name, seconds| Operation::Put {
+        key: key(name),
+        value: "1".into(),
+        ttl: Some(Duration::from_secs(seconds)),
+        condition: Condition::Always,
+    };
+    bench.quota_step(&[brief("{redis3}/c", 5), brief("{redis3}/x", 5)], &last);
+    bench.level = FeatureLevel::REDIS_FIGURES;
+    bench.quota_step(&[], &last);
+    bench.quota_step(&[], &first);
+    bench.quota_step(&[brief("{redis3}/c", 7), brief("{redis3}/y", 9)], &last);
+    bench
+        .quota_step(&[brief("{redis3}/z", 1), put_if("{redis3}/x", "2", Condition::Absent)], &last);
+    bench.quota_step(&puts("/x"), &first);
+    let record = records(&bench, 0).into_iter().find(|it| it.starts_with("0009")).unwrap();
+    assert_eq!(format!("{record}\n"), include_str!("../../fixtures/database-sizes-level8.txt"));
 }
 
 #[test]

@@ -18,6 +18,8 @@ pub(crate) struct Bench {
     pub(crate) machine: Machine,
     pub(crate) now: ShardTime,
     pub(crate) index: u64,
+    /// The feature level of the next entries.
+    pub(crate) level: FeatureLevel,
 }
 
 pub(crate) fn engine() -> MemoryEngine {
@@ -36,7 +38,7 @@ impl Bench {
     pub(crate) fn new() -> Self {
         let engine = engine();
         let machine = machine(&engine, 1);
-        Self { engine, machine, now: ShardTime(1000), index: 0 }
+        Self { engine, machine, now: ShardTime(1000), index: 0, level: FeatureLevel::NEWEST }
     }
 
     /// Applies an entry with the commands that `fill` adds.
@@ -47,7 +49,7 @@ impl Bench {
         let entry = Entry {
             term: Term(1),
             index: Index(self.index),
-            payload: payload.finish(self.now, FeatureLevel::NEWEST),
+            payload: payload.finish(self.now, self.level),
         };
         let mut out = ApplyOutput::default();
         self.machine.apply(&mut self.engine, &[entry], &mut out).unwrap();

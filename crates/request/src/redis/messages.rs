@@ -86,6 +86,9 @@ pub struct Program {
     /// Whether the command must not work in steps, because the connection cannot hold the sum of their replies.
     #[prost(bool, tag = 5)]
     pub is_whole: bool,
+    /// Whether `DBSIZE` replies with three numbers: the keys, those with a time to live, and the average of those times in milliseconds.
+    #[prost(bool, tag = 6)]
+    pub counts_deadlines: bool,
 }
 
 impl Program {

@@ -14,7 +14,7 @@ pub use messages::{
     RedisRequest, RedisWait, RedisWoken, ReplyPieces, Shape, Watched, WatchedKeys,
 };
 pub use patch::Patch;
-pub use store::{DatabaseSize, Effect, Listing, Obstacle, Store, Stored};
+pub use store::{DatabaseSize, Effect, Expiring, Listing, Obstacle, Store, Stored};
 pub use subscribers::{
     LeaseGrant, SubscriberCount, SubscriberNote, SubscriberReceipt, SubscriberReport, Subscription,
     SubscriptionKind,

@@ -75,8 +75,16 @@ pub struct DatabaseSize {
     pub keys: Option<u64>,
     /// The number of records that the store has read.
     pub examined: u64,
-    /// Whether the database has a counter, even if expired keys keep the store from using that counter now.
-    pub has_counter: bool,
+    /// `None` means that the times to live have to be listed.
+    pub expiring: Option<Expiring>,
+}
+
+/// The keys of a database that have a time to live.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Expiring {
+    pub keys: u64,
+    /// The sum of the times until their deadlines.
+    pub remaining_ms: u128,
 }
 
 /// A part of a listing.

@@ -1,5 +1,6 @@
 //! Passes the requests of Redis connections to the leader of their database, and records them.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use ringfort_node::KeyRequest;
 use ringfort_redis::command;
 use ringfort_request::redis::{RedisAnswer, RedisRequest, RedisWait, RedisWoken, keys};
 use ringfort_request::{Context, Follow, Principal, Refusal, ShardRequest, Trace};
+use ringfort_types::random::Random;
 use ringfort_types::{Monotonic, ShardId};
 
 use super::login::Login;
@@ -27,6 +29,7 @@ pub(super) struct Leaders {
     recorder: RedisRecorder,
     /// The shard of each database.
     shards: Vec<ShardId>,
+    random: RefCell<Random>,
 }
 
 impl Leaders {
@@ -37,7 +40,13 @@ impl Leaders {
             backend: NodeBackend::new(Rc::clone(host)),
             recorder: RedisRecorder::new(&host.shared.info.diagnostics, seed),
             shards: (0..keys::DATABASES).map(shard_of).collect(),
+            random: RefCell::new(Random::new(seed).fork(1)),
         }
+    }
+
+    /// The random number by which a leader recognises the attempts of a read that no client has sent.
+    pub(super) fn name_read(&self) -> u64 {
+        self.random.borrow_mut().next()
     }
 
     /// Makes one attempt of a request.

@@ -10,7 +10,7 @@
 //! | `outbox` | its messages, if it is a subscriber |
 //! | `pubsub` | the subscribers of the node |
 //! | `activity`, `slow_log` | what its requests have done, for figures and logs |
-//! | `census`, `keyspace` | the estimated numbers of keys |
+//! | `census`, `keyspace` | the numbers of keys for `INFO` |
 //! | `clients` | the open connections of a worker |
 //! | `master`, `turns`, `denied_events` | what `SENTINEL`, `CLIENT` and `CONFIG` keep for the whole node |
 //! | `http` | the commands of `POST /v1/redis` |

@@ -35,7 +35,7 @@ use ringfort_replica::Replica;
 use ringfort_request::quota::Quotas;
 use ringfort_request::redis::{Effect, Ending, RedisAnswer, RedisRequest, RedisWait};
 use ringfort_request::{Cause, Code, Context, Refusal, RequestResult, Stage, Stages};
-use ringfort_types::{GroupId, Monotonic, Outcome, SessionId, ShardId, ShardTime};
+use ringfort_types::{ClusterId, GroupId, Monotonic, Outcome, SessionId, ShardId, ShardTime};
 
 use super::quotas::Ledger;
 use super::{Waiter, Worker};
@@ -115,6 +115,8 @@ pub(super) struct Rounds {
     pub(super) short_of_answers: BTreeMap<GroupId, Monotonic>,
     pub(super) counting: counting::Counting,
     leader: Leader,
+    /// Tells the clocks of this cluster's shards from those of other clusters.
+    clock_id: u64,
     long: LongPrograms,
     exemptions: Exemptions,
     /// The work since the last turn began.
@@ -143,6 +145,7 @@ impl Rounds {
             short_of_answers: BTreeMap::new(),
             counting: counting::Counting::new(limits.redis_listed_keys_max),
             leader,
+            clock_id: 0,
             long: LongPrograms::new(limits.redis_reply_idle_max),
             exemptions: Exemptions::default(),
             work: Duration::ZERO,
@@ -201,6 +204,10 @@ impl Worker {
     /// Gives Redis scripts a clock and a log.
     pub fn set_script_host(&mut self, host: ScriptHost) {
         self.redis.leader.script_host = Some(host);
+    }
+
+    pub(crate) fn set_cluster(&mut self, cluster: ClusterId) {
+        self.redis.clock_id = u64::try_from(cluster.0 % u128::from(u64::MAX)).unwrap_or(0);
     }
 
     pub(crate) fn long_programs(&self, now: Monotonic) -> Vec<LongProgram> {
@@ -310,6 +317,7 @@ pub(super) fn wait(
 /// Runs the requests that can run. Returns whether a replica has to be polled again.
 pub(super) fn poll(worker: &mut Worker, now: Monotonic) -> bool {
     (worker.redis.due, worker.redis.work) = (false, Duration::ZERO);
+    poll_listings(worker, now);
     let mut needs_poll = poll_long(worker, now);
     let (queues, first) = (&worker.redis.queues, worker.redis.first);
     let groups = queues.range(first..).chain(queues.range(..first)).map(|(group, _)| *group);
@@ -327,6 +335,19 @@ pub(super) fn poll(worker: &mut Worker, now: Monotonic) -> bool {
     }
     worker.redis.due |= worker.redis.long.is_due;
     needs_poll
+}
+
+/// Gives a listing its slice, and resumes the requests that may have waited for a listing that has ended.
+fn poll_listings(worker: &mut Worker, now: Monotonic) {
+    let rounds = &mut worker.redis;
+    let result = rounds.long.poll_listings(now, &mut worker.replicas, rounds.leader.limits);
+    for group in rounds.long.listings.ended.drain(..) {
+        rounds.queues.entry(group).or_default().resume(|pause| pause == Pause::Program);
+    }
+    match result {
+        Ok(has_worked) => rounds.due |= has_worked,
+        Err((group, error)) => drop(worker.close(group, &error)),
+    }
 }
 
 /// Gives the long programs their turn. Returns whether a replica has to be polled again.

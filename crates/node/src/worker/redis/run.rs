@@ -14,7 +14,7 @@ use ringfort_replica::{
 };
 use ringfort_request::redis::{Obstacle, PieceRequest, RedisAnswer, RedisRequest, Store, keys};
 use ringfort_request::{Cause, Code, Refusal};
-use ringfort_types::{Monotonic, Outcome, SessionId};
+use ringfort_types::{GroupId, Monotonic, Outcome, SessionId};
 
 use super::long::{LongPrograms, owner_of};
 use super::progress::FETCHES_MAX;
@@ -162,6 +162,7 @@ impl<'a> Runner<'a> {
             .or_else(|| self.await_own(waiting))
             .or_else(|| self.check(&waiting.request, waiting.since));
         let ran = ran
+            .or_else(|| self.await_listing(waiting))
             .or_else(|| self.await_other(&waiting.request))
             .or_else(|| self.find_empty(&waiting.request, blocking.is_some()));
         let (ran, hits) = ran.map_or_else(|| self.execute(waiting, blocking, room), |ran| (ran, 0));
@@ -318,6 +319,54 @@ impl<'a> Runner<'a> {
         is_own.then_some(Ran::Paused(Pause::Program))
     }
 
+    /// Answers a request whose listing has ended, or pauses the request while its listing runs.
+    fn await_listing(&mut self, waiting: &mut Waiting) -> Option<Ran> {
+        let request = &*waiting.request;
+        let taken = self.long.listings.take(self.now, request, (self.replica, self.is_round))?;
+        waiting.is_running = true;
+        let answer = match taken {
+            Ok(Ok(outcome)) => {
+                let owner = (request, self.group_of(request), self.leader.next_id());
+                self.long.answer_of_listing(
+                    self.now,
+                    owner,
+                    (outcome, self.leader.limits.piece_bytes),
+                )
+            }
+            Ok(Err(error)) => long::answer_with(&error.into()),
+            Err(pause) => return Some(Ran::Paused(pause)),
+        };
+        Some(self.remember(request, answer))
+    }
+
+    /// Takes the snapshot for a listing. In a round, the snapshot precedes all programs of that round.
+    fn begin_listing(&mut self, waiting: &mut Waiting, listing: long::Listing) -> Pause {
+        let request = &*waiting.request;
+        if self.long.may_list(request) {
+            let reading = Reading {
+                is_round: self.is_round,
+                blocking_reads: None,
+                sees_locks: true,
+                sees_removals: true,
+            };
+            let store = RedisReader::new((self.replica, self.engine), self.now, reading);
+            let snapshot = match store.snapshot(listing.prefix()) {
+                Ok(snapshot) => snapshot,
+                Err(Obstacle::Lock) => return Pause::Lock,
+                Err(_) => return Pause::Round,
+            };
+            let owner = (request, self.group_of(request), self.round.term);
+            self.long.listings.begin(self.now, owner, (listing, snapshot));
+            self.long.is_due = true;
+        }
+        waiting.is_running = true;
+        Pause::Program
+    }
+
+    fn group_of(&self, request: &RedisRequest) -> GroupId {
+        GroupId::of_shard(keys::shard_of(request.database, self.config.shards))
+    }
+
     /// Pauses a request whose database is locked, or lets it kill the program.
     fn await_other(&mut self, request: &RedisRequest) -> Option<Ran> {
         self.long.owners(self.replica, request.database).next()?;
@@ -337,6 +386,9 @@ impl<'a> Runner<'a> {
     /// Lets the first program of a request run as a long program. A read joins a round for that, so that long reads cannot starve writes.
     fn begin_long(&mut self, waiting: &mut Waiting) -> Pause {
         waiting.is_long = true;
+        if let Some(listing) = long::Listing::of(&waiting.request, self.leader.limits) {
+            return self.begin_listing(waiting, listing);
+        }
         if !self.is_round {
             return Pause::Round;
         }

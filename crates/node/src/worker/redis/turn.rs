@@ -6,7 +6,7 @@ use ringfort_replica::{MachineError, RoundWait, Ticket};
 use ringfort_request::redis::keys::{CollectionHead, is_name};
 use ringfort_request::redis::{Effect, RedisAnswer};
 use ringfort_request::{Cause, Refusal, RequestResult};
-use ringfort_types::{GroupId, Monotonic, Outcome};
+use ringfort_types::{FeatureLevel, GroupId, Monotonic, Outcome};
 
 use super::queue::{Pause, Queue, WAIT_MAX, Waiting};
 use super::room::Room;
@@ -231,6 +231,9 @@ impl Turn<'_> {
             false => Room::none(),
         };
         rounds.leader.spare_bytes = room.spare_bytes();
+        if replica.active_level() >= FeatureLevel::REDIS_FIGURES {
+            rounds.leader.clock_id = Some(rounds.clock_id);
+        }
         let mut runner = Runner::new(
             (replica, engine),
             (&mut rounds.leader, &mut rounds.long, self.ledger),

@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 pub fn undelivered(db: &mut Db<'_>, name: &Bytes, group: &Bytes) -> Result<Option<u64>> {
     let mut stream = Stream::open(db, name)?;
     let Some(group) = stream.group(db, group)? else { return Ok(None) };
-    Ok(Some(stream.len().saturating_sub(stream.up_to(db, group.last_id)?)))
+    stream.after(db, group.last_id).map(Some)
 }
 
 /// A fingerprint that changes whenever a group gets something to deliver, or is destroyed. `None`: the key has no groups.

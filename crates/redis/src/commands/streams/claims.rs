@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::budget::Budget;
+use super::clock::Clock;
 use super::groups::{Consumer, Group, Pending};
 use super::id::Id;
 use super::layout::{Stream, decode};
@@ -21,9 +22,10 @@ const ATTEMPTS: u64 = 10;
 
 pub(super) fn xclaim(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let (stream, mut group) = Stream::open_group(db, &arguments[0], &arguments[1], "")?;
-    let mut terms = Terms::new(db, &arguments[3], "XCLAIM")?;
+    let mut terms = Terms::new(&arguments[3], "XCLAIM")?;
     let ids = Vec::from_iter(arguments[4..].iter().map_while(|id| Id::parse(id).ok()));
-    group.last_id = group.last_id.max(terms.parse_options(db, &arguments[4 + ids.len()..])?);
+    group.last_id =
+        group.last_id.max(terms.parse_options(group.clock, &arguments[4 + ids.len()..])?);
     let mut claim = Claim::begin(db, (stream, group), arguments, terms)?;
     claim.stream.prefetch_pending(db, &claim.group, &ids)?;
     claim.stream.prefetch(db, ids.iter().copied())?;
@@ -39,7 +41,7 @@ pub(super) fn xclaim(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
 }
 
 pub(super) fn xautoclaim(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
-    let mut terms = Terms::new(db, &arguments[3], "XAUTOCLAIM")?;
+    let mut terms = Terms::new(&arguments[3], "XAUTOCLAIM")?;
     let first = Id::parse_bound(&arguments[4], End::Front)?;
     let (mut count, mut words) = (COUNT_DEFAULT, &arguments[5..]);
     while let Some(option) = words.split_off_first() {
@@ -64,22 +66,23 @@ pub(super) fn xautoclaim(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> 
 #[derive(Default)]
 struct Terms {
     idle_ms_min: u64,
-    delivered_at: u64,
+    /// `None`: the present.
+    delivered_at: Option<u64>,
     deliveries: Option<u64>,
     is_forced: bool,
     is_just_id: bool,
 }
 
 impl Terms {
-    fn new(db: &Db<'_>, idle_ms_min: &[u8], command: &str) -> Result<Self> {
+    fn new(idle_ms_min: &[u8], command: &str) -> Result<Self> {
         let invalid = || format!("ERR Invalid min-idle-time argument for {command}");
         let idle_ms_min = parse_integer(idle_ms_min).ok_or_else(invalid)?.max(0).unsigned_abs();
-        Ok(Self { idle_ms_min, delivered_at: db.unix_ms(), ..Self::default() })
+        Ok(Self { idle_ms_min, ..Self::default() })
     }
 
     /// Parses the options of `XCLAIM`, and returns its `LASTID`.
-    fn parse_options(&mut self, db: &Db<'_>, mut words: &[Bytes]) -> Result<Id> {
-        let (now, mut last_id) = (db.unix_ms(), Id::MIN);
+    fn parse_options(&mut self, clock: Clock, mut words: &[Bytes]) -> Result<Id> {
+        let mut last_id = Id::MIN;
         while let Some(option) = words.split_off_first() {
             let unknown =
                 || Error::from(format!("ERR Unrecognized XCLAIM option '{}'", shown(option)));
@@ -97,10 +100,8 @@ impl Terms {
             match &lowered(option)[..] {
                 b"force" => self.is_forced = true,
                 b"justid" => self.is_just_id = true,
-                b"idle" => {
-                    self.delivered_at = number()?.and_then(|ms| now.checked_sub(ms)).unwrap_or(now);
-                }
-                b"time" => self.delivered_at = number()?.map_or(now, |time| time.min(now)),
+                b"idle" => self.delivered_at = number()?.and_then(|ms| clock.now.checked_sub(ms)),
+                b"time" => self.delivered_at = number()?.map(|time| clock.of_unix(time)),
                 b"retrycount" => self.deliveries = number()?,
                 b"lastid" => last_id = Id::parse(value()?)?,
                 _ => return Err(unknown()),
@@ -170,15 +171,19 @@ impl Claim {
         db.running.held_bytes += ITEM_BYTES;
         if !stream.collection.probe(db, &id.key())? {
             self.deleted.extend(stream.remove_pending(db, group, id)?.then(|| Reply::bulk(id)));
-        } else if pending.map_or(terms.is_forced, |it| it.idle_ms(db) >= terms.idle_ms_min) {
+        } else if pending.map_or(terms.is_forced, |it| it.idle_ms(group) >= terms.idle_ms_min) {
             let counted =
                 pending.map_or(1, |it| it.deliveries).saturating_add((!terms.is_just_id).into());
             stream.put_pending(
                 db,
                 group,
-                &consumer.owning(id, terms.delivered_at, terms.deliveries.unwrap_or(counted)),
+                &consumer.owning(
+                    id,
+                    terms.delivered_at.unwrap_or(group.clock.now),
+                    terms.deliveries.unwrap_or(counted),
+                ),
             )?;
-            consumer.active_at = Some(db.unix_ms());
+            consumer.active_at = Some(group.clock.now);
             let element = if terms.is_just_id { None } else { stream.element(db, id)? };
             let entry = element.map_or_else(|| Ok(Reply::bulk(id)), |it| decode(db, it))?;
             self.budget.add(&mut self.claimed, entry);

@@ -83,7 +83,7 @@ fn deliver(
     if indexes.is_empty() {
         return Ok(Large::default());
     }
-    let (extent, now) = (Extent::of(db, stream)?, db.unix_ms());
+    let (extent, now) = (Extent::of(db, stream)?, group.clock.now);
     let mut entries = Large(Vec::new());
     for chunk in End::Front.chunks(indexes) {
         for element in stream.elements(db, chunk)? {
@@ -111,7 +111,7 @@ fn deliver_again(
     let owned = stream.pending_span(db, (group, Some(consumer)), &(first..=Id::MAX))?;
     let mut entries = Large(Vec::new());
     for chunk in End::Front.chunks(End::Front.take(owned, 0, read.count)) {
-        let (all, now) = (stream.pending_at(db, group, chunk)?, db.unix_ms());
+        let (all, now) = (stream.pending_at(db, group, chunk)?, group.clock.now);
         stream.prefetch(db, all.iter().map(|pending| pending.id))?;
         for Pending { id, deliveries, .. } in all {
             let entry = match stream.element(db, id)? {

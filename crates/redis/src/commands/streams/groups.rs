@@ -8,7 +8,8 @@
 //!   key              value
 //!   g name           G, entries read, last delivered id
 //!   i                the counter
-//!   n G c name       C, time of the last attempt, time of the last delivery
+//!   n G c name       C, time of the last attempt, time of the last delivery, a byte if the group's clock gave these times
+//!   n G d            the last reading of the group's clock
 //!   n G o C id       empty
 //!   n G p id         delivery time, deliveries, C, name of the consumer
 //!   n G t time id    empty
@@ -22,6 +23,7 @@ use prost::encoding::encode_varint;
 use ringfort_request::redis::Events;
 use ringfort_request::redis::keys::Kind;
 
+use super::clock::Clock;
 use super::id::Id;
 use super::layout::Stream;
 use crate::collection::Element;
@@ -36,6 +38,8 @@ const GROUPS_COUNTER: &[u8] = b"\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0i";
 const UNKNOWN: u64 = u64::MAX;
 /// The pending entries of a removed consumer are read and removed in batches of this length.
 const BATCH_LEN: usize = 4096;
+/// One command moves so many pending entries from the future to the present.
+const CORRECTED_MAX: u64 = 32;
 pub(super) const ALL_IDS: RangeInclusive<Id> = Id::MIN..=Id::MAX;
 
 /// The counter of a stream that has had a group.
@@ -53,9 +57,10 @@ pub(super) struct Group {
     pub(super) last_id: Id,
     /// How many of the entries ever added the group has passed.
     pub(super) entries_read: Option<u64>,
+    pub(super) clock: Clock,
 }
 
-/// Times are milliseconds of Unix time.
+/// Times are those of the group's [`Clock`].
 pub(super) struct Consumer {
     pub(super) name: Bytes,
     number: u64,
@@ -116,11 +121,21 @@ impl Stream {
 
     pub(super) fn group(&mut self, db: &mut Db<'_>, name: &Bytes) -> Result<Option<Group>> {
         let value = self.collection.get(db, &group_key(name))?;
-        value.map(|value| Group::decode((name.clone(), value))).transpose()
+        value.map(|value| self.decode_group(db, (name.clone(), value))).transpose()
     }
 
     pub(super) fn groups(&mut self, db: &mut Db<'_>) -> Result<Large<Vec<Group>>> {
-        self.named(db, &group_key(b""), Group::decode)
+        let all = self.named(db, &group_key(b""), Ok)?;
+        all.into_iter().map(|element| self.decode_group(db, element)).collect()
+    }
+
+    fn decode_group(&mut self, db: &mut Db<'_>, (name, mut value): Element) -> Result<Group> {
+        let [number, read] = numbers(&mut value)?;
+        let (last_id, clock) = (Id::of_key(&value)?, Clock::new(db, None));
+        let group = Group { name, number, last_id, entries_read: known(read), clock };
+        let reading = self.collection.get(db, &group.key(b'd', b""))?;
+        let reading = reading.map(|mut value| numbers(&mut value)).transpose()?;
+        Ok(Group { clock: Clock::new(db, reading), ..group })
     }
 
     pub(super) fn group_count(&mut self, db: &mut Db<'_>) -> Result<u64> {
@@ -131,7 +146,8 @@ impl Stream {
     pub(super) fn new_group(&mut self, db: &mut Db<'_>, name: &Bytes) -> Result<Group> {
         self.create(db)?;
         let number = self.raise_counter(db)?;
-        Ok(Group { name: name.clone(), number, last_id: Id::MIN, entries_read: None })
+        let clock = Clock::new(db, None);
+        Ok(Group { name: name.clone(), number, last_id: Id::MIN, entries_read: None, clock })
     }
 
     pub(super) fn put_group(&mut self, db: &mut Db<'_>, group: &Group) -> Result<()> {
@@ -156,7 +172,7 @@ impl Stream {
         name: &Bytes,
     ) -> Result<Option<Consumer>> {
         let value = self.collection.get(db, &group.key(b'c', name))?;
-        value.map(|value| Consumer::decode((name.clone(), value))).transpose()
+        value.map(|value| Consumer::decode((name.clone(), value), group.clock)).transpose()
     }
 
     pub(super) fn consumers(
@@ -164,7 +180,7 @@ impl Stream {
         db: &mut Db<'_>,
         group: &Group,
     ) -> Result<Large<Vec<Consumer>>> {
-        self.named(db, &group.key(b'c', b""), Consumer::decode)
+        self.named(db, &group.key(b'c', b""), |element| Consumer::decode(element, group.clock))
     }
 
     pub(super) fn consumer_count(&mut self, db: &mut Db<'_>, group: &Group) -> Result<u64> {
@@ -178,7 +194,7 @@ impl Stream {
         (key, group): (&Bytes, &Group),
         name: &Bytes,
     ) -> Result<Consumer> {
-        let seen_at = db.unix_ms();
+        let seen_at = group.clock.now;
         if let Some(consumer) = self.consumer(db, group, name)? {
             return Ok(Consumer { seen_at, ..consumer });
         }
@@ -198,11 +214,34 @@ impl Stream {
         group: &Group,
         consumer: &Consumer,
     ) -> Result<()> {
-        let value =
-            encode([consumer.number, consumer.seen_at, consumer.active_at.unwrap_or(UNKNOWN)], b"");
+        let mark: &[u8] = if self.save_clock(db, group)? { &[1] } else { &[] };
+        let value = encode(
+            [consumer.number, consumer.seen_at, consumer.active_at.unwrap_or(UNKNOWN)],
+            mark,
+        );
         self.collection.put(db, &group.key(b'c', &consumer.name), &value)?;
         self.put_group(db, group)?;
         self.collection.save_quietly(db)
+    }
+
+    /// Stores a reading of the group's clock, and returns whether that was possible. The clock begins only when no pending entry lies in
+    /// the future, where a wall clock that was ahead may have put it.
+    fn save_clock(&mut self, db: &mut Db<'_>, group: &Group) -> Result<bool> {
+        let Some(reading) = group.clock.reading(db) else { return Ok(false) };
+        if !group.clock.has_begun() {
+            let now = group.clock.now;
+            let first = group.time_key(now.saturating_add(1), Id::MIN);
+            let future = self.between(db, &first, &group.key(b'u', b""))?;
+            for pending in
+                self.pending_at(db, group, End::Front.take(future.clone(), 0, CORRECTED_MAX))?
+            {
+                self.put_pending(db, group, &Pending { delivered_at: now, ..pending })?;
+            }
+            if len(future) > CORRECTED_MAX {
+                return Ok(false);
+            }
+        }
+        self.collection.put(db, &group.key(b'd', b""), &encode(reading, b"")).map(|_| true)
     }
 
     /// Returns how many pending entries the consumer had.
@@ -367,7 +406,7 @@ impl Stream {
         &mut self,
         db: &mut Db<'_>,
         prefix: &[u8],
-        decode: fn(Element) -> Result<T>,
+        decode: impl Fn(Element) -> Result<T>,
     ) -> Result<Large<Vec<T>>> {
         let positions = self.span(db, prefix)?;
         let elements = self.collection.range(db, positions)?.into_iter();
@@ -389,11 +428,6 @@ impl Stream {
 }
 
 impl Group {
-    fn decode((name, mut value): Element) -> Result<Self> {
-        let [number, read] = numbers(&mut value)?;
-        Ok(Self { name, number, last_id: Id::of_key(&value)?, entries_read: known(read) })
-    }
-
     fn key(&self, letter: u8, rest: &[u8]) -> Vec<u8> {
         let mut key = Vec::with_capacity(64);
         key.extend_from_slice(&Id::MIN.key());
@@ -435,15 +469,16 @@ impl Consumer {
         }
     }
 
-    fn decode((name, mut value): Element) -> Result<Self> {
+    fn decode((name, mut value): Element, clock: Clock) -> Result<Self> {
         let [number, seen_at, active_at] = numbers(&mut value)?;
-        Ok(Self { name, number, seen_at, active_at: known(active_at) })
+        let time = |time| if value.is_empty() { clock.of_earlier(time) } else { time };
+        Ok(Self { name, number, seen_at: time(seen_at), active_at: known(active_at).map(time) })
     }
 }
 
 impl Pending {
-    pub(super) fn idle_ms(&self, db: &Db<'_>) -> u64 {
-        db.unix_ms().saturating_sub(self.delivered_at)
+    pub(super) fn idle_ms(&self, group: &Group) -> u64 {
+        group.clock.since(self.delivered_at)
     }
 
     fn decode(id: Id, mut value: Bytes) -> Result<Self> {

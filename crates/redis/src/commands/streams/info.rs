@@ -31,9 +31,9 @@ pub(super) fn xinfo(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
 
 fn consumers(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let mut stream = Stream::open_existing(db, &arguments[1])?;
-    let (group, now) = (named_group(db, &mut stream, arguments)?, db.unix_ms());
+    let group = named_group(db, &mut stream, arguments)?;
     let (all, since) =
-        (stream.consumers(db, &group)?, |time| Reply::count(now.saturating_sub(time)));
+        (stream.consumers(db, &group)?, |time| Reply::count(group.clock.since(time)));
     list(db, all, |db, consumer| {
         Ok(vec![
             ("name", Reply::Bulk(consumer.name.clone())),
@@ -53,7 +53,7 @@ fn groups(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
             ("consumers", Reply::count(stream.consumer_count(db, group)?)),
             ("pending", Reply::count(stream.pending_count(db, (group, None))?)),
         ];
-        fields.extend(progress(&extent, group));
+        fields.extend(progress(db, (&mut stream, &extent), group)?);
         Ok(fields)
     })
 }
@@ -90,14 +90,15 @@ fn full_groups(db: &mut Db<'_>, stream: &mut Stream, count: u64) -> Result<Reply
     let (all, extent) = (stream.groups(db)?, Extent::of(db, stream)?);
     list(db, all, |db, group| {
         let mut fields = vec![("name", Reply::Bulk(group.name.clone()))];
-        fields.extend(progress(&extent, group));
+        fields.extend(progress(db, (stream, &extent), group)?);
         fields.extend(pending(db, stream, (group, None), count)?);
         let consumers = stream.consumers(db, group)?;
+        let shown = |time| Reply::count(group.clock.to_unix(time));
         let describe = |db: &mut Db<'_>, consumer: &Consumer| {
             let mut fields = vec![
                 ("name", Reply::Bulk(consumer.name.clone())),
-                ("seen-time", Reply::count(consumer.seen_at)),
-                ("active-time", consumer.active_at.map_or(Reply::Integer(-1), Reply::count)),
+                ("seen-time", shown(consumer.seen_at)),
+                ("active-time", consumer.active_at.map_or(Reply::Integer(-1), shown)),
             ];
             fields.extend(pending(db, stream, (group, Some(consumer)), count)?);
             Ok(fields)
@@ -107,12 +108,17 @@ fn full_groups(db: &mut Db<'_>, stream: &mut Stream, count: u64) -> Result<Reply
     })
 }
 
-fn progress(extent: &Extent, group: &Group) -> [Field; 3] {
-    [
+fn progress(
+    db: &mut Db<'_>,
+    (stream, extent): (&mut Stream, &Extent),
+    group: &Group,
+) -> Result<[Field; 3]> {
+    let lag = extent.shows_lag(group).then(|| stream.after(db, group.last_id)).transpose()?;
+    Ok([
         ("last-delivered-id", Reply::bulk(group.last_id)),
         ("entries-read", group.entries_read.map_or(Reply::Null, Reply::count)),
-        ("lag", extent.lag(group).map_or(Reply::Null, Reply::Integer)),
-    ]
+        ("lag", lag.map_or(Reply::Null, Reply::count)),
+    ])
 }
 
 fn pending(
@@ -125,7 +131,7 @@ fn pending(
     let shown = stream.pending_at(db, holder.0, End::Front.take(all.clone(), 0, count))?;
     let describe = |it: Pending| {
         let owner = holder.1.is_none().then_some(Reply::Bulk(it.owner));
-        let numbers = [it.delivered_at, it.deliveries].map(Reply::count);
+        let numbers = [holder.0.clock.to_unix(it.delivered_at), it.deliveries].map(Reply::count);
         Reply::Array([Reply::bulk(it.id)].into_iter().chain(owner).chain(numbers).collect())
     };
     Ok([

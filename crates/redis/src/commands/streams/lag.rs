@@ -32,10 +32,10 @@ impl Extent {
         group.last_id = id;
     }
 
-    pub(super) fn lag(&self, group: &Group) -> Option<i64> {
-        let counted =
-            group.entries_read.filter(|_| self.added > 0 && self.hole < Some(group.last_id));
-        Some(self.added.wrapping_sub(counted.or(self.added_up_to(group.last_id))?).cast_signed())
+    /// Whether Redis has a number for the lag. That number may include trimmed entries, so the caller counts the entries instead.
+    pub(super) fn shows_lag(&self, group: &Group) -> bool {
+        group.entries_read.is_some() && self.hole < Some(group.last_id)
+            || self.added_up_to(group.last_id).is_some()
     }
 
     fn added_up_to(&self, id: Id) -> Option<u64> {

@@ -125,6 +125,11 @@ impl Stream {
         id.next().map_or(Ok(self.len()), |next| self.before(db, next))
     }
 
+    /// The number of entries with a greater id.
+    pub(super) fn after(&mut self, db: &mut Db<'_>, id: Id) -> Result<u64> {
+        Ok(self.len().saturating_sub(self.up_to(db, id)?))
+    }
+
     /// The id of the oldest entry, or `0-0`.
     pub(super) fn first_id(&mut self, db: &mut Db<'_>) -> Result<Id> {
         let first = self.first_position();

@@ -9,6 +9,7 @@ use crate::command::Command;
 mod budget;
 pub mod changes;
 mod claims;
+mod clock;
 mod deliveries;
 mod groups;
 mod id;

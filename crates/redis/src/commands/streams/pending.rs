@@ -25,7 +25,7 @@ pub(super) fn xpending(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
         consumer => search.run(db, &mut stream, (&group, consumer.flatten().as_ref()))?,
     }
     let describe = |(id, it): (Id, Pending)| {
-        let idle = Reply::count(it.idle_ms(db));
+        let idle = Reply::count(it.idle_ms(&group));
         Reply::Array(vec![
             Reply::bulk(id),
             Reply::Bulk(it.owner),
@@ -92,8 +92,8 @@ impl<'a> Search<'a> {
         if self.idle_ms_min == 0 {
             return self.examine(db, (stream, holder.0), End::Front.take(by_id, 0, self.count));
         }
-        let idle =
-            stream.idle_span(db, holder.0, (db.unix_ms() + 1).saturating_sub(self.idle_ms_min))?;
+        let before = holder.0.clock.now.saturating_add(1).saturating_sub(self.idle_ms_min);
+        let idle = stream.idle_span(db, holder.0, before)?;
         let tried = End::Front.take(by_id.clone(), 0, len(idle.clone()));
         for chunk in End::Front.chunks(tried.clone()) {
             self.examine(db, (stream, holder.0), chunk)?;
@@ -113,7 +113,7 @@ impl<'a> Search<'a> {
     ) -> Result<()> {
         for pending in stream.pending_at(db, group, positions)? {
             let bytes = 4 * ITEM_BYTES + pending.owner.len();
-            let is_new = pending.idle_ms(db) >= self.idle_ms_min
+            let is_new = pending.idle_ms(group) >= self.idle_ms_min
                 && self.ids.contains(&pending.id)
                 && self.owner.is_none_or(|name| *name == pending.owner)
                 && self.found.insert(pending.id, pending).is_none();

@@ -86,6 +86,10 @@ fn roughly(value: &Value) -> Value {
         ([.., Value::Text(_, name)], _) if name.starts_with("radix-tree") => {
             Value::Text(':', String::new())
         }
+        // Valkey's lag can include trimmed entries, and trusts `ENTRIESREAD`. The simulator compares the lag with the entries.
+        ([.., Value::Text('$', name)], Value::Text(':', _)) if name == "lag" => {
+            Value::Text(':', String::new())
+        }
         ([.., Value::Text('$', name)], Value::Text(':', ms))
             if ["idle", "inactive"].contains(&&name[..])
                 || name.ends_with("-time")

@@ -67,7 +67,9 @@ fn replies_and_writes_beyond_the_request_limit_are_complete() {
     let block = "MULTI\nXRANGE x - +\nPING\nSMEMBERS s\nEXEC";
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
         (short.connection.client.protocol, long.connection.client.protocol) = (protocol, protocol);
-        for line in ["KEYS *", "HGETALL h", "COPY z y REPLACE", "ZPOPMAX y 200", block] {
+        for line in
+            ["MULTI\nKEYS *\nPING\nEXEC", "HGETALL h", "COPY z y REPLACE", "ZPOPMAX y 200", block]
+        {
             let (lines, slices) = (format!("INCR n\n{line}\nINCR n"), long.slices);
             assert_eq!(long.run(&lines), short.run(&lines));
             assert!(long.slices > slices, "{line}");
@@ -76,25 +78,37 @@ fn replies_and_writes_beyond_the_request_limit_are_complete() {
 }
 
 #[test]
-fn an_uncounted_size_comes_from_one_state_but_a_reader_locks_no_database() {
+fn a_listing_is_complete_in_its_first_answer_and_locks_no_database() {
     let mut server = crate::keys::server_with_keys(3000);
     server.allows_long = true;
-    for first_attempt in [Duration::from_millis(20), Duration::from_micros(500)] {
-        server.leader.limits.first_attempt = first_attempt;
-        // Other clients could write between two requests, so the first answer has to be complete.
-        assert_eq!(server.execute(&request(words("DBSIZE"))).replies, ":3000\r\n");
-    }
-    assert!(std::mem::take(&mut server.slices) > 0);
-    for prefix in ["", "key:1"] {
+    for (prefix, line, expected) in [
+        ("", "DBSIZE", ":3000\r\n"),
+        ("key:1", "DBSIZE", ":1111\r\n"),
+        ("key:1", "KEYS *999", "*1\r\n$8\r\nkey:1999\r\n"),
+    ] {
         let grants =
             Some(Grants { read: vec![keys::key(0, prefix.as_bytes())], write: Vec::new() });
-        let answer = server.execute(&RedisRequest { grants, ..request(words("DBSIZE")) });
-        assert!(answer.ending.is_some() && server.slices == 0, "{answer:?}");
+        let read = RedisRequest { grants, may_be_long: true, ..request(words(line)) };
+        assert_eq!(server.execute(&read).replies, expected);
     }
-    // No key would expire under the lock.
-    server.store.has_mass_expiry = true;
-    let answer = server.execute(&request(words("DBSIZE")));
-    assert!(answer.ending.is_some() && server.slices == 0, "{answer:?}");
+    let read = RedisRequest {
+        may_be_long: true,
+        program_bytes_max: 9999,
+        takes_pieces: false,
+        ..request(words("KEYS *"))
+    };
+    assert!(server.execute(&read).replies.starts_with(b"-ERR the reply exceeds 9999 bytes"));
+    assert_eq!(server.slices, 0);
+}
+
+#[test]
+fn a_block_of_listings_holds_the_database_only_briefly_for_a_reader() {
+    let mut server = crate::keys::server_with_keys(3000);
+    server.allows_long = true;
+    let block = format!("MULTI\n{}EXEC", "KEYS *x\n".repeat(300));
+    assert!(server.run(&block).ends_with("*0\r\n"));
+    server.connection.client.grants = Some(Grants { read: vec![Bytes::new()], write: Vec::new() });
+    assert!(server.run(&block).contains("needs a user with a write grant"));
 }
 
 #[test]

@@ -17,9 +17,11 @@ use crate::quotas;
 use crate::redis::clients::Client;
 use crate::worker::host::Host;
 
-/// How long `INFO` waits for new numbers of keys. Clients send `INFO` without arguments when they connect, and get the shorter time.
-const CENSUS_TIME: Duration = Duration::from_secs(2);
-const SHORT_CENSUS_TIME: Duration = Duration::from_millis(50);
+/// How old the numbers of keys may be, and how long `INFO` waits for new numbers. Clients send `INFO` without arguments when they connect,
+/// and get the quick terms.
+const CENSUS_TERMS: (Duration, Duration) = (Duration::ZERO, Duration::from_secs(2));
+const QUICK_CENSUS_TERMS: (Duration, Duration) =
+    (Duration::from_secs(1), Duration::from_millis(50));
 
 pub(super) async fn info(
     host: &Host,
@@ -33,9 +35,10 @@ pub(super) async fn info(
             host.with_worker(|it| (it.keys_evicted(), it.stats().rounds.expired)),
         )
     };
+    let mut answered = 0;
     for worker in 0..host.shared.workers.len() {
-        // A server that is stopping answers with the workers that are left.
         if let Ok((of_worker, keys)) = host.ask(worker, read).await {
+            answered += 1;
             metrics.add(&of_worker);
             (evicted, expired) = (evicted + keys.0, expired + keys.1);
         }
@@ -65,10 +68,18 @@ pub(super) async fn info(
         ("Commandstats", by_command(&metrics)),
         ("Cluster", "cluster_enabled:0\n".to_owned()),
     ];
-    sections.retain(|(name, _)| is_wanted(name));
+    // A server that is stopping may lack a worker's share of the sums.
+    let is_known = |section: &str| {
+        answered == host.shared.workers.len()
+            || !["Clients", "Stats", "Commandstats"].contains(&section)
+    };
+    sections.retain(|(name, _)| is_wanted(name) && is_known(name));
     if is_wanted("Keyspace") {
-        let patience = if arguments.is_empty() { SHORT_CENSUS_TIME } else { CENSUS_TIME };
-        sections.push(("Keyspace", keyspace(host, (client, state), patience).await));
+        let terms = if arguments.is_empty() { QUICK_CENSUS_TERMS } else { CENSUS_TERMS };
+        // Without the permission `cluster`, a user sees only the databases that the user may read completely.
+        let is_operator = client.login.may(Verb::Cluster);
+        let shown = |database| is_operator || state.may_read(&keys::key(database, b""));
+        sections.push(("Keyspace", host.shared.redis.census.lines(terms, shown).await));
     }
     let texts: Vec<_> = sections.iter().map(|(name, lines)| format!("# {name}\n{lines}")).collect();
     Reply::Verbatim(texts.join("\n").replace('\n', "\r\n").into())
@@ -96,7 +107,7 @@ fn clients(metrics: &RedisMetrics) -> String {
     )
 }
 
-/// The memory of this process, without that of other programs on the machine. A size that the system does not show is left out.
+/// The memory of this process, without that of other programs on the machine. A size that is not known is left out.
 ///
 /// A quota that covers the database takes the place of the process in `used_memory` and `maxmemory`.
 fn memory(host: &Host, database: u32, visible: &[QuotaStatus]) -> String {
@@ -108,7 +119,10 @@ fn memory(host: &Host, database: u32, visible: &[QuotaStatus]) -> String {
         Some(kibibytes.parse::<u64>().ok()? << 10)
     };
     let used = match quota {
-        Some(_) => Some(visible.first().map_or(0, |it| it.used_bytes)),
+        Some(quota) => {
+            let status = visible.iter().find(|it| it.quota.prefix == quota.prefix && it.is_counted);
+            status.map(|it| it.used_bytes)
+        }
         None => of_process("RssAnon:"),
     };
     let sizes = [
@@ -156,23 +170,6 @@ fn by_command(metrics: &RedisMetrics) -> String {
     let lines = known.map(|(name, CommandCounts { calls, errors, time })| {
         let (micros, each) = (time.as_micros(), time.as_secs_f64() * 1e6 / *calls as f64);
         format!("cmdstat_{name}:calls={calls},usec={micros},usec_per_call={each:.2},rejected_calls=0,failed_calls={errors}\n")
-    });
-    lines.collect()
-}
-
-/// Without the permission `cluster`, a user sees only the databases that the user may read completely.
-async fn keyspace(
-    host: &Host,
-    (client, state): (&Client, &connection::Client),
-    patience: Duration,
-) -> String {
-    let mut counts = host.shared.redis.census.counts(patience).await;
-    counts.retain(|database, _| {
-        client.login.may(Verb::Cluster) || state.may_read(&keys::key(*database, b""))
-    });
-    let lines = counts.iter().map(|(database, count)| {
-        let (keys, expires, ttl_ms) = (count.keys, count.expires(), count.average_ttl_ms());
-        format!("db{database}:keys={keys},expires={expires},avg_ttl={ttl_ms}\n")
     });
     lines.collect()
 }

@@ -8,8 +8,12 @@ mod audit;
 mod database;
 mod deliveries;
 mod edits;
+#[cfg(test)]
+mod figure_tests;
 mod ledger;
 mod link;
+#[cfg(test)]
+mod listing_tests;
 mod long;
 #[cfg(test)]
 mod on_disk_tests;

@@ -105,5 +105,5 @@ fn a_long_program_gets_the_size_although_the_cache_cannot_hold_the_expired_keys(
     let client = scene.begin(0, &format!("MULTI;SET kept 1;{sets}EXEC"));
     scene.pass(20 * SECOND + 100 * MILLI);
     assert!(scene.clients[client].reply.is_some() && stored_keys(&scene) > 3000);
-    assert_eq!(scene.call(0, "MULTI;DBSIZE;EXEC"), "1");
+    assert_eq!(scene.call(0, "MULTI;DBSIZE;DBSIZE;EXEC"), "1 1");
 }

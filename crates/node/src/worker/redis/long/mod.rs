@@ -5,6 +5,7 @@
 //!
 //! One program works in each turn of the worker, for one slice or one piece.
 
+mod listings;
 mod program;
 mod replies;
 mod status;
@@ -15,16 +16,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringfort_redis::Error;
-use ringfort_redis::long::{Run, failure_after, shared_bytes};
-use ringfort_replica::Replica;
+use ringfort_redis::long::{Outcome, Run, failure_after, shared_bytes};
+use ringfort_redis::{Error, ProgramLimits};
 use ringfort_replica::command::ProgramOwner;
+use ringfort_replica::{MachineError, Replica};
 use ringfort_request::redis::{RedisAnswer, RedisRequest, keys};
 use ringfort_types::{GroupId, Monotonic, Term};
 
 use super::ABANDONED_AFTER;
 use super::room::Shortage;
-use program::{Need, Phase, Program};
+use crate::worker::replicas::table::Replicas;
+use listings::{Listings, Memory};
+use program::{Need, Phase, Program, inline_bytes_max};
 use replies::Replies;
 pub use status::LongProgram;
 pub(super) use turn::poll;
@@ -60,6 +63,7 @@ pub(super) struct LongPrograms {
     programs: BTreeMap<u32, Program>,
     groups: BTreeMap<GroupId, Shard>,
     pub(super) replies: Replies,
+    pub(super) listings: Listings,
     /// Runs that were interrupted, and still free their memory. No program works until they have ended.
     stopping: Vec<Run>,
     /// The memory that the worker could use without any long program. `None`: there has been no measurement.
@@ -167,7 +171,43 @@ impl LongPrograms {
     pub(super) fn handle_tick(&mut self, now: Monotonic) -> bool {
         self.replies.expire(now, Duration::MAX);
         self.groups.values_mut().for_each(|shard| shard.is_refused = false);
-        !self.groups.is_empty()
+        !self.groups.is_empty() || !self.listings.is_empty()
+    }
+
+    /// Whether a request's listing may take its snapshot now.
+    pub(super) fn may_list(&self, request: &RedisRequest) -> bool {
+        self.listings.may_begin(request, self.memory())
+    }
+
+    /// Gives a listing a slice, and returns whether there was one that could work. Listings give way before programs do.
+    pub(super) fn poll_listings(
+        &mut self,
+        now: Monotonic,
+        replicas: &mut Replicas,
+        limits: ProgramLimits,
+    ) -> Result<bool, (GroupId, MachineError)> {
+        if self.listings.is_empty() {
+            return Ok(false);
+        }
+        let memory = self.memory();
+        self.listings.share_memory(memory);
+        self.listings.poll(now, replicas, (limits, memory.shared))
+    }
+
+    /// The answer with the reply of a listing. The pieces of a large reply stay here under the random number `id`.
+    pub(super) fn answer_of_listing(
+        &mut self,
+        now: Monotonic,
+        (request, group, id): (&RedisRequest, GroupId, u64),
+        (mut outcome, piece_bytes): (Outcome, usize),
+    ) -> RedisAnswer {
+        outcome.place_reply(id, inline_bytes_max(request, piece_bytes));
+        if !outcome.reply.is_empty() {
+            // No retry finds this answer, because the round that confirms it may fail.
+            let pieces = std::mem::take(&mut outcome.reply);
+            self.replies.hold(now, (group, id, id), RedisAnswer::default(), pieces);
+        }
+        std::mem::take(&mut outcome.answer)
     }
 
     /// Returns the groups to [poll], beginning after the group whose program has worked last.
@@ -186,7 +226,7 @@ impl LongPrograms {
 
     /// Undoes the youngest program if all together need too much memory, and lets the oldest such program run again when it may fit.
     fn share_memory(&mut self, now: Monotonic) {
-        let (used, shared) = (self.bytes(), shared_bytes(self.free_bytes.unwrap_or(u64::MAX)));
+        let Memory { used, shared } = self.memory();
         let tiny = shared / keys::DATABASES as usize;
         let waiting = self.programs.values_mut().filter_map(|program| match program.phase {
             Phase::Waiting(Need::Memory(bytes)) => Some((program, bytes)),
@@ -225,7 +265,12 @@ impl LongPrograms {
         self.programs.values().filter(move |program| program.group == group)
     }
 
+    fn memory(&self) -> Memory {
+        Memory { used: self.bytes(), shared: shared_bytes(self.free_bytes.unwrap_or(u64::MAX)) }
+    }
+
     fn bytes(&self) -> usize {
-        self.programs.values().map(Program::bytes).sum::<usize>() + self.replies.bytes()
+        let programs = self.programs.values().map(Program::bytes).sum::<usize>();
+        programs + self.replies.bytes() + self.listings.bytes()
     }
 }

@@ -317,15 +317,8 @@ impl Program {
         // The charge can end at once, because the lock keeps all other writes out of the database.
         parts.ledger.charge_program(&outcome.growth.quotas);
         parts.ledger.bind(None);
-        let (request, piece_bytes) = (&self.request, parts.leader.limits.piece_bytes);
-        let inline_bytes_max = match request.is_write() {
-            _ if !request.takes_pieces => usize::MAX,
-            true => SMALL_ANSWER_BYTES.min(piece_bytes),
-            false => usize::try_from(request.program_bytes_max)
-                .unwrap_or(usize::MAX)
-                .min(INLINE_PIECES_MAX * piece_bytes),
-        };
-        outcome.place_reply(self.id, inline_bytes_max.max(INLINE_BYTES_MIN));
+        let request = &self.request;
+        outcome.place_reply(self.id, inline_bytes_max(request, parts.leader.limits.piece_bytes));
         let has_effects = outcome.flushes || outcome.growth.effects > 0;
         if request.is_write() && (has_effects || !outcome.reply.is_empty()) {
             return Phase::Staging { outcome: Box::new(outcome), pieces: 0, is_exempt: false };
@@ -410,6 +403,18 @@ impl Program {
             parts.exemptions,
         )
     }
+}
+
+/// The longest reply that comes in the answer, instead of in pieces.
+pub(super) fn inline_bytes_max(request: &RedisRequest, piece_bytes: usize) -> usize {
+    let bytes = match request.is_write() {
+        _ if !request.takes_pieces => usize::MAX,
+        true => SMALL_ANSWER_BYTES.min(piece_bytes),
+        false => usize::try_from(request.program_bytes_max)
+            .unwrap_or(usize::MAX)
+            .min(INLINE_PIECES_MAX * piece_bytes),
+    };
+    bytes.max(INLINE_BYTES_MIN)
 }
 
 fn receipt(request: &RedisRequest, answer: &RedisAnswer) -> RememberedAnswer {

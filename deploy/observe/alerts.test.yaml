@@ -264,13 +264,13 @@ tests:
     alert_rule_test:
       - {alertname: RingfortRequestsSlow, eval_time: 70m}
       - {alertname: RingfortMixedVersions, eval_time: 70m}
-  # Node b takes over a queue from node a, whose consumers have stopped. Later, the dead messages are retried.
+  # Node b takes over a queue from node a, whose consumers have stopped, after a gap. Later, the dead messages are retried.
   - interval: 1m
     input_series:
       - {series: 'ringfort_queue_group_oldest_waiting_seconds{stream="jobs",group="workers",instance="a:7402"}', values: '0+60x18 stale'}
-      - {series: 'ringfort_queue_group_oldest_waiting_seconds{stream="jobs",group="workers",instance="b:7402"}', values: '_x19 1140+60x20'}
+      - {series: 'ringfort_queue_group_oldest_waiting_seconds{stream="jobs",group="workers",instance="b:7402"}', values: '_x20 1200+60x20'}
       - {series: 'ringfort_queue_group_dead_messages{stream="jobs",group="workers",instance="a:7402"}', values: '0x15 2x2 stale'}
-      - {series: 'ringfort_queue_group_dead_messages{stream="jobs",group="workers",instance="b:7402"}', values: '_x19 2x10 0x10'}
+      - {series: 'ringfort_queue_group_dead_messages{stream="jobs",group="workers",instance="b:7402"}', values: '_x20 2x9 0x10'}
     alert_rule_test:
       - {alertname: RingfortJobsWaiting, eval_time: 15m}
       - alertname: RingfortJobsWaiting
@@ -314,7 +314,14 @@ tests:
       - {series: 'ringfort_quota_limit_bytes{quota="pages",instance="a:7402"}', values: '100x50'}
       - {series: 'ringfort_quota_evicts{quota="pages",instance="a:7402"}', values: '1x39 0x10'}
       - {series: 'ringfort_quota_used_bytes{quota="logs",instance="a:7402"}', values: '900x50'}
+      - {series: 'ringfort_quota_blocked{quota="pages",instance="a:7402"}', values: '0x9 1x9 0x30'}
     alert_rule_test:
+      - alertname: RingfortCacheBlocked
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {"severity": "warning", "quota": "pages"}
+            exp_annotations: {"summary": "The cache pages is full of data that it cannot evict", "runbook": "docs/operate/alerts.md#ringfortcacheblocked"}
+      - {alertname: RingfortCacheBlocked, eval_time: 25m}
       - {alertname: RingfortQuotaAlmostFull, eval_time: 9m}
       - alertname: RingfortQuotaAlmostFull
         eval_time: 18m

@@ -28,7 +28,7 @@ type GroupDetails struct {
 	// Backlog counts the messages that were never delivered, Pending those that are leased, Waiting those that were given back, and
 	// Dead those that have used up MaxDeliveries.
 	Backlog, Pending, Waiting, Dead uint64
-	// Delayed is the part of Backlog that was appended with a [Delay] whose end no claim has found yet.
+	// Delayed is the part of Backlog whose [Delay] has not passed.
 	Delayed uint64
 	// Missed counts the messages that expired or were trimmed before the group had finished them.
 	Missed uint64

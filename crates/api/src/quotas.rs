@@ -1,7 +1,7 @@
 //! What an operator should know about quotas. The warnings name no prefix, because support bundles contain them.
 
 use ringfort_auth::{Accounts, Grant, ROOT, Verb};
-use ringfort_request::quota::QuotaStatus;
+use ringfort_request::quota::{QuotaStatus, Unevictable};
 use ringfort_status::text::human_size;
 use ringfort_status::{ClusterReport, QuotaWarning};
 use ringfort_types::{ShardId, join_names};
@@ -42,13 +42,28 @@ pub fn quota_warnings(
     all
 }
 
-fn of_one(QuotaStatus { quota, used_bytes, .. }: &QuotaStatus) -> Option<QuotaWarning> {
+fn of_one(QuotaStatus { quota, used_bytes, blocked_by, .. }: &QuotaStatus) -> Option<QuotaWarning> {
     let (name, limit) = (&quota.name, quota.enforced_limit()?);
     let warning = if quota.is_paused {
         QuotaWarning::new(
             "cache_paused",
             format!(
                 "the cache \"{name}\" is paused after a recovery, a promotion or a restore, so it refuses writes at its limit instead of evicting keys: run `ringfort quota set {name} --evict` if all its keys may still be evicted, or else delete the quota"
+            ),
+        )
+    } else if let Some(cause) = blocked_by {
+        let why = match cause {
+            Unevictable::Streams => {
+                "streams, which it cannot evict, so it refuses writes that do not fit: run `ringfort stream list` to find the streams below its prefix, and remove messages with `ringfort stream trim NAME --keep N`"
+            }
+            Unevictable::HeldKeys => {
+                "keys that it cannot evict, because they are being restored, are locked, or are in shards without a leader, so it refuses writes: start the nodes that are down, end an interrupted restore by running it again or with `ringfort backup restore --abandon`"
+            }
+        };
+        QuotaWarning::new(
+            "cache_blocked",
+            format!(
+                "the cache \"{name}\" is full of {why}, or raise the limit with `ringfort quota set {name} --limit SIZE`"
             ),
         )
     } else if !quota.is_cache

@@ -4,6 +4,7 @@ use ringfort_cluster::control::GroupReport;
 use ringfort_engine::{EngineStats, TableError};
 use ringfort_raft::{Configuration, Status};
 use ringfort_replica::Tally;
+use ringfort_request::StreamInfo;
 use ringfort_types::{Applied, GroupId, Index, Monotonic, NodeNumber, ReplicaId, ShardId};
 
 use crate::forward::ForwardStats;
@@ -53,6 +54,16 @@ impl<'a> WorkerView<'a> {
     #[must_use]
     pub fn recount(&self, shard: ShardId) -> Option<Vec<(Tally, Tally)>> {
         crate::worker::quotas::recount(self.0, shard)
+    }
+
+    /// For each stream of an open replica, what a read shows and the result of a recount. Reads all streams.
+    #[must_use]
+    pub fn recount_streams(
+        &self,
+        shard: ShardId,
+        now: Monotonic,
+    ) -> Option<Vec<(StreamInfo, StreamInfo)>> {
+        queues::recount(self.0, shard, now)
     }
 
     /// The range that a restore has closed in one of its replicas.

@@ -23,6 +23,8 @@ pub struct QueueFigures {
     /// The size of the values of the messages.
     pub bytes: u64,
     pub groups: u64,
+    /// Whether the groups of some streams were not read, as on a mirror.
+    pub lacks_groups: bool,
     /// The sums of the counts of all groups, and their highest age. It has no name and no settings.
     pub total: GroupInfo,
     /// The 16 largest streams, each with the size of its values. The largest comes first.
@@ -39,6 +41,7 @@ impl QueueFigures {
         self.messages += other.messages;
         self.bytes += other.bytes;
         self.groups += other.groups;
+        self.lacks_groups |= other.lacks_groups;
         self.count(&other.total);
         self.largest.extend_from_slice(&other.largest);
         self.named.extend_from_slice(&other.named);
@@ -80,6 +83,7 @@ impl QueueFigures {
     fn count(&mut self, group: &GroupInfo) {
         let total = &mut self.total;
         total.backlog += group.backlog;
+        total.delayed += group.delayed;
         total.pending += group.pending;
         total.waiting += group.waiting;
         total.dead += group.dead;

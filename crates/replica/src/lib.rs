@@ -57,6 +57,7 @@ mod cache;
 pub mod command;
 mod data_age;
 mod database_sizes;
+mod delays;
 mod fetch;
 mod figures;
 mod history;

@@ -124,6 +124,10 @@ impl StagedWrites {
         self.savepoint = Some(self.operations.len());
     }
 
+    pub(crate) fn has_savepoint(&self) -> bool {
+        self.savepoint.is_some()
+    }
+
     /// Removes the savepoint and keeps the changes since.
     pub(crate) fn close_savepoint(&mut self) {
         self.savepoint = None;

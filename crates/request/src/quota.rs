@@ -149,10 +149,31 @@ pub struct QuotaStatus {
     pub keys: u64,
     /// Whether every shard has reported a complete count. Until then, the figures are lower bounds.
     pub is_counted: bool,
+    /// Whether the leader of some shard has stopped reporting, so that the figures may be too low or too high.
+    pub is_stale: bool,
+    /// Why a cache that is not paused refuses writes.
+    pub blocked_by: Option<Unevictable>,
     /// The writes that this worker has refused. A node's figure is the sum over its workers.
     pub refused: u64,
     /// The keys that were evicted from shards while this worker led them. A node's figure is the sum over its workers.
     pub evicted_keys: u64,
+}
+
+impl QuotaStatus {
+    /// Whether the usage is complete and recent. Otherwise it must not be shown as a count.
+    #[must_use]
+    pub fn is_exact(&self) -> bool {
+        self.is_counted && !self.is_stale
+    }
+}
+
+/// What fills a cache, and cannot be evicted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unevictable {
+    /// Streams take so much of the limit that a write of an allowed size may not fit.
+    Streams,
+    /// The cache is at its limit, and does not shrink. Its keys are being restored, are locked, or are in shards without a leader.
+    HeldKeys,
 }
 
 #[cfg(test)]

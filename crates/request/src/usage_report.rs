@@ -43,4 +43,7 @@ pub struct UsageFigures {
     /// Whether the shard has counted all data that existed before the quota.
     #[prost(bool, tag = 4)]
     pub is_counted: bool,
+    /// The part of the bytes that is in streams. Version 0.4.0 neither sends nor reads this field.
+    #[prost(uint64, tag = 5)]
+    pub stream_bytes: u64,
 }

@@ -156,7 +156,7 @@ export interface Overview {
     conditions: Condition[];
     engines: Record<string, string | undefined>;
     backups?: Backups;
-    mirror?: { role: string; state: string; lag_ms: number | null };
+    mirror?: { role: string; state: string; lag_ms: number | null; lag_is_lower_bound?: boolean };
   };
 }
 
@@ -242,7 +242,9 @@ export interface Quota {
   when_full: "refuse" | "evict";
   used_bytes: number;
   keys: number;
+  estimated?: boolean;
   state: "counting" | "active" | "paused" | "removing";
+  blocked_by?: "streams" | "held_keys" | null;
 }
 
 export interface Quotas {

@@ -20,12 +20,12 @@ const COLUMNS: Column<Quota>[] = [
     kind: "number",
     cell: ({ limit_bytes }) => (typeof limit_bytes === "number" ? size(limit_bytes) : "none"),
   },
-  { title: "Keys", kind: "number", cell: ({ keys }) => number(keys) },
+  { title: "Keys", kind: "number", cell: (quota) => marked(quota, number(quota.keys)) },
   {
     title: "When full",
     cell: ({ limit_bytes, when_full }) => typeof limit_bytes === "number" && when_full,
   },
-  { title: "State", cell: ({ state }) => <Badge state={state} /> },
+  { title: "State", cell: condition },
 ];
 
 export function QuotasPage(): JSX.Element {
@@ -67,8 +67,21 @@ function coverage(quota: Quota): JSX.Element | string {
   return <Key bytes={prefix} />;
 }
 
-function usage({ name, used_bytes, limit_bytes, when_full, state }: Quota): JSX.Element | string {
-  const used = `${state === "counting" ? "at least " : ""}${size(used_bytes)}`;
+function condition({ state, blocked_by }: Quota): JSX.Element {
+  if (!blocked_by) return <Badge state={state} />;
+  return <Badge state={`full of ${blocked_by.replace("_", " ")}`} tone="warn" />;
+}
+
+/** A figure of a quota, which says so if it is not exact. */
+function marked({ state, estimated, used_bytes }: Quota, figure: string): string {
+  if (!estimated && state !== "counting") return figure;
+  if (used_bytes === 0) return "unknown";
+  return `${state === "counting" ? "at least" : "about"} ${figure}`;
+}
+
+function usage(quota: Quota): JSX.Element | string {
+  const { name, used_bytes, limit_bytes, when_full, state } = quota;
+  const used = marked(quota, size(used_bytes));
   if (typeof limit_bytes !== "number") return used;
   const share = used_bytes >= limit_bytes ? 1 : used_bytes / limit_bytes;
   const refuses = state === "paused" || (when_full === "refuse" && state !== "removing");

@@ -122,6 +122,13 @@ groups:
         annotations:
           summary: 'The quota {{ $labels.quota }} refuses writes'
           runbook: docs/operate/alerts.md#ringfortquotarefusing
+      - alert: RingfortCacheBlocked
+        expr: 'max by (job, namespace, quota) (ringfort_quota_blocked) == 1'
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The cache {{ $labels.quota }} is full of data that it cannot evict'
+          runbook: docs/operate/alerts.md#ringfortcacheblocked
       - alert: RingfortRequestsFailing
         expr: 'sum by (job, namespace) (rate(ringfort_requests_total{status=~"429|5..",operation!="other"}[5m])) / sum by (job, namespace) (rate(ringfort_requests_total{operation!="other"}[5m])) > 0.01'
         for: 5m
@@ -144,15 +151,16 @@ groups:
         annotations:
           summary: 'One key of shard {{ $labels.shard }}, which {{ $labels.leader }} leads, gets at least a quarter of the single-key operations'
           runbook: docs/operate/alerts.md#ringforthotkey
+      # No node reports a group while its shard changes the leader. The last value keeps these two alerts from ending then.
       - alert: RingfortJobsWaiting
-        expr: 'max by (job, namespace, stream, group) (ringfort_queue_group_oldest_waiting_seconds) > 900'
+        expr: 'max by (job, namespace, stream, group) (last_over_time(ringfort_queue_group_oldest_waiting_seconds[2m])) > 900'
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: 'Messages of the stream {{ $labels.stream }} have waited for the group {{ $labels.group }} for over 15 minutes'
           runbook: docs/operate/alerts.md#ringfortjobswaiting
       - alert: RingfortDeadMessages
-        expr: 'max by (job, namespace, stream, group) (ringfort_queue_group_dead_messages) > 0'
+        expr: 'max by (job, namespace, stream, group) (last_over_time(ringfort_queue_group_dead_messages[2m])) > 0'
         for: 5m
         labels: {severity: warning}
         annotations:

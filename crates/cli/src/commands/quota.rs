@@ -36,10 +36,10 @@ fn lacks_route(error: &Error) -> bool {
         || matches!(error.code(), Some(Code::RouteNotFound | Code::PermissionDenied))
 }
 
-pub(super) fn import_warning(
-    Quota { name, prefix, used_bytes, limit_bytes, .. }: &Quota,
-) -> String {
-    let (used, limit) = (human_size(*used_bytes), human_size(limit_bytes.unwrap_or(0)));
+pub(super) fn import_warning(quota: &Quota) -> String {
+    let Quota { name, prefix, used_bytes, limit_bytes, .. } = quota;
+    let (used, limit) =
+        (marked(quota, &human_size(*used_bytes)), human_size(limit_bytes.unwrap_or(0)));
     format!(
         "warning: imported keys with the prefix {prefix:?} belong to the cache {name:?}, and may be evicted. The cache uses {used} of {limit}"
     )
@@ -122,17 +122,28 @@ fn table(quotas: &[Quota]) -> String {
         output::unbroken_table(["NAME", "PREFIX", "KEYS", "USED", "LIMIT", "WHEN FULL", "STATE"]);
     let text = |text: &str| output::escape(text.as_bytes());
     for quota in quotas {
+        let blocked =
+            quota.blocked_by.as_ref().map(|it| format!("full of {}", it.replace('_', " ")));
         table.add_row([
             text(&quota.name),
             text(&quota.prefix),
-            grouped(quota.keys),
-            human_size(quota.used_bytes),
+            marked(quota, &grouped(quota.keys)),
+            marked(quota, &human_size(quota.used_bytes)),
             quota.limit_bytes.map_or("-".into(), human_size),
             text(if quota.limit_bytes.is_some() { &quota.when_full } else { "-" }),
-            text(&quota.state),
+            text(blocked.as_ref().unwrap_or(&quota.state)),
         ]);
     }
     output::table_text(table)
+}
+
+/// A figure of a quota, which says so if it is not exact.
+fn marked(quota: &Quota, figure: &str) -> String {
+    match quota {
+        Quota { estimated: true, used_bytes: 0, .. } => "unknown".into(),
+        Quota { estimated: true, .. } => format!("about {figure}"),
+        _ => figure.into(),
+    }
 }
 
 fn warn(warnings: &[String]) {

@@ -75,8 +75,13 @@ pub struct Quota {
     pub used_bytes: u64,
     /// The number of keys below the prefix.
     pub keys: u64,
+    /// Whether the usage and the keys are estimates, because a shard is still counting or has stopped reporting.
+    #[serde(default)]
+    pub estimated: bool,
     /// `counting`, `active`, `paused` or `removing`.
     pub state: String,
+    /// `streams` or `held_keys`, if a cache refuses writes because it cannot evict what fills it.
+    pub blocked_by: Option<String>,
 }
 
 /// The answer of [`Client::quotas`].

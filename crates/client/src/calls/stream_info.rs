@@ -41,7 +41,7 @@ pub struct GroupInfo {
     pub pending: u64,
     /// At most so many messages were never claimed.
     pub backlog: u64,
-    /// The part of the backlog that was appended with a delay, until a claim finds that the delay has passed.
+    /// The part of the backlog whose delay has not passed.
     pub delayed: u64,
     /// Messages that were given back, and will be delivered again.
     pub waiting: u64,

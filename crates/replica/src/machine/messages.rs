@@ -131,12 +131,15 @@ impl Machine {
         let mut context = Context::of(self.meta.time, self.level, &self.intake.mirror);
         context.is_serving &= !self.is_closed(Operation::STREAMS, name);
         self.stream_changes.raise(name);
+        let delays = self.delay_counts.take(name, self.staged.has_savepoint());
         let counted = |queue: &mut Queue<'_>| {
+            queue.lend_count(delays);
             let old = Tally::of_stream(name, &queue.stream);
-            Ok((change(queue)?, old, Tally::of_stream(name, &queue.stream)))
+            Ok((change(queue)?, old, Tally::of_stream(name, &queue.stream), queue.return_count()))
         };
-        let (result, old, new) =
+        let (result, old, new, delays) =
             Queue::change(&mut Staged { machine: self, engine }, context, name, counted)?;
+        self.delay_counts.set(name, delays);
         if !self.usage.is_empty() {
             self.usage.note((name, &layout::stream_key(name)), old, new);
         }

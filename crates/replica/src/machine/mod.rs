@@ -58,6 +58,7 @@ mod recovery;
 mod restore;
 mod rounds;
 mod sessions;
+mod stream_recount;
 mod transactions;
 
 /// The result of a command.
@@ -256,6 +257,8 @@ pub struct Machine {
     applied_txn: Option<TxnId>,
     /// Rises when a stream changes. It is not a part of the state.
     pub(crate) stream_changes: crate::messages::Changes,
+    /// It is not a part of the state.
+    pub(crate) delay_counts: crate::delays::DelayCounts,
 }
 
 /// What the shard takes from other clusters, by a restore or as a mirror.
@@ -345,6 +348,7 @@ impl Machine {
             large_answers: large_answers::LargeAnswers::default(),
             applied_txn: None,
             stream_changes: crate::messages::Changes::default(),
+            delay_counts: crate::delays::DelayCounts::default(),
         };
         machine.load_recording(engine)?;
         machine.outages = machine.load(engine, layout::OUTAGES)?.unwrap_or_default();

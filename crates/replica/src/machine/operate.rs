@@ -65,6 +65,7 @@ impl Machine {
         self.staged.open_savepoint();
         self.usage.open_savepoint();
         self.database_sizes.open_savepoint();
+        self.delay_counts.open_savepoint();
         let meta = self.meta;
         let mut all = Vec::with_capacity(operations.len());
         for (position, operation) in operations.into_iter().enumerate() {
@@ -74,6 +75,7 @@ impl Machine {
                     self.staged.rollback();
                     self.usage.rollback();
                     self.database_sizes.rollback();
+                    self.delay_counts.rollback();
                     self.meta = meta;
                     return Ok(rejection.reply(Some(position)));
                 }

@@ -145,6 +145,7 @@ impl Machine {
         self.staged.rollback();
         self.usage.rollback();
         self.database_sizes.rollback();
+        self.delay_counts.rollback();
         let revision = self.meta.revision;
         (self.meta, self.removed) = (meta, removed);
         self.meta.revision = revision;

@@ -1,18 +1,14 @@
 //! Lists the messages that a group has in one state, a page at a time.
 
-use ringfort_request::{
-    GroupCursor, GroupListing, GroupPage, JobState, MESSAGES_MAX, Message, StreamInfo,
-};
+use ringfort_request::{GroupCursor, GroupListing, GroupPage, JobState, MESSAGES_MAX, Message};
 
+use super::Queue;
 use super::tree::Key;
-use super::{Queue, SEARCH_MAX};
 use crate::machine::MachineError;
 use crate::messages::Parked;
 
 /// The most messages that a page passes without listing them.
 const PASSED_MAX: usize = 1000;
-/// The most delayed messages that are counted one by one, for all groups of a stream together.
-const COUNTED_MAX: usize = 256;
 /// In the backlog, the first part of the places of the messages without a delay. These messages follow the delayed ones.
 const PLAIN: u64 = u64::MAX;
 
@@ -55,50 +51,8 @@ impl Queue<'_> {
         }
     }
 
-    /// As [`Queue::info`], with the delayed messages of each group counted instead of estimated, unless there are many.
-    pub(crate) fn counted_info(&mut self) -> Result<StreamInfo, MachineError> {
-        let mut info = self.info()?;
-        let steps = COUNTED_MAX / info.groups.len().max(1);
-        for (group, counts) in info.groups.iter_mut().enumerate() {
-            let (mut from, mut delayed) = ((self.at.now.0 + 1, 0), 0);
-            for _ in 0..=steps {
-                let Some((place, item)) = self.next_delayed(group, from)? else {
-                    counts.delayed = delayed;
-                    break;
-                };
-                (from, delayed) = ((place.0, place.1 + 1), delayed + u64::from(item.is_some()));
-            }
-            counts.delayed = counts.delayed.max(delayed);
-            // The search for the oldest message may have ended among cancelled jobs.
-            if delayed >= counts.backlog + counts.pending + counts.waiting {
-                counts.oldest_waiting_ms = 0;
-            }
-            info.stream.delayed = info.stream.delayed.max(counts.delayed);
-        }
-        Ok(info)
-    }
-
-    /// Like [`Self::info`], but counts if cancelled jobs may have falsified an age.
-    pub(crate) fn surveyed_info(&mut self) -> Result<StreamInfo, MachineError> {
-        let info = self.info()?;
-        let has_many = self.groups.iter().any(|group| group.record.cancelled >= SEARCH_MAX as u64);
-        if has_many { self.counted_info() } else { Ok(info) }
-    }
-
-    /// The end of the delay of the first delayed message that the group will deliver. After a long search, an earlier time stands for it.
-    pub(super) fn first_delay_end(&mut self, group: usize) -> Result<Option<u64>, MachineError> {
-        let (mut from, mut steps) = ((0, self.record(group).turn + 1), 0..SEARCH_MAX);
-        while let Some((place, id)) = self.scheduled(None, from)? {
-            if self.is_owed(group, id)? || steps.next().is_none() {
-                return Ok(self.parked(None, id)?.map(|delay| delay.due));
-            }
-            from = (place.0, place.1 + 1);
-        }
-        Ok(None)
-    }
-
     /// Whether a delayed message is meant for the group.
-    fn is_owed(&mut self, group: usize, id: u64) -> Result<bool, MachineError> {
+    pub(super) fn is_owed(&mut self, group: usize, id: u64) -> Result<bool, MachineError> {
         Ok(id >= self.record(group).rules().start && !self.is_cancelled(group, id)?)
     }
 

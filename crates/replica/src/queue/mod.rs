@@ -29,13 +29,16 @@ use ringfort_engine::ValueHead;
 use ringfort_request::{ChangeKind, GROUPS_MAX, MESSAGES_MAX, MirrorShard, ShardRole, StreamState};
 use ringfort_types::{FeatureLevel, ShardTime, Version};
 
+use crate::delays::DelayCount;
 use crate::layout::{self, Head};
 use crate::machine::MachineError;
 use crate::messages::{self, Group, MessageHead, Parked, Stream};
+pub(crate) use report::InfoStep;
 use tree::Pages;
 pub(crate) use tree::Tree;
 
 mod claim;
+mod counting;
 mod listing;
 mod parking;
 mod removal;
@@ -112,7 +115,7 @@ impl Context {
         self.level >= FeatureLevel::JOB_ERRORS
     }
 
-    /// Whether all replicas know claims that require their group to exist.
+    /// Whether all replicas know claims that require their group to exist, and count the holes after the start of a new group.
     fn has_group_updates(&self) -> bool {
         self.level >= FeatureLevel::GROUP_UPDATES
     }
@@ -144,6 +147,8 @@ pub(crate) struct Queue<'a> {
     pub(crate) stream: Stream,
     /// Methods name a group by its position in this list.
     groups: Vec<OpenGroup>,
+    /// The count of delayed messages that the command adjusts, if the replica has one.
+    delays: Option<DelayCount>,
 }
 
 impl<'a> Queue<'a> {
@@ -156,8 +161,14 @@ impl<'a> Queue<'a> {
     ) -> Result<T, MachineError> {
         let key = layout::stream_key(name);
         let stored = records.get(&key)?.unwrap_or_default();
-        let mut queue =
-            Self { records, at, name, stream: messages::decode(&stored)?, groups: Vec::new() };
+        let mut queue = Self {
+            records,
+            at,
+            name,
+            stream: messages::decode(&stored)?,
+            groups: Vec::new(),
+            delays: None,
+        };
         queue.stream.is_queue |= at.level >= FeatureLevel::QUEUES;
         let result = change(&mut queue)?;
         let Self { records, stream, groups, .. } = queue;

@@ -3,24 +3,61 @@
 //! A lease ends without a command. So a report counts a pending message as what the next claim will make of it, if that is a dead message.
 
 use bytes::Bytes;
-use ringfort_request::{Claimable, GroupInfo, MESSAGES_MAX, StreamInfo};
+use ringfort_request::{Claimable, GroupInfo, MESSAGES_MAX, StreamInfo, StreamState};
 
 use super::{OpenGroup, Queue};
+use crate::delays::DelayCount;
 use crate::machine::MachineError;
 use crate::messages::{Group, Pending};
 
+/// One bounded step of the read of a stream's figures.
+pub(crate) struct InfoStep {
+    /// `None`: the delayed messages need a further step.
+    pub(crate) info: Option<StreamInfo>,
+    /// The count that the next step or read continues. A small schedule needs none.
+    pub(crate) count: Option<DelayCount>,
+    /// What the counting has cost, in reads of small records.
+    pub(crate) work: u64,
+}
+
 impl Queue<'_> {
-    /// The state of the stream and of all its groups.
-    pub(crate) fn info(&mut self) -> Result<StreamInfo, MachineError> {
-        let mut answer = StreamInfo { stream: self.state(), groups: Vec::new() };
-        for group in self.all_groups()? {
-            let since = self.waiting_since(group)?;
-            let oldest_waiting_ms = since.map_or(0, |since| self.at.now.0.saturating_sub(since));
-            answer.groups.push(GroupInfo { oldest_waiting_ms, ..self.counts(group) });
+    /// Continues a count, and returns the state of the stream and of all its groups once that count is complete.
+    pub(crate) fn info_step(
+        &mut self,
+        known: Option<&DelayCount>,
+    ) -> Result<InfoStep, MachineError> {
+        let (mut count, mut work) = (known.cloned().unwrap_or_default(), 0);
+        let info = self.info(&mut count, &mut work)?;
+        Ok(InfoStep { info, count: self.worth_keeping(count), work })
+    }
+
+    fn info(
+        &mut self,
+        count: &mut DelayCount,
+        work: &mut u64,
+    ) -> Result<Option<StreamInfo>, MachineError> {
+        let all = self.all_groups()?;
+        if !self.advance_count(count, work)? {
+            return Ok(None);
         }
-        let cancelled = self.groups.iter().map(|group| group.record.cancelled).min();
-        answer.stream.delayed = answer.stream.delayed.saturating_sub(cancelled.unwrap_or(0));
-        Ok(answer)
+        let delayed = count.from_id.get(&0).copied().unwrap_or(0);
+        let mut answer =
+            StreamInfo { stream: StreamState { delayed, ..self.state() }, groups: Vec::new() };
+        for group in all {
+            let mut info = self.counts(group);
+            info.delayed = self.delayed_of(group, count).min(info.backlog);
+            let mut ready = None;
+            if info.backlog > info.delayed {
+                if !self.advance_search(group, count, work)? {
+                    return Ok(None);
+                }
+                ready = self.first_ready(group, count)?.map(|(_, id)| id);
+            }
+            let since = self.waiting_since(group, ready)?;
+            info.oldest_waiting_ms = since.map_or(0, |since| self.at.now.0.saturating_sub(since));
+            answer.groups.push(info);
+        }
+        Ok(Some(answer))
     }
 
     /// The state of a group that need not exist yet, and whether a claim has something to do.
@@ -53,7 +90,7 @@ impl Queue<'_> {
         })
     }
 
-    /// The state of a group, without the age of its oldest message.
+    /// The state of a group, without the age of its oldest message. Its delayed messages are estimated, and no API shows them.
     pub(super) fn counts(&self, group: usize) -> GroupInfo {
         let (record, stream) = (self.record(group), &self.stream);
         let died =
@@ -80,8 +117,12 @@ impl Queue<'_> {
         pending.due <= self.at.now.0 && self.record(group).rules().is_dead_after(pending.deliveries)
     }
 
-    /// The earliest time from which one of the group's unfinished messages could be delivered.
-    fn waiting_since(&mut self, group: usize) -> Result<Option<u64>, MachineError> {
+    /// The earliest time from which one of the group's unfinished messages could be delivered. `ready` is its first message whose delay has ended.
+    fn waiting_since(
+        &mut self,
+        group: usize,
+        ready: Option<u64>,
+    ) -> Result<Option<u64>, MachineError> {
         let record = self.record(group);
         // A restored lease has no time.
         let alive = record
@@ -93,8 +134,10 @@ impl Queue<'_> {
             Some(id) => self.message(id)?.and_then(|(head, _)| head.appended).map(|time| time.0),
             None => None,
         };
-        let delayed =
-            if self.counts(group).backlog == 0 { None } else { self.first_delay_end(group)? };
+        let delayed = match ready {
+            Some(id) => self.parked(None, id)?.map(|delay| delay.due),
+            None => None,
+        };
         let waiting = self.first_due(Some(group))?.map(|(due, _)| due);
         Ok([lapsed, plain, delayed, waiting].into_iter().flatten().min())
     }

@@ -26,6 +26,8 @@ impl Queue<'_> {
             Appended, Group, GroupDeleted, MessageDeleted, QueueGroup, Retention, Stream,
             StreamDeleted, Unparked,
         };
+        // Restored records arrive in any order, which a count cannot follow.
+        self.delays = None;
         let (kind, id) = (change.kind(), change.version);
         self.stream.is_queue |= kind.is_of_queue();
         if !matches!(kind, MessageDeleted | GroupDeleted | StreamDeleted | Unparked) {

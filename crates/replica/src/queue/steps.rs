@@ -281,6 +281,13 @@ impl Queue<'_> {
         if !is_known && settings.start > 0 {
             (record.cursor, record.passed) = (settings.start - 1, Some(settings.start - 1));
             record.turn = if settings.start > last { turns } else { 0 };
+            if self.at.has_group_updates() && settings.start > self.stream.first {
+                // Messages that are gone would otherwise count as backlog until the group has caught up.
+                let (mut pages, trees) = self.trees(None);
+                let gone = pages.count_from(trees.holes.as_ref(), settings.start)?;
+                let record = self.record_mut(group);
+                (record.passed, record.missed) = (Some(settings.start - 1 + gone), gone);
+            }
             self.count_unnoticed(group)?;
         }
         if !is_known {

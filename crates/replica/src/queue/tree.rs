@@ -4,6 +4,8 @@
 //! finds the next entry with a few gets instead. The root page is a field of the tree's owner, so a small tree costs no record.
 //! Pages are never merged; a page is removed when it becomes empty.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use prost::Message;
 
@@ -13,6 +15,8 @@ use crate::{layout, messages};
 
 /// A page with more entries is split.
 const ENTRIES_MAX: usize = if cfg!(test) { 4 } else { 48 };
+/// Bounds the work of a command that counts the ids of a set. Replicas have to agree on this number.
+const COUNTED_RUNS_MAX: usize = 16;
 const MALFORMED: MachineError = MachineError::Malformed("index of a stream");
 
 pub(crate) type Key = (u64, u64);
@@ -29,6 +33,17 @@ pub(crate) struct Tree {
 }
 
 impl Tree {
+    /// Whether the tree is larger than its root.
+    pub(super) fn has_pages(&self) -> bool {
+        self.is_inner
+    }
+
+    /// The entries of a leaf whose keys are in a range.
+    fn within(&self, keys: &Range<Key>) -> impl Iterator<Item = (Key, u64)> {
+        let all = self.entries().iter().map(|&[major, minor, value]| ((major, minor), value));
+        all.filter(move |(key, _)| keys.contains(key))
+    }
+
     fn entries(&self) -> &[[u64; 3]] {
         self.numbers.as_chunks().0
     }
@@ -93,6 +108,36 @@ impl Pages<'_> {
             }
         }
         Ok(None)
+    }
+
+    /// The first entries in a range, from at most so many leaves with the same parent. Also returns the key at which the rest of the range begins.
+    pub(super) fn run(
+        &mut self,
+        tree: Option<&Tree>,
+        keys: Range<Key>,
+        leaves_max: usize,
+    ) -> Result<(Vec<(Key, u64)>, Key), MachineError> {
+        let Some(page) = tree else { return Ok((Vec::new(), keys.end)) };
+        if !page.is_inner {
+            return Ok((page.within(&keys).collect(), keys.end));
+        }
+        let (position, number) = page.child(keys.start)?;
+        let child = self.load(number)?;
+        let later = page.entries()[position + 1..].iter();
+        let later = later.map(|&[major, minor, number]| ((major, minor), number));
+        let mut later = later.take_while(|(first, _)| *first < keys.end);
+        if child.is_inner {
+            let end = later.next().map_or(keys.end, |(first, _)| first);
+            return self.run(Some(&child), keys.start..end, leaves_max);
+        }
+        // All leaves are asked for before the first error counts, so that a preview finds them at once.
+        let siblings = later.by_ref().take(leaves_max - 1);
+        let siblings = Vec::from_iter(siblings.map(|(_, number)| self.load(number)));
+        let mut entries = Vec::from_iter(child.within(&keys));
+        for sibling in siblings {
+            entries.extend(sibling?.within(&keys));
+        }
+        Ok((entries, later.next().map_or(keys.end, |(first, _)| first)))
     }
 
     /// Adds an entry, or replaces its value.
@@ -202,6 +247,20 @@ impl Pages<'_> {
             .range_from(set, id)?
             .filter(|(first, _)| *first <= id)
             .map_or(id, |(_, last)| last + 1))
+    }
+
+    /// The number of ids in the set from `id` on. It is a lower bound if thousands of ranges follow.
+    pub(super) fn count_from(&mut self, set: Option<&Tree>, id: u64) -> Result<u64, MachineError> {
+        let (mut keys, mut count) = ((id, 0)..(u64::MAX, 0), 0);
+        for _ in 0..COUNTED_RUNS_MAX {
+            let (ranges, end) = self.run(set, keys.clone(), usize::MAX)?;
+            count += ranges.iter().map(|&((last, _), first)| last + 1 - first.max(id)).sum::<u64>();
+            keys.start = end;
+            if keys.is_empty() {
+                break;
+            }
+        }
+        Ok(count)
     }
 
     pub(super) fn include(

@@ -2,7 +2,7 @@
 
 use ringfort_engine::StorageEngine;
 use ringfort_request::{
-    JobState, MARKS_STREAM, MESSAGES_MAX, Message, MessagesRead, Operation, Selector, StreamAnswer,
+    JobState, MARKS_STREAM, MESSAGES_MAX, Message, MessagesRead, Operation, Selector, StreamAnswer, StreamInfo,
     StreamPart, StreamRead,
 };
 use ringfort_types::Monotonic;
@@ -16,10 +16,12 @@ use crate::queue::{Context, Queue};
 
 /// How many more ids than its limit a read examines, because some messages may have expired.
 const SPARE_IDS: usize = 64;
+/// One attempt begins no further step of a count after this much work, which is counted in reads of small records.
+const INFO_WORK: u64 = 64;
 
 impl Replica {
     pub(super) fn read_stream(
-        &self,
+        &mut self,
         engine: &mut dyn StorageEngine,
         now: Monotonic,
         read: &StreamRead,
@@ -35,7 +37,6 @@ impl Replica {
         }
         let look = |queue: &mut Queue<'_>| {
             let (state, page) = match &read.part {
-                None => return Ok((queue.counted_info()?.into(), false)),
                 Some(StreamPart::Claimable(group)) if queue.exists() => {
                     let claimable = queue.claimable(group)?;
                     let has_work = claimable.has_work;
@@ -46,7 +47,7 @@ impl Replica {
                     let has_news = claimable.has_work || !claimable.group_exists;
                     return Ok((claimable.into(), has_news));
                 }
-                Some(StreamPart::Claimable(_) | StreamPart::After(_)) => {
+                None | Some(StreamPart::Claimable(_) | StreamPart::After(_)) => {
                     return Ok((queue.state().into(), false));
                 }
                 Some(StreamPart::Backlog(page)) => (JobState::Backlog, page),
@@ -65,6 +66,7 @@ impl Replica {
                     (StreamAnswer::from(answer), has_news)
                 })
             }
+            None => self.read_info(engine, now, read, attempt)?.map(|info| (info.into(), false)),
             _ => self.with_queue(engine, now, read, attempt, look)?,
         };
         Ok(match found {
@@ -76,6 +78,29 @@ impl Replica {
             }
             Some((answer, _)) => Attempted::Answer(answer),
         })
+    }
+
+    /// The figures of a stream. `None`: a record has to be fetched, or the count of delayed messages continues in the next turn.
+    fn read_info(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        now: Monotonic,
+        read: &StreamRead,
+        attempt: &mut Attempt,
+    ) -> Result<Option<StreamInfo>, MachineError> {
+        let mut work = 0;
+        while work < INFO_WORK {
+            let known = self.machine.delay_counts.get(&read.name);
+            let step = self.with_queue(engine, now, read, attempt, |it| it.info_step(known))?;
+            let Some(step) = step else { return Ok(None) };
+            self.machine.delay_counts.set(&read.name, step.count);
+            if step.info.is_some() {
+                return Ok(step.info);
+            }
+            (work, attempt.fetching) = (work + 1 + step.work, None);
+        }
+        attempt.needs_poll = true;
+        Ok(None)
     }
 
     /// The messages after an id. `None`: a record has to be fetched.

@@ -1,26 +1,27 @@
 //! Reads all streams of a shard in small steps, for metrics and diagnostics.
 //!
 //! A *pass* lists the streams page by page, and adds up their figures. It reads only the applied state, so it needs no entry and no
-//! message, and a quiesced group stays quiesced. Followers make passes too: their streams take space, and a new leader has its figures at once.
+//! message, and a quiesced group stays quiesced. Followers make passes too: their streams take space, and a new leader finds its delayed messages counted.
 //!
 //! Invariants:
 //! - A step does a bounded amount of work, and never waits for the disk.
 //! - A pass is repeated only if a stream has changed, or if a group has unfinished messages, whose state depends on the time.
-//! - The pause after a pass is at least as long as the pass.
+//! - The pause after a pass is at least as long as the pass, unless the replica has become the leader.
+//! - A leader shows no pass that it made as a follower, whose state may have been old, unless the streams have stayed the same.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_engine::StorageEngine;
 use ringfort_request::{MARKS_STREAM, Operation, Selector, StreamInfo};
-use ringfort_types::{Key, Monotonic};
+use ringfort_types::{Key, Monotonic, Term};
 
 use super::Replica;
 use super::follow::query_of;
 use crate::fetch::{Fetcher, Preview, fetch_list};
 use crate::figures::QueueFigures;
 use crate::machine::MachineError;
-use crate::queue::{Context, OVERHEAD_BYTES, Queue};
+use crate::queue::{Context, InfoStep, OVERHEAD_BYTES, Queue};
 use crate::read::{self, ListQuery, Times};
 
 const PAUSE_MIN: Duration = Duration::from_millis(800);
@@ -53,6 +54,8 @@ struct Pass {
     began: Monotonic,
     /// The value of [`Replica::stream_changes`] at the beginning.
     changes: u64,
+    /// The term, if the replica led the shard at the beginning, and had applied the entries of earlier leaders.
+    led: Option<Term>,
     /// Streams that were listed and not read yet.
     unread: Vec<Bytes>,
     after: Option<Key>,
@@ -66,13 +69,16 @@ impl Replica {
     /// Whether a pass is under way or due.
     #[must_use]
     pub fn wants_survey(&self, now: Monotonic) -> bool {
-        self.survey.running.is_some() || now >= self.survey.due && !self.is_survey_current()
+        let is_due =
+            now >= self.survey.due || self.led_term().is_some() && self.trusted_pass().is_none();
+        self.survey.running.is_some() || is_due && !self.is_survey_current()
     }
 
-    /// The figures of the shard's streams, and how old they may be. `None`: the first pass has not ended.
+    /// The figures of the shard's streams, and how old they may be. `None`: this replica does not lead, or has not surveyed its streams yet.
     #[must_use]
     pub fn queue_figures(&self, now: Monotonic) -> Option<(QueueFigures, Duration)> {
-        let Some(pass) = &self.survey.latest else {
+        self.led_term()?;
+        let Some(pass) = self.trusted_pass() else {
             return self.is_survey_current().then(Default::default);
         };
         let age = if self.is_survey_current() { Duration::ZERO } else { now.since(pass.began) };
@@ -100,7 +106,12 @@ impl Replica {
         now: Monotonic,
     ) -> Result<SurveyStep, MachineError> {
         let mut pass = self.survey.running.take().unwrap_or_else(|| {
-            Box::new(Pass { began: now, changes: self.stream_changes(), ..Pass::default() })
+            Box::new(Pass {
+                began: now,
+                changes: self.stream_changes(),
+                led: self.led_term(),
+                ..Pass::default()
+            })
         });
         let mut step = SurveyStep { work: 1, waits: false };
         if pass.unread.is_empty() {
@@ -110,9 +121,9 @@ impl Replica {
             if step.work >= STEP_WORK {
                 pass.unread.push(name);
             } else if let Some(info) = self.stream_info(engine, now, &name, &mut step)? {
+                pass.figures.lacks_groups |= !self.machine.is_primary();
                 pass.add(&name, info);
             } else {
-                step.waits = true;
                 pass.unread.push(name);
             }
         }
@@ -124,6 +135,32 @@ impl Replica {
             self.survey.running = Some(pass);
         }
         Ok(step)
+    }
+
+    /// For each stream, what a read shows and what a recount of its records finds. Reads all streams, so it is only for tests and simulations.
+    ///
+    /// # Errors
+    /// The engine failed.
+    pub fn recount_streams(
+        &self,
+        engine: &dyn StorageEngine,
+        now: Monotonic,
+    ) -> Result<Vec<(StreamInfo, StreamInfo)>, MachineError> {
+        self.machine.recount_streams(engine, self.queue_context(now))
+    }
+
+    fn queue_context(&self, now: Monotonic) -> Context {
+        Context::of(self.clock.now(now), self.levels.active, &self.machine.intake.mirror)
+    }
+
+    fn led_term(&self) -> Option<Term> {
+        (self.leads() && self.has_applied_to_current_term()).then(|| self.raft.last().term)
+    }
+
+    /// The latest pass, if a leader may show it.
+    fn trusted_pass(&self) -> Option<&Pass> {
+        let latest = self.survey.latest.as_deref();
+        latest.filter(|pass| pass.led == self.led_term() || pass.changes == self.stream_changes())
     }
 
     /// Whether another pass would find the same figures.
@@ -166,28 +203,35 @@ impl Replica {
         Ok(())
     }
 
-    /// The state of a stream and its groups. `None`: a record is being fetched.
+    /// The state of a stream and its groups. `None`: a record is being fetched, or the count of delayed messages needs a further step.
     fn stream_info(
-        &self,
+        &mut self,
         engine: &mut dyn StorageEngine,
         now: Monotonic,
         name: &[u8],
         step: &mut SurveyStep,
     ) -> Result<Option<StreamInfo>, MachineError> {
-        let at = Context::of(self.clock.now(now), self.levels.active, &self.machine.intake.mirror);
+        let (at, known) = (self.queue_context(now), self.machine.delay_counts.get(name));
         let mut fetcher = Fetcher::new(engine);
         let mut records = Preview { fetcher: &mut fetcher, group: self.group, may_block: false };
         // No consumer works on a mirror, and its groups would repeat the alerts of the primary.
-        let info = Queue::change(&mut records, at, name, |queue| {
+        let read = Queue::change(&mut records, at, name, |queue| {
             if at.is_primary {
-                queue.surveyed_info()
-            } else {
-                Ok(StreamInfo { stream: queue.state(), groups: Vec::new() })
+                return queue.info_step(known);
             }
+            let info = Some(StreamInfo { stream: queue.state(), groups: Vec::new() });
+            Ok(InfoStep { info, count: None, work: 0 })
         });
-        let groups = info.iter().flat_map(|info| &info.groups);
+        let groups = read.iter().flat_map(|read| &read.info).flat_map(|info| &info.groups);
         step.work += 1 + groups.map(|group| 1 + group.pending / PENDING_PER_WORK).sum::<u64>();
-        if fetcher.finish(0).is_some() { Ok(None) } else { info.map(Some) }
+        if fetcher.finish(0).is_some() {
+            step.waits = true;
+            return Ok(None);
+        }
+        let InfoStep { info, count, work } = read?;
+        step.work += work;
+        self.machine.delay_counts.set(name, count);
+        Ok(info)
     }
 }
 

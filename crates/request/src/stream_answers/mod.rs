@@ -63,7 +63,7 @@ pub struct GroupInfo {
     pub backoff_ms: u64,
     #[prost(bool, tag = 10)]
     pub has_jitter: bool,
-    /// The part of the backlog whose delay has not ended. It is an estimate, except in the answer to a read with few such messages.
+    /// The part of the backlog whose delay has not ended. It is exact in a [`StreamInfo`], and an estimate in other answers.
     #[prost(uint64, tag = 11)]
     pub delayed: u64,
 }
@@ -93,7 +93,7 @@ pub struct StreamState {
     pub removes_finished: bool,
     /// Whether some messages have not been searched for finished ones since the retention or the groups have changed.
     pub is_sweeping: bool,
-    /// The number of messages that were appended with a delay, and whose delay no claim has found ended.
+    /// The number of stored messages whose delay has not ended. It is exact in a [`StreamInfo`], and an upper bound in other answers.
     pub delayed: u64,
 }
 

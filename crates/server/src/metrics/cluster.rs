@@ -117,15 +117,18 @@ impl ClusterMetrics {
             "The generation of a cluster that has a part in a mirror, with its `role` and `state`";
         let series = known.map(|of| ([("role", &*of.role), ("state", &*of.state)], of.generation));
         family(encoder, "ringfort_mirror_generation", help, series)?;
-        let help = "How far a mirror may be behind its source; 0 for a primary, and before the first copy is complete";
-        let lag = std::time::Duration::from_millis(known.and_then(|of| of.lag_ms).unwrap_or(0));
-        let lag_metric = encoder.encode_descriptor(
-            "ringfort_mirror_lag_seconds",
-            help,
-            None,
-            MetricType::Gauge,
-        )?;
-        ConstGauge::new(lag.as_secs_f64()).encode(lag_metric)?;
+        let help = "How far a mirror may be behind its source; 0 for its primary, and absent while the lag is unknown, as during the first copy";
+        let name = "ringfort_mirror_lag_seconds";
+        let lag_metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        if let Some(lag_ms) =
+            known.and_then(|of| of.lag_ms.or((of.state == "serving").then_some(0)))
+        {
+            let lag = std::time::Duration::from_millis(lag_ms);
+            ConstGauge::new(lag.as_secs_f64()).encode(lag_metric)?;
+        }
+        let help = "1 if the lag may be longer than shown, because the mirror has not measured it since a restart, otherwise 0";
+        let is_lower_bound = known.is_some_and(|of| of.lag_is_lower_bound);
+        gauge(encoder, "ringfort_mirror_lag_is_lower_bound", help, is_lower_bound.into())?;
         let help = "1 if `ringfort mirror status` shows a problem, otherwise 0";
         gauge(
             encoder,

@@ -1,4 +1,6 @@
 //! Streams of messages and their consumer groups. Only the leader of a shard reports them, so sums over the nodes count each once.
+//!
+//! Around a change of leaders, such a sum can lack a shard or have it twice. The numbers of reported shards then do not add up either.
 
 use std::time::Duration;
 
@@ -22,8 +24,11 @@ pub(crate) struct QueueMetrics {
 type Of = fn(&GroupInfo) -> f64;
 
 /// Each of these figures has a total, and a series for each named group.
-const OF_GROUPS: [(&str, &str, Of); 6] = [
+const OF_GROUPS: [(&str, &str, Of); 7] = [
     ("backlog_messages", "Messages that were never delivered", |of| of.backlog as f64),
+    ("delayed_messages", "The part of the backlog whose delay has not ended", |of| {
+        of.delayed as f64
+    }),
     ("pending_messages", "Messages that were claimed and not acknowledged", |of| of.pending as f64),
     ("waiting_messages", "Messages that wait for another delivery", |of| of.waiting as f64),
     ("dead_messages", "Messages that have used up their deliveries", |of| of.dead as f64),
@@ -42,12 +47,20 @@ impl QueueMetrics {
         let figures = &self.led.figures;
         let help = "Bytes that streams take in all replicas of this node, including their overhead";
         gauge(encoder, "ringfort_queue_replica_bytes", help, self.replica_bytes)?;
+        let help = "Shards in the totals of this node; a sum of totals is exact only if these add up to the shards of the cluster";
+        let shards = if self.led.is_partial { 0 } else { self.led.shards };
+        gauge(encoder, "ringfort_queue_reported_shards", help, shards)?;
+        let if_groups = |value: f64| (!figures.lacks_groups).then_some(value);
         for (name, help, value) in [
-            ("streams", "Streams of messages", figures.streams as f64),
-            ("groups", "Consumer groups", figures.groups as f64),
-            ("messages", "Messages of streams", figures.messages as f64),
-            ("bytes", "Bytes of the values of messages", figures.bytes as f64),
-            ("survey_age_seconds", "The age of the figures of streams", self.led.age.as_secs_f64()),
+            ("streams", "Streams of messages", Some(figures.streams as f64)),
+            ("groups", "Consumer groups", if_groups(figures.groups as f64)),
+            ("messages", "Messages of streams", Some(figures.messages as f64)),
+            ("bytes", "Bytes of the values of messages", Some(figures.bytes as f64)),
+            (
+                "survey_age_seconds",
+                "The age of the figures of streams",
+                Some(self.led.age.as_secs_f64()),
+            ),
         ] {
             self.total(
                 encoder,
@@ -70,7 +83,7 @@ impl QueueMetrics {
         }));
         for (name, help, of) in OF_GROUPS {
             let of_all = format!("{help}, over all consumer groups that this node leads");
-            self.total(encoder, name, &of_all, of(&figures.total))?;
+            self.total(encoder, name, &of_all, if_groups(of(&figures.total)))?;
             let name = format!("ringfort_queue_group_{name}");
             let help = format!("{help}, by `stream` and `group`, for at most 64 consumer groups");
             let mut metric = encoder.encode_descriptor(&name, &help, None, MetricType::Gauge)?;
@@ -87,10 +100,12 @@ impl QueueMetrics {
         encoder: &mut DescriptorEncoder<'_>,
         name: &str,
         help: &str,
-        value: f64,
+        value: Option<f64>,
     ) -> Encoded {
         let name = format!("ringfort_queue_{name}");
         let metric = encoder.encode_descriptor(&name, help, None, MetricType::Gauge)?;
-        if self.led.is_partial { Ok(()) } else { ConstGauge::new(value).encode(metric) }
+        value
+            .filter(|_| !self.led.is_partial)
+            .map_or(Ok(()), |it| ConstGauge::new(it).encode(metric))
     }
 }

@@ -9,12 +9,12 @@ use ringfort_request::quota::QuotaStatus;
 
 type Of = fn(&QuotaStatus) -> Option<u64>;
 
-const METRICS: [(&str, MetricType, &str, Of); 5] = [
+const METRICS: [(&str, MetricType, &str, Of); 6] = [
     (
         "ringfort_quota_used_bytes",
         Gauge,
-        "Bytes that count against a `quota` in the whole cluster",
-        |of| Some(of.used_bytes),
+        "Bytes that count against a `quota` in the whole cluster; absent while the node lacks recent figures of a shard",
+        |of| of.is_exact().then_some(of.used_bytes),
     ),
     ("ringfort_quota_limit_bytes", Gauge, "The limit of a `quota`, if it has one", |of| {
         of.quota.enforced_limit()
@@ -24,6 +24,12 @@ const METRICS: [(&str, MetricType, &str, Of); 5] = [
         Gauge,
         "1 if a `quota` is a cache that is not paused, and otherwise 0",
         |of| Some(of.quota.evicts().into()),
+    ),
+    (
+        "ringfort_quota_blocked",
+        Gauge,
+        "1 if a `quota` is a cache that is full of data that it cannot evict, and otherwise 0",
+        |of| (of.is_exact() || of.blocked_by.is_some()).then_some(of.blocked_by.is_some().into()),
     ),
     (
         "ringfort_quota_refused",

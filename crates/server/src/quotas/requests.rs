@@ -80,7 +80,7 @@ async fn check_risk(
     new: &Quota,
 ) -> Result<(), Refusal> {
     let known = status(host).await?.quotas;
-    let counted = known.iter().find(|it| it.quota.prefix == new.prefix && it.is_counted);
+    let counted = known.iter().find(|it| it.quota.prefix == new.prefix && it.is_exact());
     let risk = match present.risk_of(new, counted.map(|it| it.used_bytes)) {
         None => return Ok(()),
         Some(EvictionRisk::NewCache) => {

@@ -52,7 +52,8 @@ function mirrorFacts(mirror: Overview["cluster"]["mirror"]): Record<string, stri
   if (mirror === undefined) return {};
   const role = { Role: `${mirror.role}, ${mirror.state}`.replaceAll("_", " ") };
   if (mirror.lag_ms === null) return role;
-  return { ...role, "Behind the primary": `${(mirror.lag_ms / 1000).toFixed(1)} s` };
+  const bound = mirror.lag_is_lower_bound ? "at least " : "";
+  return { ...role, "Behind the primary": `${bound}${(mirror.lag_ms / 1000).toFixed(1)} s` };
 }
 
 function State({ overview }: { overview: Overview }): JSX.Element {

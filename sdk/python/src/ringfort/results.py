@@ -265,7 +265,7 @@ class GroupInfo:
     backoff_ms: int = field(default=0, compare=False)
     jitter: bool = field(default=False, compare=False)
     delayed: int = field(default=0, compare=False)
-    """The part of the backlog that was appended with a delay, which no claim has found ended."""
+    """The part of the backlog whose delay has not passed."""
 
     @property
     def oldest_waiting(self) -> timedelta:

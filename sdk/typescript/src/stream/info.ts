@@ -41,7 +41,7 @@ export interface GroupInfo {
   maxDeliveries?: number;
   backoffMs: number;
   jitter: boolean;
-  /** The part of `backlog` that has a delay, until a claim finds that the delay has passed. */
+  /** The part of `backlog` whose delay has not passed. */
   delayed: number;
 }
 

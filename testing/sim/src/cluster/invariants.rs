@@ -106,6 +106,9 @@ impl Run {
         hashed
             .filter(|_| self.options.quotas || self.options.redis)
             .map_or(Ok(()), |it| self.check_counters(it))?;
+        hashed
+            .filter(|_| self.options.counters)
+            .map_or(Ok(()), |it| self.check_stream_figures(it))?;
         self.check_copies()?;
         self.check_room()?;
         self.check_trims()?;

@@ -422,7 +422,11 @@ impl ClusterNode {
     }
 
     /// The reads of a check do not count as blocked reads of the node.
-    fn read_store<T>(&self, group: GroupId, read: impl FnOnce(&WorkerView<'_>) -> T) -> T {
+    pub(super) fn read_store<T>(
+        &self,
+        group: GroupId,
+        read: impl FnOnce(&WorkerView<'_>) -> T,
+    ) -> T {
         let owner = self.owner_of(group);
         let before = owner.engine_stats().blocked_reads;
         let state = read(&owner);

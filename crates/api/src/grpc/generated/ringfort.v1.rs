@@ -1111,7 +1111,7 @@ pub struct StreamInfo {
     pub generation: u64,
     #[prost(enumeration = "Retention", tag = "7")]
     pub retain: i32,
-    /// The messages that were appended with a delay, and that no group has received yet.
+    /// The stored messages whose delay has not ended.
     #[prost(uint64, tag = "8")]
     pub delayed: u64,
     #[prost(message, repeated, tag = "9")]
@@ -1145,7 +1145,7 @@ pub struct GroupInfo {
     pub backoff: ::core::option::Option<::prost_types::Duration>,
     #[prost(bool, tag = "10")]
     pub jitter: bool,
-    /// An estimate of the part of the backlog whose delay has not ended.
+    /// The part of the backlog whose delay has not ended.
     #[prost(uint64, tag = "11")]
     pub delayed: u64,
 }

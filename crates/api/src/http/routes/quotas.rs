@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use http::Method;
 use ringfort_auth::Verb;
-use ringfort_request::quota::{Quota, QuotaStatus};
+use ringfort_request::quota::{Quota, QuotaStatus, Unevictable};
 use ringfort_request::{Context, QuotaChange, QuotaUpdate, Refusal};
 use ringfort_status::QuotaWarning;
 use ringfort_types::Outcome;
@@ -171,7 +171,12 @@ fn document(status: &QuotaStatus) -> Value {
         "when_full": if quota.is_cache { WhenFull::Evict } else { WhenFull::Refuse },
         "used_bytes": status.used_bytes,
         "keys": status.keys,
+        "estimated": !status.is_exact(),
         "state": state,
+        "blocked_by": status.blocked_by.map(|cause| match cause {
+            Unevictable::Streams => "streams",
+            Unevictable::HeldKeys => "held_keys",
+        }),
     })
 }
 

@@ -105,10 +105,15 @@ pub(super) fn warn_of_further_group(info: &StreamInfo, new: &str) {
 
 fn describe_group(group: &GroupInfo) -> Vec<String> {
     let mut lines = vec![format!(
-        "group {}: {} pending, {} not claimed{}{}{}",
+        "group {}: {} pending, {} not claimed{}{}{}{}",
         output::escape(group.name.as_bytes()),
         grouped(group.pending),
         grouped(group.backlog),
+        if group.delayed > 0 {
+            format!(" ({} delayed)", grouped(group.delayed))
+        } else {
+            String::new()
+        },
         count(group.waiting, "waiting"),
         count(group.dead, "dead"),
         count(group.missed, "missed"),

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ringfort_replica::QueueFigures;
-use ringfort_types::{GroupId, Monotonic};
+use ringfort_request::StreamInfo;
+use ringfort_types::{GroupId, Monotonic, ShardId};
 
 use crate::worker::{Worker, open_shards};
 
@@ -49,8 +50,10 @@ pub struct LedQueues {
     pub figures: QueueFigures,
     /// The age of the oldest of these figures.
     pub age: Duration,
-    /// Whether the figures lack a shard, because its first pass has not ended.
+    /// Whether the figures lack a shard, because its first pass under this leader has not ended.
     pub is_partial: bool,
+    /// The number of shards in the figures.
+    pub shards: u64,
 }
 
 impl LedQueues {
@@ -59,6 +62,7 @@ impl LedQueues {
         self.figures.add(&other.figures);
         self.age = self.age.max(other.age);
         self.is_partial |= other.is_partial;
+        self.shards += other.shards;
     }
 }
 
@@ -102,13 +106,23 @@ pub(in crate::worker) fn handle_fetched(worker: &mut Worker, now: Monotonic, gro
 pub(crate) fn led(worker: &Worker, now: Monotonic) -> LedQueues {
     let mut all = LedQueues::default();
     for (_, replica) in open_shards(worker).filter(|(_, replica)| replica.leads()) {
-        // After a start, the state lacks the end of the log until the leader has applied it.
-        match replica.queue_figures(now).filter(|_| replica.has_applied_to_current_term()) {
-            Some((figures, age)) => all.add(&LedQueues { figures, age, is_partial: false }),
+        match replica.queue_figures(now) {
+            Some((figures, age)) => {
+                all.add(&LedQueues { figures, age, is_partial: false, shards: 1 })
+            }
             None => all.is_partial = true,
         }
     }
     all
+}
+
+pub(crate) fn recount(
+    worker: &Worker,
+    shard: ShardId,
+    now: Monotonic,
+) -> Option<Vec<(StreamInfo, StreamInfo)>> {
+    let replica = &worker.replicas.of_shard(shard).ok()?.replica;
+    replica.recount_streams(worker.replicas.engine.as_ref(), now).ok()
 }
 
 /// The space of all replicas of a worker.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ringfort_replica::Pressure;
-use ringfort_request::quota::{FREE_SHARE, Quota, QuotaStatus};
+use ringfort_request::quota::{FREE_SHARE, Quota, QuotaStatus, Unevictable};
 use ringfort_request::{Refusal, UsageFigures};
 use ringfort_types::{Key, Monotonic, ShardId};
 
@@ -12,6 +12,8 @@ use ringfort_types::{Key, Monotonic, ShardId};
 const WRITE_SHARE: u64 = 8;
 /// A cache is stuck when writes have waited this long.
 const STUCK_AFTER: Duration = Duration::from_millis(500);
+/// A cache is reported as blocked when it has stayed at its limit for this long without shrinking.
+const BLOCKED_AFTER: Duration = Duration::from_secs(10);
 /// By how much Redis programs that work off a full quota may let the quota grow.
 const DRAIN_BYTES_MAX: u64 = 8 << 20;
 /// Half of that allowance is kept for programs that grow by at most this much, such as the claim of a job.
@@ -66,6 +68,8 @@ pub(super) struct Account {
     overfull: (u64, u64),
     /// Since when writes have waited for evictions.
     blocked_since: Option<Monotonic>,
+    /// Since when the cache has been at its limit without shrinking.
+    full_since: Option<Monotonic>,
     pub(super) refused: u64,
     evicted_keys: u64,
     /// The shards whose shares the next report has, the change of their bytes, and the time of the last report.
@@ -99,6 +103,7 @@ impl Account {
         let new = UsageFigures {
             bytes: new.bytes.min(FIGURE_MAX),
             keys: new.keys.min(FIGURE_MAX),
+            stream_bytes: new.stream_bytes.min(FIGURE_MAX),
             ..new
         };
         let old = std::mem::replace(&mut share.figures, new);
@@ -107,7 +112,13 @@ impl Account {
         if self.used < self.limit() {
             (self.drained, self.overfull, self.blocked_since) = (0, (0, 0), None);
         }
+        self.full_since.take_if(|_| new.bytes < old.bytes);
         old.bytes.abs_diff(new.bytes)
+    }
+
+    pub(super) fn handle_tick(&mut self, now: Monotonic) {
+        let is_full = self.quota.evicts() && self.used >= self.limit();
+        self.full_since = is_full.then(|| self.full_since.unwrap_or(now));
     }
 
     pub(super) fn handle_evicted(&mut self, keys: u64, bytes: u64) {
@@ -232,12 +243,29 @@ impl Account {
         ))
     }
 
-    pub(super) fn status(&self) -> QuotaStatus {
+    fn blocked_by(&self, now: Monotonic) -> Option<Unevictable> {
+        // A leader of version 0.4.0 does not report its streams, but they are all that a shard without keys has.
+        let of_shard = |it: &UsageFigures| if it.keys == 0 { it.bytes } else { it.stream_bytes };
+        let stream_bytes: u64 = self.shares.iter().map(|share| of_shard(&share.figures)).sum();
+        if self.quota.evicts() && stream_bytes > self.limit() - self.limit() / WRITE_SHARE {
+            return Some(Unevictable::Streams);
+        }
+        self.full_since.filter(|it| now.since(*it) >= BLOCKED_AFTER).map(|_| Unevictable::HeldKeys)
+    }
+
+    /// `is_silent` says whether the reports of a shard have stopped.
+    pub(super) fn status(
+        &self,
+        now: Monotonic,
+        is_silent: impl Fn(ShardId) -> bool,
+    ) -> QuotaStatus {
         QuotaStatus {
             quota: self.quota.clone(),
             used_bytes: self.used,
             keys: self.keys,
             is_counted: self.shares.iter().all(|share| share.figures.is_counted),
+            is_stale: self.shares().any(|(shard, _)| is_silent(shard)),
+            blocked_by: self.blocked_by(now),
             refused: self.refused,
             evicted_keys: self.evicted_keys,
         }

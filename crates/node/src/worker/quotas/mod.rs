@@ -52,6 +52,7 @@ pub(crate) struct QuotaState {
     led: BTreeSet<ShardId>,
     behind: BTreeSet<ShardId>,
     refusing: Vec<ShardId>,
+    ticked_at: Monotonic,
     /// The bits that a table of reads gets for each key, and when that number was computed.
     table_bits: Option<(u64, Monotonic)>,
     /// The report that the coordinator has to pass to the other workers of this node.
@@ -64,7 +65,9 @@ impl QuotaState {
     pub(crate) fn status(&self) -> QuotasStatus {
         let version = self.ledger.definitions.version;
         let applied = self.reports.applied.iter().min().filter(|_| !self.ledger.is_empty());
-        let quotas = self.ledger.accounts.iter().map(Account::status).collect();
+        let is_silent = |shard| self.reports.is_silent(self.ticked_at, shard);
+        let quotas =
+            self.ledger.accounts.iter().map(|it| it.status(self.ticked_at, is_silent)).collect();
         QuotasStatus { version, applied: applied.copied().unwrap_or(version), quotas }
     }
 
@@ -179,8 +182,9 @@ pub(super) fn handle_polled(
         }
         let bytes = tally.key_bytes.saturating_add(tally.stream_bytes + counter.locked_bytes);
         let is_counted = counter.record.uncounted.is_none();
+        let Tally { keys, stream_bytes, .. } = tally;
         let change =
-            account.update(shard, UsageFigures { index, bytes, keys: tally.keys, is_counted });
+            account.update(shard, UsageFigures { index, bytes, keys, is_counted, stream_bytes });
         if leads {
             account.mark_unreported(shard, change);
             if account.quota.evicts() && account.home == Some(shard) && account.is_crowded() {
@@ -233,6 +237,11 @@ pub(super) fn tick(worker: &mut Worker, now: Monotonic) {
     let (state, workers) = (&mut worker.quotas, worker.config.workers);
     state.refusing.clear();
     state.led.retain(|shard| worker.replicas.of_shard(*shard).is_ok());
+    state.ticked_at = now;
+    state.reports.handle_tick(now, &state.ledger, &state.led);
+    for account in &mut state.ledger.accounts {
+        account.handle_tick(now);
+    }
     let memory_bytes =
         Some(worker.disk.memory.limit()).filter(|known| *known > 0).unwrap_or(u64::MAX);
     state.size_tables(now, memory_bytes / u64::from(workers));

@@ -21,6 +21,8 @@ const PROMPT_SHARE: u64 = 128;
 /// After an election, a new connection or new definitions, the pause between repetitions doubles from the minimum to the maximum.
 const REPEAT_MIN: Duration = Duration::from_millis(100);
 pub(super) const REPEAT_MAX: Duration = Duration::from_secs(5);
+/// The figures of a shard are stale when its leader has not reported for this long.
+const STALE_AFTER: Duration = REPEAT_MAX.saturating_mul(3);
 /// A report takes no further quota after this many figures, which are about 64 KiB.
 const FIGURES_MAX: usize = 2048;
 
@@ -28,6 +30,8 @@ const FIGURES_MAX: usize = 2048;
 pub(super) struct Reports {
     /// The version of the definitions that each shard is known to have applied.
     pub(super) applied: Vec<QuotasVersion>,
+    /// When each shard last had a leader that reported, or that was this worker. It is empty while there are no quotas.
+    heard: Vec<Monotonic>,
     repeated_at: Monotonic,
     pause: Duration,
     /// The position of the account with which the next report begins.
@@ -37,6 +41,24 @@ pub(super) struct Reports {
 impl Reports {
     pub(super) fn repeat_soon(&mut self) {
         self.pause = REPEAT_MIN;
+    }
+
+    pub(super) fn handle_tick(&mut self, now: Monotonic, ledger: &Ledger, led: &BTreeSet<ShardId>) {
+        self.heard.resize(if ledger.is_empty() { 0 } else { self.applied.len() }, now);
+        for shard in led {
+            self.hear(now, *shard);
+        }
+    }
+
+    /// A replica of this worker proves nothing about a shard, because a follower may be cut off.
+    pub(super) fn is_silent(&self, now: Monotonic, shard: ShardId) -> bool {
+        self.heard.get(shard.0 as usize).is_some_and(|at| now.since(*at) >= STALE_AFTER)
+    }
+
+    fn hear(&mut self, now: Monotonic, shard: ShardId) {
+        if let Some(at) = self.heard.get_mut(shard.0 as usize) {
+            *at = now;
+        }
     }
 
     /// Returns whether the version is news.
@@ -82,6 +104,7 @@ impl Reports {
     ) {
         for (shard, version) in &report.applied {
             self.handle_applied(ShardId(*shard), *version);
+            self.hear(now, ShardId(*shard));
         }
         for usage in &report.usages {
             let (Some(account), shard) = (ledger.account_mut(usage.quota), ShardId(usage.shard))

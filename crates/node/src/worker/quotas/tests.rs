@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringfort_request::UsageFigures;
-use ringfort_request::quota::Quota;
+use ringfort_request::quota::{Quota, Unevictable};
 use ringfort_types::{Monotonic, ShardId};
 
 use super::account::{Account, Verdict};
@@ -12,7 +12,7 @@ use super::evictions::divide;
 const START: Monotonic = Monotonic(0);
 
 fn figures(index: u64, bytes: u64) -> UsageFigures {
-    UsageFigures { index, bytes, keys: 1, is_counted: true }
+    UsageFigures { index, bytes, keys: 1, is_counted: true, stream_bytes: 0 }
 }
 
 /// A full quota of 1,600 bytes in two shards. The second shard offers the older keys.
@@ -61,4 +61,27 @@ fn the_oldest_offer_goes_first_unless_its_shard_is_silent_or_keeps_writes_waitin
     assert_eq!([part(&account, 1, 0), part(&account, 1, 20), part(&account, 11, 0)], [30, 10, 70]);
     assert_eq!(account.judge(START, 1, false), Verdict::Wait(account.id));
     assert_eq!([part(&account, 0, 0), part(&account, 1, 0)], [30, 70]);
+}
+
+#[test]
+fn a_cache_is_blocked_if_it_stays_full_but_not_while_it_shrinks() {
+    let blocked_by = |account: &mut Account, seconds| {
+        let now = START + Duration::from_secs(seconds);
+        account.handle_tick(now);
+        account.status(now, |_| false).blocked_by
+    };
+    let mut cache = full(true);
+    cache.update(ShardId(0), figures(6, 5000));
+    assert_eq!(
+        [0, 9, 10].map(|it| blocked_by(&mut cache, it)),
+        [None, None, Some(Unevictable::HeldKeys)]
+    );
+    cache.update(ShardId(0), figures(7, 4000));
+    assert_eq!(blocked_by(&mut cache, 11), None);
+    for (stream_bytes, expected) in [(1400, None), (1401, Some(Unevictable::Streams))] {
+        cache.update(ShardId(0), UsageFigures { stream_bytes, ..figures(8, 4000) });
+        assert_eq!(blocked_by(&mut cache, 12), expected);
+    }
+    let mut quota = full(false);
+    assert_eq!([0, 60].map(|it| blocked_by(&mut quota, it)), [None, None]);
 }

@@ -203,7 +203,6 @@ fn a_cancelled_job_has_no_age_and_with_retention_leaves_no_mark() {
 }
 
 #[test]
-#[expect(clippy::redundant_closure_for_method_calls, reason = "the method fits only one lifetime")]
 fn many_cancelled_jobs_have_no_age_either() {
     let mut store = queue(0, 0, 0);
     for _ in 0..100 {
@@ -212,7 +211,7 @@ fn many_cancelled_jobs_have_no_age_either() {
     }
     store.append(500);
     store.now += 100;
-    assert_eq!(store.with(|queue| queue.surveyed_info()).groups[0].oldest_waiting_ms, 0);
+    assert_eq!(store.info().groups[0].oldest_waiting_ms, 0);
 }
 
 #[test]

@@ -12,6 +12,7 @@ use ringfort_request::{
 
 use super::*;
 
+mod counts;
 mod failures;
 mod groups;
 
@@ -27,6 +28,7 @@ struct Store {
     /// The feature level of the entries, unless it is the newest one.
     level: Option<FeatureLevel>,
     unix_ms: u64,
+    delays: Option<DelayCount>,
 }
 
 impl Records for Store {
@@ -82,7 +84,14 @@ impl Store {
         let level = self.level.unwrap_or(FeatureLevel::NEWEST);
         let (now, is_primary) = (ShardTime(self.now), !self.is_mirror);
         let context = Context { now, level, is_primary, is_serving: is_primary, generation_min: 0 };
-        Queue::change(self, context, b"s", change).unwrap()
+        let delays = self.delays.take();
+        let counted = Queue::change(self, context, b"s", |queue| {
+            queue.lend_count(delays);
+            Ok((change(queue)?, queue.return_count()))
+        });
+        let (result, delays) = counted.unwrap();
+        self.delays = delays;
+        result
     }
 
     fn append(&mut self, delay_ms: u64) -> u64 {
@@ -116,12 +125,15 @@ impl Store {
         )
     }
 
-    #[expect(
-        clippy::redundant_closure_for_method_calls,
-        reason = "the method is not generic over the lifetime"
-    )]
     fn info(&mut self) -> StreamInfo {
-        self.with(|queue| queue.counted_info())
+        loop {
+            let known = self.delays.take();
+            let step = self.with(|queue| queue.info_step(known.as_ref()));
+            self.delays = step.count;
+            if let Some(info) = step.info {
+                return info;
+            }
+        }
     }
 
     fn dead(&mut self, group: &'static str) -> Vec<u64> {
@@ -303,10 +315,13 @@ impl Model {
 
     /// Checks that each message of a group is in exactly one state, and that only lost and finished messages are removed.
     fn check(&mut self, stored_before: &BTreeSet<u64>) {
-        for GroupInfo { name, backlog, pending, waiting, dead, missed, .. } in
+        for GroupInfo { name, backlog, delayed, pending, waiting, dead, missed, .. } in
             self.store.info().groups
         {
-            let group = &self.groups[str::from_utf8(&name).unwrap()];
+            let (&name, group) = self.groups.get_key_value(str::from_utf8(&name).unwrap()).unwrap();
+            let listed = [JobState::Delayed, JobState::Backlog]
+                .map(|it| self.store.list(name, it).len() as u64);
+            assert_eq!([delayed, backlog - delayed], listed);
             let counted = backlog + pending + waiting + dead + missed + group.finished.len() as u64;
             assert_eq!(counted, group.owed.len() as u64);
             assert!(
@@ -333,8 +348,6 @@ impl Model {
         let mut ids =
             Vec::from_iter(listed.iter().map(|item| item.id).filter(|id| stored.contains(id)));
         ids.sort_unstable();
-        let counts = self.store.info().groups.into_iter().find(|group| group.name == name).unwrap();
-        assert_eq!(counts.delayed, self.store.list(name, Delayed).len() as u64);
         assert_eq!(ids, Vec::from_iter(&(&group.owed - &group.finished) & &stored));
     }
 

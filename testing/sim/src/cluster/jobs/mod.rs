@@ -6,6 +6,9 @@
 mod admin;
 mod audit;
 mod call;
+mod figures;
+#[cfg(test)]
+mod figures_tests;
 mod producer;
 mod scene;
 #[cfg(test)]

@@ -19,6 +19,7 @@ fn job_queues_keep_their_promises_under_faults() {
         Count::JobsMissed,
         Count::JobsTrimmed,
         Count::JobsRemoved,
+        Count::StreamRecounts,
     ];
     let mut totals = Totals::default();
     let has_seen_all = (0..30).any(|seed| {

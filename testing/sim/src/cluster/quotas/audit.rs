@@ -84,7 +84,7 @@ impl Run {
                 let is_overfull = known.quota.evicts()
                     && known.keys > 0
                     && Some(known.used_bytes) > known.quota.limit_bytes;
-                if !known.is_counted || (known.used_bytes, known.keys) != *total || is_overfull {
+                if !known.is_exact() || (known.used_bytes, known.keys) != *total || is_overfull {
                     return Err(format!("a worker has {known:?}, and the shards have {total:?}"));
                 }
             }

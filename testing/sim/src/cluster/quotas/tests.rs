@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use ringfort_cluster::control::Command;
 use ringfort_node::KeyRequest;
-use ringfort_request::quota::QuotaStatus;
+use ringfort_request::quota::{QuotaStatus, Unevictable};
 use ringfort_request::redis::keys::{CollectionHead, Kind, Pages};
 use ringfort_request::{
     Batch, Cause, Code, Condition, Identity, Operation, QuotaChange, Refusal, RestoreStep,
@@ -278,6 +278,11 @@ fn a_cache_refuses_locks_huge_writes_and_growth_for_which_it_cannot_evict() {
     };
     let refusal = (0..30).find_map(|_| scene.refusals([append()]).pop()).unwrap();
     assert!(refusal.code == Code::StorageFull && scene.usage().used_bytes > 19_000, "{refusal}");
+    assert!(
+        scene.run.quota_statuses().all(|it| it.quotas[0].blocked_by == Some(Unevictable::Streams))
+    );
+    assert_eq!(scene.set("c/", 40_000, true).blocked_by, None);
+    scene.fill("c/", 0..5);
 }
 
 #[test]
@@ -356,6 +361,31 @@ fn a_cache_evicts_around_a_restore_and_harms_no_other_tenant_if_it_cannot() {
     scene.pass(5 * SECOND);
     let status = scene.run.quota_statuses().next().unwrap().quotas.remove(0);
     assert!(status.keys == 900 && status.refused > 90, "{status:?}");
+    scene.pass(5 * SECOND);
+    let status = scene.run.quota_statuses().next().unwrap().quotas.remove(0);
+    assert_eq!(status.blocked_by, Some(Unevictable::HeldKeys));
+    scene.set(&cache, 1_000_000, true);
+    scene.fill(&open, 0..5);
+    assert_eq!(scene.usage().blocked_by, None);
+}
+
+#[test]
+fn the_usage_is_not_exact_while_shards_have_no_leader() {
+    let mut scene = Scene::with(13_600_002, 3, |run| run.mix.workers = 2);
+    scene.set("t/", 100_000, false);
+    scene.fill("t/", 0..20);
+    let exact = |scene: &Scene| {
+        Vec::from_iter(scene.run.quota_statuses().map(|it| it.quotas[0].is_exact()))
+    };
+    for _ in 0..40 {
+        scene.pass(SECOND);
+        assert_eq!(exact(&scene), [true; 6]);
+    }
+    [1, 2].into_iter().for_each(|node| scene.run.power_off(node));
+    scene.pass(40 * SECOND);
+    assert_eq!(exact(&scene), [false; 2]);
+    scene.run.power_on(1);
+    assert_eq!(scene.usage().used_bytes, 20_000);
 }
 
 #[test]

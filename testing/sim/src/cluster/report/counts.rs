@@ -107,6 +107,8 @@ counts! {
     JobsTrimmed = "jobs_trimmed",
     /// Jobs that retention has removed.
     JobsRemoved = "jobs_removed_by_retention",
+    /// Streams that were not empty, and whose figures were compared with a recount.
+    StreamRecounts = "stream_recounts",
     /// Groups of Redis commands whose replies were checked.
     RedisTasks = "redis_tasks",
     /// Attempts of Redis requests that found no leader, or lost it.

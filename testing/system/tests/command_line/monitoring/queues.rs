@@ -123,7 +123,15 @@ fn the_next_leader_reports_the_same_figures() {
     let leads = |node: &usize| scrape(cluster.node(*node)).contains(WORKERS);
     let leader = wait_until("a leader", TIMEOUT, || Ok((0..3).find(leads))).unwrap();
     cluster.kill(leader).unwrap();
-    await_metrics(&[1, 2].map(|step| cluster.node((leader + step) % 3)), shows_queue);
+    let is_complete = |text: &str| {
+        let shards = text.lines().filter_map(|it| {
+            it.strip_prefix("ringfort_cluster_shards{")?.rsplit(' ').next()?.parse::<f64>().ok()
+        });
+        // Each of the two nodes lists all shards of the cluster.
+        sum(text, "reported_shards") == Some(shards.sum::<f64>() / 2.0)
+    };
+    let text = await_metrics(&[1, 2].map(|step| cluster.node((leader + step) % 3)), is_complete);
+    assert!(shows_queue(&text) && sum(&text, "delayed_messages") == Some(0.0), "{text}");
 }
 
 #[test]

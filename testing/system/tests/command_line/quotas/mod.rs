@@ -24,6 +24,30 @@ impl Shell<'_> {
 }
 
 #[test]
+fn a_cache_that_is_full_of_streams_is_named_until_the_remedy_is_followed() {
+    let (home, nodes) = (tempfile::tempdir().unwrap(), cluster(1, |_, options| options));
+    let shell = Shell::new(home.path(), nodes.ports());
+    shell.ok("quota set pages --prefix pages/ --limit 8KiB --evict");
+    let value = "v".repeat(800);
+    let append = || shell.http().send_json("POST", "/v1/streams/pages/log", &value).unwrap();
+    until("a refusal", || append().status == 507);
+    let has_metric = |value: u8| {
+        let line = format!("ringfort_quota_blocked{{quota=\"pages\"}} {value}\n");
+        shell.http().get("/metrics").unwrap().text().contains(&line)
+    };
+    shell.await_quotas("blocked_by", &json!(["streams"]));
+    assert!(has_metric(1) && shell.ok("quota list").text().contains("full of streams"));
+    let doctor = || shell.run("doctor -o json").text().contains("cache_blocked");
+    until("the doctor's finding", doctor);
+
+    assert!(shell.ok("stream list").text().contains("pages/log"));
+    shell.ok("stream trim pages/log --keep 1");
+    shell.await_quotas("blocked_by", &json!([null]));
+    shell.ok(&format!("kv put pages/a {value}"));
+    until("the end of the finding", || has_metric(0) && !doctor());
+}
+
+#[test]
 fn quotas_are_set_shown_and_deleted_through_a_router() {
     let (home, nodes) = (tempfile::tempdir().unwrap(), cluster(3, |_, options| options));
     let router = Router::start(&nodes.ports(), |options| options.binary(executable())).unwrap();

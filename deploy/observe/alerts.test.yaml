@@ -24,6 +24,7 @@ tests:
       - {series: 'ringfort_cluster_shards_under_replicated{instance="r:7402"}', values: '0x30 5x170'}
       - {series: 'ringfort_cluster_node_problem{node="c",problem="cordoned",instance="a:7402"}', values: '_x30 1x170'}
       - {series: 'ringfort_cluster_node_problem{node="b",problem="slow_disk",instance="a:7402"}', values: '_x30 1x170'}
+      - {series: 'ringfort_node_lost_files{instance="a:7402"}', values: '0x30 1x170'}
       - {series: 'ringfort_disk_full{instance="a:7402"}', values: '0x30 1x170'}
       - {series: 'ringfort_mirror_lag_seconds{instance="a:7402"}', values: '1x30 60x170'}
       - {series: 'ringfort_mirror_problem{instance="a:7402"}', values: '0x30 1x170'}
@@ -102,6 +103,12 @@ tests:
         exp_alerts:
           - exp_labels: {"severity": "warning", "node": "b", "problem": "slow_disk"}
             exp_annotations: {"summary": "Node b has the problem slow_disk", "runbook": "docs/operate/alerts.md#ringfortnodeproblem"}
+      - {alertname: RingfortFilesLost, eval_time: 29m}
+      - alertname: RingfortFilesLost
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: {"severity": "critical", "instance": "a:7402"}
+            exp_annotations: {"summary": "Data files of a:7402 are gone: save a backup before you restart it", "runbook": "docs/operate/alerts.md#ringfortfileslost"}
       - {alertname: RingfortDiskFull, eval_time: 29m}
       - alertname: RingfortDiskFull
         eval_time: 100m

@@ -153,6 +153,7 @@ impl Conditions<'_> {
         let health = self.health(member.number).unwrap_or_default();
         let reason = match self.control.heard(member.number) {
             None if member.number != self.me => "this node has not heard from it yet",
+            _ if health.has_lost_files => "it answers, but has lost files",
             _ if health.is_stuck && self.control.map().vacated().contains(&member.number) => {
                 "it answers, but has been stuck for too long, so other nodes take over its replicas"
             }

@@ -34,7 +34,7 @@ mod running_time;
 
 pub use conditions::Conditions;
 pub use contact::Contact;
-pub use gossip::{Distances, GOSSIP_ROUND, GossipStats, Gossiper, RoundTrips};
+pub use gossip::{Distances, GOSSIP_ROUND, GossipStats, Gossiper, Reported, RoundTrips};
 pub use health::{DiskWork, Health, Meter, Monitor, SlowNodes, Vitals};
 pub use links::{BadLink, LinkFault, Links, ROUND_TRIPS_NEEDED, Relays};
 pub use room::{NodeRoom, Supply};

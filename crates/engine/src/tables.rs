@@ -6,6 +6,7 @@
 //! start.
 
 use std::ops::AddAssign;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -246,6 +247,15 @@ pub trait TableStore: Send + Sync {
     /// # Errors
     /// The disk failed. The removal can be repeated.
     fn remove(&self, id: TablesId) -> Result<(), TableError>;
+
+    /// The files without which the open tables could not be opened again. A file leaves this list
+    /// before the tables delete it.
+    ///
+    /// # Errors
+    /// The list cannot be read.
+    fn needed_files(&self) -> Result<Vec<PathBuf>, TableError> {
+        Ok(Vec::new())
+    }
 
     /// Whether [`Tables::scratch_bytes`] of large tables is only a small part of their size.
     fn compacts_in_steps(&self) -> bool {

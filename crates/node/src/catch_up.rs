@@ -8,19 +8,26 @@
 //! leader, its replica stays what it was: the loss of some shards must not take all remaining nodes out of service.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use ringfort_cluster::control::ClusterMap;
 use ringfort_raft::Status;
 use ringfort_request::ReadyCheck;
-use ringfort_types::{GroupId, Index, NodeNumber, ShardId};
+use ringfort_status::Warning;
+use ringfort_types::{GroupId, Index, Monotonic, NodeNumber, ShardId};
 
 use crate::Member;
+
+/// The word of the leaders holds for this long. That bridges an election, which would otherwise take all nodes out of service.
+const CONFIRMED_FOR: Duration = Duration::from_secs(5);
 
 /// The open replicas of each worker at its last look.
 #[derive(Debug, Default)]
 pub struct CatchUp {
     looks: BTreeMap<usize, BTreeMap<GroupId, Look>>,
     is_stuck: bool,
+    /// When the leaders last found no replica of this node lagging. `None`: never, or they have found one since.
+    confirmed: Option<Monotonic>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +42,7 @@ struct Look {
 pub enum PeerReports {
     /// No leader reports that this node lags.
     Current,
-    /// Some connected nodes have not sent their status yet.
+    /// Some leaders have not reported on their shards yet.
     Unknown,
     /// A leader reports that this node needs a snapshot, or lacks the entries after one.
     Lagging,
@@ -68,6 +75,52 @@ impl CatchUp {
     /// because it would take them all out of service.
     pub fn handle_member(&mut self, member: &Member) {
         self.is_stuck = member.control().is_stuck_in_working_cluster();
+    }
+
+    /// Takes a look at what the nodes that are up report about this node.
+    pub fn handle_reports(
+        &mut self,
+        now: Monotonic,
+        member: &Member,
+        is_up: impl Fn(NodeNumber) -> bool,
+    ) -> PeerReports {
+        let (me, map) = (member.number(), member.map());
+        let warning = map.name_of(me).map(|id| Warning::lagging(id.as_str()).text);
+        let up = map.members().map(|node| node.number).filter(|node| is_up(*node));
+        let mut statuses = up.filter_map(|node| member.peer_status(node));
+        let is_named = warning.is_some_and(|it| statuses.any(|of| of.warnings.contains(&it)));
+        let reported = member.gossiper.reported(now, map, &is_up);
+        let unknown = (0..).map(ShardId).zip(map.shards()).filter(|(shard, placement)| {
+            placement.replicas().len() > 1
+                && placement.voters().any(|voter| voter.id.node() == me)
+                && !reported.covers(*shard)
+        });
+        let unknown = Vec::from_iter(unknown.map(|(shard, _)| GroupId::of_shard(shard)));
+        self.judge_reports(now, is_named, &unknown)
+    }
+
+    /// `is_named`: a leader says that this node lags. No report covers the `unknown` groups.
+    fn judge_reports(
+        &mut self,
+        now: Monotonic,
+        is_named: bool,
+        unknown: &[GroupId],
+    ) -> PeerReports {
+        if is_named {
+            self.confirmed = None;
+            return PeerReports::Lagging;
+        }
+        let stays = |group: &GroupId| {
+            let mut looks = self.looks.values().filter_map(|looks| looks.get(group));
+            self.confirmed.is_some() && looks.all(|look| look.due.is_none())
+        };
+        if unknown.iter().all(stays) {
+            self.confirmed = Some(now);
+        }
+        match self.confirmed.is_some_and(|at| now.since(at) < CONFIRMED_FOR) {
+            true => PeerReports::Current,
+            false => PeerReports::Unknown,
+        }
     }
 
     /// Decides. Only voters count. The only replica of a shard has nothing to catch up with.
@@ -140,6 +193,28 @@ mod tests {
             catch_up.handle_groups(0, [(GroupId::CATALOG, status)].into_iter());
         }
         catch_up.is_current(GroupId::CATALOG)
+    }
+
+    #[test]
+    fn the_silence_of_a_new_leader_confirms_nothing() {
+        use PeerReports::{Current, Lagging, Unknown};
+        let mut catch_up = CatchUp::default();
+        let mut look = |seconds: u64, has_leader: bool, is_named, is_covered: bool| {
+            let status = Status { leader: has_leader.then_some(ReplicaId(1)), ..follower(9, 9) };
+            catch_up.handle_groups(0, [(GroupId(1), &status)].into_iter());
+            let unknown = Vec::from_iter((!is_covered).then_some(GroupId(1)));
+            catch_up.judge_reports(Monotonic(seconds * 1_000_000_000), is_named, &unknown)
+        };
+        assert_eq!(look(0, true, false, false), Unknown, "after the start");
+        assert_eq!(look(1, true, false, true), Current);
+        assert_eq!(look(60, false, false, false), Current, "a group without a leader");
+        assert_eq!([61, 65].map(|now| look(now, true, false, false)), [Current, Unknown]);
+        assert_eq!(look(66, true, false, true), Current);
+        assert_eq!(look(67, true, true, true), Lagging);
+        assert_eq!(
+            [false, true].map(|has_leader| look(68, has_leader, false, false)),
+            [Unknown; 2]
+        );
     }
 
     #[test]

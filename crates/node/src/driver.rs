@@ -193,6 +193,7 @@ impl Driver {
             }
             Input::CompactionNeeded(groups) => worker.handle_compaction_needed(&groups),
             Input::Headroom(headroom) => worker.handle_headroom(headroom),
+            Input::FilesLost => self.handle_lost_files(),
             Input::Disk(DiskOwner::Worker, completion) => worker.handle_disk(completion)?,
             Input::Disk(DiskOwner::CatalogFile, completion) => {
                 self.catalog_file.handle_disk(now, completion).map_err(sync_failed)?;
@@ -233,14 +234,24 @@ impl Driver {
         Ok(())
     }
 
+    fn handle_lost_files(&mut self) {
+        self.worker.handle_lost_files();
+        if let Some(member) = &mut self.member {
+            member.gossiper.monitor.handle_lost_files();
+        }
+    }
+
     fn handle_measurement(&mut self, Measurement { space, memory, stored }: Measurement) {
         if let Some(member) = &mut self.member {
-            member.gossiper.monitor.set_disk_free(space.free);
+            member.gossiper.monitor.set_disk_free(space.measured_free());
         }
         let worker = &mut self.worker;
         worker.handle_free(space.free);
         worker.handle_disk_size(space.total, space.free.saturating_add(stored));
-        worker.set_room(room_of(&space, memory.memory));
+        // Without a measurement, moves get only the room that was last known.
+        if space.measured_free().is_some() {
+            worker.set_room(room_of(&space, memory.memory));
+        }
         let memory = worker.set_memory(memory);
         let disk_refused = worker.set_growth_max(space.growth_max());
         let report =

@@ -22,6 +22,10 @@ pub struct Laggards(BTreeMap<usize, Looks>);
 struct Looks {
     before: BTreeSet<NodeNumber>,
     last: BTreeSet<NodeNumber>,
+    /// The shards that the worker led at its last look.
+    led: BTreeSet<ShardId>,
+    /// When this node, as the leader of each shard, last knew which voters lag.
+    examined: BTreeMap<ShardId, Monotonic>,
     /// When each voter was last seen lagging by this node as its leader.
     seen: BTreeMap<(ShardId, NodeNumber), Monotonic>,
 }
@@ -44,6 +48,17 @@ impl Laggards {
         }
         let nodes = looks.seen.keys().map(|(_, node)| *node).collect();
         looks.before = std::mem::replace(&mut looks.last, nodes);
+        looks.examined.retain(|_, at| now.since(*at) < HANDED_OVER_FOR);
+        let suspected = BTreeSet::from_iter(looks.seen.keys().map(|(shard, _)| *shard));
+        let known = led.iter().filter(|it| looks.led.contains(it) || !suspected.contains(it));
+        looks.examined.extend(known.map(|shard| (*shard, now)));
+        looks.led = led;
+    }
+
+    /// The shards whose lagging voters are among [`Self::nodes`].
+    #[must_use]
+    pub fn examined(&self) -> BTreeSet<ShardId> {
+        self.0.values().flat_map(|looks| looks.examined.keys()).copied().collect()
     }
 
     /// The lagging nodes.

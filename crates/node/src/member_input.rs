@@ -1,10 +1,11 @@
 //! What a host finds out for the node's [`Member`].
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ringfort_cluster::DiskWork;
 use ringfort_cluster::control::{Addresses, NodeName, Record};
-use ringfort_types::{BootId, Monotonic, NodeNumber};
+use ringfort_types::{BootId, Monotonic, NodeNumber, ShardId};
 
 use crate::member::Member;
 
@@ -16,6 +17,10 @@ pub enum MemberInput {
         /// The slowest recent sync of this node's log.
         sync: Duration,
         warnings: Vec<String>,
+        /// The shards whose lagging replicas the warnings name.
+        examined: BTreeSet<ShardId>,
+        /// Whether the host cannot measure its disk, its memory or its files.
+        has_failed_measurement: bool,
     },
     /// The wall clock, in milliseconds of Unix time.
     WallClock(u64),
@@ -46,9 +51,11 @@ pub enum MemberInput {
 impl MemberInput {
     pub(crate) fn pass_to(self, now: Monotonic, member: &mut Member) {
         match self {
-            Self::Status { sync, warnings } => {
+            Self::Status { sync, warnings, examined, has_failed_measurement } => {
                 member.set_sync(sync);
                 member.set_warnings(&warnings);
+                member.gossiper.set_examined(&examined);
+                member.gossiper.monitor.set_failed_measurement(has_failed_measurement);
             }
             Self::WallClock(unix_ms) => member.set_wall_clock(now, unix_ms),
             Self::Freshness { stays_fresh, confirm_until } => {

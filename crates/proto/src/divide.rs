@@ -142,7 +142,7 @@ impl Frame {
         }
         for part in &mut parts {
             part.heartbeat.clone_from(&heartbeat);
-            part.disk_space = disk_space;
+            part.disk_space.clone_from(&disk_space);
             part.usage_report.clone_from(&usage_report);
         }
         (parts[0].gossip, parts[0].delta) = (gossip, delta);

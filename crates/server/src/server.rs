@@ -93,6 +93,7 @@ impl Server {
             log_stats: Arc::default(),
             lock_file: data_dir.lock_file(),
             disk_space: DiskSpace::new(&options.node.data_dir, parts.len()),
+            files: Default::default(),
             memory,
             formation,
             started: clock::now(),

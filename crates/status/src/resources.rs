@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Resources {
-    /// The disk of the data directory. `None`: there is none, or it was not measured yet.
+    /// The disk of the data directory. `None`: there is none, or its free space is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<Room>,
-    /// The memory. `None`: no limit is known.
+    /// The memory. `None`: its limit or its use is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<Room>,
     /// How much streams take, with the remedy. `None`: the node is not short of space, or its streams take little of it.

@@ -79,6 +79,12 @@ groups:
         annotations:
           summary: 'Node {{ $labels.node }} has the problem {{ $labels.problem }}'
           runbook: docs/operate/alerts.md#ringfortnodeproblem
+      - alert: RingfortFilesLost
+        expr: 'ringfort_node_lost_files == 1'
+        labels: {severity: critical}
+        annotations:
+          summary: 'Data files of {{ $labels.instance }} are gone: save a backup before you restart it'
+          runbook: docs/operate/alerts.md#ringfortfileslost
       - alert: RingfortDiskFull
         expr: 'ringfort_disk_full == 1'
         for: 1m

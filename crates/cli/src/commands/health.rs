@@ -20,6 +20,13 @@ pub(crate) async fn run(arguments: HealthArguments) -> Result<Exit, Failure> {
         false => client.ready().await,
     };
     let readiness = readiness.map_err(|error| Failure::of_call(&error, connection.output))?;
+    // Containers of nodes and of routers share one local check.
+    let is_answered = readiness.checks.iter().any(|check| check.name == "caught_up");
+    if arguments.caught_up && !arguments.local && readiness.ready && !is_answered {
+        return Err(Failure::usage(
+            "the endpoint is a router, which does not know whether a node has caught up: give that node as --endpoint",
+        ));
+    }
     let failing = ringfort_status::FailedCheck::describe(&failed_checks(&readiness));
     match connection.output {
         Format::Json => {

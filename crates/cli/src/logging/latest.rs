@@ -18,7 +18,7 @@ const LINES_MAX: usize = 500;
 const LINE_BYTES_MAX: usize = 1_000;
 
 /// The modules whose lines keep their text, including the modules within them.
-const WITHOUT_APPLICATION_TEXT: [&str; 21] = [
+const WITHOUT_APPLICATION_TEXT: [&str; 23] = [
     "ringfort::commands::server",
     "ringfort::diagnostics",
     "ringfort::logging::queue",
@@ -36,6 +36,8 @@ const WITHOUT_APPLICATION_TEXT: [&str; 21] = [
     "ringfort_server::start",
     "ringfort_server::storage::disk_probe",
     "ringfort_server::storage::disk_space",
+    "ringfort_server::storage::failed_measurement",
+    "ringfort_server::storage::file_watch",
     "ringfort_server::storage::memory",
     "ringfort_server::worker::majority",
     "ringfort_server::worker::repairs",

@@ -1,12 +1,13 @@
 //! Connects the failure detector, the health of the node and its control plane: builds the statuses that leave, and hands on those that
 //! arrive.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use ringfort_proto::peer;
-use ringfort_types::{BootId, Monotonic, NodeNumber};
+use ringfort_types::{BootId, Monotonic, NodeNumber, ShardId};
 
+use super::arrivals::{Arrivals, Reported, bitmap};
 use super::detector::Detector;
 use super::round_trips::RoundTrips;
 use super::status::{OwnStatus, decode_status, printable};
@@ -41,6 +42,7 @@ pub struct Gossiper {
     detector: Option<Detector>,
     /// The storage engines that other nodes have announced.
     engines: BTreeMap<NodeNumber, String>,
+    arrivals: Arrivals,
     compare_due: Monotonic,
     /// Nodes that wait for this node's status.
     to_answer: Vec<NodeNumber>,
@@ -66,6 +68,7 @@ impl Gossiper {
             links: Links::default(),
             detector: None,
             engines: BTreeMap::new(),
+            arrivals: Arrivals::default(),
             compare_due: Monotonic::default(),
             to_answer: Vec::new(),
             slow_nodes: SlowNodes::default(),
@@ -84,6 +87,23 @@ impl Gossiper {
     /// Sets the warnings that this node announces.
     pub fn set_warnings(&mut self, warnings: &[String]) {
         self.own.set_warnings(warnings);
+    }
+
+    /// Sets the shards whose lagging replicas the warnings of this node name.
+    pub fn set_examined(&mut self, shards: &BTreeSet<ShardId>) {
+        self.own.examined = Some(bitmap(shards));
+    }
+
+    /// What this node and the other members that are up have reported.
+    pub fn reported(
+        &self,
+        now: Monotonic,
+        map: &ClusterMap,
+        is_up: impl Fn(NodeNumber) -> bool,
+    ) -> Reported {
+        let others = map.members().map(|member| member.number).filter(|node| *node != self.me);
+        let up = Vec::from_iter(others.filter(|node| is_up(*node)));
+        self.arrivals.reported(now, self.own.examined.as_ref(), &up, map.members().count())
     }
 
     /// Sets the name of the storage engine that this node announces.
@@ -271,6 +291,7 @@ impl Gossiper {
 
     fn note(&mut self, now: Monotonic, node: NodeNumber, status: &peer::Gossip) {
         self.engines.insert(node, printable(&status.engine));
+        self.arrivals.handle_status(now, node, status);
         if let Some(health) = &status.health {
             self.monitor.handle_health(now, node, health.into());
         }

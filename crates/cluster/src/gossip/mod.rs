@@ -24,6 +24,7 @@
 //!
 //! Das, Gupta and Motivala, "SWIM: Scalable Weakly-consistent Infection-style Process Group Membership Protocol" (DSN 2002).
 
+mod arrivals;
 mod codec;
 mod detector;
 mod gossiper;
@@ -35,6 +36,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 
+pub use arrivals::Reported;
 pub use detector::GOSSIP_ROUND;
 pub use gossiper::{GossipStats, Gossiper};
 pub use round_trips::{Distances, RoundTrips};

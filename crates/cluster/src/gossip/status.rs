@@ -32,6 +32,8 @@ pub(crate) struct OwnStatus {
     pub(crate) engine: &'static str,
     /// Warnings that all nodes show, one line each.
     warnings: Vec<String>,
+    /// The shards whose lagging replicas the warnings name. `None`: the host examines none.
+    pub(crate) examined: Option<Bytes>,
     /// The latest rumor without its figures, its generation, and when it began.
     spread: Option<(peer::Gossip, u64, Monotonic)>,
     /// The epoch of the map, and since when it is unchanged.
@@ -41,7 +43,7 @@ pub(crate) struct OwnStatus {
 impl OwnStatus {
     pub(crate) fn new(boot: BootId, version: &'static str) -> Self {
         let (warnings, spread, epoch) = Default::default();
-        Self { boot, version, engine: "", warnings, spread, epoch }
+        Self { boot, version, engine: "", warnings, examined: None, spread, epoch }
     }
 
     pub(crate) fn boot(&self) -> BootId {
@@ -63,6 +65,7 @@ impl OwnStatus {
             client_address: own.map(|own| own.client.clone()).unwrap_or_default(),
             version: self.version.to_owned(),
             warnings: self.warnings.clone(),
+            examined_shards: self.examined.clone(),
             feature_level: level.0.into(),
             withheld_level: withheld.map_or(0, |level| level.0.into()),
             is_lease_configured: control.is_lease_configured(),
@@ -94,8 +97,7 @@ impl OwnStatus {
             if now.since(self.epoch.1) < RUMOR_PAUSE {
                 essence.epoch = earlier.epoch;
             }
-            let nodes = u32::try_from(control.map().members().count()).unwrap_or(u32::MAX);
-            let is_old = now.since(*at) >= RENEWAL_MIN.max(RENEWAL_PER_NODE * nodes);
+            let is_old = now.since(*at) >= renewal(control.map().members().count());
             if (earlier, *of) == (&essence, generation) && !is_old {
                 return None;
             }
@@ -103,6 +105,11 @@ impl OwnStatus {
         self.spread = Some((essence, generation, now));
         Some(self.encode(control, health))
     }
+}
+
+/// The interval at which each of so many nodes renews its rumor.
+pub(super) fn renewal(nodes: usize) -> Duration {
+    RENEWAL_MIN.max(RENEWAL_PER_NODE * u32::try_from(nodes).unwrap_or(u32::MAX))
 }
 
 /// Decodes a status. Returns `None` if it is malformed. People see the version and the warnings, so unprintable characters are removed.

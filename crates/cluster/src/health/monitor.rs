@@ -76,9 +76,19 @@ impl Monitor {
         self.others.get(&node).map(|(health, _)| *health)
     }
 
-    /// Sets the free space of this node's disk.
-    pub fn set_disk_free(&mut self, bytes: u64) {
-        self.own.disk_free_bytes = Some(bytes);
+    /// Sets the free space of this node's disk. `None`: the measurement has failed.
+    pub fn set_disk_free(&mut self, bytes: Option<u64>) {
+        self.own.disk_free_bytes = bytes;
+    }
+
+    /// Sets whether a measurement of this node fails.
+    pub fn set_failed_measurement(&mut self, has_failed: bool) {
+        self.own.has_failed_measurement = has_failed;
+    }
+
+    /// Notes that files of this node are gone. The node stays stuck until the process ends.
+    pub fn handle_lost_files(&mut self) {
+        (self.own.has_lost_files, self.own.is_stuck) = (true, true);
     }
 
     /// Sets the number of workers, so that a worker is missed even if it hangs from the start.
@@ -183,7 +193,8 @@ impl Monitor {
             self.grave_since.map(|since| waits && since.is_some() && !within(since, GRAVE_AFTER));
         let relapses = waits && own.delay >= election_timeout && within(self.stuck, RELAPSE_WITHIN);
         self.stuck = (own.is_stuck || relapses).then_some(now).or(self.stuck);
-        own.is_stuck = within(self.stuck, STUCK_FOR)
+        own.is_stuck = own.has_lost_files
+            || within(self.stuck, STUCK_FOR)
             || self.rules.has(Rule::WorkersAreWatched)
                 && self.workers.values().any(|heard| time >= *heard + GRAVE_AFTER);
         if own.is_stuck

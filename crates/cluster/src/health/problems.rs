@@ -14,6 +14,9 @@ const CLOCK_WRONG: Duration = Duration::from_secs(60);
 
 const STUCK_DISK: &str = "its disk hangs, fails or is extremely slow, so its replicas are no working copies: check the disk and the kernel's log, and repair the disk or replace the node";
 const STUCK_THREAD: &str = "a worker thread hangs or hardly runs, so the node's replicas are no working copies: check the disk and the processor limits, and restart the node";
+const LOST_ONLY_COPY: &str = "its data files were deleted or moved, so it acknowledges no writes, and a restart would lose data: run `ringfort backup create` against this node while it still runs. Then start it with an empty data directory, and restore the backup";
+const LOST_COPY: &str = "its data files were deleted or moved, so it acknowledges no writes, and its replicas are no working copies: run `ringfort backup create` before you stop any node. Then start this node with an empty data directory, and with `--replace` and its id. If most nodes have lost files, restore the backup into a new cluster instead";
+const FAILED_MEASUREMENT: &str = "it cannot measure its disk, its memory or its files, so it may fill up or lose files unnoticed: see its warning in `ringfort cluster status`, and remove the cause";
 const SLOW_DISK: &str =
     "its disk is slow: look for other programs that use it, and check its health";
 const SLOW_PROCESSOR: &str = "it waits for the processor: look for other programs on its machine, and for limits of its container";
@@ -32,9 +35,13 @@ impl Health {
             "its clock is {} {side} those of the other nodes: check its time service",
             format_duration(offset)
         );
+        let has_other_copies = map.shards().iter().all(|shard| shard.voters().count() > 1);
+        let lost = if has_other_copies { LOST_COPY } else { LOST_ONLY_COPY };
         let all = [
+            (self.has_lost_files, Kind::LostFiles, true, lost),
+            (self.has_failed_measurement, Kind::FailedMeasurement, true, FAILED_MEASUREMENT),
             (
-                self.is_stuck,
+                self.is_stuck && !self.has_lost_files,
                 Kind::Stuck,
                 true,
                 if self.has_slow_disk { STUCK_DISK } else { STUCK_THREAD },

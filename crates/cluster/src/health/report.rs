@@ -28,6 +28,10 @@ pub struct Health {
     pub is_very_slow: bool,
     /// Whether the node's disk or one of its workers makes almost no progress.
     pub is_stuck: bool,
+    /// Whether files of the node's data directory are gone. Such a node also counts as stuck.
+    pub has_lost_files: bool,
+    /// Whether the node cannot measure its disk, its memory or its files.
+    pub has_failed_measurement: bool,
     /// Whether the node was slow too recently to receive leaderships.
     pub is_on_probation: bool,
     /// How far the node's wall clock is ahead of the clocks of most nodes, in milliseconds. 0 means that the clocks agree.
@@ -79,6 +83,8 @@ impl From<Health> for peer::Health {
             slow_network: health.has_slow_network,
             very_slow: health.is_very_slow,
             stuck: health.is_stuck,
+            lost_files: health.has_lost_files,
+            failed_measurement: health.has_failed_measurement,
             on_probation: health.is_on_probation,
             clock_offset_ms: health.clock_offset_ms,
             requests_per_second: health.requests_per_second,
@@ -104,6 +110,8 @@ impl From<&peer::Health> for Health {
             has_slow_network: health.slow_network,
             is_very_slow: health.very_slow,
             is_stuck: health.stuck,
+            has_lost_files: health.lost_files,
+            has_failed_measurement: health.failed_measurement,
             is_on_probation: health.on_probation,
             clock_offset_ms: health.clock_offset_ms,
             requests_per_second: health.requests_per_second,

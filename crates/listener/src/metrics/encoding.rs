@@ -46,6 +46,16 @@ pub fn gauge(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value:
     ConstGauge::new(value).encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)
 }
 
+/// Writes a gauge without labels, unless its value is unknown.
+pub fn known_gauge(
+    encoder: &mut DescriptorEncoder<'_>,
+    name: &str,
+    help: &str,
+    value: Option<u64>,
+) -> Encoded {
+    value.map_or(Ok(()), |value| gauge(encoder, name, help, value))
+}
+
 /// Writes the version of the executable.
 pub fn build_info(encoder: &mut DescriptorEncoder<'_>, build: &BuildInfo) -> Encoded {
     let help = "1, with the version and the revision of the executable";

@@ -9,42 +9,39 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Unit;
 
-use super::encoding::{counter, gauge};
+use super::encoding::{counter, known_gauge};
 
 /// Lines of the process's log that were lost, counted by the code that writes the log. A process has one log, which may begin before
 /// the server.
 pub static LOG_LINES_LOST: AtomicU64 = AtomicU64::new(0);
 
-/// Numbers of `/proc/self`; zero where it cannot be read.
+/// Numbers of `/proc/self`. One that cannot be read is `None`, and its metric is left out.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ProcessMetrics {
-    cpu_seconds: f64,
-    resident_bytes: u64,
-    open_files: u64,
-    threads: u64,
-    context_switches: u64,
-    /// Seconds since the beginning of 1970 at which the process was started; `None` where the kernel does not say when it started.
+    cpu_seconds: Option<f64>,
+    resident_bytes: Option<u64>,
+    open_files: Option<u64>,
+    threads: Option<u64>,
+    context_switches: Option<u64>,
+    /// Seconds since the beginning of 1970 at which the process was started.
     start_time: Option<f64>,
 }
 
 impl ProcessMetrics {
     /// Reads the present numbers.
     pub fn read() -> Self {
-        let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-        // The name in parentheses may have any characters; fields are counted after it.
-        let fields: Vec<u64> = stat
-            .rsplit_once(')')
-            .map(|(_, rest)| {
-                rest.split_whitespace().skip(1).map(|field| field.parse().unwrap_or(0)).collect()
-            })
-            .unwrap_or_default();
-        let field = |number: usize| fields.get(number - 4).copied().unwrap_or(0);
+        let stat = std::fs::read_to_string("/proc/self/stat").ok();
+        // The name in parentheses, which is field 2, may have any characters.
+        let field = |number: usize| {
+            let (_, rest) = stat.as_ref()?.rsplit_once(')')?;
+            rest.split_whitespace().nth(number - 3)?.parse::<u64>().ok()
+        };
         Self {
-            cpu_seconds: seconds(field(14) + field(15)),
-            start_time: boot_time().map(|boot_time| boot_time + seconds(field(22))),
+            cpu_seconds: field(14).zip(field(15)).map(|(user, system)| seconds(user + system)),
+            start_time: boot_time().zip(field(22)).map(|(boot, ticks)| boot + seconds(ticks)),
             threads: field(20),
-            resident_bytes: resident_bytes().unwrap_or(0),
-            open_files: std::fs::read_dir("/proc/self/fd").map_or(0, |files| files.count() as u64),
+            resident_bytes: resident_bytes(),
+            open_files: std::fs::read_dir("/proc/self/fd").ok().map(|files| files.count() as u64),
             context_switches: context_switches(),
         }
     }
@@ -71,17 +68,23 @@ fn boot_time() -> Option<f64> {
 
 impl Collector for ProcessMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        let (name, help) = ("process_cpu", "CPU time, user and system");
         let seconds = Some(&Unit::Seconds);
-        let cpu = encoder.encode_descriptor(name, help, seconds, MetricType::Counter)?;
-        ConstCounter::new(self.cpu_seconds).encode(cpu)?;
-        let (name, help) = ("process_resident_memory", "Memory in RAM");
-        let rss = encoder.encode_descriptor(name, help, Some(&Unit::Bytes), MetricType::Gauge)?;
-        ConstGauge::new(self.resident_bytes).encode(rss)?;
-        gauge(&mut encoder, "process_open_fds", "Open files", self.open_files)?;
-        gauge(&mut encoder, "process_threads", "Threads", self.threads)?;
-        let help = "Context switches of all threads, voluntary or not";
-        counter(&mut encoder, "process_context_switches", help, self.context_switches)?;
+        if let Some(cpu_seconds) = self.cpu_seconds {
+            let (name, help) = ("process_cpu", "CPU time, user and system");
+            let cpu = encoder.encode_descriptor(name, help, seconds, MetricType::Counter)?;
+            ConstCounter::new(cpu_seconds).encode(cpu)?;
+        }
+        if let Some(bytes) = self.resident_bytes {
+            let (name, help, unit) = ("process_resident_memory", "Memory in RAM", Unit::Bytes);
+            let rss = encoder.encode_descriptor(name, help, Some(&unit), MetricType::Gauge)?;
+            ConstGauge::new(bytes).encode(rss)?;
+        }
+        known_gauge(&mut encoder, "process_open_fds", "Open files", self.open_files)?;
+        known_gauge(&mut encoder, "process_threads", "Threads", self.threads)?;
+        if let Some(switches) = self.context_switches {
+            let help = "Context switches of all threads, voluntary or not";
+            counter(&mut encoder, "process_context_switches", help, switches)?;
+        }
         if let Some(start_time) = self.start_time {
             let (name, help) =
                 ("process_start_time", "When the process was started, in seconds since 1970");
@@ -94,16 +97,17 @@ impl Collector for ProcessMetrics {
     }
 }
 
-fn context_switches() -> u64 {
-    let Ok(tasks) = std::fs::read_dir("/proc/self/task") else {
-        return 0;
-    };
-    let of_task = |path: std::path::PathBuf| {
-        let status = std::fs::read_to_string(path.join("status")).unwrap_or_default();
+fn context_switches() -> Option<u64> {
+    let of_task = |task: std::fs::DirEntry| {
+        let status = match std::fs::read_to_string(task.path().join("status")) {
+            // The thread has ended.
+            Err(_) if !task.path().exists() => return Some(0),
+            status => status.ok()?,
+        };
         let lines = status.lines().filter(|line| line.contains("ctxt_switches:"));
-        lines.filter_map(|line| line.split_whitespace().last()?.parse::<u64>().ok()).sum::<u64>()
+        lines.map(|line| line.split_whitespace().last()?.parse::<u64>().ok()).sum::<Option<u64>>()
     };
-    tasks.flatten().map(|task| of_task(task.path())).sum()
+    std::fs::read_dir("/proc/self/task").ok()?.map(|task| of_task(task.ok()?)).sum()
 }
 
 #[cfg(test)]
@@ -111,6 +115,15 @@ mod tests {
     use std::time::{SystemTime, UNIX_EPOCH};
 
     use super::*;
+
+    #[test]
+    fn a_figure_that_cannot_be_read_is_left_out() {
+        let text = |metrics: ProcessMetrics| {
+            super::super::encoding::write(metrics, ringfort_api::MetricsFormat::Prometheus)
+        };
+        assert!(text(ProcessMetrics::read()).contains("\nprocess_open_fds "));
+        assert!(!text(ProcessMetrics::default()).contains("process_"));
+    }
 
     #[test]
     fn the_process_was_started_a_little_ago() {

@@ -46,6 +46,8 @@ pub enum Input {
     CompactionNeeded(Arc<[GroupId]>),
     /// How much more the log can be written.
     Headroom(Headroom),
+    /// Files that the node needs are gone. The host sends this to every worker.
+    FilesLost,
     /// A disk operation has completed.
     Disk(DiskOwner, DiskCompletion),
     /// A job of the worker has ended.

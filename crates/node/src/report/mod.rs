@@ -6,6 +6,7 @@
 mod catalog;
 mod parts;
 mod shards;
+mod unreported;
 mod warnings;
 mod zones;
 
@@ -49,6 +50,7 @@ pub fn assemble(host: HostPart, member: MemberPart, workers: &[WorkerPart]) -> C
         ..ClusterReport::default()
     };
     zones::add_to(&mut report, map, &member.round_trips);
+    unreported::add_to(&mut report, map, &member.reported);
     let of_backups = report.backups.iter();
     let of_backups =
         of_backups.flat_map(|record| record.warnings(record.now_unix_ms.unwrap_or(host.unix_ms)));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringfort_cluster::Reported;
 use ringfort_cluster::control::{ClusterMap, PeerStatus};
 use ringfort_request::{Code, Refusal};
 use ringfort_status::backups::{BackupClock, BackupsView};
@@ -67,6 +68,7 @@ pub struct MemberPart {
     pub(super) lacks_catalog_leader: bool,
     pub(super) catalog_leader: Option<NodeNumber>,
     pub(super) conditions: Vec<ConditionView>,
+    pub(super) reported: Reported,
     pub(super) round_trips: zones::RoundTrips,
     pub(super) tasks: Vec<TaskView>,
     pub(super) recoveries: Vec<RecoveryView>,
@@ -121,6 +123,7 @@ impl MemberPart {
             },
             lacks_catalog_leader: catalog_replica.is_some_and(|status| status.leader.is_none()),
             conditions: member.conditions(now, &is_connected),
+            reported: member.gossiper.reported(now, map, &is_connected),
             round_trips: member.round_trips().between_zones(map, me),
             tasks: catalog::tasks(member, now),
             recoveries: catalog::recoveries(member.catalog()),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ringfort_status::{ShardState, ShardView, Warning, WarningKind};
+use ringfort_status::{ProblemKind, ShardState, ShardView, Warning, WarningKind};
 use ringfort_types::NodeNumber;
 
 use super::{HostPart, MemberPart, WorkerPart};
@@ -49,8 +49,13 @@ fn of_nodes(host: &HostPart, member: &MemberPart, full: &BTreeSet<NodeNumber>) -
             }
         }
     }
-    // All leaders name a lagging node, also while it is down or full. Then it waits for no snapshot, and the cause is shown instead.
+    // All leaders name a lagging node, also while it is down, is full or has lost files. Then it waits for no snapshot, and the cause is shown instead.
     let up = up().filter(|node| !full.contains(&node.number));
+    let has_lost_files = |id: &str| {
+        let of_node = member.conditions.iter().filter(|of| of.node == id);
+        of_node.flat_map(|of| &of.problems).any(|problem| problem.kind == ProblemKind::LostFiles)
+    };
+    lagging.retain(|id| !has_lost_files(id));
     let lagging = up.map(|node| node.info.name.id.as_str()).filter(|id| lagging.contains(*id));
     warnings.extend(lagging.map(Warning::lagging));
     warnings

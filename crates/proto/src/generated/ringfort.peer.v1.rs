@@ -1119,8 +1119,11 @@ pub struct Gossip {
     #[prost(message, repeated, tag = "42")]
     pub round_trips: ::prost::alloc::vec::Vec<RoundTrip>,
     /// The sender's configuration names leases for reads, so the cluster keeps them when it reaches feature level 8.
-    #[prost(bool, tag = "50")]
+    #[prost(bool, tag = "43")]
     pub is_lease_configured: bool,
+    /// The shards whose lagging replicas `warnings` names, with bit `s % 8` of byte `s / 8` for shard `s`. Absent: an earlier version.
+    #[prost(bytes = "bytes", optional, tag = "50")]
+    pub examined_shards: ::core::option::Option<::prost::bytes::Bytes>,
 }
 /// The time from the sender to a node and back.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1171,6 +1174,12 @@ pub struct Health {
     /// It has been so slow for 10 s that a majority which needs it would fail requests.
     #[prost(bool, tag = "13")]
     pub very_slow: bool,
+    /// Files of its data directory are gone. It then also announces `stuck`.
+    #[prost(bool, tag = "20")]
+    pub lost_files: bool,
+    /// It cannot measure its disk, its memory or its files.
+    #[prost(bool, tag = "21")]
+    pub failed_measurement: bool,
 }
 /// A direct link that is broken or slow.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1447,7 +1456,7 @@ pub struct TermCheck {
     pub confirms: bool,
 }
 /// How much the groups of one of the sender's workers may grow, according to the free disk space and the free memory.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DiskSpace {
     #[prost(uint32, tag = "1")]
     pub worker: u32,
@@ -1483,6 +1492,9 @@ pub struct DiskSpace {
     /// The sender's puts have used half of the space that the receiver has announced. The receiver should measure and announce its space now.
     #[prost(bool, tag = "32")]
     pub wants_measurement: bool,
+    /// The nodes that have lost files as far as the sender knows, possibly itself. It refuses the writes that would need them.
+    #[prost(uint32, repeated, tag = "40")]
+    pub nodes_without_files: ::prost::alloc::vec::Vec<u32>,
 }
 /// By how much the data of a node may grow, including what it would evict, and the spare part of that which moves leave free.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -431,9 +431,10 @@ fn the_encoding_of_hellos_never_changes() {
 #[test]
 fn the_encoding_of_added_fields_never_changes() {
     let space = DiskSpace { worker: 1, workers: 2, bytes: 300, ..DiskSpace::default() };
-    let full = Frame { disk_space: Some(space), ..Frame::default() };
+    let full = Frame { disk_space: Some(space.clone()), ..Frame::default() };
     assert_eq!(full.encode_to_vec(), [0x5a, 7, 0x08, 1, 0x10, 2, 0x18, 0xac, 2]);
-    let stops = Frame { disk_space: Some(DiskSpace { stops: true, ..space }), ..Frame::default() };
+    let stops =
+        Frame { disk_space: Some(DiskSpace { stops: true, ..space.clone() }), ..Frame::default() };
     assert_eq!(stops.encode_to_vec(), [0x5a, 9, 0x08, 1, 0x10, 2, 0x18, 0xac, 2, 0x20, 1]);
     let space = DiskSpace { memory_bytes: Some(0), memory_limit_bytes: 300, ..space };
     let without_memory = Frame { disk_space: Some(space), ..Frame::default() };

@@ -110,10 +110,12 @@ impl<Backups, Mirror> Report<Backups, Mirror> {
         self.warnings.iter().filter(|of| of.kind == kind).map(|of| of.node.as_str()).collect()
     }
 
-    /// Whether a node answers, although its replicas make no progress.
+    /// Whether a node answers, although its replicas make no progress. That includes a node that has lost files.
     #[must_use]
     pub fn is_stuck(&self, id: &str) -> bool {
-        self.problems().any(|(node, problem)| node == id && problem.kind == ProblemKind::Stuck)
+        self.problems().any(|(node, problem)| {
+            node == id && matches!(problem.kind, ProblemKind::Stuck | ProblemKind::LostFiles)
+        })
     }
 
     /// Whether the cluster lacks a quorum. While all nodes run, a node with a broken link may merely be cut off from the catalog's leader.

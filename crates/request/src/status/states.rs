@@ -106,6 +106,12 @@ words! {
         SlowNetwork = "slow_network",
         /// The node's disk or one of its workers makes almost no progress.
         Stuck = "stuck",
+        /// Files of the node's data directory are gone, so it acknowledges no writes.
+        LostFiles = "lost_files",
+        /// The node cannot measure its disk, its memory or its files.
+        FailedMeasurement = "failed_measurement",
+        /// The responding node lacks a recent report of the node, or one about all shards that the node leads.
+        Unreported = "unreported",
         /// The node's wall clock differs from the clocks of most nodes.
         ClockOffset = "clock_offset",
         /// An operator has moved the leaders off the node. This is also reported while the node is down.

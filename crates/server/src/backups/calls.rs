@@ -68,6 +68,10 @@ pub(super) async fn answer_for(
         BackupStep::PutControls(_) | BackupStep::Promotion(_) | BackupStep::MirrorProgress(_) => {
             Vec::new()
         }
+        // The change of the catalog may only time out, and would delay the backup that saves the data.
+        BackupStep::Report(_) if host.shared.files.warning().is_some() => {
+            return Err(Refusal::not_applied(Code::Unavailable, "the node has lost files"));
+        }
         BackupStep::Report(report) => note(host, context, &report, runner).await?.encode_to_vec(),
         BackupStep::Cut(_) => cut(host, context, KeyRequest::Cut).await?,
         BackupStep::PartialCut(_) => cut(host, context, KeyRequest::PartialCut).await?,

@@ -1,13 +1,40 @@
 //! Gathers the parts of the cluster's report from the workers.
 
+use std::time::Duration;
+
 use ringfort_listener::clock;
 use ringfort_node::ShardSummary;
 use ringfort_node::host::EngineStats;
 use ringfort_node::report::{self, HostPart, MemberPart, WorkerPart};
 use ringfort_request::{Code, Refusal};
-use ringfort_status::{ClusterReport, ConditionView, TablesView};
+use ringfort_status::{ClusterReport, ConditionView, TablesView, health};
+use ringfort_types::Monotonic;
 
 use crate::worker::host::Host;
+
+/// For this long after its start, a node waits for the first reports of the other nodes before it answers.
+const STARTING_FOR: Duration = Duration::from_secs(15);
+/// The longest such wait, and the pause between two looks.
+const REPORTS_WAIT_MAX: Duration = Duration::from_secs(2);
+const REPORTS_POLL: Duration = Duration::from_millis(50);
+
+/// The same as [`cluster`], for a client. A node that has just started waits a moment for missing reports, so that its first answer is complete.
+pub(crate) async fn with_reports(
+    host: &Host,
+    deadline: Monotonic,
+) -> Result<ClusterReport, Refusal> {
+    let now = clock::now();
+    let until = now + REPORTS_WAIT_MAX.min(deadline.since(now) / 2);
+    let until = until.min(host.shared.started + STARTING_FOR);
+    loop {
+        let report = cluster(host).await?;
+        let is_degraded = report.nodes.iter().any(|node| node.state.is_silent());
+        if is_degraded || health::unreported(&report).is_empty() || clock::now() >= until {
+            return Ok(report);
+        }
+        tokio::time::sleep(REPORTS_POLL).await;
+    }
+}
 
 /// The cluster as this node knows it.
 pub(crate) async fn cluster(host: &Host) -> Result<ClusterReport, Refusal> {

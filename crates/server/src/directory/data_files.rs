@@ -12,3 +12,10 @@ const DATA_NAMES: [&str; 7] =
 pub(crate) fn is_data(name: &str) -> bool {
     DATA_NAMES.contains(&name) || DATA_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
+
+/// Whether a start would lose data without this file of the data directory. The node writes its other files again.
+pub(crate) fn is_needed(name: &str) -> bool {
+    name == "identity.json"
+        || name.starts_with("log-")
+        || name.starts_with("snap-") && name.ends_with(".snap")
+}

@@ -67,6 +67,8 @@ impl GossipMetrics {
             ConstGauge::new(u64::from(is_slow)).encode(slow.encode_family(&[("cause", cause)])?)?;
         }
         stuck(encoder, self.health.is_stuck)?;
+        let help = "1 if files of this node's data directory were deleted or moved, otherwise 0";
+        gauge(encoder, "ringfort_node_lost_files", help, self.health.has_lost_files.into())?;
         let help = "Direct links of this node that are broken or slow, up to 4";
         gauge(
             encoder,

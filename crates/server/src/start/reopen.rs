@@ -142,6 +142,7 @@ pub(crate) fn reopen_node(
         disk.clone(),
         is_at_first_address,
     );
+    disk.note_needed_files().map_err(system("the data directory"))?;
     let opener = WorkerOpener { options: open_options, engines };
     Ok(Reopened { log, parts, opener, control, info, limits: sizes.limits, refusals })
 }

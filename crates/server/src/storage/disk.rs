@@ -2,15 +2,18 @@
 //!
 //! Files under write are kept open ([`handles`]), and so is the directory itself: an operation that an acknowledgement waits for needs no
 //! new descriptor. A file that is only read is opened for each read.
+//!
+//! The disk also keeps the list of the files that a start would need, and changes no name in a directory that has replaced its own.
 
 mod handles;
 
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -20,6 +23,7 @@ use ringfort_disk::{Disk, DiskAnswer, DiskError, DiskErrorKind, DiskOperation, F
 use ringfort_listener::clock;
 
 use self::handles::Handles;
+use crate::directory::data_files::is_needed;
 
 /// Prefix of files that are written again after a rename: the log's segments, which are recycled.
 const RECYCLED_PREFIX: &str = "log-";
@@ -46,25 +50,45 @@ pub(crate) struct FileDisk {
 struct Directory {
     path: PathBuf,
     /// To sync it.
-    handle: File,
+    handle: Arc<File>,
+    /// The files that a start would need. A name leaves before its file is renamed or deleted, and enters once its file exists.
+    needed: Mutex<BTreeSet<FileName>>,
 }
 
 impl FileDisk {
     /// Opens the data directory, which exists.
     pub(crate) fn new(path: &Path) -> io::Result<Self> {
-        let directory = Directory { path: path.to_owned(), handle: File::open(path)? };
+        let (handle, needed) = (Arc::new(File::open(path)?), Mutex::default());
+        let directory = Directory { path: path.to_owned(), handle, needed };
         Ok(Self { directory: Arc::new(directory), handles: Arc::default() })
+    }
+
+    /// Begins the list of the needed files with those that exist. No other thread may delete files meanwhile.
+    pub(crate) fn note_needed_files(&self) -> io::Result<()> {
+        let files = self.list_files()?.into_iter().map(|(name, _)| name);
+        *self.needed() = files.filter(|name| is_needed(name.as_str())).collect();
+        Ok(())
+    }
+
+    /// The directory, and the files in it that a start would need. Each comes with its descriptor if writes go through one.
+    pub(crate) fn needed_files(&self) -> Vec<(PathBuf, Option<Arc<File>>)> {
+        let names = self.needed().clone();
+        let files = names.iter().map(|name| (self.path(name), self.handles().for_read(name)));
+        let directory = (self.directory.path.clone(), Some(Arc::clone(&self.directory.handle)));
+        std::iter::once(directory).chain(files).collect()
     }
 
     fn run(&self, operation: &DiskOperation) -> io::Result<DiskAnswer> {
         match operation {
             DiskOperation::Create(file) => {
+                self.check_directory()?;
                 let created = OpenOptions::new()
                     .read(true)
                     .write(true)
                     .create_new(true)
                     .open(self.path(file))?;
                 self.handles().keep(file, created, true);
+                self.add_needed(file);
             }
             DiskOperation::WriteAt { file, offset, bytes } => {
                 let file = self.for_write(file)?;
@@ -82,6 +106,8 @@ impl FileDisk {
             DiskOperation::Rename { from, to } => self.rename(from, to)?,
             DiskOperation::Truncate { file, len } => self.for_write(file)?.set_len(*len)?,
             DiskOperation::Delete(file) => {
+                self.check_directory()?;
+                self.needed().remove(file);
                 self.handles().close(file);
                 std::fs::remove_file(self.path(file))?;
             }
@@ -91,15 +117,35 @@ impl FileDisk {
     }
 
     fn rename(&self, from: &FileName, to: &FileName) -> io::Result<()> {
+        self.check_directory()?;
         let written_on = to.as_str().starts_with(RECYCLED_PREFIX);
         if written_on && self.handles().for_read(from).is_none() {
             // Opened here, because a failed rename is tried again and a failed write is not.
             let file = self.open_to_write(from)?;
             self.handles().keep(from, file, false);
         }
+        self.needed().remove(from);
         std::fs::rename(self.path(from), self.path(to))?;
         self.handles().renamed(from, to, written_on);
+        self.add_needed(to);
         Ok(())
+    }
+
+    /// Fails if the path leads to another directory by now, which may belong to another process.
+    fn check_directory(&self) -> io::Result<()> {
+        match is_in_place(&self.directory.path, Some(&self.directory.handle))? {
+            true => Ok(()),
+            false => Err(io::Error::new(io::ErrorKind::NotFound, "the data directory is gone")),
+        }
+    }
+
+    fn add_needed(&self, file: &FileName) {
+        self.needed().extend(is_needed(file.as_str()).then(|| file.clone()));
+    }
+
+    fn needed(&self) -> MutexGuard<'_, BTreeSet<FileName>> {
+        // Changed by single calls: valid even after a panic.
+        self.directory.needed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn list_files(&self) -> io::Result<Vec<(FileName, u64)>> {
@@ -156,9 +202,27 @@ impl FileDisk {
     }
 }
 
+/// Whether a path exists, and leads to the file that is `open`, if one is.
+pub(crate) fn is_in_place(path: &Path, open: Option<&File>) -> io::Result<bool> {
+    use io::ErrorKind::{NotADirectory, NotFound, StaleNetworkFileHandle};
+    let compare = || -> io::Result<bool> {
+        let (found, open) = (path.metadata()?, open.map(File::metadata).transpose()?);
+        Ok(open.is_none_or(|open| (open.dev(), open.ino()) == (found.dev(), found.ino())))
+    };
+    match compare() {
+        Err(error) if [NotFound, NotADirectory, StaleNetworkFileHandle].contains(&error.kind()) => {
+            Ok(false)
+        }
+        result => result,
+    }
+}
+
 /// Bytes that this process may still use on the disk of a directory, and the size of that disk.
 pub(crate) fn space(path: &Path) -> io::Result<(u64, u64)> {
     let stat = rustix::fs::statvfs(path)?;
+    if stat.f_blocks == 0 {
+        return Err(io::Error::other("the file system reports no size"));
+    }
     let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
     Ok((bytes(stat.f_bavail), bytes(stat.f_blocks)))
 }

@@ -9,6 +9,8 @@ use ringfort_node::host::Headroom;
 use ringfort_node::{Fullness, FullnessMonitor, Space};
 use ringfort_request::ReadyCheck;
 
+use crate::storage::failed_measurement::FailedMeasurement;
+
 /// Advice for a full disk.
 const HELP: &str = "free space there, enlarge the disk, or delete keys; puts are then accepted again without a restart";
 
@@ -19,6 +21,7 @@ const HELP_OTHERWISE: &str = "remove the cause; puts are then accepted again wit
 #[derive(Debug)]
 pub(crate) struct DiskSpace {
     data_dir: PathBuf,
+    pub(crate) failure: FailedMeasurement,
     state: Mutex<State>,
 }
 
@@ -42,8 +45,8 @@ pub(crate) enum LogShortage {
 /// The last measurement of a worker.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DiskFigures {
-    /// Bytes that are free.
-    pub(crate) free: u64,
+    /// Bytes that are free. `None`: there was no measurement yet, or it has failed.
+    pub(crate) free: Option<u64>,
     /// Those of them that puts leave free.
     pub(crate) reserve: u64,
     /// Puts are refused.
@@ -54,13 +57,20 @@ impl DiskSpace {
     pub(crate) fn new(data_dir: &Path, workers: usize) -> Self {
         let (monitor, figures) = (FullnessMonitor::new(workers), DiskFigures::default());
         let state = Mutex::new(State { monitor, figures, why: None });
-        Self { data_dir: data_dir.to_owned(), state }
+        let failure = FailedMeasurement::of("the free space of the data directory");
+        Self { data_dir: data_dir.to_owned(), failure, state }
+    }
+
+    /// Measures the free bytes and the size of the disk. Both are [`Space::UNKNOWN`] if that fails.
+    pub(crate) fn measure(&self) -> (u64, u64) {
+        let measured = self.failure.note(super::disk::space(&self.data_dir));
+        measured.unwrap_or((Space::UNKNOWN, Space::UNKNOWN))
     }
 
     /// Takes the measurement of a worker, and whether it refuses puts.
     pub(crate) fn handle_worker(&self, worker: usize, space: &Space, is_full: bool) {
         let mut state = self.state();
-        (state.figures.free, state.figures.reserve) = (space.free, space.reserve());
+        (state.figures.free, state.figures.reserve) = (space.measured_free(), space.reserve());
         let change = state.monitor.handle_worker(clock::now(), worker, is_full);
         self.log_change(&state, change);
     }
@@ -94,7 +104,10 @@ impl DiskSpace {
     pub(crate) fn check(&self) -> ReadyCheck {
         let state = self.state();
         let (ok, detail) = match state.monitor.reported() {
-            Fullness::HasSpace => (true, "the disk has space for puts".to_owned()),
+            Fullness::HasSpace => match self.failure.warning() {
+                Some(warning) => (false, warning),
+                None => (true, "the disk has space for puts".to_owned()),
+            },
             full => (false, format!("{}: {}; {}", refused(full), state.cause(), state.help())),
         };
         ReadyCheck { name: ReadyCheck::DISK, ok, detail }
@@ -131,11 +144,11 @@ impl State {
     }
 
     fn cause(&self) -> String {
-        match &self.why {
-            Some(why) => format!("the log cannot get another segment ({why})"),
-            None => {
-                let DiskFigures { free, reserve, .. } = self.figures;
-                let (free, reserve) = (free >> 20, reserve >> 20);
+        match (&self.why, self.figures.free) {
+            (Some(why), _) => format!("the log cannot get another segment ({why})"),
+            (None, None) => "the free space is unknown".to_owned(),
+            (None, Some(free)) => {
+                let (free, reserve) = (free >> 20, self.figures.reserve >> 20);
                 format!(
                     "{free} MiB are free, and {reserve} MiB are kept for the log and for snapshots"
                 )
@@ -157,6 +170,22 @@ mod tests {
     use ringfort_disk::DiskOperation;
 
     use super::*;
+
+    #[test]
+    fn a_disk_that_cannot_be_measured_is_neither_full_nor_fine() {
+        let home = tempfile::tempdir().unwrap();
+        let disk = DiskSpace::new(&home.path().join("data"), 1);
+        let measure = || {
+            let (free, total) = disk.measure();
+            let space = Space { free, total, segment: 1 << 20, for_flushes: 0, workers: 1 };
+            disk.handle_worker(0, &space, space.growth_max() == 0);
+            (disk.figures().free.is_some(), disk.is_full(), disk.check().ok)
+        };
+        assert_eq!(measure(), (false, false, false));
+        assert!(disk.check().detail.contains("cannot be measured (No such file"));
+        std::fs::create_dir(home.path().join("data")).unwrap();
+        assert_eq!(measure(), (true, false, true));
+    }
 
     #[test]
     fn a_full_disk_is_a_check_that_says_what_to_do() {

@@ -8,6 +8,8 @@ pub(crate) mod disk_space;
 pub(crate) mod disk_work;
 pub(crate) mod engine_jobs;
 pub(crate) mod engines;
+pub(crate) mod failed_measurement;
+pub(crate) mod file_watch;
 pub(crate) mod log_events;
 pub(crate) mod log_thread;
 pub(crate) mod memory;

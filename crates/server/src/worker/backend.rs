@@ -255,8 +255,8 @@ impl Keys for NodeBackend {
 }
 
 impl Administration for NodeBackend {
-    async fn cluster(&self, _context: &Context) -> Result<ClusterReport, Refusal> {
-        view::cluster(self.host()?).await
+    async fn cluster(&self, context: &Context) -> Result<ClusterReport, Refusal> {
+        view::with_reports(self.host()?, context.deadline).await
     }
 
     async fn inquire(
@@ -443,10 +443,9 @@ impl Serving for NodeBackend {
         };
         let (disk, memory) = (shared.disk_space.figures(), shared.memory.figures());
         let room = |free_bytes, reserve_bytes, full| Room { free_bytes, reserve_bytes, full };
-        let free_memory = memory.limit.saturating_sub(memory.used);
         Resources {
-            disk: Some(room(disk.free, disk.reserve, disk.is_full)),
-            memory: (memory.limit > 0).then(|| room(free_memory, memory.reserve, memory.is_full)),
+            disk: disk.free.map(|free| room(free, disk.reserve, disk.is_full)),
+            memory: memory.free().map(|free| room(free, memory.reserve, memory.is_full)),
             streams_warning: shared.streams_warning(),
             slowest_sync_us: shared
                 .log_stats

@@ -38,6 +38,8 @@ use crate::peers::WindowPermit;
 use crate::redis::clients::Clients;
 use crate::storage::disk_space::DiskSpace;
 use crate::storage::engines::FailedCompactions;
+use crate::storage::failed_measurement::FailedMeasurement;
+use crate::storage::file_watch::FileWatch;
 use crate::storage::log_thread::LogInput;
 use crate::storage::memory::MemoryMonitor;
 use crate::worker::budget_shortage::BudgetShortage;
@@ -127,6 +129,7 @@ pub(crate) struct Shared {
     pub(crate) is_slow: AtomicBool,
     pub(crate) catch_up: Mutex<CatchUp>,
     pub(crate) disk_space: DiskSpace,
+    pub(crate) files: FileWatch,
     /// The file with which the disk is probed.
     pub(crate) lock_file: std::sync::Weak<std::fs::File>,
     pub(crate) memory: MemoryMonitor,
@@ -141,6 +144,7 @@ impl Shared {
     /// The present warnings of this node.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut warnings = self.certificates.warnings();
+        warnings.extend(self.files.warning().into_iter().chain(self.failed_measurements()));
         warnings.extend(self.refusals.warnings(&self.map()));
         warnings.extend(self.info.failed_compactions.warning());
         warnings.extend(self.info.idempotency.warning());
@@ -158,16 +162,24 @@ impl Shared {
         warnings
     }
 
+    /// A warning for each measurement that fails.
+    pub(super) fn failed_measurements(&self) -> Vec<String> {
+        let all = [&self.disk_space.failure, &self.memory.failure, &self.files.failure];
+        // A data directory that is gone has no free space either, and that is no news.
+        let has_files = self.files.warning().is_none();
+        all.into_iter().filter(|_| has_files).filter_map(FailedMeasurement::warning).collect()
+    }
+
     /// The warning of a node that is full or almost full, if its streams take much of the space.
     pub(super) fn streams_warning(&self) -> Option<String> {
         let space = Some(self.info.stream_spaces.total()).filter(|space| space.is_notable())?;
         let (disk, memory) = (self.disk_space.figures(), self.memory.figures());
         // The doctor uses the same margin. A node that evicts is meant to be almost full.
-        let is_low =
-            |free: u64, reserve: u64| !self.info.evicts && free < reserve.saturating_mul(2);
+        let is_low = |free: Option<u64>, reserve: u64| {
+            !self.info.evicts && free.is_some_and(|free| free < reserve.saturating_mul(2))
+        };
         let lacks_disk = disk.is_full || is_low(disk.free, disk.reserve);
-        let lacks_memory =
-            memory.is_full || is_low(memory.limit.saturating_sub(memory.used), memory.reserve);
+        let lacks_memory = memory.is_full || is_low(memory.free(), memory.reserve);
         let is_in_memory = self.info.tables.is_none();
         (lacks_disk || lacks_memory && is_in_memory).then(|| {
             ringfort_status::diagnostics::streams_warning(space.stream_bytes, space.data_bytes)

@@ -5,23 +5,18 @@ use std::sync::atomic::Ordering;
 use ringfort_node::host::SourceId;
 use ringfort_node::{AdmissionReport, Measurement, Space, WorkerView};
 
-use crate::storage::disk;
 use crate::storage::disk_space::LogShortage;
 use crate::storage::log_thread::{Holdings, LogInput};
 use crate::worker::host::Host;
 
-/// The regular measurement. A disk whose space cannot be read counts as full.
+/// The regular measurement.
 pub(crate) fn for_admission(host: &Host, worker: &WorkerView<'_>) -> Measurement {
-    let space = disk::space(&host.shared.info.data_dir).unwrap_or_else(|error| {
-        tracing::warn!("the free space of the data directory cannot be read: {error}");
-        (0, 0)
-    });
-    measure(host, worker, space)
+    measure(host, worker, host.shared.disk_space.measure())
 }
 
 /// The measurement for a pass of eviction. `None` if the disk has a fault that eviction does not mend; the workers report it.
 pub(crate) fn for_eviction(host: &Host, worker: &WorkerView<'_>) -> Option<Measurement> {
-    let (free, total) = disk::space(&host.shared.info.data_dir).ok()?;
+    let (free, total) = host.shared.disk_space.measure();
     let free = match host.shared.disk_space.log_shortage() {
         None => free,
         // The free space does not show a quota.

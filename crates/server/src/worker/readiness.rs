@@ -6,7 +6,6 @@ use ringfort_cluster::Contact;
 use ringfort_listener::clock;
 use ringfort_node::{PeerReports, Reach, Routes, ShardSummary, WorkerView};
 use ringfort_request::{ReadyCheck, Refusal};
-use ringfort_status::Warning;
 use ringfort_types::{GroupId, Monotonic, NodeNumber};
 
 use crate::cluster::removed;
@@ -82,7 +81,9 @@ async fn ask_workers(host: &Host) -> Result<Vec<ReadyCheck>, Refusal> {
     if let Some(auth) = auth.as_mut().filter(|auth| !auth.ok && routed.ok) {
         auth.detail += &routes.missing_of_catalog();
     }
-    checks.extend([joined, routed, shared.disk_space.check(), shared.memory.check()]);
+    // The space of a data directory that is gone is no news.
+    let disk = shared.files.check().unwrap_or_else(|| shared.disk_space.check());
+    checks.extend([joined, routed, disk, shared.memory.check()]);
     checks.extend(auth);
     Ok(checks)
 }
@@ -105,21 +106,18 @@ pub(crate) fn look_at_replicas(host: &Host, shards: &[ShardSummary]) {
     if let Some(member) = host.driver().member() {
         host.shared.catch_up().handle_member(member);
     }
+    if host.number == 0 {
+        peer_reports(host);
+    }
 }
 
-/// The worst that a connected node says about this one. Runs on the first worker's thread.
+/// Notes what the connected nodes say about this one, and returns that. Runs on the first worker's thread.
 fn peer_reports(host: &Host) -> PeerReports {
-    let warning = Warning::lagging(host.shared.info.node_id.as_str()).text;
-    let said_by = |node| {
-        host.with_driver(|driver| match driver.member().and_then(|own| own.peer_status(node)) {
-            None => PeerReports::Unknown,
-            Some(status) if status.warnings.contains(&warning) => PeerReports::Lagging,
-            Some(_) => PeerReports::Current,
-        })
-    };
-    let directory = host.peers.directory();
-    let up = directory.peers.keys().copied().filter(|node| host.peers.is_up(*node) == Some(true));
-    up.map(said_by).max().unwrap_or(PeerReports::Current)
+    let is_up = |node| host.peers.is_up(node) == Some(true);
+    host.with_driver(|driver| match driver.member() {
+        Some(member) => host.shared.catch_up().handle_reports(clock::now(), member, is_up),
+        None => PeerReports::Unknown,
+    })
 }
 
 /// How this node reaches each of the others. Runs on the first worker's thread.

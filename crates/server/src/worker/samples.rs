@@ -26,8 +26,7 @@ pub(crate) async fn take(host: Rc<Host>) {
         let (now, disk) = (clock::now(), host.shared.disk_space.figures());
         let sample = Sample {
             memory_bytes: resident_bytes(),
-            // Before the first measurement, there is no reserve.
-            disk_free_bytes: (disk.reserve > 0).then_some(disk.free),
+            disk_free_bytes: disk.free,
             ..totals.sample_since(&before, now.since(then).max(SAMPLE_STEP))
         };
         host.shared.info.diagnostics.add_sample(now, sample);

@@ -142,8 +142,12 @@ impl Turns {
         host.handle(Input::WallClock(unix_ms()));
         if host.number == 0 {
             let sync = host.shared.log_stats.slowest_sync(clock::now());
+            // The warnings are taken later, so that they cover these shards.
+            let examined = host.shared.laggards().examined();
             let warnings = host.shared.warnings();
-            host.handle(Input::Member(MemberInput::Status { sync, warnings }));
+            let has_failed_measurement = !host.shared.failed_measurements().is_empty();
+            let status = MemberInput::Status { sync, warnings, examined, has_failed_measurement };
+            host.handle(Input::Member(status));
             host.handle(Input::Member(MemberInput::WallClock(unix_ms())));
             let is_slow =
                 host.with_driver(|driver| driver.member().is_some_and(|me| me.health().is_slow()));

@@ -31,7 +31,7 @@ use crate::storage::background::Job;
 use crate::storage::disk::FileDisk;
 use crate::storage::engine_jobs::EngineJobs;
 use crate::worker::backend::NodeBackend;
-use crate::worker::host::{Host, Shared};
+use crate::worker::host::{Host, Shared, WorkerInput};
 use crate::worker::inflight::Waiter;
 use crate::worker::peer_connections::PeerConnections;
 use crate::worker::peer_events::PeerEvents;
@@ -131,6 +131,7 @@ impl WorkerStart {
             tokio::task::spawn_local(links.serve(self.peer_socket, until));
             let (shared, ledger) = (Arc::clone(&host.shared), host.shared.refusals.ledger.clone());
             let has_peers = move || shared.map().members().nth(1).is_some();
+            tokio::task::spawn_local(watch_files(Arc::clone(&host.shared), self.disk.clone()));
             tokio::task::spawn_local(lineage_files::keep_stored(self.disk, ledger, has_peers));
         }
         if let Some(formation) = &formation {
@@ -192,6 +193,14 @@ impl WorkerStart {
         // Connections of other workers may still wait for shards of this one.
         let _ = self.done.send(());
         drop(phases.wait_for(|phase| *phase >= Phase::Stopped).await);
+    }
+}
+
+/// Tells all workers when a file of the node is lost.
+async fn watch_files(shared: Arc<Shared>, disk: FileDisk) {
+    shared.files.await_loss(disk, shared.info.tables.clone()).await;
+    for inbox in &shared.workers {
+        inbox.push(WorkerInput::Driver(Input::FilesLost));
     }
 }
 

@@ -4,6 +4,7 @@
 //!   unavailable   the catalog has no leader, no shard is served, or the feature level is too low for the node that answers
 //!   degraded      something is out: nodes, shards, replicas, or the node that answers is not ready; a disk or memory is full;
 //!                 a node still catches up; a link is broken or slow; a node is stuck or very slow; a clock is a minute wrong;
+//!                 a node has lost files, cannot take a measurement, or has not reported yet;
 //!                 a restore has closed a range; the cluster is fenced,
 //!                 unconfirmed or a broken mirror; or one more failure would stop a cluster that is meant to survive one
 //!   healthy       nothing is
@@ -19,7 +20,8 @@ use std::fmt;
 
 use crate::failed_check::FailedCheck;
 use crate::{
-    ClusterReport, NodeState, ProblemKind, ReplicaRole, ReplicaView, ShardState, WarningKind,
+    ClusterReport, NodeState, NodeView, ProblemKind, ReplicaRole, ReplicaView, ShardState,
+    WarningKind,
 };
 
 /// More nodes than these are counted, not named.
@@ -75,7 +77,11 @@ impl Health {
         let in_state =
             |state: ShardState| cluster.shards.iter().filter(|shard| shard.state == state).count();
         let (leaderless, closed) = (in_state(ShardState::NoLeader), in_state(ShardState::Closed));
-        let all = reasons(cluster, (leaderless, closed), not_ready);
+        let mut all = reasons(cluster, (leaderless, closed), not_ready);
+        // Beside a known fault, a missing report is no news.
+        if all.is_empty() {
+            all.extend(awaited(cluster).map(|text| Reason { text, is_of_lost_majority: false }));
+        }
         let nothing_served =
             shards > 0 && leaderless + closed == shards || cluster.level_shortfall().is_some();
         let state = match all.is_empty() {
@@ -130,6 +136,24 @@ pub fn restore_warning(prefix: &str) -> String {
     format!("a restore has closed {}: {RESTORE_REMEDY}", range(prefix))
 }
 
+/// The running nodes whose reports are missing, so that their warnings are unknown.
+#[must_use]
+pub fn unreported(cluster: &ClusterReport) -> Vec<&str> {
+    let is_unreported = |node: &&NodeView| {
+        let mut problems = cluster.problems();
+        // A responding node of version 0.4.0 only leaves out what a status would have told it.
+        node.state == NodeState::Active && node.version.is_empty() && node.epoch.is_none()
+            || problems.any(|(id, it)| id == node.id && it.kind == ProblemKind::Unreported)
+    };
+    cluster.nodes.iter().filter(is_unreported).map(|node| node.id.as_str()).collect()
+}
+
+fn awaited(cluster: &ClusterReport) -> Option<String> {
+    let names = unreported(cluster);
+    let has = if names.len() == 1 { "has" } else { "have" };
+    Some(format!("{} {has} not reported yet, so the health is unknown", named(cluster, &names)?))
+}
+
 struct Reason {
     text: String,
     /// Whether the sentence about a lost majority implies this reason.
@@ -157,6 +181,7 @@ fn reasons(
         own(such_shards(closed, are(closed), "closed")),
         own(lost_role(cluster)),
         own(cluster.restoring_prefix.as_deref().map(unfinished_restore)),
+        own(grave(cluster, &[ProblemKind::LostFiles], ["has lost files", "have lost files"])),
         own(full_disks(cluster)),
         own(full_memory(cluster)),
         implied(nodes_in(cluster, &NodeState::Down)),
@@ -176,6 +201,11 @@ fn reasons(
             cluster,
             &[ProblemKind::ClockOffset],
             ["has a wrong clock", "have wrong clocks"],
+        )),
+        own(grave(
+            cluster,
+            &[ProblemKind::FailedMeasurement],
+            ["has a failed measurement", "have failed measurements"],
         )),
         own(bad_links(cluster, &ProblemKind::BrokenLink, "broken")),
         own(bad_links(cluster, &ProblemKind::SlowLink, "slow")),

@@ -101,6 +101,16 @@ pub(super) fn current_version(path: &Path) -> Result<u64, TableError> {
     Ok(version)
 }
 
+/// The files that say that the tables exist, and which files have their rows.
+pub(super) fn descriptions(path: &Path) -> io::Result<Vec<PathBuf>> {
+    let version = match fs::read(path.join(CURRENT)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        current => current?.first_chunk().copied().map(u64::from_le_bytes),
+    };
+    let list = version.map(|version| path.join(format!("v{version}")));
+    Ok([path.join(COMPLETE), path.join(CURRENT)].into_iter().chain(list).collect())
+}
+
 /// Deletes what an interrupted write left behind. `lsm-tree` deletes its other leftovers itself.
 pub(super) fn delete_temporary(path: &Path) -> io::Result<()> {
     for entry in fs::read_dir(path)? {

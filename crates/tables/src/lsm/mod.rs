@@ -32,7 +32,7 @@ mod view;
 
 use std::fs;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use ringfort_engine::{
     Change, STORED_KEY_BYTES_MAX, STORED_VALUE_BYTES_MAX, SharedTableStats, TableError, TableStore,
@@ -180,12 +180,19 @@ impl TableStore for LsmTables {
     fn remove(&self, id: TablesId) -> Result<(), TableError> {
         let open = self.shared.lock();
         let Some(path) = self.find(id)? else { return Ok(()) };
+        self.shared.kept().remove(&path);
         directory::retract(&path).map_err(|error| io_error(&error))?;
         // Otherwise the last user deletes it.
         if !open.contains_key(&path) {
             directory::delete(&path).map_err(|error| io_error(&error))?;
         }
         Ok(())
+    }
+
+    fn needed_files(&self) -> Result<Vec<PathBuf>, TableError> {
+        let trees: Vec<_> = self.shared.kept().values().filter_map(Weak::upgrade).collect();
+        let needed: Result<Vec<_>, _> = trees.iter().map(|tree| tree.needed_files()).collect();
+        Ok(needed?.concat())
     }
 
     fn compacts_in_steps(&self) -> bool {

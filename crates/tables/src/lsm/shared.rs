@@ -30,6 +30,8 @@ pub(super) struct Shared {
     /// Size of a file that a compaction writes.
     pub(super) file_bytes: u64,
     open: Mutex<OpenTrees>,
+    /// The trees that were opened and not removed. A removed tree stays open while it is read.
+    kept: Mutex<OpenTrees>,
     /// An entry of `open` has changed.
     changed: Condvar,
     written_bytes: AtomicU64,
@@ -47,6 +49,7 @@ impl Shared {
             disk_bytes_max: options.disk_bytes_max,
             file_bytes: file_bytes(disk_bytes.min(options.disk_bytes_max)),
             open: Mutex::default(),
+            kept: Mutex::default(),
             changed: Condvar::new(),
             written_bytes: AtomicU64::new(0),
             compactions: AtomicU64::new(0),
@@ -58,6 +61,11 @@ impl Shared {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The trees that were opened and not removed.
+    pub(super) fn kept(&self) -> MutexGuard<'_, OpenTrees> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Waits until an entry has changed.
     pub(super) fn wait<'a>(&self, open: MutexGuard<'a, OpenTrees>) -> MutexGuard<'a, OpenTrees> {
         self.changed.wait(open).unwrap_or_else(PoisonError::into_inner)
@@ -65,6 +73,7 @@ impl Shared {
 
     /// Makes an open tree available to others.
     pub(super) fn register(&self, tree: &Arc<LsmTree>) {
+        self.kept().insert(tree.path().to_owned(), Arc::downgrade(tree));
         self.lock().insert(tree.path().to_owned(), Arc::downgrade(tree));
         self.changed.notify_all();
     }

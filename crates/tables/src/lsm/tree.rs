@@ -91,6 +91,13 @@ impl LsmTree {
         self.directory.path()
     }
 
+    /// The files without which the tree could not be opened again.
+    pub(super) fn needed_files(&self) -> Result<Vec<PathBuf>, TableError> {
+        let mut needed = directory::descriptions(self.path()).map_err(|error| io_error(&error))?;
+        needed.extend(self.view().files.iter().map(|file| file.path.to_path_buf()));
+        Ok(needed)
+    }
+
     /// Blocks found in the cache, and blocks read from the disk.
     pub(super) fn block_reads(&self) -> (u64, u64) {
         let metrics = self.tree.metrics();

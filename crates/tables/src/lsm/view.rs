@@ -26,6 +26,7 @@ pub(super) struct View {
     pub(super) runs: usize,
     /// The free space that a sweep needs.
     pub(super) scratch_bytes: u64,
+    pub(super) files: Vec<lsm_tree::Table>,
     // The library does not export the types of its versions, but a closure can own one.
     get: Box<Get>,
     scan: Box<Scan>,
@@ -40,8 +41,10 @@ impl View {
         let state = state.ok_or_else(|| TableError::Damaged("the state is missing".to_owned()))?;
         let needs_compaction = reading(|| Ok(Due::choose(tree, shared)))?.is_some();
         let runs = reading(|| Ok(tree.current_version().l0().run_count()))?;
-        let scratch_bytes = reading(|| Ok(sweep::scratch_bytes(&layout::runs(tree))))?;
-        Ok(Arc::new(Self { state, stats, needs_compaction, runs, scratch_bytes, get, scan }))
+        let all_runs = reading(|| Ok(layout::runs(tree)))?;
+        let scratch_bytes = reading(|| Ok(sweep::scratch_bytes(&all_runs)))?;
+        let files = all_runs.into_iter().flat_map(|run| run.files).collect();
+        Ok(Arc::new(Self { state, stats, needs_compaction, runs, scratch_bytes, files, get, scan }))
     }
 
     /// The value of a stored key.

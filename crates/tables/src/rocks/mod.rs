@@ -188,6 +188,19 @@ impl TableStore for RocksDbTables {
         Ok(())
     }
 
+    fn needed_files(&self) -> Result<Vec<PathBuf>, TableError> {
+        let database = &self.shared.database;
+        let mut names = vec!["CURRENT".to_owned()];
+        match fs::read_to_string(database.path().join("CURRENT")) {
+            Ok(manifest) => names.push(manifest.trim_end().to_owned()),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+            Err(error) => return Err(io_error(&error)),
+        }
+        names.extend(database.live_files().map_err(database_error)?.into_iter().map(|it| it.name));
+        // RocksDB begins the names of its files with a slash.
+        Ok(names.iter().map(|name| database.path().join(name.trim_start_matches('/'))).collect())
+    }
+
     fn stats(&self) -> SharedTableStats {
         let options = &self.shared.options;
         let ingested = self.shared.ingested_bytes.load(Ordering::Relaxed);

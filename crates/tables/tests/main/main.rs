@@ -8,6 +8,7 @@ mod damage;
 mod engine;
 mod fixture;
 mod full_disk;
+mod needed;
 mod scale;
 mod skips;
 mod support;
@@ -56,4 +57,5 @@ for_each_store!([
     #[ignore = "needs root, to mount a tmpfs"]
     full_disk::a_compaction_without_space_fails,
     contract::stores_have_sizes_of_their_own,
+    needed::the_needed_files_exist_and_suffice,
 ]);

@@ -13,6 +13,7 @@ use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId};
 
 use super::capacities::Rooms;
 use super::exemptions::Reserves;
+use super::lost_files::LostFiles;
 use super::memory::{FullMemory, MemoryAdmission};
 use super::peer_budgets::PeerDiskSpace;
 use crate::worker::Worker;
@@ -59,6 +60,7 @@ pub(in crate::worker) struct DiskAdmission {
     pub(in crate::worker) eviction: Eviction,
     pub(in crate::worker) rooms: Rooms,
     pub(in crate::worker) reserves: Reserves,
+    pub(in crate::worker) lost_files: LostFiles,
     /// When the free space is announced next.
     announce_due: Monotonic,
     /// The node is stopping.
@@ -82,6 +84,7 @@ impl Default for DiskAdmission {
             eviction: Eviction::default(),
             rooms: Rooms::default(),
             reserves: Reserves::default(),
+            lost_files: LostFiles::default(),
             announce_due: Monotonic::default(),
             stops: false,
         }
@@ -239,8 +242,10 @@ impl DiskAdmission {
 
     /// Whether the disk has space for a flush of this store. A flush that does not fit would fail, and meanwhile take the space that the
     /// log needs for its next segment. A flush that just fits is allowed: removing the old snapshot and the log behind it then frees space.
+    ///
+    /// A node that has lost files flushes nothing: a flush that fails may close its store, which a backup still has to read.
     pub(in crate::worker) fn fits(&self, engine: &dyn StorageEngine, group: GroupId) -> bool {
-        engine.flush_bytes(group) <= self.free
+        !self.lost_files.is_own() && engine.flush_bytes(group) <= self.free
     }
 
     /// The free space that a store needs to be rewritten, or to be replaced by a snapshot. The replica of a store that is too large for
@@ -267,6 +272,7 @@ impl DiskAdmission {
         self.peers.handle_tick(now, nodes);
         self.memory.handle_tick(now, nodes);
         self.rooms.retain(nodes);
+        self.lost_files.retain(nodes);
         let is_peer_full = self.peers.full(now).next().is_some();
         self.reserves.handle_tick(now, self.headroom.is_short(), is_peer_full);
         let memory = self.memory.announced();
@@ -276,6 +282,7 @@ impl DiskAdmission {
             bytes,
             stops: self.stops,
             log_is_full: self.is_exhausted(),
+            nodes_without_files: self.lost_files.nodes().map(|node| node.0.into()).collect(),
             memory_bytes,
             memory_limit_bytes: self.memory.limit(),
             ..peer::DiskSpace::default()
@@ -334,6 +341,12 @@ impl Worker {
         self.disk.change(|disk| disk.headroom = headroom);
     }
 
+    /// Notes that files of this node are gone. From now on it acknowledges no writes.
+    pub fn handle_lost_files(&mut self) {
+        self.disk.lost_files.handle_own(self.config.node);
+        self.disk.announce_soon();
+    }
+
     /// Announces at once that this node is stopping, so that other nodes transfer no leadership to it while it answers the requests in
     /// flight.
     pub(in crate::worker) fn announce_stop(&mut self, now: Monotonic) {
@@ -356,7 +369,7 @@ impl Worker {
                 wanted_bytes,
                 room,
                 wants_measurement,
-                ..announced
+                ..announced.clone()
             };
             self.outbox.frame(*node, Channel::Consensus).disk_space = Some(space);
         }
@@ -383,6 +396,9 @@ impl Worker {
         self.disk.rooms.handle_announced(from, space);
         self.disk.peers.handle_stop(from, space.stops);
         self.disk.is_asked |= space.wants_measurement;
+        if self.disk.lost_files.handle_announced(from, &space.nodes_without_files) {
+            self.disk.announce_soon();
+        }
     }
 
     /// Whether this node's disk counts as full: it has almost no space for growth, or less than a recently refused put needed.

@@ -54,6 +54,15 @@ const RESERVE_SHARE: u64 = 16;
 const BESIDE_SHARE: u64 = 4;
 
 impl Space {
+    /// The value of `free` and `total` if the disk cannot be measured. Puts are then refused only when the log gets no segment.
+    pub const UNKNOWN: u64 = u64::MAX;
+
+    /// The free space, unless it is unknown.
+    #[must_use]
+    pub fn measured_free(&self) -> Option<u64> {
+        (self.free != Self::UNKNOWN).then_some(self.free)
+    }
+
     /// Bytes that must stay free so that the node can write its log and flush all its data, which makes the log short again.
     #[must_use]
     pub fn reserve(&self) -> u64 {

@@ -12,6 +12,7 @@
 //! | By how many bytes may other nodes grow? | [`peer_budgets`] keeps what they have announced. |
 //! | May this shard grow now? | [`disk`] needs space on the leader and on a quorum. [`memory`] needs memory on every replica's node. Both subtract what they admit until the next measurement. |
 //! | May a write pass although a limit is reached? | [`exemptions`] admits small overwrites on a full node, and the writes of other keys beside a busy one. Each draws from a [`shared_reserve`]. |
+//! | Would a write survive a restart? | [`lost_files`] knows the nodes whose files were deleted. |
 //! | What is a refused client told? | [`refusals`] names the node that is full, and the remedy. |
 //! | May a replica move to a node? | [`own_capacity`] computes what this node can take, and [`capacities`] keeps that figure for all nodes. |
 //! | What are operators told? | [`fullness`] turns the workers' changing answers into one steady state. |
@@ -23,6 +24,7 @@ mod disk;
 mod disk_budget;
 mod exemptions;
 mod fullness;
+mod lost_files;
 mod measurement;
 mod memory;
 mod memory_budget;

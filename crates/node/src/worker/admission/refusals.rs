@@ -98,6 +98,18 @@ impl Worker {
         }
     }
 
+    /// The refusal of a write that would need a node whose files are gone.
+    pub(in crate::worker) fn without_files(&self) -> Refusal {
+        let names = Vec::from_iter(self.disk.lost_files.nodes().map(|node| self.node_name(node)));
+        let noun = if names.len() == 1 { "node" } else { "nodes" };
+        let names = join_names(&Vec::from_iter(names.iter().map(String::as_str)), "and");
+        let detail = format!(
+            "data files of {noun} {names} were deleted or moved, so the write would not be durable; do not restart any node, and see \
+             `ringfort cluster status`"
+        );
+        Refusal::not_applied(Code::Unavailable, detail)
+    }
+
     /// What is wrong with each voter that cannot take a growth, and what helps.
     fn explain_disks(&self, group: GroupId, growth: u64) -> String {
         let peers = &self.disk.peers;

@@ -50,6 +50,10 @@ impl Worker {
     }
 
     pub(in crate::worker) fn tick_compactions(&mut self, now: Monotonic) {
+        // A compaction that misses a file would close its store, which a backup still has to read.
+        if self.disk.lost_files.is_own() {
+            return;
+        }
         if self.flushes.looks.begin(now) {
             self.look_for_garbage();
         }

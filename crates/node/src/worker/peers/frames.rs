@@ -84,7 +84,7 @@ impl Worker {
         if is_full && has_payload(&message) || !self.fit_into_memory(group, &mut message) {
             return;
         }
-        if self.would_pad_full_log(group, &message) {
+        if self.would_pad_full_log(group, &message) || self.would_lose(group, &message) {
             return;
         }
         if let Body::AppendAck { index } = message.body {
@@ -95,6 +95,15 @@ impl Worker {
             open.replica.handle_message(now, message);
             self.replicas.mark_dirty(group);
         }
+    }
+
+    /// Whether a message brings data that this node must not acknowledge, because its files are gone.
+    fn would_lose(&self, group: GroupId, message: &Message) -> bool {
+        let lost = &self.disk.lost_files;
+        let takes = |configuration| lost.takes_entries(message.from.node(), configuration);
+        lost.is_own()
+            && (matches!(message.body, Body::Snapshot { .. })
+                || has_payload(message) && !self.configuration(group).is_some_and(takes))
     }
 
     /// Whether a message asks for empty entries while the log of one of the shard's nodes is full. A full log accepts empty entries, so

@@ -498,6 +498,10 @@ fn with_turn<T>(
                 let refusal = worker.exhausted(Kind::Write);
                 finish(worker, waiting, Err(refusal), None);
             }
+            Event::FilesAreLost(waiting) => {
+                let refusal = worker.without_files();
+                finish(worker, waiting, Err(refusal), None);
+            }
             Event::LacksRoom(mut waiting, growth) => {
                 // If the lack stays, the request runs again at once, and fails.
                 if let Shortage::Lasting(detail) = room::shortage(worker, now, group, growth) {

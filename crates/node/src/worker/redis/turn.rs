@@ -23,6 +23,8 @@ use crate::worker::{Waiter, WorkerConfig};
 pub(super) enum Event {
     Finished(Waiting, RequestResult),
     DiskIsExhausted(Waiting),
+    /// The write would need a node whose files are gone.
+    FilesAreLost(Waiting),
     /// A node has no room for this growth.
     LacksRoom(Waiting, u64),
     /// A node has no room for this growth of the long program of this database.
@@ -150,6 +152,10 @@ impl Turn<'_> {
             for waiting in std::mem::take(&mut queue.writes) {
                 self.events.push(Event::DiskIsExhausted(waiting));
             }
+            return false;
+        }
+        if self.disk.lost_files.refuses_writes(open.replica.configuration()) {
+            self.events.extend(queue.writes.drain(..).map(Event::FilesAreLost));
             return false;
         }
         let (mut requests, mut others) = (Vec::with_capacity(queue.writes.len()), Vec::new());

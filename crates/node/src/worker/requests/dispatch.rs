@@ -307,6 +307,13 @@ impl Worker {
             return Err(self.exhausted(kind));
         }
         let open = self.replicas.get(group).map_err(|refusal| unqueued(kind, refusal))?;
+        // A backup may wait for the end of a transaction's locks.
+        if self.disk.lost_files.refuses_writes(open.replica.configuration())
+            && kind == Kind::Write
+            && !step.is_some_and(TxnStep::is_release)
+        {
+            return Err(self.without_files());
+        }
         let engine = self.replicas.engine.as_ref();
         if let Some(refusal) = closed_to(&open.replica, now, operations)
             && !open.replica.remembers(engine, identity, operations)

@@ -8,6 +8,7 @@ mod install;
 mod leadership_transfer;
 mod lifecycle;
 mod listings;
+mod lost_files;
 mod memory;
 mod overwrites;
 mod pace;

@@ -204,8 +204,14 @@ fn a_rate_that_is_set_holds_while_the_spill_has_room() {
 
 /// Whether the leader names the lagging node in its status, which makes the cluster degraded.
 fn lags(laggards: &mut Laggards, trio: &Trio, leader: u16) -> bool {
-    (0..2).for_each(|_| laggards.handle_shards(trio.now, 0, &trio.look(leader).look().shards()));
-    laggards.nodes().contains(&NodeNumber(LAGGING))
+    let is_new = laggards.examined().is_empty();
+    let [first, second] = [(); 2].map(|()| {
+        laggards.handle_shards(trio.now, 0, &trio.look(leader).look().shards());
+        (laggards.nodes().contains(&NodeNumber(LAGGING)), laggards.examined().contains(&SHARDS[0]))
+    });
+    assert!(second.1, "two looks cover a shard");
+    assert!(!(is_new && second.0 && first.1), "the shard is covered before its laggard is named");
+    second.0
 }
 
 /// Tells the leader that it is slow, and returns whether it hands over the first shard.

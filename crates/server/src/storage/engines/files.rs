@@ -118,18 +118,14 @@ impl Files {
         exist.map_err(system("the data directory"))
     }
 
-    /// Size of the files, in bytes.
-    pub(super) fn bytes(&self, options: &ServerOptions, disk: &mut FileDisk) -> u64 {
+    /// Size of the files, in bytes. `None`: they cannot be listed.
+    pub(super) fn bytes(&self, options: &ServerOptions, disk: &mut FileDisk) -> Option<u64> {
         let bytes = match self.kind.directory() {
             None => snapshot_bytes(disk).map_err(|error| error.to_string()),
             Some(directory) => directory_bytes(&options.node.data_dir.join(directory))
                 .map_err(|error| error.to_string()),
         };
-        // Only for a message.
-        bytes.unwrap_or_else(|error| {
-            tracing::debug!("the size of the data is unknown: {error}");
-            0
-        })
+        bytes.inspect_err(|error| tracing::warn!("the size of the data is unknown: {error}")).ok()
     }
 }
 

@@ -104,9 +104,12 @@ impl Engines {
             }
             Err(ConversionError::Open(error)) => return Err(error.into()),
             Err(ConversionError::Full { read, content, error }) => {
-                let stored: u64 = self.others.iter().map(|other| other.bytes(options, disk)).sum();
-                let needed = stored.saturating_mul(content).checked_div(read).unwrap_or(stored);
-                let free = disk::space(&options.node.data_dir).map_or(0, |(free, _)| free);
+                let stored: Option<u64> =
+                    self.others.iter().map(|other| other.bytes(options, disk)).sum();
+                let needed = stored.map(|stored| {
+                    stored.saturating_mul(content).checked_div(read).unwrap_or(stored)
+                });
+                let free = disk::space(&options.node.data_dir).ok().map(|(free, _)| free);
                 full_disk([needed, free], &error)
             }
             Err(ConversionError::TooLarge) => small_memory(memory),
@@ -173,8 +176,10 @@ pub(crate) fn existing(
 }
 
 /// Why the data was not converted, and what can be done.
-fn full_disk([needed, free]: [u64; 2], error: &EngineError) -> String {
-    let [needed, free] = [needed, free].map(|bytes| bytes.div_ceil(1 << 20));
+fn full_disk([needed, free]: [Option<u64>; 2], error: &EngineError) -> String {
+    let mib = |bytes: u64| bytes.div_ceil(1 << 20).to_string();
+    let [needed, free] =
+        [needed, free].map(|bytes| bytes.map_or("an unknown number of".into(), mib));
     format!(
         "the disk is full ({error}). The new copy needs about {needed} MiB, and {free} MiB are free. Free some space"
     )

@@ -3,7 +3,7 @@
 //! A control group counts the page cache of its processes, too. The kernel takes that back before it ends a process, so it counts as free.
 
 use std::fmt;
-use std::fs::read_to_string;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 /// Where a limit comes from.
@@ -37,34 +37,69 @@ pub(crate) struct Bound {
 
 /// Limits from this size on mean that there is none: version 1 of cgroups shows the largest number of whole pages.
 const NO_LIMIT: u64 = 1 << 60;
+const STATM: &str = "/proc/self/statm";
+const MEMINFO: &str = "/proc/meminfo";
 
 /// The limits of this process.
 #[derive(Debug)]
 pub(crate) struct MemoryLimits {
     /// `limits.memory_bytes`; 0: none.
     setting: u64,
-    /// Directories of the control groups that contain this process, innermost first.
-    cgroups: Vec<Cgroup>,
+    /// Directories of the control groups that contain this process, innermost first, or why they are unknown.
+    cgroups: Result<Vec<Cgroup>, String>,
 }
 
 impl MemoryLimits {
+    /// The limits of a process in a control group with this directory.
+    #[cfg(test)]
+    pub(super) fn of_cgroup(directory: &Path) -> Self {
+        let cgroup = Cgroup { directory: directory.to_owned(), version: Version::V2 };
+        Self { setting: 0, cgroups: Ok(vec![cgroup]) }
+    }
+
     /// Finds the control groups of this process. `setting`: `limits.memory_bytes`.
     pub(crate) fn find(setting: u64) -> Self {
-        let own = read_to_string("/proc/self/cgroup").unwrap_or_default();
-        let mounts = read_to_string("/proc/self/mountinfo").unwrap_or_default();
-        Self { setting, cgroups: cgroups(&own, &mounts) }
+        let find = || Ok(cgroups(&read("/proc/self/cgroup")?, &read("/proc/self/mountinfo")?));
+        Self { setting, cgroups: find() }
     }
 
     /// All limits that exist, with their present values: a limit may change while the process runs.
-    pub(crate) fn measure(&self) -> Vec<Bound> {
-        let resident = resident_bytes(&read_to_string("/proc/self/statm").unwrap_or_default());
-        let setting = Bound { source: Source::Setting, limit: self.setting, used: resident };
-        let machine = machine(&read_to_string("/proc/meminfo").unwrap_or_default());
-        let mut bounds: Vec<_> = self.cgroups.iter().filter_map(Cgroup::measure).collect();
-        bounds.extend((self.setting > 0).then_some(setting));
-        bounds.extend(machine);
-        bounds
+    ///
+    /// # Errors
+    /// Names a file that cannot be read.
+    pub(crate) fn measure(&self) -> Result<Vec<Bound>, String> {
+        let mut bounds = Vec::new();
+        for cgroup in self.cgroups.as_ref().map_err(String::clone)? {
+            bounds.extend(cgroup.measure()?);
+        }
+        if self.setting > 0 {
+            let used = resident_bytes(&read(STATM)?).ok_or_else(|| no_figure(STATM))?;
+            bounds.push(Bound { source: Source::Setting, limit: self.setting, used });
+        }
+        bounds.extend(machine(&read(MEMINFO)?));
+        // Every process has a limit.
+        if bounds.is_empty() { Err(no_figure(MEMINFO)) } else { Ok(bounds) }
     }
+
+    /// The limits by which a start sizes its buffers. If the measurement fails, only the setting is known, and the process is still small.
+    pub(crate) fn at_start(&self) -> Vec<Bound> {
+        let setting = Bound { source: Source::Setting, limit: self.setting, used: 0 };
+        self.measure().unwrap_or_else(|_| Vec::from_iter((self.setting > 0).then_some(setting)))
+    }
+}
+
+/// The text of a file. It is empty if the system does not have the file.
+fn read(path: impl AsRef<Path>) -> Result<String, String> {
+    match std::fs::read(&path) {
+        // The names of mounts may have any bytes.
+        Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
+        Err(error) => Err(format!("{}: {error}", path.as_ref().display())),
+    }
+}
+
+fn no_figure(path: impl AsRef<Path>) -> String {
+    format!("{} is missing, or lacks a figure", path.as_ref().display())
 }
 
 /// The limits that decide whether puts are refused. Other processes may fill the memory of the machine, so it counts only if this process
@@ -84,10 +119,10 @@ pub(crate) fn deciding(mut bounds: Vec<Bound>) -> Vec<Bound> {
 }
 
 /// Bytes of memory that belong to this process alone, from `/proc/self/statm`: pages of files can be read again.
-fn resident_bytes(statm: &str) -> u64 {
+fn resident_bytes(statm: &str) -> Option<u64> {
     let mut pages = statm.split_whitespace().skip(1).map_while(|field| field.parse::<u64>().ok());
-    let (resident, of_files) = (pages.next().unwrap_or(0), pages.next().unwrap_or(0));
-    resident.saturating_sub(of_files).saturating_mul(rustix::param::page_size() as u64)
+    let (resident, of_files) = (pages.next()?, pages.next()?);
+    Some(resident.saturating_sub(of_files).saturating_mul(rustix::param::page_size() as u64))
 }
 
 /// The machine's memory, from `/proc/meminfo`.
@@ -117,28 +152,30 @@ struct Cgroup {
 
 impl Cgroup {
     /// Its limit and use; `None` if it has no limit.
-    fn measure(&self) -> Option<Bound> {
-        let read = |file: &str| read_to_string(self.directory.join(file)).ok();
-        let number = |file: &str| read(file)?.trim().parse::<u64>().ok();
-        let stat = read("memory.stat").unwrap_or_default();
+    fn measure(&self) -> Result<Option<Bound>, String> {
+        let read = |file: &str| read(self.directory.join(file));
+        let number = |file: &str| read(file).map(|text| text.trim().parse::<u64>().ok());
+        let stat = read("memory.stat")?;
         let figure = |name: &str| {
             stat.lines()
                 .find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.trim().parse().ok())
         };
         let (limits, usage, prefix) = match self.version {
             // Above `memory.high` the kernel slows the process down until it hardly runs. "max" is not a number.
-            Version::V2 => ([number("memory.max"), number("memory.high")], "memory.current", ""),
+            Version::V2 => ([number("memory.max")?, number("memory.high")?], "memory.current", ""),
             // The second one includes the limits of parents, whose directories a container does not see.
             Version::V1 => {
-                let limits = [number("memory.limit_in_bytes"), figure("hierarchical_memory_limit")];
+                let limits =
+                    [number("memory.limit_in_bytes")?, figure("hierarchical_memory_limit")];
                 (limits, "memory.usage_in_bytes", "total_")
             }
         };
-        let limit = limits.into_iter().flatten().min().filter(|limit| *limit < NO_LIMIT)?;
+        let limit = limits.into_iter().flatten().min().filter(|limit| *limit < NO_LIMIT);
+        let Some(limit) = limit else { return Ok(None) };
         let cache = |name: &str| figure(&format!("{prefix}{name}")).unwrap_or(0);
         let cached: u64 = cache("active_file") + cache("inactive_file");
-        let used = number(usage)?.saturating_sub(cached);
-        Some(Bound { source: Source::Cgroup, limit, used })
+        let used = number(usage)?.ok_or_else(|| no_figure(self.directory.join(usage)))?;
+        Ok(Some(Bound { source: Source::Cgroup, limit, used: used.saturating_sub(cached) }))
     }
 }
 
@@ -236,7 +273,7 @@ mod tests {
             std::fs::write(directory.path().join(file), text).unwrap();
         };
         let measure =
-            |version| Cgroup { directory: directory.path().to_owned(), version }.measure();
+            |version| Cgroup { directory: directory.path().to_owned(), version }.measure().unwrap();
         assert_eq!(measure(Version::V2), None);
         write("memory.current", "209715200\n");
         write("memory.stat", "anon 1\ninactive_file 41943040\nactive_file 10485760\n");
@@ -274,7 +311,7 @@ mod tests {
                 std::fs::write(directory.path().join(file), text).unwrap();
             }
             let cgroup = Cgroup { directory: directory.path().to_owned(), version: Version::V1 };
-            cgroup.measure().map(|bound| bound.limit)
+            cgroup.measure().unwrap().map(|bound| bound.limit)
         };
         let none = 9_223_372_036_854_771_712;
         assert_eq!(limit(none, none), None);
@@ -302,13 +339,13 @@ mod tests {
     #[test]
     fn the_figures_of_the_process_and_the_machine_are_read() {
         let page = rustix::param::page_size() as u64;
-        assert_eq!(resident_bytes("9000 700 200 10 0 800 0\n"), 500 * page);
-        assert_eq!(resident_bytes(""), 0);
+        assert_eq!(resident_bytes("9000 700 200 10 0 800 0\n"), Some(500 * page));
+        assert_eq!(resident_bytes(""), None);
         let meminfo = "MemTotal:       16384 kB\nMemFree: 1 kB\nMemAvailable:    6144 kB\n";
         let expected = Bound { source: Source::Machine, limit: 16 * MIB, used: 10 * MIB };
         assert_eq!(machine(meminfo), Some(expected));
         assert_eq!(machine("MemTotal: 1 kB\n"), None);
-        let bounds = MemoryLimits::find(7).measure();
+        let bounds = MemoryLimits::find(7).measure().unwrap();
         let setting = bounds.iter().find(|bound| bound.source == Source::Setting).unwrap();
         assert!(setting.limit == 7 && setting.used > 0, "{setting:?}");
     }

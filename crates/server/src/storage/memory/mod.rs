@@ -12,11 +12,12 @@ use ringfort_request::ReadyCheck;
 use self::limits::{Bound, MemoryLimits, Source, deciding};
 use self::reusable::Reusable;
 use crate::options::{EngineKind, LimitOptions, ServerOptions};
+use crate::storage::failed_measurement::FailedMeasurement;
 
 /// The lowest limit on the memory of this process, in bytes; `None` if the system shows none. `setting`: `limits.memory_bytes`.
 #[must_use]
 pub fn memory_limit(setting: u64) -> Option<u64> {
-    MemoryLimits::find(setting).measure().into_iter().map(|bound| bound.limit).min()
+    MemoryLimits::find(setting).at_start().into_iter().map(|bound| bound.limit).min()
 }
 
 /// Without a setting, there is at most one worker for this much memory. Each needs memory for requests of the greatest size, and its share of
@@ -47,6 +48,7 @@ const CACHE_SHARE: u64 = 2;
 #[derive(Debug)]
 pub(crate) struct MemoryMonitor {
     limits: MemoryLimits,
+    pub(crate) failure: FailedMeasurement,
     /// All data is in memory, not only buffers and caches.
     holds_data: bool,
     state: Mutex<State>,
@@ -59,6 +61,8 @@ struct State {
     /// Whether puts are refused.
     monitor: FullnessMonitor,
     reusable: Reusable,
+    /// The limits at the last measurement that succeeded, and the bytes of all stores at that time.
+    measured: (Vec<Bound>, u64),
     figures: MemoryFigures,
 }
 
@@ -67,8 +71,8 @@ struct State {
 pub(crate) struct MemoryFigures {
     /// The limit, in bytes; 0 if the system shows none.
     pub(crate) limit: u64,
-    /// What counts towards it.
-    pub(crate) used: u64,
+    /// What counts towards it. `None`: there was no measurement yet, or it has failed.
+    pub(crate) used: Option<u64>,
     /// What puts leave free.
     pub(crate) reserve: u64,
     /// Puts are refused.
@@ -76,6 +80,13 @@ pub(crate) struct MemoryFigures {
     /// Puts refused because the memory of a node was full, since the start.
     pub(crate) refused: u64,
     source: Option<Source>,
+}
+
+impl MemoryFigures {
+    /// The bytes below the limit, if they were measured.
+    pub(crate) fn free(&self) -> Option<u64> {
+        self.used.map(|used| self.limit.saturating_sub(used))
+    }
 }
 
 impl MemoryMonitor {
@@ -89,14 +100,17 @@ impl MemoryMonitor {
 
     fn new(options: &ServerOptions) -> Self {
         let workers = usize::from(options.worker_count());
+        let limits = MemoryLimits::find(options.limits.memory_bytes);
         let state = State {
+            measured: (deciding(limits.at_start()), 0),
             stored: vec![0; workers],
             monitor: FullnessMonitor::new(workers),
             reusable: Reusable::default(),
             figures: MemoryFigures::default(),
         };
         Self {
-            limits: MemoryLimits::find(options.limits.memory_bytes),
+            limits,
+            failure: FailedMeasurement::of("the memory"),
             holds_data: options.storage.engine == EngineKind::Memory,
             state: Mutex::new(state),
         }
@@ -105,7 +119,7 @@ impl MemoryMonitor {
     /// The options with buffers and caches that fit into the memory.
     fn fit(&self, options: &ServerOptions) -> ServerOptions {
         let mut fitted = options.clone();
-        let bounds = self.limits.measure().into_iter();
+        let bounds = self.limits.at_start().into_iter();
         let Some(lowest) = bounds.min_by_key(|bound| bound.limit) else { return fitted };
         fit(&mut fitted, self.memory(lowest, options.worker_count().into()));
         let (limits, defaults) = (&options.limits, LimitOptions::default());
@@ -140,24 +154,41 @@ impl MemoryMonitor {
     /// How many bytes of the log a start may hold in memory, before the data is there.
     pub(crate) fn reopen_bytes(&self) -> u64 {
         let free = |bound: Bound| bound.limit.saturating_sub(bound.used) / REOPEN_SHARE;
-        self.limits.measure().into_iter().map(free).min().unwrap_or(u64::MAX)
+        self.limits.at_start().into_iter().map(free).min().unwrap_or(u64::MAX)
     }
 
     /// Measures the memory. Returns what this worker, with so many bytes in its stores, may use of it.
+    ///
+    /// While measurements fail, the last one counts, with the growth of the stores since then. Without any limit, the kernel would end the process.
     pub(crate) fn measure(&self, worker: usize, stored: u64) -> MemoryShare {
-        let bounds = deciding(self.limits.measure());
+        let bounds = self.failure.note(self.limits.measure()).map(deciding);
+        let is_measured = bounds.is_some();
         let mut state = self.state();
         // Deleted records of engines on disk leave no memory that others could reuse.
         state.stored[worker] = if self.holds_data { stored } else { 0 };
-        let (stored, workers) = (state.stored.iter().sum(), state.stored.len() as u64);
+        let (stored, workers) = (state.stored.iter().sum::<u64>(), state.stored.len() as u64);
+        if let Some(bounds) = bounds {
+            state.measured = (bounds, stored);
+        }
+        let (bounds, stored_then) = &state.measured;
+        let now = |then: &Bound| Bound {
+            used: (then.used + stored).saturating_sub(*stored_then),
+            ..*then
+        };
         let memory = |bound| self.memory(bound, workers);
-        let tightest = bounds.into_iter().min_by_key(|bound| memory(*bound).share().growth_max);
+        let tightest = bounds.iter().map(now).min_by_key(|bound| memory(*bound).share().growth_max);
         let Some(bound) = tightest else { return MemoryShare::default() };
         let Bound { source, limit, used } = bound;
         let memory = memory(bound);
         let reserve = memory.reserve();
         let source = Some(source);
-        state.figures = MemoryFigures { limit, used, reserve, source, ..state.figures };
+        state.figures = MemoryFigures {
+            limit,
+            used: is_measured.then_some(used),
+            reserve,
+            source,
+            ..state.figures
+        };
         let reusable = state.reusable.observe(used, stored, reserve);
         Memory { used: used.saturating_sub(reusable), ..memory }.share()
     }
@@ -191,16 +222,18 @@ impl MemoryMonitor {
     /// For `/readyz`. It takes no node out of service.
     pub(crate) fn check(&self) -> ReadyCheck {
         let figures = self.figures();
-        let detail = match figures.is_full {
-            true => self.explain(&figures),
-            false => "there is free memory for puts".to_owned(),
-        };
-        ReadyCheck { name: ReadyCheck::MEMORY, ok: !figures.is_full, detail }
+        let problem =
+            if figures.is_full { Some(self.explain(&figures)) } else { self.failure.warning() };
+        let ok = problem.is_none();
+        let detail = problem.unwrap_or_else(|| "there is free memory for puts".to_owned());
+        ReadyCheck { name: ReadyCheck::MEMORY, ok, detail }
     }
 
     fn explain(&self, figures: &MemoryFigures) -> String {
-        let sizes = [figures.limit, figures.used, figures.reserve];
-        let [limit, used, reserve] = sizes.map(|bytes| bytes >> 20);
+        let [limit, reserve] = [figures.limit, figures.reserve].map(|bytes| bytes >> 20);
+        let used = figures
+            .used
+            .map_or_else(|| "probably most".to_owned(), |used| (used >> 20).to_string());
         let source = figures.source.map_or_else(String::new, |source| format!(" ({source})"));
         let remedy = memory_remedy(self.holds_data);
         format!(
@@ -296,6 +329,28 @@ mod tests {
         assert_eq!(workers(0, 512 * MIB), cores.min(4));
         assert_eq!(workers(0, u64::MAX), cores);
         assert_eq!(workers(64, 512 * MIB), 64, "the setting counts");
+    }
+
+    #[test]
+    fn a_failed_measurement_is_reported_and_keeps_the_limit() {
+        let cgroup = tempfile::tempdir().unwrap();
+        let write =
+            |file, mib: u64| std::fs::write(cgroup.path().join(file), (mib * MIB).to_string());
+        write("memory.max", 256).and(write("memory.current", 100)).unwrap();
+        let mut options = ServerOptions::default();
+        options.server.workers = 1;
+        let limits = MemoryLimits::of_cgroup(cgroup.path());
+        let monitor = MemoryMonitor { limits, ..MemoryMonitor::new(&options) };
+        let measure = |stored: u64| {
+            let growth = monitor.measure(0, stored * MIB).growth_max;
+            (growth / MIB, monitor.figures().used, monitor.check().ok)
+        };
+        assert_eq!(measure(10), (124, Some(100 * MIB), true));
+        std::fs::remove_file(cgroup.path().join("memory.current")).unwrap();
+        assert_eq!(measure(34), (100, None, false));
+        assert!(monitor.check().detail.contains("memory.current is missing"));
+        write("memory.current", 130).unwrap();
+        assert_eq!(measure(34), (94, Some(130 * MIB), true));
     }
 
     #[test]

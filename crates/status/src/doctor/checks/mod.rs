@@ -32,6 +32,7 @@ pub fn all(survey: &Survey) -> Vec<Finding> {
     if let Some(cluster) = &survey.cluster {
         findings.extend(availability::shards(cluster));
         findings.extend(nodes::warnings(cluster, survey));
+        findings.extend(nodes::unreported(cluster));
         findings.extend(mirror::finding(cluster));
         findings.extend(availability::tasks(cluster));
         findings.extend(availability::zones(cluster));

@@ -113,19 +113,31 @@ pub(super) fn problems(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding>
         let sync_us = survey.report_of(node).and_then(|report| report.resources.slowest_sync_us);
         let sync_us = sync_us.filter(|us| problem.kind == ProblemKind::SlowDisk && *us >= 100_000);
         let slowest = sync_us.map(|us| format!("; the slowest sync took {} ms", us / 1000));
-        let severity = if problem.kind == ProblemKind::Stuck { Critical } else { Warning };
+        let is_critical = matches!(problem.kind, ProblemKind::Stuck | ProblemKind::LostFiles);
+        let severity = if is_critical { Critical } else { Warning };
         Finding::of_sentence(severity, problem.kind.as_str(), &problem.detail)
             .seen_on(node)
             .blaming(culprit)
             .evidence(evidence(&problem.kind).to_owned() + &slowest.unwrap_or_default())
     };
-    // A full disk is among the resources or the warnings, and cordons have a check of their own.
-    let elsewhere = [ProblemKind::FullDisk, ProblemKind::Cordoned];
+    // A full disk is among the resources or the warnings, and cordons and missing reports have checks of their own.
+    let elsewhere = [ProblemKind::FullDisk, ProblemKind::Cordoned, ProblemKind::Unreported];
     cluster
         .problems()
         .filter(|(_, problem)| !elsewhere.contains(&problem.kind))
         .map(finding)
         .collect()
+}
+
+/// Nodes whose warnings are unknown.
+pub(super) fn unreported(cluster: &ClusterReport) -> Vec<Finding> {
+    let finding = |node: &str| {
+        Finding::new(Warning, "unreported", "its warnings are not known yet")
+            .seen_on(node)
+            .evidence(format!("{} has no recent and complete report of it", cluster.answered_by))
+            .remedy("ask again in a few seconds, and do not stop any node until then; if this persists, check the node's log")
+    };
+    crate::health::unreported(cluster).into_iter().map(finding).collect()
 }
 
 /// How a node has found one of its problems.
@@ -136,6 +148,7 @@ fn evidence(kind: &ProblemKind) -> &'static str {
         ProblemKind::Stuck => {
             "for 10 s, its oldest unfinished work has waited longer than an election timeout"
         }
+        ProblemKind::LostFiles => "the node looks for its files every few seconds",
         ProblemKind::SlowNetwork => {
             "most nodes measured round trips to this node that were over 50 ms longer than comparable ones"
         }
@@ -226,6 +239,8 @@ pub(super) fn not_ready(survey: &Survey) -> Vec<Finding> {
                 (Critical, "the node is not a member of a cluster: follow the advice in the evidence")
             } else if fails("workers") {
                 (Critical, HUNG_WORKER)
+            } else if fails("files") {
+                (Critical, "do not stop the node before `ringfort backup create` has saved its data; `ringfort cluster status` has the further steps")
             } else if fails("replayed") {
                 (Warning, "wait until the node has replayed its log")
             } else if fails("role") {

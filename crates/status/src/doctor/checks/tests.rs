@@ -382,3 +382,36 @@ fn a_shard_that_a_redis_database_makes_large_is_found() {
     assert_eq!(with("127.0.0.1:6379", 9), [""; 0]);
     assert_eq!(with("off", 10), [""; 0]);
 }
+
+#[test]
+fn lost_files_failed_measurements_and_missing_reports_are_not_healthy() {
+    let judge = |change: &dyn Fn(&mut ClusterReport)| {
+        let mut survey = healthy();
+        let mut cluster = survey.cluster.take().unwrap();
+        change(&mut cluster);
+        let cluster = cluster.with_counts();
+        let health = crate::health::Health::of(&cluster, None);
+        survey.cluster = Some(cluster);
+        let checks = Vec::from_iter(all(&survey).into_iter().map(|finding| finding.check));
+        format!("{health} ({})", checks.join(", "))
+    };
+    let with = |kind: &str| {
+        judge(&|cluster| {
+            let mut condition = ConditionView::new("b", NodeState::Active, String::new());
+            let problem = ProblemView { kind: kind.into(), grave: true, ..ProblemView::default() };
+            condition.problems.push(problem);
+            cluster.conditions.push(condition);
+        })
+    };
+    assert_eq!(
+        with("lost_files"),
+        "degraded: node b has lost files; 30 of 30 shards are under-replicated (lost_files, under_replicated)"
+    );
+    assert_eq!(
+        with("failed_measurement"),
+        "degraded: node b has a failed measurement (failed_measurement)"
+    );
+    let unknown = "degraded: node b has not reported yet, so the health is unknown (unreported)";
+    assert_eq!(with("unreported"), unknown);
+    assert_eq!(judge(&|cluster| cluster.nodes[1].version.clear()), unknown, "as 0.4.0 shows it");
+}

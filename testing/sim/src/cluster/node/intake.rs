@@ -78,6 +78,7 @@ impl Sourced for WorkerInput {
                 Input::Durable(..)
                 | Input::CompactionNeeded(_)
                 | Input::Headroom(_)
+                | Input::FilesLost
                 | Input::FromWorker(_)
                 | Input::PartResult(..),
             ) => Source::Threads,

@@ -3,6 +3,7 @@
 mod continuous;
 mod expiry;
 mod interrupted;
+mod lost_files;
 mod making;
 mod reading;
 mod refusals;

@@ -337,6 +337,9 @@ impl Program {
                 "OOM command not allowed: the disk has no space for the log",
             )));
         }
+        if parts.disk.lost_files.refuses_writes(parts.replica.configuration()) {
+            return Some(Phase::Failing(Error::of("ERR data files were deleted or moved")));
+        }
         let piece_bytes = parts.leader.limits.piece_bytes;
         let mut room = self.room(parts);
         let Phase::Staging { outcome, pieces, is_exempt } = &mut self.phase else { return None };

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ringfort_placement::{MemberState, ShardPlacement};
-use ringfort_status::{ConditionView, NodeState, cordon};
+use ringfort_status::{ConditionView, NodeState, ProblemKind, ProblemView, cordon};
 use ringfort_types::{Monotonic, NodeNumber, format_duration};
 
 use crate::contact::Contact;
 use crate::control::{ControlPlane, DEAD_AFTER, MapMember, Verdict};
-use crate::health::{Health, Monitor};
+use crate::health::{CertificateFault, Health, Monitor, refused_certificate};
+use crate::links::{Links, Obstacle};
 
 /// Only this many of the nodes that have left are shown, those with the highest numbers.
 const LEFT_SHOWN: usize = 16;
@@ -25,6 +26,7 @@ pub struct Conditions<'a> {
     pub control: &'a ControlPlane,
     /// The health of all nodes.
     pub monitor: &'a Monitor,
+    pub links: &'a Links,
     /// The nodes that this one cannot connect to, and since when.
     pub unconnected: &'a BTreeMap<NodeNumber, Monotonic>,
 }
@@ -46,9 +48,13 @@ impl Conditions<'_> {
         });
         let is_down = |node: &NodeNumber| {
             self.failure(*node).is_some_and(|(state, ..)| state == NodeState::Down)
+                && self.links.obstacle(self.now, *node).is_none()
         };
         let down = map.members().map(|member| member.number).filter(is_down).collect();
-        map.members().map(|member| self.of_member(member, &down)).chain(left).collect()
+        let mut all = Vec::from_iter(map.members().map(|member| self.of_member(member, &down)));
+        self.hide_links_that_certificates_break(&mut all);
+        all.extend(left);
+        all
     }
 
     fn of_member(&self, member: &MapMember, down: &BTreeSet<NodeNumber>) -> ConditionView {
@@ -56,30 +62,86 @@ impl Conditions<'_> {
         let failed = self.failure(number).filter(|(state, ..)| {
             *state == NodeState::Down || member.state != MemberState::Draining
         });
-        let (state, reason, since) = failed.unwrap_or_else(|| self.membership(member));
-        let (evidence, remedy) = match state {
-            NodeState::Down | NodeState::Suspect if self.is_one_way(number) => (
-                format!("it runs, but this node cannot connect to it at {}", member.info.peer),
+        let (mut state, reason, since) = failed.unwrap_or_else(|| self.membership(member));
+        let (id, address) = (&member.info.name.id, &member.info.peer);
+        let obstacle = self.links.obstacle(self.now, number);
+        let (evidence, remedy) = match (state.clone(), obstacle) {
+            (NodeState::Down | NodeState::Suspect, Some(obstacle)) => {
+                state = NodeState::Unreachable;
+                let evidence = format!("it answers at {address}, but {}", obstacle.describe());
+                (evidence, Some(obstacle.remedy().into()))
+            }
+            (NodeState::Down | NodeState::Suspect, _) if self.is_one_way(number) => (
+                format!("it runs, but this node cannot connect to it at {address}"),
                 Some("open that port, or correct its listen.advertise_peer and restart it".into()),
             ),
-            NodeState::Down => {
+            (NodeState::Down, _) if self.fault_at_start(number).is_some() => (
+                format!("{reason}, and its certificate was invalid when it was last heard"),
+                Some(format!(
+                    "renew its certificate, and start node {id}. If the node is permanently lost, see \"Failures and recovery\" in the manual"
+                )),
+            ),
+            (NodeState::Down, _) => {
                 let (effect, remedy) = self.repair(member, down);
                 (format!("{reason}; {effect}"), remedy)
             }
             _ => (reason, None),
         };
-        let mut condition = ConditionView::new(member.info.name.id.as_str(), state, evidence);
+        let mut condition = ConditionView::new(id.as_str(), state, evidence);
         if let Some(remedy) = remedy {
             condition = condition.with_remedy(remedy);
         }
         condition.since_unix_ms = since;
-        if let Some(health) = self.health(number).filter(|_| condition.state != NodeState::Down) {
+        if let Some(health) = self.health(number).filter(|_| !condition.state.is_lost()) {
             condition.problems = health.problems(self.control.map());
             condition.requests_per_second = Some(health.requests_per_second);
             condition.disk_free_bytes = health.disk_free_bytes;
         }
+        if condition.state == NodeState::Down {
+            condition.problems.extend(self.fault_at_start(number).map(CertificateFault::problem));
+        } else if condition.problems.iter().all(|known| known.kind != ProblemKind::Certificate) {
+            condition.problems.extend(self.refusal_of(number));
+        }
         condition.problems.extend(member.is_cordoned.then(|| cordon::problem(&condition.node)));
         condition
+    }
+
+    /// The fault of a certificate that the node has announced last, if the node cannot start with that fault.
+    fn fault_at_start(&self, node: NodeNumber) -> Option<CertificateFault> {
+        self.health(node)?.certificate_fault.filter(|fault| fault.prevents_start())
+    }
+
+    /// The problem of a node whose certificate was refused in a dial of this node.
+    fn refusal_of(&self, node: NodeNumber) -> Option<ProblemView> {
+        let map = self.control.map();
+        let refuses_me = |other: &MapMember| match self.links.obstacle(self.now, other.number)? {
+            Obstacle::OwnCertificate(flaw) => Some((other.number, flaw)),
+            _ => None,
+        };
+        let (by, flaw) = match self.links.obstacle(self.now, node) {
+            Some(Obstacle::OtherCertificate(flaw)) => (self.me, flaw),
+            _ if node == self.me => map.members().find_map(refuses_me)?,
+            _ => return None,
+        };
+        Some(refused_certificate(map.name_of(by)?.as_str(), flaw))
+    }
+
+    /// Leaves out the broken links of nodes that cannot connect with their certificates. Their remedy would blame the network.
+    fn hide_links_that_certificates_break(&self, members: &mut [ConditionView]) {
+        let is_refused = |member: &&MapMember| {
+            let fault = self.health(member.number).and_then(|health| health.certificate_fault);
+            matches!(fault, Some(CertificateFault::Expired | CertificateFault::NotYetValid))
+                || self.refusal_of(member.number).is_some()
+        };
+        let refused = self.control.map().members().filter(is_refused);
+        let refused = Vec::from_iter(refused.map(|member| member.info.name.id.as_str()));
+        for ConditionView { node, problems, .. } in members {
+            problems.retain(|problem| {
+                let is_end =
+                    |id: &&str| *id == node.as_str() || Some(*id) == problem.peer.as_deref();
+                problem.kind != ProblemKind::BrokenLink || !refused.iter().any(is_end)
+            });
+        }
     }
 
     /// The state of a node that does not answer as it should.

@@ -3,6 +3,7 @@
 use ringfort_types::{Monotonic, NodeNumber};
 
 use crate::control::{ControlPlane, DEAD_AFTER, Verdict};
+use crate::links::Obstacle;
 
 /// How this node and another one reach each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,6 +16,8 @@ pub enum Contact {
     OneWay,
     /// The two nodes reach each other only through other nodes.
     Indirect,
+    /// A process answers at the other node's address, but the connections to it fail.
+    Blocked(Obstacle),
     /// The two nodes do not reach each other at all.
     Lost,
 }
@@ -38,5 +41,13 @@ impl Contact {
             (_, Some((Verdict::Alive, _))) if link != Some(false) || stays_broken => Self::Indirect,
             _ => Self::Lost,
         }
+    }
+
+    /// Names the obstacle, if there is one and no frames pass.
+    #[must_use]
+    pub fn explained_by(self, obstacle: Option<Obstacle>) -> Self {
+        obstacle
+            .filter(|_| matches!(self, Self::Lost | Self::Unanswered))
+            .map_or(self, Self::Blocked)
     }
 }

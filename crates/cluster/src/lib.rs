@@ -35,7 +35,10 @@ mod running_time;
 pub use conditions::Conditions;
 pub use contact::Contact;
 pub use gossip::{Distances, GOSSIP_ROUND, GossipStats, Gossiper, Reported, RoundTrips};
-pub use health::{DiskWork, Health, Meter, Monitor, SlowNodes, Vitals};
-pub use links::{BadLink, LinkFault, Links, ROUND_TRIPS_NEEDED, Relays};
+pub use health::{CertificateFault, DiskWork, Health, Meter, Monitor, SlowNodes, Vitals};
+pub use links::{
+    BadLink, DialOutcome, Flaw, LinkFault, Links, LossyLink, Obstacle, ROUND_TRIPS_NEEDED, Relays,
+    TcpCounters,
+};
 pub use room::{NodeRoom, Supply};
 pub use rules::{Rule, Rules};

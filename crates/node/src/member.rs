@@ -166,13 +166,20 @@ impl Member {
         let unconnected = &nodes.filter(|node| !is_connected(*node)).map(since).collect();
         let (control, monitor) = (&self.control, &self.gossiper.monitor);
         let started = self.started.unwrap_or(now);
-        Conditions { now, me: self.me, started, control, monitor, unconnected }.all()
+        let links = &self.gossiper.links;
+        Conditions { now, me: self.me, started, control, monitor, links, unconnected }.all()
     }
 
     /// How this node and another one reach each other. `link`: whether the host's connection to it is up, if one was tried.
     #[must_use]
     pub fn contact(&self, now: Monotonic, node: NodeNumber, link: Option<bool>) -> Contact {
         Contact::of(now, &self.control, node, (link, self.unconnected.get(&node).copied()))
+            .explained_by(self.gossiper.links.obstacle(now, node))
+    }
+
+    /// The share of the recent packets that were lost on the way to each node, in percent.
+    pub fn packet_losses(&self) -> impl Iterator<Item = (NodeNumber, u8)> {
+        self.gossiper.links.losses()
     }
 
     /// What the failure detector says about another node.

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ringfort_cluster::DiskWork;
 use ringfort_cluster::control::{Addresses, NodeName, Record};
+use ringfort_cluster::{CertificateFault, DialOutcome, DiskWork, TcpCounters};
 use ringfort_types::{BootId, Monotonic, NodeNumber, ShardId};
 
 use crate::member::Member;
@@ -40,6 +40,12 @@ pub enum MemberInput {
     Probed(NodeNumber, String, Option<BootId>),
     /// The result of [`Output::ProbeLink`](crate::Output::ProbeLink): the round trip, if the node answered.
     LinkProbed(NodeNumber, Option<Duration>),
+    /// How a direct dial of a member, or a probe, has ended.
+    Dialled(NodeNumber, DialOutcome),
+    /// The counters of the direct connection for consensus to a member. The host sends them once a second.
+    TcpCounters(NodeNumber, TcpCounters),
+    /// What is wrong with this node's certificates.
+    Certificates(Option<CertificateFault>),
     /// This node has refused a tunnel from the first member to the second, because it relays too many.
     RelayFull(NodeNumber, NodeNumber),
     /// The result of [`Output::ProbeDisk`](crate::Output::ProbeDisk): the time of its write or of its read, whichever is longer.
@@ -71,6 +77,11 @@ impl MemberInput {
                 member.handle_introduction(now, (from, &name), records);
             }
             Self::LinkProbed(node, time) => member.gossiper.links.handle_probed(now, node, time),
+            Self::Dialled(node, outcome) => {
+                member.gossiper.links.handle_dialled(now, node, outcome)
+            }
+            Self::TcpCounters(node, all) => member.gossiper.links.handle_counters(now, node, all),
+            Self::Certificates(fault) => member.gossiper.monitor.set_certificate_fault(fault),
             Self::RelayFull(from, to) => member.gossiper.links.handle_relay_full(now, from, to),
             Self::DiskProbed(took) => member.gossiper.monitor.handle_disk_probed(now, took),
             Self::DiskWork(work) => member.gossiper.monitor.handle_disk_work(now, work),

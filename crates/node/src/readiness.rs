@@ -145,6 +145,13 @@ impl Routes<'_> {
         }
         let names = join_names(&names, "and");
         let all_are = |contact| members.iter().all(|member| self.contact(member.number) == contact);
+        let remedy = members.iter().find_map(|member| match self.contact(member.number) {
+            Contact::Blocked(obstacle) => Some(obstacle.remedy()),
+            _ => None,
+        });
+        if let Some(remedy) = remedy {
+            return format!("; this node has no contact with {names}: {remedy}");
+        }
         match self.map.member(self.me) {
             _ if members.is_empty() => String::new(),
             Some(own) if all_are(Contact::Unanswered) => format!(

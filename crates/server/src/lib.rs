@@ -38,6 +38,7 @@
 
 mod accounts;
 mod backups;
+mod certificates;
 mod cluster;
 mod directory;
 mod fatal;

@@ -219,7 +219,11 @@ fn monitor_certificates(
     options: &ServerOptions,
     certificates: &Certificates,
 ) -> Result<Option<CertificateMonitor>, StartError> {
-    let has_tls = options.client_tls.is_some() || options.peer_tls.is_some();
+    if let Some(path) = &options.mirror.cert {
+        crate::certificates::follow_mirror(path, certificates);
+    }
+    let has_tls =
+        options.client_tls.is_some() || options.peer_tls.is_some() || options.mirror.cert.is_some();
     has_tls.then(|| certificates.monitor()).transpose().map_err(no_thread)
 }
 

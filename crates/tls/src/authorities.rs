@@ -71,7 +71,7 @@ impl Authorities {
 }
 
 /// They were parsed when they were read, so none is left out.
-fn parse<'a>(certificates: &'a [CertificateDer<'_>]) -> Vec<X509Certificate<'a>> {
+pub(crate) fn parse<'a>(certificates: &'a [CertificateDer<'_>]) -> Vec<X509Certificate<'a>> {
     let parsed =
         certificates.iter().filter_map(|der| x509_parser::parse_x509_certificate(der).ok());
     parsed.map(|(_, certificate)| certificate).collect()

@@ -3,6 +3,7 @@
 use rustls::pki_types::UnixTime;
 
 use crate::expiry::Expiry;
+use crate::validity::Validity;
 
 /// What a reading of files has found, other than errors.
 #[derive(Clone, Debug, Default)]
@@ -11,11 +12,14 @@ pub struct Findings {
     pub expiries: Vec<Expiry>,
     /// Sentences about content that does not do what it seems to do, each with a remedy.
     pub warnings: Vec<String>,
+    /// When the certificates that the process shows are valid.
+    pub validity: Validity,
 }
 
 impl Findings {
     /// Adds what is not known yet. A file can have several uses.
     pub fn merge(&mut self, other: Self) {
+        self.validity.merge(other.validity);
         for expiry in other.expiries {
             if !self.expiries.iter().any(|known| known.setting == expiry.setting) {
                 self.expiries.push(expiry);

@@ -33,6 +33,7 @@ mod routers;
 mod servers;
 mod setting;
 mod trust;
+mod validity;
 
 pub use acceptor::{Accepted, Acceptor, HandshakeError, HandshakeLimits};
 pub use authorities::Authorities;
@@ -47,3 +48,4 @@ pub use routers::{RouterTrust, load_router_trust};
 pub use servers::ServerTrust;
 pub use setting::{FileSetting, SettingError};
 pub use trust::Trust;
+pub use validity::{Lapse, Validity};

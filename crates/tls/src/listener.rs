@@ -19,6 +19,7 @@ use crate::reload::Reloadable;
 use crate::routers::{RouterTrust, UsersAndRouters};
 use crate::setting::{FileSetting, SettingError};
 use crate::trust::Trust;
+use crate::validity::Validity;
 
 /// The files of TLS for clients.
 #[derive(Clone, Debug)]
@@ -100,6 +101,7 @@ impl ListenerTls {
         let users = trust.map(Arc::new);
         let mut findings = users.as_ref().map(|trust| trust.findings.clone()).unwrap_or_default();
         findings.expiries.extend(Expiry::of(cert.setting, &own.cert));
+        findings.validity = Validity::for_clients(&own.cert);
         findings.warnings.extend(own.cert.iter().take(1).flat_map(|own| doubts(cert.setting, own)));
         let config = |verifier| {
             configure(&own, verifier).map_err(|error| cert.unusable(explain::error(&error)))

@@ -65,7 +65,7 @@ pub(crate) fn colour_of(state: &str) -> Option<Color> {
     match state {
         "active" | "healthy" | "serving" => Some(Color::DarkGreen),
         "degraded" | "draining" | "joining" | "suspect" => Some(Color::DarkYellow),
-        "closed" | "down" | "no_leader" | "unavailable" => Some(Color::DarkRed),
+        "closed" | "down" | "no_leader" | "unavailable" | "unreachable" => Some(Color::DarkRed),
         _ => None,
     }
 }

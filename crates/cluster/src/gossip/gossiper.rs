@@ -221,6 +221,7 @@ impl Gossiper {
             }
         }
         self.monitor.handle_links(now, &bad, self.links.are_slow(now));
+        self.monitor.set_lossy_links(self.links.lossy(now));
     }
 
     /// Handles the passing of time. Returns the slow nodes if they have changed.

@@ -121,6 +121,19 @@ fn the_packets_of_feature_level_4_never_change() {
 }
 
 #[test]
+fn the_encoding_of_certificate_faults_and_lossy_links_never_changes() {
+    let lossy = |to, percent| Some(crate::LossyLink { to: NodeNumber(to), percent });
+    let health = Health {
+        certificate_fault: Some(crate::CertificateFault::AuthorityExpired),
+        lossy_links: [lossy(2, Some(12)), lossy(3, None), None, None],
+        ..Health::default()
+    };
+    let bytes = [0xa0, 1, 4, 0xaa, 1, 4, 0x08, 2, 0x10, 12, 0xaa, 1, 2, 0x08, 3];
+    assert_eq!(peer::Health::from(health).encode_to_vec(), bytes);
+    assert_eq!(Health::from(&peer::Health::decode(&bytes[..]).unwrap()), health);
+}
+
+#[test]
 fn a_node_whose_frames_arrive_has_time_to_refute_a_rumor_of_its_death() {
     for (is_heard, expected) in [
         (true, vec![(1, Verdict::Suspect), (21, Verdict::Down)]),

@@ -1,4 +1,4 @@
-//! The health of nodes: disk, processor, clock and links.
+//! The health of nodes: disk, processor, clock, links and certificates.
 //!
 //! ```text
 //!   each worker: Meter ── vitals ──┐
@@ -9,6 +9,7 @@
 //! A node judges only itself. It gives its leaderships away if it is slow and another node is clearly faster at the same time. A cluster
 //! that is slow as a whole, from overload or from a shared disk, therefore changes no leaders.
 
+mod certificates;
 mod clock;
 mod disk;
 mod grades;
@@ -17,6 +18,8 @@ mod monitor;
 mod problems;
 mod report;
 
+pub use certificates::CertificateFault;
+pub(crate) use certificates::refused_certificate;
 pub use disk::DiskWork;
 pub(crate) use grades::Grades;
 pub use grades::SlowNodes;

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use ringfort_types::{Monotonic, NodeNumber};
 
+use super::certificates::CertificateFault;
 use super::clock::Clocks;
 use super::disk::{Disk, DiskWork};
 use super::grades::{Graded, Grades};
 use super::meter::{SLOW, Vitals, WRITE_STALL_MAX};
 use super::report::Health;
 use crate::control::ClusterMap;
-use crate::links::{BadLink, LinkFault};
+use crate::links::{BadLink, LinkFault, LossyLink};
 use crate::probation::Probation;
 use crate::rules::{Rule, Rules};
 use crate::running_time::RunningTime;
@@ -89,6 +90,15 @@ impl Monitor {
     /// Notes that files of this node are gone. The node stays stuck until the process ends.
     pub fn handle_lost_files(&mut self) {
         (self.own.has_lost_files, self.own.is_stuck) = (true, true);
+    }
+
+    /// Sets what is wrong with this node's certificates.
+    pub fn set_certificate_fault(&mut self, fault: Option<CertificateFault>) {
+        self.own.certificate_fault = fault;
+    }
+
+    pub(crate) fn set_lossy_links(&mut self, mut links: impl Iterator<Item = LossyLink>) {
+        self.own.lossy_links = std::array::from_fn(|_| links.next());
     }
 
     /// Sets the number of workers, so that a worker is missed even if it hangs from the start.

@@ -5,9 +5,10 @@ use std::time::Duration;
 use ringfort_status::{ProblemKind, ProblemView};
 use ringfort_types::format_duration;
 
+use super::certificates::CertificateFault;
 use super::report::Health;
 use crate::control::ClusterMap;
-use crate::links::{BadLink, LinkFault};
+use crate::links::{BadLink, LinkFault, LossyLink, Obstacle};
 
 /// A clock that is wrong by this time degrades the cluster, because tokens and the dates of backups depend on that clock.
 const CLOCK_WRONG: Duration = Duration::from_secs(60);
@@ -22,6 +23,7 @@ const SLOW_DISK: &str =
 const SLOW_PROCESSOR: &str = "it waits for the processor: look for other programs on its machine, and for limits of its container";
 const SLOW_NETWORK: &str = "most nodes reach it much more slowly than they reach each other: check its network interface and its switch port, or correct its zone with `ringfort cluster set-node` if the node is in another site";
 const DISTANCE: &str = ". If the nodes are in distant sites, give each site its own zone, and raise the election timeout to ten round trips, which the metric ringfort_peer_round_trip_seconds shows: for 300ms, run `ringfort cluster set election_timeout=3s`";
+const LOSS_REMEDY: &str = "look for errors and drops on the network interfaces (`ip -s link`), switches and firewalls between the two nodes, and for a link that is saturated";
 const UNNAMED_LINK: &str = "it cannot connect to a running node: ask it with `ringfort cluster status` which node that is, and check the network between the two";
 
 impl Health {
@@ -76,8 +78,31 @@ impl Health {
             grave,
             ..ProblemView::default()
         });
-        present.chain(self.bad_links.iter().filter_map(|link| of_link((*link)?, map))).collect()
+        present
+            .chain(self.bad_links.iter().filter_map(|link| of_link((*link)?, map)))
+            .chain(self.lossy_links.iter().filter_map(|link| of_lossy_link((*link)?, map)))
+            .chain(self.certificate_fault.map(CertificateFault::problem))
+            .collect()
     }
+}
+
+fn of_lossy_link(link: LossyLink, map: &ClusterMap) -> Option<ProblemView> {
+    let other = &map.member(link.to)?.info;
+    let (peer, address) = (other.name.id.to_string(), &other.peer);
+    let loss = match link.percent {
+        Some(percent) => format!(
+            "{percent}% of its packets, so requests wait for retransmissions: {LOSS_REMEDY}"
+        ),
+        None => format!("large packets: {}", Obstacle::LargePackets.remedy()),
+    };
+    let detail = format!("its link to node {peer} at {address} loses {loss}");
+    Some(ProblemView {
+        kind: ProblemKind::PacketLoss,
+        detail,
+        grave: true,
+        peer: Some(peer),
+        relay: None,
+    })
 }
 
 fn of_link(link: BadLink, map: &ClusterMap) -> Option<ProblemView> {

@@ -5,7 +5,8 @@ use std::time::Duration;
 use ringfort_proto::peer;
 use ringfort_types::NodeNumber;
 
-use crate::links::{BadLink, LinkFault};
+use super::certificates::CertificateFault;
+use crate::links::{BadLink, LinkFault, LossyLink};
 
 /// The health and the load of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -22,6 +23,10 @@ pub struct Health {
     pub has_broken_link: bool,
     /// The first of its bad links.
     pub bad_links: [Option<BadLink>; 4],
+    /// The first of its links that lose packets.
+    pub lossy_links: [Option<LossyLink>; 4],
+    /// What is wrong with the certificates that the node has in use.
+    pub certificate_fault: Option<CertificateFault>,
     /// Whether most nodes reach the node more slowly than they reach comparable nodes.
     pub has_slow_network: bool,
     /// Whether the node stays so slow that a majority which needs the node would fail requests.
@@ -56,8 +61,11 @@ impl Health {
 
     /// The health without the figures that change all the time.
     pub(crate) fn without_figures(self) -> Self {
+        let without_share =
+            |link: LossyLink| LossyLink { percent: link.percent.map(|_| 0), ..link };
         Self {
             delay: Duration::ZERO,
+            lossy_links: self.lossy_links.map(|link| link.map(without_share)),
             clock_offset_ms: self.clock_offset_ms.signum(),
             requests_per_second: 0,
             disk_free_bytes: None,
@@ -73,6 +81,11 @@ impl From<Health> for peer::Health {
             slow: link.fault == LinkFault::Slow,
             relay: link.relay.map(|relay| relay.0.into()),
         };
+        let lossy = |link: LossyLink| peer::LossyLink {
+            node: link.to.0.into(),
+            percent: link.percent.map(u32::from),
+        };
+        let certificate_fault = health.certificate_fault.map(CertificateFault::to_wire);
         Self {
             delay_ms: u64::try_from(health.delay.as_millis()).unwrap_or(u64::MAX),
             slow_disk: health.has_slow_disk,
@@ -80,6 +93,8 @@ impl From<Health> for peer::Health {
             full_disk: health.has_full_disk,
             broken_link: health.has_broken_link,
             bad_links: health.bad_links.into_iter().flatten().map(link).collect(),
+            lossy_links: health.lossy_links.into_iter().flatten().map(lossy).collect(),
+            certificate_fault: certificate_fault.unwrap_or_default().into(),
             slow_network: health.has_slow_network,
             very_slow: health.is_very_slow,
             stuck: health.is_stuck,
@@ -100,6 +115,10 @@ impl From<&peer::Health> for Health {
             let fault = if link.slow { LinkFault::Slow } else { LinkFault::Broken };
             Some(BadLink { to: number(link.node)?, fault, relay: link.relay.and_then(number) })
         };
+        let lossy = |link: &peer::LossyLink| {
+            let percent = link.percent.map(u8::try_from).transpose().ok()?;
+            Some(LossyLink { to: number(link.node)?, percent })
+        };
         Self {
             delay: Duration::from_millis(health.delay_ms),
             has_slow_disk: health.slow_disk,
@@ -107,6 +126,8 @@ impl From<&peer::Health> for Health {
             has_full_disk: health.full_disk,
             has_broken_link: health.broken_link,
             bad_links: std::array::from_fn(|at| health.bad_links.get(at).and_then(link)),
+            lossy_links: std::array::from_fn(|at| health.lossy_links.get(at).and_then(lossy)),
+            certificate_fault: CertificateFault::from_wire(health.certificate_fault()),
             has_slow_network: health.slow_network,
             is_very_slow: health.very_slow,
             is_stuck: health.stuck,

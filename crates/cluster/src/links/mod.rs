@@ -12,10 +12,13 @@
 //! - A round trip that is too long for the election timeout makes a link slow, also if all other links are just as slow.
 //! - A node vouches only for its direct links, so a tunnel has one hop.
 //! - A pause of this process does not count as silence, and neither a late thread nor a full connection counts as a slow network.
+//! - Packet loss and obstacles are only reported. They have no influence on the choice of relays.
 
 mod echoes;
 #[cfg(test)]
 mod full_relay_tests;
+mod loss;
+mod obstacles;
 mod path;
 mod tolerance;
 
@@ -29,6 +32,10 @@ use crate::control::ClusterMap;
 use crate::rules::{Rule, Rules};
 use crate::running_time::RunningTime;
 use echoes::{Echoes, micros};
+use loss::Loss;
+pub use loss::TcpCounters;
+use obstacles::Obstacles;
+pub use obstacles::{DialOutcome, Flaw, Obstacle};
 pub use path::LinkFault;
 use path::{Detour, Path, SLOWER_BY};
 use tolerance::{Basis, Tolerance};
@@ -55,9 +62,20 @@ pub struct BadLink {
     pub relay: Option<NodeNumber>,
 }
 
+/// A direct link of a node that loses packets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LossyLink {
+    /// The other end.
+    pub to: NodeNumber,
+    /// The share of the packets that are lost. `None`: all large packets, and no others.
+    pub percent: Option<u8>,
+}
+
 #[derive(Debug, Default)]
 struct Link {
     echoes: Echoes,
+    loss: Loss,
+    obstacles: Obstacles,
     path: Path,
     /// Whether the other node answers more slowly than comparable nodes, if there are any.
     lags: Option<bool>,
@@ -158,6 +176,40 @@ impl Links {
         }
     }
 
+    /// Handles a reading of the direct connection for consensus, which the host takes once a second.
+    pub fn handle_counters(&mut self, now: Monotonic, node: NodeNumber, counters: TcpCounters) {
+        if let Some(link) = self.links.get_mut(&node) {
+            link.loss.handle_counters(self.clock.at(now), counters);
+        }
+    }
+
+    /// Handles the end of a direct dial or of a probe.
+    pub fn handle_dialled(&mut self, now: Monotonic, node: NodeNumber, outcome: DialOutcome) {
+        if let Some(link) = self.links.get_mut(&node) {
+            link.obstacles.handle(now, outcome);
+        }
+    }
+
+    /// What prevents connections to a node whose process answers.
+    #[must_use]
+    pub fn obstacle(&self, now: Monotonic, node: NodeNumber) -> Option<Obstacle> {
+        self.links.get(&node)?.obstacles.present(now)
+    }
+
+    /// The share of the recent packets that were lost on the way to each node, in percent. Links without a measurement are left out.
+    pub fn losses(&self) -> impl Iterator<Item = (NodeNumber, u8)> {
+        self.links.iter().filter_map(|(node, link)| Some((*node, link.loss.percent()?)))
+    }
+
+    /// The links that lose packets.
+    pub(crate) fn lossy(&self, now: Monotonic) -> impl Iterator<Item = LossyLink> {
+        self.links.iter().filter_map(move |(to, link)| {
+            let percent = link.loss.is_lossy().then(|| link.loss.percent()).flatten();
+            let loses_large = link.obstacles.present(now) == Some(Obstacle::LargePackets);
+            (percent.is_some() || loses_large).then_some(LossyLink { to: *to, percent })
+        })
+    }
+
     /// The nodes whose direct links are to be probed now. The host has to answer each probe.
     pub fn poll_probes(&mut self, now: Monotonic) -> Vec<NodeNumber> {
         let time = self.clock.at(now);
@@ -247,6 +299,7 @@ impl Links {
         for member in map.members().filter(|member| member.number != me) {
             let link = self.links.entry(member.number).or_insert_with(|| Link::new(time));
             link.path.relay.take_if(|relay| map.member(*relay).is_none());
+            link.loss.review(time);
         }
         self.compare(time, me, map);
         let doubted = self.links.iter().filter(|(_, link)| link.is_doubted(time));

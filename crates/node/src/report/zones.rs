@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringfort_cluster::control::ClusterMap;
 use ringfort_placement::{ShardPlacement, Zone};
-use ringfort_status::{ClusterReport, NodeState, Warning, ZoneView};
+use ringfort_status::{ClusterReport, Warning, ZoneView};
 use ringfort_types::{NodeNumber, format_duration};
 
 /// With an election timeout of fewer round trips, a few lost packets cause an election.
@@ -19,7 +19,7 @@ pub(super) fn add_to(report: &mut ClusterReport, map: &ClusterMap, trips: &Round
     if zones.len() < 2 {
         return;
     }
-    let up = map.members().zip(&report.nodes).filter(|(_, node)| node.state != NodeState::Down);
+    let up = map.members().zip(&report.nodes).filter(|(_, node)| !node.state.is_lost());
     let up: BTreeMap<_, _> = up.map(|(member, _)| (member.number, &member.info.zone)).collect();
     let view = |zone: &Zone| {
         let stopped = map.shards().iter().filter(|shard| loss_stops(shard, &up, zone)).count();

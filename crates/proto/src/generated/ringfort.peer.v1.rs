@@ -44,7 +44,7 @@ pub struct Hello {
     /// On the relay channel, the number of the member to which the tunnel leads.
     #[prost(uint32, tag = "53")]
     pub target: u32,
-    /// Makes the hello of a probe longer than a packet. The receiver ignores the content.
+    /// Version 0.4.0 pads the hello of a probe. The receiver ignores the content.
     #[prost(bytes = "bytes", tag = "54")]
     pub padding: ::prost::bytes::Bytes,
 }
@@ -1175,11 +1175,27 @@ pub struct Health {
     #[prost(bool, tag = "13")]
     pub very_slow: bool,
     /// Files of its data directory are gone. It then also announces `stuck`.
-    #[prost(bool, tag = "20")]
+    #[prost(bool, tag = "14")]
     pub lost_files: bool,
     /// It cannot measure its disk, its memory or its files.
-    #[prost(bool, tag = "21")]
+    #[prost(bool, tag = "15")]
     pub failed_measurement: bool,
+    /// Why one of its own certificates is invalid.
+    #[prost(enumeration = "CertificateFault", tag = "20")]
+    pub certificate_fault: i32,
+    /// At most four of its links that lose packets.
+    #[prost(message, repeated, tag = "21")]
+    pub lossy_links: ::prost::alloc::vec::Vec<LossyLink>,
+}
+/// A direct link that loses packets.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LossyLink {
+    /// The other end.
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+    /// The share of the packets that are lost. Absent: all large packets, and no others.
+    #[prost(uint32, optional, tag = "2")]
+    pub percent: ::core::option::Option<u32>,
 }
 /// A direct link that is broken or slow.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1666,6 +1682,43 @@ impl Outcome {
             "OUTCOME_NONE" => Some(Self::None),
             "OUTCOME_NOT_APPLIED" => Some(Self::NotApplied),
             "OUTCOME_UNKNOWN" => Some(Self::Unknown),
+            _ => None,
+        }
+    }
+}
+/// Why a certificate that a node has in use is invalid by that node's clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum CertificateFault {
+    /// All certificates are valid, or the node does not check them.
+    Unspecified = 0,
+    Expired = 1,
+    NotYetValid = 2,
+    InvalidForClients = 3,
+    AuthorityExpired = 4,
+}
+impl CertificateFault {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "CERTIFICATE_FAULT_UNSPECIFIED",
+            Self::Expired => "CERTIFICATE_FAULT_EXPIRED",
+            Self::NotYetValid => "CERTIFICATE_FAULT_NOT_YET_VALID",
+            Self::InvalidForClients => "CERTIFICATE_FAULT_INVALID_FOR_CLIENTS",
+            Self::AuthorityExpired => "CERTIFICATE_FAULT_AUTHORITY_EXPIRED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CERTIFICATE_FAULT_UNSPECIFIED" => Some(Self::Unspecified),
+            "CERTIFICATE_FAULT_EXPIRED" => Some(Self::Expired),
+            "CERTIFICATE_FAULT_NOT_YET_VALID" => Some(Self::NotYetValid),
+            "CERTIFICATE_FAULT_INVALID_FOR_CLIENTS" => Some(Self::InvalidForClients),
+            "CERTIFICATE_FAULT_AUTHORITY_EXPIRED" => Some(Self::AuthorityExpired),
             _ => None,
         }
     }

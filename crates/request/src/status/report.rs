@@ -118,6 +118,14 @@ impl<Backups, Mirror> Report<Backups, Mirror> {
         })
     }
 
+    /// What is wrong with the certificates of a node.
+    #[must_use]
+    pub fn certificate_problem(&self, id: &str) -> Option<&ProblemView> {
+        let mut problems =
+            self.conditions.iter().filter(|of| of.node == id).flat_map(|of| &of.problems);
+        problems.find(|problem| problem.kind == ProblemKind::Certificate)
+    }
+
     /// Whether the cluster lacks a quorum. While all nodes run, a node with a broken link may merely be cut off from the catalog's leader.
     #[must_use]
     pub fn lacks_quorum(&self) -> bool {
@@ -125,7 +133,7 @@ impl<Backups, Mirror> Report<Backups, Mirror> {
             node == self.answered_by
                 && problem.kind == ProblemKind::BrokenLink
                 && problem.relay.is_none()
-        }) && self.nodes.iter().all(|node| node.state != NodeState::Down);
+        }) && self.nodes.iter().all(|node| !node.state.is_lost());
         self.quorum == Some(false) && !is_cut_off
     }
 }
@@ -307,7 +315,7 @@ pub struct ConditionView {
     /// Since when, in milliseconds of Unix time. `None`: unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since_unix_ms: Option<u64>,
-    /// What is wrong with its disk, its processor, its links or its clock.
+    /// What is wrong with its disk, its processor, its links, its certificates or its clock.
     pub problems: Vec<ProblemView>,
     /// Requests of clients that it receives. `None`: unknown.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -71,6 +71,8 @@ words! {
         /// The node has missed a probe, or only other nodes reach it.
         Suspect = "suspect",
         Down = "down",
+        /// A process answers at the node's address, but a certificate or the MTU prevents connections.
+        Unreachable = "unreachable",
         /// An operator moves the node's replicas to other nodes.
         Draining = "draining",
         /// The node was removed or replaced.
@@ -79,16 +81,22 @@ words! {
 }
 
 impl NodeState {
-    /// Whether the node is down or has left, so that its replicas do not work.
+    /// Whether the node is down, is unreachable or has left, so that its replicas do not work.
     #[must_use]
     pub fn is_absent(&self) -> bool {
-        matches!(self, Self::Down | Self::Left)
+        self.is_lost() || *self == Self::Left
     }
 
-    /// Whether the node is down or suspect.
+    /// Whether the node is down or unreachable.
+    #[must_use]
+    pub fn is_lost(&self) -> bool {
+        matches!(self, Self::Down | Self::Unreachable)
+    }
+
+    /// Whether the node is down, unreachable or suspect.
     #[must_use]
     pub fn is_silent(&self) -> bool {
-        matches!(self, Self::Down | Self::Suspect)
+        self.is_lost() || *self == Self::Suspect
     }
 }
 
@@ -102,6 +110,10 @@ words! {
         BrokenLink = "broken_link",
         /// A detour through a third node is clearly faster than one of the node's links, or the link is too slow for the election timeout.
         SlowLink = "slow_link",
+        /// One of the node's links loses a share of its packets, or all large packets.
+        PacketLoss = "packet_loss",
+        /// One of the node's certificates is invalid, or another node refuses it. This is also reported while the node is down.
+        Certificate = "certificate",
         /// Most links of the node are slow.
         SlowNetwork = "slow_network",
         /// The node's disk or one of its workers makes almost no progress.

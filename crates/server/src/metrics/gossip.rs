@@ -13,11 +13,12 @@ use ringfort_status::{ConditionView, NodeState};
 use super::cluster::ClusterMetrics;
 
 /// The states of members.
-const STATES: [NodeState; 5] = [
+const STATES: [NodeState; 6] = [
     NodeState::Joining,
     NodeState::Active,
     NodeState::Suspect,
     NodeState::Down,
+    NodeState::Unreachable,
     NodeState::Draining,
 ];
 
@@ -30,6 +31,8 @@ pub(crate) struct GossipMetrics {
     pub(crate) feature_level: u8,
     /// By the id of the other node.
     pub(crate) round_trips: Vec<(String, Duration)>,
+    /// In percent, by the id of the other node.
+    pub(crate) packet_losses: Vec<(String, u8)>,
     /// `None`: the node is stopping.
     pub(crate) cluster: Option<ClusterMetrics>,
 }
@@ -45,6 +48,13 @@ impl GossipMetrics {
         for (peer, time) in &self.round_trips {
             ConstGauge::new(time.as_secs_f64())
                 .encode(trips.encode_family(&[("peer", peer.as_str())])?)?;
+        }
+        let help = "Share of the packets to another node that were lost in the last 30 s, rounded down to 0.01, by `peer`";
+        let name = "ringfort_peer_packet_loss_ratio";
+        let mut losses = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for (peer, percent) in &self.packet_losses {
+            ConstGauge::new(f64::from(*percent) / 100.0)
+                .encode(losses.encode_family(&[("peer", peer.as_str())])?)?;
         }
         let help = "The feature level of the cluster. Versions that lack it cannot return";
         gauge(encoder, "ringfort_cluster_feature_level", help, self.feature_level.into())?;

@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
+use super::tcp_counters::Ends;
 use super::tls::{PeerCertificate, PeerTls};
 
 /// A stream of bytes to another node. With TLS, a tunnel has two layers: the session with the other end runs inside the session with
@@ -36,6 +37,16 @@ pub(super) fn certificate(connection: &Connection) -> Option<PeerCertificate> {
     match connection {
         Connection::Tcp(_) => None,
         Connection::Tls(tls) => PeerCertificate::of(tls.get_ref().1.peer_certificates()),
+    }
+}
+
+/// The ends of the TCP connection. `None`: the socket is gone already.
+pub(super) fn ends(connection: &Connection) -> Option<Ends> {
+    match connection {
+        Connection::Tcp(stream) => {
+            Some(Ends { local: stream.local_addr().ok()?, remote: stream.peer_addr().ok()? })
+        }
+        Connection::Tls(stream) => ends(stream.get_ref().0),
     }
 }
 

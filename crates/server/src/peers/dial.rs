@@ -4,9 +4,11 @@ use std::io;
 use std::time::Duration;
 
 use prost::Message;
+use ringfort_cluster::{DialOutcome, Flaw, Obstacle};
 use ringfort_proto::peer::{self as wire, HelloAnswer, Refused, hello_answer::Answer};
 use ringfort_types::NodeId;
 use rustls::pki_types::ServerName;
+use rustls::{AlertDescription as Alert, CertificateError};
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::{TlsConnector, TlsStream};
 
@@ -25,7 +27,7 @@ pub(crate) enum DialError {
     Connect(io::Error),
     /// No common TLS, or a certificate was not accepted.
     #[error("TLS failed: {0}")]
-    Tls(String),
+    Tls(String, Option<Obstacle>),
     /// The other side refuses this node.
     #[error("it refuses this node: {}: {}", .0.code, .0.reason)]
     Refused(Refused),
@@ -44,10 +46,22 @@ pub(crate) enum DialError {
 }
 
 impl DialError {
+    /// What the failure says about the node.
+    pub(super) fn outcome(&self) -> DialOutcome {
+        match self {
+            Self::Tls(_, Some(obstacle)) => DialOutcome::Blocked(*obstacle),
+            _ => DialOutcome::Failed,
+        }
+    }
+
+    fn of_tls(error: &io::Error) -> Self {
+        Self::Tls(explain(error), tls_error(error).and_then(obstacle))
+    }
+
     /// A connection that broke before it brought an answer.
     pub(super) fn broken(error: &io::Error) -> Self {
         if tls_error(error).is_some() {
-            return Self::Tls(explain(error));
+            return Self::of_tls(error);
         }
         Self::Protocol(match error.kind() {
             io::ErrorKind::UnexpectedEof => "it closed the connection without an answer".into(),
@@ -104,11 +118,11 @@ impl Dial<'_> {
             return Ok(stream);
         };
         // Not sent, and not checked: certificates name nodes.
-        let name =
-            ServerName::try_from("ringfort").map_err(|error| DialError::Tls(error.to_string()))?;
+        let name = ServerName::try_from("ringfort")
+            .map_err(|error| DialError::Tls(error.to_string(), None))?;
         let connected =
             TlsConnector::from(tls.configs().client.clone()).connect(name, stream).await;
-        let connection = connected.map_err(|error| DialError::Tls(explain(&error)))?;
+        let connection = connected.map_err(|error| DialError::of_tls(&error))?;
         Ok(Connection::Tls(Box::new(TlsStream::from(connection))))
     }
 
@@ -171,6 +185,26 @@ fn parse_answer(answer: bytes::Bytes) -> Result<Result<wire::Hello, Refused>, Di
 
 fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
     error.get_ref()?.downcast_ref()
+}
+
+/// Whose certificate was refused, and why.
+fn obstacle(error: &rustls::Error) -> Option<Obstacle> {
+    use CertificateError as Why;
+    match error {
+        rustls::Error::InvalidCertificate(why) => Some(Obstacle::OtherCertificate(match why {
+            Why::ExpiredContext { .. } | Why::NotValidYetContext { .. } => Flaw::OutOfDate,
+            Why::Revoked => Flaw::Revoked,
+            Why::UnknownIssuer | Why::BadSignature => Flaw::UnknownAuthority,
+            _ => return None,
+        })),
+        rustls::Error::AlertReceived(alert) => Some(Obstacle::OwnCertificate(match alert {
+            Alert::CertificateExpired => Flaw::OutOfDate,
+            Alert::CertificateRevoked => Flaw::Revoked,
+            Alert::UnknownCA | Alert::DecryptError => Flaw::UnknownAuthority,
+            _ => return None,
+        })),
+        _ => None,
+    }
 }
 
 /// An error of a TLS handshake, with what it mostly means.

@@ -3,15 +3,11 @@
 use std::fmt;
 
 use bytes::Bytes;
-use prost::Message;
 use ringfort_cluster::control::RecoveryId;
 use ringfort_node::lineage::Lineage;
 use ringfort_proto::peer::{self as wire, Refused};
 use ringfort_proto::{DecodeError, PROTOCOL, id_of_wire, id_to_wire, number_of_wire};
 use ringfort_types::{BootId, ClusterId, Incarnation, NodeId, NodeNumber};
-
-/// The length of a padded hello: two packets of Ethernet, and well below the limit of a hello.
-const PADDED_BYTES: usize = 3 << 10;
 
 /// What a connection is for. Each has a connection of its own, so that none waits behind another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -160,13 +156,11 @@ pub(crate) struct Hello {
     pub(crate) to_id: Option<NodeId>,
     /// The sender was refused as a copy, and ends.
     pub(crate) is_refused: bool,
-    /// The message is made longer than a packet, so that a link which loses large packets loses it too.
-    pub(crate) is_padded: bool,
 }
 
 impl Hello {
     pub(super) fn to_wire(&self) -> wire::Hello {
-        let mut hello = wire::Hello {
+        wire::Hello {
             protocol: PROTOCOL,
             cluster_id: self.cluster.map(|cluster| id_to_wire(cluster.0)).unwrap_or_default(),
             node_id: self.node_id.as_str().to_owned(),
@@ -182,11 +176,7 @@ impl Hello {
             is_refused: self.is_refused,
             target: if let Channel::Relay(target) = self.channel { target.0.into() } else { 0 },
             padding: Bytes::new(),
-        };
-        if self.is_padded {
-            hello.padding = vec![0; PADDED_BYTES.saturating_sub(hello.encoded_len())].into();
         }
-        hello
     }
 
     /// # Errors
@@ -222,7 +212,6 @@ impl Hello {
             lineage: hello.lineage.as_ref().map(Into::into).unwrap_or_default(),
             to_id: NodeId::parse(&hello.to_node_id).ok(),
             is_refused: hello.is_refused,
-            is_padded: !hello.padding.is_empty(),
         })
     }
 }

@@ -20,6 +20,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ringfort_cluster::DialOutcome;
 use ringfort_proto::peer::Frame;
 use ringfort_request::Backoff;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -28,7 +29,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use super::accepted_starts::StartConnection;
-use super::connection::{Connection, reset_on_drop, revoked};
+use super::connection::{Connection, ends, reset_on_drop, revoked};
 use super::dial::{Dial, DialError};
 use super::directory::Peer;
 use super::duplicate_status::{DuplicateStatus, LinkStatus};
@@ -38,6 +39,7 @@ use super::paths::Path;
 use super::queue::{Overflow, Queue};
 use super::shared::{Loss, Shared};
 use super::stats::{LinkKey, LinkStats};
+use super::tcp_counters::Ends;
 
 /// The pauses between dials.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
@@ -77,6 +79,8 @@ type Dialled = (Path, Result<(Connection, StartConnection), DialError>);
 pub(super) struct Link {
     pub(super) key: LinkKey,
     pub(super) peer: Peer,
+    /// The ends of the connection, while the link is up without a relay.
+    pub(super) direct: Cell<Option<Ends>>,
     state: Cell<State>,
     queue: RefCell<Queue>,
     /// Whether anything was written since the link was last down.
@@ -95,6 +99,7 @@ impl Link {
         let link = Rc::new(Self {
             key,
             peer,
+            direct: Cell::new(None),
             state: Cell::new(State::Dialling),
             queue: RefCell::new(Queue::new(shared.options.bounds())),
             has_written: Cell::new(false),
@@ -196,6 +201,7 @@ impl Link {
     /// Drops what was not written, and calls the host if the link was up or frames are lost.
     fn go_down(&self, shared: &Shared) {
         let before = self.state.replace(State::Unreachable);
+        self.direct.set(None);
         let dropped = self.queue.borrow_mut().clear();
         self.count(|stats| {
             stats.lost += dropped as u64;
@@ -235,6 +241,7 @@ impl Link {
         mut connection: Connection,
         start: &StartConnection,
     ) -> Option<Dialled> {
+        self.direct.set(ends(&connection).filter(|_| path.relay().is_none()));
         self.go_up(shared, path);
         let moved = async {
             path.outdated(shared, self.key.0).await;
@@ -343,6 +350,11 @@ async fn run(link: Rc<Link>, shared: Rc<Shared>) {
             Some(dialled) => dialled,
             None => link.dial(&shared).await,
         };
+        if path.relay().is_none() {
+            let outcome =
+                result.as_ref().map_or_else(DialError::outcome, |_| DialOutcome::Connected);
+            shared.call(|host| host.handle_dialled(link.key.0, outcome));
+        }
         match result {
             Ok((connection, start)) => {
                 link.status.accepted();

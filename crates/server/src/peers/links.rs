@@ -25,6 +25,7 @@ use super::link::{Link, Unsent, WhyUnsent};
 use super::paths::{self, Path};
 use super::shared::{ANSWER_TIMEOUT, PeerHost, PeerOptions, Shared};
 use super::stats::{LinkKey, PeerStats};
+use super::tcp_counters::Ends;
 use super::tls::PeerTls;
 use super::{accept, duplicates};
 
@@ -81,7 +82,8 @@ impl PeerLinks {
         }
     }
 
-    /// Dials a member directly, and returns the round trip of the hello alone; `None` if that member does not answer in time.
+    /// Dials a member directly, and returns the round trip of the hello alone; `None` if that member does not answer in time,
+    /// or large packets do not reach it.
     pub(crate) async fn probe(&self, node: NodeNumber) -> Option<Duration> {
         paths::probe(&self.shared, node).await
     }
@@ -232,6 +234,13 @@ impl PeerLinks {
         let links = self.links.borrow();
         let of_channel = links.iter().filter(|((_, of), _)| *of == channel);
         of_channel.for_each(|((node, _), link)| call(*node, link.queue_bytes()));
+    }
+
+    /// The connections for consensus that are up without a relay.
+    pub(crate) fn direct_connections(&self) -> Vec<(NodeNumber, Ends)> {
+        let links = self.links.borrow();
+        let consensus = links.values().filter(|link| link.key.1 == Channel::Consensus);
+        consensus.filter_map(|link| Some((link.key.0, link.direct.get()?))).collect()
     }
 
     /// What the links and the accepted connections of this thread have done.

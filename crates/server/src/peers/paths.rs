@@ -2,16 +2,21 @@
 
 use std::time::Duration;
 
+use ringfort_cluster::{DialOutcome, Obstacle};
 use ringfort_types::NodeNumber;
+use tokio::io::AsyncReadExt;
+use tokio::time::timeout;
 
-use super::connection::Connection;
+use super::connection::{Connection, reset_on_drop, write_message};
 use super::dial::{Dial, DialError, connect};
 use super::directory::Peer;
 use super::hello::{Channel, Hello};
 use super::shared::Shared;
 
-/// Time for a probe, including the set-up of TCP and TLS.
+/// Time for the hello of a probe, including the set-up of TCP and TLS. Its large message gets the same time again.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// More than fits into a jumbo frame, so that TCP sends a packet of the full size that the host allows.
+static JUMBO_PADDING: [u8; 10_000] = [0; 10_000];
 
 /// How a member is reached.
 #[derive(Clone, Debug)]
@@ -82,17 +87,40 @@ impl Path {
     }
 }
 
-/// Returns the round trip of a hello on the direct path to a member; `None` if the member does not answer there in time.
+/// Returns the round trip of a hello on the direct path to a member; `None` if the member does not answer there in time, or large packets
+/// do not reach it. The host learns the reason.
 pub(super) async fn probe(shared: &Shared, node: NodeNumber) -> Option<Duration> {
+    let result = probe_both_sizes(shared, node).await;
+    let outcome = result.err().unwrap_or(DialOutcome::CarriedLargePackets);
+    shared.call(|host| host.handle_dialled(node, outcome));
+    result.ok()
+}
+
+async fn probe_both_sizes(shared: &Shared, node: NodeNumber) -> Result<Duration, DialOutcome> {
     let directory = shared.directory();
-    let address = &directory.peers.get(&node)?.address;
+    let address = &directory.peers.get(&node).ok_or(DialOutcome::Failed)?.address;
     // On this channel, a hello has no effect on the receiver.
-    let hello = Hello { is_padded: true, ..shared.hello(Channel::Formation, node) };
+    let hello = shared.hello(Channel::Formation, node);
     let dial = Dial { address, tls: shared.tls.as_deref(), hello: &hello, timeout: PROBE_TIMEOUT };
-    let answered = dial.run_over(connect(address)).await;
-    let (_, answer, round_trip) =
-        answered.inspect_err(|error| tracing::trace!(%node, "a probe failed: {error}")).ok()?;
-    let is_node =
-        directory.is_start_of(node, &answer) && !shared.starts.has_rival(node, answer.boot_id);
-    is_node.then_some(round_trip)
+    let (mut connection, answer, round_trip) =
+        dial.run_over(connect(address)).await.map_err(|error| {
+            tracing::trace!(%node, "a probe failed: {error}");
+            error.outcome()
+        })?;
+    if !directory.is_start_of(node, &answer) || shared.starts.has_rival(node, answer.boot_id) {
+        return Err(DialOutcome::Failed);
+    }
+    // The padding is no valid question, so the receiver closes the connection when it has read all of it.
+    let exchange = async {
+        write_message(&mut connection, &JUMBO_PADDING).await?;
+        connection.read(&mut [0]).await
+    };
+    match timeout(PROBE_TIMEOUT, exchange).await {
+        Ok(Ok(_)) => Ok(round_trip),
+        Ok(Err(_)) => Err(DialOutcome::Failed),
+        Err(_) => {
+            reset_on_drop(&connection);
+            Err(DialOutcome::Blocked(Obstacle::LargePackets))
+        }
+    }
 }

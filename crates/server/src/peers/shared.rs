@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfort_cluster::DialOutcome;
 use ringfort_proto::peer::{Frame, Refused};
 use ringfort_types::NodeNumber;
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
@@ -53,6 +54,9 @@ pub(crate) trait PeerHost {
     /// This process must end. A node has refused it as an outdated copy, or every node that answers has refused it because of another
     /// start of its node, for as long as [`PeerOptions::duplicate_max`].
     fn handle_duplicate(&self, refused: &Refused);
+
+    /// A direct dial of a member, or a probe, has ended.
+    fn handle_dialled(&self, _node: NodeNumber, _outcome: DialOutcome) {}
 
     /// This node has refused a tunnel between two members, because it relays too many.
     fn handle_relay_full(&self, _from: NodeNumber, _to: NodeNumber) {}
@@ -216,7 +220,6 @@ impl Shared {
             lineage: self.options.ledger.with(|ledger| ledger.lineage().clone()),
             to_id: meant.map(|peer| peer.node_id.clone()),
             is_refused: false,
-            is_padded: false,
         }
     }
 

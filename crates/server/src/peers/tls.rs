@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use ringfort_tls::files::{read_certificates, read_key};
 use ringfort_tls::{
-    Expiry, FileSetting, Findings, Reloadable, Trust, alternative_names, router_name,
+    Expiry, FileSetting, Findings, Reloadable, Trust, Validity, alternative_names, router_name,
 };
 use ringfort_types::NodeId;
 use rustls::client::Resumption;
@@ -149,7 +149,12 @@ fn read(
         let (path, node_id) = (files.cert.clone(), node_id.clone());
         return Err(TlsError::Name { path, node_id, found: own.shown() });
     }
-    configure(trust, chain, key, now).map_err(|error| TlsError::of(files, &error))
+    let authorities = FileSetting::new(CA, &files.ca).read(read_certificates)?;
+    let validity = Validity::for_nodes(&chain, &authorities);
+    let mut configs =
+        configure(trust, chain, key, now).map_err(|error| TlsError::of(files, &error))?;
+    configs.findings.validity = validity;
+    Ok(configs)
 }
 
 /// Fails if key and chain do not fit, or if another node would refuse the chain at this time: as the node that it dials, or as

@@ -32,6 +32,7 @@ use crate::storage::memory::MemoryMonitor;
 use crate::worker::budget_shortage::BudgetShortage;
 use crate::worker::host::NodeInfo;
 use crate::worker::idempotency::IdempotencyShortage;
+use crate::worker::loss_measurement::LossMeasurement;
 use crate::worker::stream_spaces::StreamSpaces;
 
 /// If memory is scarce, about this many bytes of the log are read at once.
@@ -126,6 +127,7 @@ pub(crate) fn reopen_node(
         tables: engines.tables(),
         failed_compactions: FailedCompactions::default(),
         idempotency: IdempotencyShortage::default(),
+        loss_measurement: LossMeasurement::default(),
         budget: BudgetShortage::default(),
         warnings: warnings(control.map(), options, &sizes),
         configured,

@@ -46,6 +46,7 @@ use crate::worker::budget_shortage::BudgetShortage;
 use crate::worker::idempotency::IdempotencyShortage;
 use crate::worker::inbox::Inbox;
 use crate::worker::inflight::{Executing, Waiter};
+use crate::worker::loss_measurement::LossMeasurement;
 use crate::worker::peer_connections::PeerConnections;
 use crate::worker::stream_queues::Queues;
 use crate::worker::stream_spaces::StreamSpaces;
@@ -98,6 +99,7 @@ pub(crate) struct NodeInfo {
     pub(crate) tables: Option<Arc<dyn TableStore>>,
     pub(crate) failed_compactions: FailedCompactions,
     pub(crate) idempotency: IdempotencyShortage,
+    pub(crate) loss_measurement: LossMeasurement,
     pub(crate) budget: BudgetShortage,
     pub(crate) warnings: Vec<String>,
     /// This node knows that it was removed from its cluster.
@@ -149,6 +151,7 @@ impl Shared {
         warnings.extend(self.info.failed_compactions.warning());
         warnings.extend(self.info.idempotency.warning());
         warnings.extend(self.info.budget.warning());
+        warnings.extend(self.info.loss_measurement.warning());
         let (map, lagging) = (self.map(), self.laggards().nodes());
         let lagging = lagging.into_iter().filter_map(|node| map.name_of(node));
         warnings.extend(lagging.map(|id| Warning::lagging(id.as_str()).text));

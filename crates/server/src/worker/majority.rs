@@ -58,14 +58,19 @@ fn loss(host: &Host) -> Option<String> {
         (false, shards) => format!("{shards} of {} shards", map.shards().len()),
         (true, shards) => format!("the catalog and {shards} of {} shards", map.shards().len()),
     };
+    let remedy = contacts.values().find_map(|contact| match contact {
+        Contact::Blocked(obstacle) => Some(obstacle.remedy()),
+        _ => None,
+    });
     let cause = match away.is_empty() {
         true => {
             "replicas are damaged, or their nodes were removed; `ringfort cluster status` has more"
                 .to_owned()
         }
         false => format!(
-            "this node does not reach {}; start them, or repair the network",
-            join_names(&away, "and")
+            "this node does not reach {}; {}",
+            join_names(&away, "and"),
+            remedy.unwrap_or("start them, or repair the network")
         ),
     };
     Some(format!("the majority is lost for {what}: {cause}"))

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use ringfort_cluster::control::{ClusterMap, MapMember, RecoveryId};
+use ringfort_cluster::{DialOutcome, Obstacle};
 use ringfort_node::UnsentReason;
 use ringfort_proto::peer::{Channel as WireChannel, Frame};
 use ringfort_types::NodeNumber;
@@ -19,6 +20,8 @@ pub(crate) struct PeerConnections {
     directory: RefCell<Arc<Directory>>,
     /// Whether the link for consensus to a node is up.
     up: RefCell<BTreeMap<NodeNumber, bool>>,
+    /// How the latest direct dial of each node has ended.
+    dials: RefCell<BTreeMap<NodeNumber, DialOutcome>>,
 }
 
 impl PeerConnections {
@@ -28,7 +31,12 @@ impl PeerConnections {
 
     fn of(directory: Directory) -> Self {
         let directory = RefCell::new(Arc::new(directory));
-        Self { links: RefCell::default(), directory, up: RefCell::default() }
+        Self {
+            links: RefCell::default(),
+            directory,
+            up: RefCell::default(),
+            dials: RefCell::default(),
+        }
     }
 
     pub(crate) fn set_links(&self, links: &Rc<PeerLinks>) {
@@ -66,6 +74,18 @@ impl PeerConnections {
     /// Notes that the link for consensus is up or down. Returns whether it was up before.
     pub(crate) fn set_up(&self, node: NodeNumber, is_up: bool) -> bool {
         self.up.borrow_mut().insert(node, is_up) == Some(true)
+    }
+
+    pub(crate) fn handle_dialled(&self, node: NodeNumber, outcome: DialOutcome) {
+        self.dials.borrow_mut().insert(node, outcome);
+    }
+
+    /// What has stopped the latest direct dial of a node whose process answers.
+    pub(crate) fn obstacle(&self, node: NodeNumber) -> Option<Obstacle> {
+        match self.dials.borrow().get(&node)? {
+            DialOutcome::Blocked(obstacle) => Some(*obstacle),
+            _ => None,
+        }
     }
 
     /// Sends a frame. Returns it with the reason if no connection took it.

@@ -7,6 +7,7 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringfort_cluster::DialOutcome;
 use ringfort_node::lineage::{Cause, ForeignCall, StoredRefusal, has_always_been_alone};
 use ringfort_node::{Connection, Input, MemberInput};
 use ringfort_proto::peer::Refused;
@@ -144,6 +145,13 @@ impl PeerHost for PeerEvents {
                 announced.await;
                 fatal::refused(&explanation)
             });
+        });
+    }
+
+    fn handle_dialled(&self, node: NodeNumber, outcome: DialOutcome) {
+        self.with_host(|host| {
+            host.peers.handle_dialled(node, outcome);
+            host.handle(Input::Member(MemberInput::Dialled(node, outcome)));
         });
     }
 

@@ -108,9 +108,18 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> Result<String
     let conditions = view::conditions(host).await?;
     let feature_level = host.shared.map().settings().feature_level.0;
     let round_trips = host.ask(0, round_trips).await?;
+    let packet_losses = host.ask(0, packet_losses).await?;
     let cluster = cluster(host).await;
     all.tasks = cluster.as_ref().map(|cluster| cluster.report.tasks.clone()).unwrap_or_default();
-    all.gossip = GossipMetrics { conditions, health, stats, feature_level, round_trips, cluster };
+    all.gossip = GossipMetrics {
+        conditions,
+        health,
+        stats,
+        feature_level,
+        round_trips,
+        packet_losses,
+        cluster,
+    };
     all.shards = view::summaries(host).await?;
     let catalog = |host: &Host| host.with_worker(|worker| worker.group_status(GroupId::CATALOG));
     all.catalog = host.ask(0, catalog).await?;
@@ -146,5 +155,14 @@ async fn cluster(host: &Host) -> Option<ClusterMetrics> {
         traffic,
         is_restoring,
         not_ready: failed.map(|check| check.name),
+    })
+}
+
+/// The share of the packets to each node that are lost, in percent.
+fn packet_losses(host: &Host) -> Vec<(String, u8)> {
+    host.with_driver(|driver| {
+        let Some(member) = driver.member() else { return Vec::new() };
+        let named = |(node, percent)| Some((member.map().name_of(node)?.to_string(), percent));
+        member.packet_losses().filter_map(named).collect()
     })
 }

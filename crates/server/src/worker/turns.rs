@@ -26,6 +26,7 @@ use crate::storage::log_thread::LogInput;
 use crate::worker::eviction::EvictionLog;
 use crate::worker::host::{Host, WorkerInput};
 use crate::worker::inflight::Waiter;
+use crate::worker::link_checks::LinkChecks;
 use crate::worker::repairs::RepairLog;
 use crate::worker::{measurements, peer_events, probes, queues, readiness};
 
@@ -107,9 +108,13 @@ impl Turns {
     pub(crate) async fn run_ticks(self: Rc<Self>) {
         let mut ticks = crate::ticks::every(TICK);
         let mut since_space = SPACE_INTERVAL;
+        let mut link_checks = LinkChecks::default();
         loop {
             ticks.tick().await;
             self.host.watchdog.handle_tick(self.host.number, &self.host.shared.ticks, TICK);
+            if self.host.number == 0 {
+                link_checks.handle_tick(&self.host, TICK);
+            }
             since_space += TICK;
             let is_due = since_space >= SPACE_INTERVAL;
             if is_due || self.host.with_worker(|worker| worker.wants_measurement()) {
@@ -149,6 +154,8 @@ impl Turns {
             let status = MemberInput::Status { sync, warnings, examined, has_failed_measurement };
             host.handle(Input::Member(status));
             host.handle(Input::Member(MemberInput::WallClock(unix_ms())));
+            let fault = crate::certificates::fault(&host.shared.certificates);
+            host.handle(Input::Member(MemberInput::Certificates(fault)));
             let is_slow =
                 host.with_driver(|driver| driver.member().is_some_and(|me| me.health().is_slow()));
             host.shared.is_slow.store(is_slow, Ordering::Relaxed);

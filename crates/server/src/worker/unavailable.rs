@@ -55,7 +55,16 @@ fn with_voters(
     };
     let (there, away): (Vec<_>, Vec<_>) = voters().filter(can_vote).partition(is_up);
     let names: Vec<_> = away.iter().map(|replica| replica.node.as_str()).collect();
-    describe(voters().count(), there.len(), &names)
+    let description = describe(voters().count(), there.len(), &names)?;
+    // It does not help either to start a node that runs.
+    let blocked = away.iter().find_map(|replica| {
+        let (node, obstacle) = (&replica.node, host.peers.obstacle(replica.id.node())?);
+        Some(format!(
+            "node {node} runs, but this node cannot connect to it: {}.",
+            obstacle.remedy()
+        ))
+    });
+    Some(blocked.unwrap_or(description))
 }
 
 /// A node that this node cannot reach may be down, or may still lead. In the second case, no election follows.

@@ -24,7 +24,7 @@ impl Copies {
             let votes = replica.role.votes();
             copies.stored += usize::from(votes || replica.role == ReplicaRole::Closed);
             copies.working +=
-                usize::from(votes && node.state != NodeState::Down && !cluster.is_stuck(&node.id));
+                usize::from(votes && !node.state.is_lost() && !cluster.is_stuck(&node.id));
         }
         copies
     }

@@ -3,7 +3,7 @@
 //! ```text
 //!   unavailable   the catalog has no leader, no shard is served, or the feature level is too low for the node that answers
 //!   degraded      something is out: nodes, shards, replicas, or the node that answers is not ready; a disk or memory is full;
-//!                 a node still catches up; a link is broken or slow; a node is stuck or very slow; a clock is a minute wrong;
+//!                 a node still catches up; a link is broken, slow or lossy; a certificate is invalid; a node is stuck or very slow; a clock is a minute wrong;
 //!                 a node has lost files, cannot take a measurement, or has not reported yet;
 //!                 a restore has closed a range; the cluster is fenced,
 //!                 unconfirmed or a broken mirror; or one more failure would stop a cluster that is meant to survive one
@@ -184,7 +184,13 @@ fn reasons(
         own(grave(cluster, &[ProblemKind::LostFiles], ["has lost files", "have lost files"])),
         own(full_disks(cluster)),
         own(full_memory(cluster)),
+        own(grave(
+            cluster,
+            &[ProblemKind::Certificate],
+            ["has an invalid certificate", "have invalid certificates"],
+        )),
         implied(nodes_in(cluster, &NodeState::Down)),
+        implied(nodes_in(cluster, &NodeState::Unreachable)),
         own(nodes_in(cluster, &NodeState::Suspect)),
         own(grave(cluster, &[ProblemKind::Stuck], ["is stuck", "are stuck"])),
         own(grave(
@@ -209,6 +215,7 @@ fn reasons(
         )),
         own(bad_links(cluster, &ProblemKind::BrokenLink, "broken")),
         own(bad_links(cluster, &ProblemKind::SlowLink, "slow")),
+        own(bad_links(cluster, &ProblemKind::PacketLoss, "losing packets")),
         implied(such_shards(short, are(short), "under-replicated")),
         own(lagging(cluster)),
         own(quarantined(cluster)),
@@ -229,10 +236,10 @@ fn no_leader_of_catalog(cluster: &ClusterReport) -> Option<String> {
     })
 }
 
-/// Names the cause if there is no quorum, and at least half of the nodes are down.
+/// Names the cause if there is no quorum, and at least half of the nodes are down or unreachable.
 fn lost_majority(cluster: &ClusterReport) -> Option<String> {
-    let down = cluster.nodes.iter().filter(|node| node.state == NodeState::Down);
-    let down: Vec<_> = down.map(|node| node.id.as_str()).collect();
+    let lost = || cluster.nodes.iter().filter(|node| node.state.is_lost());
+    let down: Vec<_> = lost().map(|node| node.id.as_str()).collect();
     if cluster.quorum != Some(false) || down.len() * 2 < cluster.nodes.len() {
         return None;
     }
@@ -242,13 +249,14 @@ fn lost_majority(cluster: &ClusterReport) -> Option<String> {
         }
         _ => named(cluster, &down)?,
     };
-    Some(format!("{nodes} {} down, so the cluster has no majority", are(down.len())))
+    let states =
+        Vec::from_iter(BTreeSet::from_iter(lost().map(|node| node.state.as_str()))).join(" or ");
+    Some(format!("{nodes} {} {states}, so the cluster has no majority", are(down.len())))
 }
 
-/// The remedies for the nodes that are down, each once.
+/// The remedies for the nodes that are down or unreachable, each once.
 fn remedies_of_down(cluster: &ClusterReport) -> Vec<String> {
-    let down =
-        cluster.conditions.iter().filter(|of| of.state == NodeState::Down && !of.remedy.is_empty());
+    let down = cluster.conditions.iter().filter(|of| of.state.is_lost() && !of.remedy.is_empty());
     down.map(|of| of.remedy.clone()).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
@@ -306,11 +314,11 @@ fn grave(
 /// Names each bad link once, although both ends may report the link.
 fn bad_links(cluster: &ClusterReport, kind: &ProblemKind, fault: &str) -> Option<String> {
     let mut all = BTreeMap::new();
-    let links = [ProblemKind::BrokenLink, ProblemKind::SlowLink];
+    let links = [ProblemKind::BrokenLink, ProblemKind::SlowLink, ProblemKind::PacketLoss];
     for (node, problem) in cluster.problems().filter(|(_, problem)| links.contains(&problem.kind)) {
         let peer = problem.peer.as_deref().unwrap_or("another node");
         let worst = all.entry((node.min(peer), node.max(peer))).or_insert(&problem.kind);
-        if problem.kind == ProblemKind::BrokenLink {
+        if problem.kind == ProblemKind::BrokenLink || **worst == ProblemKind::PacketLoss {
             *worst = &problem.kind;
         }
     }

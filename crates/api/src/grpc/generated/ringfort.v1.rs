@@ -899,7 +899,7 @@ pub struct NodeCondition {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeProblem {
-    /// `full_disk`, `slow_disk`, `slow_processor`, `slow_network`, `stuck`, `slow_link`, `broken_link` or `clock_offset`.
+    /// `full_disk`, `slow_disk`, `slow_processor`, `slow_network`, `stuck`, `slow_link`, `broken_link`, `packet_loss`, `certificate` or `clock_offset`.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     /// The problem and its remedy, for people.
@@ -919,7 +919,7 @@ pub struct NodeProblem {
 pub struct Node {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
-    /// `joining`, `active`, `suspect`, `down`, `draining` or `left`.
+    /// `joining`, `active`, `suspect`, `down`, `unreachable`, `draining` or `left`.
     #[prost(string, tag = "2")]
     pub state: ::prost::alloc::string::String,
     /// The address for clients.

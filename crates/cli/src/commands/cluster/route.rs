@@ -92,6 +92,12 @@ fn advice(route: &Route, cluster: &ClusterReport) -> String {
         out.iter().map(|(replica, why)| format!("{} ({why})", replica.node)).collect();
     let are = |count: usize| if count == 1 { "is" } else { "are" };
     let votes = |id: &str| voters.iter().any(|voter| voter.node == id);
+    let mut conditions = cluster.conditions.iter();
+    if let Some(blocked) =
+        conditions.find(|of| of.state == NodeState::Unreachable && votes(&of.node))
+    {
+        return format!("node {} is unreachable: {}", blocked.node, blocked.reason);
+    }
     let help = if cluster.nodes.iter().any(|node| node.state == NodeState::Down && votes(&node.id))
     {
         "Start the nodes that are down. If they are permanently lost, see"

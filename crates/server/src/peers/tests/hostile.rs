@@ -39,7 +39,6 @@ async fn greeted(node: &Node) -> TcpStream {
         lineage: ringfort_node::lineage::Lineage::default(),
         to_id: None,
         is_refused: false,
-        is_padded: false,
     };
     write_message(&mut stream, &hello.to_wire().encode_to_vec()).await.unwrap();
     let answer = read_message(&mut stream, 4096).await.unwrap();

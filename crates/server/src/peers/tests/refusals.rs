@@ -27,7 +27,6 @@ async fn dialled(two: &Node, as_own: Own, to: u16) -> DialError {
         lineage: ringfort_node::lineage::Lineage::default(),
         to_id: None,
         is_refused: false,
-        is_padded: false,
     };
     let dial = Dial {
         address: &two.address.to_string(),

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rcgen::{BasicConstraints, ExtendedKeyUsagePurpose, IsCa, KeyPair, date_time_ymd};
+use ringfort_cluster::DialOutcome::Blocked;
+use ringfort_cluster::{Flaw, Obstacle};
 use ringfort_testkit::certificates::{Authority, CertificateFiles, CertificateParams, SanType};
 use ringfort_types::{NodeId, NodeNumber};
 use rustls::pki_types::UnixTime;
@@ -67,12 +69,14 @@ fn a_certificate_of_another_authority_is_refused_on_both_sides() {
         let two = secure(2, tls_of(&theirs, "n2"));
         let error = one.links.ask(&two.address.to_string(), b"?").await.unwrap_err();
         assert!(error.to_string().contains("certificate is not accepted"), "{error}");
+        assert_eq!(error.outcome(), Blocked(Obstacle::OtherCertificate(Flaw::UnknownAuthority)));
         // A node that trusts both is still not trusted by the other side, and learns it.
         let files = sign(&ours, vec![dns("n3")], |_| {});
         std::fs::write(&files.ca, ours.pem() + &theirs.pem()).unwrap();
         let three = secure(3, PeerTls::load(files, id("n3")).unwrap());
         let error = three.links.ask(&two.address.to_string(), b"?").await.unwrap_err();
         assert!(error.to_string().contains("does not accept this node's certificate"), "{error}");
+        assert_eq!(error.outcome(), Blocked(Obstacle::OwnCertificate(Flaw::UnknownAuthority)));
         until(|| two.links.stats().accepted.handshakes_failed == 2).await;
     });
 }

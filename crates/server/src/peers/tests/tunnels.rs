@@ -11,7 +11,7 @@ use ringfort_types::{BootId, ClusterId, NodeNumber};
 use tokio::net::TcpSocket;
 
 use super::support::*;
-use crate::peers::connection::{HELLO_BYTES_MAX, read_message};
+use crate::peers::connection::{HELLO_BYTES_MAX, read_message, write_message};
 use crate::peers::dial::Dial;
 use crate::peers::shared::Shared;
 use crate::peers::*;
@@ -442,14 +442,23 @@ fn a_probe_that_a_duplicate_answers_fails() {
 }
 
 #[test]
-fn a_probe_is_longer_than_a_packet() {
+fn a_probe_is_longer_than_a_jumbo_frame_and_fails_if_only_its_hello_arrives() {
     run(async {
         let trio = Trio::plain();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         trio.locate_target(Peer { address, ..trio.two.as_peer() });
-        let read = async { read_message(&mut listener.accept().await?.0, HELLO_BYTES_MAX).await };
-        let (hello, _) = tokio::join!(read, trio.one.links.probe(TWO));
-        assert!(hello.unwrap().len() > 2_048);
+        let forward_only_the_hello = async {
+            let mut dialer = listener.accept().await?.0;
+            let mut target = tokio::net::TcpStream::connect(trio.two.address).await?;
+            write_message(&mut target, &read_message(&mut dialer, HELLO_BYTES_MAX).await?).await?;
+            write_message(&mut dialer, &read_message(&mut target, HELLO_BYTES_MAX).await?).await?;
+            let large = read_message(&mut dialer, 1 << 20).await?;
+            tokio::time::pause();
+            std::io::Result::Ok((large.len(), dialer))
+        };
+        let (lost, round_trip) = tokio::join!(forward_only_the_hello, trio.one.links.probe(TWO));
+        assert!(lost.unwrap().0 > 9_216);
+        assert_eq!(round_trip, None);
     });
 }

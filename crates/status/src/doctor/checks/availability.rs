@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::{ClusterReport, ReplicaRole, ShardState, ShardView};
 
-use super::remedies::needs_recovery;
+use super::remedies::{needs_recovery, of_any_obstacle};
 use crate::doctor::finding::Finding;
 use crate::doctor::finding::Severity::{Critical, Warning};
 use crate::doctor::survey::Survey;
@@ -49,6 +49,9 @@ pub(super) fn majority(cluster: &ClusterReport) -> Option<Finding> {
 
 /// What brings back a majority. Stuck nodes come first, because they run and have their data.
 fn remedy_of_majority(cluster: &ClusterReport, for_absent: &str) -> String {
+    if let Some(remedy) = of_any_obstacle(cluster) {
+        return remedy.to_owned();
+    }
     let stuck = Vec::from_iter(
         cluster.nodes.iter().map(|node| &*node.id).filter(|id| cluster.is_stuck(id)),
     )
@@ -99,6 +102,7 @@ pub(super) fn shards(cluster: &ClusterReport) -> Vec<Finding> {
             .remedy(match away(cluster).is_empty() {
                 true if cluster.nodes.iter().any(|node| cluster.is_stuck(&node.id)) => "repair the nodes that are stuck, and do not stop any other node",
                 true => "do not stop any node until the copies are made; `ringfort cluster status` shows the progress, and what it waits for",
+                false if of_any_obstacle(cluster).is_some() => "follow the remedies for the nodes that are missing, and do not stop any other node",
                 false if needs_recovery(cluster) => "bring back the nodes that are down, and do not stop any other node; a shard without a majority cannot be repaired",
                 false => "bring back or replace the nodes that are down, and do not stop any other node; `ringfort cluster status` shows the repair",
             })

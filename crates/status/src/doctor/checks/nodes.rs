@@ -1,9 +1,9 @@
 //! What is wrong with single nodes and routers.
 
 use crate::diagnostics::{DiagnosticsReport, STREAMS_REMEDY};
-use crate::{ClusterReport, NodeState, NodeView, ProblemKind, ProblemView, Room, WarningKind};
+use crate::{ClusterReport, NodeView, ProblemKind, ProblemView, Room, WarningKind};
 
-use super::remedies::{RECOVER, can_give_up, has_other_holder};
+use super::remedies::{RECOVER, can_give_up, has_other_holder, of_obstacle};
 use crate::doctor::finding::Severity::{Critical, Notice, Warning};
 use crate::doctor::finding::{Culprit, Finding};
 use crate::doctor::survey::{Missing, Survey};
@@ -23,7 +23,7 @@ fn free_memory(engine: Option<&str>) -> &'static str {
     }
 }
 
-/// Nodes that are down or suspect.
+/// Nodes that are down, unreachable or suspect.
 pub(super) fn lost(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding> {
     let finding = |node: &NodeView| {
         let condition = cluster.conditions.iter().find(|condition| condition.node == node.id);
@@ -42,8 +42,7 @@ pub(super) fn lost(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding> {
             true => Culprit::Link { from: cluster.answered_by.clone(), to: Some(id.clone()) },
             false => Culprit::Node(id.clone()),
         };
-        let severity =
-            if node.state == NodeState::Down && node.replicas > 0 { Critical } else { Warning };
+        let severity = if node.state.is_lost() && node.replicas > 0 { Critical } else { Warning };
         Finding::new(
             severity,
             &format!("node_{}", node.state),
@@ -66,6 +65,9 @@ fn remedy_of_lost(cluster: &ClusterReport, survey: &Survey, node: &NodeView) -> 
         }
         false => RECOVER.to_owned(),
     };
+    if let Some(remedy) = of_obstacle(cluster, id) {
+        return remedy.to_owned();
+    }
     if fails(survey, id, "workers") {
         return HUNG_WORKER.to_owned();
     }
@@ -101,11 +103,11 @@ fn fails(survey: &Survey, id: &str, name: &str) -> bool {
     silent.chain(answered).flatten().any(|check| check.name == name)
 }
 
-/// What nodes have announced about their disks, processors, links and clocks.
+/// What nodes have announced about their disks, processors, links, certificates and clocks.
 pub(super) fn problems(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding> {
     let finding = |(node, problem): (&str, &ProblemView)| {
         let culprit = match problem.kind {
-            ProblemKind::BrokenLink | ProblemKind::SlowLink => {
+            ProblemKind::BrokenLink | ProblemKind::SlowLink | ProblemKind::PacketLoss => {
                 Culprit::Link { from: node.to_owned(), to: problem.peer.clone() }
             }
             _ => Culprit::Node(node.to_owned()),
@@ -113,7 +115,7 @@ pub(super) fn problems(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding>
         let sync_us = survey.report_of(node).and_then(|report| report.resources.slowest_sync_us);
         let sync_us = sync_us.filter(|us| problem.kind == ProblemKind::SlowDisk && *us >= 100_000);
         let slowest = sync_us.map(|us| format!("; the slowest sync took {} ms", us / 1000));
-        let is_critical = matches!(problem.kind, ProblemKind::Stuck | ProblemKind::LostFiles);
+        let is_critical = matches!(problem.kind, ProblemKind::Stuck | ProblemKind::LostFiles | ProblemKind::Certificate);
         let severity = if is_critical { Critical } else { Warning };
         Finding::of_sentence(severity, problem.kind.as_str(), &problem.detail)
             .seen_on(node)
@@ -158,6 +160,12 @@ fn evidence(kind: &ProblemKind) -> &'static str {
         ProblemKind::BrokenLink => {
             "the node got no answer over this link for several seconds, while other nodes reached the other end"
         }
+        ProblemKind::PacketLoss => {
+            "the kernel kept retransmitting over the last 30 s, or three large probes in a row were lost while small ones arrived"
+        }
+        ProblemKind::Certificate => {
+            "the dates of the certificates in use, or a failed handshake; `ringfort certs show FILE` has the dates"
+        }
         ProblemKind::ClockOffset => {
             "the node compared its clock with the clocks of the other nodes for 5 s"
         }
@@ -183,7 +191,14 @@ pub(super) fn resources(survey: &Survey) -> Vec<Finding> {
             let unknown = || "the node has added up the sizes of its streams".to_owned();
             findings.push(finding.evidence(super::queues::largest(survey).unwrap_or_else(unknown)));
         }
-        for warning in &resources.certificate_warnings {
+        // A warning begins with its setting. The node's problem says more about an expired file.
+        let problem = certificate_problem(survey, node);
+        let is_news = |warning: &&String| {
+            let setting = warning.split(' ').next().unwrap_or_default();
+            !resources.expired_certificates.contains(warning)
+                || problem.is_none_or(|problem| !problem.detail.contains(setting))
+        };
+        for warning in resources.certificate_warnings.iter().filter(is_news) {
             let severity =
                 if resources.expired_certificates.contains(warning) { Critical } else { Warning };
             let evidence = "the certificates that the process has in use; `ringfort certs show FILE` has the dates";
@@ -196,6 +211,10 @@ pub(super) fn resources(survey: &Survey) -> Vec<Finding> {
         }));
     }
     findings
+}
+
+fn certificate_problem<'a>(survey: &'a Survey, node: &str) -> Option<&'a ProblemView> {
+    survey.cluster.as_ref()?.certificate_problem(node)
 }
 
 /// The alert rules use the same margin.
@@ -248,7 +267,7 @@ pub(super) fn not_ready(survey: &Survey) -> Vec<Finding> {
             } else if fails("nodes") {
                 (Critical, "start the nodes, or correct router.nodes, the certificates or the network; the router's log has details")
             } else {
-                (Critical, "start the nodes that this node cannot reach, or repair the network to them")
+                (Critical, "start the nodes that this node cannot reach, or repair the network or the certificates, as the evidence says")
             };
             let finding = Finding::new(severity, "not_ready", "it runs, but cannot serve").evidence(FailedCheck::describe(checks)).remedy(remedy);
             if fails("workers") { finding.on(name) } else { finding.seen_on(name) }
@@ -266,6 +285,7 @@ pub(super) fn missing(survey: &Survey) -> Vec<Finding> {
     };
     let is_news = |missing: &&Missing| {
         missing.not_ready.is_empty()
+            && certificate_problem(survey, &missing.name).is_none()
             && !nodes.clone().any(|node| may_be(missing, node) && node.state.is_silent())
     };
     let (summary, remedy) = match survey.is_of_node {

@@ -26,6 +26,19 @@ pub(super) fn can_give_up(cluster: &ClusterReport, node: &str) -> bool {
     !cluster.lacks_quorum() && needed.all(|group| group.has_majority_without(node))
 }
 
+/// The remedy of a node that is lost because of a certificate or the MTU. Such a node has its data, so it needs no replacement or recovery.
+pub(super) fn of_obstacle<'a>(cluster: &'a ClusterReport, node: &str) -> Option<&'a str> {
+    let condition = cluster.conditions.iter().find(|of| of.node == node)?;
+    let is_obstructed = condition.state == NodeState::Unreachable
+        || condition.state == NodeState::Down && cluster.certificate_problem(node).is_some();
+    is_obstructed.then_some(condition.remedy.as_str())
+}
+
+/// The first such remedy of any node.
+pub(super) fn of_any_obstacle(cluster: &ClusterReport) -> Option<&str> {
+    cluster.nodes.iter().find_map(|node| of_obstacle(cluster, &node.id))
+}
+
 /// Whether another node takes data. A removal needs such a node, and a replacement does not.
 pub(super) fn has_other_holder(cluster: &ClusterReport, node: &str) -> bool {
     cluster.nodes.iter().any(|other| other.id != node && other.state != NodeState::Draining)

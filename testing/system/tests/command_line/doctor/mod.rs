@@ -1,6 +1,7 @@
 //! `ringfort doctor`, `ringfort requests` and the alerts, on real clusters with real faults.
 
 mod bundle;
+mod packet_loss;
 mod rights;
 
 use std::time::Duration;

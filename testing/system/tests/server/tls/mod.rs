@@ -1,5 +1,6 @@
 //! TLS for clients, the reload of certificates, and safe defaults.
 
+mod expired;
 mod files;
 mod listeners;
 mod nodes;

@@ -86,7 +86,7 @@ pub(crate) struct Running {
     /// Whether a long program meets an obstacle at a page on the disk, instead of pausing.
     pub(crate) is_probing: bool,
     /// The last large value that was read from the store, with its key. A write of that key may become a patch.
-    last_read: Option<(Vec<u8>, Stored)>,
+    pub(crate) last_read: Option<(Vec<u8>, Stored)>,
     /// Is present while several commands share one open collection.
     pub(crate) series: Option<Series>,
     /// The complete pieces of a long program's reply.

@@ -69,6 +69,8 @@ pub(crate) fn flushdb(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
         }
         if after.is_some() && db.leader.can_flush && db.store.flush() {
             db.running.removes_first.get_or_insert(true);
+            // The stored value is removed before the effects are applied, so no write may become its patch.
+            db.running.last_read = None;
             (had_keys, is_store_flushed) = (true, true);
             break;
         }

@@ -133,7 +133,7 @@ impl Run {
         } else if self.is_of_reader && nanos(time) > WORK_MAX {
             late(
                 Duration::from_nanos(WORK_MAX),
-                "a longer script needs a user with a write grant in the database, and so does a longer block with KEYS or DBSIZE",
+                "a longer script needs a user with a write grant in the database, and so does a longer block with KEYS or DBSIZE; send those commands alone",
             )
         } else if self.bytes() > self.bytes_max {
             out_of_memory(self.bytes_max, self.limits.bytes)

@@ -1,7 +1,7 @@
 //! The store of a long program. A read that misses the engine's cache pauses the program, instead of undoing it.
 
 use bytes::Bytes;
-use ringfort_request::redis::{DatabaseSize, Listing, Obstacle, Store, Stored, keys};
+use ringfort_request::redis::{DatabaseSize, Expiring, Listing, Obstacle, Store, Stored, keys};
 use ringfort_types::Version;
 
 use super::Pause;
@@ -87,7 +87,11 @@ impl<K: Iterator<Item = Bytes>> Store for PausingStore<K> {
 
     fn database_size(&mut self, database: u32) -> Result<DatabaseSize, Obstacle> {
         if self.is_flushed {
-            return Ok(DatabaseSize { keys: Some(0), examined: 0, has_counter: true });
+            return Ok(DatabaseSize {
+                keys: Some(0),
+                examined: 0,
+                expiring: Some(Expiring::default()),
+            });
         }
         self.read(b"", |store| store.database_size(database))
     }

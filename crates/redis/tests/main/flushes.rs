@@ -95,3 +95,13 @@ fn flushall_writes_only_to_databases_with_keys() {
         assert!(writes.iter().all(|it| it.programs[0].is_whole) && server.store.keys.is_empty());
     }
 }
+
+#[test]
+fn a_value_that_was_read_before_a_flush_can_be_written_back() {
+    for keys in SIZES {
+        let (mut server, value) = (server(keys), "v".repeat(500));
+        server.run(&format!("SET kept {value}"));
+        server.run(&format!("MULTI\nGET kept\nFLUSHDB\nSET kept {value}\nEXEC"));
+        assert_eq!(server.run("DBSIZE\nSTRLEN kept"), ":1\r\n:500\r\n");
+    }
+}

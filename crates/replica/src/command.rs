@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! payload    format(1) = 1   level(1)   stamp(8)   [08  events(2)]   command…
-//!            format(1) = 1   level(1)   stamp(8)   10  downtime in ms(8)  retires clocks(1)
+//!            format(1) = 1   level(1)   stamp(8)   10  downtime in ms(8)  flags(1)
 //! command    01 operations   flags(1)  identity  count(v)  operation…
 //!            03 expire       count(v)  { data key(v,…)  version(8) }…
 //!            04 step of a transaction, see `txn_command.rs`
@@ -419,8 +419,9 @@ impl PayloadBuilder {
 /// The payload of the entry that ends an outage. It has no command.
 #[must_use]
 pub fn downtime_payload(stamp: ShardTime, level: FeatureLevel, downtime: Downtime) -> Bytes {
-    let (ms, retires) = (downtime.ms.to_le_bytes(), u8::from(downtime.retires_clocks));
-    [&[FORMAT, level.0][..], &stamp.0.to_le_bytes(), &[DOWNTIME], &ms, &[retires]].concat().into()
+    let ms = downtime.ms.to_le_bytes();
+    let flags = u8::from(downtime.retires_clocks) | u8::from(downtime.spares_locks) << 1;
+    [&[FORMAT, level.0][..], &stamp.0.to_le_bytes(), &[DOWNTIME], &ms, &[flags]].concat().into()
 }
 
 /// The hash by which the retry of a transaction is recognised.

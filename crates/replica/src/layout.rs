@@ -13,7 +13,7 @@
 //!   00 09 database(4)                         the number of keys in a Redis database: `SizeRecord` in protobuf
 //!   00 10                                     the downtime that the shard has counted: `Outages` in protobuf
 //!   01 namespace(4) key…                      data: flags(1) version(8) [deadline(8)] value…
-//!   02 deadline(8) namespace(4) key…          expiry: version(8)
+//!   02 deadline(8) namespace(4) key…          expiry: version(8) [01, if the key is the lock of a client]
 //!   03 namespace(4) p(2) principal… i(1) idempotency key… position(2) key…
 //!                                             remembered answer to a write with an idempotency key
 //!   04 session(8) principal…                  session: lowest open sequence, deadline, open answers

@@ -14,6 +14,8 @@ const FORMAT_HISTORY: u8 = 3;
 const FORMAT_FINGERPRINT: u8 = 4;
 /// The format while a lease or a delay of a job queue has not ended.
 const FORMAT_QUEUES: u8 = 5;
+/// The format while a client may hold a lock.
+const FORMAT_LOCKS: u8 = 6;
 
 /// Counters that are part of the replicated state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,6 +35,8 @@ pub(crate) struct Meta {
     pub(crate) history: Extent,
     /// All leases and delays of job queues have ended at this time.
     pub(crate) queues_due: ShardTime,
+    /// All locks of clients have expired at this time.
+    pub(crate) locks_due: ShardTime,
 }
 
 /// Which records the history has.
@@ -73,10 +77,12 @@ const BYTES_SESSIONS: usize = BYTES + 8;
 const BYTES_HISTORY: usize = BYTES_SESSIONS + 40;
 const BYTES_FINGERPRINT: usize = BYTES_HISTORY + 8;
 const BYTES_QUEUES: usize = BYTES_FINGERPRINT + 8;
+const BYTES_LOCKS: usize = BYTES_QUEUES + 8;
 
 impl Meta {
     pub(crate) fn encode(self) -> Bytes {
         let (format, len) = match self.session_bytes {
+            _ if self.locks_due > self.time => (FORMAT_LOCKS, BYTES_LOCKS),
             _ if self.queues_due > self.time => (FORMAT_QUEUES, BYTES_QUEUES),
             _ if self.history.fingerprint > 0 => (FORMAT_FINGERPRINT, BYTES_FINGERPRINT),
             _ if self.history.end > 0 => (FORMAT_HISTORY, BYTES_HISTORY),
@@ -104,7 +110,11 @@ impl Meta {
             out.put_u64_le(self.history.fingerprint);
         }
         if format >= FORMAT_QUEUES {
-            out.put_u64_le(self.queues_due.0);
+            // A replica that has read a shorter format has 0 here, and all replicas must store the same bytes.
+            out.put_u64_le(if self.queues_due > self.time { self.queues_due.0 } else { 0 });
+        }
+        if format >= FORMAT_LOCKS {
+            out.put_u64_le(self.locks_due.0);
         }
         out.freeze()
     }
@@ -118,6 +128,7 @@ impl Meta {
                 | (FORMAT_HISTORY, BYTES_HISTORY)
                 | (FORMAT_FINGERPRINT, BYTES_FINGERPRINT)
                 | (FORMAT_QUEUES, BYTES_QUEUES)
+                | (FORMAT_LOCKS, BYTES_LOCKS)
         ) {
             return None;
         }
@@ -137,6 +148,7 @@ impl Meta {
                 fingerprint: next(),
             },
             queues_due: ShardTime(next()),
+            locks_due: ShardTime(next()),
         };
         (meta.revision <= VERSION_MAX).then_some(meta)
     }

@@ -15,6 +15,8 @@ pub struct Downtime {
     pub ms: u64,
     /// Whether clocks from earlier terms confirm no further downtime. They may be ahead by what the leader has not counted.
     pub retires_clocks: bool,
+    /// Whether the locks of clients get the downtime back, because only one clock has measured it.
+    pub spares_locks: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -83,7 +85,7 @@ mod tests {
     fn a_stamp_is_postponed_by_later_outages_and_never_by_less() {
         let mut outages = Outages::default();
         for number in 1..=40 {
-            let downtime = Downtime { ms: 10, retires_clocks: number == 7 };
+            let downtime = Downtime { ms: 10, retires_clocks: number == 7, spares_locks: false };
             outages.add(ShardTime(100 * number), Term(number), downtime);
         }
         assert_eq!((outages.list.len(), outages.total_ms()), (OUTAGES_MAX, 400));

@@ -74,9 +74,10 @@ impl PayloadReader {
             _ => Events::default(),
         };
         let downtime = match payload[..] {
-            [DOWNTIME, _, _, _, _, _, _, _, _, 0 | 1] if level >= FeatureLevel::DOWNTIME => {
+            [DOWNTIME, _, _, _, _, _, _, _, _, 0..=3] if level >= FeatureLevel::DOWNTIME => {
                 payload.advance(1);
-                Some(Downtime { ms: payload.get_u64_le(), retires_clocks: payload.get_u8() == 1 })
+                let (ms, flags) = (payload.get_u64_le(), payload.get_u8());
+                Some(Downtime { ms, retires_clocks: flags & 1 != 0, spares_locks: flags & 2 != 0 })
             }
             _ => None,
         };

@@ -13,13 +13,22 @@ use crate::layout;
 use crate::outages::Downtime;
 
 impl Machine {
-    pub(super) fn end_outage(&mut self, at: EntryContext, downtime: Downtime) {
+    pub(super) fn end_outage(
+        &mut self,
+        engine: &dyn StorageEngine,
+        at: EntryContext,
+        downtime: Downtime,
+    ) -> Result<(), MachineError> {
         self.outages.add(at.stamp, at.term, downtime);
         self.save(Bytes::from_static(layout::OUTAGES), &self.outages.clone());
         if !self.recording.is_empty() {
             self.recording.prolong(downtime.ms);
             self.store_recording();
         }
+        if downtime.spares_locks {
+            self.prolong_locks(engine, at, downtime.ms)?;
+        }
+        Ok(())
     }
 
     /// The value of the forget key of a record.

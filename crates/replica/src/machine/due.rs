@@ -48,8 +48,8 @@ impl Machine {
         let mut malformed = false;
         let mut bytes = 0;
         let cut = self.scan_deadlines(engine, after, end, count_max, &mut |key, value| {
-            match (layout::parse_expiry_key(key), value.try_into()) {
-                (Some((_, data_key)), Ok(version)) => {
+            match (layout::parse_expiry_key(key), value.first_chunk()) {
+                (Some((_, data_key)), Some(&version)) => {
                     bytes += data_key.len();
                     due.keys.push((data_key, Version(u64::from_le_bytes(version))));
                 }

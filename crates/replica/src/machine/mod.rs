@@ -39,6 +39,7 @@ pub(crate) use operate::READ_BYTES_MAX;
 pub use recovery::{NewHistory, RoleChange};
 pub use sessions::Recalled;
 
+mod client_locks;
 mod counter;
 mod database_sizes;
 mod downtime;
@@ -482,22 +483,21 @@ impl Machine {
         self.meta.time = self.meta.time.max(reader.stamp);
         let at = EntryContext { stamp: self.meta.time, level: reader.level, term: position.term };
         (self.level, self.events) = (at.level, reader.events);
+        let forgets = self.next_forget.is_some_and(|due| due <= at.stamp);
+        // These steps scan the store, so the staged changes must be written first.
+        if (forgets || reader.downtime.is_some()) && !self.staged.is_empty() {
+            let earlier = out.entries.last().map(|(applied, _)| applied.term);
+            let term = earlier.unwrap_or(engine.applied(self.group)?.term);
+            self.write(
+                engine,
+                Applied { index: ringfort_types::Index(position.index.0 - 1), term },
+            )?;
+        }
         if let Some(downtime) = reader.downtime {
             // The entry forgets nothing, so that the first read after an outage does not wait for that work.
-            self.end_outage(at, downtime);
-            return Ok(());
+            return self.end_outage(engine, at, downtime);
         }
-        if self.next_forget.is_some_and(|due| due <= at.stamp) {
-            // Deleting expired answers scans the store, so the staged changes must be written
-            // first.
-            let before = Applied {
-                index: ringfort_types::Index(position.index.0 - 1),
-                ..engine.applied(self.group)?
-            };
-            if !self.staged.is_empty() {
-                let term = out.entries.last().map_or(before.term, |(applied, _)| applied.term);
-                self.write(engine, Applied { term, ..before })?;
-            }
+        if forgets {
             self.forget_due(engine, at.stamp, payload.len())?;
         }
         if !self.recording.is_empty() {

@@ -8,6 +8,7 @@ use ringfort_request::{ChangeKind, Done, Found, Step};
 use ringfort_types::limits::VERSION_MAX;
 use ringfort_types::{FeatureLevel, Key, ShardTime, Version};
 
+use super::client_locks::is_client_lock;
 use super::{EntryContext, Machine, MachineError, Reply, Unsuitable, counter};
 use crate::batches;
 use crate::command::{Action, CommandOperation, Listed, MessageAction, Operations};
@@ -120,7 +121,11 @@ impl Machine {
         Ok(Ok(match action {
             Action::Get => Done::Read(before.map(|before| before.found(at.stamp))),
             Action::Put { ttl_ms, value } => {
-                Done::Put(self.put(data_key, value, deadline(at, ttl_ms), before.as_ref()))
+                let due = deadline(at, ttl_ms);
+                Done::Put(match due.filter(|_| is_client_lock(at, &condition, &value)) {
+                    Some(due) => self.put_lock(data_key, value, due, before.as_ref()),
+                    None => self.put(data_key, value, due, before.as_ref()),
+                })
             }
             Action::Delete => Done::Deleted(
                 before.map(|before| self.delete(ChangeKind::Delete, &data_key, &before)),
@@ -230,7 +235,7 @@ impl Machine {
         Ok(Some(OldValue { head, value_len: value.len(), value }))
     }
 
-    fn put(
+    pub(super) fn put(
         &mut self,
         data_key: Bytes,
         value: Bytes,

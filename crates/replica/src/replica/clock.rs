@@ -140,7 +140,7 @@ impl Replica {
         self.time.witness.handle_old(self.raft.leader().term, self.machine.time());
     }
 
-    fn is_only_voter(&self) -> bool {
+    pub(super) fn is_only_voter(&self) -> bool {
         self.raft.configuration().is_alone(self.raft.id())
     }
 

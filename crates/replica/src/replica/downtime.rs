@@ -33,7 +33,6 @@ pub enum Confirmation {
     /// The clocks of a majority of the voters.
     Majority,
     /// The clock that is furthest ahead. That is a fault, which a simulation has to detect.
-    #[doc(hidden)]
     AnyVoter,
 }
 
@@ -92,6 +91,8 @@ impl Replica {
         }
         match body {
             ClockBody::Question if self.time.witness.awaits_saved() => {}
+            // The follower would take the downtime for time with a leader, and could be elected without the entry that says otherwise.
+            ClockBody::Question if self.leads() && self.has_unapplied_downtime() => {}
             ClockBody::Question => {
                 let body = ClockBody::Answer(self.time.witness.reading(now));
                 self.time.outbox.push(ClockMessage { from: to, to: from, term, body });
@@ -249,12 +250,16 @@ impl Replica {
         let (time, is_outage) = (verdict.confirmed, self.is_outage(verdict));
         let is_due =
             self.machine.next_due().is_some_and(|due| due <= self.machine.expiry_time(time));
-        let Some(led_until) = self.led_until(verdict).filter(|_| is_outage || is_due) else {
+        // The clock of a single voter may be ahead by less than an outage, too.
+        let spares_locks =
+            has_asked && self.is_only_voter() && self.machine.may_have_client_locks();
+        let needs_entry = is_outage || is_due || spares_locks;
+        let Some(led_until) = self.led_until(verdict).filter(|_| needs_entry) else {
             self.time.outage_end = self.machine.outages.last_end();
             return Some(first);
         };
-        let downtime =
-            Downtime { ms: time.millis_since(led_until), retires_clocks: has_asked && is_outage };
+        let retires_clocks = has_asked && is_outage;
+        let downtime = Downtime { ms: time.millis_since(led_until), retires_clocks, spares_locks };
         let payload = command::downtime_payload(time, self.levels.active, downtime);
         let position = self.raft.propose(self.now, payload).ok()?;
         (self.time.outage_end, self.stamped) = (time, self.now);

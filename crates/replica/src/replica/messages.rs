@@ -2,8 +2,8 @@
 
 use ringfort_engine::StorageEngine;
 use ringfort_request::{
-    JobState, MARKS_STREAM, MESSAGES_MAX, Message, MessagesRead, Operation, Selector, StreamAnswer, StreamInfo,
-    StreamPart, StreamRead,
+    JobState, MARKS_STREAM, MESSAGES_MAX, Message, MessagesRead, Operation, Selector, StreamAnswer,
+    StreamInfo, StreamPart, StreamRead,
 };
 use ringfort_types::Monotonic;
 

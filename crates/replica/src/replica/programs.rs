@@ -143,8 +143,7 @@ impl Replica {
     pub fn spared_history_bytes(&self, now: Monotonic) -> u64 {
         let uptime = self.machine.outages.uptime(self.clock.now(now));
         let flushed: u64 = self.committed_programs().map(|it| it.flushed_history_bytes).sum();
-        (self.machine.programs.spared.bytes(uptime) + flushed)
-            .min(self.history_bytes())
+        (self.machine.programs.spared.bytes(uptime) + flushed).min(self.history_bytes())
     }
 
     /// The bytes that committed programs are still going to add to the history.

@@ -82,7 +82,11 @@ mod tests {
     fn confirmed(answers: &[(u64, u64)], waited: Duration) -> Option<u64> {
         let configuration = Configuration::initial([1, 2, 3].map(ReplicaId));
         let mut outages = Outages::default();
-        outages.add(ShardTime(1), Term(2), Downtime { ms: 1, retires_clocks: true });
+        outages.add(
+            ShardTime(1),
+            Term(2),
+            Downtime { ms: 1, retires_clocks: true, spares_locks: false },
+        );
         let (mut testimony, now) = (Testimony::new(Monotonic(0)), Monotonic(0) + waited);
         for (voter, &(term, second)) in (1..).zip(answers) {
             let time = ShardTime(second * 1000);

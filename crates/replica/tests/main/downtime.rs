@@ -7,19 +7,22 @@ use ringfort_replica::command::{
     CommandIdentity, Downtime, POSITION_SINGLE, SessionWrite, downtime_payload,
 };
 use ringfort_replica::{ApplyOutput, Reply};
-use ringfort_request::{MARKS_STREAM, Operation};
+use ringfort_request::{Condition, Done, MARKS_STREAM, Operation};
 use ringfort_types::limits::{RETRY_MEMORY_MS, SESSION_CLOSED_MS};
 use ringfort_types::{Entry, FeatureLevel, Index, Key, SessionId, Term};
 
 use crate::sessions::{hex, records};
-use crate::support::{Bench, idempotent, machine, put};
+use crate::support::{Bench, get, idempotent, key, machine, put};
 
 const DAY_MS: u64 = 86_400_000;
 
 /// Applies the end of an outage, and returns its payload.
 fn outage(bench: &mut Bench, ms: u64) -> Bytes {
-    (bench.now.0, bench.index) = (bench.now.0 + ms, bench.index + 1);
-    let downtime = Downtime { ms, retires_clocks: true };
+    end_outage(bench, Downtime { ms, retires_clocks: true, spares_locks: false })
+}
+
+fn end_outage(bench: &mut Bench, downtime: Downtime) -> Bytes {
+    (bench.now.0, bench.index) = (bench.now.0 + downtime.ms, bench.index + 1);
     let payload = downtime_payload(bench.now, FeatureLevel::DOWNTIME, downtime);
     let entry = Entry { term: Term(1), index: Index(bench.index), payload: payload.clone() };
     bench.machine.apply(&mut bench.engine, &[entry], &mut ApplyOutput::default()).unwrap();
@@ -107,6 +110,35 @@ fn a_message_expires_during_an_outage_and_the_mark_of_a_watch_does_not() {
     assert!(messages(&bench).is_empty());
 }
 
+const HOLDER: &str = "0123456789abcdef0123456789abcdef";
+
+fn put_for_a_minute(bench: &mut Bench, name: &str, value: &str, condition: Condition) {
+    let (value, ttl) = (Bytes::from(value.to_owned()), Some(Duration::from_secs(60)));
+    bench.run(Operation::Put { key: key(name), value, ttl, condition });
+}
+
+fn seconds_left(bench: &mut Bench, name: &str) -> u64 {
+    let Reply::Done(Done::Read(found)) = bench.run(get(name)) else { panic!("{name}") };
+    found.map_or(0, |found| found.ttl_ms.unwrap() / 1000)
+}
+
+#[test]
+fn only_locks_get_back_a_downtime_that_one_clock_has_measured() {
+    for spares_locks in [true, false] {
+        let mut bench = Bench::new();
+        put_for_a_minute(&mut bench, "lock", HOLDER, Condition::Absent);
+        put_for_a_minute(&mut bench, "election", &format!("{HOLDER} ann"), Condition::Absent);
+        put_for_a_minute(&mut bench, "token", HOLDER, Condition::Always);
+        put_for_a_minute(&mut bench, "once", "1", Condition::Absent);
+        for _ in 0..2 {
+            pass(&mut bench, 20_000);
+            end_outage(&mut bench, Downtime { ms: DAY_MS, retires_clocks: true, spares_locks });
+        }
+        let left = ["lock", "election", "token", "once"].map(|it| seconds_left(&mut bench, it));
+        assert_eq!(left, if spares_locks { [20, 20, 0, 0] } else { [0; 4] });
+    }
+}
+
 #[test]
 fn the_entry_and_its_records_keep_their_format() {
     let mut bench = Bench::new();
@@ -114,5 +146,10 @@ fn the_entry_and_its_records_keep_their_format() {
     assert!(!is_replayed(&mut bench, &session()));
     let is_new = |record: &String| record.starts_with("0010=") || record.starts_with("06");
     lines.extend(records(&bench, 0).into_iter().filter(is_new));
+    put_for_a_minute(&mut bench, "lock", HOLDER, Condition::Absent);
+    let downtime = Downtime { ms: 5000, retires_clocks: true, spares_locks: true };
+    lines.push(hex(&end_outage(&mut bench, downtime)));
+    let is_of_lock = |record: &String| record.starts_with("00=") || record.starts_with("02");
+    lines.extend(records(&bench, 0).into_iter().filter(is_of_lock));
     assert_eq!(lines, Vec::from_iter(include_str!("../../fixtures/downtime-level8.txt").lines()));
 }

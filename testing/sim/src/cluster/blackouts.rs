@@ -270,9 +270,14 @@ fn call(key: &str, operation: Operation, stale_at: Option<usize>) -> Call {
 
 #[cfg(test)]
 mod tests {
-    use ringfort_node::NodeGuard;
+    use std::time::Duration;
+
+    use ringfort_node::{KeyRequest, NodeGuard};
+    use ringfort_request::{Batch, Done, Identity, Operation as KeyOperation};
+    use ringfort_types::Key;
 
     use super::super::mutants::Mutant;
+    use super::super::redis::scene::Scene;
     use super::super::script::{cluster, usual_cluster};
     use super::*;
 
@@ -294,6 +299,34 @@ mod tests {
     fn outages_neither_revive_a_key_nor_end_one_early() {
         for (seed, nodes) in (FIRST_SEED..).zip([1, 3, 3, 3, 5]) {
             play(seed, nodes, None).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
+        }
+    }
+
+    #[test]
+    fn a_single_node_with_a_clock_that_is_ahead_ends_no_lock_early() {
+        let (key, ttl) = (Key::new("lock").unwrap(), Duration::from_secs(30));
+        for ahead_ms in [1_200, 5_000, HOUR_MS] {
+            let mut scene = Scene::with(FIRST_SEED, 1, |_| ());
+            let ask = |scene: &mut Scene, operation| {
+                let batch =
+                    Batch { operations: vec![operation], atomic: false, identity: Identity::None };
+                let reply = scene.answer(KeyRequest::Batch(batch));
+                reply.results.unwrap().remove(0).unwrap().done
+            };
+            let (value, condition) = ("0a".repeat(16).into(), ringfort_request::Condition::Absent);
+            let sent = scene.run.now;
+            ask(
+                &mut scene,
+                KeyOperation::Put { key: key.clone(), value, ttl: Some(ttl), condition },
+            );
+            scene.run.power_off(0);
+            scene.run.step_clock(0, ahead_ms);
+            scene.run.power_on(0);
+            scene.pass(10 * SECOND);
+            let read = ask(&mut scene, KeyOperation::Get { key: key.clone() });
+            let Done::Read(Some(lock)) = read else { panic!("{ahead_ms} ms ahead: {read:?}") };
+            let lived_ms = (scene.run.now - sent) / MILLI + lock.ttl_ms.unwrap();
+            assert!(lived_ms >= 30_000, "{ahead_ms} ms ahead: {lived_ms}");
         }
     }
 

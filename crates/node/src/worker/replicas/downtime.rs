@@ -101,7 +101,7 @@ impl Worker {
 fn report(Unreported { shards, longest, .. }: Unreported) -> String {
     let noun = if shards == 1 { "shard" } else { "shards" };
     let counted = format!(
-        "counted {:.1} s of downtime for the times to live and delays of {shards} {noun}",
+        "counted up to {:.1} s of downtime for the times to live and delays of {shards} {noun}",
         longest.counted.as_secs_f64()
     );
     match longest.unconfirmed {

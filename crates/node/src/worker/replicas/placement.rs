@@ -143,6 +143,7 @@ impl Worker {
     fn set_proposal_header(&mut self, active: FeatureLevel, events: Events) {
         self.replicas.settings.keyspace_events = events;
         let levels = &mut self.replicas.settings.levels;
+        let rises = active > levels.active;
         levels.active = levels.active.max(active);
         for group in self.replicas.groups().to_vec() {
             if let Ok(open) = self.replicas.get_mut(group) {
@@ -151,6 +152,10 @@ impl Worker {
                     open.replica.allow_term_checks();
                 }
                 open.replica.set_keyspace_events(events);
+                // A quiescent follower asks for its leader's clock only in a poll.
+                if rises {
+                    self.replicas.mark_dirty(group);
+                }
             }
         }
     }

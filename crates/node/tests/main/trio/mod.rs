@@ -4,6 +4,7 @@ mod backlog;
 mod batch_order;
 mod batching;
 mod disk_space;
+mod downtime;
 mod install;
 mod leadership_transfer;
 mod lifecycle;

@@ -18,7 +18,7 @@ const TICK: Duration = Duration::from_millis(20);
 const QUIESCE_AFTER: Duration = Duration::from_secs(1);
 
 /// Three nodes whose shards are quiesced. Returns them and the leader of the first shard.
-fn quiesced(seed: u64, level: FeatureLevel) -> (Trio, u16) {
+pub(super) fn quiesced(seed: u64, level: FeatureLevel) -> (Trio, u16) {
     let raft = Settings { reads: Reads::Index, quiesce_after: QUIESCE_AFTER, ..settings() };
     let mut trio = Trio::at_level(seed, raft, WorkerLimits::default(), level);
     for shard in SHARDS {
@@ -33,7 +33,7 @@ fn status(trio: &Trio, node: u16, shard: ShardId) -> Status {
     trio.summary(node, shard).unwrap().status.unwrap().raft
 }
 
-fn is_quiesced(trio: &Trio) -> bool {
+pub(super) fn is_quiesced(trio: &Trio) -> bool {
     (0..3).all(|node| SHARDS.iter().all(|shard| status(trio, node, *shard).quiesced))
 }
 
@@ -50,7 +50,7 @@ fn answer_at_once(trio: &mut Trio) -> Option<RequestResult> {
 }
 
 /// Collects all frames that are delivered from now on.
-fn record(trio: &mut Trio) -> Rc<RefCell<Vec<Frame>>> {
+pub(super) fn record(trio: &mut Trio) -> Rc<RefCell<Vec<Frame>>> {
     let frames = Rc::new(RefCell::new(Vec::new()));
     let recorded = Rc::clone(&frames);
     trio.tamper = Some(Box::new(move |_, _, frame| {

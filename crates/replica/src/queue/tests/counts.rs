@@ -19,6 +19,7 @@ fn delayed(store: &mut Store) -> Vec<u64> {
 #[test]
 fn delayed_jobs_are_counted_once_and_then_only_their_changes_cost_reads() {
     let mut store = Store { now: 1, ..Store::default() };
+    store.step("", ConsumeStep::Create(()));
     start(&mut store, "early", 0);
     for _ in 0..1000 {
         [10, 1_000_000].into_iter().for_each(|delay_ms| _ = store.append(delay_ms));

@@ -193,7 +193,7 @@ struct Chain<'a> {
     files: ReportedFiles,
     /// The uncertainty of the labels that the newest file of changes states.
     stored_uncertainty: Uncertainty,
-    /// How often the files were checked.
+    /// The number of checks that have passed. A check that fails is repeated with the same files.
     checks: u64,
     /// At the last check, the key file had another key than `key`.
     has_old_key: bool,
@@ -278,13 +278,12 @@ impl<'a> Chain<'a> {
 
     /// Looks for a loss among the files so far.
     fn list_files(
-        &mut self,
+        &self,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<String>, Error>> + use<'a> {
         let (Backup { host, target, .. }, name) = (self.backup, self.start.name.clone());
         let ReportedFiles { count, bytes, .. } = self.files;
         let (key, round) = (self.key.clone(), self.checks);
-        self.checks += 1;
         async move {
             let backup = Expected { name: &name, count, bytes, key: key.as_ref() };
             let loss = host.timeout(limit, find_loss(target, backup, round)).await;
@@ -303,7 +302,10 @@ impl<'a> Chain<'a> {
         let key_problem = self.check_key();
         let (observer, name) = (self.backup.observer, &self.start.name);
         let unlisted = match loss {
-            Ok(None) => key_problem,
+            Ok(None) => {
+                self.checks += 1;
+                key_problem
+            }
             Ok(Some(why)) => {
                 signals.losses.update(|losses| losses.saturating_add(1));
                 let (name, gap_reason) = (name.clone(), Some(why.clone()));

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use super::{Point, changes_of, is_automatic, name_of, path_of, sequence_of};
+use super::{Listed, Point, Problem, changes_of, is_automatic, name_of, path_of, sequence_of};
 use crate::format::{HEADER_BYTES, Header, has_valid_checksums};
 use crate::target::Stored;
 use crate::{Encryption, EncryptionKey, Error, Event, Observer, Target};
@@ -139,6 +139,20 @@ pub(crate) async fn mark_damaged(target: &Target, point: &Point, observer: Obser
             "retention may count a damaged backup until you create this empty file: {error}"
         )));
     }
+}
+
+/// Adds the damage that readers have found, which the first and last bytes of the files do not show.
+///
+/// # Errors
+/// The target as a whole cannot be read.
+pub async fn add_known_damage(target: &Target, all: &mut [Listed]) -> Result<(), Error> {
+    let unmarked = all.iter_mut().filter(|it| it.problem.is_none() && is_automatic(&it.name));
+    let marking =
+        stream::iter(unmarked).map(Ok).try_for_each_concurrent(READS_MAX, async |backup| {
+            backup.problem = find_marker(target, &backup.name).await?.map(|_| Problem::Damaged);
+            Ok(())
+        });
+    marking.await
 }
 
 /// Fails only if the whole store fails.

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use ringfort_request::{Cut, ShardCut};
 
-use super::{Candidates, Expected, PARTIAL_DIRECTORY, find_loss, new_name, path_of, rotate};
+use super::{
+    Candidates, Expected, PARTIAL_DIRECTORY, add_known_damage, find_loss, new_name, path_of, rotate,
+};
 use crate::format::{Manifest, Start, Writer};
 use crate::replay::Replay;
 use crate::{
@@ -164,6 +166,10 @@ async fn retention_does_not_count_damage_that_a_reader_has_found() {
     assert!(warnings.contains(&format!("{}.damaged", all[3])), "{warnings}");
     read(&target, Some(4 * DAY)).await.0.unwrap_err();
     verify(&target, &list(&target).await.unwrap()[4].whole(), &[], &|_| {}).await.unwrap_err();
+    let mut listed = list(&target).await.unwrap();
+    add_known_damage(&target, &mut listed).await.unwrap();
+    let damaged = listed.iter().filter(|it| it.problem.is_some()).map(|it| it.name.clone());
+    assert_eq!(Vec::from_iter(damaged), all[3..5]);
     rotate(&target, &all[5], keep(4), NOW, &|_| {}).await.unwrap();
     assert_eq!(names(&store).await, all);
     rotate(&target, &all[5], keep(1), NOW, &|_| {}).await.unwrap();

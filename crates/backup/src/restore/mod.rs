@@ -231,7 +231,7 @@ fn refuse_outdated(
         return Ok(());
     }
     Err(Error::Usage(format!(
-        "the newest restore point in {} is of {}, but the cluster's last good backup {} is of {}, so --replace would discard writes that a backup has. Nothing was changed. Restore from the place that has the newer backup, which may be the disk of another node. To use the older point, add --point {}",
+        "the newest restore point in {} is of {}, but the cluster's last backup {} is of {}, so --replace would discard writes that a backup has. Nothing was changed. Restore from the place that has the newer backup, which may be the disk of another node. To use the older point, add --point {}",
         crate::repository::location(restore.source),
         format_time(point.unix_ms),
         name.escape_debug(),

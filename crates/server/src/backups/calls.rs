@@ -177,7 +177,9 @@ async fn describe(
     // A damaged record must not prevent the backup or the restore that may be the way out.
     let (_, backups) = record::read(host).await.unwrap_or_default();
     let encrypts_backups = host.shared.info.has_backup_key || backups.is_encrypting();
-    let last_good = backups.last_good.unwrap_or_default();
+    // A backup whose check has failed may still exist, and a restore must not discard its writes unasked.
+    let known = backups.last_good.into_iter().chain(backups.last_scheduled.map(|it| it.backup));
+    let last = known.max_by_key(|backup| backup.unix_ms).unwrap_or_default();
     Ok(Description {
         origin,
         shards: host.shared.shards,
@@ -190,8 +192,8 @@ async fn describe(
         addresses: map.members().map(|member| member.info.client.clone()).collect(),
         lacks_backup_schedule: record::lacks_schedule(host).await,
         encrypts_backups,
-        last_backup: last_good.name,
-        last_backup_unix_ms: last_good.unix_ms,
+        last_backup: last.name,
+        last_backup_unix_ms: last.unix_ms,
     })
 }
 

@@ -32,7 +32,7 @@ struct Runner {
     run: Option<Run>,
     /// The search for a loss among the files of the last backup.
     check: Option<Thread<Option<String>>>,
-    /// The number of checks that have begun.
+    /// The number of checks that have passed. A check that fails is repeated with the same files.
     checks: u64,
     run_threads: Threads,
     check_threads: Threads,
@@ -77,6 +77,7 @@ impl Runner {
 
     async fn look(&mut self) -> Result<(), Refusal> {
         if let Some(loss) = self.check.as_mut().and_then(Thread::result) {
+            self.checks += u64::from(matches!(loss, Ok(None)));
             self.scheduler.handle_checked(loss.into());
             self.check = None;
         }
@@ -86,7 +87,6 @@ impl Runner {
             Some(Step::Stop) => self.stop().await,
             Some(Step::Check(ScheduledBackup { backup, files, bytes, .. })) => {
                 let (options, round) = (self.options.clone(), self.checks);
-                self.checks += 1;
                 let check = async move |_| {
                     let key = options.key_file.as_deref().map(EncryptionKey::read).transpose()?;
                     let backup =

@@ -138,21 +138,25 @@ struct KeyFile<'a> {
     /// `None`: there is no file that can be read again. A pipe gives its key only once.
     path: Option<&'a Path>,
     key: RefCell<Option<EncryptionKey>>,
+    /// The last read has failed, and was reported.
+    is_unreadable: Cell<bool>,
 }
 
 impl<'a> KeyFile<'a> {
     fn read(files: &'a FileArguments) -> Result<Self, Error> {
         let path = files.key_file.as_deref().filter(|path| path.is_file());
-        Ok(Self { path, key: RefCell::new(key_of(files)?) })
+        Ok(Self { path, key: RefCell::new(key_of(files)?), is_unreadable: Cell::new(false) })
     }
 
     fn current(&self, display: &Display) -> Option<EncryptionKey> {
-        match self.path.map(EncryptionKey::read) {
+        let read = self.path.map(EncryptionKey::read);
+        let is_known = self.is_unreadable.replace(matches!(read, Some(Err(_))));
+        match read {
             Some(Ok(key)) => *self.key.borrow_mut() = Some(key),
-            Some(Err(error)) => display.show(Event::Warning(format!(
+            Some(Err(error)) if !is_known => display.show(Event::Warning(format!(
                 "{error}. The next full backup uses the previous key"
             ))),
-            None => {}
+            _ => {}
         }
         self.key.borrow().clone()
     }

@@ -28,10 +28,11 @@ pub(super) async fn run(arguments: &ListArguments) -> Result<Exit, Failure> {
     }
     let keys = keys_of(files)?;
     let opened = Target::open(target, false, files.instance_role)?;
-    let all = ringfort_backup::list(&opened).await?;
+    let mut all = ringfort_backup::list(&opened).await?;
     if *points {
         return super::points::print(&opened, &all, *format).await;
     }
+    ringfort_backup::add_known_damage(&opened, &mut all).await?;
     let rows = Vec::from_iter(all.iter().map(|backup| Row {
         backup,
         key: files.key_files.iter().zip(&keys).find(|(_, key)| backup.opens_with(key)),

@@ -84,6 +84,33 @@ fn a_failure_is_in_status_metrics_and_doctor_until_it_is_remedied() {
 }
 
 #[test]
+fn a_backup_that_cannot_be_checked_still_guards_against_an_older_one() {
+    let home = tempfile::tempdir().unwrap();
+    let [directory, key] =
+        ["b", "key"].map(|name| home.path().join(name).to_str().unwrap().to_owned());
+    std::fs::write(&key, "k".repeat(32)).unwrap();
+    let mut nodes = single();
+    let shell = Shell::new(home.path(), nodes.ports());
+    shell.ok("kv put k/1 old");
+    shell.ok("backup create old/");
+    shell.ok("kv put k/1 new");
+    nodes.kill(0).unwrap();
+    let scheduled = |options: ringfort_testkit::ServerOptions| {
+        options.set("backup.target", &directory).set("backup.key_file", &key)
+    };
+    nodes.node_mut(0).restart_with(scheduled).unwrap();
+    until("a scheduled backup", || {
+        shell.run("backup schedule --every 1h").code == 0
+            && record(&shell)["last_scheduled"].is_object()
+    });
+    nodes.kill(0).unwrap();
+    std::fs::remove_file(&key).unwrap();
+    nodes.start_node(0).unwrap();
+    until("a failed check", || record(&shell)["last_good"].is_null());
+    shell.run("backup restore old/ --prefix k/ --replace --yes").exits(2).says("--point");
+}
+
+#[test]
 fn a_rebuilt_cluster_replaces_its_empty_backup_and_a_backup_that_is_gone() {
     let (home, old) = (tempfile::tempdir().unwrap(), single());
     let (from, directory) = (Shell::new(home.path(), old.ports()), home.path().join("b"));

@@ -1,5 +1,7 @@
 //! Calls about the cluster and its nodes: their state, readiness and metrics, and formation.
 
+use std::time::SystemTime;
+
 use http::{HeaderValue, Method, StatusCode};
 use ringfort_request::status::{Formed, NodesDocument, Report};
 use ringfort_retry::RetrySafety;
@@ -12,6 +14,10 @@ use crate::encoding::wire;
 use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::security::Security;
+
+fn is_readiness(status: StatusCode) -> bool {
+    matches!(status, StatusCode::OK | StatusCode::SERVICE_UNAVAILABLE)
+}
 
 impl Client {
     /// Returns the state of the cluster, as the responding node knows it.
@@ -88,10 +94,19 @@ impl Client {
         self.readiness("/readyz?caught_up=true").await
     }
 
+    /// Returns the time of a server's wall clock, rounded down to seconds.
+    ///
+    /// # Errors
+    /// No server responds, or the response has no date.
+    pub async fn server_time(&self) -> Result<SystemTime, Error> {
+        let call = Call::new(Method::GET, "/readyz".into(), RetrySafety::Read);
+        let answer = self.execute_on_endpoints(&call, is_readiness).await?;
+        self.decode(&call, &answer, |answer| wire::date(answer).ok_or("the date is missing".into()))
+    }
+
     async fn readiness(&self, target: &str) -> Result<Readiness, Error> {
         let call = Call::new(Method::GET, target.into(), RetrySafety::Read);
-        let accepts = |status| matches!(status, StatusCode::OK | StatusCode::SERVICE_UNAVAILABLE);
-        let answer = self.execute_on_endpoints(&call, accepts).await?;
+        let answer = self.execute_on_endpoints(&call, is_readiness).await?;
         Ok(Readiness::parse(answer.status == StatusCode::OK, &answer.body))
     }
 

@@ -106,10 +106,14 @@ pub(crate) fn refused(answer: &Answer, safety: RetrySafety, checks: usize) -> Fa
         request_id: answer.header("ringfort-request-id").map(str::to_owned),
         retry_after: answer.header("retry-after").and_then(|value| {
             // A date refers to the server's clock, which may differ from the client's.
-            let date = answer.header("date").and_then(|date| httpdate::parse_http_date(date).ok());
-            retry_after(value, date.unwrap_or_else(SystemTime::now))
+            retry_after(value, date(answer).unwrap_or_else(SystemTime::now))
         }),
     }))
+}
+
+/// The server's time when it responded.
+pub(crate) fn date(answer: &Answer) -> Option<SystemTime> {
+    httpdate::parse_http_date(answer.header("date")?).ok()
 }
 
 /// Parses `Retry-After` (RFC 9110, section 10.2.3): whole seconds or a date. A date in the past means no pause.

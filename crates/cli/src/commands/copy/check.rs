@@ -20,6 +20,8 @@ pub(super) struct Checked {
     pub(super) keys: u64,
     /// How many of the keys have expired since their export.
     pub(super) expired: u64,
+    /// Whether the time to live of some key counts from its export.
+    pub(super) needs_clock: bool,
     pub(super) notes: Vec<Problem>,
 }
 
@@ -27,6 +29,7 @@ pub(super) struct Checked {
 struct Findings {
     keys: u64,
     expired: u64,
+    needs_clock: bool,
     problems: Vec<Problem>,
     /// There may be more problems than these.
     has_more: bool,
@@ -49,9 +52,9 @@ pub(super) fn check(
     };
     bar.finish_and_clear();
     input.ensure_unchanged()?;
-    let Findings { keys, expired, problems, has_more, notes } = findings;
+    let Findings { keys, expired, needs_clock, problems, has_more, notes } = findings;
     if problems.is_empty() {
-        return Ok(Checked { keys, expired, notes: notes.into_sorted() });
+        return Ok(Checked { keys, expired, needs_clock, notes: notes.into_sorted() });
     }
     let lines = Vec::from_iter(problems.iter().map(|problem| located(input, problem)));
     let more = if has_more { "These are only the first problems. " } else { "" };
@@ -72,13 +75,14 @@ pub(super) fn documents(problems: &[Problem]) -> Value {
 
 fn examine(input: &Input, hints: &Hints, mut rows: Rows<'_>) -> Result<Findings, Failure> {
     let (mut keys, mut expired, mut problems) = (0, 0, Vec::new());
-    let now_ms = ringfort_backup::now_ms();
+    let (now_ms, mut needs_clock) = (ringfort_backup::now_ms(), false);
     let mut duplicates = Duplicates::default();
     while problems.len() <= PROBLEMS_MAX {
         match rows.next() {
             Ok(Some(row)) => {
                 keys += 1;
                 expired += u64::from(row.has_expired(now_ms));
+                needs_clock |= row.ttl.and(row.exported_ms).is_some();
                 duplicates.add(row.key.as_bytes(), row.line).map_err(|error| no_room(&error))?;
                 let fault = write_fault(row.key.as_bytes(), Some(&row.value[..]));
                 problems.extend(fault.map(|cause| Problem { line: row.line, cause: cause.into() }));
@@ -110,7 +114,7 @@ fn examine(input: &Input, hints: &Hints, mut rows: Rows<'_>) -> Result<Findings,
     }));
     problems.sort_by_key(|problem| problem.line);
     problems.truncate(PROBLEMS_MAX);
-    Ok(Findings { keys, expired, problems, has_more, notes: rows.notes })
+    Ok(Findings { keys, expired, needs_clock, problems, has_more, notes: rows.notes })
 }
 
 /// The key of each repetition that lies within one line. A whole JSON document can be one line, so the line alone would not help.

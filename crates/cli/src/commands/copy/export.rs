@@ -15,6 +15,7 @@ use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
+use super::clock::Skew;
 use super::destination::Destination;
 use super::file;
 use super::import::joined;
@@ -134,7 +135,7 @@ async fn list(
         ..ListQuery::default()
     };
     let (mut count, mut streak, mut omitted) = (0, Streak::default(), Omitted::default());
-    let is_anonymous = is_anonymous(arguments)?;
+    let (is_anonymous, mut skew) = (is_anonymous(arguments)?, None);
     if !arguments.partial {
         omitted::refuse_streams(connection, client, &retries, &query.prefix).await?;
     }
@@ -159,8 +160,14 @@ async fn list(
         }
         count += page.items.len() as u64;
         query.cursor = page.next_cursor;
+        if skew.is_none() && page.items.iter().any(|item| item.ttl_ms.is_some()) {
+            let measured = Skew::measure(connection, client, &retries).await;
+            skew = Some(measured.map_err(|error| Failure::of_call(&error, connection.output))?);
+        }
+        // The later of the two clocks dates the page, so that no key expires early.
+        let listed_ms = now_ms() + skew.map_or(0, |skew| skew.behind.as_secs() * 1000);
         // A writer that has closed the queue returns its error.
-        let is_closed = queue.send((page.items, now_ms())).await.is_err();
+        let is_closed = queue.send((page.items, listed_ms)).await.is_err();
         bar.set_position(count);
         if is_closed || query.cursor.is_none() {
             return Ok((count, omitted));

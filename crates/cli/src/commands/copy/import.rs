@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet, LocalSet};
 
 use super::check::{self, Checked};
+use super::clock::Skew;
 use super::file::{self, Problem, ReadError, Row, Rows};
 use super::input::Input;
 use super::pace::Pace;
@@ -70,9 +71,14 @@ pub(crate) async fn run(arguments: ImportArguments) -> Result<Exit, Failure> {
         tally: Tally::default(),
         stop: RefCell::new(None),
     });
-    let caches = caches(&sender).await.map_err(|error| {
+    let failed = |error| {
         report_failure(Failure::of_call(&error, format), None, &sender.tally, checked.keys, format)
-    })?;
+    };
+    if checked.needs_clock {
+        let skew = Skew::measure(&sender.connection, &sender.client, &sender.retries).await;
+        skew.map_err(failed)?.check().map_err(|failure| failure.in_format(format))?;
+    }
+    let caches = caches(&sender).await.map_err(failed)?;
     for note in cache_notes(&input, &hints, &caches, arguments.if_absent)
         .map_err(|it| it.in_format(format))?
     {

@@ -14,6 +14,7 @@
 //! - **No idempotency keys.** A large import would fill the cluster's memory for them, and other clients would get 429.
 
 mod check;
+mod clock;
 pub(super) mod destination;
 mod duplicates;
 mod export;

@@ -2,7 +2,8 @@
 
 use std::io::Write;
 use std::process::Stdio;
-use std::sync::mpsc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use ringfort_testkit::command_line::{
@@ -102,6 +103,32 @@ fn a_file_that_changes_after_its_check_fails_the_import() {
     });
     let flags = [file.path().to_str().unwrap(), "--parallel", "1"];
     import_to(&endpoint, &flags, "").exits(3).says("has changed during the import");
+}
+
+#[test]
+fn one_wrong_clock_cannot_make_an_import_leave_out_keys() {
+    let is_written = Arc::new(AtomicBool::new(false));
+    let written = Arc::clone(&is_written);
+    let endpoint = scripted_by_request(move |request| match request.split(' ').nth(1).unwrap() {
+        "/readyz" => ("200 OK\r\ndate: Fri, 01 Jan 2100 00:00:00 GMT", String::new()),
+        path if path.starts_with("/v1/kv?") => {
+            let items = json!([{"key": "k", "value": "1", "version": 1, "ttl_ms": 5000}]);
+            ("200 OK", json!({"items": items}).to_string())
+        }
+        _ => answer(request, |_| {
+            written.store(true, Ordering::Relaxed);
+            done()
+        }),
+    });
+    let file = run(&["kv", "export", "--partial", "--endpoint", &endpoint]).exits(0).stdout;
+    let file = String::from_utf8(file).unwrap();
+    let dated = serde_json::from_str::<Value>(&file).unwrap()["exported_unix_ms"].as_u64();
+    assert!(dated.unwrap().abs_diff(4_102_444_800_000) < 60_000, "{file}");
+
+    import_to(&endpoint, &[], &file).exits(3).says("behind the cluster's clock");
+    assert!(!is_written.load(Ordering::Relaxed));
+    import_to(&endpoint, &["--ignore-column", "exported_unix_ms"], &file).exits(0);
+    assert!(is_written.load(Ordering::Relaxed));
 }
 
 #[test]

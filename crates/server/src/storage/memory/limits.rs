@@ -50,11 +50,12 @@ pub(crate) struct MemoryLimits {
 }
 
 impl MemoryLimits {
-    /// The limits of a process in a control group with this directory.
+    /// The limits of a process in the control groups with these directories.
     #[cfg(test)]
-    pub(super) fn of_cgroup(directory: &Path) -> Self {
-        let cgroup = Cgroup { directory: directory.to_owned(), version: Version::V2 };
-        Self { setting: 0, cgroups: Ok(vec![cgroup]) }
+    pub(super) fn of_cgroups(directories: &[&Path]) -> Self {
+        let cgroup =
+            |directory: &&Path| Cgroup { directory: directory.into(), version: Version::V2 };
+        Self { setting: 0, cgroups: Ok(directories.iter().map(cgroup).collect()) }
     }
 
     /// Finds the control groups of this process. `setting`: `limits.memory_bytes`.
@@ -63,28 +64,37 @@ impl MemoryLimits {
         Self { setting, cgroups: find() }
     }
 
-    /// All limits that exist, with their present values: a limit may change while the process runs.
-    ///
-    /// # Errors
-    /// Names a file that cannot be read.
-    pub(crate) fn measure(&self) -> Result<Vec<Bound>, String> {
-        let mut bounds = Vec::new();
-        for cgroup in self.cgroups.as_ref().map_err(String::clone)? {
-            bounds.extend(cgroup.measure()?);
-        }
+    /// All limits that can be read, with their present values: a limit may change while the process runs. The result names the first file
+    /// that cannot be read.
+    pub(crate) fn measure(&self) -> (Vec<Bound>, Result<(), String>) {
+        let mut all = match &self.cgroups {
+            Ok(cgroups) => Vec::from_iter(cgroups.iter().map(Cgroup::measure)),
+            Err(error) => vec![Err(error.clone())],
+        };
         if self.setting > 0 {
-            let used = resident_bytes(&read(STATM)?).ok_or_else(|| no_figure(STATM))?;
-            bounds.push(Bound { source: Source::Setting, limit: self.setting, used });
+            let used =
+                read(STATM).and_then(|it| resident_bytes(&it).ok_or_else(|| no_figure(STATM)));
+            all.push(used.map(|used| Some(self.of_setting(used))));
         }
-        bounds.extend(machine(&read(MEMINFO)?));
+        all.push(read(MEMINFO).map(|meminfo| machine(&meminfo)));
+        let bounds = Vec::from_iter(all.iter().flatten().flatten().copied());
         // Every process has a limit.
-        if bounds.is_empty() { Err(no_figure(MEMINFO)) } else { Ok(bounds) }
+        let error = all.into_iter().find_map(Result::err);
+        let error = error.or_else(|| bounds.is_empty().then(|| no_figure(MEMINFO)));
+        (bounds, error.map_or(Ok(()), Err))
     }
 
-    /// The limits by which a start sizes its buffers. If the measurement fails, only the setting is known, and the process is still small.
+    /// The limits by which a start sizes its buffers. The setting counts even if its use is unknown, because the process is still small.
     pub(crate) fn at_start(&self) -> Vec<Bound> {
-        let setting = Bound { source: Source::Setting, limit: self.setting, used: 0 };
-        self.measure().unwrap_or_else(|_| Vec::from_iter((self.setting > 0).then_some(setting)))
+        let (mut bounds, _) = self.measure();
+        if self.setting > 0 && bounds.iter().all(|bound| bound.source != Source::Setting) {
+            bounds.push(self.of_setting(0));
+        }
+        bounds
+    }
+
+    fn of_setting(&self, used: u64) -> Bound {
+        Bound { source: Source::Setting, limit: self.setting, used }
     }
 }
 
@@ -345,7 +355,7 @@ mod tests {
         let expected = Bound { source: Source::Machine, limit: 16 * MIB, used: 10 * MIB };
         assert_eq!(machine(meminfo), Some(expected));
         assert_eq!(machine("MemTotal: 1 kB\n"), None);
-        let bounds = MemoryLimits::find(7).measure().unwrap();
+        let bounds = MemoryLimits::find(7).measure().0;
         let setting = bounds.iter().find(|bound| bound.source == Source::Setting).unwrap();
         assert!(setting.limit == 7 && setting.used > 0, "{setting:?}");
     }

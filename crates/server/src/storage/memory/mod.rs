@@ -159,24 +159,25 @@ impl MemoryMonitor {
 
     /// Measures the memory. Returns what this worker, with so many bytes in its stores, may use of it.
     ///
-    /// While measurements fail, the last one counts, with the growth of the stores since then. Without any limit, the kernel would end the process.
+    /// While a limit cannot be measured, its last measurement counts, with the growth of the stores since then. Without any limit, the kernel would end the process.
     pub(crate) fn measure(&self, worker: usize, stored: u64) -> MemoryShare {
-        let bounds = self.failure.note(self.limits.measure()).map(deciding);
-        let is_measured = bounds.is_some();
+        let (mut bounds, result) = self.limits.measure();
+        let is_measured = self.failure.note(result).is_some();
         let mut state = self.state();
         // Deleted records of engines on disk leave no memory that others could reuse.
         state.stored[worker] = if self.holds_data { stored } else { 0 };
         let (stored, workers) = (state.stored.iter().sum::<u64>(), state.stored.len() as u64);
-        if let Some(bounds) = bounds {
-            state.measured = (bounds, stored);
+        let (earlier, stored_then) = std::mem::take(&mut state.measured);
+        for then in earlier.into_iter().filter(|_| !is_measured) {
+            if bounds.iter().all(|now| (now.source, now.limit) != (then.source, then.limit)) {
+                bounds
+                    .push(Bound { used: (then.used + stored).saturating_sub(stored_then), ..then });
+            }
         }
-        let (bounds, stored_then) = &state.measured;
-        let now = |then: &Bound| Bound {
-            used: (then.used + stored).saturating_sub(*stored_then),
-            ..*then
-        };
+        state.measured = (deciding(bounds), stored);
         let memory = |bound| self.memory(bound, workers);
-        let tightest = bounds.iter().map(now).min_by_key(|bound| memory(*bound).share().growth_max);
+        let bounds = state.measured.0.iter().copied();
+        let tightest = bounds.min_by_key(|bound| memory(*bound).share().growth_max);
         let Some(bound) = tightest else { return MemoryShare::default() };
         let Bound { source, limit, used } = bound;
         let memory = memory(bound);
@@ -339,7 +340,7 @@ mod tests {
         write("memory.max", 256).and(write("memory.current", 100)).unwrap();
         let mut options = ServerOptions::default();
         options.server.workers = 1;
-        let limits = MemoryLimits::of_cgroup(cgroup.path());
+        let limits = MemoryLimits::of_cgroups(&[cgroup.path()]);
         let monitor = MemoryMonitor { limits, ..MemoryMonitor::new(&options) };
         let measure = |stored: u64| {
             let growth = monitor.measure(0, stored * MIB).growth_max;
@@ -351,6 +352,20 @@ mod tests {
         assert!(monitor.check().detail.contains("memory.current is missing"));
         write("memory.current", 130).unwrap();
         assert_eq!(measure(34), (94, Some(130 * MIB), true));
+    }
+
+    #[test]
+    fn a_limit_holds_although_another_limit_cannot_be_read() {
+        let [own, parent] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        for (file, mib) in [("memory.max", 256), ("memory.current", 100)] {
+            std::fs::write(own.path().join(file), (mib * MIB).to_string()).unwrap();
+        }
+        std::fs::create_dir(parent.path().join("memory.stat")).unwrap();
+        let mut options = ServerOptions::default();
+        options.server.workers = 1;
+        let limits = MemoryLimits::of_cgroups(&[own.path(), parent.path()]);
+        let monitor = MemoryMonitor { limits, ..MemoryMonitor::new(&options) };
+        assert_eq!((monitor.measure(0, 0).growth_max / MIB, monitor.check().ok), (124, false));
     }
 
     #[test]

@@ -52,6 +52,8 @@ pub enum DataDirError {
 #[derive(Debug)]
 pub(crate) struct DataDir {
     lock: Arc<File>,
+    /// The directory is locked too, because a cleaner of temporary files may delete the lock file.
+    _directory: File,
 }
 
 impl DataDir {
@@ -67,7 +69,13 @@ impl DataDir {
         let options =
             OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&lock_path);
         let mut lock = options.map_err(unusable)?;
-        match lock.try_lock() {
+        let directory = File::open(path).map_err(unusable)?;
+        let locked = lock.try_lock().and_then(|()| match directory.try_lock() {
+            // Some network file systems lock only what is open for writing, which a directory cannot be.
+            Err(TryLockError::Error(_)) => Ok(()),
+            locked => locked,
+        });
+        match locked {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
                 let holder = std::fs::read_to_string(&lock_path).unwrap_or_default();
@@ -88,7 +96,7 @@ impl DataDir {
                 path.display()
             );
         }
-        Ok(Self { lock: Arc::new(lock) })
+        Ok(Self { lock: Arc::new(lock), _directory: directory })
     }
 
     /// The lock file, while the lock is held. Some network file systems refuse to write a locked file through another descriptor.
@@ -156,6 +164,8 @@ mod tests {
         assert!(home.path().join("a/c/d").is_dir());
         let again = DataDir::hold(&home.path().join("a/c/d"));
         assert!(matches!(again, Err(DataDirError::Held { .. })), "{again:?}");
+        std::fs::remove_file(path.join(LOCK)).unwrap();
+        assert!(matches!(DataDir::hold(&path), Err(DataDirError::Held { .. })));
         drop(held);
         DataDir::hold(&path).unwrap();
     }

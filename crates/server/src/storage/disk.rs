@@ -10,11 +10,12 @@ mod handles;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -52,7 +53,8 @@ struct Directory {
     /// To sync it.
     handle: Arc<File>,
     /// The files that a start would need. A name leaves before its file is renamed or deleted, and enters once its file exists.
-    needed: Mutex<BTreeSet<FileName>>,
+    /// Each has its [`NeededFile::longest`].
+    needed: Mutex<BTreeMap<FileName, Arc<AtomicU64>>>,
 }
 
 impl FileDisk {
@@ -66,16 +68,27 @@ impl FileDisk {
     /// Begins the list of the needed files with those that exist. No other thread may delete files meanwhile.
     pub(crate) fn note_needed_files(&self) -> io::Result<()> {
         let files = self.list_files()?.into_iter().map(|(name, _)| name);
-        *self.needed() = files.filter(|name| is_needed(name.as_str())).collect();
+        *self.needed() = files
+            .filter(|name| is_needed(name.as_str()))
+            .map(|name| (name, Arc::default()))
+            .collect();
         Ok(())
     }
 
-    /// The directory, and the files in it that a start would need. Each comes with its descriptor if writes go through one.
-    pub(crate) fn needed_files(&self) -> Vec<(PathBuf, Option<Arc<File>>)> {
-        let names = self.needed().clone();
-        let files = names.iter().map(|name| (self.path(name), self.handles().for_read(name)));
-        let directory = (self.directory.path.clone(), Some(Arc::clone(&self.directory.handle)));
-        std::iter::once(directory).chain(files).collect()
+    /// The directory, and the files in it that a start would need.
+    pub(crate) fn needed_files(&self) -> Vec<NeededFile> {
+        let all = self.needed().clone();
+        let files = all.into_iter().map(|(name, longest)| NeededFile {
+            path: self.path(&name),
+            open: self.handles().for_read(&name),
+            longest: Some(longest),
+        });
+        std::iter::once(self.own_directory()).chain(files).collect()
+    }
+
+    fn own_directory(&self) -> NeededFile {
+        let open = Some(Arc::clone(&self.directory.handle));
+        NeededFile { open, ..NeededFile::at(self.directory.path.clone()) }
     }
 
     fn run(&self, operation: &DiskOperation) -> io::Result<DiskAnswer> {
@@ -104,7 +117,11 @@ impl FileDisk {
             DiskOperation::SyncData(file) => self.for_sync(file)?.sync_data()?,
             DiskOperation::SyncDirectory => self.directory.handle.sync_all()?,
             DiskOperation::Rename { from, to } => self.rename(from, to)?,
-            DiskOperation::Truncate { file, len } => self.for_write(file)?.set_len(*len)?,
+            DiskOperation::Truncate { file, len } => {
+                self.needed().remove(file);
+                self.for_write(file)?.set_len(*len)?;
+                self.add_needed(file);
+            }
             DiskOperation::Delete(file) => {
                 self.check_directory()?;
                 self.needed().remove(file);
@@ -124,7 +141,7 @@ impl FileDisk {
             let file = self.open_to_write(from)?;
             self.handles().keep(from, file, false);
         }
-        self.needed().remove(from);
+        self.needed().retain(|name, _| name != from && name != to);
         std::fs::rename(self.path(from), self.path(to))?;
         self.handles().renamed(from, to, written_on);
         self.add_needed(to);
@@ -133,17 +150,17 @@ impl FileDisk {
 
     /// Fails if the path leads to another directory by now, which may belong to another process.
     fn check_directory(&self) -> io::Result<()> {
-        match is_in_place(&self.directory.path, Some(&self.directory.handle))? {
+        match self.own_directory().is_in_place()? {
             true => Ok(()),
             false => Err(io::Error::new(io::ErrorKind::NotFound, "the data directory is gone")),
         }
     }
 
     fn add_needed(&self, file: &FileName) {
-        self.needed().extend(is_needed(file.as_str()).then(|| file.clone()));
+        self.needed().extend(is_needed(file.as_str()).then(|| (file.clone(), Arc::default())));
     }
 
-    fn needed(&self) -> MutexGuard<'_, BTreeSet<FileName>> {
+    fn needed(&self) -> MutexGuard<'_, BTreeMap<FileName, Arc<AtomicU64>>> {
         // Changed by single calls: valid even after a panic.
         self.directory.needed.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -202,18 +219,42 @@ impl FileDisk {
     }
 }
 
-/// Whether a path exists, and leads to the file that is `open`, if one is.
-pub(crate) fn is_in_place(path: &Path, open: Option<&File>) -> io::Result<bool> {
-    use io::ErrorKind::{NotADirectory, NotFound, StaleNetworkFileHandle};
-    let compare = || -> io::Result<bool> {
-        let (found, open) = (path.metadata()?, open.map(File::metadata).transpose()?);
-        Ok(open.is_none_or(|open| (open.dev(), open.ino()) == (found.dev(), found.ino())))
-    };
-    match compare() {
-        Err(error) if [NotFound, NotADirectory, StaleNetworkFileHandle].contains(&error.kind()) => {
-            Ok(false)
+/// A file or a directory without which a start would lose data.
+pub(crate) struct NeededFile {
+    pub(crate) path: PathBuf,
+    /// The descriptor through which the file is written, if there is one.
+    open: Option<Arc<File>>,
+    /// The greatest length that a look has found since the node last created, renamed or truncated the file.
+    longest: Option<Arc<AtomicU64>>,
+}
+
+impl NeededFile {
+    /// A file of which only the name is known.
+    pub(crate) fn at(path: PathBuf) -> Self {
+        Self { path, open: None, longest: None }
+    }
+
+    /// Whether the path exists, leads to the file that is open, and has not become shorter.
+    pub(crate) fn is_in_place(&self) -> io::Result<bool> {
+        use io::ErrorKind::{NotADirectory, NotFound, StaleNetworkFileHandle};
+        let compare = || -> io::Result<bool> {
+            let (found, open) = (self.path.metadata()?, self.open.as_deref().map(File::metadata));
+            let is_whole = |longest: &Arc<AtomicU64>| {
+                longest.fetch_max(found.len(), Ordering::Relaxed) <= found.len()
+            };
+            Ok(open
+                .transpose()?
+                .is_none_or(|it| (it.dev(), it.ino()) == (found.dev(), found.ino()))
+                && self.longest.as_ref().is_none_or(is_whole))
+        };
+        match compare() {
+            Err(error)
+                if [NotFound, NotADirectory, StaleNetworkFileHandle].contains(&error.kind()) =>
+            {
+                Ok(false)
+            }
+            result => result,
         }
-        result => result,
     }
 }
 

@@ -1,9 +1,8 @@
-//! Notices that files of the running node were deleted, moved, replaced or hidden by a mount.
+//! Notices that files of the running node were deleted, moved, replaced, truncated or hidden by a mount.
 //!
 //! Writes to a deleted file succeed, so only a look at its name shows the loss. The disk and the tables each list the files that a start
 //! would need, and take a file off the list before they delete it. A file is therefore lost if it is missing, and still listed afterwards.
 
-use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -13,16 +12,13 @@ use ringfort_node::host::TableStore;
 use ringfort_request::ReadyCheck;
 
 use crate::fatal;
-use crate::storage::disk::{FileDisk, is_in_place};
+use crate::storage::disk::{FileDisk, NeededFile};
 use crate::storage::failed_measurement::FailedMeasurement;
 
 /// The time between two looks at the data directory.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Tables have many files, so only one in this many looks includes them.
 const LOOKS_PER_TABLES: u64 = 5;
-
-/// Files that have to exist, each with the descriptor through which it is written, if there is one.
-type Needed = Vec<(PathBuf, Option<Arc<File>>)>;
 
 /// What is known about the node's files.
 #[derive(Debug)]
@@ -73,7 +69,7 @@ impl FileWatch {
 
 fn describe(path: &std::path::Path) -> String {
     format!(
-        "{} was deleted, moved or replaced, so the node acknowledges no writes: run `ringfort backup create` before you stop the node",
+        "{} was deleted, moved or replaced, or has lost its end, so the node acknowledges no writes: run `ringfort backup create` before you stop the node",
         path.display()
     )
 }
@@ -83,18 +79,18 @@ fn find_lost(disk: &FileDisk, tables: Option<&dyn TableStore>) -> io::Result<Opt
     let Some(tables) = tables.filter(|_| of_disk.is_none()) else { return Ok(of_disk) };
     first_lost(|| {
         let paths = tables.needed_files().map_err(io::Error::other)?;
-        Ok(paths.into_iter().map(|path| (path, None)).collect())
+        Ok(paths.into_iter().map(NeededFile::at).collect())
     })
 }
 
-fn first_lost(needed: impl Fn() -> io::Result<Needed>) -> io::Result<Option<PathBuf>> {
+fn first_lost(needed: impl Fn() -> io::Result<Vec<NeededFile>>) -> io::Result<Option<PathBuf>> {
     let mut suspects = needed()?;
     // The second round excludes a file that the node has deleted and created again under the same name.
     for _ in 0..2 {
         let mut missing = Vec::new();
-        for (path, open) in suspects {
-            if !is_in_place(&path, open.as_deref())? {
-                missing.push(path);
+        for file in suspects {
+            if !file.is_in_place()? {
+                missing.push(file.path);
             }
         }
         if missing.is_empty() {
@@ -102,9 +98,9 @@ fn first_lost(needed: impl Fn() -> io::Result<Needed>) -> io::Result<Option<Path
         }
         missing.sort_unstable();
         suspects = needed()?;
-        suspects.retain(|(path, _)| missing.binary_search(path).is_ok());
+        suspects.retain(|file| missing.binary_search(&file.path).is_ok());
     }
-    Ok(suspects.into_iter().next().map(|(path, _)| path))
+    Ok(suspects.into_iter().next().map(|file| file.path))
 }
 
 #[cfg(test)]
@@ -122,11 +118,12 @@ mod tests {
         let data = home.path().join("data");
         fs::create_dir(&data).unwrap();
         for name in ["identity.json", "log-1.seg", "snap-1.snap", "snap-2.tmp", "catalog.bin"] {
-            fs::write(data.join(name), "").unwrap();
+            fs::write(data.join(name), "data").unwrap();
         }
         let mut disk = FileDisk::new(&data).unwrap();
         disk.note_needed_files().unwrap();
         disk.execute(&DiskOperation::Create(FileName::new("log-2.seg"))).unwrap();
+        assert_eq!(find_lost(&disk, None).unwrap(), None);
         change(&data).unwrap();
         let lost = find_lost(&disk, None).unwrap();
         let name = lost.map(|path| path.file_name().unwrap().display().to_string());
@@ -142,6 +139,8 @@ mod tests {
         for name in ["snap-2.tmp", "catalog.bin"] {
             assert_eq!(lost_after(|data| fs::remove_file(data.join(name))), (None, true));
         }
+        let truncated = lost_after(|data| fs::write(data.join("log-1.seg"), ""));
+        assert_eq!(truncated.0.as_deref(), Some("log-1.seg"));
         let replaced =
             lost_after(|data| fs::rename(data.join("snap-2.tmp"), data.join("log-2.seg")));
         assert_eq!(replaced.0.as_deref(), Some("log-2.seg"));
@@ -165,6 +164,9 @@ mod tests {
             for number in 0..2_000 {
                 let [from, to] = ["a", "b"].map(|it| FileName::new(&format!("log-{it}{number}")));
                 writer.execute(&DiskOperation::Create(from.clone())).unwrap();
+                for len in [100, 0] {
+                    writer.execute(&DiskOperation::Truncate { file: from.clone(), len }).unwrap();
+                }
                 writer.execute(&DiskOperation::Rename { from, to: to.clone() }).unwrap();
                 writer.execute(&DiskOperation::Delete(to)).unwrap();
             }

@@ -18,7 +18,7 @@ tests:
       - {series: 'ringfort_cluster_state{state="unavailable",instance="a:7402"}', values: '0x30 1x170'}
       - {series: 'ringfort_cluster_shards{state="no_leader",instance="a:7402"}', values: '0x30 3x170'}
       - {series: 'ringfort_shards{state="closed",instance="a:7402"}', values: '0x30 1x170'}
-      - {series: 'ringfort_cluster_node_info{node="b",state="down",version="9",instance="r:7402"}', values: '_x30 1x170'}
+      - {series: 'ringfort_cluster_node_info{node="b",state="unreachable",version="9",instance="r:7402"}', values: '_x30 1x170'}
       - {series: 'up{instance="a:7402"}', values: '1x30 0x170'}
       - {series: 'ringfort_node_ready{instance="a:7402"}', values: '1x30 0x170'}
       - {series: 'ringfort_cluster_shards_under_replicated{instance="r:7402"}', values: '0x30 5x170'}

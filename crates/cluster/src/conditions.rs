@@ -10,7 +10,7 @@ use ringfort_types::{Monotonic, NodeNumber, format_duration};
 
 use crate::contact::Contact;
 use crate::control::{ControlPlane, DEAD_AFTER, MapMember, Verdict};
-use crate::health::{CertificateFault, Health, Monitor, refused_certificate};
+use crate::health::{CertificateFault, Health, Monitor, refused_certificate, way_back};
 use crate::links::{Links, Obstacle};
 
 /// Only this many of the nodes that have left are shown, those with the highest numbers.
@@ -94,6 +94,12 @@ impl Conditions<'_> {
         condition.since_unix_ms = since;
         if let Some(health) = self.health(number).filter(|_| !condition.state.is_lost()) {
             condition.problems = health.problems(self.control.map());
+            for lost in condition.problems.iter_mut().filter(|it| it.kind == ProblemKind::LostFiles)
+            {
+                let has_lost_files = |node| self.health(node).is_some_and(|it| it.has_lost_files);
+                let is_down = |node| self.failure(node).is_some();
+                lost.detail += way_back(self.control.map(), number, has_lost_files, is_down);
+            }
             condition.requests_per_second = Some(health.requests_per_second);
             condition.disk_free_bytes = health.disk_free_bytes;
         }

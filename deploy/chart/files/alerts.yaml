@@ -38,7 +38,7 @@ groups:
           summary: 'A shard is closed on {{ $labels.instance }}'
           runbook: docs/operate/alerts.md#ringfortshardclosed
       - alert: RingfortNodeDown
-        expr: 'max by (job, namespace, node) (ringfort_cluster_node_info{state="down"} and on (job, namespace, instance) ringfort_node_ready == 1) == 1'
+        expr: 'max by (job, namespace, node) (ringfort_cluster_node_info{state=~"down|unreachable"} and on (job, namespace, instance) ringfort_node_ready == 1) == 1'
         for: 1m
         labels: {severity: warning}
         annotations:

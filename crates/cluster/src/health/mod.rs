@@ -25,4 +25,5 @@ pub(crate) use grades::Grades;
 pub use grades::SlowNodes;
 pub use meter::{Meter, Vitals};
 pub use monitor::Monitor;
+pub(crate) use problems::way_back;
 pub use report::Health;

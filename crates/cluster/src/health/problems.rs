@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringfort_status::{ProblemKind, ProblemView};
-use ringfort_types::format_duration;
+use ringfort_types::{NodeNumber, format_duration};
 
 use super::certificates::CertificateFault;
 use super::report::Health;
@@ -15,8 +15,7 @@ const CLOCK_WRONG: Duration = Duration::from_secs(60);
 
 const STUCK_DISK: &str = "its disk hangs, fails or is extremely slow, so its replicas are no working copies: check the disk and the kernel's log, and repair the disk or replace the node";
 const STUCK_THREAD: &str = "a worker thread hangs or hardly runs, so the node's replicas are no working copies: check the disk and the processor limits, and restart the node";
-const LOST_ONLY_COPY: &str = "its data files were deleted or moved, so it acknowledges no writes, and a restart would lose data: run `ringfort backup create` against this node while it still runs. Then start it with an empty data directory, and restore the backup";
-const LOST_COPY: &str = "its data files were deleted or moved, so it acknowledges no writes, and its replicas are no working copies: run `ringfort backup create` before you stop any node. Then start this node with an empty data directory, and with `--replace` and its id. If most nodes have lost files, restore the backup into a new cluster instead";
+const LOST_FILES: &str = "its data files were deleted or moved, so it acknowledges no writes, and its replicas would not survive a restart: run `ringfort backup create` before you stop any node";
 const FAILED_MEASUREMENT: &str = "it cannot measure its disk, its memory or its files, so it may fill up or lose files unnoticed: see its warning in `ringfort cluster status`, and remove the cause";
 const SLOW_DISK: &str =
     "its disk is slow: look for other programs that use it, and check its health";
@@ -37,10 +36,8 @@ impl Health {
             "its clock is {} {side} those of the other nodes: check its time service",
             format_duration(offset)
         );
-        let has_other_copies = map.shards().iter().all(|shard| shard.voters().count() > 1);
-        let lost = if has_other_copies { LOST_COPY } else { LOST_ONLY_COPY };
         let all = [
-            (self.has_lost_files, Kind::LostFiles, true, lost),
+            (self.has_lost_files, Kind::LostFiles, true, LOST_FILES),
             (self.has_failed_measurement, Kind::FailedMeasurement, true, FAILED_MEASUREMENT),
             (
                 self.is_stuck && !self.has_lost_files,
@@ -83,6 +80,29 @@ impl Health {
             .chain(self.lossy_links.iter().filter_map(|link| of_lossy_link((*link)?, map)))
             .chain(self.certificate_fault.map(CertificateFault::problem))
             .collect()
+    }
+}
+
+/// What follows the backup of a node that has lost files. `has_lost_files` and `is_down` describe each node.
+pub(crate) fn way_back(
+    map: &ClusterMap,
+    node: NodeNumber,
+    has_lost_files: impl Fn(NodeNumber) -> bool,
+    is_down: impl Fn(NodeNumber) -> bool,
+) -> &'static str {
+    let keeps_majorities = |is_out: &dyn Fn(NodeNumber) -> bool| {
+        map.groups().all(|(_, group)| {
+            let voters = Vec::from_iter(group.voters().map(|replica| replica.id.node()));
+            let working = voters.iter().filter(|voter| !is_out(**voter)).count();
+            !voters.contains(&node) || 2 * working > voters.len()
+        })
+    };
+    if keeps_majorities(&|voter| has_lost_files(voter) || is_down(voter)) {
+        ". Then start this node with an empty data directory, and with `--replace` and its id"
+    } else if keeps_majorities(&has_lost_files) {
+        ". First start the nodes that are down, because the backup and the repair need them"
+    } else {
+        ", with this node as the endpoint. The other nodes have too few copies for a repair, so then start all nodes with empty data directories, and restore the backup"
     }
 }
 

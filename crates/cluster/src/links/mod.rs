@@ -193,7 +193,7 @@ impl Links {
     /// What prevents connections to a node whose process answers.
     #[must_use]
     pub fn obstacle(&self, now: Monotonic, node: NodeNumber) -> Option<Obstacle> {
-        self.links.get(&node)?.obstacles.present(now)
+        self.links.get(&node)?.obstacles.cause_of_silence(now)
     }
 
     /// The share of the recent packets that were lost on the way to each node, in percent. Links without a measurement are left out.

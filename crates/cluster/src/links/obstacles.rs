@@ -86,7 +86,7 @@ impl Flaw {
                 "replace the revoked certificate, as with `ringfort certs issue NODE`, or remove its node from the cluster"
             }
             Self::UnknownAuthority => {
-                "put the CAs of all nodes into security.peer_ca on every node, or replace the certificate. Nodes load new files without a restart or a majority"
+                "if a process of another cluster has taken the address, stop that process. Otherwise put the CAs of all nodes into security.peer_ca on every node, or replace the certificate. Nodes load new files without a restart or a majority"
             }
         }
     }
@@ -117,6 +117,11 @@ impl Obstacles {
         let refusal = self.refusal.filter(|(_, at)| now.since(*at) < REFUSAL_KEPT);
         let loses_large = self.recent_large_losses(now) >= LARGE_LOSSES_MIN;
         refusal.map(|(refusal, _)| refusal).or(loses_large.then_some(Obstacle::LargePackets))
+    }
+
+    /// Why the node cannot be reached, if that is known already. One lost large probe is enough then, because its hello was answered.
+    pub(super) fn cause_of_silence(&self, now: Monotonic) -> Option<Obstacle> {
+        self.present(now).or((self.recent_large_losses(now) > 0).then_some(Obstacle::LargePackets))
     }
 
     fn recent_large_losses(&self, now: Monotonic) -> u8 {
@@ -152,5 +157,14 @@ mod tests {
         assert_eq!([29, 30].map(|at| after(&[lost, lost, Connected, lost], at)), [found, None]);
         assert_eq!(after(&[lost, lost, CarriedLargePackets, lost], 0), None);
         assert_eq!(after(&[lost, lost, lost, Failed], 0), None);
+    }
+
+    #[test]
+    fn a_node_that_has_answered_the_last_hello_is_not_taken_for_down() {
+        let (mut obstacles, now) = (Obstacles::default(), Monotonic(0));
+        obstacles.handle(now, Blocked(Obstacle::LargePackets));
+        assert_eq!(obstacles.cause_of_silence(now), Some(Obstacle::LargePackets));
+        obstacles.handle(now, Failed);
+        assert_eq!(obstacles.cause_of_silence(now), None);
     }
 }

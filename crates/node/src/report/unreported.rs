@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 
 use ringfort_cluster::Reported;
 use ringfort_cluster::control::ClusterMap;
-use ringfort_status::{ClusterReport, NodeState, ProblemKind, ProblemView, ShardView};
+use ringfort_status::{ClusterReport, ProblemKind, ProblemView, ShardView};
 use ringfort_types::ShardId;
 
 const DETAIL: &str = "its report is missing, outdated or incomplete, as for a moment after a start: ask again in a few seconds, and do not stop any node until then";
 
 /// Adds the problem to the nodes that have sent no recent status, and to the leaders of the shards that no status covers. While a node is
-/// down, the cluster is known to be degraded, and the elections that follow need no mention.
+/// down or unreachable, the cluster is known to be degraded, and the elections that follow need no mention.
 pub(super) fn add_to(report: &mut ClusterReport, map: &ClusterMap, reported: &Reported) {
-    if report.nodes.iter().any(|node| node.state == NodeState::Down) {
+    if report.nodes.iter().any(|node| node.state.is_lost()) {
         return;
     }
     let is_unknown =

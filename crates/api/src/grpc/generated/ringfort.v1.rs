@@ -899,7 +899,8 @@ pub struct NodeCondition {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeProblem {
-    /// `full_disk`, `slow_disk`, `slow_processor`, `slow_network`, `stuck`, `slow_link`, `broken_link`, `packet_loss`, `certificate` or `clock_offset`.
+    /// `full_disk`, `slow_disk`, `slow_processor`, `slow_network`, `stuck`, `slow_link`, `broken_link`, `packet_loss`, `certificate`,
+    /// `clock_offset`, `lost_files`, `failed_measurement` or `unreported`.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     /// The problem and its remedy, for people.

@@ -126,6 +126,22 @@ fn a_member_that_loses_files_leads_nothing_and_is_replaced() {
 }
 
 #[test]
+fn a_node_is_not_to_be_emptied_while_its_shards_need_it() {
+    let home = tempfile::tempdir().unwrap();
+    let mut nodes = cluster(3, |_, options| small(options));
+    let shell = Shell::new(home.path(), vec![nodes.node(0).port()]);
+    fill(&shell);
+    delete(nodes.node(2).data_dir(), "/log-");
+    await_status(&shell, "with `--replace` and its id");
+    nodes.kill(1).unwrap();
+    await_status(&shell, "First start the nodes that are down");
+    nodes.start_node(1).unwrap();
+    await_status(&shell, "with `--replace` and its id");
+    delete(nodes.node(1).data_dir(), "/log-");
+    await_status(&shell, "too few copies for a repair");
+}
+
+#[test]
 fn a_backup_saves_a_cluster_in_which_most_nodes_lose_files() {
     for lost in [2, 3] {
         let home = tempfile::tempdir().unwrap();

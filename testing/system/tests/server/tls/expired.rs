@@ -22,7 +22,7 @@ fn await_output(cluster: &Cluster, node: usize, command: &str, wanted: &[&str]) 
     let line = format!("{command} --endpoint 127.0.0.1:{}", cluster.node(node).port());
     let output = || run(&Vec::from_iter(line.split(' '))).text().to_owned();
     let is_right = |text: &String| {
-        let wrong = [" down", "cluster recover", "firewall", "--replace"];
+        let wrong = [" down", "cluster recover", "firewall", "--replace", "not stop any node"];
         wanted.iter().all(|part| text.contains(part))
             && !wrong.iter().any(|part| text.contains(part))
     };

@@ -3,6 +3,11 @@
 
 import type { Node, Overview } from "./api/documents";
 
+/** Whether the copies on a node in this state count as missing. An unreachable node still runs, but cannot connect. */
+export function isLost(state: string): boolean {
+  return state === "down" || state === "unreachable";
+}
+
 /** The copies of each key while all nodes work. */
 export function expectedCopies(cluster: {
   replication_factor: number;

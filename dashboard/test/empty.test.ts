@@ -5,7 +5,8 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { before, test } from "node:test";
-import { expectedCopies } from "../src/copies";
+import type { NodeState } from "../src/api/documents";
+import { expectedCopies, isLost } from "../src/copies";
 import { fixture, PAGES } from "./support/browser";
 
 const { cluster, open } = fixture();
@@ -50,7 +51,7 @@ test("a single node lacks no copies", async () => {
 });
 
 test("a cluster is expected to have the copies for which it has nodes", () => {
-  const node = (state: string, replicas = 8) => ({ state, replicas });
+  const node = (state: NodeState, replicas = 8) => ({ state, replicas });
   const up = node("active");
   const clusters = [
     [up, node("active", 0)],
@@ -63,6 +64,11 @@ test("a cluster is expected to have the copies for which it has nodes", () => {
     clusters.map((nodes) => expectedCopies({ replication_factor: 3, nodes })),
     [1, 2, 2, 3, 3],
   );
+});
+
+test("an unreachable node is lost, like a node that is down", () => {
+  const states: NodeState[] = ["joining", "active", "suspect", "down", "unreachable", "draining"];
+  assert.deepEqual(states.filter(isLost), ["down", "unreachable"]);
 });
 
 test("a chosen theme stays after a reload", async () => {

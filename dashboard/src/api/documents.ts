@@ -5,9 +5,12 @@ export interface KeyName {
   key_b64?: string;
 }
 
+export type NodeState =
+  "joining" | "active" | "suspect" | "down" | "unreachable" | "draining" | "left";
+
 export interface Node {
   id: string;
-  state: string;
+  state: NodeState;
   client: string;
   zone: string;
   capacity: number;

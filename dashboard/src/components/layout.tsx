@@ -2,6 +2,7 @@
 
 import type { ComponentChildren, JSX } from "preact";
 import { type Bytes, showKey } from "../bytes";
+import { isLost } from "../copies";
 
 export type Tone = "good" | "warn" | "bad" | "plain";
 
@@ -25,14 +26,13 @@ const TONES: Record<string, Tone | undefined> = {
   paused: "warn",
   unavailable: "bad",
   critical: "bad",
-  down: "bad",
   no_leader: "bad",
   closed: "bad",
   delete: "bad",
 };
 
 export function toneOf(state: string): Tone {
-  return TONES[state] ?? "plain";
+  return isLost(state) ? "bad" : (TONES[state] ?? "plain");
 }
 
 export function PageHead({ title, actions, children }: Titled): JSX.Element {

@@ -72,17 +72,26 @@ function condition({ state, blocked_by }: Quota): JSX.Element {
   return <Badge state={`full of ${blocked_by.replace("_", " ")}`} tone="warn" />;
 }
 
+function isExact({ state, estimated }: Quota): boolean {
+  return !estimated && state !== "counting";
+}
+
+function isUnknown(quota: Quota): boolean {
+  return !isExact(quota) && quota.used_bytes === 0;
+}
+
 /** A figure of a quota, which says so if it is not exact. */
-function marked({ state, estimated, used_bytes }: Quota, figure: string): string {
-  if (!estimated && state !== "counting") return figure;
-  if (used_bytes === 0) return "unknown";
-  return `${state === "counting" ? "at least" : "about"} ${figure}`;
+function marked(quota: Quota, figure: string): string {
+  if (isExact(quota)) return figure;
+  if (isUnknown(quota)) return "unknown";
+  return `${quota.state === "counting" ? "at least" : "about"} ${figure}`;
 }
 
 function usage(quota: Quota): JSX.Element | string {
   const { name, used_bytes, limit_bytes, when_full, state } = quota;
   const used = marked(quota, size(used_bytes));
-  if (typeof limit_bytes !== "number") return used;
+  // An empty bar would show an unknown usage as zero.
+  if (typeof limit_bytes !== "number" || isUnknown(quota)) return used;
   const share = used_bytes >= limit_bytes ? 1 : used_bytes / limit_bytes;
   const refuses = state === "paused" || (when_full === "refuse" && state !== "removing");
   return (

@@ -7,6 +7,7 @@ import { member, parseKey, toPercent } from "../../bytes";
 import { Field, type Fields, Form } from "../../components/forms";
 import { Badge, Card, Facts, Key, PageHead, Swatch, Table } from "../../components/layout";
 import { Empty, Loaded, Prose } from "../../components/states";
+import { isLost } from "../../copies";
 import { compact, number, sentence, size } from "../../format";
 import { route } from "../../route";
 import { Tasks } from "../nodes/tasks";
@@ -47,8 +48,8 @@ function Shards({ overview, shards }: WithShards): JSX.Element {
               <li key={node.id}>
                 <Swatch position={position} />
                 {node.id}{" "}
-                {node.state === "down" ? (
-                  <Badge state="down" />
+                {isLost(node.state) ? (
+                  <Badge state={node.state} />
                 ) : (
                   <span class="dim">leads {number(node.leaders)}</span>
                 )}

@@ -2,6 +2,7 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import type { Node, Overview, Shard } from "../../api/documents";
 import { Badge, Card, Choice, Table } from "../../components/layout";
+import { isLost } from "../../copies";
 import { compact, number, size } from "../../format";
 
 const PAGE_ROWS = 16;
@@ -12,11 +13,11 @@ export function ShardState({ shard }: { shard: Shard }): JSX.Element {
   return isShort ? <Badge state="lacks copies" tone="warn" /> : <Badge state={shard.state} />;
 }
 
-/** A replica keeps its role while its node is down, so the node's state comes first. */
+/** A replica keeps its role while its node is down or unreachable, so the node's state comes first. */
 export function Replicas({ shard, nodes }: { shard: Shard; nodes: Node[] }): JSX.Element {
   const replicas = shard.replicas.map(({ node, role }, at) => {
     const state = nodes.find(({ id }) => id === node)?.state ?? "left";
-    const mark = state === "down" || state === "left" ? state : role;
+    const mark = isLost(state) || state === "left" ? state : role;
     return (
       <span key={node}>
         {at > 0 && ", "}

@@ -64,6 +64,12 @@ impl Formed {
         Self::of(self.record)
     }
 
+    /// A founder that holds no replica of a shard.
+    pub(super) fn node_without_data(&self) -> Option<usize> {
+        (0..self.record.founders.len())
+            .find(|node| self.holders.iter().all(|of| !of.contains(node)))
+    }
+
     /// Sets how long a node may be down before its replicas are rebuilt.
     pub(super) fn with_repair_after(mut self, millis: u64) -> Self {
         self.record.settings.balancer.repair_after_ms = Some(millis);

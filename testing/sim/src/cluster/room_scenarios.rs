@@ -128,7 +128,7 @@ fn moves_under_way_count_against_the_room() {
 
 #[test]
 fn a_move_stops_when_its_receiver_loses_its_room() {
-    let mut run = three(4);
+    let mut run = three(6);
     run.fill_shards(1);
     // A founder that is behind at the restart would need one of the slow snapshots too.
     run.clients.script_only = true;

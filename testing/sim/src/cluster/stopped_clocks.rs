@@ -86,6 +86,7 @@ impl Run {
 #[cfg(test)]
 mod tests {
     use ringfort_check::Operation;
+    use ringfort_cluster::control::{Command, ReadsBy, SettingsChange};
     use ringfort_raft::{Counters, Guard};
     use ringfort_types::ShardId;
 
@@ -121,6 +122,10 @@ mod tests {
     fn read_after_a_pause(reads: Reads, mutant: Option<Mutant>, idle: u64) -> Option<Violation> {
         let (mut run, leader) = started(reads, mutant);
         run.pass(idle);
+        pause_and_read(run, leader)
+    }
+
+    fn pause_and_read(mut run: Run, leader: usize) -> Option<Violation> {
         let (others, resumes) = ([(leader + 1) % 3, (leader + 2) % 3], run.now + 4 * SECOND);
         run.pause_with_stopped_clock(leader, resumes - run.now);
         run.cut_off_leader(leader, &others);
@@ -141,6 +146,19 @@ mod tests {
                 let violation = read_after_a_pause(reads, mutant, idle);
                 assert_eq!(violation.map(|it| it.name), Some("history"), "{reads:?}, {idle}");
             }
+        }
+    }
+
+    #[test]
+    fn a_command_ends_the_leases_of_busy_and_of_quiescent_shards() {
+        for idle in [0, IDLE] {
+            let (mut run, leader) = started(Reads::Lease, None);
+            run.pass(idle);
+            let reads = Some(ReadsBy::ReadIndex);
+            run.command(Command::Set(SettingsChange { reads, ..SettingsChange::default() }))
+                .unwrap();
+            run.pass(200 * MILLI);
+            assert_eq!(pause_and_read(run, leader), None, "{idle}");
         }
     }
 

@@ -33,6 +33,7 @@ pub(super) async fn run(world: &Rc<World>, until: u64) -> Result<(), Violation> 
         let disasters = world.journal.borrow().disasters.len();
         let mut round = Round { world, watchers: &mut watchers, primary };
         match world.below(13) {
+            _ if let Some(site) = world.empties_next.get() => round.recover(site).await?,
             _ if world.switches_next.take() => {
                 round.work(SECOND).await;
                 collections::await_pieces(world, primary).await;
@@ -165,6 +166,10 @@ impl Round<'_> {
         let mut survivors =
             Vec::from_iter((0..=world.below(2)).map(|_| nodes[world.index(nodes.len())]));
         survivors.dedup();
+        if world.empties_next.take().is_some() {
+            let empty = world.with_run(site, |run| run.mix.formed.node_without_data());
+            survivors = empty.filter(|node| nodes.contains(node)).map_or(survivors, |it| vec![it]);
+        }
         let (was_primary, mut has_lock) = (site == self.primary, false);
         if world.below(4) > 0 && world.with_run(site, |run| run.may_lose(survivors[0])) {
             world.with_run(site, |run| {

@@ -54,17 +54,28 @@ fn slow_a_mirror_catches_up_although_few_changes_fit_into_the_cache() {
     assert_eq!(run(102, 6, None).err(), None);
 }
 
-/// In these seeds, a mirror is recovered without any data. It refuses writes and backups until the operator names its role.
+/// Recovers a site from a node without data, in one seed after another, until a run reaches this situation.
+fn recover_without_data(site: usize, situation: &str) {
+    let has_empty_node = |sites: &Sites| {
+        sites.world.with_run(site, |run| run.mix.formed.node_without_data()).is_some()
+    };
+    let is_reached =
+        (0..200).map(|seed| Sites::new(seed, None)).filter(has_empty_node).any(|sites| {
+            sites.world.empties_next.set(Some(site));
+            sites.run(SECOND).unwrap().0.get(situation) > Some(&0)
+        });
+    assert!(is_reached);
+}
+
+/// Such a mirror refuses writes and backups until the operator names its role.
 #[test]
 fn a_mirror_that_was_recovered_without_data_follows_again() {
-    for seed in [12_700_008, 12_700_071] {
-        assert!(run(seed, 20, None).unwrap().0.get("mirrors told their role") > Some(&0));
-    }
+    recover_without_data(1, "mirrors told their role");
 }
 
 #[test]
 fn a_primary_that_was_recovered_without_data_serves_after_a_promotion() {
-    assert!(run(12_701_007, 20, None).unwrap().0.get("primaries told their role") > Some(&0));
+    recover_without_data(0, "primaries told their role");
 }
 
 /// In this seed, the sweeper looks at a collection whose key has expired, and the mirror takes a cut before the key is removed.

@@ -47,6 +47,8 @@ pub(super) struct World {
     pub(super) is_paused: Cell<bool>,
     /// Makes the next round a plain switchover, which random commands rarely complete.
     pub(super) switches_next: Cell<bool>,
+    /// Makes the next round recover this site from a node without data, which random choices rarely do.
+    pub(super) empties_next: Cell<Option<usize>>,
     /// Whether the wall clocks differ and step.
     pub(super) has_wrong_clocks: Cell<bool>,
     pub(super) clocks: WallClocks,
@@ -82,6 +84,7 @@ impl World {
             hidden,
             is_paused,
             switches_next: Cell::new(false),
+            empties_next: Cell::new(None),
             has_wrong_clocks: Cell::new(false),
             clocks: WallClocks::default(),
             one_way_from: Cell::new(None),

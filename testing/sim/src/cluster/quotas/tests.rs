@@ -225,7 +225,7 @@ fn a_cache_evicts_its_least_recently_used_keys_and_nothing_else() {
 
 #[test]
 fn a_busy_hash_tag_displaces_stale_keys_of_other_shards_before_its_own() {
-    let mut scene = three_nodes();
+    let mut scene = Scene::with(3, 3, |run| run.mix.workers = 2);
     scene.set("c/", 200_000, true);
     scene.fill("c/stale", 0..180);
     scene.pass(10 * SECOND);
@@ -361,9 +361,9 @@ fn a_cache_evicts_around_a_restore_and_harms_no_other_tenant_if_it_cannot() {
     scene.pass(5 * SECOND);
     let status = scene.run.quota_statuses().next().unwrap().quotas.remove(0);
     assert!(status.keys == 900 && status.refused > 90, "{status:?}");
-    scene.pass(5 * SECOND);
-    let status = scene.run.quota_statuses().next().unwrap().quotas.remove(0);
-    assert_eq!(status.blocked_by, Some(Unevictable::HeldKeys));
+    scene.until(|scene| {
+        scene.run.quota_statuses().all(|it| it.quotas[0].blocked_by == Some(Unevictable::HeldKeys))
+    });
     scene.set(&cache, 1_000_000, true);
     scene.fill(&open, 0..5);
     assert_eq!(scene.usage().blocked_by, None);

@@ -78,7 +78,7 @@ impl MemberInput {
             }
             Self::LinkProbed(node, time) => member.gossiper.links.handle_probed(now, node, time),
             Self::Dialled(node, outcome) => {
-                member.gossiper.links.handle_dialled(now, node, outcome)
+                member.gossiper.links.handle_dialled(now, node, outcome);
             }
             Self::TcpCounters(node, all) => member.gossiper.links.handle_counters(now, node, all),
             Self::Certificates(fault) => member.gossiper.monitor.set_certificate_fault(fault),

@@ -58,6 +58,8 @@ impl Server {
     /// Starts a node: locks its data directory, replays its log, and listens. Returns once every open shard can be read and
     /// written. Blocks; not for use within an asynchronous runtime.
     ///
+    /// Afterwards the threads alone hold the listeners' sockets, which close when the last of them stops accepting.
+    ///
     /// # Errors
     /// See [`StartError`]. Damage of a shard is no error: the shard is closed, and the reason is logged.
     pub fn start(options: &ServerOptions, certificates: &Certificates) -> Result<Self, StartError> {
@@ -148,7 +150,6 @@ impl Server {
         note_created_groups(&mut disk, &mut membership.identity)?;
         await_serving(&phase, &workers_done, workers.len())?;
         log_addresses(&listeners);
-        // The listeners are dropped here: the threads alone hold the sockets, which close when the last of them stops accepting.
         Ok(Self {
             startup_responder,
             phase,

@@ -101,6 +101,10 @@ const SLEEPS: &[(&str, &str)] = &[
     ),
     ("crates/cli/src/commands/dev_router.rs", "asks the router at intervals whether it is ready"),
     ("crates/client/src/calls/writes.rs", "the pause before a batch is repeated"),
+    (
+        "crates/server/src/cluster/view.rs",
+        "the pause between two looks for the first reports, within a deadline",
+    ),
     ("crates/server/src/mirror/mod.rs", "the pause between two cuts of a mirror"),
     ("crates/server/src/mirror/calls.rs", "the pause before a mirror repeats a call"),
     ("crates/cli/src/pauses.rs", "a sleep that lasts too long is a pause"),

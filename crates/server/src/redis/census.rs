@@ -41,7 +41,7 @@ async fn follow(census: &Census, leaders: &Leaders, database: u32) {
                     count = parse(&answer);
                 }
                 Err(refusal) => {
-                    tracing::debug!(database, %refusal, "INFO lacks the size of a database")
+                    tracing::debug!(database, %refusal, "INFO lacks the size of a database");
                 }
             }
         }

@@ -12,7 +12,7 @@ fn status_with(mut cluster: Value) -> String {
     let node = |id: &str| {
         let mut conditions = cluster["conditions"].as_array().into_iter().flatten();
         let state = conditions.find(|of| of["node"] == id).map(|of| of["state"].clone());
-        json!({"id": id, "state": state.unwrap_or_else(|| "active".into())})
+        json!({"id": id, "epoch": 1, "state": state.unwrap_or_else(|| "active".into())})
     };
     cluster["nodes"] = json!(["a", "b", "c"].map(node));
     let readiness = Readiness { ready: true, checks: Vec::new() };

@@ -108,7 +108,7 @@ pub(crate) fn led(worker: &Worker, now: Monotonic) -> LedQueues {
     for (_, replica) in open_shards(worker).filter(|(_, replica)| replica.leads()) {
         match replica.queue_figures(now) {
             Some((figures, age)) => {
-                all.add(&LedQueues { figures, age, is_partial: false, shards: 1 })
+                all.add(&LedQueues { figures, age, is_partial: false, shards: 1 });
             }
             None => all.is_partial = true,
         }

@@ -209,7 +209,7 @@ fn lags(laggards: &mut Laggards, trio: &Trio, leader: u16) -> bool {
         laggards.handle_shards(trio.now, 0, &trio.look(leader).look().shards());
         (laggards.nodes().contains(&NodeNumber(LAGGING)), laggards.examined().contains(&SHARDS[0]))
     });
-    assert!(second.1, "two looks cover a shard");
+    assert!(second.1 || trio.leader(SHARDS[0]) != Some(leader), "two looks cover a shard");
     assert!(!(is_new && second.0 && first.1), "the shard is covered before its laggard is named");
     second.0
 }

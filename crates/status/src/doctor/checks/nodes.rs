@@ -115,7 +115,10 @@ pub(super) fn problems(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding>
         let sync_us = survey.report_of(node).and_then(|report| report.resources.slowest_sync_us);
         let sync_us = sync_us.filter(|us| problem.kind == ProblemKind::SlowDisk && *us >= 100_000);
         let slowest = sync_us.map(|us| format!("; the slowest sync took {} ms", us / 1000));
-        let is_critical = matches!(problem.kind, ProblemKind::Stuck | ProblemKind::LostFiles | ProblemKind::Certificate);
+        let is_critical = matches!(
+            problem.kind,
+            ProblemKind::Stuck | ProblemKind::LostFiles | ProblemKind::Certificate
+        );
         let severity = if is_critical { Critical } else { Warning };
         Finding::of_sentence(severity, problem.kind.as_str(), &problem.detail)
             .seen_on(node)

@@ -205,6 +205,7 @@ impl Run {
         for node in nodes {
             let power = !self.blackouts.random.one_in(4);
             self.end_process(node, power);
+            self.clients.excuse(node);
             self.machines[node].is_gone = true;
         }
     }
@@ -313,7 +314,8 @@ mod tests {
                 let reply = scene.answer(KeyRequest::Batch(batch));
                 reply.results.unwrap().remove(0).unwrap().done
             };
-            let (value, condition) = ("0a".repeat(16).into(), ringfort_request::Condition::Absent);
+            let (value, condition) =
+                (format!("lock{:028x}", 1).into(), ringfort_request::Condition::Absent);
             let sent = scene.run.now;
             ask(
                 &mut scene,

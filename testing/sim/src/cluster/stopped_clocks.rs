@@ -3,6 +3,8 @@
 //! Only runs with `read_index` have them, because a lease needs a running clock. Linearizable reads and writes are checked as ever. An
 //! age that a node states is measured by its clock, so the checks of such ages add the stops that fall into them.
 
+use std::ops::Range;
+
 use ringfort_raft::Reads;
 use ringfort_sim_random::Random;
 
@@ -51,6 +53,12 @@ impl Stops {
             if falls_into_it { time + length } else { time }
         };
         self.past.iter().rev().fold(measured, add)
+    }
+
+    /// The same for an age that a node has measured at some moment of a call.
+    pub(super) fn real_age(&self, call: Range<u64>, measured: u64) -> u64 {
+        let length = call.end - call.start;
+        self.real_time(call.end, measured + length) - length
     }
 
     /// The length of the longest stop.

@@ -11,9 +11,11 @@
 //!   answer are `unknown`.
 //! - In the second phase every node that runs has to answer each request. Silence is a violation then.
 
+mod history;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use ringfort_check::{Event as Asking, Member, Operation, Outcome};
+use ringfort_check::{Event as Asking, Operation, Outcome};
 use ringfort_sim_random::Random;
 
 use super::Run;
@@ -180,6 +182,14 @@ impl Clients {
         pending.tries = 0;
         pending.must_answer = false;
         pending.request
+    }
+
+    /// Expects no answer to the calls that a node had when it went down.
+    pub(super) fn excuse(&mut self, node: usize) {
+        self.list
+            .iter_mut()
+            .flat_map(|it| &mut it.pending)
+            .for_each(|it| it.must_answer &= it.node != node);
     }
 
     /// Describes the unanswered calls, for the report of a violation.
@@ -546,49 +556,5 @@ impl Run {
         let request = pending.request;
         self.clients.list[client].pending = Some(pending);
         self.queue.push(self.now + pause, Event::Client { client, wake: Wake::Again(request) });
-    }
-
-    fn record(
-        &mut self,
-        client: usize,
-        pending: &PendingCall,
-        outcomes: &[Outcome],
-        staleness_ms: Option<u64>,
-    ) {
-        let Call { operations, batch, keyed, .. } = &pending.call;
-        // The bound for clocks: the node's own clock may be fast or slow.
-        let slack = |time: u64| time * 3 * self.mix.drift / 1_000_000;
-        let known = &mut self.clients.list[client].known;
-        for ((position, (key, operation)), outcome) in (0..).zip(operations).zip(outcomes) {
-            match outcome {
-                Outcome::Written { version } | Outcome::Found { version, .. } => {
-                    known.insert(key.clone(), *version);
-                }
-                Outcome::Absent => drop(known.remove(key)),
-                _ => {}
-            }
-            let is_check = matches!(operation, Operation::Check { .. });
-            let outcome =
-                outcomes.iter().find(|it| is_check && **it == Outcome::Unknown).unwrap_or(outcome);
-            let mut operation = operation.clone();
-            if let Operation::Put { ttl_ms: Some(ttl), .. } = &mut operation {
-                let least = if self.sizes.evicts { 0 } else { ttl.saturating_sub(slack(*ttl)) };
-                *ttl = least.saturating_sub(1).max(1);
-            }
-            let real = |ms: u64| self.stops.real_time(self.now, (ms + slack(ms) + 1) * MILLI);
-            let staleness_us = staleness_ms.map(|ms| real(ms).div_ceil(1_000));
-            self.clients.history.push(Asking {
-                client: u32::try_from(client).unwrap_or(u32::MAX),
-                key: key.clone(),
-                write: (*keyed && operation != Operation::Get)
-                    .then_some(pending.number << 10 | u64::from(position)),
-                operation,
-                invoked_us: pending.invoked / 1_000,
-                returned_us: self.now / 1_000 + 1,
-                outcome: outcome.clone(),
-                batch: batch.map(|atomic| Member { batch: pending.number, position, atomic }),
-                staleness_us,
-            });
-        }
     }
 }

@@ -98,7 +98,7 @@ pub(crate) fn way_back(
         })
     };
     if keeps_majorities(&|voter| has_lost_files(voter) || is_down(voter)) {
-        ". Then start this node with an empty data directory, and with `--replace` and its id"
+        ". If the files cannot be put back, then start this node with an empty data directory, and with `--replace` and its id"
     } else if keeps_majorities(&has_lost_files) {
         ". First start the nodes that are down, because the backup and the repair need them"
     } else {

@@ -5,6 +5,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use ringfort_cluster::control::Verdict;
 use ringfort_node::{Input, MemberInput};
 use ringfort_types::NodeNumber;
 
@@ -51,7 +52,11 @@ fn run(host: &Host, round: u64) {
                 is_stalled = reading.is_stalled;
             }));
         }
-        if is_stalled || is_probe_due(round, node, host.peers.obstacle(node).is_some()) {
+        // If only the other node's connection stalls, that node falls silent while this connection looks sound.
+        let verdict = host.with_driver(|driver| driver.member()?.verdict(node));
+        let is_silent = verdict.is_some_and(|verdict| verdict != Verdict::Alive);
+        if is_stalled || is_silent || is_probe_due(round, node, host.peers.obstacle(node).is_some())
+        {
             // The probe reports its outcome by itself. Its round trip is dropped, so that it has no influence on the choice of relays.
             let links = Rc::clone(&links);
             tokio::task::spawn_local(async move { links.probe(node).await });

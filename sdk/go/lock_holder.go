@@ -8,8 +8,11 @@ import (
 	"time"
 )
 
-// holderIDLength is the number of hexadecimal digits with which the value of a lock begins.
+// holderIDLength is the length of the id with which the value of a lock begins.
 const holderIDLength = 32
+
+// holderIDPrefix precedes the random digits of an id, so that a node can tell a lock from other keys.
+const holderIDPrefix = "lock"
 
 const (
 	// abandonTimeoutFirst limits the first delete of an abandoned key, for which Close waits.
@@ -39,11 +42,11 @@ func (t tenure) left() time.Duration {
 }
 
 func newHolderID() (string, error) {
-	var id [holderIDLength / 2]byte
+	var id [(holderIDLength - len(holderIDPrefix)) / 2]byte
 	if _, err := rand.Read(id[:]); err != nil {
 		return "", fmt.Errorf("ringfort: a lock needs random numbers: %w", err)
 	}
-	return fmt.Sprintf("%x", id), nil
+	return fmt.Sprintf("%s%x", holderIDPrefix, id), nil
 }
 
 // put writes the value with a full time to live, if the key is at this version.

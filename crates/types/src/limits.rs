@@ -39,3 +39,8 @@ pub const SHARDS_MAX: u32 = 4096;
 pub const VERSION_MAX: u64 = (1 << 53) - 1;
 /// The longest time to live, in milliseconds: 10,000 days.
 pub const TTL_MS_MAX: u64 = 10_000 * 86_400_000;
+
+/// How the id of a lock's holder begins, so that a node can tell the lock from other keys. Random hexadecimal digits follow.
+pub const LOCK_ID_PREFIX: &str = "lock";
+/// The length of that id, with its prefix.
+pub const LOCK_ID_BYTES: usize = 32;

@@ -1,10 +1,11 @@
 //! Keeps the locks of the SDKs and of `ringfort lock` through a downtime that only one clock has measured.
 //!
 //! If that clock is ahead, a lock would expire while its holder still works. So such a lock gets the downtime back. Its expiry record has a
-//! mark, by which the end of an outage finds the lock without reading any other key.
+//! mark, by which the end of an outage finds the lock among the deadlines, without reading any other key's value.
 
 use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine};
+use ringfort_types::limits::{LOCK_ID_BYTES, LOCK_ID_PREFIX};
 use ringfort_types::request::Condition;
 use ringfort_types::{FeatureLevel, ShardTime, Version};
 
@@ -12,18 +13,15 @@ use super::operate::OldValue;
 use super::{EntryContext, Machine, MachineError};
 use crate::layout::{self, DATA_PREFIX_BYTES};
 
-/// The number of hexadecimal digits in the id of a holder.
-const ID_BYTES: usize = 32;
 /// The byte after the version in the expiry record of a lock.
 const MARK: u8 = 1;
 
 /// Whether a put with a time to live acquires or renews a lock. In an election, a space and the candidate's value follow the holder's id.
 pub(super) fn is_client_lock(at: EntryContext, condition: &Condition, value: &[u8]) -> bool {
+    let digits = || value.get(..LOCK_ID_BYTES)?.strip_prefix(LOCK_ID_PREFIX.as_bytes());
     matches!(condition, Condition::Absent | Condition::VersionIn(_))
         && at.level >= FeatureLevel::DOWNTIME
-        && value.split_at_checked(ID_BYTES).is_some_and(|(id, rest)| {
-            id.iter().all(u8::is_ascii_hexdigit) && matches!(rest, [] | [b' ', ..])
-        })
+        && digits().is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
 }
 
 impl Machine {
@@ -72,8 +70,9 @@ impl Machine {
             ScanControl::Continue
         })?;
         for (due, data_key) in locks {
-            // A transaction or a restore that has claimed the key decides what becomes of it.
-            let is_claimed = self.locks.holds(&data_key)
+            // A transaction that writes the key, or a restore, decides what becomes of it.
+            let is_claimed = self.locks.of_key(&data_key).is_some_and(|lock| lock.is_write)
+                || self.locks.program_of(&data_key).is_some()
                 || self.is_closed(layout::namespace_of(&data_key), &data_key[DATA_PREFIX_BYTES..]);
             if let Some(old) = self.before(engine, &data_key, true)?.filter(|_| !is_claimed) {
                 let due = ShardTime(due.0.saturating_add(downtime_ms));

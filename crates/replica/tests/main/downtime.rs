@@ -110,7 +110,7 @@ fn a_message_expires_during_an_outage_and_the_mark_of_a_watch_does_not() {
     assert!(messages(&bench).is_empty());
 }
 
-const HOLDER: &str = "0123456789abcdef0123456789abcdef";
+const HOLDER: &str = "lock456789abcdef0123456789abcdef";
 
 fn put_for_a_minute(bench: &mut Bench, name: &str, value: &str, condition: Condition) {
     let (value, ttl) = (Bytes::from(value.to_owned()), Some(Duration::from_secs(60)));
@@ -128,13 +128,13 @@ fn only_locks_get_back_a_downtime_that_one_clock_has_measured() {
         let mut bench = Bench::new();
         put_for_a_minute(&mut bench, "lock", HOLDER, Condition::Absent);
         put_for_a_minute(&mut bench, "election", &format!("{HOLDER} ann"), Condition::Absent);
-        put_for_a_minute(&mut bench, "token", HOLDER, Condition::Always);
-        put_for_a_minute(&mut bench, "once", "1", Condition::Absent);
+        put_for_a_minute(&mut bench, "copy", HOLDER, Condition::Always);
+        put_for_a_minute(&mut bench, "token", &"0a".repeat(16), Condition::Absent);
         for _ in 0..2 {
             pass(&mut bench, 20_000);
             end_outage(&mut bench, Downtime { ms: DAY_MS, retires_clocks: true, spares_locks });
         }
-        let left = ["lock", "election", "token", "once"].map(|it| seconds_left(&mut bench, it));
+        let left = ["lock", "election", "copy", "token"].map(|it| seconds_left(&mut bench, it));
         assert_eq!(left, if spares_locks { [20, 20, 0, 0] } else { [0; 4] });
     }
 }

@@ -4,7 +4,9 @@ import type { Core } from "../core.js";
 import type { Item, Operation } from "../operations.js";
 import { now } from "../time.js";
 
-const ID_DIGITS = 32;
+const ID_LENGTH = 32;
+/** Precedes the random digits of an id, so that a node can tell a lock from other keys. */
+const ID_PREFIX = "lock";
 
 /** What a confirmed put gives its holder. The times count from before it was sent. */
 export interface Tenure {
@@ -26,8 +28,8 @@ export class Holder {
     readonly ttlMs: number,
     candidate?: Bytes,
   ) {
-    const random = [...crypto.getRandomValues(new Uint8Array(ID_DIGITS / 2))];
-    const id = random.map((byte) => byte.toString(16).padStart(2, "0")).join("");
+    const random = [...crypto.getRandomValues(new Uint8Array((ID_LENGTH - ID_PREFIX.length) / 2))];
+    const id = ID_PREFIX + random.map((byte) => byte.toString(16).padStart(2, "0")).join("");
     const head = toBytes(candidate ? `${id} ` : id, "id");
     this.value = new Bytes(head.length + (candidate?.length ?? 0));
     this.value.set(head);
@@ -70,5 +72,5 @@ export class Holder {
 
 /** The candidate's value in the value of a lock. It is empty for a lock without an election. */
 export function candidateOf(value: Bytes): Bytes {
-  return new Bytes(value.subarray(ID_DIGITS + 1));
+  return new Bytes(value.subarray(ID_LENGTH + 1));
 }

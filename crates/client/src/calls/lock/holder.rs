@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_request::{Condition, Done, Operation};
+use ringfort_types::limits::{LOCK_ID_BYTES, LOCK_ID_PREFIX};
 use ringfort_types::request::{Consistency, Identity};
 use ringfort_types::{Code, Key, Outcome, Version};
 use tokio::sync::watch;
@@ -77,7 +78,7 @@ impl Holder {
         candidate: Option<&[u8]>,
         ttl: Duration,
     ) -> Result<Self, Error> {
-        let id = random_id()?;
+        let id = format!("{LOCK_ID_PREFIX}{}", &random_id()?[LOCK_ID_PREFIX.len()..LOCK_ID_BYTES]);
         let value = candidate
             .map_or_else(|| id.clone().into_bytes(), |value| [id.as_bytes(), b" ", value].concat());
         Ok(Self { client, key, id, value: value.into(), ttl })

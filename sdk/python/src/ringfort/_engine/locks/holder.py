@@ -28,7 +28,8 @@ class Terms:
 
 class Holder:
     def __init__(self, engine: Engine, terms: Terms) -> None:
-        self.id = secrets.token_hex(16)
+        # The prefix lets a node tell a lock from other keys.
+        self.id = "lock" + secrets.token_hex(14)
         self.value = self.id.encode() + (b"" if terms.candidate is None else b" " + terms.candidate)
         self.fencing_number = 0
         self.due = 0.0

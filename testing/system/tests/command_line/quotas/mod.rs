@@ -28,7 +28,7 @@ fn a_cache_that_is_full_of_streams_is_named_until_the_remedy_is_followed() {
     let (home, nodes) = (tempfile::tempdir().unwrap(), cluster(1, |_, options| options));
     let shell = Shell::new(home.path(), nodes.ports());
     shell.ok("quota set pages --prefix pages/ --limit 8KiB --evict");
-    let value = "v".repeat(800);
+    let value = "v".repeat(500);
     let append = || shell.http().send_json("POST", "/v1/streams/pages%2Flog", &value).unwrap();
     until("a refusal", || append().status == 507);
     let has_metric = |value: u8| {

@@ -410,7 +410,7 @@ pub(super) fn tick(worker: &mut Worker, now: Monotonic) {
 fn late_result(worker: &mut Worker, now: Monotonic, waiting: &Waiting) -> RequestResult {
     let holder =
         worker.long_programs(now).into_iter().find(|it| it.database == waiting.request.database);
-    // A committed flush always ends, and nobody can stop it, so its database is not reported as busy.
+    // A committed flush always ends, and no client can stop it, so its database is not reported as busy.
     let awaits_flush =
         waiting.request.may_be_long && holder.as_ref().is_some_and(|it| it.is_flushing);
     if awaits_flush

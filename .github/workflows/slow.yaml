@@ -51,6 +51,9 @@ jobs:
           # The upgrade tests build earlier releases.
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-node@v4
+        with:
+          node-version-file: sdk/typescript/package.json
       - name: Install Rust
         run: |
           version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
@@ -97,6 +100,9 @@ jobs:
         with:
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-node@v4
+        with:
+          node-version-file: sdk/typescript/package.json
       - name: Install cargo-deny
         run: |
           micromamba create --quiet --yes --prefix "$RUNNER_TEMP/tools" --channel conda-forge cargo-deny=0.19

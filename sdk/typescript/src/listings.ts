@@ -133,7 +133,7 @@ export async function* pages<T>(
   options: CallOptions,
 ): AsyncGenerator<T, void> {
   const read = pageReader(listing.content);
-  for (let cursor: string | undefined = ""; cursor !== undefined; ) {
+  for (let cursor: string | undefined = ""; cursor !== undefined;) {
     const query = cursor === "" ? "" : `cursor=${encodeURIComponent(cursor)}`;
     const path: string = (listing.path + query).replace(/[?&]$/, "");
     const page = await core.request({ ...listing, method: "GET", path, read }, options);

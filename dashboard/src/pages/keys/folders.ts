@@ -115,7 +115,7 @@ export class Folders {
   /** Each folder on the way to a key, with its entry on that way. */
   #steps(key: Bytes): [Bytes, Entry][] {
     const steps: [Bytes, Entry][] = [];
-    for (let parent = this.#prefix; key.startsWith(parent); ) {
+    for (let parent = this.#prefix; key.startsWith(parent);) {
       const at = this.#delimiter === "" ? -1 : key.indexOf(this.#delimiter, parent.length);
       const path = at < 0 ? key : slice(key, 0, at + this.#delimiter.length);
       steps.push([parent, { path, isFolder: at >= 0 }]);

@@ -21,7 +21,7 @@ export function LatestMessages({ name, lastId }: { name: Bytes; lastId: number }
 /** An answer ends with the message that reaches 256 KiB, so large ones take several. */
 async function latest(name: Bytes, lastId: number): Promise<Message[]> {
   const messages: Message[] = [];
-  for (let after = Math.max(0, lastId - LATEST_MESSAGES); after < lastId; ) {
+  for (let after = Math.max(0, lastId - LATEST_MESSAGES); after < lastId;) {
     const items = await read(name, after, lastId - after);
     messages.push(...items);
     after = items.at(-1)?.id ?? lastId;

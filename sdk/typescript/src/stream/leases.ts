@@ -52,7 +52,7 @@ export class Leases {
     const { signal } = this.#scope;
     const intervalMs = Math.min(this.#leaseMs / 3, TIMER_MAX_MS);
     this.#isExtending = true;
-    for (let due = now() + intervalMs; ; ) {
+    for (let due = now() + intervalMs; ;) {
       await sleep(due - now(), signal);
       if (this.#held.size === 0 || signal.aborted) break;
       due = now() + intervalMs;

@@ -33,7 +33,7 @@ pub(super) fn lost(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding> {
         });
         let since =
             condition.and_then(|condition| i64::try_from(condition.since_unix_ms? / 1000).ok());
-        let since = since.map(|seconds| format!(" since {}", date(seconds))).unwrap_or_default();
+        let since = since.map_or_default(|seconds| format!(" since {}", date(seconds)));
         let id = &node.id;
         let culprit = match survey.report_of(id).is_some()
             && !fails(survey, id, "joined")
@@ -112,9 +112,14 @@ pub(super) fn problems(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding>
             }
             _ => Culprit::Node(node.to_owned()),
         };
-        let sync_us = survey.report_of(node).and_then(|report| report.resources.slowest_sync_us);
+        let resources = survey.report_of(node).map(|report| &report.resources);
+        let sync_us = resources.and_then(|resources| resources.slowest_sync_us);
         let sync_us = sync_us.filter(|us| problem.kind == ProblemKind::SlowDisk && *us >= 100_000);
         let slowest = sync_us.map(|us| format!("; the slowest sync took {} ms", us / 1000));
+        let expired = resources.filter(|_| problem.kind == ProblemKind::Certificate);
+        let expired = expired.into_iter().flat_map(|resources| &resources.expired_certificates);
+        let details =
+            String::from_iter(slowest.into_iter().chain(expired.map(|file| format!("; {file}"))));
         let is_critical = matches!(
             problem.kind,
             ProblemKind::Stuck | ProblemKind::LostFiles | ProblemKind::Certificate
@@ -123,7 +128,7 @@ pub(super) fn problems(cluster: &ClusterReport, survey: &Survey) -> Vec<Finding>
         Finding::of_sentence(severity, problem.kind.as_str(), &problem.detail)
             .seen_on(node)
             .blaming(culprit)
-            .evidence(evidence(&problem.kind).to_owned() + &slowest.unwrap_or_default())
+            .evidence(evidence(&problem.kind).to_owned() + &details)
     };
     // A full disk is among the resources or the warnings, and cordons and missing reports have checks of their own.
     let elsewhere = [ProblemKind::FullDisk, ProblemKind::Cordoned, ProblemKind::Unreported];
@@ -194,13 +199,10 @@ pub(super) fn resources(survey: &Survey) -> Vec<Finding> {
             let unknown = || "the node has added up the sizes of its streams".to_owned();
             findings.push(finding.evidence(super::queues::largest(survey).unwrap_or_else(unknown)));
         }
-        // A warning begins with its setting. The node's problem says more about an expired file.
-        let problem = certificate_problem(survey, node);
-        let is_news = |warning: &&String| {
-            let setting = warning.split(' ').next().unwrap_or_default();
-            !resources.expired_certificates.contains(warning)
-                || problem.is_none_or(|problem| !problem.detail.contains(setting))
-        };
+        // If the node has announced a problem with a certificate, its expired files are the evidence of that finding.
+        let has_problem = certificate_problem(survey, node).is_some();
+        let is_news =
+            |warning: &&String| !has_problem || !resources.expired_certificates.contains(warning);
         for warning in resources.certificate_warnings.iter().filter(is_news) {
             let severity =
                 if resources.expired_certificates.contains(warning) { Critical } else { Warning };

@@ -251,6 +251,21 @@ fn only_an_expired_certificate_is_critical() {
 }
 
 #[test]
+fn the_expired_files_of_a_node_with_an_invalid_certificate_are_one_finding() {
+    let mut survey = healthy();
+    let files = ["security.peer_cert has expired", "mirror.cert has expired"].map(String::from);
+    let resources = &mut survey.reports[0].resources;
+    (resources.certificate_warnings, resources.expired_certificates) =
+        (files.to_vec(), files.to_vec());
+    let problems = json!([{"kind": "certificate", "detail": "it cannot restart: renew it"}]);
+    let condition = json!({"node": "a", "state": "active", "problems": problems});
+    survey.cluster.as_mut().unwrap().conditions = vec![serde_json::from_value(condition).unwrap()];
+    let found = crate::doctor::findings(&survey);
+    let [finding] = &found[..] else { panic!("{found:?}") };
+    assert!(files.iter().all(|file| format!("{finding:?}").contains(file)), "{finding:?}");
+}
+
+#[test]
 fn what_a_node_says_itself_and_through_gossip_is_one_finding() {
     let both = |cluster: &mut ClusterReport, survey: &mut Survey| {
         let expiry = "security.peer_cert expires within 3 days: renew the file";

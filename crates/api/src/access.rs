@@ -183,7 +183,7 @@ impl<'a> Access<'a> {
         kind: OperationKind,
     ) -> Trace {
         let has_span = backend.upstream().is_some() && kind != OperationKind::Other;
-        self.notes.map(|notes| notes.onward_trace(is_given, has_span)).unwrap_or_default()
+        self.notes.map_or_default(|notes| notes.onward_trace(is_given, has_span))
     }
 
     pub(crate) fn note_subject(&self, subject: Subject) {
@@ -432,7 +432,7 @@ impl<'a> Access<'a> {
                 .as_ref()
                 .and_then(|caller| caller.via.as_ref()?.address)
                 .or(peer.address),
-            user: caller.map(|caller| caller.principal.as_str().to_owned()).unwrap_or_default(),
+            user: caller.map_or_default(|caller| caller.principal.as_str().to_owned()),
             router: peer.router(),
         }
     }

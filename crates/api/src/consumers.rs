@@ -229,7 +229,7 @@ impl<B: Keys> Consumer<'_, B> {
                 let info: Result<StreamInfo, _> = self.follow(StreamRead::default()).await;
                 let info = info.map_err(|refusal| refusal.with_outcome(Outcome::NotApplied))?;
                 let old = info.groups.iter().find(|known| known.name == group);
-                let settings = update.applied_to(old.map(GroupInfo::settings).unwrap_or_default());
+                let settings = update.applied_to(old.map_or_default(GroupInfo::settings));
                 Ok((self.configure(group, settings).await?, settings))
             }
             result => result.map(|done| (done.is_created, done.settings.unwrap_or_default())),

@@ -165,7 +165,7 @@ impl Authenticator {
 
     /// The state of the identity provider. Without one it is empty.
     pub fn provider_status(&self) -> ProviderStatus {
-        self.provider.as_ref().map(Provider::status).unwrap_or_default()
+        self.provider.as_ref().map_or_default(Provider::status)
     }
 
     /// Computes the hash of a new password on another thread.

@@ -111,7 +111,7 @@ impl Accounts {
         }
         self.check_credentials(caller)?;
         let user = self.users.get(caller.principal.as_str());
-        let of_user = user.map(|user| &user.roles[..]).unwrap_or_default();
+        let of_user = user.map_or_default(|user| &user.roles[..]);
         let rights = self.rights(if caller.has_claimed_roles { &caller.roles } else { of_user });
         Caller { rights: rights.into(), ..caller.clone() }.check(Verb::Auth, b"")
     }

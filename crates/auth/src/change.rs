@@ -191,7 +191,7 @@ impl Accounts {
     }
 
     fn restore(&mut self, backup: &Self, kept: &str, now: u64) -> Result<(), Refusal> {
-        let own_roles = self.users.get(kept).map(|user| user.roles.clone()).unwrap_or_default();
+        let own_roles = self.users.get(kept).map_or_default(|user| user.roles.clone());
         for (name, role) in backup.roles.iter().filter(|(name, _)| !own_roles.contains(name)) {
             self.apply(&Change::PutRole(name.clone(), role.clone()), now)?;
         }

@@ -71,7 +71,7 @@ impl Caller {
             expires: self.expires,
             has_claimed_roles: self.has_claimed_roles,
             claimed_roles: if self.has_claimed_roles { self.roles.to_vec() } else { Vec::new() },
-            address: address.map(|address| address.to_string()).unwrap_or_default(),
+            address: address.map_or_default(|address| address.to_string()),
             reads: reads_digest(&self.rights),
             certificates: self.certificates.clone(),
         };

@@ -312,7 +312,7 @@ impl Complete<'_> {
                 made.retention_error =
                     repository::rotate(target, &name, keep, now_ms, observer).await.err();
                 done.retention_problem =
-                    Some(made.retention_error.as_ref().map(Error::to_string).unwrap_or_default());
+                    Some(made.retention_error.as_ref().map_or_default(Error::to_string));
             }
         }
         if is_good {

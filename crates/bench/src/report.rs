@@ -83,7 +83,7 @@ pub struct ServerCost {
 impl ServerCost {
     fn of(cost: &Cost, operations: u64, seconds: f64) -> Self {
         let per_operation =
-            |total: Option<f64>| Some(total? / operations as f64).filter(|_| operations > 0);
+            |total: Option<f64>| (operations > 0).then_some(total? / operations as f64);
         Self {
             cpu_us_per_operation: per_operation(cost.cpu_us),
             cpu_user_us_per_operation: per_operation(cost.cpu_user_us),

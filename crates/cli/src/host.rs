@@ -234,7 +234,7 @@ pub(crate) fn certificate_warnings(settings: &Settings) -> Vec<String> {
     };
     let for_clients = client_tls(settings.security.clone()).and_then(|tls| tls.files.load().ok());
     let mut findings: Findings = of_peers.unwrap_or_default();
-    findings.merge(for_clients.map(|tls| tls.current().findings.clone()).unwrap_or_default());
+    findings.merge(for_clients.map_or_default(|tls| tls.current().findings.clone()));
     findings.present_warnings()
 }
 

@@ -103,7 +103,7 @@ fn system_roots() -> Result<ServerTrust, Error> {
     // Systems often have a few unusable certificates. Errors matter only if none is left.
     roots.add_parsable_certificates(found.certs.iter().cloned());
     if roots.is_empty() {
-        let cause = found.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
+        let cause = found.errors.first().map_or_default(|error| format!(" ({error})"));
         let detail =
             format!("this system has no CA certificates{cause}: give the CA of the cluster");
         return Err(invalid(detail));

@@ -212,7 +212,7 @@ pub enum EngineError {
     FlushInProgress(GroupId),
     /// The file of a generation is damaged, missing or unreadable. The store is not opened. Other
     /// stores are not affected.
-    #[error("{file} is damaged{}: {reason}", offset.map(|at| format!(" at offset {at}")).unwrap_or_default())]
+    #[error("{file} is damaged{}: {reason}", offset.map_or_default(|at| format!(" at offset {at}")))]
     Damaged {
         file: FileName,
         /// Offset of the damaged part, in bytes. Tables are directories, and have none.

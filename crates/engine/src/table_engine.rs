@@ -501,7 +501,7 @@ impl StorageEngine for TableEngine {
     }
 
     fn compaction_status(&self, group: GroupId) -> CompactionStatus<'_> {
-        self.stores.get(&group).map(|store| store.compactions.status()).unwrap_or_default()
+        self.stores.get(&group).map_or_default(|store| store.compactions.status())
     }
 
     fn retry_compaction(&mut self, group: GroupId) {

@@ -118,7 +118,7 @@ impl<T: Send + Sync, E: From<SettingError> + Display> Set for Files<T, E> {
     }
 
     fn findings(&self) -> Findings {
-        self.name.map(|_| (self.findings)(&self.files.current()).clone()).unwrap_or_default()
+        self.name.map_or_default(|_| (self.findings)(&self.files.current()).clone())
     }
 }
 

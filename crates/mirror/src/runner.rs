@@ -169,7 +169,7 @@ impl<'a, H: Host> Runner<'a, H> {
     async fn note(&mut self, refusal: Option<&Refusal>) -> Result<(), Refusal> {
         let mut record = self.record.clone();
         if record.halt() == Halt::None || record.is_unconfirmed() {
-            record.problem = refusal.map(problem::encode).unwrap_or_default().to_owned();
+            record.problem = refusal.map_or_default(problem::encode).to_owned();
             let follows =
                 matches!(record.state(), State::Copying | State::Following | State::HandedOver);
             match refusal.filter(|_| follows).map(|refusal| refusal.code) {

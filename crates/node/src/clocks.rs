@@ -60,7 +60,7 @@ impl Clocks {
         let files = disk.list().unwrap_or_default();
         for (name, _) in files.iter().filter(|(name, _)| name.as_str().starts_with(PREFIX)) {
             let bytes = disk.read(name, 0, bytes_max).unwrap_or_default();
-            for (group, slot) in (0..).map(GroupId).zip(bytes.chunks_exact(SLOT_BYTES)) {
+            for (group, slot) in (0..).map(GroupId).zip(bytes.as_chunks::<SLOT_BYTES>().0) {
                 let Some(found) = decode(boot, group, slot) else { continue };
                 let newest = marks.entry(group).or_insert(found);
                 if (newest.0, newest.1.upto) < (found.0, found.1.upto) {

@@ -13,7 +13,7 @@ pub(crate) fn list_to_wire(list: List, shards: &[ShardId]) -> peer::List {
         prefix: list.prefix,
         start: list.start,
         end: list.end,
-        after: list.after.map(|key| key.to_bytes()).unwrap_or_default(),
+        after: list.after.map_or_default(|key| key.to_bytes()),
         limit: u32::try_from(list.limit).unwrap_or(u32::MAX),
         bytes_max: list.bytes_max as u64,
         keys_only: list.keys_only,

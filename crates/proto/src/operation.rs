@@ -170,7 +170,7 @@ fn condition_to_wire(condition: &Condition) -> Option<Box<peer::Condition>> {
         Condition::ValueIs(_) => (Kind::ValueIs, &[]),
     };
     let versions = versions.iter().map(|version| version.0).collect();
-    let value = condition.value().map(Bytes::copy_from_slice).unwrap_or_default();
+    let value = condition.value().map_or_default(Bytes::copy_from_slice);
     Some(Box::new(peer::Condition { kind: kind.into(), versions, value }))
 }
 

@@ -106,7 +106,7 @@ fn response_to_wire(response: Response, shards: &[ShardId]) -> What {
         }),
         Response::Page(page) => What::Page(page_to_wire(page, shards)),
         Response::RangeDeleted(RangeDeleted { keys, next_after, replayed }) => {
-            let next_after = next_after.map(|key| key.to_bytes()).unwrap_or_default();
+            let next_after = next_after.map_or_default(|key| key.to_bytes());
             What::RangeDeleted(peer::RangeDeleted { keys, next_after, replayed })
         }
         Response::Shard(answer) => match shard_answer::encode(*answer) {

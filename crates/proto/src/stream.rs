@@ -145,7 +145,7 @@ fn open_of_wire(wire: peer::StreamOpen) -> Result<OpenStream, DecodeError> {
 }
 
 fn position_to_wire(position: Option<Key>) -> Bytes {
-    position.map(|key| key.to_bytes()).unwrap_or_default()
+    position.map_or_default(|key| key.to_bytes())
 }
 
 fn position_of_wire(field: &'static str, wire: Bytes) -> Result<Option<Key>, DecodeError> {

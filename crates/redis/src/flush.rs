@@ -100,7 +100,7 @@ fn forget_writes(db: &mut Db<'_>, prefix: &[u8], is_store_flushed: bool) -> Resu
             db.spend(KEY_WORK / 8)?;
             if exists || is_store_flushed {
                 let slot = db.buffer.get(&key).filter(|_| !is_store_flushed);
-                let origin = slot.map(Origin::of).unwrap_or_default();
+                let origin = slot.map_or_default(Origin::of);
                 db.buffer.write(&key, Write::default(), origin);
             }
             (after, had_keys) = (Some(key), had_keys || exists);

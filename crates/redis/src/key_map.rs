@@ -78,7 +78,7 @@ impl<V> KeyMap<V> {
 
     pub(crate) fn into_sorted(self) -> impl Iterator<Item = (Bytes, V)> {
         let mut entries = self.entries;
-        let first = entries.first().map(|(key, _)| &key[..]).unwrap_or_default();
+        let first = entries.first().map_or_default(|(key, _)| &key[..]);
         let shared = entries.iter().fold(first.len(), |shared, (key, _)| {
             first[..shared].iter().zip(key).take_while(|(left, right)| left == right).count()
         });

@@ -54,7 +54,7 @@ impl Lock {
         put_varint(out, self.stamp.0);
         for LockedKey { data_key, old, change } in &self.keys {
             put_bytes(out, data_key);
-            put_bytes(out, &old.map(|(head, _)| head.encode()).unwrap_or_default());
+            put_bytes(out, &old.map_or_default(|(head, _)| head.encode()));
             put_varint(out, old.map_or(0, |(_, len)| len as u64));
             match change {
                 None => out.put_u8(0),

@@ -39,7 +39,7 @@ pub(crate) fn put_remembered(out: &mut BytesMut, fingerprint: u128, reply: &Repl
 #[must_use]
 pub fn encode_reply(reply: &Reply) -> Bytes {
     let mut out = BytesMut::new();
-    put_reply(&mut out, reply).map(|()| out.freeze()).unwrap_or_default()
+    put_reply(&mut out, reply).map_or_default(|()| out.freeze())
 }
 
 fn put_reply(out: &mut BytesMut, reply: &Reply) -> Option<()> {

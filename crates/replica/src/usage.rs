@@ -124,8 +124,7 @@ impl Usage {
     ) {
         if !self.is_empty() {
             let key = &data_key[DATA_PREFIX_BYTES..];
-            let tally =
-                |value: Option<_>| value.map(|it| Tally::of_key(key, it)).unwrap_or_default();
+            let tally = |value: Option<_>| value.map_or_default(|it| Tally::of_key(key, it));
             self.note((key, data_key), tally(old), tally(new.map(|new| (new.len(), new))));
         }
     }

@@ -32,7 +32,7 @@ pub(crate) fn stored_range(range: Range<'_>) -> Option<(Vec<u8>, Vec<u8>)> {
 pub(crate) fn encode_state(state: TablesState) -> [u8; STATE_BYTES] {
     let mut bytes = [0; STATE_BYTES];
     let numbers = [state.generation.0, state.applied.index.0, state.applied.term.0];
-    for (target, number) in bytes.chunks_exact_mut(8).zip(numbers) {
+    for (target, number) in bytes.as_chunks_mut::<8>().0.iter_mut().zip(numbers) {
         target.copy_from_slice(&number.to_le_bytes());
     }
     bytes

@@ -73,7 +73,7 @@ impl ClientCertificate {
     /// The certificates from this one up to its CA, as of the latest verification.
     #[must_use]
     pub fn path(&self) -> Vec<CertificateId> {
-        self.verdict.borrow().as_ref().map(|verdict| verdict.path.clone()).unwrap_or_default()
+        self.verdict.borrow().as_ref().map_or_default(|verdict| verdict.path.clone())
     }
 
     /// Whether the present lists for users revoke a certificate. A router names those of its own clients.

@@ -99,7 +99,7 @@ impl ListenerTls {
     ) -> Result<Self, SettingError> {
         let own = Arc::new(read_own(cert, key)?);
         let users = trust.map(Arc::new);
-        let mut findings = users.as_ref().map(|trust| trust.findings.clone()).unwrap_or_default();
+        let mut findings = users.as_ref().map_or_default(|trust| trust.findings.clone());
         findings.expiries.extend(Expiry::of(cert.setting, &own.cert));
         findings.validity = Validity::for_clients(&own.cert);
         findings.warnings.extend(own.cert.iter().take(1).flat_map(|own| doubts(cert.setting, own)));

@@ -90,7 +90,7 @@ fn explain(cycle: &[Edge<'_>], transactions: &[Transaction<'_>]) -> Violation {
             Dependency::ReadWrite => format!("rw: read {key} before T{next} wrote it"),
             Dependency::RealTime => format!("rt: ended before T{next} began"),
         };
-        let batch = first.transaction().map(|batch| format!(", batch {batch}")).unwrap_or_default();
+        let batch = first.transaction().map_or_default(|batch| format!(", batch {batch}"));
         let Event { client, invoked_us, .. } = first;
         let _ = write!(message, "\n    T{number} (client {client} at {invoked_us}{batch}) {why}");
         events.extend(edge.events.unwrap_or([first; 2]));

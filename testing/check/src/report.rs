@@ -52,7 +52,7 @@ impl Violation {
         Self {
             rule,
             anomaly: None,
-            key: events.first().map(|event| event.key.clone()).unwrap_or_default(),
+            key: events.first().map_or_default(|event| event.key.clone()),
             message: message.into(),
             events: events.iter().map(|event| (*event).clone()).collect(),
         }
@@ -61,7 +61,7 @@ impl Violation {
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let anomaly = self.anomaly.map(|anomaly| format!(" ({anomaly})")).unwrap_or_default();
+        let anomaly = self.anomaly.map_or_default(|anomaly| format!(" ({anomaly})"));
         write!(f, "{:?}{anomaly}: key {}: {}", self.rule, self.key, self.message)?;
         for event in &self.events {
             let line = serde_json::to_string(event).map_err(|_| fmt::Error)?;

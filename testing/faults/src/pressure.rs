@@ -95,7 +95,7 @@ fn send_batches(http: HttpClient, refusals: &Weak<AtomicU64>) -> Result<()> {
     let mut http = http.with_timeout(Duration::from_secs(6));
     wait_until("the end of the overload", 5 * TIMEOUT, || {
         // Another fault may break the connection.
-        let answer = http.send(&request).map(|answer| answer.text()).unwrap_or_default();
+        let answer = http.send(&request).map_or_default(|answer| answer.text());
         let Some(refusals) = refusals.upgrade() else { return Ok(Some(())) };
         refusals.fetch_add(answer.contains(r#""code":"overloaded""#).into(), Ordering::Relaxed);
         Ok(None)

@@ -202,7 +202,7 @@ impl Site {
     /// The sum of the metrics with these names, or 0 if the host does not answer.
     pub(crate) fn metric(&self, host: usize, names: &[&str]) -> u64 {
         let answer = self.hosts[host].client().with_timeout(Duration::from_secs(2)).get("/metrics");
-        let text = answer.map(|answer| answer.text()).unwrap_or_default();
+        let text = answer.map_or_default(|answer| answer.text());
         let samples = text.lines().filter_map(|line| line.split_once(' '));
         let named = samples.filter(|(name, _)| names.contains(name));
         named.filter_map(|(_, value)| value.parse::<u64>().ok()).sum()

@@ -54,7 +54,7 @@ fn has_two_copies(shard: &Value) -> bool {
 }
 
 fn list<'a>(document: &'a Value, name: &str) -> &'a [Value] {
-    document.get(name).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
+    document.get(name).and_then(Value::as_array).map_or_default(Vec::as_slice)
 }
 
 #[cfg(test)]

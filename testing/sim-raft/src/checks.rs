@@ -167,7 +167,7 @@ impl Checks {
                 && (position.index > last.index || held.is_some_and(|held| held != position.term))
         });
         holds(missing.is_none(), "leader_completeness", || {
-            let missing = missing.map(|(position, _)| *position).unwrap_or_default();
+            let missing = missing.map_or_default(|(position, _)| *position);
             format!("leader {id} of term {term} lacks committed {missing}")
         })
     }

@@ -290,7 +290,7 @@ impl Cluster {
             let number = shard["shard"].as_u64().context("a shard without a number")?;
             let replicas = shard["replicas"].as_array().into_iter().flatten();
             let role = replicas.into_iter().find(|replica| replica["node"] == id.as_str());
-            let role = role.map(|replica| replica["role"].clone()).unwrap_or_default();
+            let role = role.map_or_default(|replica| replica["role"].clone());
             let Some((leader, term)) = leaders.get(&number) else { continue };
             let expected = if *leader == id { "leader" } else { "follower" };
             if role != expected || shard["term"].as_u64() != Some(*term) {

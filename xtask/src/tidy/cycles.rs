@@ -42,7 +42,7 @@ pub(super) fn check(files: &[TextFile]) -> Vec<Finding> {
 fn finding(ring: &BTreeSet<&str>, imports: &Imports, src: &str) -> Finding {
     let cycle = shortest_cycle(ring, imports);
     let short = |file: &str| file.trim_start_matches(src).to_owned();
-    let mut shown = cycle.first().map(|file| short(file)).unwrap_or_default();
+    let mut shown = cycle.first().map_or_default(|file| short(file));
     for pair in cycle.windows(2) {
         let names = &imports[&(pair[0].to_owned(), pair[1].to_owned())];
         let names: Vec<_> = names.iter().map(|name| format!("`{name}`")).collect();

@@ -24,7 +24,7 @@ const ALLOWED: &[(&str, &str)] = &[
 
 pub(super) fn check(files: &[TextFile]) -> Vec<Finding> {
     let definitions = files.iter().find(|file| file.path == DEFINITIONS);
-    let levels = definitions.map(|file| named_levels(&file.text)).unwrap_or_default();
+    let levels = definitions.map_or_default(|file| named_levels(&file.text));
     let level_of = |name: &str| levels.iter().find(|(known, _)| *known == name).map(|it| it.1);
     let Some(floor) = level_of("FLOOR") else {
         return vec![Finding::new(DEFINITIONS, 0, "defines no FLOOR")];

@@ -49,7 +49,7 @@ pub(super) async fn list<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal>
     call.answer_read(&v1::ListResponse {
         items: page.items.into_iter().map(scan::item_of).collect(),
         prefixes: page.folders.iter().map(Key::to_bytes).collect(),
-        next_after: page.next_after.as_ref().map(Key::to_bytes).unwrap_or_default(),
+        next_after: page.next_after.as_ref().map_or_default(Key::to_bytes),
         staleness: call.staleness(page.staleness_ms, max_staleness)?,
     })
 }
@@ -77,7 +77,7 @@ pub(super) async fn count<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal
     let count = walks::count(call.backend, call.access, &context, list).await?;
     call.answer_read(&v1::CountResponse {
         count: count.keys,
-        next_after: count.next_after.as_ref().map(Key::to_bytes).unwrap_or_default(),
+        next_after: count.next_after.as_ref().map_or_default(Key::to_bytes),
         staleness: call.staleness(count.staleness_ms, max_staleness)?,
     })
 }
@@ -92,7 +92,7 @@ pub(super) async fn delete_range<B: Keys>(call: &mut Call<'_, B>) -> Result<(), 
     let rest = range_delete::after(delete, last.as_ref())?;
     let context = call.hand_over().await?;
     let deleted = call.access.delete_range(call.backend, &context, rest).await?;
-    let next_after = deleted.next_after.as_ref().map(Key::to_bytes).unwrap_or_default();
+    let next_after = deleted.next_after.as_ref().map_or_default(Key::to_bytes);
     call.answer(&v1::DeleteRangeResponse {
         deleted: deleted.keys,
         next_after,

@@ -236,7 +236,7 @@ impl<B: Keys> StreamsCaller<'_, B> {
         let streams = page.iter().map(|(name, state)| info(name, state)).collect();
         Ok(v1::ListStreamsResponse {
             streams,
-            next_after: last.map(|last| last.to_bytes()).unwrap_or_default(),
+            next_after: last.map_or_default(|last| last.to_bytes()),
         })
     }
 
@@ -331,7 +331,7 @@ impl<B: Keys> StreamsCaller<'_, B> {
                 .unwrap_or(0),
         });
         let (next_after, next_cursor) =
-            listed.next.map(|next| (next.id, next.to_string())).unwrap_or_default();
+            listed.next.map_or_default(|next| (next.id, next.to_string()));
         Ok(v1::ListDeliveriesResponse { items: items.collect(), next_after, next_cursor })
     }
 }

@@ -47,8 +47,8 @@ async fn send<B: Keys>(call: &Call<'_, B>, batch: WatchBatch, token: &mut String
             *token = next;
         }
         response.token.clone_from(token);
-        let value =
-            Some(std::mem::take(&mut response.value)).filter(|_| !keys_only).unwrap_or_default();
+        let value = std::mem::take(&mut response.value);
+        let value = if keys_only { Bytes::new() } else { value };
         let mut message = response.encode_to_vec();
         encode_key(VALUE_TAG, WireType::LengthDelimited, &mut message);
         encode_varint(value.len() as u64, &mut message);

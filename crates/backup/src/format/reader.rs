@@ -48,7 +48,7 @@ impl Reader {
             source,
             frames,
             start: Start::default(),
-            uncertainty: Header::decode(&header).map(|it| it.uncertainty()).unwrap_or_default(),
+            uncertainty: Header::decode(&header).map_or_default(|it| it.uncertainty()),
             manifest: None,
             offset: HEADER_BYTES as u64,
         };

@@ -277,7 +277,7 @@ async fn by_all_clocks(
     let mut lines = vec![format!(
         "clocks differed by up to {} while these backups were made, so it is uncertain which restore point is the newest{}. Nothing was changed. Choose a point, and check the result with --into:",
         format_duration(Duration::from_millis(spread_ms)),
-        at_ms.map(|at_ms| format!(" at {}", format_time(at_ms))).unwrap_or_default()
+        at_ms.map_or_default(|at_ms| format!(" at {}", format_time(at_ms)))
     )];
     lines.extend(
         options

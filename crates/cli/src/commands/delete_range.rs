@@ -70,7 +70,7 @@ fn range_of(arguments: &DelArguments) -> Result<(RangeDelete, String), Failure> 
     let end = bound(&arguments.end, "--end", " before ")?;
     let range = match arguments.all {
         true => RangeDelete::all(),
-        false => prefix.map(RangeDelete::prefix).unwrap_or_default(),
+        false => prefix.map_or_default(RangeDelete::prefix),
     };
     let range = start.into_iter().fold(range, RangeDelete::start);
     Ok((end.into_iter().fold(range, RangeDelete::end), described))

@@ -96,7 +96,7 @@ pub(super) fn positive(ttl: Option<Duration>, name: &str) -> Result<Option<Durat
 }
 
 fn condition(if_version: Option<u64>) -> Condition {
-    if_version.map(|version| Condition::version(Version(version))).unwrap_or_default()
+    if_version.map_or_default(|version| Condition::version(Version(version)))
 }
 
 fn write_options(if_version: Option<u64>) -> Result<WriteOptions, Failure> {

@@ -53,7 +53,7 @@ async fn set(arguments: &SetArguments) -> Result<Exit, Failure> {
         }
         None => arguments.prefix.clone(),
     };
-    let options = prefix.map(QuotaOptions::count).unwrap_or_default();
+    let options = prefix.map_or_default(QuotaOptions::count);
     let mut options = match arguments.limit {
         Some(Limit::Bytes(bytes)) => options.with_limit(bytes),
         Some(Limit::None) => options.without_limit(),

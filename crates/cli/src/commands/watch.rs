@@ -48,7 +48,7 @@ pub(super) async fn subscribe(
 }
 
 fn prefix(following: &Following) -> Vec<u8> {
-    following.prefix.clone().map(OsString::into_vec).unwrap_or_default()
+    following.prefix.clone().map_or_default(OsString::into_vec)
 }
 
 async fn follow(

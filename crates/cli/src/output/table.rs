@@ -75,7 +75,7 @@ fn narrowed(mut table: Table, optional: &[&str], columns: usize) -> Table {
         if parts(&table.column_max_content_widths(), columns).len() == 1 {
             break;
         }
-        let head = table.header().map(cells).unwrap_or_default();
+        let head = table.header().map_or_default(cells);
         let kept = |row: Vec<Cell>| {
             let cells = row.into_iter().zip(&head).filter(|(_, head)| head.content() != *title);
             cells.map(|(cell, _)| cell).collect::<Vec<_>>()

@@ -97,14 +97,14 @@ fn rows(command: &Command) -> Vec<String> {
 }
 
 fn row(argument: &Arg) -> String {
-    let short = argument.get_short().map(|short| format!("`-{short}`, ")).unwrap_or_default();
+    let short = argument.get_short().map_or_default(|short| format!("`-{short}`, "));
     let help = argument.get_help().unwrap_or_else(|| panic!("{argument} has no help"));
     let mut parts = vec![format!("- {short}`{argument}`: {help}")];
     if argument.get_action().takes_values() {
         let defaults = argument.get_default_values().iter().filter(|value| !value.is_empty());
         parts.extend(defaults.map(|value| format!(" [default: {}]", value.display())));
         parts.extend(argument.get_possible_values().iter().map(|value| {
-            let help = value.get_help().map(|help| format!(": {help}")).unwrap_or_default();
+            let help = value.get_help().map_or_default(|help| format!(": {help}"));
             format!("\n  - `{}`{help}", value.get_name())
         }));
     }

@@ -113,7 +113,7 @@ fn compact(bytes: &[u8]) -> (Option<String>, Option<String>) {
 impl OperationRequest {
     fn of(operation: &Operation) -> Result<Self, String> {
         let (key, key_b64) = compact(operation.key().as_bytes());
-        let (value, value_b64) = operation.value().map(|value| compact(value)).unwrap_or_default();
+        let (value, value_b64) = operation.value().map_or_default(|value| compact(value));
         let ttl = operation.ttl().map(format_duration);
         let mut base = Self { key, key_b64, value, value_b64, ttl, ..Self::default() };
         match operation.condition() {

@@ -18,7 +18,7 @@ use crate::error::Error;
 pub(crate) fn request_line(operation: &Operation) -> Result<(Method, String), Error> {
     let (key, ttl) = (operation.key(), operation.ttl().map(format_duration));
     let target = |route| wire::key_target(route, key);
-    let parameter = |name| ttl.as_ref().map(|ttl| format!("{name}={ttl}")).unwrap_or_default();
+    let parameter = |name| ttl.as_ref().map_or_default(|ttl| format!("{name}={ttl}"));
     Ok(match *operation {
         Operation::Put { .. } => (Method::PUT, target("/v1/kv/") + &parameter("?ttl")),
         Operation::PutKeepingTtl { .. } => (Method::PUT, target("/v1/kv/") + "?ttl=keep"),

@@ -70,14 +70,14 @@ impl Retries {
     pub(crate) fn begin_search(&self, pause_ms: u64) -> bool {
         let now_ms = u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX);
         let next = |due_ms| (due_ms <= now_ms).then(|| now_ms.saturating_add(pause_ms));
-        self.search_due_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
+        self.search_due_ms.try_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
     }
 
     /// Makes the next call begin after the endpoint `stalled`, unless another call has found a better endpoint. The call that stalled
     /// began with the endpoint `first`.
     pub(crate) fn handle_stall(&self, first: usize, stalled: usize, endpoints: usize) {
         let next = |now| (now == first || now == stalled).then_some((stalled + 1) % endpoints);
-        let _ = self.endpoint.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        let _ = self.endpoint.try_update(Ordering::Relaxed, Ordering::Relaxed, next);
     }
 
     /// Handles a failed attempt and decides what to do next.

@@ -72,7 +72,7 @@ impl Fake {
         let fake = Self { endpoint, seen: Arc::default() };
         let seen = Arc::clone(&fake.seen);
         tokio::spawn(async move {
-            for connection in 0.. {
+            for connection in 0..=usize::MAX {
                 let (stream, _) = listener.accept().await.unwrap();
                 let (acts, seen, tls) = (Arc::clone(&acts), Arc::clone(&seen), tls.clone());
                 tokio::spawn(async move {

@@ -72,7 +72,7 @@ impl Server {
         let (endpoint, port) = (listener.local_addr().unwrap().into(), http1.endpoint.port());
         let shared = Arc::clone(&script);
         tokio::spawn(async move {
-            for number in 0.. {
+            for number in 0..=usize::MAX {
                 let (stream, _) = listener.accept().await.unwrap();
                 let script = Arc::clone(&shared);
                 tokio::spawn(async move {

@@ -140,7 +140,7 @@ impl Peers {
             level: status.map(|status| status.level),
             withheld: status.and_then(|status| status.withheld),
             is_lease_configured: status.is_some_and(|status| status.is_lease_configured),
-            version: status.map(|status| status.version.clone()).unwrap_or_default(),
+            version: status.map_or_default(|status| status.version.clone()),
         }
     }
 

@@ -438,7 +438,7 @@ impl ControlPlane {
         let (me, own_sync, peers) = (self.me, self.sync, &self.peers);
         let sync = |number| match peers.status(number) {
             _ if number == me => own_sync,
-            status => status.map(|status| status.sync).unwrap_or_default(),
+            status => status.map_or_default(|status| status.sync),
         };
         let is_silent = |number| {
             peers.life(now, me, informed, number).liveness == Liveness::Silent

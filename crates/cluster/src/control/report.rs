@@ -102,9 +102,7 @@ impl From<&GroupReport> for pb::GroupReport {
             spill_node: lost_spill.map_or(0, |(node, _)| node.0.into()),
             group: report.group.0,
             term: leading.map_or(0, |leading| leading.term.0),
-            configuration: leading
-                .map(|leading| leading.configuration.encode())
-                .unwrap_or_default(),
+            configuration: leading.map_or_default(|leading| leading.configuration.encode()),
             replica: report.held.replica.0,
             quarantined: report.held.quarantined,
             bytes: leading.map_or(0, |leading| leading.progress.bytes),

@@ -298,7 +298,7 @@ fn reasons(
 /// What a task waits for, or what slows it down, and what to do about it. The most important cause comes first.
 fn explain(observed: &Observed<'_>, key: Key, left: &Remaining<'_>) -> (String, String) {
     let (map, life) = (observed.map, observed.life);
-    let id = |number: NodeNumber| map.name_of(number).map(|id| id.to_string()).unwrap_or_default();
+    let id = |number: NodeNumber| map.name_of(number).map_or_default(|id| id.to_string());
     if left.groups.is_empty() {
         return match key {
             (TaskKind::Drain, Some(number)) => {

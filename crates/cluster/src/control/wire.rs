@@ -202,7 +202,7 @@ impl From<&Introduction> for pb::Introduction {
             proposer_incarnation: put_id(grant.proposer.incarnation.0),
             peer_address: grant.peer.clone(),
         });
-        let cluster_id = introduction.cluster_id.map(|id| put_id(id.0)).unwrap_or_default();
+        let cluster_id = introduction.cluster_id.map_or_default(|id| put_id(id.0));
         let known = introduction.known.clone();
         let boot_id = put_id(introduction.boot.0);
         Self { node: Some(put_node(&introduction.node)), grant, cluster_id, known, boot_id }

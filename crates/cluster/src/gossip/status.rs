@@ -61,8 +61,8 @@ impl OwnStatus {
         peer::Gossip {
             epoch: control.catalog().epoch().0,
             boot_id: Bytes::copy_from_slice(&self.boot.0.to_be_bytes()),
-            peer_address: own.map(|own| own.peer.clone()).unwrap_or_default(),
-            client_address: own.map(|own| own.client.clone()).unwrap_or_default(),
+            peer_address: own.map_or_default(|own| own.peer.clone()),
+            client_address: own.map_or_default(|own| own.client.clone()),
             version: self.version.to_owned(),
             warnings: self.warnings.clone(),
             examined_shards: self.examined.clone(),

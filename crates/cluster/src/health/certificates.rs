@@ -45,7 +45,7 @@ impl CertificateFault {
     }
 
     pub(super) fn to_wire(self) -> peer::CertificateFault {
-        ON_WIRE.iter().find(|(own, _)| *own == self).map(|(_, wire)| *wire).unwrap_or_default()
+        ON_WIRE.iter().find(|(own, _)| *own == self).map_or_default(|(_, wire)| *wire)
     }
 
     pub(super) fn from_wire(fault: peer::CertificateFault) -> Option<Self> {

@@ -21,7 +21,7 @@ impl KeyHasher {
         let seed = seed.to_le_bytes();
         let half = |at| u64::from_le_bytes(std::array::from_fn(|i| seed[at + i]));
         let (mut first, mut second) = (Random::new(half(0)), Random::new(half(8)));
-        for (number, word) in secret.chunks_exact_mut(8).enumerate() {
+        for (number, word) in secret.as_chunks_mut::<8>().0.iter_mut().enumerate() {
             // Both halves of the seed affect every word: the first generator's output changes the
             // state of the second.
             second.perturb(first.next().rotate_left(u32::try_from(number).unwrap_or_default()));

@@ -223,7 +223,7 @@ impl Tail {
         let words =
             [self.frames, self.size.keys, self.size.bytes, self.stream_len, self.stream_hash];
         let mut bytes = [0; TAIL_BYTES];
-        for (place, word) in bytes.chunks_exact_mut(8).zip(words) {
+        for (place, word) in bytes.as_chunks_mut::<8>().0.iter_mut().zip(words) {
             place.copy_from_slice(&word.to_le_bytes());
         }
         bytes

@@ -17,9 +17,6 @@ use crate::records::{KeyHasher, Record, Sequence};
 /// Memory of an entry beside its record, in bytes.
 const ENTRY_OVERHEAD: usize = 64;
 
-/// Bytes of a record that is expected on average. Only the first allocation depends on it.
-const RECORD_BYTES_EXPECTED: u64 = 512;
-
 /// Identifies the content of a store. A new one begins when a store is created, opened or replaced,
 /// so that records of the old one are never found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -131,11 +128,8 @@ pub(super) struct RecordCache {
 impl RecordCache {
     /// An empty cache that may use this much memory.
     pub(super) fn new(hasher: Arc<KeyHasher>, bytes_max: usize) -> Self {
-        let bytes = bytes_max as u64;
-        let expected = usize::try_from(bytes / RECORD_BYTES_EXPECTED).unwrap_or(usize::MAX);
         let records = Cache::with(
-            expected,
-            bytes,
+            bytes_max as u64,
             Memory,
             BuildHasherDefault::default(),
             quick_cache::unsync::DefaultLifecycle::default(),

@@ -115,7 +115,7 @@ impl Store {
 
     /// An estimate of the size of the tables and the buffers together.
     pub(super) fn size(&self) -> StoreSize {
-        let tables = self.tables.as_ref().map(|(_, tables)| tables.stats()).unwrap_or_default();
+        let tables = self.tables.as_ref().map_or_default(|(_, tables)| tables.stats());
         StoreSize {
             keys: tables.rows + self.buffered_records() as u64,
             bytes: tables.bytes + self.buffered_bytes() as u64,

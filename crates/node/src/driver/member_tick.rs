@@ -15,7 +15,7 @@ impl Driver {
     /// Adds the member's echo to the announcement of the free space, which leaves once a second anyway.
     pub(super) fn add_echo(&mut self, to: NodeNumber, frame: &mut Frame) {
         let echo = self.member.as_mut().and_then(|member| member.gossiper.links.echo(self.now, to));
-        frame.echo = echo.map(|echo| echo.encode_to_vec().into()).unwrap_or_default();
+        frame.echo = echo.map_or_default(|echo| echo.encode_to_vec().into());
     }
 
     pub(super) fn tick_member(&mut self, now: Monotonic) {

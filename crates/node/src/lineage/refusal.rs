@@ -35,7 +35,7 @@ impl StoredRefusal {
             Cause::Copy => "copy".to_owned(),
             Cause::SecondCluster(other) => format!("cluster {other}"),
         };
-        let member = self.member.as_ref().map(|id| format!("{id}\n")).unwrap_or_default();
+        let member = self.member.as_ref().map_or_default(|id| format!("{id}\n"));
         format!("{directory}\n{cause}\n{}\n{member}", self.evidence)
     }
 

@@ -180,7 +180,7 @@ fn compare_copies(group: GroupId, reports: &[Report], catalog: &CatalogCopy) -> 
     let copy = |report: &Report| Some((report.number, report.copies.get(&group)?.clone()));
     let mut copies: Vec<_> = reports.iter().filter_map(copy).collect();
     copies.sort_by_key(|(node, copy)| (std::cmp::Reverse(copy.rank()), *node));
-    let record = catalog.group(group).map(|(_, record)| record.clone()).unwrap_or_default();
+    let record = catalog.group(group).map_or_default(|(_, record)| record.clone());
     let best = copies.first().map(|(_, copy)| copy);
     let outcome = match best {
         Some(best) if has_quorum(best, &copies, &record) => GroupOutcome::Intact,
@@ -189,7 +189,7 @@ fn compare_copies(group: GroupId, reports: &[Report], catalog: &CatalogCopy) -> 
         _ if group == GroupId::CATALOG => GroupOutcome::Rebuilt,
         _ => GroupOutcome::Emptied,
     };
-    let configured = best.map(|best| best.configuration.members()).unwrap_or_default();
+    let configured = best.map_or_default(|best| best.configuration.members());
     let named = record.replicas.iter().map(|replica| replica.id).chain(configured);
     let is_lost = |node: &NodeNumber| reports.iter().all(|report| report.number != *node);
     let lost: BTreeSet<_> = named.map(ReplicaId::node).filter(is_lost).collect();

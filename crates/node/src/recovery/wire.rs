@@ -31,7 +31,7 @@ impl RecoveryFile for Report {
             recovery: Some(self.recovery.into()),
             had_authentication: self.had_authentication,
             cached_catalog: self.cached_catalog.encode(),
-            replicated_catalog: replicated.map(CatalogCopy::encode).unwrap_or_default(),
+            replicated_catalog: replicated.map_or_default(CatalogCopy::encode),
             copies: copies.collect(),
         };
         report.encode_to_vec()
@@ -185,7 +185,7 @@ fn put_copy(group: GroupId, node: NodeNumber, copy: &ReplicaCopy) -> pb::Replica
         revision: copy.revision.0,
         keys: copy.keys,
         is_empty: copy.is_empty,
-        configuration: configuration.map(Configuration::encode).unwrap_or_default(),
+        configuration: configuration.map_or_default(Configuration::encode),
         role: put_optional(copy.role.as_ref()),
     }
 }
@@ -216,7 +216,7 @@ fn get_copy(copy: pb::ReplicaCopy) -> Result<ReplicaCopy, String> {
 }
 
 fn put_optional(message: Option<&impl Message>) -> Bytes {
-    message.map(Message::encode_to_vec).unwrap_or_default().into()
+    message.map_or_default(Message::encode_to_vec).into()
 }
 
 fn get_optional<M: Message + Default>(bytes: Bytes) -> Result<Option<M>, String> {

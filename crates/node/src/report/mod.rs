@@ -96,7 +96,7 @@ fn node_view(
     };
     let Some(other) = member.others.get(&node.number) else { return own };
     NodeView {
-        version: other.status.as_ref().map(|status| status.version.clone()).unwrap_or_default(),
+        version: other.status.as_ref().map_or_default(|status| status.version.clone()),
         heard_ms: other.heard_ms,
         epoch: other.status.as_ref().map(|status| status.epoch.0),
         evicts: other.evicts,

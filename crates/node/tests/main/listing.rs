@@ -263,7 +263,7 @@ fn a_listing_waits_for_leaders_and_a_stale_one_for_a_bound() {
     let (waiter, response, _) = node.worker().poll_response().unwrap();
     assert_eq!((number_of(waiter), code(&response)), (2, Some("timeout")));
     node.settle().unwrap();
-    let mut bounds: Vec<_> = node.answers.drain(..).collect();
+    let mut bounds: Vec<_> = std::mem::take(&mut node.answers);
     bounds.sort_unstable_by_key(|(waiter, _)| *waiter);
     let bounds: Vec<_> = bounds
         .into_iter()

@@ -101,7 +101,7 @@ fn every_reachable_configuration_can_be_decoded() {
         for _ in 0..60 {
             let any = ReplicaId(random.between(0, configuration.highest().0 + 1));
             let next = ReplicaId(configuration.highest().0 + random.between(1, 3));
-            let replaces = Some(any).filter(|_| random.one_in(2));
+            let replaces = random.one_in(2).then_some(any);
             let changes = [
                 Change::AddLearner(Learner { id: next, replaces }),
                 Change::Promote(any),

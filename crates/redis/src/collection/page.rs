@@ -191,8 +191,8 @@ impl Page {
         };
         let mut next = Self { level: self.level, bytes: self.bytes.split_off(offset) };
         let next_separator = next.swap_first_separator(b"").unwrap_or_else(|| {
-            let before = self.entries().last().map(|entry| entry.key).unwrap_or_default();
-            let after = next.entry(0).map(|entry| entry.key).unwrap_or_default();
+            let before = self.entries().last().map_or_default(|entry| entry.key);
+            let after = next.entry(0).map_or_default(|entry| entry.key);
             let shared = before.iter().zip(after).take_while(|(left, right)| left == right).count();
             after[..after.len().min(shared + 1)].to_vec()
         });

@@ -227,7 +227,7 @@ impl Tree {
                 return Ok(path);
             }
             path.above.push((path.page, path.offset));
-            child = page.entry(offset).map(|entry| entry.child()).unwrap_or_default();
+            child = page.entry(offset).map_or_default(|entry| entry.child());
             level -= 1;
         }
     }

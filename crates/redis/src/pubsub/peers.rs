@@ -404,7 +404,7 @@ impl Peers {
 impl Peer {
     /// Stops counting the subscribers of a node that no longer reports. Returns when that would happen.
     fn forget_if_silent(&mut self, now: Monotonic) -> Option<Monotonic> {
-        let end = Some(self.heard + LEASE + DRIFT).filter(|_| !self.copy.counts.is_empty())?;
+        let end = (!self.copy.counts.is_empty()).then_some(self.heard + LEASE + DRIFT)?;
         if end <= now {
             self.copy.clear();
             // The node may have a lease from other nodes.

@@ -47,8 +47,7 @@ pub(crate) fn use_forged(input: &[u8]) -> bool {
     let mut store = STORES[kind].clone();
     for [page, offset, how, byte] in changes.as_chunks().0.iter().take(32) {
         let chosen = store.keys.iter().cycle().nth((*page).into());
-        let (key, mut value) =
-            chosen.map(|(key, it)| (key.clone(), it.value.to_vec())).unwrap_or_default();
+        let (key, mut value) = chosen.map_or_default(|(key, it)| (key.clone(), it.value.to_vec()));
         match (usize::from(*offset).checked_rem(value.len()), how % 8) {
             (Some(offset), 0) => value.truncate(offset),
             (Some(offset), 1) => drop(value.remove(offset)),

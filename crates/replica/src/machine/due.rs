@@ -127,7 +127,7 @@ impl Machine {
     }
 
     pub(crate) fn deadlines_start(&self, after: Option<&[u8]>) -> Bytes {
-        after.map(layout::after).unwrap_or_default().max(self.due_floor.clone())
+        after.map_or_default(layout::after).max(self.due_floor.clone())
     }
 
     pub(super) fn first_forget(

@@ -61,7 +61,7 @@ impl Machine {
             version: head.version.0,
             // A deadline has one millisecond more than its time to live.
             ttl_ms: head.due.map(|due| due.millis_since(self.meta.time).saturating_sub(1)),
-            txn: self.applied_txn.map(|id| id.to_string()).unwrap_or_default(),
+            txn: self.applied_txn.map_or_default(|id| id.to_string()),
             ..Change::default()
         };
         self.add_record(change, value);

@@ -172,7 +172,7 @@ impl Queue<'_> {
     }
 
     fn group_name(&self, group: Option<usize>) -> Bytes {
-        group.map(|group| self.groups[group].name.clone()).unwrap_or_default()
+        group.map_or_default(|group| self.groups[group].name.clone())
     }
 
     fn parked_key(&self, group: Option<usize>, id: u64) -> Bytes {

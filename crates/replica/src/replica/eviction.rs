@@ -55,7 +55,7 @@ impl EvictionPlace {
     }
 
     fn data_key(&self) -> Bytes {
-        layout::parse_expiry_key(&self.record).map(|(_, key)| key).unwrap_or_default()
+        layout::parse_expiry_key(&self.record).map_or_default(|(_, key)| key)
     }
 }
 

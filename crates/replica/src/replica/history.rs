@@ -223,10 +223,8 @@ impl Replica {
                 if !attempt.may_read(now, self.fetch_first(engine, keys)) {
                     return Ok(false);
                 }
-                value = self
-                    .get_applied(engine, now, &item.key)?
-                    .map(|found| found.value)
-                    .unwrap_or_default();
+                value =
+                    self.get_applied(engine, now, &item.key)?.map_or_default(|found| found.value);
             }
             let change = Change {
                 key: item.key.to_bytes(),

@@ -339,7 +339,7 @@ fn query(prefix: Bytes, after: Option<&[u8]>, limit: usize) -> ListQuery {
     ListQuery {
         namespace: NamespaceId::default(),
         prefix,
-        start: after.map(layout::after).unwrap_or_default(),
+        start: after.map_or_default(layout::after),
         end: None,
         after: None,
         reverse: false,

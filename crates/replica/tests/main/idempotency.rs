@@ -14,7 +14,7 @@ const QUOTED: &str = "\"k1\"";
 
 fn host(entries: Vec<Entry>) -> Host {
     let hard_state = HardState {
-        term: entries.last().map(|entry| entry.term).unwrap_or_default(),
+        term: entries.last().map_or_default(|entry| entry.term),
         ..HardState::default()
     };
     let levels = Levels::active(FeatureLevel::NEWEST);

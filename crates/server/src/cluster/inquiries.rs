@@ -32,7 +32,7 @@ pub(crate) async fn ask_others(
 ) -> Result<InquiryAnswers, Refusal> {
     let mut message = InquiryMessage::default();
     message.set_question(
-        ON_WIRE.iter().find(|(own, _)| *own == inquiry).map(|(_, wire)| *wire).unwrap_or_default(),
+        ON_WIRE.iter().find(|(own, _)| *own == inquiry).map_or_default(|(_, wire)| *wire),
     );
     let timeout = INQUIRY_TIMEOUT.min(context.deadline.since(clock::now()) / 2);
     let answer_of = async |node| Ok(ask::<InquiryMessage>(host, node, &message).await?.answer);

@@ -162,7 +162,7 @@ impl Hello {
     pub(super) fn to_wire(&self) -> wire::Hello {
         wire::Hello {
             protocol: PROTOCOL,
-            cluster_id: self.cluster.map(|cluster| id_to_wire(cluster.0)).unwrap_or_default(),
+            cluster_id: self.cluster.map_or_default(|cluster| id_to_wire(cluster.0)),
             node_id: self.node_id.as_str().to_owned(),
             incarnation: id_to_wire(self.incarnation.0),
             boot_id: id_to_wire(self.boot_id.0),
@@ -172,7 +172,7 @@ impl Hello {
             version: self.version.clone(),
             recovery: (self.recovery.number > 0).then(|| self.recovery.into()),
             lineage: Some((&self.lineage).into()),
-            to_node_id: self.to_id.as_ref().map(NodeId::to_string).unwrap_or_default(),
+            to_node_id: self.to_id.as_ref().map_or_default(NodeId::to_string),
             is_refused: self.is_refused,
             target: if let Channel::Relay(target) = self.channel { target.0.into() } else { 0 },
             padding: Bytes::new(),
@@ -209,7 +209,7 @@ impl Hello {
             to: number_of_wire("to", hello.to).map_err(field)?,
             version: clean(&hello.version),
             recovery: hello.recovery.unwrap_or_default().into(),
-            lineage: hello.lineage.as_ref().map(Into::into).unwrap_or_default(),
+            lineage: hello.lineage.as_ref().map_or_default(Into::into),
             to_id: NodeId::parse(&hello.to_node_id).ok(),
             is_refused: hello.is_refused,
         })

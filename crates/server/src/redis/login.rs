@@ -49,7 +49,7 @@ impl Login {
     }
 
     pub(super) fn principal(&self) -> Principal {
-        self.caller.borrow().as_ref().map(|caller| caller.principal.clone()).unwrap_or_default()
+        self.caller.borrow().as_ref().map_or_default(|caller| caller.principal.clone())
     }
 
     pub(super) fn may(&self, verb: Verb) -> bool {

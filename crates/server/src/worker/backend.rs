@@ -407,7 +407,7 @@ impl Serving for NodeBackend {
     }
 
     fn budget(&self) -> Budget {
-        self.running().map(|host| host.inflight.clone()).unwrap_or_default()
+        self.running().map_or_default(|host| host.inflight.clone())
     }
 
     fn admit(&self, bytes: usize) -> Result<Reservation, Refusal> {
@@ -430,7 +430,7 @@ impl Serving for NodeBackend {
     }
 
     fn own_name(&self) -> String {
-        self.running().map(|host| host.shared.info.node_id.to_string()).unwrap_or_default()
+        self.running().map_or_default(|host| host.shared.info.node_id.to_string())
     }
 
     fn node_name(&self, node: NodeNumber) -> Option<String> {

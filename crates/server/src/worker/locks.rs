@@ -46,6 +46,6 @@ fn of_program(program: &LongProgram) -> ProgramView {
         committed: program.is_committed,
         command: command.to_owned(),
         script: digest.map(|digest| digest.escape_ascii().to_string()),
-        name: request.and_then(first_key).map(|key| KeyName::of(&key)).unwrap_or_default(),
+        name: request.and_then(first_key).map_or_default(|key| KeyName::of(&key)),
     }
 }

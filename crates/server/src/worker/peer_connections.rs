@@ -118,7 +118,7 @@ impl PeerConnections {
     }
 
     pub(crate) fn stats(&self) -> PeerStats {
-        self.links.borrow().as_ref().map(|links| links.stats()).unwrap_or_default()
+        self.links.borrow().as_ref().map_or_default(|links| links.stats())
     }
 
     /// What the worker has to know about its requests when a link goes down that was up before, or was not.

@@ -110,7 +110,7 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> Result<String
     let round_trips = host.ask(0, round_trips).await?;
     let packet_losses = host.ask(0, packet_losses).await?;
     let cluster = cluster(host).await;
-    all.tasks = cluster.as_ref().map(|cluster| cluster.report.tasks.clone()).unwrap_or_default();
+    all.tasks = cluster.as_ref().map_or_default(|cluster| cluster.report.tasks.clone());
     all.gossip = GossipMetrics {
         conditions,
         health,

@@ -255,7 +255,7 @@ fn replay(journal: &[u64]) -> [Vec<String>; 6] {
         Vec::from_iter(set),
         words(ranks),
         Vec::from_iter((steps > 0).then(|| steps.to_string())),
-        filled.map(|id| vec![id.to_string().repeat(1000); FILLED_KEYS]).unwrap_or_default(),
+        filled.map_or_default(|id| vec![id.to_string().repeat(1000); FILLED_KEYS]),
     ]
 }
 

@@ -48,7 +48,7 @@ impl Nodes {
         header: Option<(&str, &str)>,
     ) -> anyhow::Result<Value> {
         let content_type = (!body.is_null()).then_some(("Content-Type", "application/json"));
-        let body = content_type.map(|_| body.to_string()).unwrap_or_default();
+        let body = content_type.map_or_default(|_| body.to_string());
         let headers = Vec::from_iter(content_type.into_iter().chain(header));
         let request = Request { method, target, headers: &headers, body: body.as_bytes() };
         let response = retry(target, TIMEOUT, || {

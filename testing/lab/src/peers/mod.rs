@@ -103,7 +103,7 @@ fn apt_get(arguments: &[&str]) -> Command {
 
 fn version(program: &str) -> String {
     let output = Command::new(program).arg("--version").output();
-    let text = output.map(|output| output.stdout).unwrap_or_default();
+    let text = output.map_or_default(|output| output.stdout);
     let text = String::from_utf8_lossy(&text).into_owned();
     text.lines().next().unwrap_or("").chars().take(46).collect()
 }

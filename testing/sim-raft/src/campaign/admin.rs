@@ -144,7 +144,7 @@ impl Run {
         if changes.is_empty() {
             return Ok(());
         }
-        let members = self.led_configuration(id).map(|led| led.members()).unwrap_or_default();
+        let members = self.led_configuration(id).map_or_default(|led| led.members());
         let repairs = members.iter().any(|id| self.is_damaged(*id));
         let done = self.cluster.change(id, changes);
         if self.options.trace {
@@ -186,7 +186,7 @@ impl Run {
             (Some(learner), 0..=5) => Some(Change::Promote(learner.id)),
             (Some(learner), 6) => Some(Change::Remove(learner.id)),
             (None, 0..=4) if may_add => {
-                let replaces = Some(voter).filter(|_| self.chance(600));
+                let replaces = self.chance(600).then_some(voter);
                 let id = ReplicaId(self.last_id + 1 + nth);
                 Some(Change::AddLearner(Learner { id, replaces }))
             }

@@ -124,7 +124,7 @@ impl Run {
             left || (applied && !receives && !self.is_damaged(*id))
         };
         let sends_snapshot = self.cluster.nodes.get(&leader).is_some_and(|node| {
-            let peers = node.group.as_ref().map(|group| group.status().peers).unwrap_or_default();
+            let peers = node.group.as_ref().map_or_default(|group| group.status().peers);
             let left = |id| self.hosts.get(&id).is_some_and(|host| host.left);
             let sends =
                 |sending: &ReplicationState| matches!(sending, ReplicationState::Snapshot { .. });

@@ -114,7 +114,7 @@ impl Run {
             .is_some_and(|map| map.groups().all(|(_, placed)| placed.voters().count() >= 3));
         let chosen = nodes[self.blackouts.random.index(nodes.len())];
         self.wait(SETTLE)?;
-        let is_away = self.play_prelude(&nodes, Some(chosen).filter(|_| has_three))?;
+        let is_away = self.play_prelude(&nodes, has_three.then_some(chosen))?;
 
         let down = self.blackouts.random.between(6 * SECOND, 12 * SECOND);
         let short = Vec::from_iter((0..4).map(|key| format!("short{number}.{key}")));
@@ -129,7 +129,7 @@ impl Run {
         let written_us = self.now / 1_000;
 
         self.totals.add(Count::Blackouts, 1);
-        let spared = Some(chosen).filter(|_| !is_away && self.blackouts.random.one_in(4));
+        let spared = (!is_away && self.blackouts.random.one_in(4)).then_some(chosen);
         self.stop_all(nodes.iter().copied().filter(|node| Some(*node) != spared));
         if has_three && !is_away && self.blackouts.random.one_in(2) {
             let (node, step_ms) =

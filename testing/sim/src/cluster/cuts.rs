@@ -84,7 +84,7 @@ impl Run {
         if matches!(wake, Wake::GiveUp(request) if request != cuts.request || cuts.sent.is_none()) {
             return;
         }
-        (cuts.request, cuts.sent) = (cuts.request + 1, Some(self.now).filter(|_| !self.healed));
+        (cuts.request, cuts.sent) = (cuts.request + 1, (!self.healed).then_some(self.now));
         if self.healed {
             return;
         }

@@ -150,7 +150,7 @@ impl Run {
     fn choose_hashed(&mut self) -> Option<ShardId> {
         let shard = self.any_shard();
         let stored = |machine: &Machine| {
-            let shards = machine.process.as_ref().map(ClusterNode::shards).unwrap_or_default();
+            let shards = machine.process.as_ref().map_or_default(ClusterNode::shards);
             shards.iter().find(|summary| summary.shard == shard).map_or(0, |of| of.stored.bytes)
         };
         self.observed.saved += HASH_BYTES;

@@ -46,7 +46,7 @@ impl Listing {
     }
 
     pub(super) fn prefix(&self) -> String {
-        self.era.map(|era| format!("s{era}.")).unwrap_or_default()
+        self.era.map_or_default(|era| format!("s{era}."))
     }
 
     /// The keys that the listing has to contain if they exist: all keys that clients may have written.

@@ -301,16 +301,11 @@ impl Run {
         disk_engines: DiskEngines,
     ) -> Self {
         let mut machines = Vec::new();
-        for node in 0..mix.nodes {
+        for founder in &mix.formed.record.founders[..mix.nodes] {
             let mut disk = SimDisk::new(random.next_u64());
             disk.skip_syncs(options.mutant == Some(Mutant::SkipSync));
             let clock = Clock::new(random.below(1_000 * SECOND), 0, 0);
-            machines.push(Machine::new(
-                mix.formed.record.founders[node].clone(),
-                disk,
-                clock,
-                1 + random.below(3),
-            ));
+            machines.push(Machine::new(founder.clone(), disk, clock, 1 + random.below(3)));
         }
         let initial_groups = (0..mix.nodes).map(number);
         let initial_groups =

@@ -34,7 +34,7 @@ impl RequestIds {
 /// An id as a header.
 pub(crate) fn header_of(number: u64) -> HeaderValue {
     let mut digits = [0; 16];
-    for (digit, byte) in digits.chunks_exact_mut(2).zip(number.to_be_bytes()) {
+    for (digit, byte) in digits.as_chunks_mut::<2>().0.iter_mut().zip(number.to_be_bytes()) {
         let hex = |nibble: u8| b"0123456789abcdef"[usize::from(nibble)];
         digit.copy_from_slice(&[hex(byte >> 4), hex(byte & 0xf)]);
     }

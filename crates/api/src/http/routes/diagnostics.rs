@@ -39,7 +39,7 @@ pub(crate) async fn serve<B: Serving>(
     }
     let caller = call.access.caller()?;
     let mut report = diagnostics.report(backend, build).await;
-    report.log = diagnostics.log.filter(|_| is_full).map(|latest| latest()).unwrap_or_default();
+    report.log = diagnostics.log.filter(|_| is_full).map_or_default(|latest| latest());
     if is_full && caller.rights.allows(Verb::Metrics, b"") {
         report.metrics = backend.metrics(MetricsFormat::Prometheus).await;
     }

@@ -116,7 +116,7 @@ fn request(parts: &Parts, body: Bytes) -> Request<Bytes> {
     // The answer to HEAD needs the length of the document.
     *request.method_mut() =
         if parts.method == Method::HEAD { Method::GET } else { parts.method.clone() };
-    *request.uri_mut() = parts.uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
+    *request.uri_mut() = parts.uri.path_and_query().cloned().map_or_default(Uri::from);
     for name in PASSED_ON {
         for value in parts.headers.get_all(&name) {
             request.headers_mut().append(&name, value.clone());

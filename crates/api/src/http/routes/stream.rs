@@ -91,7 +91,7 @@ impl<B: Keys> Rest<B> {
         let mut position = scan.list.after.clone();
         if let Err(refusal) = self.send_items(&access, scan, &mut position).await {
             access.log_refusal(&*self.backend, &self.request_id, &refusal, || "GET /v1/kv".into());
-            let position = position.map(|key| key.to_bytes()).unwrap_or_default();
+            let position = position.map_or_default(|key| key.to_bytes());
             let (code, detail) = (refusal.code.as_str().to_owned(), refusal.detail.into_owned());
             let end = stream_event::Event::End(stream_event::End { position, code, detail });
             self.outbox.put(encode(end));

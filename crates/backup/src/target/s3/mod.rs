@@ -230,7 +230,7 @@ impl Bucket {
             Failure::Unanswered(_) => Some("Check the server and the network, and try again"),
             _ => failure.remedy(),
         };
-        let remedy = remedy.map(|remedy| format!(". {remedy}")).unwrap_or_default();
+        let remedy = remedy.map_or_default(|remedy| format!(". {remedy}"));
         format!("{} cannot be {verb}: {failure}{remedy}", self.url(path))
     }
 }

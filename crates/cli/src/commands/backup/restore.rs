@@ -202,8 +202,7 @@ fn plan(prepared: &Prepared<'_>, replaces: bool) -> String {
     };
     let users = if prepared.with_users { ", with users, roles and settings" } else { "" };
     let word = if prepared.with_expired { "including" } else { "except" };
-    let expired =
-        expired(prepared.expired()).map(|it| format!(", {word} {it}")).unwrap_or_default();
+    let expired = expired(prepared.expired()).map_or_default(|it| format!(", {word} {it}"));
     format!("restore all keys {}{expired}{users}{deletes}", whence(prepared))
 }
 

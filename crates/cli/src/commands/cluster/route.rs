@@ -59,8 +59,8 @@ fn token(key: &[u8], token: &str) -> String {
 
 fn leader_text(leader: &str, route: &Route, cluster: &ClusterReport) -> String {
     let node = cluster.nodes.iter().find(|node| node.id == leader);
-    let address = node.map(|node| format!(" at {}", node.client)).unwrap_or_default();
-    let term = route.shard.term.map(|term| format!(", term {term}")).unwrap_or_default();
+    let address = node.map_or_default(|node| format!(" at {}", node.client));
+    let term = route.shard.term.map_or_default(|term| format!(", term {term}"));
     format!("{leader}{address}{term}; every node forwards requests to it")
 }
 

@@ -56,7 +56,7 @@ fn text(survey: &Survey, findings: &[Finding]) -> String {
         count => format!("{count} findings"),
     };
     let all: String = findings.iter().map(text::paragraph).collect();
-    let backups = backups(survey).map(|record| summary(record) + "\n").unwrap_or_default();
+    let backups = backups(survey).map_or_default(|record| summary(record) + "\n");
     format!("{all}{backups}{found}; checked: {}\n", output::list(&survey.answered()))
 }
 

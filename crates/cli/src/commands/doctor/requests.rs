@@ -75,7 +75,7 @@ fn described(request: &RequestRecord, findings: &[Finding]) -> String {
     let subject: String = [size, key, shard].into_iter().flatten().collect();
     let began = output::date(i64::try_from(request.began_unix_us / 1_000_000).unwrap_or(i64::MAX));
     let RequestRecord { operation, node, status, request_id, .. } = request;
-    let trace = request.trace_id.as_ref().map(|id| format!(", trace {id}")).unwrap_or_default();
+    let trace = request.trace_id.as_ref().map_or_default(|id| format!(", trace {id}"));
     let stages: Vec<_> = request
         .stages
         .iter()

@@ -150,7 +150,7 @@ fn complete(mut survey: Survey, mut visits: Vec<Visit>) -> Survey {
     visits.sort_by_key(|visit| (visit.report.is_err(), visit.question.node.is_none()));
     let routers =
         visits.iter().flat_map(|visit| &visit.report).filter(|of| of.role == "router").count();
-    let nodes = survey.cluster.as_ref().map(|cluster| cluster.nodes.clone()).unwrap_or_default();
+    let nodes = survey.cluster.as_ref().map_or_default(|cluster| cluster.nodes.clone());
     for Visit { question: Question { endpoint, node, .. }, report, not_ready, .. } in visits {
         let node = node.or_else(|| {
             Some(nodes.iter().find(|node| node.client == endpoint.authority())?.id.clone())
@@ -194,7 +194,7 @@ async fn first_answers(running: &mut JoinSet<Visit>) -> Vec<Visit> {
 
 impl Visit {
     async fn of(client: Client, question: Question) -> Self {
-        let asked = question.node.as_ref().map(|node| format!("&node={node}")).unwrap_or_default();
+        let asked = question.node.as_ref().map_or_default(|node| format!("&node={node}"));
         let target = format!("/v1/diagnostics?full={}{asked}", question.depth == Depth::Full);
         let cluster = async {
             if question.wants_cluster {

@@ -6,7 +6,7 @@ use crate::output;
 
 /// The node and the summary.
 pub(super) fn headline(finding: &Finding) -> String {
-    let node = finding.node.as_ref().map(|node| format!("{node}: ")).unwrap_or_default();
+    let node = finding.node.as_ref().map_or_default(|node| format!("{node}: "));
     printable(&format!("{node}{}", finding.summary))
 }
 

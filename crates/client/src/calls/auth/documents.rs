@@ -186,8 +186,7 @@ struct GrantDocument {
 
 impl From<Grant> for GrantDocument {
     fn from(grant: Grant) -> Self {
-        let (prefix, prefix_b64) =
-            grant.prefix.as_deref().map(wire::text_or_base64).unwrap_or_default();
+        let (prefix, prefix_b64) = grant.prefix.as_deref().map_or_default(wire::text_or_base64);
         Self { prefix, prefix_b64, allow: grant.allow }
     }
 }

@@ -195,7 +195,7 @@ pub fn get_answer(answer: pb::CommandAnswer) -> Result<(CommandId, CommandResult
 
 impl From<&JoinRequest> for pb::JoinRequest {
     fn from(request: &JoinRequest) -> Self {
-        let replaces = request.replaces.as_ref().map(NodeId::to_string).unwrap_or_default();
+        let replaces = request.replaces.as_ref().map_or_default(NodeId::to_string);
         Self { replaces, feature_level: request.level.0.into() }
     }
 }

@@ -29,7 +29,7 @@ pub(in crate::control) struct Shortage {
 impl Shortage {
     /// The shortage as a sentence.
     pub(in crate::control) fn describe(&self, map: &ClusterMap) -> String {
-        let node = map.name_of(self.node).map(|id| id.to_string()).unwrap_or_default();
+        let node = map.name_of(self.node).map_or_default(|id| id.to_string());
         let why = match self.lack.bytes {
             Some(bytes) => {
                 format!("it needs {} MiB more for the next one", bytes.div_ceil(1 << 20))

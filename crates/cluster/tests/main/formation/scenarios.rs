@@ -46,9 +46,8 @@ fn three_seeds_form_a_cluster_within_a_second_with_numbers_by_id() {
     world.run_until(1000);
     let first = record(&world, 0).expect("formed").clone();
     assert!((1..3).all(|node| record(&world, node) == Some(&first)));
-    for node in 0..3 {
-        let number = first.number_of(&world.nodes[node].name);
-        assert_eq!(number, Some(NodeNumber(node as u16)));
+    for (number, node) in (0..).zip(&world.nodes[..3]) {
+        assert_eq!(first.number_of(&node.name), Some(NodeNumber(number)));
     }
     assert_eq!(first.catalog_voters().len(), 3);
 }

@@ -359,7 +359,7 @@ impl Worker {
         let nodes = self.placement.nodes();
         let Some(announced) = self.disk.announcement(now, nodes) else { return };
         let (worker, workers) = (self.config.source.0.into(), self.config.workers.into());
-        let room = (worker == 0).then(|| self.own_room().map(Into::into).unwrap_or_default());
+        let room = (worker == 0).then(|| self.own_room().map_or_default(Into::into));
         for node in nodes {
             let wanted_bytes = self.disk.eviction.wanted_of(now, *node);
             let wants_measurement = self.disk.to_ask.contains(node);

@@ -137,7 +137,7 @@ impl Worker {
         wire: peer::Response,
     ) {
         if let Some(Some(forwarding)) = self.forwarder.waiter_at(from, wire.id) {
-            forwarding.handle_answer(wire.stages.map(Stages::from).unwrap_or_default());
+            forwarding.handle_answer(wire.stages.map_or_default(Stages::from));
         }
         match ForwardedResponse::try_from(wire) {
             Ok(reply) => {

@@ -55,7 +55,7 @@ impl Worker {
                     self.replicas.mark_dirty(group);
                     self.stats.spills_abandoned += 1;
                     let (cause, remedy) = why.explain("this node");
-                    let error = error.map(|error| format!(" ({error})")).unwrap_or_default();
+                    let error = error.map_or_default(|error| format!(" ({error})"));
                     self.messages.push_back(format!(
                         "the copy of {} to another replica begins again, because {cause}{error}: {remedy}",
                         name_of(group)
@@ -77,7 +77,7 @@ impl Worker {
             self.spills.remove(group);
         }
         self.spills.lost.retain(|&(group, reader), _| {
-            let peers = replica(group).map(|it| it.status().raft.peers).unwrap_or_default();
+            let peers = replica(group).map_or_default(|it| it.status().raft.peers);
             peers.iter().any(|peer| peer.id == reader && peer.is_far_behind)
         });
         self.free_room_of_spills();

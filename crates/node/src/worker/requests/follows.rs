@@ -96,7 +96,7 @@ pub(in crate::worker) fn serve(
     {
         return Some(Err(refusal));
     }
-    let keep = Some(worker.config.history.age_max).filter(|_| !worker.disk.is_exhausted());
+    let keep = (!worker.disk.is_exhausted()).then_some(worker.config.history.age_max);
     let attempt =
         Attempt { asked: now, timeout: Some(left), may_wait: true, keep, ..Attempt::default() };
     let waits_until = now + left.min(follow.wait);

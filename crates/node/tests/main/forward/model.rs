@@ -258,7 +258,7 @@ impl Model {
             return ForwardResult::NotLeader {
                 shard,
                 leader: known.map(|(leader, _)| leader).filter(|leader| *leader != on(node)),
-                term: known.map(|(_, term)| term).unwrap_or_default(),
+                term: known.map_or_default(|(_, term)| term),
                 epoch: Epoch(1),
             };
         }

@@ -30,7 +30,7 @@ impl World {
     pub(super) fn log(&mut self, args: &mut Args) -> Result<(), Failure> {
         for id in self.ids_or_all(args)? {
             let group = self.cluster.nodes.get(&id).and_then(|node| node.group.as_ref());
-            let entries = group.map(|group| group.entries_from(Index(1))).unwrap_or_default();
+            let entries = group.map_or_default(|group| group.entries_from(Index(1)));
             let all: Vec<_> = entries.iter().map(show::entry).collect();
             let all = if all.is_empty() { "nothing".to_owned() } else { all.join(", ") };
             self.say(format!("{id}: {all}"));

@@ -70,7 +70,7 @@ impl goldenscript::Runner for Runner {
 
     fn run(&mut self, command: &Command, _: &Context) -> Result<String, Failure> {
         let done = self.execute(command);
-        let output = self.world.as_mut().map(World::take_output).unwrap_or_default();
+        let output = self.world.as_mut().map_or_default(World::take_output);
         self.trail.push_back(format!("> {command}\n{output}"));
         if self.trail.len() > TRAIL_MAX {
             self.trail.pop_front();

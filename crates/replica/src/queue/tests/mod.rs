@@ -236,7 +236,7 @@ impl Model {
     fn act(&mut self, (action, group, x, y): (u8, usize, u64, u64)) {
         let (name, now, last) = (GROUPS[group], self.store.now, self.ready.len() as u64);
         let id = 1 + x % last.max(1);
-        let receipts = self.groups.get(name).map(|group| &group.receipts[..]).unwrap_or_default();
+        let receipts = self.groups.get(name).map_or_default(|group| &group.receipts[..]);
         let receipt = receipts.iter().rev().nth((x % 6) as usize).copied().unwrap_or_default();
         let hold = |is_done: bool, until: u64, groups: &mut BTreeMap<_, ModelGroup>| {
             is_done.then(|| groups.get_mut(name).unwrap().not_before.insert(receipt.id, until))

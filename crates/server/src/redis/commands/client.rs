@@ -77,8 +77,9 @@ async fn list(host: &Host, client: &Client, words: &[Bytes]) -> Result<Reply> {
 /// any node. The other filters alone concern only this node. `words` begin with the subcommand.
 async fn kill(host: &Host, client: &Client, words: &[Bytes]) -> Result<u64> {
     let (user, filters) = (scope(client), &words[1..]);
-    let value_of =
-        |option: &str| filters.chunks_exact(2).find(|it| lower(&it[0]) == option).map(|it| &it[1]);
+    let value_of = |option: &str| {
+        filters.as_chunks::<2>().0.iter().find(|it| lower(&it[0]) == option).map(|it| &it[1])
+    };
     let mut closed = Ok(kill_here(host, user.as_deref(), Some(client.id), filters).await?);
     let node = value_of("id").map(|word| id(word)).transpose()?.map(Ids::node_of);
     if closed == Ok(0) && (node.is_some() || value_of("addr").is_some()) {

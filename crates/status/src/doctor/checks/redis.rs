@@ -18,7 +18,7 @@ pub(super) fn long_programs(survey: &Survey) -> impl Iterator<Item = Finding> + 
     old.map(|program| {
         let (database, age) = (program.database, span(program.age_ms));
         let title = format!("a long program has held Redis database {database} for {age}, and its other clients wait");
-        let script = program.script.map(|sha| format!(" {sha}")).unwrap_or_default();
+        let script = program.script.map_or_default(|sha| format!(" {sha}"));
 let key = program.name.bytes().map(|key| format!(", and its first key is {}", key.escape_ascii()));
 let key = key.unwrap_or_default();
         let remedy = match program.committed {

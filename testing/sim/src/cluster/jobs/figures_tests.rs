@@ -25,7 +25,8 @@ fn key(name: &'static str) -> Key {
 fn appends(random: &mut Random, count: usize) -> Vec<Operation> {
     let append = |_| {
         let delay_ms = [0, random.between(1, 20_000), 3_600_000][random.index(3)];
-        let ttl_ms = Some(delay_ms + random.between(1, 5000)).filter(|_| random.index(4) == 0);
+        let ttl_ms = delay_ms + random.between(1, 5000);
+        let ttl_ms = (random.index(4) == 0).then_some(ttl_ms);
         Operation::Append {
             key: key(QUEUE),
             value: "job".into(),

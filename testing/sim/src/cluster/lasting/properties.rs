@@ -110,7 +110,7 @@ impl Scene<'_> {
             self.run.totals.add(Count::NodesRebuilt, 1);
         } else if 2 * hung.len() >= self.run.mix.nodes {
             self.pass(deadline.saturating_sub(self.run.now))?;
-            let vacated = self.run.newest.map().map(|map| map.vacated()).unwrap_or_default();
+            let vacated = self.run.newest.map().map_or_default(|map| map.vacated());
             let runs = |node: usize| self.run.machines[node].impairments.hung_workers == 0;
             if let Some(node) =
                 hung.iter().find(|node| runs(**node) && vacated.contains(&number(**node)))

@@ -12,7 +12,7 @@ use crate::cluster::disk_engines::EngineMaker;
 
 impl NodeOptions {
     pub(super) fn recovery_id(&self) -> RecoveryId {
-        self.recovery.as_ref().map(|plan| plan.record.id).unwrap_or_default()
+        self.recovery.as_ref().map_or_default(|plan| plan.record.id)
     }
 }
 

@@ -371,7 +371,7 @@ impl Run {
         self.totals.add(Count::RedisTasks, checked as u64);
         member.is_done = pipeline.is_last && checked == pipeline.tasks.len();
         if !member.is_done {
-            member.socket = Some(socket).filter(|_| !is_closed && !redis.random.one_in(50));
+            member.socket = (!is_closed && !redis.random.one_in(50)).then_some(socket);
             let pause = match member.role {
                 Role::Pusher => SECOND - self.now % SECOND,
                 _ => about(&mut redis.random, member.pause),

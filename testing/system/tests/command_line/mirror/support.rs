@@ -50,7 +50,7 @@ impl<'a> Pair<'a> {
 
 impl Shell<'_> {
     pub(super) fn mirror(&self) -> Value {
-        self.http().get("/v1/mirror").map(|answer| answer.json()).unwrap_or_default()
+        self.http().get("/v1/mirror").map_or_default(|answer| answer.json())
     }
 
     #[track_caller]

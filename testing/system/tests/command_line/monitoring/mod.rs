@@ -58,7 +58,7 @@ impl Prometheus {
             format!("/api/v1/query?query={}", utf8_percent_encode(query, NON_ALPHANUMERIC));
         let has_data = || {
             meanwhile();
-            let answer = self.client.get(&target).map(|answer| answer.json()).unwrap_or_default();
+            let answer = self.client.get(&target).map_or_default(|answer| answer.json());
             let mut series = answer["data"]["result"].as_array().into_iter().flatten();
             Ok(series.any(|one| one["value"][1] != "NaN").then_some(()))
         };

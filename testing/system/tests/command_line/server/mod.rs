@@ -202,7 +202,7 @@ impl Drop for Node {
     fn drop(&mut self) {
         // It may have ended already.
         self.0.kill().unwrap_or_default();
-        self.0.wait().map(drop).unwrap_or_default();
+        self.0.wait().map_or_default(drop);
     }
 }
 

@@ -108,7 +108,7 @@ fn bench_follows_the_map_where_it_is_told_to() {
         let is_passing = |code: &String| ["unavailable", "timeout"].contains(&code.as_str());
         assert!(errors.keys().all(is_passing), "{}", report["error_examples"]);
         ran.exits(if errors.is_empty() { 0 } else { 3 });
-        Some(after - std::mem::replace(&mut before, after)).filter(|_| errors.is_empty())
+        errors.is_empty().then_some(after - std::mem::replace(&mut before, after))
     };
     let spread = wait_until("a run without errors", TIMEOUT, || Ok(run(&[]))).unwrap();
     assert!(spread >= 200, "{spread} of 400 forwarded");

@@ -159,7 +159,8 @@ fn whoever_proves_nothing_or_something_else_is_refused() -> Result<()> {
     // A node limits its lines about strangers, and a connection that was dropped during the formation may have used up the limit.
     let logged = |node, attempt: &dyn Fn() -> Result<Refused>| {
         ringfort_testkit::wait_until_every(TIMEOUT / 300, "a logged refusal", 2 * TIMEOUT, || {
-            Ok(Some(attempt()?).filter(|_| cluster.node(node).log_text().contains("was refused")))
+            let result = attempt()?;
+            Ok(cluster.node(node).log_text().contains("was refused").then_some(result))
         })
     };
 

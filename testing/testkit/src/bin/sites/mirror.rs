@@ -60,8 +60,7 @@ pub(crate) fn measure() -> Result<()> {
     pair.command(1, &json!({"action": "promote", "accept_loss": true}))?;
     let book = load.stop(&runtime)?;
     let lost = runtime.block_on(book.audit(&store, "disaster-"))?;
-    let span =
-        lost.first().map(|first| killed.saturating_duration_since(*first)).unwrap_or_default();
+    let span = lost.first().map_or_default(|first| killed.saturating_duration_since(*first));
     println!(
         "promotion: no write for {:.2?}; the sum is right; {} transfers of the last {span:.2?} are lost",
         book.longest_pause(),

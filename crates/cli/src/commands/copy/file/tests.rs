@@ -42,7 +42,7 @@ pub(super) fn read_with(flags: &str, file: &str) -> Result<(String, String), Str
 /// Each row as `key=value`, with `/ms` for a time to live.
 fn brief(rows: &[Row]) -> String {
     let row = |row: &Row| {
-        let ttl = row.ttl.map(|ttl| format!("/{}", ttl.as_millis())).unwrap_or_default();
+        let ttl = row.ttl.map_or_default(|ttl| format!("/{}", ttl.as_millis()));
         let [key, value] = [row.key.as_bytes(), &row.value].map(String::from_utf8_lossy);
         format!("{key}={value}{ttl}")
     };

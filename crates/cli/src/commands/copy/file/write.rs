@@ -65,7 +65,7 @@ fn write_record(out: &mut impl Write, item: &Item, ttl_ms: Option<u64>) -> io::R
         Some(_) => String::new(),
         None => STANDARD.encode(bytes),
     };
-    let ttl = ttl_ms.map(|ms| format_duration(Duration::from_millis(ms))).unwrap_or_default();
+    let ttl = ttl_ms.map_or_default(|ms| format_duration(Duration::from_millis(ms)));
     write_cell(out, key.unwrap_or_default(), b',')?;
     write_cell(out, value.unwrap_or_default(), b',')?;
     write_cell(out, &ttl, b',')?;

@@ -15,7 +15,9 @@ use crate::calls::ReconnectingCluster;
 use crate::copier::Copier;
 use crate::create::{Full, Kind, full, open, report};
 use crate::format::{Manifest, Start, Writer, salt_with};
-use crate::{Backup, EncryptionKey, Error, Event, Expected, Uncertainty, find_loss, repository};
+use crate::{
+    Backup, EncryptionKey, Error, Event, Expected, ReadTurn, Uncertainty, find_loss, repository,
+};
 
 /// A cluster without changes gets a restore point this often.
 const IDLE_POINT_EVERY: Duration = Duration::from_secs(300);
@@ -130,7 +132,7 @@ async fn repeat(
             key: stored.key.clone(),
             files: stored.report.files.clone().unwrap_or_default(),
             stored_uncertainty: Uncertainty::default(),
-            checks: 0,
+            turn: ReadTurn::default(),
             has_old_key: false,
             report: BackupReport { unix_ms: None, ..stored.report.clone() },
             report_due: backup.host.now() + REPORT_EVERY,
@@ -193,8 +195,8 @@ struct Chain<'a> {
     files: ReportedFiles,
     /// The uncertainty of the labels that the newest file of changes states.
     stored_uncertainty: Uncertainty,
-    /// The number of checks that have passed. A check that fails is repeated with the same files.
-    checks: u64,
+    /// The files that the next check reads. A check that fails is repeated with the same files.
+    turn: ReadTurn,
     /// At the last check, the key file had another key than `key`.
     has_old_key: bool,
 }
@@ -283,10 +285,10 @@ impl<'a> Chain<'a> {
     ) -> impl Future<Output = Result<Option<String>, Error>> + use<'a> {
         let (Backup { host, target, .. }, name) = (self.backup, self.start.name.clone());
         let ReportedFiles { count, bytes, .. } = self.files;
-        let (key, round) = (self.key.clone(), self.checks);
+        let (key, turn) = (self.key.clone(), self.turn);
         async move {
             let backup = Expected { name: &name, count, bytes, key: key.as_ref() };
-            let loss = host.timeout(limit, find_loss(target, backup, round)).await;
+            let loss = host.timeout(limit, find_loss(target, backup, turn)).await;
             loss.ok_or_else(|| {
                 Error::Target(format!("the check takes over {} s", limit.as_secs()))
             })?
@@ -303,7 +305,7 @@ impl<'a> Chain<'a> {
         let (observer, name) = (self.backup.observer, &self.start.name);
         let unlisted = match loss {
             Ok(None) => {
-                self.checks += 1;
+                self.turn = self.turn.next(self.files.count);
                 key_problem
             }
             Ok(Some(why)) => {

@@ -64,8 +64,8 @@ pub use host::{CallError, Cluster, Host, Reply, Sleep, SystemHost};
 pub use manual::{Manual, announced};
 pub use replay::{Lacking, Verified, verify};
 pub use repository::{
-    Choice, Expected, Listed, ListedPoint, Point, PointId, Problem, Retention, add_known_damage,
-    choose, find_loss, list, list_points,
+    Choice, Expected, Listed, ListedPoint, Point, PointId, Problem, ReadTurn, Retention,
+    add_known_damage, choose, find_loss, list, list_points,
 };
 pub use restore::{Abandoned, Expired, Prepared, Restore, Restored, abandon, prepare};
 pub use target::{Access, Fault, MemoryStore, Place, Target};

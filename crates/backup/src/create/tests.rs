@@ -336,6 +336,27 @@ fn a_listing_that_fails_proves_nothing_and_restarts_nothing() {
 }
 
 #[test]
+fn a_file_that_cannot_be_read_fails_each_check_of_a_long_chain() {
+    let fails = |access, path: &Path| {
+        let is_failing = access == Access::Read && path.ends_with("0000000007.rfb");
+        std::future::ready(is_failing.then_some(Fault::Outage))
+    };
+    // After 256 files, each check reads only some of them.
+    let site = Site {
+        store: MemoryStore::default().with_faults(fails),
+        ..Site::new(|state: &mut State| {
+            state.histories[0].extend(state.calls.is_multiple_of(4).then_some(NEW));
+        })
+    };
+    site.run(async |backup| continue_for(backup, every(500, 3_600_000), 400).await);
+    let state = site.model.state.borrow();
+    let files = Vec::from_iter(state.reports.iter().filter_map(|it| it.files.as_ref()).skip(1));
+    assert!(files.last().unwrap().count > 300);
+    let mut since_failure = files.iter().skip_while(|it| it.unlisted.is_none()).peekable();
+    assert!(since_failure.peek().is_some() && since_failure.all(|it| it.unlisted.is_some()));
+}
+
+#[test]
 fn only_the_labels_of_a_mirror_stay_uncertain_after_a_leap() {
     for is_mirror in [false, true] {
         let model = Model::new(|_: &mut State| {});

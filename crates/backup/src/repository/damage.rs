@@ -1,5 +1,6 @@
 //! Finds out whether a backup can still be restored. A reader that finds damage marks the backup, so that others need not read every backup.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -10,9 +11,9 @@ use crate::target::Stored;
 use crate::{Encryption, EncryptionKey, Error, Event, Observer, Target};
 
 /// Each read costs a request, so the files of a longer chain take turns.
-const READS_PER_ROUND: u64 = 256;
+const READS_PER_TURN: u64 = 256;
 /// Every file is read within this many checks.
-const ROUNDS_MAX: u64 = 30;
+const TURNS_MAX: u64 = 30;
 /// The number of files that are read at a time.
 const READS_MAX: usize = 16;
 
@@ -27,8 +28,29 @@ pub struct Expected<'a> {
     pub key: Option<&'a EncryptionKey>,
 }
 
+/// Which files of a long chain a check reads. The same turn covers the same files while the chain grows, so a failed check can be repeated.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ReadTurn {
+    first: u64,
+}
+
+impl ReadTurn {
+    /// The turn after a check of a chain of `count` files has passed.
+    #[must_use]
+    pub fn next(self, count: u64) -> Self {
+        Self { first: self.files(count).end }
+    }
+
+    /// The last turn includes the files that were not reported yet.
+    fn files(self, count: u64) -> Range<u64> {
+        let first = if self.first < count { self.first } else { 0 };
+        let end = first.saturating_add(READS_PER_TURN.max(count.div_ceil(TURNS_MAX)));
+        first..if end < count { end } else { u64::MAX }
+    }
+}
+
 /// Says why a backup cannot be restored now. `None`: the files exist with their size, their headers can be read and fit the key, and no
-/// reader has found damage. `round` counts the checks.
+/// reader has found damage.
 ///
 /// Only a read shows that a file can be read: S3 lists an object and tells its size also if the object is archived.
 ///
@@ -37,9 +59,9 @@ pub struct Expected<'a> {
 pub async fn find_loss(
     target: &Target,
     backup: Expected<'_>,
-    round: u64,
+    turn: ReadTurn,
 ) -> Result<Option<String>, Error> {
-    match backup.check(target, round).await {
+    match backup.check(target, turn).await {
         Err(Error::Damaged(why)) => Ok(Some(why)),
         other => other.map(|()| None),
     }
@@ -47,7 +69,7 @@ pub async fn find_loss(
 
 impl Expected<'_> {
     /// A loss is an [`Error::Damaged`].
-    async fn check(self, target: &Target, round: u64) -> Result<(), Error> {
+    async fn check(self, target: &Target, turn: ReadTurn) -> Result<(), Error> {
         let Self { name, count, bytes, .. } = self;
         let mut files = vec![self.find(target, 0).await?];
         let listed = target.files(&changes_of(name)).await?;
@@ -67,8 +89,7 @@ impl Expected<'_> {
                 "the files of the backup {name} have {found} bytes instead of {bytes}"
             )));
         }
-        let rounds = (files.len() as u64).div_ceil(READS_PER_ROUND).min(ROUNDS_MAX);
-        let due = (0..).zip(&files).filter(|(at, _)| *at == 0 || at % rounds == round % rounds);
+        let due = (0..).zip(&files).filter(|(at, _)| *at == 0 || turn.files(count).contains(at));
         let reads = stream::iter(due).map(|(_, file): (u64, _)| self.read_header(target, file));
         reads.buffered(READS_MAX).try_collect::<()>().await?;
         if is_automatic(name) && find_marker(target, name).await?.is_some() {

@@ -25,7 +25,7 @@ use crate::target::{EXTENSION, Stored};
 pub(crate) use choice::{Candidates, find, location};
 pub use choice::{Choice, choose};
 pub(crate) use damage::mark_damaged;
-pub use damage::{Expected, add_known_damage, find_loss};
+pub use damage::{Expected, ReadTurn, add_known_damage, find_loss};
 pub use listing::{Listed, Problem, list};
 pub use points::{ListedPoint, PointId, list_points};
 pub use retention::Retention;

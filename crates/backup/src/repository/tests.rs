@@ -8,7 +8,8 @@ use std::time::Duration;
 use ringfort_request::{Cut, ShardCut};
 
 use super::{
-    Candidates, Expected, PARTIAL_DIRECTORY, add_known_damage, find_loss, new_name, path_of, rotate,
+    Candidates, Expected, PARTIAL_DIRECTORY, ReadTurn, add_known_damage, find_loss, new_name,
+    path_of, rotate,
 };
 use crate::format::{Manifest, Start, Writer};
 use crate::replay::Replay;
@@ -278,9 +279,9 @@ async fn a_loss_is_found_also_behind_the_reported_files() {
     let (name, target) = (write(&store, &[1, 2, 3, 4]).await, Target::in_memory(&store));
     let bytes = store.files()[&path_of(&name, 0)].len() as u64;
     let backup = Expected { name: &name, count: 1, bytes, key: None };
-    assert_eq!(find_loss(&target, backup, 0).await, Ok(None));
+    assert_eq!(find_loss(&target, backup, ReadTurn::default()).await, Ok(None));
     store.remove(&path_of(&name, 2));
-    let loss = find_loss(&target, backup, 0).await.unwrap();
+    let loss = find_loss(&target, backup, ReadTurn::default()).await.unwrap();
     assert!(loss.unwrap().ends_with("0000000002.rfb is missing"));
 }
 
@@ -292,8 +293,11 @@ async fn the_files_of_a_long_chain_are_read_in_turns() {
     let backup = Expected { name: &name, count: 600, bytes, key: None };
     for (part, expected) in [("auto.rfb", 3), ("0000000001", 1), ("0000000599", 1)] {
         let (target, mut losses) = (refusing(&store, Access::Read, part), 0);
-        for round in 7..10 {
-            losses += find_loss(&target, backup, round).await.unwrap().iter().count();
+        for turn in std::iter::successors(Some(ReadTurn::default()), |it| Some(it.next(600)))
+            .skip(7)
+            .take(3)
+        {
+            losses += find_loss(&target, backup, turn).await.unwrap().iter().count();
         }
         assert_eq!(losses, expected, "{part}");
     }

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use ringfort_backup::{EncryptionKey, Expected, find_loss, now_ms};
+use ringfort_backup::{EncryptionKey, Expected, ReadTurn, find_loss, now_ms};
 use ringfort_listener::clock;
 use ringfort_node::Member;
 use ringfort_request::Refusal;
@@ -32,8 +32,10 @@ struct Runner {
     run: Option<Run>,
     /// The search for a loss among the files of the last backup.
     check: Option<Thread<Option<String>>>,
-    /// The number of checks that have passed. A check that fails is repeated with the same files.
-    checks: u64,
+    /// The files that the next check reads. A check that fails is repeated with the same files.
+    turn: ReadTurn,
+    /// The turn that follows if the running check passes.
+    next_turn: ReadTurn,
     run_threads: Threads,
     check_threads: Threads,
 }
@@ -48,7 +50,8 @@ pub(crate) async fn run(host: Rc<Host>, options: BackupOptions, phases: watch::R
         looks,
         run: None,
         check: None,
-        checks: 0,
+        turn: ReadTurn::default(),
+        next_turn: ReadTurn::default(),
         run_threads: Threads::default(),
         check_threads: Threads::default(),
     };
@@ -77,7 +80,9 @@ impl Runner {
 
     async fn look(&mut self) -> Result<(), Refusal> {
         if let Some(loss) = self.check.as_mut().and_then(Thread::result) {
-            self.checks += u64::from(matches!(loss, Ok(None)));
+            if matches!(loss, Ok(None)) {
+                self.turn = self.next_turn;
+            }
             self.scheduler.handle_checked(loss.into());
             self.check = None;
         }
@@ -86,12 +91,13 @@ impl Runner {
             None => {}
             Some(Step::Stop) => self.stop().await,
             Some(Step::Check(ScheduledBackup { backup, files, bytes, .. })) => {
-                let (options, round) = (self.options.clone(), self.checks);
+                let (options, turn) = (self.options.clone(), self.turn);
+                self.next_turn = turn.next(files);
                 let check = async move |_| {
                     let key = options.key_file.as_deref().map(EncryptionKey::read).transpose()?;
                     let backup =
                         Expected { name: &backup.name, count: files, bytes, key: key.as_ref() };
-                    find_loss(&open_target(&options)?, backup, round).await
+                    find_loss(&open_target(&options)?, backup, turn).await
                 };
                 self.check = Some(self.check_threads.spawn(check));
             }

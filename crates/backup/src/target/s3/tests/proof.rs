@@ -31,7 +31,12 @@ async fn check(
         bytes += writer.finish(&Manifest::default()).await.unwrap();
     }
     server.state().objects.retain(|key, _| deleted.is_none_or(|part| !key.ends_with(part)));
-    find_loss(&target, Expected { name: &name, count: FILES, bytes, key: opener.as_ref() }, 0).await
+    find_loss(
+        &target,
+        Expected { name: &name, count: FILES, bytes, key: opener.as_ref() },
+        crate::ReadTurn::default(),
+    )
+    .await
 }
 
 fn is_read(request: &Request) -> bool {

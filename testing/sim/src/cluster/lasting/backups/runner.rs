@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use ringfort_backup::{
     Access, Activity, Backup, Continuous, EncryptionKey, Event, Expected, Fault, Host, MemoryStore,
-    Retention, Target, continuously, create, find_loss,
+    ReadTurn, Retention, Target, continuously, create, find_loss,
 };
 use ringfort_request::Refusal;
 use ringfort_status::backups::{
@@ -117,7 +117,7 @@ impl Runner {
                 self.check = Some(Box::pin(async move {
                     let (name, count, bytes) = (&*last.backup.name, last.files, last.bytes);
                     let backup = Expected { name, count, bytes, key: key.as_ref() };
-                    let loss = find_loss(&target, backup, 0).await;
+                    let loss = find_loss(&target, backup, ReadTurn::default()).await;
                     loss.map_err(|error| error.to_string()).into()
                 }));
             }

@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 
 use anyhow::{Context, Result, anyhow, ensure};
 
-/// Where this test was built: `<target>/<profile>/deps/<test>`, or `<target>/<triple>/<profile>/deps/<test>`.
+/// Where this test was built: somewhere below `<target>/<profile>`, or below `<target>/<triple>/<profile>`.
 struct Place {
     target: PathBuf,
     profile: OsString,
@@ -18,8 +18,8 @@ struct Place {
 
 fn place() -> Result<Place> {
     let test = std::env::current_exe()?;
-    let profile_dir =
-        test.ancestors().skip(1).find(|dir| !dir.ends_with("deps") && !dir.ends_with("examples"));
+    // Cargo locks the directory of a profile, and promises nothing about the layout within.
+    let profile_dir = test.ancestors().find(|dir| dir.join(".cargo-lock").exists());
     let profile_dir = profile_dir.context("a test without a directory")?;
     let target = profile_dir.ancestors().find(|dir| dir.join("CACHEDIR.TAG").exists());
     Ok(Place {
@@ -96,4 +96,15 @@ fn build() -> Result<PathBuf> {
     let path = target.join(profile_dir).join("ringfort");
     ensure!(path.exists(), "cargo built no {}", path.display());
     Ok(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_test_knows_the_directory_of_its_profile() {
+        let Place { target, profile } = place().unwrap();
+        assert!(target.join("CACHEDIR.TAG").exists() && profile != "out", "{profile:?}");
+    }
 }

@@ -13,6 +13,7 @@ use ringfort_types::{Entry, FeatureLevel, Index, Key, SessionId, Term};
 
 use crate::sessions::{hex, records};
 use crate::support::{Bench, get, idempotent, key, machine, put};
+use crate::transactions::{lock_of, prepare, resolve};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -137,6 +138,17 @@ fn only_locks_get_back_a_downtime_that_one_clock_has_measured() {
         let left = ["lock", "election", "copy", "token"].map(|it| seconds_left(&mut bench, it));
         assert_eq!(left, if spares_locks { [20, 20, 0, 0] } else { [0; 4] });
     }
+}
+
+#[test]
+fn a_lock_that_a_transaction_checks_gets_the_downtime_back_too() {
+    let mut bench = Bench::new();
+    put_for_a_minute(&mut bench, "lock", HOLDER, Condition::Absent);
+    let check = Operation::Check { key: key("lock"), condition: Condition::Exists };
+    let number = lock_of(bench.step(&prepare(1, false), &[check]));
+    end_outage(&mut bench, Downtime { ms: DAY_MS, retires_clocks: true, spares_locks: true });
+    bench.step(&resolve(1, number), &[]);
+    assert_eq!(seconds_left(&mut bench, "lock"), 60);
 }
 
 #[test]

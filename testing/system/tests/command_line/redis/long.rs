@@ -142,10 +142,11 @@ fn commit_through_a_kill(engine: &str, megabytes: u64, history: &str) -> Result<
         Ok((east.node(leader).client().get(first)?.status == 200).then_some(()))
     })?;
     east.kill(leader)?;
-    east.spawn(leader)?;
     let expected = format!("*1800 :1{}", format!(" $10000 {}", "v".repeat(10_000)).repeat(1799));
     let reply = client.reply()?;
     assert!(reply == expected, "{reply:.300}");
+    // An earlier start could take the leadership back, and a node gives up on a script that has lost two leaders.
+    east.spawn(leader)?;
     east.await_ready(leader)?;
     expect(&mut client, &[("GET runs", "$1 1")])?;
 

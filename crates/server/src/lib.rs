@@ -36,35 +36,14 @@
 //!
 //! Files import each other in one direction only, which `cargo xtask tidy` checks.
 
-mod accounts;
-mod backups;
-mod certificates;
-mod cluster;
-mod directory;
 mod fatal;
 mod metrics;
-mod mirror;
 mod options;
-mod peers;
 mod phase;
-mod quotas;
-mod redis;
-mod server;
-mod settings;
-mod start;
-mod storage;
+mod services;
+mod shell;
 mod ticks;
-mod worker;
 
-pub use accounts::{ResetError, is_password_file_spent, reset_root};
-pub use cluster::dns::DnsSeed;
-pub use cluster::recovery::{
-    CopySummary, GroupSummary, IfDamaged, PLAN_FILE, RecoverError, Recovery, RecoveryInput,
-    RecoverySummary, RefusedDirectory, write_report,
-};
-pub use directory::data_dir::{AUTH_MARKER, DataDirError};
-pub use directory::disk_warnings::data_dir_warnings;
-pub use directory::identity::node_id_of;
 pub use fatal::EXIT_DISK_FAILED;
 pub use metrics::LOG_LINES_LOST;
 pub use options::{
@@ -72,12 +51,21 @@ pub use options::{
     LimitOptions, ListenOptions, MirrorOptions, NodeOptions, ProcessOptions, RaftOptions,
     ServerOptions, StorageOptions, WhenFull,
 };
-pub use peers::{PeerTlsFiles, TlsError};
 pub use ringfort_listener::certificates::Certificates;
-pub use server::Server;
-pub use start::start_error::StartError;
-pub use storage::engines::engine_warnings;
-pub use storage::memory::memory_limit;
+pub use services::accounts::{ResetError, is_password_file_spent, reset_root};
+pub use shell::cluster::dns::DnsSeed;
+pub use shell::cluster::recovery::{
+    CopySummary, GroupSummary, IfDamaged, PLAN_FILE, RecoverError, Recovery, RecoveryInput,
+    RecoverySummary, RefusedDirectory, write_report,
+};
+pub use shell::directory::data_dir::{AUTH_MARKER, DataDirError};
+pub use shell::directory::disk_warnings::data_dir_warnings;
+pub use shell::directory::identity::node_id_of;
+pub use shell::peers::{PeerTlsFiles, TlsError};
+pub use shell::server::Server;
+pub use shell::start::start_error::StartError;
+pub use shell::storage::engines::engine_warnings;
+pub use shell::storage::memory::memory_limit;
 
 /// The version of the executable, which nodes and routers report. A test of the package `ringfort` compares it with its own.
 pub const VERSION: &str = "0.5.0";

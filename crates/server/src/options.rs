@@ -15,7 +15,7 @@ use ringfort_redis::ProgramLimits;
 use ringfort_types::request::ReadsBy;
 use ringfort_types::{NodeId, limits};
 
-use crate::peers::PeerTlsFiles;
+use crate::shell::peers::PeerTlsFiles;
 
 /// The options of a node's server.
 #[derive(Clone, Debug, Default)]

@@ -18,7 +18,7 @@ mod fake;
 #[allow(dead_code, unused_imports)]
 mod file;
 mod gossip;
-#[path = "../../../crates/server/src/peers/hello.rs"]
+#[path = "../../../crates/server/src/shell/peers/hello.rs"]
 #[allow(dead_code)]
 mod hello;
 mod import;

@@ -43,7 +43,7 @@ const MUTANTS: [Mutant; 2] = [
     Mutant {
         name: "skips every other sync of its log",
         edit: Edit {
-            file: "crates/server/src/storage/disk.rs",
+            file: "crates/server/src/shell/storage/disk.rs",
             right: "self.for_sync(file)?.sync_data()?",
             wrong: "{
                 static COUNT: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);

@@ -16,7 +16,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("crates/replica/src/replica/floor.rs", "the gate: no shard is led"),
     ("crates/request/src/status/floor.rs", "the gate: the status says that clients wait"),
     ("crates/request/src/floor.rs", "the gate: other clusters and their readers are refused"),
-    ("crates/server/src/settings.rs", "the gate: the level of a new cluster"),
+    ("crates/server/src/shell/settings.rs", "the gate: the level of a new cluster"),
     ("crates/replica/src/machine/", "stored entries replay by their own level"),
     ("crates/replica/src/queue/", "stored entries replay by their own level"),
     ("crates/node/src/recovery/", "a recovery reads stored directories and plans of any level"),

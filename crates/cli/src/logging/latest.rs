@@ -18,7 +18,7 @@ const LINES_MAX: usize = 500;
 const LINE_BYTES_MAX: usize = 1_000;
 
 /// The modules whose lines keep their text, including the modules within them.
-const WITHOUT_APPLICATION_TEXT: [&str; 23] = [
+const WITHOUT_APPLICATION_TEXT: [&str; 24] = [
     "ringfort::commands::server",
     "ringfort::diagnostics",
     "ringfort::logging::queue",
@@ -28,20 +28,21 @@ const WITHOUT_APPLICATION_TEXT: [&str; 23] = [
     "ringfort_listener::connections",
     "ringfort_listener::limits",
     "ringfort_router::router",
-    "ringfort_server::backups::scheduler",
-    "ringfort_server::cluster",
-    "ringfort_server::directory",
-    "ringfort_server::peers::link",
-    "ringfort_server::server",
-    "ringfort_server::start",
-    "ringfort_server::storage::disk_probe",
-    "ringfort_server::storage::disk_space",
-    "ringfort_server::storage::failed_measurement",
-    "ringfort_server::storage::file_watch",
-    "ringfort_server::storage::memory",
-    "ringfort_server::worker::majority",
-    "ringfort_server::worker::repairs",
-    "ringfort_server::worker::turns",
+    "ringfort_server::services::accounts::changes",
+    "ringfort_server::services::backups::scheduler",
+    "ringfort_server::shell::cluster",
+    "ringfort_server::shell::directory",
+    "ringfort_server::shell::peers::link",
+    "ringfort_server::shell::server",
+    "ringfort_server::shell::start",
+    "ringfort_server::shell::storage::disk_probe",
+    "ringfort_server::shell::storage::disk_space",
+    "ringfort_server::shell::storage::failed_measurement",
+    "ringfort_server::shell::storage::file_watch",
+    "ringfort_server::shell::storage::memory",
+    "ringfort_server::shell::worker::majority",
+    "ringfort_server::shell::worker::repairs",
+    "ringfort_server::shell::worker::turns",
 ];
 /// The module that logs panics. Its field `location` is a place in the source.
 const PANICS: &str = "ringfort::logging::subscriber";
@@ -144,8 +145,8 @@ mod tests {
     fn only_the_listed_modules_keep_their_text() {
         tracing::subscriber::with_default(tracing_subscriber::registry().with(Latest), || {
             let key = "secret";
-            tracing::warn!(target: "ringfort_server::cluster::formation", "node a waits");
-            tracing::warn!(target: "ringfort_server::clustered", key, shard = 7, "the {key} failed");
+            tracing::warn!(target: "ringfort_server::shell::cluster::formation", "node a waits");
+            tracing::warn!(target: "ringfort_server::shell::clustered", key, shard = 7, "the {key} failed");
             tracing::error!(target: PANICS, location = %"a.rs:1", "a thread panicked: {key}");
         });
         let all = latest_lines().join("\n");

@@ -3,7 +3,7 @@
 use prometheus_client::encoding::DescriptorEncoder;
 use ringfort_listener::metrics::encoding::{Encoded, gauge, known_gauge};
 
-use crate::storage::disk_space::DiskFigures;
+use crate::shell::storage::disk_space::DiskFigures;
 
 pub(super) fn encode(disk: &DiskFigures, encoder: &mut DescriptorEncoder<'_>) -> Encoded {
     let help = "Bytes that are free on the disk of the data directory";

@@ -3,7 +3,7 @@
 use prometheus_client::encoding::DescriptorEncoder;
 use ringfort_listener::metrics::encoding::{Encoded, counter, gauge, known_gauge};
 
-use crate::storage::memory::MemoryFigures;
+use crate::shell::storage::memory::MemoryFigures;
 
 pub(super) fn encode(memory: &MemoryFigures, encoder: &mut DescriptorEncoder<'_>) -> Encoded {
     let help = "Bytes of memory that may be in use, by the setting, container or machine that leaves the least; 0 if unknown";

@@ -22,8 +22,8 @@ use super::raft::RaftTotals;
 use super::redis::RedisMetrics;
 use super::stages::StageMetrics;
 use super::{disk, forwards, log, memory, streams, tasks, transactions, watches};
-use crate::storage::disk_space::DiskFigures;
-use crate::storage::memory::MemoryFigures;
+use crate::shell::storage::disk_space::DiskFigures;
+use crate::shell::storage::memory::MemoryFigures;
 
 /// Streams, transactions and watches, by worker, and the locks of all.
 #[derive(Debug, Default)]

@@ -8,7 +8,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use ringfort_cluster::control::ClusterMap;
 use ringfort_listener::metrics::encoding::{Encoded, counter, gauge};
 
-use crate::peers::{LinkStats, PeerStats};
+use crate::shell::peers::{LinkStats, PeerStats};
 
 /// The connections with other nodes, over all threads.
 #[derive(Clone, Debug, Default)]

@@ -89,7 +89,7 @@ ringfort-disk 101
 ringfort 100
 \t55d1 mi_malloc
 \t55d2 ringfort_log::encode::batch
-\t55d3 ringfort_server::worker::turn
+\t55d3 ringfort_server::shell::worker::turn
 
 ringfort 100
 \t7f00 [unknown]

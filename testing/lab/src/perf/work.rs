@@ -105,8 +105,8 @@ const RULES: &[(&str, Option<Work>)] = &[
     ("ringfort_node::worker::peers::frames", Some(Work::Frames)),
     ("ringfort_node::worker::peers::requests", Some(Work::Forwarding)),
     ("ringfort_node::forward", Some(Work::Forwarding)),
-    ("ringfort_server::peers", Some(Work::Frames)),
-    ("ringfort_server::worker::peer_", Some(Work::Frames)),
+    ("ringfort_server::shell::peers", Some(Work::Frames)),
+    ("ringfort_server::shell::worker::peer_", Some(Work::Frames)),
     // Replicas and workers.
     ("ringfort_replica::command", CALLER),
     ("ringfort_replica::layout", CALLER),
@@ -119,17 +119,17 @@ const RULES: &[(&str, Option<Work>)] = &[
     ("Worker>::handle_tick", Some(Work::WakeUps)),
     ("ringfort_raft::", Some(Work::Raft)),
     ("ringfort_node::", Some(Work::Raft)),
-    ("ringfort_server::storage::disk", Some(Work::WriteAndSync)),
-    ("ringfort_server::storage::log_thread", Some(Work::LogRecord)),
+    ("ringfort_server::shell::storage::disk", Some(Work::WriteAndSync)),
+    ("ringfort_server::shell::storage::log_thread", Some(Work::LogRecord)),
     ("ringfort_server::metrics", Some(Work::WakeUps)),
-    ("ringfort_server::worker::inbox", Some(Work::WakeUps)),
+    ("ringfort_server::shell::worker::inbox", Some(Work::WakeUps)),
     ("Host::run_ticks", Some(Work::WakeUps)),
     ("ringfort_api::", Some(Work::Http)),
     ("httparse::", Some(Work::Http)),
     ("hyper_util::", Some(Work::Http)),
     ("hyper::", Some(Work::Http)),
-    ("ringfort_server::start::listen", Some(Work::Http)),
-    ("ringfort_server::worker::backend", Some(Work::Lead)),
+    ("ringfort_server::shell::start::listen", Some(Work::Http)),
+    ("ringfort_server::shell::worker::backend", Some(Work::Lead)),
     ("ringfort_server::", Some(Work::Raft)),
     // Runtimes and other general code.
     ("tokio::net::", CALLER),
@@ -159,9 +159,9 @@ mod tests {
         let api = "<ringfort_api::http::connection::stream::Stream<I> as AsyncWrite>::poll_write";
         let task = "tokio::runtime::task::raw::poll";
         assert_eq!(work_of(&SEND, &[POLL_WRITE, api, "hyper::x", task]), Work::Http);
-        let link = "ringfort_server::peers::link::run::{{closure}}";
+        let link = "ringfort_server::shell::peers::link::run::{{closure}}";
         assert_eq!(work_of(&SEND, &[POLL_WRITE, link, task]), Work::Frames);
-        let accept = "ringfort_server::peers::accept::serve_one::{{closure}}";
+        let accept = "ringfort_server::shell::peers::accept::serve_one::{{closure}}";
         let receive = ["_copy_to_iter", "tcp_recvmsg", "__libc_recv"];
         let read = "tokio::io::poll_evented::PollEvented<E>::poll_read";
         assert_eq!(work_of(&receive, &[read, accept, task]), Work::Frames);
@@ -173,8 +173,7 @@ mod tests {
     fn a_sync_is_a_sync_while_it_waits() {
         let sync =
             ["__schedule", "schedule", "io_schedule", "ext4_sync_file", "__x64_sys_fdatasync"];
-        let log =
-            "<ringfort_server::storage::disk::FileDisk as ringfort_disk::operation::Disk>::execute";
+        let log = "<ringfort_server::shell::storage::disk::FileDisk as ringfort_disk::operation::Disk>::execute";
         assert_eq!(work_of(&sync, &[log]), Work::WriteAndSync);
         let idle = ["__schedule", "schedule", "do_epoll_wait", "__x64_sys_epoll_wait"];
         assert_eq!(work_of(&idle, &["mio::poll"]), Work::WakeUps);

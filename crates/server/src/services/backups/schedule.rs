@@ -1,0 +1,43 @@
+//! Reads and sets the schedule of backups.
+
+use bytes::Bytes;
+use ringfort_api::diagnostics::Inquiry;
+use ringfort_backup::now_ms;
+use ringfort_listener::clock;
+use ringfort_request::{Context, Refusal};
+use ringfort_status::backups::{BackupsView, ScheduleUpdate};
+
+use super::record;
+use crate::services::cluster::inquiries;
+use crate::shell::worker::host::Host;
+
+/// Changes the schedule if an update is given, and returns the record of the backups. A schedule that no node can follow yet is stored, and the
+/// answer says so.
+pub(crate) async fn answer(
+    host: &Host,
+    context: &Context,
+    new: Option<ScheduleUpdate>,
+) -> Result<BackupsView, Refusal> {
+    let set = |record: &mut BackupsView, now_ms| {
+        if let Some(update) = new {
+            record.set_schedule(update.applied_to(record.schedule), now_ms);
+        }
+    };
+    let record = record::change(host, context.deadline, set).await?;
+    let record = record::clock(host).await?.view(clock::now(), now_ms(), record);
+    let is_enabled = new.is_some() && record.active().is_some();
+    Ok(BackupsView { lacks_target: is_enabled && !may_have_target(host, context).await?, ..record })
+}
+
+/// Whether a node has a target. A node that does not answer may have a target.
+async fn may_have_target(host: &Host, context: &Context) -> Result<bool, Refusal> {
+    if host.shared.info.has_backup_target {
+        return Ok(true);
+    }
+    let lacks_target = |figures: &Bytes| {
+        serde_json::from_slice::<serde_json::Value>(figures)
+            .is_ok_and(|figures| figures["settings"]["backup.target"].is_null())
+    };
+    let answers = inquiries::ask_others(host, context, Inquiry::Figures).await?;
+    Ok(!answers.iter().all(|(_, answer)| answer.as_ref().is_ok_and(lacks_target)))
+}

@@ -1,0 +1,161 @@
+//! Runs the schedule of backups on the first worker: takes a run that is due, makes it, and notes how it has ended.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use ringfort_backup::{EncryptionKey, Expected, ReadTurn, find_loss, now_ms};
+use ringfort_listener::clock;
+use ringfort_node::Member;
+use ringfort_request::Refusal;
+use ringfort_status::backups::{
+    BackupsView, Change, LOOK_EVERY, Proof, ScheduledBackup, Scheduler, Situation, Step,
+};
+use tokio::sync::watch;
+use tokio::time::Interval;
+
+use super::record;
+use super::run::{Run, open_target};
+use super::thread::{Thread, Threads};
+use crate::options::BackupOptions;
+use crate::phase::{Phase, reached};
+use crate::shell::cluster::view;
+use crate::shell::worker::host::Host;
+
+const CHANGE_TIME: Duration = Duration::from_secs(5);
+
+/// Executes the steps of the scheduler.
+struct Runner {
+    host: Rc<Host>,
+    options: BackupOptions,
+    scheduler: Scheduler,
+    looks: Interval,
+    run: Option<Run>,
+    /// The search for a loss among the files of the last backup.
+    check: Option<Thread<Option<String>>>,
+    /// The files that the next check reads. A check that fails is repeated with the same files.
+    turn: ReadTurn,
+    /// The turn that follows if the running check passes.
+    next_turn: ReadTurn,
+    run_threads: Threads,
+    check_threads: Threads,
+}
+
+/// Runs until the node stops.
+pub(crate) async fn run(host: Rc<Host>, options: BackupOptions, phases: watch::Receiver<Phase>) {
+    let (node, looks) = (host.shared.info.node_id.to_string(), crate::ticks::every(LOOK_EVERY));
+    let mut runner = Runner {
+        host,
+        options,
+        scheduler: Scheduler::new(node),
+        looks,
+        run: None,
+        check: None,
+        turn: ReadTurn::default(),
+        next_turn: ReadTurn::default(),
+        run_threads: Threads::default(),
+        check_threads: Threads::default(),
+    };
+    tokio::select! {
+        () = reached(phases, Phase::HandingOver) => {}
+        () = runner.go_on() => {}
+    }
+    runner.stop().await;
+}
+
+impl Runner {
+    async fn go_on(&mut self) {
+        let mut reported = None;
+        loop {
+            self.looks.tick().await;
+            match self.look().await {
+                Ok(()) => reported = None,
+                Err(refusal) if reported.as_ref() == Some(&refusal) => {}
+                Err(refusal) => tracing::warn!(
+                    "the schedule of backups waits: {}",
+                    reported.insert(refusal).detail
+                ),
+            }
+        }
+    }
+
+    async fn look(&mut self) -> Result<(), Refusal> {
+        if let Some(loss) = self.check.as_mut().and_then(Thread::result) {
+            if matches!(loss, Ok(None)) {
+                self.turn = self.next_turn;
+            }
+            self.scheduler.handle_checked(loss.into());
+            self.check = None;
+        }
+        let (_, record) = record::read(&self.host).await?;
+        match self.decide(&record).await? {
+            None => {}
+            Some(Step::Stop) => self.stop().await,
+            Some(Step::Check(ScheduledBackup { backup, files, bytes, .. })) => {
+                let (options, turn) = (self.options.clone(), self.turn);
+                self.next_turn = turn.next(files);
+                let check = async move |_| {
+                    let key = options.key_file.as_deref().map(EncryptionKey::read).transpose()?;
+                    let backup =
+                        Expected { name: &backup.name, count: files, bytes, key: key.as_ref() };
+                    find_loss(&open_target(&options)?, backup, turn).await
+                };
+                self.check = Some(self.check_threads.spawn(check));
+            }
+            Some(Step::Change(change)) => {
+                log(&change);
+                let apply = |record: &mut BackupsView, now_ms| record.apply(&change, now_ms);
+                let record = record::change(&self.host, clock::now() + CHANGE_TIME, apply).await?;
+                if let Some(schedule) = self.scheduler.handle_changed(&change, &record) {
+                    self.run =
+                        Some(Run::begin(&self.host, &self.run_threads, &self.options, schedule));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn decide(&mut self, record: &BackupsView) -> Result<Option<Step>, Refusal> {
+        let (host, has_target) = (&self.host, self.options.target.is_some());
+        if !has_target && record.schedule.is_none() {
+            return Ok(None);
+        }
+        let (nodes, backup_clock) = (view::conditions(host).await?, record::clock(host).await?);
+        let awaits_first_run =
+            record.run.is_none() && record.schedule.is_none_or(|schedule| schedule.enabled);
+        let lacks_copy =
+            has_target && awaits_first_run && crate::services::mirror::lacks_copy(host).await;
+        Ok(self.scheduler.look(&Situation {
+            now: clock::now(),
+            unix_ms: now_ms(),
+            clock: &backup_clock,
+            hung_runs: self.run_threads.count().saturating_sub(self.run.is_some().into()),
+            hung_checks: self.check_threads.count(),
+            record,
+            nodes: &nodes,
+            run: self.run.as_mut().map(Run::state),
+            has_target,
+            is_impaired: host
+                .with_driver(|driver| driver.member().is_some_and(Member::is_impaired)),
+            lacks_copy,
+        }))
+    }
+
+    async fn stop(&mut self) {
+        if let Some(run) = self.run.take() {
+            run.thread.stop().await;
+        }
+    }
+}
+
+fn log(change: &Change) {
+    match change {
+        Change::End { result: Some(Err(why)), .. } => {
+            tracing::error!("the scheduled backup has failed: {why}");
+        }
+        Change::Progress { problem: Some(why), .. } => tracing::warn!("{why}"),
+        Change::Checked { proof: Proof::Lost(why) | Proof::Unknown(why), .. } => {
+            tracing::warn!("the check of the last scheduled backup has failed: {why}");
+        }
+        _ => {}
+    }
+}

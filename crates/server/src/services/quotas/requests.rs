@@ -1,0 +1,123 @@
+//! Answers the requests of `/v1/quotas`.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringfort_api::{Keys, QuotasReport};
+use ringfort_listener::clock;
+use ringfort_node::Wait;
+use ringfort_request::quota::{Quota, Quotas, QuotasStatus};
+use ringfort_request::{Cause, Consistency, Context, EvictionRisk, List, QuotaChange, Refusal};
+use ringfort_status::text::human_size;
+use ringfort_types::Outcome;
+
+use super::changes::{await_applied, await_status, finish_removal, local, store};
+use super::view::status;
+use crate::services::cluster::changes::{self as cluster_changes, not_shown};
+use crate::services::mirror;
+use crate::shell::cluster::catalog_waits::wait;
+use crate::shell::cluster::view;
+use crate::shell::worker::host::Host;
+
+/// How long a request waits for the shards to count a quota. After that, its answer has the state `counting`.
+const COUNT_TIME: Duration = Duration::from_millis(2500);
+
+/// Answers `GET /v1/quotas`.
+pub(crate) async fn report(host: &Host) -> Result<QuotasReport, Refusal> {
+    let quotas = status(host).await?.quotas;
+    if quotas.is_empty() {
+        return Ok(QuotasReport::default());
+    }
+    Ok(QuotasReport { quotas, warnings: view::cluster(host).await?.quota_warnings })
+}
+
+/// Executes the request of an operator. Returns whether there was anything to do.
+pub(crate) async fn change(
+    host: &Host,
+    keys: &impl Keys,
+    context: &Context,
+    change: &QuotaChange,
+    is_confirmed: bool,
+) -> Result<bool, Refusal> {
+    let deadline = cluster_changes::before(context.deadline);
+    let check = async |present: &Quotas| {
+        let next = present.changed(change)?;
+        match change.defined_name().and_then(|name| next.named(name)) {
+            Some(new) if !is_confirmed => {
+                let checked = check_risk(host, keys, context, present, new).await;
+                checked.map_err(|refusal| refusal.with_outcome(Outcome::NotApplied))
+            }
+            _ => Ok(()),
+        }
+    };
+    let storing = store(host, deadline, change, check);
+    let mut is_changed = mirror::accounts::on_primary(host, context, storing).await?;
+    if let QuotaChange::Remove(name) = change {
+        is_changed |= finish_removal(host, deadline, name).await?;
+    }
+    wait(host, Wait::Visible, deadline).await.map_err(|why| not_shown(&why))?;
+    if let Some(name) = change.defined_name() {
+        let version = local(host).await?.version;
+        // The operator may store permanent data next, so no shard may still evict.
+        if matches!(change, QuotaChange::Update(update) if update.evicts == Some(false)) {
+            await_applied(host, deadline, version).await?;
+        }
+        let is_in_force = |status: &QuotasStatus| {
+            status.applied >= version
+                && status.quotas.iter().all(|it| it.is_counted || it.quota.name != name)
+        };
+        await_status(host, deadline.min(clock::now() + COUNT_TIME), is_in_force).await?;
+    }
+    Ok(is_changed)
+}
+
+/// Refuses a definition that could evict existing keys.
+async fn check_risk(
+    host: &Host,
+    keys: &impl Keys,
+    context: &Context,
+    present: &Quotas,
+    new: &Quota,
+) -> Result<(), Refusal> {
+    let known = status(host).await?.quotas;
+    let counted = known.iter().find(|it| it.quota.prefix == new.prefix && it.is_exact());
+    let risk = match present.risk_of(new, counted.map(|it| it.used_bytes)) {
+        None => return Ok(()),
+        Some(EvictionRisk::NewCache) => {
+            let page = keys.list(context, first_key(&new.prefix)).await?;
+            if page.items.is_empty() && !page.more {
+                return Ok(());
+            }
+            "covers existing keys, and may evict any of them".into()
+        }
+        Some(EvictionRisk::Shrinks(used)) => {
+            format!(
+                "uses {}, and will evict keys at once to keep a sixteenth of this limit free",
+                human_size(used)
+            )
+        }
+        Some(EvictionRisk::UnknownUsage) => {
+            "has not been counted yet, and may evict keys at once to reach this limit".into()
+        }
+    };
+    let sentence = Cause::NeedsConfirmation;
+    Err(Refusal::of(Cause::NeedsConfirmation).with_detail(format!(
+        "the {new} {risk}, so {sentence} (--yes, or \"confirm\":true in the API)"
+    )))
+}
+
+fn first_key(prefix: &Bytes) -> List {
+    List {
+        prefix: prefix.clone(),
+        start: Bytes::new(),
+        end: None,
+        after: None,
+        limit: 1,
+        bytes_max: 1,
+        keys_only: true,
+        reverse: false,
+        of_streams: false,
+        consistency: Consistency::Linearizable,
+        max_staleness: None,
+    }
+}

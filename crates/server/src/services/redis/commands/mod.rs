@@ -1,0 +1,124 @@
+//! The commands that a node answers by itself, because they concern its users, its connections or its settings.
+
+mod arguments;
+mod client;
+mod config;
+mod hello;
+mod info;
+pub(crate) mod other_nodes;
+mod pubsub;
+mod sentinel;
+mod table;
+mod this_node;
+
+use bytes::Bytes;
+use ringfort_auth::Verb;
+use ringfort_redis::command::Command;
+use ringfort_redis::number::integer;
+use ringfort_redis::{Error, Reply, Result, connection};
+use ringfort_request::redis::keys;
+
+use self::arguments::{forbidden, lower, unsupported};
+pub(super) use self::sentinel::announce_losses;
+use super::clients::Client;
+use super::pubsub::Kind;
+use crate::shell::worker::host::Host;
+
+/// Runs a command. The number of `words` fits the command's arity.
+pub(super) async fn run(
+    host: &Host,
+    client: &Client,
+    state: &mut connection::Client,
+    command: &Command,
+    words: &[Bytes],
+) -> Result<Reply> {
+    let (authenticator, arguments) = (&host.shared.accounts.authenticator, &words[1..]);
+    match command.name {
+        "acl" => acl(client, arguments),
+        "auth" => hello::auth(authenticator, client, arguments).await,
+        "client" => client::run(host, client, arguments).await,
+        "command" => table::run(arguments),
+        "config" => config::run(host, client, state.database, arguments).await,
+        "hello" => {
+            hello::hello(
+                authenticator,
+                host.shared.mirror.refuses_writes(),
+                client,
+                state,
+                arguments,
+            )
+            .await
+        }
+        "info" => Ok(info::info(host, (client, state), arguments).await),
+        name @ "psubscribe" => {
+            pubsub::subscribe(host, (client, state), (name, Kind::Pattern), arguments).await
+        }
+        "pubsub" => pubsub::pubsub(host, (client, state), arguments).await,
+        name @ "punsubscribe" => {
+            Ok(pubsub::unsubscribe(host, (client, state), (name, Kind::Pattern), arguments))
+        }
+        "reset" => {
+            state.subscriptions = 0;
+            Ok(hello::reset(client))
+        }
+        "role" => Ok(sentinel::role(host)),
+        "sentinel" => sentinel::sentinel(host, client, arguments).await,
+        "slowlog" => slowlog(host, client, arguments),
+        name @ "ssubscribe" => {
+            pubsub::subscribe(host, (client, state), (name, Kind::ShardChannel), arguments).await
+        }
+        name @ "subscribe" => {
+            pubsub::subscribe(host, (client, state), (name, Kind::Channel), arguments).await
+        }
+        name @ "sunsubscribe" => {
+            Ok(pubsub::unsubscribe(host, (client, state), (name, Kind::ShardChannel), arguments))
+        }
+        name @ "unsubscribe" => {
+            Ok(pubsub::unsubscribe(host, (client, state), (name, Kind::Channel), arguments))
+        }
+        "wait" => wait(host, state.database, arguments),
+        name => Err(format!("ERR unknown command '{name}'").into()),
+    }
+}
+
+fn acl(client: &Client, arguments: &[Bytes]) -> Result<Reply> {
+    match (lower(&arguments[0]).as_str(), arguments.len()) {
+        ("whoami", 1) => Ok(Reply::bulk(client.description.borrow().user().to_owned())),
+        ("whoami", _) => Err(Error::arity("acl|whoami")),
+        (name, _) => Err(unsupported("ACL", name, "WHOAMI")),
+    }
+}
+
+fn slowlog(host: &Host, client: &Client, arguments: &[Bytes]) -> Result<Reply> {
+    /// How many entries `SLOWLOG GET` returns without a count.
+    const USUAL_COUNT: usize = 10;
+    if !client.login.may(Verb::Cluster) {
+        return Err(forbidden(client.description.borrow().user(), "slowlog"));
+    }
+    let log = &host.shared.redis.slow_log;
+    match (lower(&arguments[0]).as_str(), &arguments[1..]) {
+        ("get", []) => Ok(log.newest(USUAL_COUNT)),
+        ("get", [count]) => match integer(count) {
+            Ok(count @ -1..) => Ok(log.newest(count.try_into().unwrap_or(usize::MAX))),
+            _ => Err(Error::of("ERR count should be greater than or equal to -1")),
+        },
+        ("len", []) => Ok(Reply::count(log.len())),
+        ("reset", []) => {
+            log.clear();
+            Ok(Reply::OK)
+        }
+        (name @ ("get" | "len" | "reset"), _) => Err(Error::arity(&format!("slowlog|{name}"))),
+        (name, _) => Err(unsupported("SLOWLOG", name, "GET, LEN and RESET")),
+    }
+}
+
+/// Every answered write is on a majority already, so the reply is the number of followers in a majority.
+fn wait(host: &Host, database: u32, arguments: &[Bytes]) -> Result<Reply> {
+    integer(&arguments[0])?;
+    let not_a_time = |_| Error::of("ERR timeout is not an integer or out of range");
+    if integer(&arguments[1]).map_err(not_a_time)? < 0 {
+        return Err(Error::of("ERR timeout is negative"));
+    }
+    let (map, shard) = (host.shared.map(), keys::shard_of(database, host.shared.shards));
+    Ok(Reply::count(map.replicas(shard).iter().filter(|replica| replica.is_voter()).count() / 2))
+}

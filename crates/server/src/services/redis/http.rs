@@ -1,0 +1,200 @@
+//! Runs the commands of `POST /v1/redis` as one `MULTI` block. The route works without `listen.redis`.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use ringfort_auth::Caller;
+use ringfort_auth::audit::Actor;
+use ringfort_listener::{clock, random};
+use ringfort_node::KeyRequest;
+use ringfort_redis::Error;
+use ringfort_redis::command::{self, Command, Runner};
+use ringfort_redis::connection::Sessions;
+use ringfort_redis::parser::{Parser, ProtocolError};
+use ringfort_redis::pubsub::published_channel;
+use ringfort_request::redis::{Call, Program, RedisAnswer, RedisRequest, keys};
+use ringfort_request::{Cause, Code, Context, Refusal, RequestResult, ShardRequest};
+use ringfort_types::Outcome;
+
+use super::activity;
+use super::login::grants_of;
+use crate::shell::worker::host::Host;
+use crate::shell::worker::unavailable::explained;
+
+/// The time for the request that makes a shard forget a large answer.
+const RELEASE_TIME: Duration = Duration::from_secs(5);
+/// A shorter attempt could end before the leader has said that the request has had no effect.
+const ATTEMPT_TIME_MIN: Duration = Duration::from_millis(400);
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(20);
+
+/// What the requests of one worker share.
+#[derive(Default)]
+pub(crate) struct HttpBlocks {
+    /// They are created by the first request.
+    sessions: RefCell<Option<Sessions>>,
+}
+
+impl HttpBlocks {
+    /// Returns the reply to the block, in RESP2. `execute` passes a request to a worker, and `execute_later` does so in the background.
+    pub(crate) async fn run(
+        &self,
+        host: &Rc<Host>,
+        execute: impl AsyncFn(usize, &Context, KeyRequest) -> RequestResult,
+        execute_later: impl FnOnce(usize, Context, KeyRequest),
+        (context, caller): (&Context, &Caller),
+        database: u32,
+        commands: &[u8],
+    ) -> Result<Bytes, Refusal> {
+        let limits = host.shared.limits;
+        let (mut calls, writes) = parse(commands, limits.request_bytes_max)?;
+        let mut work = 0;
+        for call in &mut calls {
+            if let Some(key) = published_channel(database, &call.arguments) {
+                let receivers = host.shared.redis.broker.subscribers().receivers(&key, &mut work);
+                call.receivers = receivers.try_into().unwrap_or(u32::MAX);
+            }
+        }
+        let session = writes.then(|| self.with_sessions(|it| it.borrow(database))).transpose()?;
+        let request = Arc::new(RedisRequest {
+            database,
+            session: session
+                .map_or_else(|| self.with_sessions(Sessions::name_read), |it| Ok(it.id))?,
+            sequence: session.map_or(0, |session| session.sequence),
+            programs: vec![Program { calls, is_block: true, ..Program::default() }],
+            grants: grants_of(caller),
+            value_bytes_max: limits.value_bytes_max as u64,
+            program_bytes_max: limits.request_bytes_max as u64,
+            may_be_long: true,
+            ..RedisRequest::default()
+        });
+        // Short words need much more memory than they have taken in the body.
+        let _parsed = host.inflight.admit(request.bytes().saturating_sub(commands.len()))?;
+        let shard = keys::shard_of(database, host.shared.shards);
+        let worker = host.shared.layout().worker_of(shard);
+        let attempt = async || {
+            let (sent, expected) = Arc::clone(&request).to_shard(shard);
+            expected.answer(execute(worker, context, sent.into()).await)
+        };
+        let actor =
+            || Actor { user: context.principal.as_str().to_owned(), address: None, router: None };
+        let result = until_finished(attempt, context, writes).await.inspect(|answer| {
+            activity::record(host, &request, answer, || {
+                (actor(), ["0.0.0.0:0".into(), "http".into()])
+            });
+        });
+        if let Some(session) = session {
+            let bytes = result.as_ref().map_or(0, |answer| answer.replies.len());
+            self.with_sessions(|it| it.give_back(clock::now(), (database, session), bytes))?;
+            // No timer looks after these sessions, so a large answer is released at once.
+            let context = Context { deadline: clock::now() + RELEASE_TIME, ..context.clone() };
+            if let Some(release) = self.with_sessions(|it| it.poll_release(context.deadline))? {
+                execute_later(worker, context, KeyRequest::Redis(shard, Arc::new(release)));
+            }
+        }
+        checked(result.map_err(|refusal| explained(host, shard, refusal))?)
+    }
+
+    fn with_sessions<T>(&self, work: impl FnOnce(&mut Sessions) -> T) -> Result<T, Refusal> {
+        let failed =
+            |error| Refusal::not_applied(Code::Internal, format!("no random number: {error}"));
+        Ok(work(match &mut *self.sessions.borrow_mut() {
+            Some(sessions) => sessions,
+            none => none.insert(Sessions::new(random::u64().map_err(failed)?)),
+        }))
+    }
+}
+
+/// Returns the commands of a body, and whether any of them writes.
+fn parse(body: &[u8], bytes_max: usize) -> Result<(Vec<Call>, bool), Refusal> {
+    let (mut parser, mut input) = (Parser::default(), BytesMut::with_capacity(body.len() + 1));
+    input.extend_from_slice(body);
+    // The last inline command needs no line break.
+    input.extend_from_slice(b"\n");
+    let (mut calls, mut writes, mut room) = (Vec::new(), false, bytes_max);
+    let malformed = |error| match error {
+        ProtocolError::TooLarge(_) => too_large(bytes_max),
+        error => invalid(format!("the body breaks the Redis protocol: {error}")),
+    };
+    while let Some(arguments) = parser.next(&mut input, room).map_err(malformed)? {
+        writes |= resolve(&arguments)?.has(Command::WRITES);
+        let call = Call { arguments, ..Call::default() };
+        room = room.checked_sub(call.bytes()).ok_or_else(|| too_large(bytes_max))?;
+        calls.push(call);
+    }
+    if calls.is_empty() || !input.is_empty() || parser.announced_bytes() > 0 {
+        return Err(invalid("the body has no command, or ends within a command".into()));
+    }
+    Ok((calls, writes))
+}
+
+fn resolve(words: &[Bytes]) -> Result<&'static Command, Refusal> {
+    let command = command::resolve(words).map_err(|error| match error {
+        Error::Failed(text) => invalid(text.into_owned()),
+        _ => invalid("a command is malformed".into()),
+    })?;
+    let excluded = Command::IS_SCRIPT | Command::NOT_IN_SCRIPTS | Command::NOT_IN_BLOCKS;
+    if !matches!(command.runner, Runner::Leader(_)) || command.has(excluded) {
+        let name = command.name.to_uppercase();
+        return Err(invalid(format!("{name} needs a connection to listen.redis")));
+    }
+    Ok(command)
+}
+
+/// Repeats an attempt while the leader reports a long program, which may be that of the request itself.
+async fn until_finished(
+    attempt: impl AsyncFn() -> Result<RedisAnswer, Refusal>,
+    context: &Context,
+    writes: bool,
+) -> Result<RedisAnswer, Refusal> {
+    const RUNNING: &str =
+        "the commands are still running as a long program: give such requests a longer timeout";
+    let mut is_in_doubt = false;
+    loop {
+        let refusal = match attempt().await {
+            Ok(answer) if answer.ending.is_none() => return Ok(answer),
+            Ok(_) if writes => Refusal::unknown(Code::Timeout, RUNNING),
+            Ok(_) => Refusal::new(Code::Timeout, RUNNING),
+            Err(refusal) => refusal,
+        };
+        if refusal.code != Code::Timeout || context.deadline.since(clock::now()) < ATTEMPT_TIME_MIN
+        {
+            return Err(if is_in_doubt {
+                Refusal::unknown(Code::Timeout, refusal.detail)
+            } else {
+                refusal
+            });
+        }
+        is_in_doubt |= writes && refusal.outcome != Some(Outcome::NotApplied);
+        tokio::time::sleep(ATTEMPT_PAUSE).await;
+    }
+}
+
+/// An error in place of the array of replies means that the whole block has changed nothing.
+fn checked(answer: RedisAnswer) -> Result<Bytes, Refusal> {
+    let Some(error) = answer.replies.strip_prefix(b"-") else { return Ok(answer.replies) };
+    let error = String::from_utf8_lossy(error);
+    let (code, detail) = error.trim_end().split_once(' ').unwrap_or_default();
+    let code = match code {
+        "NOPERM" => Code::PermissionDenied,
+        "OOM" => Code::StorageFull,
+        "EXECABORT" => Code::Conflict,
+        "LOADING" => Code::Timeout,
+        _ => Code::TooLarge,
+    };
+    let refusal = Refusal::not_applied(code, detail.to_owned());
+    let is_quota = code == Code::StorageFull && answer.exceeds_quota;
+    Err(if is_quota { refusal.with_cause(Cause::QuotaExceeded) } else { refusal })
+}
+
+fn invalid(detail: String) -> Refusal {
+    Refusal::not_applied(Code::InvalidArgument, detail)
+}
+
+fn too_large(bytes_max: usize) -> Refusal {
+    let detail =
+        format!("the commands are larger than {bytes_max} bytes (limits.max_request_bytes)");
+    Refusal::not_applied(Code::TooLarge, detail)
+}

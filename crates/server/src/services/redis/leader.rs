@@ -1,0 +1,152 @@
+//! Passes the requests of Redis connections to the leader of their database, and records them.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringfort_api::{Keys, Observation, OperationKind, RedisDetails, RedisRecorder, Serving};
+use ringfort_listener::clock;
+use ringfort_node::KeyRequest;
+use ringfort_redis::command;
+use ringfort_request::redis::{RedisAnswer, RedisRequest, RedisWait, RedisWoken, keys};
+use ringfort_request::{Context, Follow, Principal, Refusal, ShardRequest, Trace};
+use ringfort_types::random::Random;
+use ringfort_types::{Monotonic, ShardId};
+
+use super::login::Login;
+use crate::shell::worker::backend::NodeBackend;
+use crate::shell::worker::host::Host;
+use crate::shell::worker::unavailable::explained;
+
+/// The time for a request besides its intended wait.
+const REQUEST_TIME: Duration = Duration::from_secs(5);
+
+/// One worker's way to the leaders.
+pub(super) struct Leaders {
+    host: Rc<Host>,
+    backend: NodeBackend,
+    recorder: RedisRecorder,
+    /// The shard of each database.
+    shards: Vec<ShardId>,
+    random: RefCell<Random>,
+}
+
+impl Leaders {
+    pub(super) fn new(host: &Rc<Host>, seed: u64) -> Self {
+        let shard_of = |database| keys::shard_of(database, host.shared.shards);
+        Self {
+            host: Rc::clone(host),
+            backend: NodeBackend::new(Rc::clone(host)),
+            recorder: RedisRecorder::new(&host.shared.info.diagnostics, seed),
+            shards: (0..keys::DATABASES).map(shard_of).collect(),
+            random: RefCell::new(Random::new(seed).fork(1)),
+        }
+    }
+
+    /// The random number by which a leader recognises the attempts of a read that no client has sent.
+    pub(super) fn name_read(&self) -> u64 {
+        self.random.borrow_mut().next()
+    }
+
+    /// Makes one attempt of a request.
+    pub(super) async fn send(
+        &self,
+        login: &Login,
+        request: Arc<RedisRequest>,
+        (arrived, deadline): (Monotonic, Monotonic),
+    ) -> Result<RedisAnswer, Refusal> {
+        let context =
+            Context { arrived, deadline, principal: login.principal(), trace: Trace::default() };
+        let result = self.execute(&context, Arc::clone(&request)).await;
+        let (refusal, elapsed) = (result.as_ref().err(), clock::now().since(arrived));
+        let observation = Observation {
+            kind: OperationKind::Redis,
+            status: refusal.map_or(200, |refusal| refusal.code.status()),
+            outcome: refusal.and_then(|refusal| refusal.outcome),
+            elapsed,
+        };
+        let details = || details(&request, login, self.shards[request.database as usize]);
+        let stages = self.backend.take_stages();
+        self.recorder.record(&self.backend, (arrived, elapsed), stages, refusal, details);
+        self.backend.observe(observation);
+        result
+    }
+
+    /// Lets the read of a blocking command wait at the leader. A wait is not recorded, so it never counts as a slow request.
+    pub(super) async fn wait(
+        &self,
+        login: &Login,
+        (read, wait): (RedisWait, Duration),
+    ) -> Result<RedisWoken, Refusal> {
+        let shard = self.shards[read.database as usize];
+        let (follow, expected) = read.to_shard(shard);
+        let context = context(login.principal(), wait + REQUEST_TIME);
+        expected.answer(self.on_shard(shard, &context, Follow { wait, ..follow }.into()).await)
+    }
+
+    /// Makes a shard forget an answer.
+    pub(super) async fn release(&self, request: RedisRequest) {
+        if let Err(refusal) = self.execute_own(Arc::new(request)).await {
+            tracing::debug!(%refusal, "a shard keeps a Redis answer until the answer expires");
+        }
+    }
+
+    /// Makes one attempt of a request that no client has sent.
+    pub(super) async fn execute_own(
+        &self,
+        request: Arc<RedisRequest>,
+    ) -> Result<RedisAnswer, Refusal> {
+        self.execute(&context(own_principal(), REQUEST_TIME), request).await
+    }
+
+    async fn execute(
+        &self,
+        context: &Context,
+        request: Arc<RedisRequest>,
+    ) -> Result<RedisAnswer, Refusal> {
+        let shard = self.shards[request.database as usize];
+        let ((shard, request), expected) = request.to_shard(shard);
+        expected.answer(self.on_shard(shard, context, KeyRequest::Redis(shard, request)).await)
+    }
+
+    async fn on_shard(
+        &self,
+        shard: ShardId,
+        context: &Context,
+        request: KeyRequest,
+    ) -> ringfort_request::RequestResult {
+        let worker = self.host.shared.layout().worker_of(shard);
+        let result = self.backend.execute(&self.host, worker, context, request).await;
+        result.map_err(|refusal| explained(&self.host, shard, refusal))
+    }
+}
+
+/// The sender of this node's own requests. A leader with authentication refuses anonymous requests, and no user can have this name.
+pub(super) fn own_principal() -> Principal {
+    Principal(Some("(redis)".into()))
+}
+
+pub(super) fn context(principal: Principal, time: Duration) -> Context {
+    let arrived = clock::now();
+    Context { arrived, deadline: arrived + time, principal, trace: Trace::default() }
+}
+
+/// A request is named after its first command.
+fn details(request: &RedisRequest, login: &Login, shard: ShardId) -> RedisDetails {
+    let calls = || request.programs.iter().flat_map(|program| &program.calls);
+    let words = calls().next().map_or_default(|call| &call.arguments[..]);
+    let command = words.first().and_then(|name| command::find(name));
+    let unnamed = match request.piece {
+        Some(_) => "reply",
+        None if request.finds_empty => "flushall",
+        None => "exec",
+    };
+    RedisDetails {
+        command: command.map_or(unnamed, |command| command.name),
+        commands: calls().count(),
+        key: command::first_key(request).unwrap_or_default(),
+        shard,
+        actor: login.actor(),
+    }
+}

@@ -1,0 +1,195 @@
+//! Accepts Redis connections on a worker's thread, and does the periodic work for all of them.
+
+use std::cell::RefCell;
+use std::io;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use ringfort_auth::Peer;
+use ringfort_listener::accept::{self, REFUSED_TIMEOUT, Slot};
+use ringfort_listener::handshake::{handshake, peer_of};
+use ringfort_listener::limits::ConnectionSlots;
+use ringfort_listener::log_throttle::LogThrottle;
+use ringfort_listener::{clock, connections};
+use ringfort_redis::connection::Sessions;
+use ringfort_tls::Acceptor;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tokio_util::io::{InspectReader, InspectWriter};
+
+use super::clients::Description;
+use super::leader::Leaders;
+use super::login::Login;
+use super::pubsub::relay;
+use super::session::Session;
+use super::socket::{Overdraft, Reader, Socket, Writer};
+use super::{census, commands};
+use crate::phase::{Phase, reached};
+use crate::shell::start::listeners::RedisListener;
+use crate::shell::worker::host::Host;
+
+/// How often answers are released, and idle connections are checked for revocations.
+const TICK: Duration = Duration::from_millis(500);
+/// How long a closed connection waits for the client to close its side.
+const LINGER_TIME: Duration = Duration::from_secs(1);
+/// A node that stops waits this long for the next reply on each connection. It also goes on taking the commands of a pipeline for this long,
+/// because a client would repeat a half-answered pipeline whole.
+const PIPELINE_TIME: Duration = Duration::from_secs(2);
+
+static FULL: LogThrottle = LogThrottle::new();
+
+/// What the connections of a worker share.
+struct Service {
+    host: Rc<Host>,
+    leaders: Rc<Leaders>,
+    sessions: RefCell<Sessions>,
+    overdraft: Overdraft,
+    tls: Option<Acceptor>,
+    phases: watch::Receiver<Phase>,
+}
+
+/// Serves Redis clients until the server stops, and the last connection is closed.
+pub(crate) async fn serve(
+    host: Rc<Host>,
+    listener: RedisListener,
+    slots: ConnectionSlots,
+    phases: watch::Receiver<Phase>,
+    stop_timeout: Duration,
+) {
+    let RedisListener { socket, tls, session_seed, request_seed } = listener;
+    let service = Rc::new(Service {
+        leaders: Rc::new(Leaders::new(&host, request_seed)),
+        sessions: RefCell::new(Sessions::new(session_seed)),
+        host,
+        tls,
+        overdraft: Overdraft::default(),
+        phases: phases.clone(),
+    });
+    let (host, mut tasks) = (&service.host, JoinSet::new());
+    host.redis.counters.borrow_mut().connections_max = slots.served as u64;
+    if host.number == 0 {
+        tasks.spawn_local(relay::run(Rc::clone(host)));
+        tasks.spawn_local(commands::announce_losses(Rc::clone(host)));
+        tasks.spawn_local(census::run(Rc::clone(host), Rc::clone(&service.leaders)));
+    }
+    let until = async {
+        tokio::select! {
+            () = reached(phases, Phase::Stopping) => {}
+            () = service.release_answers() => {}
+            () = service.wake_outdated() => {}
+        }
+        tasks.spawn_local(close_all(Rc::clone(host), PIPELINE_TIME.min(stop_timeout / 2)));
+    };
+    let serve_one = |stream, slot| {
+        let service = Rc::clone(&service);
+        async move {
+            if let Err(error) = service.serve_one(stream, slot).await {
+                tracing::debug!("a Redis connection ended early: {error}");
+            }
+        }
+    };
+    accept::accept(socket, accept::no_handoffs(), slots, || 0, until, serve_one).await;
+}
+
+async fn close_all(host: Rc<Host>, grace: Duration) {
+    host.redis.is_closing.set(true);
+    sleep(grace).await;
+    host.redis.open.borrow().values().for_each(|client| client.close());
+}
+
+impl Service {
+    async fn release_answers(&self) {
+        loop {
+            sleep(TICK).await;
+            let due = std::iter::from_fn(|| self.sessions.borrow_mut().poll_release(clock::now()));
+            join_all(due.map(|request| self.leaders.release(request))).await;
+        }
+    }
+
+    async fn wake_outdated(&self) {
+        loop {
+            sleep(TICK).await;
+            let (authenticator, now) = (&self.host.shared.accounts.authenticator, clock::now());
+            for client in self.host.redis.open.borrow().values() {
+                if client.login.is_outdated(authenticator, now) {
+                    client.signals.wake.notify_one();
+                }
+            }
+        }
+    }
+
+    async fn serve_one(&self, stream: TcpStream, slot: Slot) -> io::Result<()> {
+        connections::prepare(&stream);
+        let addresses = (stream.peer_addr()?, stream.local_addr()?);
+        let Some((reader, mut writer, peer)) = self.open(stream).await else { return Ok(()) };
+        let host = &self.host;
+        if slot == Slot::Refused {
+            host.redis.counters.borrow_mut().refused += 1;
+            if let Some(suppressed) = FULL.due(Instant::now()) {
+                tracing::warn!(
+                    suppressed,
+                    "limits.connections is reached, and new Redis connections are refused: raise the limit, or look for clients that leave connections open"
+                );
+            }
+            let refusal = writer.write_all(b"-ERR max number of clients reached\r\n");
+            timeout(REFUSED_TIMEOUT, refusal).await??;
+        }
+        let mut socket = Socket::new(
+            reader,
+            writer,
+            host.inflight.clone(),
+            host.shared.inflight_bytes,
+            self.overdraft.clone(),
+        );
+        if slot == Slot::Served && !host.redis.is_closing.get() {
+            host.redis.counters.borrow_mut().accepted += 1;
+            let description =
+                Description::new(host.shared.redis.ids.next(), addresses, clock::now());
+            let listed = host.redis.add(description, Login::new(peer));
+            let (leaders, sessions) = (&*self.leaders, &self.sessions);
+            Session {
+                host,
+                leaders,
+                sessions,
+                client: &listed.client,
+                has_last_reply: false.into(),
+            }
+            .run(&mut socket)
+            .await?;
+        }
+        socket.close(LINGER_TIME).await
+    }
+
+    /// `None`: the TLS handshake has failed, or the server stops.
+    async fn open(&self, stream: TcpStream) -> Option<(Reader, Writer, Peer)> {
+        let Some(acceptor) = &self.tls else {
+            let peer = peer_of(&stream);
+            let (reader, writer) = stream.into_split();
+            return Some((self.counted_reader(reader), self.counted_writer(writer), peer));
+        };
+        let (stream, peer) = tokio::select! {
+            secured = handshake(acceptor, stream) => secured?,
+            () = reached(self.phases.clone(), Phase::Stopping) => return None,
+        };
+        let (reader, writer) = tokio::io::split(stream);
+        Some((self.counted_reader(reader), self.counted_writer(writer), peer))
+    }
+
+    fn counted_reader(&self, reader: impl AsyncRead + Unpin + 'static) -> Reader {
+        let host = Rc::clone(&self.host);
+        Box::new(InspectReader::new(reader, move |bytes| {
+            host.redis.counters.borrow_mut().input_bytes += bytes.len() as u64;
+        }))
+    }
+
+    fn counted_writer(&self, writer: impl AsyncWrite + Unpin + 'static) -> Writer {
+        let host = Rc::clone(&self.host);
+        Box::new(InspectWriter::new(writer, move |bytes| {
+            host.redis.counters.borrow_mut().output_bytes += bytes.len() as u64;
+        }))
+    }
+}

@@ -1,0 +1,333 @@
+//! The loop of one connection: it polls the connection, sends the output, and does what the connection asks for.
+
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringfort_auth::Authenticator;
+use ringfort_listener::clock;
+use ringfort_redis::Reply;
+use ringfort_redis::connection::{self, Action, Connection, Finished, Limits, Sessions};
+use ringfort_request::redis::{RedisRequest, RedisWait, RedisWoken};
+use ringfort_request::{Code, Refusal};
+use ringfort_types::Monotonic;
+use tokio::time::{sleep, timeout};
+
+use super::clients::Client;
+use super::leader::Leaders;
+use super::socket::{MEMORY_PAUSE, Socket};
+use super::{activity, commands, outbox};
+use crate::shell::worker::host::Host;
+
+/// The time for a subscriber that is closed in order to take the rest of its mailbox.
+const MAILBOX_TIME: Duration = Duration::from_secs(5);
+/// A blocked command ends at most this long after its timeout. Usually the leader has ended the wait by then, and wakes no client in vain.
+const LATENESS_MAX: Duration = Duration::from_millis(30);
+
+pub(super) struct Session<'a> {
+    pub(super) host: &'a Rc<Host>,
+    pub(super) leaders: &'a Leaders,
+    pub(super) sessions: &'a RefCell<Sessions>,
+    pub(super) client: &'a Client,
+    /// Whether the client has got a reply since the node began to stop.
+    pub(super) has_last_reply: Cell<bool>,
+}
+
+impl Session<'_> {
+    /// Serves the client until the connection is to be closed.
+    pub(super) async fn run(&self, socket: &mut Socket) -> io::Result<()> {
+        let writer = Rc::clone(&socket.writer);
+        let result = tokio::select! {
+            biased;
+            served = self.serve(socket) => served,
+            sent = outbox::run(self.host, self.client, writer) => sent,
+        };
+        if self.client.has_mailbox.get() {
+            self.host.shared.redis.broker.subscribers().leave(self.client.id);
+        }
+        result
+    }
+
+    async fn serve(&self, socket: &mut Socket) -> io::Result<()> {
+        let limits = self.host.shared.limits;
+        let limits = Limits {
+            value_bytes_max: limits.value_bytes_max,
+            request_bytes_max: limits.request_bytes_max,
+        };
+        let connection = &mut Connection::new(connection::Client::default(), limits);
+        let mut request_time = Duration::ZERO;
+        loop {
+            let (now, work) = (self.prepare(socket, connection).await?, RefCell::new(0));
+            let broker = &self.host.shared.redis.broker;
+            let receivers =
+                |key: &[u8]| broker.subscribers().receivers(key, &mut work.borrow_mut());
+            let action = connection.poll(now, &mut self.sessions.borrow_mut(), &receivers);
+            self.count_finished(connection, now, &mut request_time);
+            let has_output = !connection.output().is_empty();
+            self.write(socket, connection).await?;
+            self.has_last_reply.update(|has| has || has_output && self.host.redis.is_closing.get());
+            match action {
+                Action::Close => {
+                    return timeout(MAILBOX_TIME, self.empty_mailbox(connection)).await?;
+                }
+                _ if self.is_held(&action) => Box::pin(broker.until_released(self.client.id)).await,
+                Action::Continue => {}
+                // Input may have arrived while the output was sent.
+                Action::Read if has_output && !connection.input().is_empty() => {}
+                Action::Read if self.should_stop(connection) => {}
+                Action::Read => self.read(socket, connection).await?,
+                Action::Sleep(until) => sleep(until.since(now)).await,
+                // A mailbox would take the pieces of a large reply faster than the client reads them.
+                Action::Send { request, .. }
+                    if request.piece.is_some() && self.client.has_mailbox.get() =>
+                {
+                    timeout(connection::PATIENCE, self.empty_mailbox(connection)).await??;
+                }
+                Action::Send { request, .. } if request.is_write() && socket.is_overdrawn() => {
+                    sleep(MEMORY_PAUSE).await;
+                }
+                // The client may have taken long to receive the output, so the times are computed again.
+                Action::Send { .. } | Action::Wait(..) if has_output => {}
+                Action::Send { request, deadline } => {
+                    request_time += self.send(socket, connection, request, (now, deadline)).await;
+                }
+                Action::Wait(read, time) => {
+                    Box::pin(self.wait(socket, connection, (read, time))).await?;
+                }
+                // After `RESET`, the client may no longer read the messages in its mailbox.
+                Action::Run(command, _)
+                    if command.name == "reset" && self.client.has_mailbox.get() =>
+                {
+                    broker.subscribers().add_barrier(self.client.id);
+                    Box::pin(broker.until_released(self.client.id)).await;
+                    timeout(MAILBOX_TIME, self.empty_mailbox(connection)).await??;
+                }
+                Action::Run(command, words) => {
+                    let state = &mut connection.client;
+                    let running = commands::run(self.host, self.client, state, command, &words);
+                    let reply = Box::pin(running).await.unwrap_or_else(Reply::from);
+                    self.apply_login(connection);
+                    connection.handle_reply(&reply);
+                }
+            }
+        }
+    }
+
+    /// Tells the connection about changed grants, a client that has gone, and a node that stops. Returns the time.
+    async fn prepare(
+        &self,
+        socket: &mut Socket,
+        connection: &mut Connection,
+    ) -> io::Result<Monotonic> {
+        let mut now = clock::now();
+        if self.host.redis.is_closing.get() || connection.has_blocking_command() {
+            socket.read_arrived(connection)?;
+        }
+        if self.should_stop(connection) {
+            connection.handle_stop();
+        } else if !connection.input().is_empty()
+            && !self.client.login.is_current(self.accounts(), now)
+        {
+            self.refresh_login(connection).await?;
+            now = clock::now();
+        }
+        Ok(now)
+    }
+
+    /// A node that stops closes a connection directly after a reply, so that the client's pool notices the end before the next command.
+    /// At any other moment, a command could be on its way. Some clients, such as Celery, do not send such a command again.
+    fn should_stop(&self, connection: &Connection) -> bool {
+        self.client.must_close.get() || self.has_last_reply.get() && !connection.has_untaken_input()
+    }
+
+    /// Only changes of subscriptions pass a subscriber's barrier. Other commands could publish, or change the protocol or the user.
+    fn is_held(&self, action: &Action) -> bool {
+        self.client.has_mailbox.get()
+            && match action {
+                Action::Run(command, _) => !command.name.ends_with("subscribe"),
+                _ => matches!(action, Action::Send { .. }),
+            }
+            && self.host.shared.redis.broker.subscribers().is_held(self.client.id)
+    }
+
+    /// Makes one attempt of a request, and returns its duration.
+    async fn send(
+        &self,
+        socket: &mut Socket,
+        connection: &mut Connection,
+        request: Arc<RedisRequest>,
+        (began, deadline): (Monotonic, Monotonic),
+    ) -> Duration {
+        socket.count(connection.bytes());
+        let login = &self.client.login;
+        let mut result = self.leaders.send(login, Arc::clone(&request), (began, deadline)).await;
+        let bytes = result.as_ref().map_or(0, |answer| answer.replies.len());
+        // The size of a reply is not known in advance. So a read is repeated when there is memory for its reply.
+        if !request.is_write() && !socket.may_keep(bytes) {
+            let detail = "the replies that wait for other clients exceed limits.inflight_bytes";
+            result = Err(Refusal::new(Code::Overloaded, detail));
+            while !socket.may_keep(bytes) && clock::now() < deadline {
+                sleep(MEMORY_PAUSE).await;
+            }
+            if socket.may_keep(bytes) {
+                socket.count(connection.bytes() + bytes);
+                let again =
+                    self.leaders.send(login, Arc::clone(&request), (clock::now(), deadline));
+                result = Box::pin(again).await;
+            }
+        }
+        if let Ok(answer) = &result {
+            let own = self.client.description.borrow();
+            let client = || (login.actor(), [own.address.to_string(), own.name.clone()]);
+            activity::record(self.host, &request, answer, client);
+        }
+        // The connection reuses the programs if it has their only reference.
+        drop(request);
+        let now = clock::now();
+        connection.handle_answer(now, &mut self.sessions.borrow_mut(), result);
+        now.since(began)
+    }
+
+    /// Lets a blocked command wait at the leader. The input is read meanwhile, because only its end shows that the client has gone.
+    async fn wait(
+        &self,
+        socket: &mut Socket,
+        connection: &mut Connection,
+        (read, time): (RedisWait, Duration),
+    ) -> io::Result<()> {
+        let (login, grants) = (&self.client.login, connection.client.grants.clone());
+        let (first, until) = (read.names.first().cloned(), connection.blocked_until());
+        let lateness = LATENESS_MAX.min(time / 20);
+        let left = until.map_or(Duration::MAX, |until| until.since(clock::now()) + lateness);
+        let mut waiting = pin!(timeout(left, self.leaders.wait(login, (read, time))));
+        let woken = loop {
+            if connection.input().len() > self.host.shared.limits.request_bytes_max {
+                return Err(io::Error::other(
+                    "the input of a blocked client exceeds limits.max_request_bytes",
+                ));
+            } else if connection.has_input_ended() || self.should_stop(connection) {
+                return Ok(());
+            } else if connection.client.grants != grants {
+                // The command runs again, and fails if it has lost its permission.
+                break Ok(RedisWoken { name: first });
+            }
+            tokio::select! {
+                biased;
+                read = self.read(socket, connection) => read?,
+                woken = &mut waiting => break woken.unwrap_or(Ok(RedisWoken::default())),
+            }
+            self.write(socket, connection).await?;
+        };
+        let will_run = woken.as_ref().is_ok_and(|woken| woken.name.is_some());
+        if will_run && !login.is_current(self.accounts(), clock::now()) {
+            self.refresh_login(connection).await?;
+        }
+        connection.handle_woken(clock::now(), woken);
+        Ok(())
+    }
+
+    /// Sends the output, or moves the output of a subscriber into its mailbox.
+    async fn write(&self, socket: &mut Socket, connection: &mut Connection) -> io::Result<()> {
+        if !self.client.has_mailbox.get() {
+            return socket.write(connection).await;
+        }
+        // No write to a socket makes a long pipeline of a subscriber give way to other tasks.
+        tokio::task::consume_budget().await;
+        while self.client.has_mailbox.get()
+            && !outbox::post(self.host, self.client, connection.output())?
+        {
+            sleep(MEMORY_PAUSE).await;
+            self.refresh_outdated_login(connection).await?;
+        }
+        socket.write(connection).await
+    }
+
+    /// Waits until a subscriber has got its last messages and replies.
+    async fn empty_mailbox(&self, connection: &mut Connection) -> io::Result<()> {
+        while self.client.has_mailbox.get() {
+            self.host.shared.redis.broker.subscribers().unsubscribe_all(self.client.id);
+            outbox::post(self.host, self.client, connection.output())?;
+            self.refresh_outdated_login(connection).await?;
+            self.client.signals.mail.notify_one();
+            sleep(MEMORY_PAUSE).await;
+        }
+        Ok(())
+    }
+
+    fn accounts(&self) -> &Authenticator {
+        &self.host.shared.accounts.authenticator
+    }
+
+    /// Waits for input, or until another task wakes the connection.
+    async fn read(&self, socket: &mut Socket, connection: &mut Connection) -> io::Result<()> {
+        tokio::select! {
+            biased;
+            read = socket.read(connection) => return read,
+            () = self.client.signals.wake.notified() => {}
+        }
+        self.refresh_outdated_login(connection).await
+    }
+
+    async fn refresh_outdated_login(&self, connection: &mut Connection) -> io::Result<()> {
+        if self.client.login.is_outdated(self.accounts(), clock::now()) {
+            self.refresh_login(connection).await?;
+        }
+        Ok(())
+    }
+
+    async fn refresh_login(&self, connection: &mut Connection) -> io::Result<()> {
+        let refreshed = Box::pin(self.client.login.refresh(self.accounts())).await;
+        refreshed.map_err(|refusal| io::Error::other(refusal.detail.into_owned()))?;
+        self.apply_login(connection);
+        Ok(())
+    }
+
+    fn apply_login(&self, connection: &mut Connection) {
+        let login = &self.client.login;
+        connection.client.is_authenticated = login.is_authenticated();
+        connection.client.grants = login.grants();
+        connection.client.user = login.principal().as_str().to_owned().into();
+        self.client.description.borrow_mut().user = login.principal();
+        if self.client.has_mailbox.get() {
+            self.host.shared.redis.broker.subscribers().update(self.client.id, &connection.client);
+        }
+    }
+
+    fn count_finished(
+        &self,
+        connection: &mut Connection,
+        now: Monotonic,
+        request_time: &mut Duration,
+    ) {
+        let mut description = self.client.description.borrow_mut();
+        description.database = connection.client.database;
+        description.protocol = connection.client.protocol;
+        let mut counters = self.host.redis.counters.borrow_mut();
+        description.status = connection.status();
+        let finished = connection.take_finished();
+        let count = u32::try_from(finished.len()).unwrap_or(u32::MAX);
+        let time = if count == 0 { Duration::ZERO } else { std::mem::take(request_time) / count };
+        for Finished { command, error } in finished {
+            let name = command.map_or("unknown", |command| command.name);
+            (description.command, description.active) = (name, now);
+            counters.count(name, error.is_some(), time);
+            if self.client.has_mailbox.get() && matches!(name, "ping" | "quit") {
+                self.host.shared.redis.broker.subscribers().add_barrier(self.client.id);
+            }
+            let Some(error) = error else { continue };
+            let code = match error.split(|byte| *byte == b' ').next() {
+                Some(b"NOPERM") => Code::PermissionDenied,
+                Some(b"NOAUTH") => Code::Unauthenticated,
+                _ => continue,
+            };
+            let refusal = Refusal::new(code, String::from_utf8_lossy(&error).into_owned());
+            self.client.login.audit(&format!("Redis {}", name.to_uppercase()), &refusal);
+        }
+        if let Some(running) = description.status.running {
+            description.command = running.name;
+        }
+    }
+}

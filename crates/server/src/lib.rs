@@ -38,6 +38,7 @@
 
 mod fatal;
 mod metrics;
+mod node_info;
 mod options;
 mod phase;
 mod services;

@@ -82,7 +82,7 @@ impl Server {
             bootstrap(&mut disk, options, certificates, &listeners, inits, phases.clone())?
                 .ok_or(StartError::Stopped)?;
         phase.send_replace(Phase::Opening);
-        let Reopened { log, parts, opener, control, info, limits, refusals } =
+        let Reopened { log, parts, opener, control, info, tables, refusals } =
             reopen_node(options, &mut disk, &mut membership, &phase, &memory)?;
         let ((to_log, log_inbox), (groups_created, creation_durable)) = (channel(), channel());
         let (engine_jobs, mut disk_threads) = EngineJobs::start().map_err(no_thread)?;
@@ -99,13 +99,12 @@ impl Server {
             memory,
             formation,
             started: clock::now(),
-            limits,
-            shards: membership.record.settings.shards,
-            inflight_bytes: options.limits.inflight_bytes,
+            tables,
             redis: crate::services::redis::Shared::new(options, info.number, membership.boot),
             info,
             accounts,
             refusals,
+            found: Default::default(),
             mirror: crate::services::mirror::state::Mirror::new(options),
             quota_turn: tokio::sync::Mutex::default(),
             is_slow: false.into(),

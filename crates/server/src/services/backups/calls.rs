@@ -46,7 +46,7 @@ pub(super) async fn answer_for(
         };
         return Err(refusal.with_outcome(Outcome::NotApplied));
     }
-    let Some(step) = step.filter(|_| shard < host.shared.shards) else {
+    let Some(step) = step.filter(|_| shard < host.shared.info.shards) else {
         return Err(Refusal::not_applied(
             Code::InvalidArgument,
             "the call has no known step, or names no shard",
@@ -149,7 +149,7 @@ async fn describe(
     origin: Origin,
     restored: Option<Bytes>,
 ) -> Result<Description, Refusal> {
-    let (map, limits) = (host.shared.map(), host.shared.limits);
+    let (map, limits) = (host.shared.map(), host.shared.info.limits);
     // A caller gives up on a level that is too low. This level is about to rise, or is only the first entry that a new node has replayed.
     if let Some(reason) = map.below_floor() {
         return Err(Refusal::not_applied(Code::Unavailable, reason));
@@ -183,7 +183,7 @@ async fn describe(
     let last = known.max_by_key(|backup| backup.unix_ms).unwrap_or_default();
     Ok(Description {
         origin,
-        shards: host.shared.shards,
+        shards: host.shared.info.shards,
         clocks: clocks(host).await?,
         value_bytes_max: limits.value_bytes_max as u64,
         request_bytes_max: limits.request_bytes_max as u64,

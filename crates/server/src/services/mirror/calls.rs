@@ -56,7 +56,7 @@ impl Clusters for Calls<'_> {
 
 impl ringfort_mirror::Host for Calls<'_> {
     fn shards(&self) -> u32 {
-        self.host.shared.shards
+        self.host.shared.info.shards
     }
 
     fn now(&self) -> Monotonic {

@@ -48,7 +48,7 @@ impl HttpBlocks {
         database: u32,
         commands: &[u8],
     ) -> Result<Bytes, Refusal> {
-        let limits = host.shared.limits;
+        let limits = host.shared.info.limits;
         let (mut calls, writes) = parse(commands, limits.request_bytes_max)?;
         let mut work = 0;
         for call in &mut calls {
@@ -72,7 +72,7 @@ impl HttpBlocks {
         });
         // Short words need much more memory than they have taken in the body.
         let _parsed = host.inflight.admit(request.bytes().saturating_sub(commands.len()))?;
-        let shard = keys::shard_of(database, host.shared.shards);
+        let shard = keys::shard_of(database, host.shared.info.shards);
         let worker = host.shared.layout().worker_of(shard);
         let attempt = async || {
             let (sent, expected) = Arc::clone(&request).to_shard(shard);

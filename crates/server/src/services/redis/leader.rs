@@ -34,7 +34,7 @@ pub(super) struct Leaders {
 
 impl Leaders {
     pub(super) fn new(host: &Rc<Host>, seed: u64) -> Self {
-        let shard_of = |database| keys::shard_of(database, host.shared.shards);
+        let shard_of = |database| keys::shard_of(database, host.shared.info.shards);
         Self {
             host: Rc::clone(host),
             backend: NodeBackend::new(Rc::clone(host)),

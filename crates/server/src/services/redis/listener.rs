@@ -142,7 +142,7 @@ impl Service {
             reader,
             writer,
             host.inflight.clone(),
-            host.shared.inflight_bytes,
+            host.shared.info.inflight_bytes,
             self.overdraft.clone(),
         );
         if slot == Slot::Served && !host.redis.is_closing.get() {

@@ -52,7 +52,7 @@ impl Session<'_> {
     }
 
     async fn serve(&self, socket: &mut Socket) -> io::Result<()> {
-        let limits = self.host.shared.limits;
+        let limits = self.host.shared.info.limits;
         let limits = Limits {
             value_bytes_max: limits.value_bytes_max,
             request_bytes_max: limits.request_bytes_max,
@@ -204,7 +204,7 @@ impl Session<'_> {
         let left = until.map_or(Duration::MAX, |until| until.since(clock::now()) + lateness);
         let mut waiting = pin!(timeout(left, self.leaders.wait(login, (read, time))));
         let woken = loop {
-            if connection.input().len() > self.host.shared.limits.request_bytes_max {
+            if connection.input().len() > self.host.shared.info.limits.request_bytes_max {
                 return Err(io::Error::other(
                     "the input of a blocked client exceeds limits.max_request_bytes",
                 ));

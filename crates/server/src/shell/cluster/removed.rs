@@ -38,7 +38,7 @@ pub(crate) fn handle_map(shared: &Shared, map: &ClusterMap) {
 
 /// Stops serving clients.
 pub(crate) fn handle_removal(shared: &Shared) {
-    if !shared.info.is_removed.swap(true, Ordering::SeqCst) {
+    if !shared.found.is_removed.swap(true, Ordering::SeqCst) {
         // No leader will confirm its users and roles again. Every request passes that check, also without authentication.
         shared.accounts.end_trust(REMOVED);
         tracing::error!("{REMOVED}");
@@ -48,5 +48,5 @@ pub(crate) fn handle_removal(shared: &Shared) {
 /// For `/readyz`. `None`: the node is not known to be removed.
 pub(crate) fn check(shared: &Shared) -> Option<ReadyCheck> {
     let check = || ReadyCheck { name: "joined", ok: false, detail: REMOVED.to_owned() };
-    shared.info.is_removed.load(Ordering::SeqCst).then(check)
+    shared.found.is_removed.load(Ordering::SeqCst).then(check)
 }

@@ -67,7 +67,7 @@ pub(crate) async fn cluster(host: &Host) -> Result<ClusterReport, Refusal> {
 
 /// Figures of this node's engine, if it has tables on disk.
 async fn tables(host: &Host) -> Result<Option<TablesView>, Refusal> {
-    let Some(tables) = &host.shared.info.tables else { return Ok(None) };
+    let Some(tables) = &host.shared.tables else { return Ok(None) };
     let shared = tables.stats();
     let mut view = TablesView {
         cache_bytes: shared.cache_bytes,

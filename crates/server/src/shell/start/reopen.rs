@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use ringfort_cluster::control::ControlPlane;
 use ringfort_listener::{clock, random};
-use ringfort_node::host::{FileLog, Guards, LogOptions, reopen};
+use ringfort_node::host::{FileLog, Guards, LogOptions, TableStore, reopen};
 use ringfort_node::{
     OpenError, OpenOptions, Opened, WorkerPart, expected_groups, open, split_by_worker,
 };
-use ringfort_request::Limits;
 use ringfort_types::Levels;
 use tokio::sync::watch;
 
+use crate::node_info::NodeInfo;
 use crate::options::ServerOptions;
 use crate::phase::Phase;
 use crate::shell::cluster::recovery::execute::{
@@ -29,13 +29,8 @@ use crate::shell::start::bootstrap::Membership;
 use crate::shell::start::start_error::{StartError, system};
 use crate::shell::start::startup_warnings::{configured, warnings};
 use crate::shell::storage::disk::FileDisk;
-use crate::shell::storage::engines::{Engines, FailedCompactions};
+use crate::shell::storage::engines::Engines;
 use crate::shell::storage::memory::MemoryMonitor;
-use crate::shell::worker::budget_shortage::BudgetShortage;
-use crate::shell::worker::host::NodeInfo;
-use crate::shell::worker::idempotency::IdempotencyShortage;
-use crate::shell::worker::loss_measurement::LossMeasurement;
-use crate::shell::worker::stream_spaces::StreamSpaces;
 
 /// If memory is scarce, about this many bytes of the log are read at once.
 const LOADED_BYTES_MAX: u64 = 16 << 20;
@@ -47,7 +42,7 @@ pub(crate) struct Reopened {
     pub(crate) opener: WorkerOpener,
     pub(crate) control: ControlPlane,
     pub(crate) info: NodeInfo,
-    pub(crate) limits: Limits,
+    pub(crate) tables: Option<Arc<dyn TableStore>>,
     pub(crate) refusals: Refusals,
 }
 
@@ -118,6 +113,9 @@ pub(crate) fn reopen_node(
         number: *number,
         cluster_id: record.cluster_id,
         data_dir: options.node.data_dir.clone(),
+        limits: sizes.limits,
+        shards: record.settings.shards,
+        inflight_bytes: options.limits.inflight_bytes,
         segment_bytes: options.storage.segment_bytes,
         engine: options.storage.engine,
         evicts: options.storage.when_full == crate::options::WhenFull::Evict,
@@ -125,15 +123,8 @@ pub(crate) fn reopen_node(
         has_backup_key: options.backup.key_file.is_some(),
         has_health_listener: options.listen.health.is_some(),
         shows_stream_names: options.server.stream_names_in_metrics,
-        stream_spaces: StreamSpaces::default(),
-        tables: engines.tables(),
-        failed_compactions: FailedCompactions::default(),
-        idempotency: IdempotencyShortage::default(),
-        loss_measurement: LossMeasurement::default(),
-        budget: BudgetShortage::default(),
         warnings: warnings(control.map(), options, &sizes),
         configured,
-        is_removed: false.into(),
     };
     let has_peers = control.map().members().nth(1).is_some();
     let ledger = start_ledger(disk, identity, *boot, has_peers).map_err(IdentityError::from)?;
@@ -147,8 +138,9 @@ pub(crate) fn reopen_node(
         is_at_first_address,
     );
     disk.note_needed_files().map_err(system("the data directory"))?;
+    let tables = engines.tables();
     let opener = WorkerOpener { options: open_options, engines };
-    Ok(Reopened { log, parts, opener, control, info, limits: sizes.limits, refusals })
+    Ok(Reopened { log, parts, opener, control, info, tables, refusals })
 }
 
 /// Logs findings of the reopening.

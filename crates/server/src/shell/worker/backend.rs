@@ -375,7 +375,7 @@ impl Serving for NodeBackend {
     fn limits(&self) -> Limits {
         match &self.node {
             Node::Starting(starting) => starting.limits,
-            Node::Running(host) => host.shared.limits,
+            Node::Running(host) => host.shared.info.limits,
         }
     }
 

@@ -6,15 +6,13 @@
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::mem::ManuallyDrop;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::task::Waker;
 
 use ringfort_api::Budget;
-use ringfort_api::diagnostics::Diagnostics;
-use ringfort_cluster::control::{ClusterMap, Configured};
+use ringfort_cluster::control::ClusterMap;
 use ringfort_listener::certificates::Certificates;
 use ringfort_listener::clock;
 use ringfort_listener::connections::OpenConnections;
@@ -22,14 +20,14 @@ use ringfort_node::host::TableStore;
 use ringfort_node::{
     CatchUp, Driver, Input, KeyRequest, Laggards, Layout, Part, WatchId, WorkerView,
 };
-use ringfort_request::{Code, Context, Limits, Refusal, RequestResult, Stages};
+use ringfort_request::{Code, Context, Refusal, RequestResult, Stages};
 use ringfort_status::Warning;
-use ringfort_types::{ClusterId, Key, Monotonic, NodeId, NodeNumber, Outcome, ShardId};
+use ringfort_types::{Key, Monotonic, Outcome, ShardId};
 use tokio::sync::{oneshot, watch};
 
 use crate::fatal;
 use crate::metrics::{PublishedLogStats, RequestMetrics, StageMetrics};
-use crate::options::EngineKind;
+use crate::node_info::NodeInfo;
 use crate::services::accounts::AccountsCopy;
 use crate::services::redis::clients::Clients;
 use crate::shell::cluster::formation_status::FormationStatus;
@@ -79,33 +77,16 @@ pub(crate) enum WorkerInput {
     },
 }
 
-/// The identity of this node, and what its start found out.
-pub(crate) struct NodeInfo {
-    pub(crate) node_id: NodeId,
-    pub(crate) number: NodeNumber,
-    pub(crate) cluster_id: ClusterId,
-    pub(crate) data_dir: PathBuf,
-    pub(crate) segment_bytes: u64,
-    pub(crate) engine: EngineKind,
-    /// Whether this node evicts keys when it is full.
-    pub(crate) evicts: bool,
-    pub(crate) has_backup_target: bool,
-    pub(crate) has_backup_key: bool,
-    pub(crate) has_health_listener: bool,
-    /// Whether metrics have the names of streams and groups even if their reader may not read the streams.
-    pub(crate) shows_stream_names: bool,
+/// What the workers find out while the node runs, for its warnings and reports.
+#[derive(Default)]
+pub(crate) struct Findings {
     pub(crate) stream_spaces: StreamSpaces,
-    /// The tables of the engine, if it has any.
-    pub(crate) tables: Option<Arc<dyn TableStore>>,
     pub(crate) failed_compactions: FailedCompactions,
     pub(crate) idempotency: IdempotencyShortage,
     pub(crate) loss_measurement: LossMeasurement,
     pub(crate) budget: BudgetShortage,
-    pub(crate) warnings: Vec<String>,
     /// This node knows that it was removed from its cluster.
     pub(crate) is_removed: AtomicBool,
-    pub(crate) configured: Configured,
-    pub(crate) diagnostics: Diagnostics,
 }
 
 /// What all threads of a server share.
@@ -115,10 +96,10 @@ pub(crate) struct Shared {
     pub(crate) ticks: Vec<AtomicU64>,
     pub(crate) log: Sender<LogInput>,
     pub(crate) log_stats: Arc<PublishedLogStats>,
-    pub(crate) limits: Limits,
-    pub(crate) shards: u32,
-    pub(crate) inflight_bytes: usize,
     pub(crate) info: NodeInfo,
+    pub(crate) found: Findings,
+    /// The tables of the engine, if it has any.
+    pub(crate) tables: Option<Arc<dyn TableStore>>,
     pub(crate) accounts: Arc<AccountsCopy>,
     pub(crate) certificates: Certificates,
     pub(crate) refusals: Refusals,
@@ -148,10 +129,10 @@ impl Shared {
         let mut warnings = self.certificates.warnings();
         warnings.extend(self.files.warning().into_iter().chain(self.failed_measurements()));
         warnings.extend(self.refusals.warnings(&self.map()));
-        warnings.extend(self.info.failed_compactions.warning());
-        warnings.extend(self.info.idempotency.warning());
-        warnings.extend(self.info.budget.warning());
-        warnings.extend(self.info.loss_measurement.warning());
+        warnings.extend(self.found.failed_compactions.warning());
+        warnings.extend(self.found.idempotency.warning());
+        warnings.extend(self.found.budget.warning());
+        warnings.extend(self.found.loss_measurement.warning());
         let (map, lagging) = (self.map(), self.laggards().nodes());
         let lagging = lagging.into_iter().filter_map(|node| map.name_of(node));
         warnings.extend(lagging.map(|id| Warning::lagging(id.as_str()).text));
@@ -175,7 +156,7 @@ impl Shared {
 
     /// The warning of a node that is full or almost full, if its streams take much of the space.
     pub(super) fn streams_warning(&self) -> Option<String> {
-        let space = Some(self.info.stream_spaces.total()).filter(|space| space.is_notable())?;
+        let space = Some(self.found.stream_spaces.total()).filter(|space| space.is_notable())?;
         let (disk, memory) = (self.disk_space.figures(), self.memory.figures());
         // The doctor uses the same margin. A node that evicts is meant to be almost full.
         let is_low = |free: Option<u64>, reserve: u64| {
@@ -183,7 +164,7 @@ impl Shared {
         };
         let lacks_disk = disk.is_full || is_low(disk.free, disk.reserve);
         let lacks_memory = memory.is_full || is_low(memory.free(), memory.reserve);
-        let is_in_memory = self.info.tables.is_none();
+        let is_in_memory = self.tables.is_none();
         (lacks_disk || lacks_memory && is_in_memory).then(|| {
             ringfort_status::diagnostics::streams_warning(space.stream_bytes, space.data_bytes)
         })
@@ -203,7 +184,7 @@ impl Shared {
 
     /// How the shards are divided among the workers.
     pub(crate) fn layout(&self) -> Layout {
-        Layout { shards: self.shards, workers: self.workers.len() }
+        Layout { shards: self.info.shards, workers: self.workers.len() }
     }
 
     /// The newest map that this node knows.
@@ -260,7 +241,7 @@ impl Host {
             driver: ManuallyDrop::new(RefCell::new(driver)),
             peers,
             unsynced: RefCell::default(),
-            inflight: Budget::new(shared.inflight_bytes),
+            inflight: Budget::new(shared.info.inflight_bytes),
             changes: WaitingChanges::default(),
             streams: Queues::default(),
             watches: RefCell::default(),

@@ -63,7 +63,7 @@ fn run(host: &Host, round: u64) {
         }
     }
     let read = results.into_iter().reduce(Result::or).unwrap_or(Ok(()));
-    host.shared.info.loss_measurement.handle_round(diagnostics.and(read));
+    host.shared.found.loss_measurement.handle_round(diagnostics.and(read));
 }
 
 /// The probes of different nodes are in different rounds, and begin a few seconds after the start.

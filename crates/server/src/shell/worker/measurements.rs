@@ -31,9 +31,9 @@ pub(crate) fn report(host: &Host, worker: &WorkerView<'_>, report: &AdmissionRep
     let (shared, number) = (&host.shared, host.number);
     let &AdmissionReport { space, disk_refused, disk_is_full, memory } = report;
     shared.memory.handle_worker(number, memory);
-    shared.info.failed_compactions.handle_worker(number, worker.failed_compaction());
-    shared.info.idempotency.handle_worker(number, worker.short_of_idempotency_memory());
-    shared.info.budget.handle_worker(
+    shared.found.failed_compactions.handle_worker(number, worker.failed_compaction());
+    shared.found.idempotency.handle_worker(number, worker.short_of_idempotency_memory());
+    shared.found.budget.handle_worker(
         ringfort_listener::clock::now(),
         number,
         host.inflight.refusals(),

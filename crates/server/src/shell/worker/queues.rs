@@ -10,7 +10,7 @@ use crate::shell::worker::host::Host;
 /// Publishes the space of this worker's streams, and has it begin the surveys that are due.
 pub(super) fn survey(host: &Host) {
     let space = host.with_worker(|worker| worker.stream_space());
-    let elsewhere = host.shared.info.stream_spaces.exchange(host.number, space);
+    let elsewhere = host.shared.found.stream_spaces.exchange(host.number, space);
     host.handle(Input::SurveyStreams { elsewhere });
 }
 
@@ -21,7 +21,7 @@ pub(super) async fn metrics(host: &Host) -> QueueMetrics {
         !shared.info.has_health_listener && !shared.accounts.authenticator.accounts().is_enabled;
     QueueMetrics {
         led: led(host).await,
-        replica_bytes: shared.info.stream_spaces.total().stream_bytes,
+        replica_bytes: shared.found.stream_spaces.total().stream_bytes,
         shows_names: shared.info.shows_stream_names || is_open,
     }
 }

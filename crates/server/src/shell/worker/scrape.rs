@@ -126,7 +126,7 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> Result<String
     all.log = host.shared.log_stats.read();
     all.disk = host.shared.disk_space.figures();
     all.engine.name = host.shared.info.engine.name();
-    all.engine.tables = host.shared.info.tables.as_ref().map(|tables| tables.stats());
+    all.engine.tables = host.shared.tables.as_ref().map(|tables| tables.stats());
     all.traces = TraceMetrics::of(&host.shared.info.diagnostics);
     all.memory = host.shared.memory.figures();
     all.credentials =

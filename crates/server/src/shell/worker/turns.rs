@@ -266,7 +266,7 @@ impl Turns {
                     stages = stages.with(Stage::Apply, turn_time);
                 }
                 host.stages.borrow_mut().observe(&stages);
-                let body_bytes_max = host.shared.limits.request_bytes_max;
+                let body_bytes_max = host.shared.info.limits.request_bytes_max;
                 let waiter: Waiter = waiter.into_waiter();
                 match waiter.deliver(&host.inflight, body_bytes_max, result, stages) {
                     Some((id, result)) if id.worker() == host.number => {

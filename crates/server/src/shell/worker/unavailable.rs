@@ -27,7 +27,7 @@ pub(crate) fn explained_listing(host: &Host, refusal: Refusal) -> Refusal {
     if !refusal.has_cause(&Cause::NoLeader) {
         return refusal;
     }
-    let mut shards = (0..host.shared.shards).map(ShardId);
+    let mut shards = (0..host.shared.info.shards).map(ShardId);
     let missing = shards.find_map(|shard| with_voters(host, shard, described));
     refusal.with_detail(match missing {
         Some(missing) => format!("Some of these keys are unavailable: {missing}"),

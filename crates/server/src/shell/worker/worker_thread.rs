@@ -201,7 +201,7 @@ impl WorkerStart {
 
 /// Tells all workers when a file of the node is lost.
 async fn watch_files(shared: Arc<Shared>, disk: FileDisk) {
-    shared.files.await_loss(disk, shared.info.tables.clone()).await;
+    shared.files.await_loss(disk, shared.tables.clone()).await;
     for inbox in &shared.workers {
         inbox.push(WorkerInput::Driver(Input::FilesLost));
     }

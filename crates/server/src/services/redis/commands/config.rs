@@ -95,7 +95,7 @@ fn get(host: &Host, database: u32, patterns: &[Bytes]) -> Reply {
         ("maxmemory", limit.to_string()),
         ("maxmemory-policy", policy.to_owned()),
         (EVENTS, Events(host.shared.map().settings().keyspace_events).to_string()),
-        ("proto-max-bulk-len", host.shared.limits.value_bytes_max.to_string()),
+        ("proto-max-bulk-len", host.shared.info.limits.value_bytes_max.to_string()),
         ("save", String::new()),
         ("slowlog-log-slower-than", SLOW_WORK.as_micros().to_string()),
         ("slowlog-max-len", slow_log::ENTRIES_MAX.to_string()),

@@ -119,6 +119,6 @@ fn wait(host: &Host, database: u32, arguments: &[Bytes]) -> Result<Reply> {
     if integer(&arguments[1]).map_err(not_a_time)? < 0 {
         return Err(Error::of("ERR timeout is negative"));
     }
-    let (map, shard) = (host.shared.map(), keys::shard_of(database, host.shared.shards));
+    let (map, shard) = (host.shared.map(), keys::shard_of(database, host.shared.info.shards));
     Ok(Reply::count(map.replicas(shard).iter().filter(|replica| replica.is_voter()).count() / 2))
 }

@@ -33,7 +33,7 @@ pub(super) async fn subscribe(
         open = host.shared.redis.broker.open() => open.map_err(|refusal| error_of(&refusal))?,
         () = client.until_closed() => return Err(CLOSING),
     };
-    subscribers.check(client.id, kind, names, host.shared.inflight_bytes / 2)?;
+    subscribers.check(client.id, kind, names, host.shared.info.inflight_bytes / 2)?;
     if kind != Kind::ShardChannel {
         check_events(host, client, names)?;
     }

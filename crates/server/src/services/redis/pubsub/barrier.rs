@@ -36,7 +36,7 @@ pub(super) fn channels() -> Selector {
 /// Releases the held replies of subscribers, until the future is dropped.
 pub(super) async fn run(host: &Rc<Host>) -> Infallible {
     let broker = &host.shared.redis.broker;
-    let shard_of = |database| keys::shard_of(database, host.shared.shards);
+    let shard_of = |database| keys::shard_of(database, host.shared.info.shards);
     let mut waits = BTreeMap::from_iter((0..keys::DATABASES).map(|it| (shard_of(it), WAIT_MAX)));
     let has_barrier = broker.subscribers().has_barrier.clone();
     loop {

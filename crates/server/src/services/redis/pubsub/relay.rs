@@ -34,7 +34,7 @@ const TURN_TIME: Duration = Duration::from_millis(1);
 
 /// The most bytes that may wait in all mailboxes of a node.
 pub(crate) fn queued_bytes_max(host: &Host) -> usize {
-    (host.shared.inflight_bytes / 2).min(32 << 20)
+    (host.shared.info.inflight_bytes / 2).min(32 << 20)
 }
 
 /// Runs on the first worker, until the future is dropped.

@@ -22,16 +22,15 @@
 //!
 //! | module | content |
 //! | --- | --- |
-//! | `server`, `phase`, `fatal` | starts and stops a node, or ends the process |
-//! | `options`, `settings` | the options, and their translation for the cores |
-//! | `start` | the steps of a start |
-//! | `directory` | the data directory and its small files |
-//! | `storage` | disk, memory, engines, the log thread and the background thread |
-//! | `worker` | a worker's thread, and the backend of the API |
-//! | `redis` | the listener of the Redis protocol |
-//! | `cluster` | formation, changes, upgrades, and the recovery from a lost majority |
-//! | `peers` | connections between nodes |
-//! | `accounts` | the copy of users and roles |
+//! | `services` | Redis, backups, mirrors, quotas, accounts and changes of the cluster; they reach the shell through `services::handles` |
+//! | `shell::server`, `shell::start` | starts and stops a node, and the steps of a start |
+//! | `shell::directory` | the data directory and its small files |
+//! | `shell::storage` | disk, memory, engines, the log thread and the background thread |
+//! | `shell::worker` | a worker's thread, and the backend of the API |
+//! | `shell::cluster` | formation, the way to the catalog, upgrades, and the recovery from a lost majority |
+//! | `shell::peers` | connections between nodes |
+//! | `options`, `shell::settings`, `node_info` | the options, their translation for the cores, and the constant facts of a running node |
+//! | `phase`, `fatal` | the phases of a server, and the end of the process after a fatal error |
 //! | `metrics` | counters, and their text |
 //!
 //! Files import each other in one direction only, which `cargo xtask tidy` checks.

@@ -36,7 +36,7 @@
 //!
 //! | step | file | function |
 //! | --- | --- | --- |
-//! | 1. Send the command to the catalog's leader until the leader answers. Confirm the command when the nodes show the change | `server/src/services/cluster/changes.rs` | `change`, `admit` |
+//! | 1. Send the command to the catalog's leader until the leader answers. Confirm the command when the nodes show the change | `server/src/services/cluster/changes.rs`, `server/src/shell/cluster/catalog.rs` | `change`, `admit` |
 //! | 2. Accept or refuse the command, and write the catalog's records | `cluster/src/control/commands/decide.rs` | `decide` |
 //! | 3. Compute which nodes should hold each group | `placement/src/rebalance/target.rs` | `target_placement` |
 //! | 4. Add learners, promote them, remove voters, one step at a time | `cluster/src/control/reconciler/action.rs`, `placement/src/step.rs` | `next_action`, `next_step` |

@@ -16,6 +16,7 @@ use crate::metrics::LogFigures;
 use crate::options::{EngineKind, ServerOptions};
 use crate::phase::Phase;
 use crate::services::accounts::AccountsCopy;
+use crate::services::redis::state::RedisState;
 use crate::shell::cluster::formation::Init;
 use crate::shell::cluster::formation_status::FormationStatus;
 use crate::shell::directory::data_dir::DataDir;
@@ -87,6 +88,7 @@ impl Server {
         let ((to_log, log_inbox), (groups_created, creation_durable)) = (channel(), channel());
         let (engine_jobs, mut disk_threads) = EngineJobs::start().map_err(no_thread)?;
         let to_background = start_background(&disk, &engine_jobs, &mut disk_threads)?;
+        let started = clock::now();
         let shared = Arc::new(Shared {
             workers: parts.iter().map(|_| Inbox::new()).collect(),
             ticks: parts.iter().map(|_| Default::default()).collect(),
@@ -98,9 +100,9 @@ impl Server {
             files: Default::default(),
             memory,
             formation,
-            started: clock::now(),
+            started,
             tables,
-            redis: crate::services::redis::Shared::new(options, info.number, membership.boot),
+            redis: Arc::new(RedisState::new(options, info.number, membership.boot, started)),
             info,
             accounts,
             refusals,

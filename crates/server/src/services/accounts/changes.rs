@@ -20,9 +20,8 @@ use ringfort_request::{Code, Refusal};
 use ringfort_types::{Epoch, Monotonic, NodeId, Outcome, Version, join_names};
 
 use crate::services::accounts::{self, RESET_FILE};
-use crate::services::cluster::changes as cluster_changes;
-use crate::shell::cluster::catalog_waits::{mismatch, wait};
-use crate::shell::worker::host::Host;
+use crate::services::cluster::changes::before;
+use crate::services::handles::{Catalog, HasAccounts};
 
 /// Time for one attempt of a change that the start of the node asks for.
 const ATTEMPT_TIME: Duration = Duration::from_secs(5);
@@ -32,32 +31,32 @@ const ATTEMPT_TIME: Duration = Duration::from_secs(5);
 /// # Errors
 /// The change is not possible, or the catalog's leader did not answer.
 pub(crate) async fn change(
-    host: &Host,
+    shell: &(impl Catalog + HasAccounts),
     deadline: Monotonic,
     caller: Option<&Caller>,
     change: &Change,
 ) -> Result<Receipt, Refusal> {
-    let copy = &host.shared.accounts;
+    let copy = shell.accounts();
     if matches!(change, Change::Disable) && copy.options.is_required {
         let detail = "other machines can reach this node, so it needs authentication; security.insecure = true allows to turn it off";
         return Err(Refusal::not_applied(Code::Conflict, detail));
     }
-    let deadline = cluster_changes::before(deadline);
+    let deadline = before(deadline);
     let enables = match change {
         Change::Mirror(source) => source.is_enabled && !copy.authenticator.accounts().is_enabled,
         _ => matches!(change, Change::Enable(_)),
     };
     if enables && !copy.authenticator.accounts().is_enabled {
-        wait(host, Wait::AllNodes, deadline).await?;
+        shell.wait(Wait::AllNodes, deadline).await?;
     }
     let turn = take_turn(&copy.changing, deadline).await?;
-    let (changed, version) = store(host, deadline, caller, change).await?;
+    let (changed, version) = store(shell, deadline, caller, change).await?;
     drop(turn);
     let epoch = Epoch(version.0);
     let Waited::Enforced { enforced, unreachable } =
-        wait(host, Wait::Enforced(epoch), deadline).await?
+        shell.wait(Wait::Enforced(epoch), deadline).await?
     else {
-        return Err(mismatch());
+        return Err(Refusal::unknown(Code::Internal, "the result belongs to another kind of wait"));
     };
     // These nodes have no reason to distrust their copy, so there is no bound to promise.
     if enables && !unreachable.is_empty() {
@@ -77,11 +76,11 @@ pub(crate) async fn change(
 /// # Errors
 /// A new key could not be stored.
 pub(crate) async fn issue_token(
-    host: &Host,
+    shell: &(impl Catalog + HasAccounts),
     deadline: Monotonic,
     caller: &Caller,
 ) -> Result<Token, Refusal> {
-    let copy = &host.shared.accounts;
+    let copy = shell.accounts();
     let mut key = take_turn(&copy.signing_key, deadline).await?;
     loop {
         if let Some(key) = &*key
@@ -89,26 +88,26 @@ pub(crate) async fn issue_token(
         {
             return Ok(token);
         }
-        let new = SigningKey::generate(host.shared.info.node_id.as_str(), copy.options.token_ttl)?;
+        let new = SigningKey::generate(shell.info().node_id.as_str(), copy.options.token_ttl)?;
         let add = Change::AddKey(new.public().clone());
         let added = Attempt::begin(Actor::default(), add.to_string())
-            .end(change(host, deadline, None, &add).await);
+            .end(change(shell, deadline, None, &add).await);
         added.map_err(|refusal| refusal.with_outcome(Outcome::NotApplied))?;
         *key = Some(new);
     }
 }
 
 /// Stores the passwords of `root` that the start has found. Runs on the first worker's thread, until that is done.
-pub(crate) async fn store_root_passwords(host: Rc<Host>) {
-    let copy = &host.shared.accounts;
+pub(crate) async fn store_root_passwords(shell: Rc<impl Catalog + HasAccounts>) {
+    let copy = shell.accounts();
     if let Some(password) = copy.first_password.clone() {
-        insist(&host, &Change::EnableOnce(password), "security.root_password_file").await;
+        insist(&*shell, &Change::EnableOnce(password), "security.root_password_file").await;
     }
     if let Some(password) = copy.reset.clone() {
         let (password, roles) = (Some(Some(password)), Some(vec![ROOT.to_owned()]));
         let reset = Change::PutUser { name: ROOT.to_owned(), password, roles };
-        insist(&host, &reset, "ringfort auth reset-root").await;
-        if let Err(error) = accounts::remove(&host.shared.info.data_dir, RESET_FILE) {
+        insist(&*shell, &reset, "ringfort auth reset-root").await;
+        if let Err(error) = accounts::remove(&shell.info().data_dir, RESET_FILE) {
             tracing::error!(
                 "remove {RESET_FILE}, or each start resets the password again: {error}"
             );
@@ -117,12 +116,12 @@ pub(crate) async fn store_root_passwords(host: Rc<Host>) {
     }
 }
 
-async fn insist(host: &Host, wanted: &Change, origin: &str) {
+async fn insist(shell: &(impl Catalog + HasAccounts), wanted: &Change, origin: &str) {
     let (mut attempts, mut reported) = (tokio::time::interval(ATTEMPT_TIME / 5), None);
     attempts.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         attempts.tick().await;
-        match change(host, clock::now() + ATTEMPT_TIME, None, wanted).await {
+        match change(shell, clock::now() + ATTEMPT_TIME, None, wanted).await {
             Ok(receipt) if receipt.changed => {
                 return drop(
                     Attempt::begin(Actor::default(), format!("{wanted} ({origin})")).end(Ok(())),
@@ -137,14 +136,14 @@ async fn insist(host: &Host, wanted: &Change, origin: &str) {
 
 /// Stores a change in the catalog. Returns whether it changed anything, and a version of the record that has it.
 async fn store(
-    host: &Host,
+    shell: &impl Catalog,
     deadline: Monotonic,
     caller: Option<&Caller>,
     change: &Change,
 ) -> Result<(bool, Version), Refusal> {
     let mut conflict = None;
     loop {
-        let (replaces, present) = confirmed_accounts(host, deadline).await?;
+        let (replaces, present) = confirmed_accounts(shell, deadline).await?;
         if let Some((_, refusal)) = conflict.take().filter(|(version, _)| *version == replaces) {
             return Err(refusal);
         }
@@ -156,8 +155,8 @@ async fn store(
         next.stamp(change, ringfort_backup::now_ms());
         let record = AccountsRecord { is_enabled: next.is_enabled, content: next.to_bytes() };
         let request = CommandRequest::from(Command::Accounts { replaces, record });
-        match cluster_changes::execute(host, request, deadline).await {
-            Ok(_) => return Ok((true, version_after(host, deadline, replaces).await?)),
+        match shell.submit(request, deadline).await {
+            Ok(_) => return Ok((true, version_after(shell, deadline, replaces).await?)),
             Err(refusal) if refusal.code == Code::Conflict => conflict = Some((replaces, refusal)),
             Err(refusal) => return Err(refusal),
         }
@@ -166,16 +165,16 @@ async fn store(
 
 /// The accounts with every change that was made before this call.
 pub(crate) async fn confirmed_accounts(
-    host: &Host,
+    shell: &impl Catalog,
     deadline: Monotonic,
 ) -> Result<(Version, Accounts), Refusal> {
-    wait(host, Wait::Confirmed, deadline).await?;
-    local_accounts(host).await
+    shell.wait(Wait::Confirmed, deadline).await?;
+    local_accounts(shell).await
 }
 
 /// The accounts in this node's copy of the catalog, which may lack the latest changes.
-pub(crate) async fn local_accounts(host: &Host) -> Result<(Version, Accounts), Refusal> {
-    let (version, content) = record(host).await?;
+pub(crate) async fn local_accounts(shell: &impl Catalog) -> Result<(Version, Accounts), Refusal> {
+    let (version, content) = record(shell).await?;
     let malformed =
         || Refusal::not_applied(Code::Internal, "the record of the accounts is malformed");
     Ok((version, Accounts::from_bytes(&content).ok_or_else(malformed)?))
@@ -183,23 +182,20 @@ pub(crate) async fn local_accounts(host: &Host) -> Result<(Version, Accounts), R
 
 /// Waits until this node enforces a newer record, and returns its version.
 async fn version_after(
-    host: &Host,
+    shell: &impl Catalog,
     deadline: Monotonic,
     replaced: Version,
 ) -> Result<Version, Refusal> {
-    wait(host, Wait::AccountsAfter(replaced), deadline).await?;
-    Ok(record(host).await?.0)
+    shell.wait(Wait::AccountsAfter(replaced), deadline).await?;
+    Ok(record(shell).await?.0)
 }
 
 /// The record of the accounts in this node's copy of the catalog, with its version. It is empty if there is none.
-async fn record(host: &Host) -> Result<(Version, Bytes), Refusal> {
-    let read = |host: &Host| {
-        host.with_driver(|driver| {
-            let (version, record) = driver.member()?.catalog().accounts()?;
-            Some((version, record.content.clone()))
-        })
-    };
-    Ok(host.ask(0, read).await?.unwrap_or_default())
+async fn record(shell: &impl Catalog) -> Result<(Version, Bytes), Refusal> {
+    let record = shell.on_member(|member| {
+        member.catalog().accounts().map(|(version, record)| (version, record.content.clone()))
+    });
+    Ok(record.await?.flatten().unwrap_or_default())
 }
 
 async fn take_turn<T>(

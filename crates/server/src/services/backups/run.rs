@@ -19,8 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::calls;
 use super::thread::{Thread, Threads};
 use crate::options::BackupOptions;
-
-use crate::shell::worker::host::Host;
+use crate::services::handles::BackupHandles;
 
 const CALL_TIME: Duration = Duration::from_secs(5);
 
@@ -35,14 +34,14 @@ pub(super) struct Run {
 
 impl Run {
     pub(super) fn begin(
-        host: &Rc<Host>,
+        shell: &Rc<impl BackupHandles>,
         threads: &Threads,
         options: &BackupOptions,
         schedule: Schedule,
     ) -> Self {
         let ((to_worker, asked), first_backup, activity) =
             (mpsc::channel(16), Arc::default(), Activity::default());
-        tokio::task::spawn_local(serve(Rc::clone(host), asked));
+        tokio::task::spawn_local(serve(Rc::clone(shell), asked));
         let work = Work {
             options: options.clone(),
             schedule,
@@ -80,19 +79,23 @@ pub(super) fn open_target(options: &BackupOptions) -> Result<Target, Error> {
 }
 
 /// The backup has only a few calls at a time.
-async fn serve(host: Rc<Host>, mut asked: mpsc::Receiver<Asked>) {
+async fn serve(shell: Rc<impl BackupHandles>, mut asked: mpsc::Receiver<Asked>) {
     let call_time = Rc::new(CallTime::default());
     while let Some((body, answer)) = asked.recv().await {
-        let (host, call_time) = (Rc::clone(&host), Rc::clone(&call_time));
+        let (shell, call_time) = (Rc::clone(&shell), Rc::clone(&call_time));
         tokio::task::spawn_local(async move {
-            let send = |body, time, _| answer_within(&host, body, time);
+            let send = |body, time, _| answer_within(&*shell, body, time);
             // The backup may have ended meanwhile.
             drop(answer.send(call_time.limit(body, CALL_TIME, send).await));
         });
     }
 }
 
-async fn answer_within(host: &Host, body: Bytes, time: Duration) -> Result<Bytes, Refusal> {
+async fn answer_within(
+    shell: &impl BackupHandles,
+    body: Bytes,
+    time: Duration,
+) -> Result<Bytes, Refusal> {
     let arrived = clock::now();
     let context = Context {
         arrived,
@@ -102,7 +105,7 @@ async fn answer_within(host: &Host, body: Bytes, time: Duration) -> Result<Bytes
         trace: Default::default(),
     };
     let call = BackupCall::decode(body).unwrap_or_default();
-    calls::answer_for(Some(host.shared.info.node_id.as_str()), host, &context, call).await
+    calls::answer_for(Some(shell.info().node_id.as_str()), shell, &context, call).await
 }
 
 struct Work {

@@ -9,12 +9,12 @@ use ringfort_status::backups::{BackupsView, ScheduleUpdate};
 
 use super::record;
 use crate::services::cluster::inquiries;
-use crate::shell::worker::host::Host;
+use crate::services::handles::{Catalog, Members};
 
 /// Changes the schedule if an update is given, and returns the record of the backups. A schedule that no node can follow yet is stored, and the
 /// answer says so.
 pub(crate) async fn answer(
-    host: &Host,
+    shell: &(impl Catalog + Members),
     context: &Context,
     new: Option<ScheduleUpdate>,
 ) -> Result<BackupsView, Refusal> {
@@ -23,21 +23,22 @@ pub(crate) async fn answer(
             record.set_schedule(update.applied_to(record.schedule), now_ms);
         }
     };
-    let record = record::change(host, context.deadline, set).await?;
-    let record = record::clock(host).await?.view(clock::now(), now_ms(), record);
+    let record = record::change(shell, context.deadline, set).await?;
+    let record = record::clock(shell).await?.view(clock::now(), now_ms(), record);
     let is_enabled = new.is_some() && record.active().is_some();
-    Ok(BackupsView { lacks_target: is_enabled && !may_have_target(host, context).await?, ..record })
+    let lacks_target = is_enabled && !may_have_target(shell, context).await?;
+    Ok(BackupsView { lacks_target, ..record })
 }
 
 /// Whether a node has a target. A node that does not answer may have a target.
-async fn may_have_target(host: &Host, context: &Context) -> Result<bool, Refusal> {
-    if host.shared.info.has_backup_target {
+async fn may_have_target(shell: &impl Members, context: &Context) -> Result<bool, Refusal> {
+    if shell.info().has_backup_target {
         return Ok(true);
     }
     let lacks_target = |figures: &Bytes| {
         serde_json::from_slice::<serde_json::Value>(figures)
             .is_ok_and(|figures| figures["settings"]["backup.target"].is_null())
     };
-    let answers = inquiries::ask_others(host, context, Inquiry::Figures).await?;
+    let answers = inquiries::ask_others(shell, context, Inquiry::Figures).await?;
     Ok(!answers.iter().all(|(_, answer)| answer.as_ref().is_ok_and(lacks_target)))
 }

@@ -18,14 +18,14 @@ use super::run::{Run, open_target};
 use super::thread::{Thread, Threads};
 use crate::options::BackupOptions;
 use crate::phase::{Phase, reached};
-use crate::shell::cluster::view;
-use crate::shell::worker::host::Host;
+use crate::services::handles::{Members, MirrorHandles};
+use crate::services::mirror::lacks_copy;
 
 const CHANGE_TIME: Duration = Duration::from_secs(5);
 
 /// Executes the steps of the scheduler.
-struct Runner {
-    host: Rc<Host>,
+struct Runner<S> {
+    shell: Rc<S>,
     options: BackupOptions,
     scheduler: Scheduler,
     looks: Interval,
@@ -41,10 +41,14 @@ struct Runner {
 }
 
 /// Runs until the node stops.
-pub(crate) async fn run(host: Rc<Host>, options: BackupOptions, phases: watch::Receiver<Phase>) {
-    let (node, looks) = (host.shared.info.node_id.to_string(), crate::ticks::every(LOOK_EVERY));
+pub(crate) async fn run(
+    shell: Rc<impl MirrorHandles + Members>,
+    options: BackupOptions,
+    phases: watch::Receiver<Phase>,
+) {
+    let (node, looks) = (shell.info().node_id.to_string(), crate::ticks::every(LOOK_EVERY));
     let mut runner = Runner {
-        host,
+        shell,
         options,
         scheduler: Scheduler::new(node),
         looks,
@@ -62,7 +66,7 @@ pub(crate) async fn run(host: Rc<Host>, options: BackupOptions, phases: watch::R
     runner.stop().await;
 }
 
-impl Runner {
+impl<S: MirrorHandles + Members> Runner<S> {
     async fn go_on(&mut self) {
         let mut reported = None;
         loop {
@@ -86,7 +90,7 @@ impl Runner {
             self.scheduler.handle_checked(loss.into());
             self.check = None;
         }
-        let (_, record) = record::read(&self.host).await?;
+        let (_, record) = record::read(&*self.shell).await?;
         match self.decide(&record).await? {
             None => {}
             Some(Step::Stop) => self.stop().await,
@@ -104,10 +108,11 @@ impl Runner {
             Some(Step::Change(change)) => {
                 log(&change);
                 let apply = |record: &mut BackupsView, now_ms| record.apply(&change, now_ms);
-                let record = record::change(&self.host, clock::now() + CHANGE_TIME, apply).await?;
+                let record =
+                    record::change(&*self.shell, clock::now() + CHANGE_TIME, apply).await?;
                 if let Some(schedule) = self.scheduler.handle_changed(&change, &record) {
                     self.run =
-                        Some(Run::begin(&self.host, &self.run_threads, &self.options, schedule));
+                        Some(Run::begin(&self.shell, &self.run_threads, &self.options, schedule));
                 }
             }
         }
@@ -115,15 +120,15 @@ impl Runner {
     }
 
     async fn decide(&mut self, record: &BackupsView) -> Result<Option<Step>, Refusal> {
-        let (host, has_target) = (&self.host, self.options.target.is_some());
+        let (shell, has_target) = (&*self.shell, self.options.target.is_some());
         if !has_target && record.schedule.is_none() {
             return Ok(None);
         }
-        let (nodes, backup_clock) = (view::conditions(host).await?, record::clock(host).await?);
+        let (nodes, backup_clock) = (shell.conditions().await?, record::clock(shell).await?);
         let awaits_first_run =
             record.run.is_none() && record.schedule.is_none_or(|schedule| schedule.enabled);
-        let lacks_copy =
-            has_target && awaits_first_run && crate::services::mirror::lacks_copy(host).await;
+        let lacks_copy = has_target && awaits_first_run && lacks_copy(shell).await;
+        let is_impaired = shell.on_member(Member::is_impaired).await?.unwrap_or_default();
         Ok(self.scheduler.look(&Situation {
             now: clock::now(),
             unix_ms: now_ms(),
@@ -134,8 +139,7 @@ impl Runner {
             nodes: &nodes,
             run: self.run.as_mut().map(Run::state),
             has_target,
-            is_impaired: host
-                .with_driver(|driver| driver.member().is_some_and(Member::is_impaired)),
+            is_impaired,
             lacks_copy,
         }))
     }

@@ -7,33 +7,29 @@ use ringfort_cluster::ROUND_TRIPS_NEEDED;
 use ringfort_request::{Code, Refusal};
 use ringfort_types::format_duration;
 
-use crate::shell::worker::host::Host;
+use crate::services::handles::Catalog;
 
 /// An election timeout that is safe without a measurement.
 const UNMEASURED_MIN: Duration = Duration::from_secs(1);
 
 /// The round trips between the zones. In a cluster with one zone, this is the round trip to the nearest node.
-async fn measured(host: &Host, zones: usize) -> Result<Vec<Duration>, Refusal> {
-    let measure = move |host: &Host| {
-        host.with_driver(|driver| {
-            let (member, me) = (driver.member()?, host.shared.info.number);
-            Some(match zones {
-                1 => vec![member.farthest(me)],
-                _ => member.round_trips().between_zones(member.map(), me).into_values().collect(),
-            })
-        })
-    };
-    Ok(host.ask(0, measure).await?.unwrap_or_default())
+async fn measured(shell: &impl Catalog, zones: usize) -> Result<Vec<Duration>, Refusal> {
+    let me = shell.info().number;
+    let trips = shell.on_member(move |member| match zones {
+        1 => vec![member.farthest(me)],
+        _ => member.round_trips().between_zones(member.map(), me).into_values().collect(),
+    });
+    Ok(trips.await?.unwrap_or_default())
 }
 
 /// Refuses a shorter timeout with which no leader would last, not even the one that could undo the change.
-pub(super) async fn check(host: &Host, timeout: Duration) -> Result<(), Refusal> {
-    let map = host.shared.map();
+pub(super) async fn check(shell: &impl Catalog, timeout: Duration) -> Result<(), Refusal> {
+    let map = shell.map();
     if timeout >= map.timing().election_timeout {
         return Ok(());
     }
     let zones = BTreeSet::from_iter(map.members().map(|member| &member.info.zone)).len();
-    check_round_trips(timeout, zones, &measured(host, zones).await?)
+    check_round_trips(timeout, zones, &measured(shell, zones).await?)
 }
 
 fn check_round_trips(timeout: Duration, zones: usize, trips: &[Duration]) -> Result<(), Refusal> {

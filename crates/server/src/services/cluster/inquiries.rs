@@ -13,9 +13,7 @@ use ringfort_proto::decode_message;
 use ringfort_request::{Code, Context, Refusal};
 use ringfort_types::NodeNumber;
 
-use crate::shell::cluster::view;
-use crate::shell::peers::Hello;
-use crate::shell::worker::host::Host;
+use crate::services::handles::Members;
 
 const INQUIRY_TIMEOUT: Duration = Duration::from_secs(1);
 const ON_WIRE: [(Inquiry, wire::Inquiry); 3] = [
@@ -26,7 +24,7 @@ const ON_WIRE: [(Inquiry, wire::Inquiry); 3] = [
 
 /// The answers of the other members.
 pub(crate) async fn ask_others(
-    host: &Host,
+    shell: &impl Members,
     context: &Context,
     inquiry: Inquiry,
 ) -> Result<InquiryAnswers, Refusal> {
@@ -35,19 +33,19 @@ pub(crate) async fn ask_others(
         ON_WIRE.iter().find(|(own, _)| *own == inquiry).map_or_default(|(_, wire)| *wire),
     );
     let timeout = INQUIRY_TIMEOUT.min(context.deadline.since(clock::now()) / 2);
-    let answer_of = async |node| Ok(ask::<InquiryMessage>(host, node, &message).await?.answer);
-    Ok(with_others(host, timeout, |_| true, answer_of).await?.into_iter().collect())
+    let answer_of = async |node| Ok(ask::<InquiryMessage>(shell, node, &message).await?.answer);
+    Ok(with_others(shell, timeout, |_| true, answer_of).await?.into_iter().collect())
 }
 
 /// Talks to the other members that are `wanted`, all at once. Returns each one's id and result. Members that are down or suspect are not
 /// asked, so that they delay nothing.
 pub(crate) async fn with_others<T>(
-    host: &Host,
+    shell: &impl Members,
     timeout: Duration,
     wanted: impl Fn(NodeNumber) -> bool,
     talk: impl AsyncFn(NodeNumber) -> Result<T, Refusal>,
 ) -> Result<Vec<(String, Result<T, Refusal>)>, Refusal> {
-    let (map, conditions) = (host.shared.map(), view::conditions(host).await?);
+    let (map, conditions) = (shell.map(), shell.conditions().await?);
     let answer_of = async |member: &MapMember| {
         let id = &member.info.name.id;
         let lost = conditions.iter().find(|of| of.node == id.as_str() && of.state.is_silent());
@@ -59,37 +57,28 @@ pub(crate) async fn with_others<T>(
         };
         (id.to_string(), answer)
     };
-    let others = map.members().filter(|member| member.number != host.shared.info.number);
+    let others = map.members().filter(|member| member.number != shell.info().number);
     Ok(join_all(others.filter(|member| wanted(member.number)).map(answer_of)).await)
 }
 
 /// Sends a question to a member, and returns its answer.
 pub(crate) async fn ask<A: Message + Default>(
-    host: &Host,
+    shell: &impl Members,
     node: NodeNumber,
     question: &impl Message,
 ) -> Result<A, Refusal> {
-    let directory = host.peers.directory();
-    let (Some(links), Some(peer)) = (host.peers.links(), directory.peers.get(&node)) else {
-        return Err(unanswered("its address is not known".into()));
-    };
-    let answered = links.ask_member(node, &peer.address, &question.encode_to_vec()).await;
-    let answered = answered.map_err(|error| unanswered(error.to_string()))?;
-    if !directory.is_start_of(node, &answered.from) {
-        return Err(unanswered(format!("{} answers at its address", answered.from.node_id)));
-    }
-    decode_message(answered.message).map_err(|error| unanswered(error.to_string()))
+    let answer = shell.ask_member(node, &question.encode_to_vec()).await.map_err(unanswered)?;
+    decode_message(answer).map_err(|error| unanswered(error.to_string()))
 }
 
 fn unanswered(detail: String) -> Refusal {
     Refusal::new(Code::Unavailable, detail)
 }
 
-/// The question in a message of the formation channel, if it is one, and comes from a member.
-pub(crate) fn question(host: &Host, from: &Hello, message: Bytes) -> Option<Inquiry> {
+/// The question in a message of the formation channel, if it is one.
+pub(crate) fn question(message: Bytes) -> Option<Inquiry> {
     let asked = decode_message::<InquiryMessage>(message).ok()?.question();
-    let (inquiry, _) = ON_WIRE.into_iter().find(|(_, wire)| *wire == asked)?;
-    host.peers.directory().is_start_of(from.number, from).then_some(inquiry)
+    ON_WIRE.into_iter().find(|(_, wire)| *wire == asked).map(|(inquiry, _)| inquiry)
 }
 
 /// The message with an answer.

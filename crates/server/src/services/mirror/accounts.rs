@@ -12,10 +12,10 @@ use ringfort_request::{Code, Context, Refusal};
 use ringfort_types::{Monotonic, Outcome};
 
 use super::calls::Calls;
-use super::every;
 use super::state::refusal_of;
-use crate::services::accounts::changes as account_changes;
-use crate::shell::worker::host::Host;
+use crate::services::accounts;
+use crate::services::handles::MirrorHandles;
+use crate::ticks::every;
 
 /// How long the first shard may take while no mirror is known. A revocation must not fail with that shard.
 const GLANCE: Duration = Duration::from_millis(500);
@@ -25,13 +25,13 @@ const MIRROR_EVERY: Duration = Duration::from_millis(100);
 
 /// Changes the accounts, as far as the cluster's role allows it. On a primary, success means that a later switchover keeps the change.
 pub(crate) async fn change(
-    host: &Host,
+    shell: &impl MirrorHandles,
     context: &Context,
     caller: &Caller,
     change: &Change,
 ) -> Result<Receipt, Refusal> {
     let store = async |change: &Change| {
-        account_changes::change(host, context.deadline, Some(caller), change).await
+        accounts::changes::change(shell, context.deadline, Some(caller), change).await
     };
     let is_copied = matches!(
         change,
@@ -46,22 +46,22 @@ pub(crate) async fn change(
     if !is_copied {
         return store(change).await;
     }
-    let before = ask(host, context).await.or_else(|| host.shared.mirror.status());
+    let before = ask(shell, context).await.or_else(|| shell.mirror().status());
     if let Some(refusal) = before.as_ref().and_then(refusal_of) {
         return match (change, before.filter(Status::is_cut_off)) {
             (Change::Enable(_), _) => store(change).await,
             (Change::DeleteUser(name), Some(status)) => {
-                shut_out(host, context, caller, name, status.peer).await
+                shut_out(shell, context, caller, name, status.peer).await
             }
             _ => Err(refusal.with_outcome(Outcome::NotApplied)),
         };
     }
-    let revokes = change.may_revoke(&host.shared.accounts.authenticator.accounts());
+    let revokes = change.may_revoke(&shell.accounts().authenticator.accounts());
     let mut receipt = store(change).await?;
-    let after = ask(host, context).await;
+    let after = ask(shell, context).await;
     doubt(before.as_ref(), after.as_ref()).map_or(Ok(()), Err)?;
     if let Some(Status { peer, .. }) = after.filter(|status| revokes && !status.peer.is_empty())
-        && !mirror_confirms(host, context, &peer).await
+        && !mirror_confirms(shell, context, &peer).await
     {
         receipt.mirror_lacking = peer;
     }
@@ -70,21 +70,21 @@ pub(crate) async fn change(
 
 /// Stores something that mirrors copy with the users. Success means that a later switchover keeps the change.
 pub(crate) async fn on_primary<T>(
-    host: &Host,
+    shell: &impl MirrorHandles,
     context: &Context,
     store: impl Future<Output = Result<T, Refusal>>,
 ) -> Result<T, Refusal> {
-    let before = ask(host, context).await.or_else(|| host.shared.mirror.status());
+    let before = ask(shell, context).await.or_else(|| shell.mirror().status());
     if let Some(refusal) = before.as_ref().and_then(refusal_of) {
         return Err(refusal.with_outcome(Outcome::NotApplied));
     }
     let stored = store.await?;
-    doubt(before.as_ref(), ask(host, context).await.as_ref()).map_or(Ok(stored), Err)
+    doubt(before.as_ref(), ask(shell, context).await.as_ref()).map_or(Ok(stored), Err)
 }
 
 /// Removes a user on a mirror. A client with endpoints of both clusters may have meant the primary, so the receipt names that.
 async fn shut_out(
-    host: &Host,
+    shell: &impl MirrorHandles,
     context: &Context,
     caller: &Caller,
     name: &str,
@@ -92,8 +92,8 @@ async fn shut_out(
 ) -> Result<Receipt, Refusal> {
     let change = Change::ShutOut(name.to_owned());
     let mut receipt =
-        account_changes::change(host, context.deadline, Some(caller), &change).await?;
-    let theirs = other_accounts(host, other_deadline(context), &primary).await;
+        accounts::changes::change(shell, context.deadline, Some(caller), &change).await?;
+    let theirs = other_accounts(shell, other_deadline(context), &primary).await;
     if theirs.is_none_or(|theirs| theirs.admits(name)) {
         receipt.primary_lacking = primary;
     }
@@ -101,12 +101,12 @@ async fn shut_out(
 }
 
 /// Waits a moment for the mirror to have all revocations of this cluster. A mirror that does not answer confirms nothing.
-async fn mirror_confirms(host: &Host, context: &Context, urls: &[String]) -> bool {
+async fn mirror_confirms(shell: &impl MirrorHandles, context: &Context, urls: &[String]) -> bool {
     let (deadline, mut asks) = (other_deadline(context), every(MIRROR_EVERY));
     while clock::now() + MIRROR_EVERY < deadline {
         asks.tick().await;
-        let theirs = other_accounts(host, deadline, urls).await;
-        let own = host.shared.accounts.authenticator.accounts();
+        let theirs = other_accounts(shell, deadline, urls).await;
+        let own = shell.accounts().authenticator.accounts();
         if theirs.is_some_and(|theirs| theirs.has_revocations_of(&own)) {
             return true;
         }
@@ -121,16 +121,20 @@ fn other_deadline(context: &Context) -> Monotonic {
 }
 
 /// The accounts of the other cluster, if it answers.
-async fn other_accounts(host: &Host, deadline: Monotonic, urls: &[String]) -> Option<Accounts> {
-    let calls = Calls { host, deadline: Some(deadline) };
+async fn other_accounts(
+    shell: &impl MirrorHandles,
+    deadline: Monotonic,
+    urls: &[String],
+) -> Option<Accounts> {
+    let calls = Calls { shell, deadline: Some(deadline) };
     Accounts::from_bytes(&ringfort_mirror::accounts_at(&calls, urls).await.ok()?)
 }
 
-async fn ask(host: &Host, context: &Context) -> Option<Status> {
+async fn ask(shell: &impl MirrorHandles, context: &Context) -> Option<Status> {
     let now = clock::now();
     let half = context.deadline.since(now) / 2;
-    let time = if host.shared.mirror.status().is_some() { half } else { half.min(GLANCE) };
-    ringfort_mirror::status(&Calls { host, deadline: Some(now + time) }).await.ok()
+    let time = if shell.mirror().status().is_some() { half } else { half.min(GLANCE) };
+    ringfort_mirror::status(&Calls { shell, deadline: Some(now + time) }).await.ok()
 }
 
 /// A switchover that has begun meanwhile may have copied the users before the change.

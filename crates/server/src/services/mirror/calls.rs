@@ -15,21 +15,22 @@ use ringfort_request::{
 };
 use ringfort_types::{Monotonic, ShardId};
 
-use crate::services::accounts::changes as account_changes;
-use crate::services::{backups, quotas};
-use crate::shell::worker::host::Host;
+use crate::services::accounts;
+use crate::services::backups::calls::{answer, ask};
+use crate::services::handles::{BackupHandles, MirrorHandles};
+use crate::services::quotas::changes::change_for_mirror;
 
 const CALL_TIME: Duration = Duration::from_secs(4);
 /// A page may have a large value, and shares a slow link with others.
 const PAGE_TIME: Duration = Duration::from_secs(60);
 
-pub(super) struct Calls<'a> {
-    pub(super) host: &'a Host,
+pub(super) struct Calls<'a, S> {
+    pub(super) shell: &'a S,
     /// That of a request. `None`: each call has its own.
     pub(super) deadline: Option<Monotonic>,
 }
 
-impl Calls<'_> {
+impl<S> Calls<'_, S> {
     fn context(&self, time: Duration) -> Context {
         let arrived = clock::now();
         let deadline = self.deadline.unwrap_or(arrived + time);
@@ -39,9 +40,9 @@ impl Calls<'_> {
     }
 }
 
-impl Clusters for Calls<'_> {
+impl<S: BackupHandles> Clusters for Calls<'_, S> {
     async fn own(&self, call: BackupCall) -> Result<Bytes, Refusal> {
-        backups::calls::answer(self.host, &self.context(CALL_TIME), call).await
+        answer(self.shell, &self.context(CALL_TIME), call).await
     }
 
     async fn other(&self, urls: &[String], call: BackupCall) -> Result<Bytes, Refusal> {
@@ -50,13 +51,13 @@ impl Clusters for Calls<'_> {
         // The rest of a request's time is for its answer.
         let left = self.deadline.map(|deadline| deadline.since(clock::now()) * 3 / 4);
         let time = left.map_or(time, |left| left.min(time));
-        self.host.shared.mirror.link.call(urls, call.encode_to_vec().into(), time).await
+        self.shell.mirror().link.call(urls, call.encode_to_vec().into(), time).await
     }
 }
 
-impl ringfort_mirror::Host for Calls<'_> {
+impl<S: MirrorHandles> ringfort_mirror::Host for Calls<'_, S> {
     fn shards(&self) -> u32 {
-        self.host.shared.info.shards
+        self.shell.info().shards
     }
 
     fn now(&self) -> Monotonic {
@@ -72,19 +73,18 @@ impl ringfort_mirror::Host for Calls<'_> {
     }
 
     async fn step(&self, shard: u32, step: MirrorStep) -> Result<MirrorAnswer, Refusal> {
-        backups::calls::ask(self.host, &self.context(CALL_TIME), ShardId(shard), step).await
+        ask(self.shell, &self.context(CALL_TIME), ShardId(shard), step).await
     }
 
     async fn change_quotas(&self, change: QuotaChange) -> Result<(), Refusal> {
-        quotas::changes::change_for_mirror(self.host, self.context(CALL_TIME).deadline, &change)
-            .await
+        change_for_mirror(self.shell, self.context(CALL_TIME).deadline, &change).await
     }
 
     async fn put_accounts(&self, accounts: Bytes) -> Result<(), Refusal> {
         let malformed = || Refusal::new(Code::Internal, "the users of the source are malformed");
         let change = Change::Mirror(Accounts::from_bytes(&accounts).ok_or_else(malformed)?.into());
         let receipt =
-            account_changes::change(self.host, self.context(CALL_TIME).deadline, None, &change)
+            accounts::changes::change(self.shell, self.context(CALL_TIME).deadline, None, &change)
                 .await?;
         match receipt.changed {
             true => Attempt::begin(Actor::default(), change.to_string()).end(Ok(())),

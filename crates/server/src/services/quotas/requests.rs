@@ -13,73 +13,71 @@ use ringfort_types::Outcome;
 
 use super::changes::{await_applied, await_status, finish_removal, local, store};
 use super::view::status;
-use crate::services::cluster::changes::{self as cluster_changes, not_shown};
+use crate::services::cluster::changes::{before, not_shown};
+use crate::services::handles::{Health, MirrorHandles, Workers};
 use crate::services::mirror;
-use crate::shell::cluster::catalog_waits::wait;
-use crate::shell::cluster::view;
-use crate::shell::worker::host::Host;
 
 /// How long a request waits for the shards to count a quota. After that, its answer has the state `counting`.
 const COUNT_TIME: Duration = Duration::from_millis(2500);
 
 /// Answers `GET /v1/quotas`.
-pub(crate) async fn report(host: &Host) -> Result<QuotasReport, Refusal> {
-    let quotas = status(host).await?.quotas;
+pub(crate) async fn report(shell: &(impl Workers + Health)) -> Result<QuotasReport, Refusal> {
+    let quotas = status(shell).await?.quotas;
     if quotas.is_empty() {
         return Ok(QuotasReport::default());
     }
-    Ok(QuotasReport { quotas, warnings: view::cluster(host).await?.quota_warnings })
+    Ok(QuotasReport { quotas, warnings: shell.report().await?.quota_warnings })
 }
 
 /// Executes the request of an operator. Returns whether there was anything to do.
 pub(crate) async fn change(
-    host: &Host,
+    shell: &impl MirrorHandles,
     keys: &impl Keys,
     context: &Context,
     change: &QuotaChange,
     is_confirmed: bool,
 ) -> Result<bool, Refusal> {
-    let deadline = cluster_changes::before(context.deadline);
+    let deadline = before(context.deadline);
     let check = async |present: &Quotas| {
         let next = present.changed(change)?;
         match change.defined_name().and_then(|name| next.named(name)) {
             Some(new) if !is_confirmed => {
-                let checked = check_risk(host, keys, context, present, new).await;
+                let checked = check_risk(shell, keys, context, present, new).await;
                 checked.map_err(|refusal| refusal.with_outcome(Outcome::NotApplied))
             }
             _ => Ok(()),
         }
     };
-    let storing = store(host, deadline, change, check);
-    let mut is_changed = mirror::accounts::on_primary(host, context, storing).await?;
+    let storing = store(shell, deadline, change, check);
+    let mut is_changed = mirror::accounts::on_primary(shell, context, storing).await?;
     if let QuotaChange::Remove(name) = change {
-        is_changed |= finish_removal(host, deadline, name).await?;
+        is_changed |= finish_removal(shell, deadline, name).await?;
     }
-    wait(host, Wait::Visible, deadline).await.map_err(|why| not_shown(&why))?;
+    shell.wait(Wait::Visible, deadline).await.map_err(|why| not_shown(&why))?;
     if let Some(name) = change.defined_name() {
-        let version = local(host).await?.version;
+        let version = local(shell).await?.version;
         // The operator may store permanent data next, so no shard may still evict.
         if matches!(change, QuotaChange::Update(update) if update.evicts == Some(false)) {
-            await_applied(host, deadline, version).await?;
+            await_applied(shell, deadline, version).await?;
         }
         let is_in_force = |status: &QuotasStatus| {
             status.applied >= version
                 && status.quotas.iter().all(|it| it.is_counted || it.quota.name != name)
         };
-        await_status(host, deadline.min(clock::now() + COUNT_TIME), is_in_force).await?;
+        await_status(shell, deadline.min(clock::now() + COUNT_TIME), is_in_force).await?;
     }
     Ok(is_changed)
 }
 
 /// Refuses a definition that could evict existing keys.
 async fn check_risk(
-    host: &Host,
+    shell: &impl Workers,
     keys: &impl Keys,
     context: &Context,
     present: &Quotas,
     new: &Quota,
 ) -> Result<(), Refusal> {
-    let known = status(host).await?.quotas;
+    let known = status(shell).await?.quotas;
     let counted = known.iter().find(|it| it.quota.prefix == new.prefix && it.is_exact());
     let risk = match present.risk_of(new, counted.map(|it| it.used_bytes)) {
         None => return Ok(()),

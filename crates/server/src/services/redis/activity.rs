@@ -4,24 +4,24 @@ use ringfort_auth::audit::{Actor, Attempt};
 use ringfort_backup::format_time;
 use ringfort_request::redis::{RedisAnswer, RedisRequest};
 
-use crate::shell::worker::host::Host;
+use crate::services::handles::HasRedis;
 
 /// `client` returns who has sent the request, and the address and the name of that connection.
 pub(super) fn record(
-    host: &Host,
+    shell: &impl HasRedis,
     request: &RedisRequest,
     answer: &RedisAnswer,
     client: impl Fn() -> (Actor, [String; 2]),
 ) {
     let Some(activity) = answer.activity else { return };
-    let mut counters = host.redis.counters.borrow_mut();
+    let mut counters = shell.clients().counters.borrow_mut();
     counters.hits = counters.hits.saturating_add(activity.hits);
     counters.misses = counters.misses.saturating_add(activity.misses);
     let ran = answer.lengths.len() + usize::from(answer.ending.is_some());
     if let Some(micros) = activity.slow_us
         && let Some(program) = request.programs.iter().take(ran).next_back()
     {
-        host.shared.redis.slow_log.add(program, micros, client().1);
+        shell.redis().slow_log.add(program, micros, client().1);
     }
     if let Some(time) = activity.flushed_unix_ms.map(format_time) {
         let action = format!(

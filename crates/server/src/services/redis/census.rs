@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use ringfort_api::Serving;
 use ringfort_request::Refusal;
 use ringfort_request::redis::keys::DATABASES;
 use ringfort_request::redis::{Call, Ending, Grants, Program, RedisAnswer, RedisRequest};
@@ -15,19 +16,19 @@ use tokio::time::Instant;
 
 use super::keyspace::{Census, Count};
 use super::leader::Leaders;
-use crate::shell::worker::host::Host;
+use crate::services::handles::{HasRedis, Shards};
 
 /// After a slow listing, a database is not asked for this many times the leader's work, up to a maximum.
 const REST_FACTOR: u32 = 100;
 const REST_MAX: Duration = Duration::from_secs(60);
 
 /// Runs on the first worker, until the future is dropped.
-pub(super) async fn run(host: Rc<Host>, leaders: Rc<Leaders>) {
-    let census = &host.shared.redis.census;
+pub(super) async fn run(shell: Rc<impl HasRedis>, leaders: Rc<Leaders<impl Shards, impl Serving>>) {
+    let census = &shell.redis().census;
     join_all((0..DATABASES).map(|database| follow(census, &leaders, database))).await;
 }
 
-async fn follow(census: &Census, leaders: &Leaders, database: u32) {
+async fn follow(census: &Census, leaders: &Leaders<impl Shards, impl Serving>, database: u32) {
     let (mut wanted, mut rests_until) = (census.wanted.subscribe(), Instant::now());
     while wanted.changed().await.is_ok() {
         let (began, mut count) = (Instant::now(), None);
@@ -53,7 +54,10 @@ async fn follow(census: &Census, leaders: &Leaders, database: u32) {
     }
 }
 
-async fn ask(leaders: &Leaders, database: u32) -> Result<RedisAnswer, Refusal> {
+async fn ask(
+    leaders: &Leaders<impl Shards, impl Serving>,
+    database: u32,
+) -> Result<RedisAnswer, Refusal> {
     let calls = vec![Call { arguments: vec!["dbsize".into()], ..Call::default() }];
     let request = Arc::new(RedisRequest {
         database,

@@ -1,6 +1,6 @@
 //! Runs the commands of `POST /v1/redis` as one `MULTI` block. The route works without `listen.redis`.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,13 +16,12 @@ use ringfort_redis::connection::Sessions;
 use ringfort_redis::parser::{Parser, ProtocolError};
 use ringfort_redis::pubsub::published_channel;
 use ringfort_request::redis::{Call, Program, RedisAnswer, RedisRequest, keys};
-use ringfort_request::{Cause, Code, Context, Refusal, RequestResult, ShardRequest};
+use ringfort_request::{Cause, Code, Context, Refusal, ShardRequest, Stages};
 use ringfort_types::Outcome;
 
 use super::activity;
 use super::login::grants_of;
-use crate::shell::worker::host::Host;
-use crate::shell::worker::unavailable::explained;
+use crate::services::handles::{HasRedis, Shards};
 
 /// The time for the request that makes a shard forget a large answer.
 const RELEASE_TIME: Duration = Duration::from_secs(5);
@@ -38,22 +37,21 @@ pub(crate) struct HttpBlocks {
 }
 
 impl HttpBlocks {
-    /// Returns the reply to the block, in RESP2. `execute` passes a request to a worker, and `execute_later` does so in the background.
+    /// Returns the reply to the block, in RESP2. `stages` gets the stages of the last attempt.
     pub(crate) async fn run(
         &self,
-        host: &Rc<Host>,
-        execute: impl AsyncFn(usize, &Context, KeyRequest) -> RequestResult,
-        execute_later: impl FnOnce(usize, Context, KeyRequest),
+        shell: &Rc<impl HasRedis + Shards>,
+        stages: &Cell<Stages>,
         (context, caller): (&Context, &Caller),
         database: u32,
         commands: &[u8],
     ) -> Result<Bytes, Refusal> {
-        let limits = host.shared.info.limits;
+        let limits = shell.info().limits;
         let (mut calls, writes) = parse(commands, limits.request_bytes_max)?;
         let mut work = 0;
         for call in &mut calls {
             if let Some(key) = published_channel(database, &call.arguments) {
-                let receivers = host.shared.redis.broker.subscribers().receivers(&key, &mut work);
+                let receivers = shell.redis().broker.subscribers().receivers(&key, &mut work);
                 call.receivers = receivers.try_into().unwrap_or(u32::MAX);
             }
         }
@@ -71,17 +69,18 @@ impl HttpBlocks {
             ..RedisRequest::default()
         });
         // Short words need much more memory than they have taken in the body.
-        let _parsed = host.inflight.admit(request.bytes().saturating_sub(commands.len()))?;
-        let shard = keys::shard_of(database, host.shared.info.shards);
-        let worker = host.shared.layout().worker_of(shard);
+        let _parsed = shell.budget().admit(request.bytes().saturating_sub(commands.len()))?;
+        let shard = keys::shard_of(database, shell.info().shards);
         let attempt = async || {
             let (sent, expected) = Arc::clone(&request).to_shard(shard);
-            expected.answer(execute(worker, context, sent.into()).await)
+            let (result, of_attempt) = shell.send(context, sent.into()).await;
+            stages.set(of_attempt);
+            expected.answer(result)
         };
         let actor =
             || Actor { user: context.principal.as_str().to_owned(), address: None, router: None };
         let result = until_finished(attempt, context, writes).await.inspect(|answer| {
-            activity::record(host, &request, answer, || {
+            activity::record(&**shell, &request, answer, || {
                 (actor(), ["0.0.0.0:0".into(), "http".into()])
             });
         });
@@ -91,10 +90,16 @@ impl HttpBlocks {
             // No timer looks after these sessions, so a large answer is released at once.
             let context = Context { deadline: clock::now() + RELEASE_TIME, ..context.clone() };
             if let Some(release) = self.with_sessions(|it| it.poll_release(context.deadline))? {
-                execute_later(worker, context, KeyRequest::Redis(shard, Arc::new(release)));
+                let (shell, request) =
+                    (Rc::clone(shell), KeyRequest::Redis(shard, Arc::new(release)));
+                tokio::task::spawn_local(async move {
+                    if let (Err(refusal), _) = shell.send(&context, request).await {
+                        tracing::debug!(%refusal, "a shard keeps a Redis answer until the answer expires");
+                    }
+                });
             }
         }
-        checked(result.map_err(|refusal| explained(host, shard, refusal))?)
+        checked(result.map_err(|refusal| shell.explained(Some(shard), refusal))?)
     }
 
     fn with_sessions<T>(&self, work: impl FnOnce(&mut Sessions) -> T) -> Result<T, Refusal> {

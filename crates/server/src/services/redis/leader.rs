@@ -1,44 +1,45 @@
 //! Passes the requests of Redis connections to the leader of their database, and records them.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringfort_api::{Keys, Observation, OperationKind, RedisDetails, RedisRecorder, Serving};
+use ringfort_api::{Observation, OperationKind, RedisDetails, RedisRecorder, Serving};
 use ringfort_listener::clock;
 use ringfort_node::KeyRequest;
 use ringfort_redis::command;
 use ringfort_request::redis::{RedisAnswer, RedisRequest, RedisWait, RedisWoken, keys};
-use ringfort_request::{Context, Follow, Principal, Refusal, ShardRequest, Trace};
+use ringfort_request::{Context, Follow, Principal, Refusal, ShardRequest, Stages, Trace};
 use ringfort_types::random::Random;
 use ringfort_types::{Monotonic, ShardId};
 
 use super::login::Login;
-use crate::shell::worker::backend::NodeBackend;
-use crate::shell::worker::host::Host;
-use crate::shell::worker::unavailable::explained;
+use crate::services::handles::Shards;
 
 /// The time for a request besides its intended wait.
 const REQUEST_TIME: Duration = Duration::from_secs(5);
 
 /// One worker's way to the leaders.
-pub(super) struct Leaders {
-    host: Rc<Host>,
-    backend: NodeBackend,
+pub(super) struct Leaders<S, B> {
+    shell: Rc<S>,
+    backend: B,
+    /// Of the request that has just returned.
+    stages: Cell<Stages>,
     recorder: RedisRecorder,
     /// The shard of each database.
     shards: Vec<ShardId>,
     random: RefCell<Random>,
 }
 
-impl Leaders {
-    pub(super) fn new(host: &Rc<Host>, seed: u64) -> Self {
-        let shard_of = |database| keys::shard_of(database, host.shared.info.shards);
+impl<S: Shards, B: Serving> Leaders<S, B> {
+    pub(super) fn new(shell: &Rc<S>, backend: B, seed: u64) -> Self {
+        let shard_of = |database| keys::shard_of(database, shell.info().shards);
         Self {
-            host: Rc::clone(host),
-            backend: NodeBackend::new(Rc::clone(host)),
-            recorder: RedisRecorder::new(&host.shared.info.diagnostics, seed),
+            shell: Rc::clone(shell),
+            backend,
+            stages: Cell::default(),
+            recorder: RedisRecorder::new(&shell.info().diagnostics, seed),
             shards: (0..keys::DATABASES).map(shard_of).collect(),
             random: RefCell::new(Random::new(seed).fork(1)),
         }
@@ -67,7 +68,7 @@ impl Leaders {
             elapsed,
         };
         let details = || details(&request, login, self.shards[request.database as usize]);
-        let stages = self.backend.take_stages();
+        let stages = self.stages.take();
         self.recorder.record(&self.backend, (arrived, elapsed), stages, refusal, details);
         self.backend.observe(observation);
         result
@@ -116,9 +117,9 @@ impl Leaders {
         context: &Context,
         request: KeyRequest,
     ) -> ringfort_request::RequestResult {
-        let worker = self.host.shared.layout().worker_of(shard);
-        let result = self.backend.execute(&self.host, worker, context, request).await;
-        result.map_err(|refusal| explained(&self.host, shard, refusal))
+        let (result, stages) = self.shell.send(context, request).await;
+        self.stages.set(stages);
+        result.map_err(|refusal| self.shell.explained(Some(shard), refusal))
     }
 }
 

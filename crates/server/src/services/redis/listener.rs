@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use ringfort_api::Serving;
 use ringfort_auth::Peer;
 use ringfort_listener::accept::{self, REFUSED_TIMEOUT, Slot};
 use ringfort_listener::handshake::{handshake, peer_of};
@@ -29,8 +30,7 @@ use super::session::Session;
 use super::socket::{Overdraft, Reader, Socket, Writer};
 use super::{census, commands};
 use crate::phase::{Phase, reached};
-use crate::shell::start::listeners::RedisListener;
-use crate::shell::worker::host::Host;
+use crate::services::handles::{CommandHandles, HasRedis, Shards, Watches};
 
 /// How often answers are released, and idle connections are checked for revocations.
 const TICK: Duration = Duration::from_millis(500);
@@ -42,19 +42,30 @@ const PIPELINE_TIME: Duration = Duration::from_secs(2);
 
 static FULL: LogThrottle = LogThrottle::new();
 
+/// The socket of `listen.redis`, for one worker.
+pub(crate) struct RedisListener {
+    pub(crate) socket: std::net::TcpListener,
+    /// `None`: plain text.
+    pub(crate) tls: Option<Acceptor>,
+    /// Random numbers, from which the ids of sessions and of requests follow.
+    pub(crate) session_seed: u64,
+    pub(crate) request_seed: u64,
+}
+
 /// What the connections of a worker share.
-struct Service {
-    host: Rc<Host>,
-    leaders: Rc<Leaders>,
+struct Service<S, B> {
+    shell: Rc<S>,
+    leaders: Rc<Leaders<S, B>>,
     sessions: RefCell<Sessions>,
     overdraft: Overdraft,
     tls: Option<Acceptor>,
     phases: watch::Receiver<Phase>,
 }
 
-/// Serves Redis clients until the server stops, and the last connection is closed.
+/// Serves Redis clients until the server stops, and the last connection is closed. `backend` records their requests.
 pub(crate) async fn serve(
-    host: Rc<Host>,
+    shell: Rc<impl CommandHandles + Shards + Watches>,
+    backend: impl Serving + 'static,
     listener: RedisListener,
     slots: ConnectionSlots,
     phases: watch::Receiver<Phase>,
@@ -62,19 +73,19 @@ pub(crate) async fn serve(
 ) {
     let RedisListener { socket, tls, session_seed, request_seed } = listener;
     let service = Rc::new(Service {
-        leaders: Rc::new(Leaders::new(&host, request_seed)),
+        leaders: Rc::new(Leaders::new(&shell, backend, request_seed)),
         sessions: RefCell::new(Sessions::new(session_seed)),
-        host,
+        shell,
         tls,
         overdraft: Overdraft::default(),
         phases: phases.clone(),
     });
-    let (host, mut tasks) = (&service.host, JoinSet::new());
-    host.redis.counters.borrow_mut().connections_max = slots.served as u64;
-    if host.number == 0 {
-        tasks.spawn_local(relay::run(Rc::clone(host)));
-        tasks.spawn_local(commands::announce_losses(Rc::clone(host)));
-        tasks.spawn_local(census::run(Rc::clone(host), Rc::clone(&service.leaders)));
+    let (shell, mut tasks) = (&service.shell, JoinSet::new());
+    shell.clients().counters.borrow_mut().connections_max = slots.served as u64;
+    if shell.is_first() {
+        tasks.spawn_local(relay::run(Rc::clone(shell)));
+        tasks.spawn_local(commands::announce_losses(Rc::clone(shell)));
+        tasks.spawn_local(census::run(Rc::clone(shell), Rc::clone(&service.leaders)));
     }
     let until = async {
         tokio::select! {
@@ -82,7 +93,7 @@ pub(crate) async fn serve(
             () = service.release_answers() => {}
             () = service.wake_outdated() => {}
         }
-        tasks.spawn_local(close_all(Rc::clone(host), PIPELINE_TIME.min(stop_timeout / 2)));
+        tasks.spawn_local(close_all(Rc::clone(shell), PIPELINE_TIME.min(stop_timeout / 2)));
     };
     let serve_one = |stream, slot| {
         let service = Rc::clone(&service);
@@ -95,13 +106,13 @@ pub(crate) async fn serve(
     accept::accept(socket, accept::no_handoffs(), slots, || 0, until, serve_one).await;
 }
 
-async fn close_all(host: Rc<Host>, grace: Duration) {
-    host.redis.is_closing.set(true);
+async fn close_all(shell: Rc<impl HasRedis>, grace: Duration) {
+    shell.clients().is_closing.set(true);
     sleep(grace).await;
-    host.redis.open.borrow().values().for_each(|client| client.close());
+    shell.clients().open.borrow().values().for_each(|client| client.close());
 }
 
-impl Service {
+impl<S: CommandHandles + Shards, B: Serving> Service<S, B> {
     async fn release_answers(&self) {
         loop {
             sleep(TICK).await;
@@ -113,8 +124,8 @@ impl Service {
     async fn wake_outdated(&self) {
         loop {
             sleep(TICK).await;
-            let (authenticator, now) = (&self.host.shared.accounts.authenticator, clock::now());
-            for client in self.host.redis.open.borrow().values() {
+            let (authenticator, now) = (self.shell.authenticator(), clock::now());
+            for client in self.shell.clients().open.borrow().values() {
                 if client.login.is_outdated(authenticator, now) {
                     client.signals.wake.notify_one();
                 }
@@ -126,9 +137,9 @@ impl Service {
         connections::prepare(&stream);
         let addresses = (stream.peer_addr()?, stream.local_addr()?);
         let Some((reader, mut writer, peer)) = self.open(stream).await else { return Ok(()) };
-        let host = &self.host;
+        let shell = &*self.shell;
         if slot == Slot::Refused {
-            host.redis.counters.borrow_mut().refused += 1;
+            shell.clients().counters.borrow_mut().refused += 1;
             if let Some(suppressed) = FULL.due(Instant::now()) {
                 tracing::warn!(
                     suppressed,
@@ -141,18 +152,17 @@ impl Service {
         let mut socket = Socket::new(
             reader,
             writer,
-            host.inflight.clone(),
-            host.shared.info.inflight_bytes,
+            shell.budget().clone(),
+            shell.info().inflight_bytes,
             self.overdraft.clone(),
         );
-        if slot == Slot::Served && !host.redis.is_closing.get() {
-            host.redis.counters.borrow_mut().accepted += 1;
-            let description =
-                Description::new(host.shared.redis.ids.next(), addresses, clock::now());
-            let listed = host.redis.add(description, Login::new(peer));
+        if slot == Slot::Served && !shell.clients().is_closing.get() {
+            shell.clients().counters.borrow_mut().accepted += 1;
+            let description = Description::new(shell.redis().ids.next(), addresses, clock::now());
+            let listed = shell.clients().add(description, Login::new(peer));
             let (leaders, sessions) = (&*self.leaders, &self.sessions);
             Session {
-                host,
+                shell,
                 leaders,
                 sessions,
                 client: &listed.client,
@@ -180,16 +190,16 @@ impl Service {
     }
 
     fn counted_reader(&self, reader: impl AsyncRead + Unpin + 'static) -> Reader {
-        let host = Rc::clone(&self.host);
+        let shell = Rc::clone(&self.shell);
         Box::new(InspectReader::new(reader, move |bytes| {
-            host.redis.counters.borrow_mut().input_bytes += bytes.len() as u64;
+            shell.clients().counters.borrow_mut().input_bytes += bytes.len() as u64;
         }))
     }
 
     fn counted_writer(&self, writer: impl AsyncWrite + Unpin + 'static) -> Writer {
-        let host = Rc::clone(&self.host);
+        let shell = Rc::clone(&self.shell);
         Box::new(InspectWriter::new(writer, move |bytes| {
-            host.redis.counters.borrow_mut().output_bytes += bytes.len() as u64;
+            shell.clients().counters.borrow_mut().output_bytes += bytes.len() as u64;
         }))
     }
 }

@@ -11,7 +11,7 @@
 //! | `pubsub` | the subscribers of the node |
 //! | `activity`, `slow_log` | what its requests have done, for figures and logs |
 //! | `census`, `keyspace` | the numbers of keys for `INFO` |
-//! | `clients` | the open connections of a worker |
+//! | `state`, `clients` | what all workers share, and the open connections of one worker |
 //! | `master`, `turns`, `denied_events` | what `SENTINEL`, `CLIENT` and `CONFIG` keep for the whole node |
 //! | `http` | the commands of `POST /v1/redis` |
 //! | `commands` | the commands that a node answers by itself |
@@ -33,36 +33,5 @@ pub(crate) mod scripts;
 mod session;
 mod slow_log;
 mod socket;
+pub(crate) mod state;
 mod turns;
-
-use ringfort_listener::clock;
-use ringfort_redis::pubsub::Peers;
-use ringfort_types::{BootId, NodeNumber};
-
-use crate::options::ServerOptions;
-
-/// What the Redis listeners of all workers share.
-pub(crate) struct Shared {
-    pub(crate) broker: pubsub::Broker,
-    census: keyspace::Census,
-    ids: clients::Ids,
-    slow_log: slow_log::SlowLog,
-    master: master::Master,
-    turns: turns::Turns,
-    denied_events: denied_events::DeniedEvents,
-}
-
-impl Shared {
-    pub(crate) fn new(options: &ServerOptions, node: NodeNumber, boot: BootId) -> Self {
-        let random = u64::try_from(boot.0 >> 64).unwrap_or_default();
-        Self {
-            broker: pubsub::Broker::new(Peers::new(node, random, clock::now())),
-            census: keyspace::Census::default(),
-            ids: clients::Ids::new(node, random),
-            slow_log: slow_log::SlowLog::default(),
-            master: master::Master::new(options),
-            turns: turns::Turns::default(),
-            denied_events: denied_events::DeniedEvents::default(),
-        }
-    }
-}

@@ -13,14 +13,18 @@ use tokio::time::sleep;
 use super::clients::Client;
 use super::pubsub::relay::queued_bytes_max;
 use super::socket::SharedWriter;
-use crate::shell::worker::host::Host;
+use crate::services::handles::HasRedis;
 
 /// How often messages that wait for a check of the subscriber's credentials are tried again.
 const LOGIN_PAUSE: Duration = Duration::from_millis(10);
 
 /// Sends the mailbox whenever the mailbox has something. Returns only if the connection has to be closed.
-pub(super) async fn run(host: &Host, client: &Client, writer: SharedWriter) -> io::Result<()> {
-    let (login, authenticator) = (&client.login, &host.shared.accounts.authenticator);
+pub(super) async fn run(
+    shell: &impl HasRedis,
+    client: &Client,
+    writer: SharedWriter,
+) -> io::Result<()> {
+    let (login, authenticator) = (&client.login, shell.authenticator());
     loop {
         client.signals.mail.notified().await;
         let mut writer = writer.lock().await;
@@ -28,7 +32,7 @@ pub(super) async fn run(host: &Host, client: &Client, writer: SharedWriter) -> i
             if login.is_authenticated() && !login.is_current(authenticator, clock::now()) {
                 client.signals.wake.notify_one();
                 sleep(LOGIN_PAUSE).await;
-            } else if let Some(piece) = next_piece(host, client) {
+            } else if let Some(piece) = next_piece(shell, client) {
                 writer.write_all(&piece).await?;
                 writer.flush().await?;
             } else {
@@ -42,19 +46,23 @@ pub(super) async fn run(host: &Host, client: &Client, writer: SharedWriter) -> i
 ///
 /// # Errors
 /// The subscriber has been dropped.
-pub(super) fn post(host: &Host, client: &Client, replies: &mut Vec<u8>) -> io::Result<bool> {
-    let mut subscribers = host.shared.redis.broker.subscribers();
+pub(super) fn post(
+    shell: &impl HasRedis,
+    client: &Client,
+    replies: &mut Vec<u8>,
+) -> io::Result<bool> {
+    let mut subscribers = shell.redis().broker.subscribers();
     if !subscribers.contains(client.id) {
         return Err(io::Error::other("the subscriber would miss messages"));
     }
-    subscribers.post_replies(client.id, std::mem::take(replies), &host.inflight);
-    Ok(subscribers.queued_bytes() <= queued_bytes_max(host)
+    subscribers.post_replies(client.id, std::mem::take(replies), shell.budget());
+    Ok(subscribers.queued_bytes() <= queued_bytes_max(shell.info())
         || subscribers.backlog(client.id).1 == 0)
 }
 
 /// A connection without subscriptions gives up its mailbox when the mailbox is empty.
-fn next_piece(host: &Host, client: &Client) -> Option<Vec<u8>> {
-    let mut subscribers = host.shared.redis.broker.subscribers();
+fn next_piece(shell: &impl HasRedis, client: &Client) -> Option<Vec<u8>> {
+    let mut subscribers = shell.redis().broker.subscribers();
     let piece = subscribers.take(client.id)?;
     if piece.is_empty()
         && subscribers.counts(client.id) == [0; 3]

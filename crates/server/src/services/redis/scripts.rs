@@ -8,14 +8,14 @@ use std::time::Duration;
 use ringfort_redis::ScriptHost;
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::shell::worker::host::Shared;
+use super::state::RedisState;
 
 thread_local! {
-    static NODE: RefCell<Weak<Shared>> = const { RefCell::new(Weak::new()) };
+    static NODE: RefCell<Weak<RedisState>> = const { RefCell::new(Weak::new()) };
 }
 
 /// The host for the scripts that run on the current thread.
-pub(crate) fn host(node: &Arc<Shared>) -> ScriptHost {
+pub(crate) fn host(node: &Arc<RedisState>) -> ScriptHost {
     NODE.set(Arc::downgrade(node));
     ScriptHost { clock, cpu_time, dispose, log, receivers }
 }
@@ -75,7 +75,7 @@ fn log(level: u8, text: &str) {
 
 fn receivers(key: &[u8], work: &mut u64) -> usize {
     let node = NODE.with_borrow(Weak::upgrade);
-    node.map_or(0, |node| node.redis.broker.subscribers().receivers(key, work))
+    node.map_or(0, |node| node.broker.subscribers().receivers(key, work))
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringfort_auth::Authenticator;
+use ringfort_api::Serving;
 use ringfort_listener::clock;
 use ringfort_redis::Reply;
 use ringfort_redis::connection::{self, Action, Connection, Finished, Limits, Sessions};
@@ -20,39 +20,39 @@ use super::clients::Client;
 use super::leader::Leaders;
 use super::socket::{MEMORY_PAUSE, Socket};
 use super::{activity, commands, outbox};
-use crate::shell::worker::host::Host;
+use crate::services::handles::{CommandHandles, Shards};
 
 /// The time for a subscriber that is closed in order to take the rest of its mailbox.
 const MAILBOX_TIME: Duration = Duration::from_secs(5);
 /// A blocked command ends at most this long after its timeout. Usually the leader has ended the wait by then, and wakes no client in vain.
 const LATENESS_MAX: Duration = Duration::from_millis(30);
 
-pub(super) struct Session<'a> {
-    pub(super) host: &'a Rc<Host>,
-    pub(super) leaders: &'a Leaders,
+pub(super) struct Session<'a, S, B> {
+    pub(super) shell: &'a S,
+    pub(super) leaders: &'a Leaders<S, B>,
     pub(super) sessions: &'a RefCell<Sessions>,
     pub(super) client: &'a Client,
     /// Whether the client has got a reply since the node began to stop.
     pub(super) has_last_reply: Cell<bool>,
 }
 
-impl Session<'_> {
+impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
     /// Serves the client until the connection is to be closed.
     pub(super) async fn run(&self, socket: &mut Socket) -> io::Result<()> {
         let writer = Rc::clone(&socket.writer);
         let result = tokio::select! {
             biased;
             served = self.serve(socket) => served,
-            sent = outbox::run(self.host, self.client, writer) => sent,
+            sent = outbox::run(self.shell, self.client, writer) => sent,
         };
         if self.client.has_mailbox.get() {
-            self.host.shared.redis.broker.subscribers().leave(self.client.id);
+            self.shell.redis().broker.subscribers().leave(self.client.id);
         }
         result
     }
 
     async fn serve(&self, socket: &mut Socket) -> io::Result<()> {
-        let limits = self.host.shared.info.limits;
+        let limits = self.shell.info().limits;
         let limits = Limits {
             value_bytes_max: limits.value_bytes_max,
             request_bytes_max: limits.request_bytes_max,
@@ -61,14 +61,15 @@ impl Session<'_> {
         let mut request_time = Duration::ZERO;
         loop {
             let (now, work) = (self.prepare(socket, connection).await?, RefCell::new(0));
-            let broker = &self.host.shared.redis.broker;
+            let broker = &self.shell.redis().broker;
             let receivers =
                 |key: &[u8]| broker.subscribers().receivers(key, &mut work.borrow_mut());
             let action = connection.poll(now, &mut self.sessions.borrow_mut(), &receivers);
             self.count_finished(connection, now, &mut request_time);
             let has_output = !connection.output().is_empty();
             self.write(socket, connection).await?;
-            self.has_last_reply.update(|has| has || has_output && self.host.redis.is_closing.get());
+            self.has_last_reply
+                .update(|has| has || has_output && self.shell.clients().is_closing.get());
             match action {
                 Action::Close => {
                     return timeout(MAILBOX_TIME, self.empty_mailbox(connection)).await?;
@@ -107,7 +108,7 @@ impl Session<'_> {
                 }
                 Action::Run(command, words) => {
                     let state = &mut connection.client;
-                    let running = commands::run(self.host, self.client, state, command, &words);
+                    let running = commands::run(self.shell, self.client, state, command, &words);
                     let reply = Box::pin(running).await.unwrap_or_else(Reply::from);
                     self.apply_login(connection);
                     connection.handle_reply(&reply);
@@ -123,13 +124,13 @@ impl Session<'_> {
         connection: &mut Connection,
     ) -> io::Result<Monotonic> {
         let mut now = clock::now();
-        if self.host.redis.is_closing.get() || connection.has_blocking_command() {
+        if self.shell.clients().is_closing.get() || connection.has_blocking_command() {
             socket.read_arrived(connection)?;
         }
         if self.should_stop(connection) {
             connection.handle_stop();
         } else if !connection.input().is_empty()
-            && !self.client.login.is_current(self.accounts(), now)
+            && !self.client.login.is_current(self.shell.authenticator(), now)
         {
             self.refresh_login(connection).await?;
             now = clock::now();
@@ -150,7 +151,7 @@ impl Session<'_> {
                 Action::Run(command, _) => !command.name.ends_with("subscribe"),
                 _ => matches!(action, Action::Send { .. }),
             }
-            && self.host.shared.redis.broker.subscribers().is_held(self.client.id)
+            && self.shell.redis().broker.subscribers().is_held(self.client.id)
     }
 
     /// Makes one attempt of a request, and returns its duration.
@@ -182,7 +183,7 @@ impl Session<'_> {
         if let Ok(answer) = &result {
             let own = self.client.description.borrow();
             let client = || (login.actor(), [own.address.to_string(), own.name.clone()]);
-            activity::record(self.host, &request, answer, client);
+            activity::record(self.shell, &request, answer, client);
         }
         // The connection reuses the programs if it has their only reference.
         drop(request);
@@ -204,7 +205,7 @@ impl Session<'_> {
         let left = until.map_or(Duration::MAX, |until| until.since(clock::now()) + lateness);
         let mut waiting = pin!(timeout(left, self.leaders.wait(login, (read, time))));
         let woken = loop {
-            if connection.input().len() > self.host.shared.info.limits.request_bytes_max {
+            if connection.input().len() > self.shell.info().limits.request_bytes_max {
                 return Err(io::Error::other(
                     "the input of a blocked client exceeds limits.max_request_bytes",
                 ));
@@ -222,7 +223,7 @@ impl Session<'_> {
             self.write(socket, connection).await?;
         };
         let will_run = woken.as_ref().is_ok_and(|woken| woken.name.is_some());
-        if will_run && !login.is_current(self.accounts(), clock::now()) {
+        if will_run && !login.is_current(self.shell.authenticator(), clock::now()) {
             self.refresh_login(connection).await?;
         }
         connection.handle_woken(clock::now(), woken);
@@ -237,7 +238,7 @@ impl Session<'_> {
         // No write to a socket makes a long pipeline of a subscriber give way to other tasks.
         tokio::task::consume_budget().await;
         while self.client.has_mailbox.get()
-            && !outbox::post(self.host, self.client, connection.output())?
+            && !outbox::post(self.shell, self.client, connection.output())?
         {
             sleep(MEMORY_PAUSE).await;
             self.refresh_outdated_login(connection).await?;
@@ -248,17 +249,13 @@ impl Session<'_> {
     /// Waits until a subscriber has got its last messages and replies.
     async fn empty_mailbox(&self, connection: &mut Connection) -> io::Result<()> {
         while self.client.has_mailbox.get() {
-            self.host.shared.redis.broker.subscribers().unsubscribe_all(self.client.id);
-            outbox::post(self.host, self.client, connection.output())?;
+            self.shell.redis().broker.subscribers().unsubscribe_all(self.client.id);
+            outbox::post(self.shell, self.client, connection.output())?;
             self.refresh_outdated_login(connection).await?;
             self.client.signals.mail.notify_one();
             sleep(MEMORY_PAUSE).await;
         }
         Ok(())
-    }
-
-    fn accounts(&self) -> &Authenticator {
-        &self.host.shared.accounts.authenticator
     }
 
     /// Waits for input, or until another task wakes the connection.
@@ -272,14 +269,14 @@ impl Session<'_> {
     }
 
     async fn refresh_outdated_login(&self, connection: &mut Connection) -> io::Result<()> {
-        if self.client.login.is_outdated(self.accounts(), clock::now()) {
+        if self.client.login.is_outdated(self.shell.authenticator(), clock::now()) {
             self.refresh_login(connection).await?;
         }
         Ok(())
     }
 
     async fn refresh_login(&self, connection: &mut Connection) -> io::Result<()> {
-        let refreshed = Box::pin(self.client.login.refresh(self.accounts())).await;
+        let refreshed = Box::pin(self.client.login.refresh(self.shell.authenticator())).await;
         refreshed.map_err(|refusal| io::Error::other(refusal.detail.into_owned()))?;
         self.apply_login(connection);
         Ok(())
@@ -292,7 +289,7 @@ impl Session<'_> {
         connection.client.user = login.principal().as_str().to_owned().into();
         self.client.description.borrow_mut().user = login.principal();
         if self.client.has_mailbox.get() {
-            self.host.shared.redis.broker.subscribers().update(self.client.id, &connection.client);
+            self.shell.redis().broker.subscribers().update(self.client.id, &connection.client);
         }
     }
 
@@ -305,7 +302,7 @@ impl Session<'_> {
         let mut description = self.client.description.borrow_mut();
         description.database = connection.client.database;
         description.protocol = connection.client.protocol;
-        let mut counters = self.host.redis.counters.borrow_mut();
+        let mut counters = self.shell.clients().counters.borrow_mut();
         description.status = connection.status();
         let finished = connection.take_finished();
         let count = u32::try_from(finished.len()).unwrap_or(u32::MAX);
@@ -315,7 +312,7 @@ impl Session<'_> {
             (description.command, description.active) = (name, now);
             counters.count(name, error.is_some(), time);
             if self.client.has_mailbox.get() && matches!(name, "ping" | "quit") {
-                self.host.shared.redis.broker.subscribers().add_barrier(self.client.id);
+                self.shell.redis().broker.subscribers().add_barrier(self.client.id);
             }
             let Some(error) = error else { continue };
             let code = match error.split(|byte| *byte == b' ').next() {

@@ -32,7 +32,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use crate::fatal;
 use crate::phase::{Phase, reached};
-use crate::services::cluster::changes as cluster_changes;
+use crate::shell::cluster::catalog;
 use crate::shell::cluster::dns;
 use crate::shell::cluster::formation_status::FormationStatus;
 use crate::shell::cluster::recovery::monitor::RecoveryMonitor;
@@ -226,7 +226,7 @@ impl FormationHost {
         let (this, host) = (Rc::clone(self), self.cluster.borrow().upgrade());
         tokio::task::spawn_local(async move {
             let admitted = match host {
-                Some(host) => cluster_changes::admit(&host, node, request).await,
+                Some(host) => catalog::admit(&host, node, request).await,
                 None => Err("this member of the cluster is just starting; try again".to_owned()),
             };
             fatal::guard(|| {

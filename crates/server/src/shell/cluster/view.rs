@@ -7,9 +7,10 @@ use ringfort_node::ShardSummary;
 use ringfort_node::host::EngineStats;
 use ringfort_node::report::{self, HostPart, MemberPart, WorkerPart};
 use ringfort_request::{Code, Refusal};
-use ringfort_status::{ClusterReport, ConditionView, TablesView, health};
+use ringfort_status::{ClusterReport, TablesView, health};
 use ringfort_types::Monotonic;
 
+use crate::services::handles::Workers;
 use crate::shell::worker::host::Host;
 
 /// For this long after its start, a node waits for the first reports of the other nodes before it answers.
@@ -87,15 +88,6 @@ async fn tables(host: &Host) -> Result<Option<TablesView>, Refusal> {
         }
     }
     Ok(Some(view))
-}
-
-/// The condition of each member, and of the latest nodes that have left.
-pub(crate) async fn conditions(host: &Host) -> Result<Vec<ConditionView>, Refusal> {
-    let look = |host: &Host| {
-        let is_connected = |node| host.peers.is_up(node) != Some(false);
-        host.with_driver(|driver| Some(driver.member()?.conditions(clock::now(), is_connected)))
-    };
-    Ok(host.ask(0, look).await?.unwrap_or_default())
 }
 
 /// Every shard of every worker.

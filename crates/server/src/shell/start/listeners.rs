@@ -9,9 +9,10 @@ use ringfort_listener::certificates::Certificates;
 use ringfort_listener::limits::ConnectionSlots;
 use ringfort_listener::listeners::{self, ClientListeners, ListenerOptions};
 use ringfort_listener::random;
-use ringfort_tls::{Acceptor, RouterTrust, load_router_trust};
+use ringfort_tls::{RouterTrust, load_router_trust};
 
 use crate::options::ServerOptions;
+use crate::services::redis::listener::RedisListener;
 use crate::shell::peers::TlsError;
 use crate::shell::start::start_error::StartError;
 
@@ -43,16 +44,6 @@ pub(crate) struct Listeners {
     pub(crate) clients: ClientListeners,
     pub(crate) redis: Option<SharedListener>,
     peer: SharedListener,
-}
-
-/// The socket of `listen.redis`, for one worker.
-pub(crate) struct RedisListener {
-    pub(crate) socket: std::net::TcpListener,
-    /// `None`: plain text.
-    pub(crate) tls: Option<Acceptor>,
-    /// Random numbers, from which the ids of sessions and of requests follow.
-    pub(crate) session_seed: u64,
-    pub(crate) request_seed: u64,
 }
 
 impl Listeners {

@@ -26,16 +26,15 @@ use ringfort_status::{ClusterReport, Resources, Room};
 use ringfort_types::{ClusterId, Key, Monotonic, NodeNumber, Outcome, SessionId, ShardId};
 
 use crate::metrics::{self, UnreadyMetrics};
-use crate::services::accounts::changes as account_changes;
-use crate::services::cluster::{changes as cluster_changes, inquiries};
+use crate::services::cluster::{self, inquiries};
+use crate::services::handles::{Shards, Watches};
 use crate::services::redis::http::HttpBlocks;
-use crate::services::{backups, mirror, quotas};
+use crate::services::{accounts, backups, mirror, quotas};
 use crate::shell::cluster::view;
 use crate::shell::worker::host::Host;
 use crate::shell::worker::starting::Starting;
 use crate::shell::worker::streams::NodeStream;
 use crate::shell::worker::unavailable::{explained, explained_listing};
-use crate::shell::worker::watches::NodeWatch;
 use crate::shell::worker::{locks, queues, readiness, scrape};
 
 /// The backend of the client connections of one thread. A node that starts has the same type, so that the API is compiled only once for both.
@@ -86,7 +85,7 @@ impl NodeBackend {
     }
 
     /// Has a worker execute a request, on this thread or another.
-    pub(crate) async fn execute(
+    async fn execute(
         &self,
         host: &Host,
         worker: usize,
@@ -103,14 +102,6 @@ impl NodeBackend {
         result
     }
 
-    pub(crate) fn open_watch(&self, watch: &Watch) -> Result<NodeWatch, Refusal> {
-        let host = self.host()?;
-        match host.shared.map().below_floor() {
-            Some(reason) => Err(Refusal::new(Code::Unavailable, reason)),
-            None => NodeWatch::open(host, watch),
-        }
-    }
-
     /// Executes a request that may span shards.
     async fn execute_many(
         &self,
@@ -118,8 +109,9 @@ impl NodeBackend {
         context: &Context,
         request: KeyRequest,
     ) -> RequestResult {
-        let worker = host.shared.layout().worker_for(&request);
-        self.execute(host, worker.unwrap_or(host.number), context, request).await
+        let (result, stages) = host.send(context, request).await;
+        self.stages.set(stages);
+        result
     }
 }
 
@@ -205,7 +197,7 @@ impl Keys for NodeBackend {
     }
 
     async fn watch(&self, _: &Context, watch: &Watch) -> Result<Box<dyn Watching>, Refusal> {
-        Ok(Box::new(self.open_watch(watch)?))
+        Ok(Box::new(self.host()?.open_watch(watch)?))
     }
 
     async fn read_stream(
@@ -230,18 +222,7 @@ impl Keys for NodeBackend {
         commands: &[u8],
     ) -> Result<Bytes, Refusal> {
         let host = self.host_for_write()?;
-        let execute = async |worker, context: &Context, request| {
-            self.execute(host, worker, context, request).await
-        };
-        let release = |worker, context, request| {
-            let (backend, host) = (Self::new(Rc::clone(host)), Rc::clone(host));
-            tokio::task::spawn_local(async move {
-                if let Err(refusal) = backend.execute(&host, worker, &context, request).await {
-                    tracing::debug!(%refusal, "a shard keeps a Redis answer until the answer expires");
-                }
-            });
-        };
-        self.redis.run(host, execute, release, (context, caller), database, commands).await
+        self.redis.run(host, &self.stages, (context, caller), database, commands).await
     }
 
     fn take_stages(&self) -> Stages {
@@ -266,7 +247,7 @@ impl Administration for NodeBackend {
         context: &Context,
         inquiry: Inquiry,
     ) -> Result<InquiryAnswers, Refusal> {
-        let host = self.host()?;
+        let host = &**self.host()?;
         let mut answers = inquiries::ask_others(host, context, inquiry).await?;
         answers.push((self.own_name(), Ok(self.answer(host, inquiry).await)));
         answers.sort_by(|(one, _), (other, _)| one.cmp(other));
@@ -279,8 +260,8 @@ impl Administration for NodeBackend {
         change: ClusterChange,
         options: ChangeOptions,
     ) -> Result<ChangeOutcome, Refusal> {
-        let host = self.host_for_write()?;
-        cluster_changes::change(host, context, change, options).await
+        let host = &**self.host_for_write()?;
+        cluster::changes::change(host, context, change, options).await
     }
 
     async fn change_settings(
@@ -289,8 +270,8 @@ impl Administration for NodeBackend {
         update: SettingsUpdate,
         options: ChangeOptions,
     ) -> Result<ChangeOutcome, Refusal> {
-        let host = self.host_for_write()?;
-        cluster_changes::change_settings(host, context, &update, options).await
+        let host = &**self.host_for_write()?;
+        cluster::changes::change_settings(host, context, &update, options).await
     }
 
     async fn update_cluster(
@@ -299,8 +280,8 @@ impl Administration for NodeBackend {
         update: ClusterUpdate,
         options: ChangeOptions,
     ) -> Result<ChangeOutcome, Refusal> {
-        let host = self.host_for_write()?;
-        cluster_changes::update(host, context, update, options).await
+        let host = &**self.host_for_write()?;
+        cluster::changes::update(host, context, update, options).await
     }
 
     async fn init_cluster(&self, context: &Context) -> Result<ClusterId, Refusal> {
@@ -316,12 +297,12 @@ impl Administration for NodeBackend {
         caller: &Caller,
         change: Change,
     ) -> Result<Receipt, Refusal> {
-        let host = self.host_for_write()?;
+        let host = &**self.host_for_write()?;
         mirror::accounts::change(host, context, caller, &change).await
     }
 
     async fn backup(&self, context: &Context, call: BackupCall) -> Result<Bytes, Refusal> {
-        let host = self.host()?;
+        let host = &**self.host()?;
         mirror::answer_call(host, context, call).await
     }
 
@@ -334,12 +315,12 @@ impl Administration for NodeBackend {
         context: &Context,
         new: Option<ScheduleUpdate>,
     ) -> Result<BackupsView, Refusal> {
-        let host = self.host()?;
+        let host = &**self.host()?;
         backups::schedule::answer(host, context, new).await
     }
 
     async fn quotas(&self, _context: &Context) -> Result<QuotasReport, Refusal> {
-        quotas::requests::report(self.host()?).await
+        quotas::requests::report(&**self.host()?).await
     }
 
     async fn change_quotas(
@@ -348,7 +329,7 @@ impl Administration for NodeBackend {
         change: QuotaChange,
         is_confirmed: bool,
     ) -> Result<bool, Refusal> {
-        let host = self.host_for_write()?;
+        let host = &**self.host_for_write()?;
         Box::pin(quotas::requests::change(host, self, context, &change, is_confirmed)).await
     }
 
@@ -357,13 +338,13 @@ impl Administration for NodeBackend {
         context: &Context,
         command: Option<(ringfort_mirror::Command, bool)>,
     ) -> Result<ringfort_mirror::Status, Refusal> {
-        let host = self.host()?;
+        let host = &**self.host()?;
         mirror::answer(host, context, command).await
     }
 
     async fn issue_token(&self, context: &Context, caller: &Caller) -> Result<Token, Refusal> {
-        let host = self.host_for_write()?;
-        account_changes::issue_token(host, context.deadline, caller).await
+        let host = &**self.host_for_write()?;
+        accounts::changes::issue_token(host, context.deadline, caller).await
     }
 }
 

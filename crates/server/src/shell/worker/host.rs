@@ -29,7 +29,10 @@ use crate::fatal;
 use crate::metrics::{PublishedLogStats, RequestMetrics, StageMetrics};
 use crate::node_info::NodeInfo;
 use crate::services::accounts::AccountsCopy;
+use crate::services::handles::Workers;
+use crate::services::mirror::state::Mirror;
 use crate::services::redis::clients::Clients;
+use crate::services::redis::state::RedisState;
 use crate::shell::cluster::formation_status::FormationStatus;
 use crate::shell::cluster::refusals::Refusals;
 use crate::shell::cluster::waiting_changes::WaitingChanges;
@@ -103,10 +106,9 @@ pub(crate) struct Shared {
     pub(crate) accounts: Arc<AccountsCopy>,
     pub(crate) certificates: Certificates,
     pub(crate) refusals: Refusals,
-    pub(crate) mirror: crate::services::mirror::state::Mirror,
-    /// The changes of quotas through this node take turns. Otherwise all but one of them would fail in each round.
+    pub(crate) mirror: Mirror,
     pub(crate) quota_turn: tokio::sync::Mutex<()>,
-    pub(crate) redis: crate::services::redis::Shared,
+    pub(crate) redis: Arc<RedisState>,
     pub(crate) laggards: Mutex<Laggards>,
     /// Whether this node finds its disk, its processor or its network slow.
     pub(crate) is_slow: AtomicBool,
@@ -259,11 +261,6 @@ impl Host {
         &self.shared.workers[self.number]
     }
 
-    /// Reads the state of the worker.
-    pub(crate) fn with_worker<T>(&self, used: impl FnOnce(WorkerView<'_>) -> T) -> T {
-        self.with_driver(|driver| used(driver.view()))
-    }
-
     /// Uses the driver. A turn follows if that left work.
     pub(crate) fn with_driver<T>(&self, used: impl FnOnce(&mut Driver) -> T) -> T {
         // A panic in here leaves the core half changed: it must not be served from again.
@@ -342,35 +339,6 @@ impl Host {
         self.inbox().wake();
     }
 
-    /// Runs a function on a worker's thread some time soon, and does not wait for it.
-    pub(crate) fn send_call(&self, number: usize, call: impl FnOnce(&Self) + Send + 'static) {
-        self.shared.workers[number].push(WorkerInput::Call(Box::new(call)));
-    }
-
-    /// Reads the state of any worker: at once if it is this one, else on its thread.
-    ///
-    /// # Errors
-    /// As for [`Host::ask`].
-    pub(crate) async fn on_worker<T: Send + 'static>(
-        &self,
-        number: usize,
-        used: impl FnOnce(WorkerView<'_>) -> T + Send + 'static,
-    ) -> Result<T, Refusal> {
-        self.ask(number, move |host| host.with_worker(used)).await
-    }
-
-    /// Runs a function that only reads on any worker's thread, and waits for a bounded time.
-    ///
-    /// # Errors
-    /// The worker hangs, or the server is stopping. The function may still run later.
-    pub(crate) async fn ask<T: Send + 'static>(
-        &self,
-        number: usize,
-        read: impl FnOnce(&Self) -> T + Send + 'static,
-    ) -> Result<T, Refusal> {
-        self.watchdog.guard(Some(number), Monotonic::default(), self.on_host(number, read)).await?
-    }
-
     /// Lets the first worker begin work that it ends by the deadline, and waits for the result.
     ///
     /// # Errors
@@ -403,6 +371,32 @@ impl Host {
         let (sender, receiver) = oneshot::channel();
         self.send_call(number, move |host| drop(sender.send(used(host))));
         receiver.await.map_err(|_| Refusal::new(Code::Unavailable, "the server is stopping"))
+    }
+}
+
+impl Workers for Host {
+    fn workers(&self) -> usize {
+        self.shared.workers.len()
+    }
+
+    fn is_first(&self) -> bool {
+        self.number == 0
+    }
+
+    fn with_worker<T>(&self, used: impl FnOnce(WorkerView<'_>) -> T) -> T {
+        self.with_driver(|driver| used(driver.view()))
+    }
+
+    fn send_call(&self, number: usize, call: impl FnOnce(&Self) + Send + 'static) {
+        self.shared.workers[number].push(WorkerInput::Call(Box::new(call)));
+    }
+
+    async fn ask<T: Send + 'static>(
+        &self,
+        number: usize,
+        read: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> Result<T, Refusal> {
+        self.watchdog.guard(Some(number), Monotonic::default(), self.on_host(number, read)).await?
     }
 }
 

@@ -5,6 +5,7 @@ use ringfort_node::LongProgram;
 use ringfort_redis::command::first_key;
 use ringfort_status::diagnostics::{KeyName, LockView, LocksView, ProgramView};
 
+use crate::services::handles::Workers;
 use crate::shell::worker::host::Host;
 
 /// The most locks of a worker that are described, and the most keys of each.

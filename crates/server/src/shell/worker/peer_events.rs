@@ -15,6 +15,7 @@ use ringfort_types::NodeNumber;
 
 use crate::fatal;
 use crate::services::cluster::inquiries;
+use crate::services::handles::Workers;
 use crate::services::redis::commands::other_nodes;
 use crate::services::redis::pubsub::notes;
 use crate::shell::cluster::formation::FormationHost;
@@ -65,7 +66,8 @@ impl PeerHost for PeerEvents {
         tracing::trace!(node = %from, channel = channel.as_str(), "a frame");
         self.with_host(|host| {
             if !frame.subscriber_note.is_empty() {
-                notes::receive(host, from, std::mem::take(&mut frame.subscriber_note));
+                let note = std::mem::take(&mut frame.subscriber_note);
+                notes::receive(&host.shared.redis.broker, from, note);
             }
             let workers = u16::try_from(host.shared.workers.len()).unwrap_or(u16::MAX);
             let permit = Arc::new(permit);
@@ -173,14 +175,15 @@ impl PeerHost for PeerEvents {
             if introductions::receive(&host, from, question.clone()) {
                 return Box::pin(std::future::ready(None));
             }
-            if let Some(inquiry) = inquiries::question(&host, from, question.clone()) {
+            let is_member = host.peers.directory().is_start_of(from.number, from);
+            if is_member && let Some(inquiry) = inquiries::question(question.clone()) {
                 let backend = NodeBackend::new(Rc::clone(&host));
                 return Box::pin(async move {
                     Some(inquiries::answer(backend.answer(&host, inquiry).await))
                 });
             }
-            if let Some(question) = other_nodes::question(&host, from, question.clone()) {
-                return Box::pin(async move { other_nodes::answer(&host, question).await });
+            if is_member && let Some(question) = other_nodes::question(question.clone()) {
+                return Box::pin(async move { other_nodes::answer(&*host, question).await });
             }
         }
         let monitor = self.formation.as_ref().and_then(|formation| formation.recovery_monitor());

@@ -5,6 +5,7 @@ use ringfort_node::{Input, LedQueues};
 use ringfort_status::diagnostics::{GroupView, KeyName, QueuesView, StreamView};
 
 use crate::metrics::queues::QueueMetrics;
+use crate::services::handles::Workers;
 use crate::shell::worker::host::Host;
 
 /// Publishes the space of this worker's streams, and has it begin the surveys that are due.

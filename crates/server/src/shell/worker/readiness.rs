@@ -8,6 +8,7 @@ use ringfort_node::{PeerReports, Reach, Routes, ShardSummary, WorkerView};
 use ringfort_request::{ReadyCheck, Refusal};
 use ringfort_types::{GroupId, Monotonic, NodeNumber};
 
+use crate::services::handles::Workers;
 use crate::shell::cluster::removed;
 use crate::shell::worker::host::Host;
 

@@ -8,6 +8,7 @@ use ringfort_listener::metrics::process::resident_bytes;
 use ringfort_listener::metrics::requests::RequestTotals;
 use tokio::time::MissedTickBehavior;
 
+use crate::services::handles::Workers;
 use crate::shell::worker::host::Host;
 
 /// Runs on the first worker's thread, until the server stops.

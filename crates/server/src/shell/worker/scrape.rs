@@ -17,6 +17,7 @@ use crate::metrics::watches::WatchMetrics;
 use crate::metrics::{
     self, ClusterMetrics, GossipMetrics, NodeMetrics, ProcessMetrics, RequestMetrics, StageMetrics,
 };
+use crate::services::handles::{Members, Workers};
 use crate::shell::cluster::view;
 use crate::shell::peers::PeerStats;
 use crate::shell::worker::host::Host;
@@ -105,7 +106,7 @@ pub(crate) async fn metrics(host: &Host, format: MetricsFormat) -> Result<String
         })
     };
     let (health, stats) = host.ask(0, own).await?.unwrap_or_default();
-    let conditions = view::conditions(host).await?;
+    let conditions = host.conditions().await?;
     let feature_level = host.shared.map().settings().feature_level.0;
     let round_trips = host.ask(0, round_trips).await?;
     let packet_losses = host.ask(0, packet_losses).await?;

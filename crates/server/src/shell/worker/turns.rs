@@ -18,6 +18,7 @@ use ringfort_types::Monotonic;
 use tokio::sync::oneshot;
 
 use crate::fatal;
+use crate::services::handles::Workers;
 use crate::shell::cluster::formation::FormationHost;
 use crate::shell::directory::lineage_files::unix_ms;
 use crate::shell::storage::background::Job;
@@ -330,7 +331,7 @@ impl Turns {
     /// meanwhile: through the new leaders.
     pub(crate) async fn hand_over(&self) {
         self.host.is_stopping.set(true);
-        crate::services::redis::pubsub::notes::handle_stop(&self.host);
+        crate::services::redis::pubsub::notes::handle_stop(&self.host.shared.redis.broker);
         let (done, handed_over) = oneshot::channel();
         self.handing_over.set(Some(done));
         self.host.handle(Input::Stop);

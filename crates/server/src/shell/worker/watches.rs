@@ -9,6 +9,7 @@ use ringfort_listener::clock;
 use ringfort_node::WatchId;
 use ringfort_request::{Code, Refusal, Watch, WatchBatch};
 
+use crate::services::handles::Watches;
 use crate::services::mirror::state::refusal_of;
 use crate::shell::worker::host::Host;
 
@@ -18,13 +19,18 @@ pub(crate) struct NodeWatch {
     id: WatchId,
 }
 
-impl NodeWatch {
-    pub(super) fn open(host: &Rc<Host>, watch: &Watch) -> Result<Self, Refusal> {
-        let id = host
-            .with_driver(|driver| driver.open_watch(clock::now(), host.peers.recovery(), watch))
+impl Watches for Host {
+    type Watch = NodeWatch;
+
+    fn open_watch(self: &Rc<Self>, watch: &Watch) -> Result<NodeWatch, Refusal> {
+        if let Some(reason) = self.shared.map().below_floor() {
+            return Err(Refusal::new(Code::Unavailable, reason));
+        }
+        let id = self
+            .with_driver(|driver| driver.open_watch(clock::now(), self.peers.recovery(), watch))
             .map_err(|refusal| match refusal.code {
                 // The token may be the primary's, and its owner must not give it up for a mirror.
-                Code::HistoryGone => host
+                Code::HistoryGone => self
                     .shared
                     .mirror
                     .status()
@@ -32,12 +38,11 @@ impl NodeWatch {
                     .unwrap_or(refusal),
                 _ => refusal,
             })?;
-        Ok(Self { host: Rc::clone(host), id })
+        Ok(NodeWatch { host: Rc::clone(self), id })
     }
 
-    /// For each shard, the position up to which the batches so far have every change.
-    pub(crate) fn positions(&self) -> Vec<u64> {
-        self.host.with_driver(|driver| driver.watch_positions(self.id))
+    fn positions(&self, watch: &NodeWatch) -> Vec<u64> {
+        self.with_driver(|driver| driver.watch_positions(watch.id))
     }
 }
 

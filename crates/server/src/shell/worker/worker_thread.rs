@@ -19,15 +19,14 @@ use tokio::task::JoinSet;
 use crate::fatal;
 use crate::options::{BackupOptions, WhenFull};
 use crate::phase::{Phase, reached};
-use crate::services::accounts::changes as account_changes;
 use crate::services::backups::scheduler;
-use crate::services::{mirror, redis};
+use crate::services::redis::listener::RedisListener;
+use crate::services::{accounts, mirror, quotas, redis};
 use crate::shell::cluster::formation::FormationHost;
 use crate::shell::cluster::recovery::monitor::RecoveryMonitor;
 use crate::shell::directory::lineage_files;
 use crate::shell::peers::{Own, PeerLinks, PeerOptions, PeerTls};
 use crate::shell::start::bootstrap::Membership;
-use crate::shell::start::listeners::RedisListener;
 use crate::shell::start::reopen::WorkerOpener;
 use crate::shell::storage::background::Job;
 use crate::shell::storage::disk::FileDisk;
@@ -94,7 +93,7 @@ impl WorkerStart {
         // Nothing receives the report if the start was given up.
         let reported = self.opened.send(report);
         if let (Some(mut worker), Ok(())) = (worker, reported) {
-            worker.set_script_host(redis::scripts::host(&self.shared));
+            worker.set_script_host(redis::scripts::host(&self.shared.redis));
             let (member, formation) = self.member();
             let (cluster, started) = (self.shared.info.cluster_id, self.shared.started);
             let driver = Driver::new(worker, member, cluster, started, Waiter::of_driver);
@@ -158,23 +157,23 @@ impl WorkerStart {
             return;
         }
         if host.number == 0 {
-            tokio::task::spawn_local(account_changes::store_root_passwords(Rc::clone(&host)));
+            tokio::task::spawn_local(accounts::changes::store_root_passwords(Rc::clone(&host)));
             tokio::task::spawn_local(majority::watch(Rc::clone(&host)));
             tokio::task::spawn_local(samples::take(Rc::clone(&host)));
             tokio::task::spawn_local(mirror::run(Rc::clone(&host)));
             tokio::task::spawn_local(mirror::observe(Rc::clone(&host)));
-            tokio::task::spawn_local(crate::services::quotas::changes::finish_removals(Rc::clone(
-                &host,
-            )));
+            tokio::task::spawn_local(quotas::changes::finish_removals(Rc::clone(&host)));
         }
         if host.number == 0 && self.when_full == WhenFull::Evict {
             host.handle(Input::StartEviction);
         }
         let mut serving = serve_clients(&host, self.listeners, self.slots, &phases);
         if let Some(listener) = self.redis {
+            let backend = NodeBackend::new(Rc::clone(&host));
             let (host, phases) = (Rc::clone(&host), phases.clone());
             serving.spawn_local(redis::listener::serve(
                 host,
+                backend,
                 listener,
                 self.slots,
                 phases,

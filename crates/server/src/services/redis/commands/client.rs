@@ -8,12 +8,16 @@ use ringfort_redis::{Error, Reply, Result};
 use super::arguments::{self, lower, unsupported};
 use super::other_nodes;
 use super::this_node::{failed, id, kill_here, line, listed};
+use crate::services::handles::{HasRedis, Members, Workers};
 use crate::services::redis::clients::{Client, Description, Ids};
-use crate::shell::worker::host::Host;
 
 const SUPPORTED: &str = "GETNAME, ID, INFO, KILL, LIST, SETINFO and SETNAME";
 
-pub(super) async fn run(host: &Host, client: &Client, arguments: &[Bytes]) -> Result<Reply> {
+pub(super) async fn run(
+    shell: &(impl HasRedis + Workers + Members),
+    client: &Client,
+    arguments: &[Bytes],
+) -> Result<Reply> {
     let own = &client.description;
     let subcommand = lower(&arguments[0]);
     own.borrow_mut().command = match subcommand.as_str() {
@@ -23,7 +27,7 @@ pub(super) async fn run(host: &Host, client: &Client, arguments: &[Bytes]) -> Re
     };
     match (subcommand.as_str(), &arguments[1..]) {
         ("id", []) => Ok(Reply::count(own.borrow().id)),
-        ("info", []) => Ok(Reply::Verbatim(line(host, &own.borrow()).into())),
+        ("info", []) => Ok(Reply::Verbatim(line(shell, &own.borrow()).into())),
         ("getname", []) => {
             let name = own.borrow().name.clone();
             Ok(Reply::optional((!name.is_empty()).then(|| name.into())))
@@ -33,15 +37,15 @@ pub(super) async fn run(host: &Host, client: &Client, arguments: &[Bytes]) -> Re
             Ok(Reply::OK)
         }
         ("setinfo", [field, value]) => set_info(&mut own.borrow_mut(), &lower(field), value),
-        ("list", _) => list(host, client, arguments).await,
+        ("list", _) => list(shell, client, arguments).await,
         ("kill", [address]) => {
             let words = [b"kill", b"addr", &address[..], b"skipme", b"no"];
-            match kill(host, client, &words.map(Bytes::copy_from_slice)).await? {
+            match kill(shell, client, &words.map(Bytes::copy_from_slice)).await? {
                 0 => Err(Error::of("ERR No such client")),
                 _ => Ok(Reply::OK),
             }
         }
-        ("kill", [_, ..]) => kill(host, client, arguments).await.map(Reply::count),
+        ("kill", [_, ..]) => kill(shell, client, arguments).await.map(Reply::count),
         (name @ ("id" | "info" | "getname" | "setname" | "setinfo" | "kill"), _) => {
             Err(Error::arity(&format!("client|{name}")))
         }
@@ -65,25 +69,33 @@ fn scope(client: &Client) -> Option<String> {
 }
 
 /// `words` begin with the subcommand.
-async fn list(host: &Host, client: &Client, words: &[Bytes]) -> Result<Reply> {
+async fn list(
+    shell: &(impl HasRedis + Workers + Members),
+    client: &Client,
+    words: &[Bytes],
+) -> Result<Reply> {
     let user = scope(client);
-    let own = listed(host, user.as_deref(), &words[1..]).await?;
-    let mut lines: String = own.iter().map(|one| line(host, one)).collect();
-    lines += &other_nodes::list(host, user, words).await.map_err(|refusal| failed(&refusal))?;
+    let own = listed(shell, user.as_deref(), &words[1..]).await?;
+    let mut lines: String = own.iter().map(|one| line(shell, one)).collect();
+    lines += &other_nodes::list(shell, user, words).await.map_err(|refusal| failed(&refusal))?;
     Ok(Reply::Verbatim(lines.into()))
 }
 
 /// Closes the connections that match all filters, and returns their number. An id or an address names one connection, which may be on
 /// any node. The other filters alone concern only this node. `words` begin with the subcommand.
-async fn kill(host: &Host, client: &Client, words: &[Bytes]) -> Result<u64> {
+async fn kill(
+    shell: &(impl HasRedis + Workers + Members),
+    client: &Client,
+    words: &[Bytes],
+) -> Result<u64> {
     let (user, filters) = (scope(client), &words[1..]);
     let value_of = |option: &str| {
         filters.as_chunks::<2>().0.iter().find(|it| lower(&it[0]) == option).map(|it| &it[1])
     };
-    let mut closed = Ok(kill_here(host, user.as_deref(), Some(client.id), filters).await?);
+    let mut closed = Ok(kill_here(shell, user.as_deref(), Some(client.id), filters).await?);
     let node = value_of("id").map(|word| id(word)).transpose()?.map(Ids::node_of);
     if closed == Ok(0) && (node.is_some() || value_of("addr").is_some()) {
-        closed = other_nodes::kill(host, user, words, node).await;
+        closed = other_nodes::kill(shell, user, words, node).await;
     }
     let action = match closed {
         Ok(count) => format!("Redis CLIENT KILL of {count} connections"),

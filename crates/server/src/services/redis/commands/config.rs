@@ -16,11 +16,10 @@ use ringfort_request::redis::keys::{self, DATABASES};
 use super::arguments::{forbidden, lower, unsupported};
 use super::other_nodes;
 use crate::services::cluster::changes::execute_visibly;
+use crate::services::handles::{Catalog, HasRedis, Members, NodeView, Workers};
 use crate::services::redis::clients::Client;
 use crate::services::redis::leader::context;
 use crate::services::redis::slow_log;
-use crate::shell::cluster::catalog_waits::wait;
-use crate::shell::worker::host::Host;
 
 const EVENTS: &str = "notify-keyspace-events";
 /// Longer patterns, or more of them, name no setting that a client could want.
@@ -30,17 +29,17 @@ const PATTERNS_MAX: usize = 128;
 const CHANGE_TIME: Duration = Duration::from_secs(15);
 
 pub(super) async fn run(
-    host: &Host,
+    shell: &(impl HasRedis + Workers + Catalog + Members),
     client: &Client,
     database: u32,
     arguments: &[Bytes],
 ) -> Result<Reply> {
     match (lower(&arguments[0]).as_str(), &arguments[1..]) {
         ("get", patterns) if (1..=PATTERNS_MAX).contains(&patterns.len()) => {
-            Ok(get(host, database, patterns))
+            Ok(get(shell, database, patterns))
         }
         ("set", [name, letters]) if lower(name) == EVENTS => {
-            set_events(host, client, letters).await
+            set_events(shell, client, letters).await
         }
         ("set", pairs @ [_, _, ..]) => {
             let mut names = pairs.iter().step_by(2).map(|name| lower(name));
@@ -53,7 +52,11 @@ pub(super) async fn run(
 }
 
 /// Changes the setting for the whole cluster. Many programs set it at each start, so setting the present value needs no permission.
-async fn set_events(host: &Host, client: &Client, letters: &[u8]) -> Result<Reply> {
+async fn set_events(
+    shell: &(impl HasRedis + Catalog + Members),
+    client: &Client,
+    letters: &[u8],
+) -> Result<Reply> {
     let events = Events::parse(letters).map_err(|letter| {
         format!(
             "ERR CONFIG SET failed (possibly related to argument '{EVENTS}') - Invalid event class character '{}'. Use 'Ag$lshzxetdnKE'.",
@@ -62,17 +65,17 @@ async fn set_events(host: &Host, client: &Client, letters: &[u8]) -> Result<Repl
     })?;
     let (context, failed) =
         (context(client.login.principal(), CHANGE_TIME), |why| Error::from(error_of(&why)));
-    wait(host, Wait::Visible, context.deadline).await.map_err(failed)?;
+    shell.wait(Wait::Visible, context.deadline).await.map_err(failed)?;
     let user = client.description.borrow().user().to_owned();
-    if host.shared.map().settings().keyspace_events == events.0 {
-        if host.shared.redis.denied_events.of(&user).is_some() {
-            other_nodes::deny_events(host, user, Events::default()).await.map_err(failed)?;
+    if shell.map().settings().keyspace_events == events.0 {
+        if shell.redis().denied_events.of(&user).is_some() {
+            other_nodes::deny_events(shell, user, Events::default()).await.map_err(failed)?;
         }
         return Ok(Reply::OK);
     }
     if !client.login.may(Verb::Cluster) {
         if events.is_on() {
-            other_nodes::deny_events(host, user, events).await.map_err(failed)?;
+            other_nodes::deny_events(shell, user, events).await.map_err(failed)?;
         }
         return Err(forbidden(client.description.borrow().user(), "config|set"));
     }
@@ -80,12 +83,12 @@ async fn set_events(host: &Host, client: &Client, letters: &[u8]) -> Result<Repl
     let request = CommandRequest::from(Command::Set(change));
     let attempt =
         Attempt::begin(client.login.actor(), format!("Redis CONFIG SET {EVENTS} {events}"));
-    attempt.end(execute_visibly(host, &context, request).await).map(|_| Reply::OK).map_err(failed)
+    attempt.end(execute_visibly(shell, &context, request).await).map(|_| Reply::OK).map_err(failed)
 }
 
-fn get(host: &Host, database: u32, patterns: &[Bytes]) -> Reply {
-    let (limit, policy) = memory_settings(host, quota_of(host, database).as_ref());
-    let connections_max = host.redis.metrics().connections_max * host.shared.workers.len() as u64;
+fn get(shell: &(impl HasRedis + Workers), database: u32, patterns: &[Bytes]) -> Reply {
+    let (limit, policy) = memory_settings(shell, quota_of(shell, database).as_ref());
+    let connections_max = shell.clients().metrics().connections_max * shell.workers() as u64;
     let settings = [
         ("appendfsync", "always".to_owned()),
         ("appendonly", "yes".to_owned()),
@@ -94,8 +97,8 @@ fn get(host: &Host, database: u32, patterns: &[Bytes]) -> Reply {
         ("maxclients", connections_max.to_string()),
         ("maxmemory", limit.to_string()),
         ("maxmemory-policy", policy.to_owned()),
-        (EVENTS, Events(host.shared.map().settings().keyspace_events).to_string()),
-        ("proto-max-bulk-len", host.shared.info.limits.value_bytes_max.to_string()),
+        (EVENTS, Events(shell.map().settings().keyspace_events).to_string()),
+        ("proto-max-bulk-len", shell.info().limits.value_bytes_max.to_string()),
         ("save", String::new()),
         ("slowlog-log-slower-than", SLOW_WORK.as_micros().to_string()),
         ("slowlog-max-len", slow_log::ENTRIES_MAX.to_string()),
@@ -111,20 +114,20 @@ fn get(host: &Host, database: u32, patterns: &[Bytes]) -> Reply {
 }
 
 /// The quota that covers a whole database.
-pub(super) fn quota_of(host: &Host, database: u32) -> Option<Quota> {
-    let map = host.shared.map();
+pub(super) fn quota_of(shell: &impl NodeView, database: u32) -> Option<Quota> {
+    let map = shell.map();
     let quota = &map.quotas().list[map.quotas().position_of(&keys::key(database, b""))?];
     (!quota.is_removing).then(|| quota.clone())
 }
 
 /// The values of `maxmemory` and `maxmemory-policy` for a database with this quota.
-pub(super) fn memory_settings(host: &Host, quota: Option<&Quota>) -> (u64, &'static str) {
+pub(super) fn memory_settings(shell: &impl NodeView, quota: Option<&Quota>) -> (u64, &'static str) {
     let policy = match quota {
         Some(quota) if quota.evicts() => "allkeys-lru",
         // A node that evicts removes the keys that are closest to their expiry.
-        _ if host.shared.info.evicts => "volatile-ttl",
+        _ if shell.info().evicts => "volatile-ttl",
         _ => "noeviction",
     };
     let limit = quota.and_then(Quota::enforced_limit);
-    (limit.unwrap_or_else(|| host.shared.memory.figures().limit), policy)
+    (limit.unwrap_or_else(|| shell.memory_limit()), policy)
 }

@@ -12,10 +12,10 @@ use ringfort_request::redis::keys;
 use super::config::{memory_settings, quota_of};
 use super::hello::REDIS_VERSION;
 use crate::metrics::redis::{CommandCounts, PubSubMetrics, RedisMetrics};
+use crate::services::handles::{HasMirror, HasRedis, NodeView, Workers};
 use crate::services::quotas;
 use crate::services::redis::clients::Client;
 use crate::shell::directory::lineage_files::unix_ms;
-use crate::shell::worker::host::Host;
 
 /// How old the numbers of keys may be, and how long `INFO` waits for new numbers. Clients send `INFO` without arguments when they connect,
 /// and get the quick terms.
@@ -23,21 +23,21 @@ const CENSUS_TERMS: (Duration, Duration) = (Duration::ZERO, Duration::from_secs(
 const QUICK_CENSUS_TERMS: (Duration, Duration) =
     (Duration::from_secs(1), Duration::from_millis(50));
 
-pub(super) async fn info(
-    host: &Host,
+pub(super) async fn info<S: HasRedis + HasMirror + Workers>(
+    shell: &S,
     (client, state): (&Client, &connection::Client),
     arguments: &[Bytes],
 ) -> Reply {
     let (mut metrics, mut evicted, mut expired) = (RedisMetrics::default(), 0, 0);
-    let read = |host: &Host| {
+    let read = |shell: &S| {
         (
-            host.redis.metrics(),
-            host.with_worker(|it| (it.keys_evicted(), it.stats().rounds.expired)),
+            shell.clients().metrics(),
+            shell.with_worker(|it| (it.keys_evicted(), it.stats().rounds.expired)),
         )
     };
     let mut answered = 0;
-    for worker in 0..host.shared.workers.len() {
-        if let Ok((of_worker, keys)) = host.ask(worker, read).await {
+    for worker in 0..shell.workers() {
+        if let Ok((of_worker, keys)) = shell.ask(worker, read).await {
             answered += 1;
             metrics.add(&of_worker);
             (evicted, expired) = (evicted + keys.0, expired + keys.1);
@@ -45,23 +45,23 @@ pub(super) async fn info(
     }
     // The figures of a quota are shown only in its database, and only to users who may read its keys there.
     let (mut quotas, database) =
-        (quotas::view::with_node_counters(host).await, keys::key(state.database, b""));
+        (quotas::view::with_node_counters(shell).await, keys::key(state.database, b""));
     quotas.retain(|QuotaStatus { quota, .. }| {
         let may_read = state.may_read(&database) || state.may_read(&quota.prefix);
         quota.overlaps(&database) && (may_read || client.login.may(Verb::Cluster))
     });
     evicted += quotas.iter().map(|it| it.evicted_keys).sum::<u64>();
-    metrics.pubsub = host.shared.redis.broker.subscribers().metrics();
+    metrics.pubsub = shell.redis().broker.subscribers().metrics();
     let names = |name: &str| arguments.iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
     let is_wanted = |section: &str| {
         let is_default = section != "Commandstats" && (arguments.is_empty() || names("default"));
         is_default || names(section) || names("all") || names("everything")
     };
-    let role = if host.shared.mirror.refuses_writes() { "slave" } else { "master" };
+    let role = if shell.mirror().refuses_writes() { "slave" } else { "master" };
     let mut sections = vec![
-        ("Server", server(host, client)),
+        ("Server", server(shell, client)),
         ("Clients", clients(&metrics)),
-        ("Memory", memory(host, state.database, &quotas)),
+        ("Memory", memory(shell, state.database, &quotas)),
         ("Persistence", persistence()),
         ("Stats", stats(&metrics, evicted, expired)),
         ("Replication", format!("role:{role}\nconnected_slaves:0\n")),
@@ -70,8 +70,7 @@ pub(super) async fn info(
     ];
     // A server that is stopping may lack a worker's share of the sums.
     let is_known = |section: &str| {
-        answered == host.shared.workers.len()
-            || !["Clients", "Stats", "Commandstats"].contains(&section)
+        answered == shell.workers() || !["Clients", "Stats", "Commandstats"].contains(&section)
     };
     sections.retain(|(name, _)| is_wanted(name) && is_known(name));
     if is_wanted("Keyspace") {
@@ -79,14 +78,14 @@ pub(super) async fn info(
         // Without the permission `cluster`, a user sees only the databases that the user may read completely.
         let is_operator = client.login.may(Verb::Cluster);
         let shown = |database| is_operator || state.may_read(&keys::key(database, b""));
-        sections.push(("Keyspace", host.shared.redis.census.lines(terms, shown).await));
+        sections.push(("Keyspace", shell.redis().census.lines(terms, shown).await));
     }
     let texts: Vec<_> = sections.iter().map(|(name, lines)| format!("# {name}\n{lines}")).collect();
     Reply::Verbatim(texts.join("\n").replace('\n', "\r\n").into())
 }
 
-fn server(host: &Host, client: &Client) -> String {
-    let uptime = clock::now().since(host.shared.started).as_secs();
+fn server(shell: &impl HasRedis, client: &Client) -> String {
+    let uptime = clock::now().since(shell.redis().started).as_secs();
     format!(
         "redis_version:{REDIS_VERSION}\nserver_name:ringfort\nringfort_version:{}\nredis_mode:standalone\nos:{}\narch_bits:{}\n\
          process_id:{}\ntcp_port:{}\nuptime_in_seconds:{uptime}\nuptime_in_days:{}\n",
@@ -110,9 +109,9 @@ fn clients(metrics: &RedisMetrics) -> String {
 /// The memory of this process, without that of other programs on the machine. A size that is not known is left out.
 ///
 /// A quota that covers the database takes the place of the process in `used_memory` and `maxmemory`.
-fn memory(host: &Host, database: u32, visible: &[QuotaStatus]) -> String {
-    let quota = quota_of(host, database);
-    let (limit, policy) = memory_settings(host, quota.as_ref());
+fn memory(shell: &impl NodeView, database: u32, visible: &[QuotaStatus]) -> String {
+    let quota = quota_of(shell, database);
+    let (limit, policy) = memory_settings(shell, quota.as_ref());
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let of_process = |field: &str| {
         let kibibytes = status.split_once(field)?.1.split_whitespace().next()?;

@@ -22,61 +22,55 @@ use self::arguments::{forbidden, lower, unsupported};
 pub(super) use self::sentinel::announce_losses;
 use super::clients::Client;
 use super::pubsub::Kind;
-use crate::shell::worker::host::Host;
+use crate::services::handles::{CommandHandles, HasRedis, NodeView};
 
 /// Runs a command. The number of `words` fits the command's arity.
 pub(super) async fn run(
-    host: &Host,
+    shell: &impl CommandHandles,
     client: &Client,
     state: &mut connection::Client,
     command: &Command,
     words: &[Bytes],
 ) -> Result<Reply> {
-    let (authenticator, arguments) = (&host.shared.accounts.authenticator, &words[1..]);
+    let (authenticator, arguments) = (shell.authenticator(), &words[1..]);
     match command.name {
         "acl" => acl(client, arguments),
         "auth" => hello::auth(authenticator, client, arguments).await,
-        "client" => client::run(host, client, arguments).await,
+        "client" => client::run(shell, client, arguments).await,
         "command" => table::run(arguments),
-        "config" => config::run(host, client, state.database, arguments).await,
+        "config" => config::run(shell, client, state.database, arguments).await,
         "hello" => {
-            hello::hello(
-                authenticator,
-                host.shared.mirror.refuses_writes(),
-                client,
-                state,
-                arguments,
-            )
-            .await
+            hello::hello(authenticator, shell.mirror().refuses_writes(), client, state, arguments)
+                .await
         }
-        "info" => Ok(info::info(host, (client, state), arguments).await),
+        "info" => Ok(info::info(shell, (client, state), arguments).await),
         name @ "psubscribe" => {
-            pubsub::subscribe(host, (client, state), (name, Kind::Pattern), arguments).await
+            pubsub::subscribe(shell, (client, state), (name, Kind::Pattern), arguments).await
         }
-        "pubsub" => pubsub::pubsub(host, (client, state), arguments).await,
+        "pubsub" => pubsub::pubsub(shell, (client, state), arguments).await,
         name @ "punsubscribe" => {
-            Ok(pubsub::unsubscribe(host, (client, state), (name, Kind::Pattern), arguments))
+            Ok(pubsub::unsubscribe(shell, (client, state), (name, Kind::Pattern), arguments))
         }
         "reset" => {
             state.subscriptions = 0;
             Ok(hello::reset(client))
         }
-        "role" => Ok(sentinel::role(host)),
-        "sentinel" => sentinel::sentinel(host, client, arguments).await,
-        "slowlog" => slowlog(host, client, arguments),
+        "role" => Ok(sentinel::role(shell)),
+        "sentinel" => sentinel::sentinel(shell, client, arguments).await,
+        "slowlog" => slowlog(shell, client, arguments),
         name @ "ssubscribe" => {
-            pubsub::subscribe(host, (client, state), (name, Kind::ShardChannel), arguments).await
+            pubsub::subscribe(shell, (client, state), (name, Kind::ShardChannel), arguments).await
         }
         name @ "subscribe" => {
-            pubsub::subscribe(host, (client, state), (name, Kind::Channel), arguments).await
+            pubsub::subscribe(shell, (client, state), (name, Kind::Channel), arguments).await
         }
         name @ "sunsubscribe" => {
-            Ok(pubsub::unsubscribe(host, (client, state), (name, Kind::ShardChannel), arguments))
+            Ok(pubsub::unsubscribe(shell, (client, state), (name, Kind::ShardChannel), arguments))
         }
         name @ "unsubscribe" => {
-            Ok(pubsub::unsubscribe(host, (client, state), (name, Kind::Channel), arguments))
+            Ok(pubsub::unsubscribe(shell, (client, state), (name, Kind::Channel), arguments))
         }
-        "wait" => wait(host, state.database, arguments),
+        "wait" => wait(shell, state.database, arguments),
         name => Err(format!("ERR unknown command '{name}'").into()),
     }
 }
@@ -89,13 +83,13 @@ fn acl(client: &Client, arguments: &[Bytes]) -> Result<Reply> {
     }
 }
 
-fn slowlog(host: &Host, client: &Client, arguments: &[Bytes]) -> Result<Reply> {
+fn slowlog(shell: &impl HasRedis, client: &Client, arguments: &[Bytes]) -> Result<Reply> {
     /// How many entries `SLOWLOG GET` returns without a count.
     const USUAL_COUNT: usize = 10;
     if !client.login.may(Verb::Cluster) {
         return Err(forbidden(client.description.borrow().user(), "slowlog"));
     }
-    let log = &host.shared.redis.slow_log;
+    let log = &shell.redis().slow_log;
     match (lower(&arguments[0]).as_str(), &arguments[1..]) {
         ("get", []) => Ok(log.newest(USUAL_COUNT)),
         ("get", [count]) => match integer(count) {
@@ -113,12 +107,12 @@ fn slowlog(host: &Host, client: &Client, arguments: &[Bytes]) -> Result<Reply> {
 }
 
 /// Every answered write is on a majority already, so the reply is the number of followers in a majority.
-fn wait(host: &Host, database: u32, arguments: &[Bytes]) -> Result<Reply> {
+fn wait(shell: &impl NodeView, database: u32, arguments: &[Bytes]) -> Result<Reply> {
     integer(&arguments[0])?;
     let not_a_time = |_| Error::of("ERR timeout is not an integer or out of range");
     if integer(&arguments[1]).map_err(not_a_time)? < 0 {
         return Err(Error::of("ERR timeout is negative"));
     }
-    let (map, shard) = (host.shared.map(), keys::shard_of(database, host.shared.info.shards));
+    let (map, shard) = (shell.map(), keys::shard_of(database, shell.info().shards));
     Ok(Reply::count(map.replicas(shard).iter().filter(|replica| replica.is_voter()).count() / 2))
 }

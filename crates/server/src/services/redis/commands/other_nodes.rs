@@ -12,8 +12,7 @@ use ringfort_types::NodeNumber;
 use super::arguments::lower;
 use super::this_node;
 use crate::services::cluster::inquiries::{ask, with_others};
-use crate::shell::peers::Hello;
-use crate::shell::worker::host::Host;
+use crate::services::handles::{HasRedis, Members, Workers};
 
 /// An answer has about this many bytes at most, so that it fits into a message.
 const PAGE_BYTES: usize = 512 << 10;
@@ -21,7 +20,7 @@ const DENY_EVENTS: &str = "deny-events";
 
 /// The lines of `CLIENT LIST` on the other nodes. A node that does not answer is left out, because a dead node has no connections.
 pub(super) async fn list(
-    host: &Host,
+    shell: &(impl HasRedis + Members),
     user: Option<String>,
     words: &[Bytes],
 ) -> Result<String, Refusal> {
@@ -30,14 +29,14 @@ pub(super) async fn list(
         let (mut lines, mut next) = (String::new(), Some(0));
         while let Some(after) = next {
             let page: ClientsAnswer =
-                ask(host, node, &ClientsQuestion { after, ..question.clone() }).await?;
+                ask(shell, node, &ClientsQuestion { after, ..question.clone() }).await?;
             lines += &page.lines;
             next = page.next_after.filter(|next| *next > after);
         }
         Ok(lines)
     };
     let mut lines = String::new();
-    for (node, result) in with_all(host, None, all_pages).await? {
+    for (node, result) in with_all(shell, None, all_pages).await? {
         match result {
             Ok(more) => lines += &more,
             Err(refusal) => tracing::debug!(node, %refusal, "CLIENT LIST leaves a node out"),
@@ -51,14 +50,14 @@ pub(super) async fn list(
 /// # Errors
 /// No connection was closed, and a node that may have the connection does not answer.
 pub(super) async fn kill(
-    host: &Host,
+    shell: &(impl HasRedis + Members),
     user: Option<String>,
     words: &[Bytes],
     only: Option<NodeNumber>,
 ) -> Result<u64, Refusal> {
     let question = ClientsQuestion { words: words.to_vec(), user, after: 0 };
     let results =
-        with_all(host, only, async |node| ask::<ClientsAnswer>(host, node, &question).await)
+        with_all(shell, only, async |node| ask::<ClientsAnswer>(shell, node, &question).await)
             .await?;
     let answers = results.iter().filter_map(|(_, result)| result.as_ref().ok());
     let closed = answers.fold(0, |sum, answer| answer.closed.saturating_add(sum));
@@ -75,11 +74,15 @@ pub(super) async fn kill(
 }
 
 /// Tells all nodes which keyspace events a user could not turn on. Without any events, the nodes forget the user's earlier refusals.
-pub(super) async fn deny_events(host: &Host, user: String, events: Events) -> Result<(), Refusal> {
-    host.shared.redis.denied_events.note(&user, events);
+pub(super) async fn deny_events(
+    shell: &(impl HasRedis + Members),
+    user: String,
+    events: Events,
+) -> Result<(), Refusal> {
+    shell.redis().denied_events.note(&user, events);
     let question = denial(user, events);
-    let tell = async |node| ask::<ClientsAnswer>(host, node, &question).await;
-    for (node, result) in with_all(host, None, tell).await? {
+    let tell = async |node| ask::<ClientsAnswer>(shell, node, &question).await;
+    for (node, result) in with_all(shell, None, tell).await? {
         if let Err(refusal) = result {
             tracing::debug!(node, %refusal, "a node does not learn of a refused CONFIG SET");
         }
@@ -93,35 +96,36 @@ fn denial(user: String, events: Events) -> ClientsQuestion {
 }
 
 async fn with_all<T>(
-    host: &Host,
+    shell: &(impl HasRedis + Members),
     only: Option<NodeNumber>,
     talk: impl AsyncFn(NodeNumber) -> Result<T, Refusal>,
 ) -> Result<Vec<(String, Result<T, Refusal>)>, Refusal> {
     let wanted = |node| only.is_none_or(|only| only == node);
-    let in_turn = async |node| host.shared.redis.turns.take(node, talk(node)).await;
-    with_others(host, PATIENCE, wanted, in_turn).await
+    let in_turn = async |node| shell.redis().turns.take(node, talk(node)).await;
+    with_others(shell, PATIENCE, wanted, in_turn).await
 }
 
-/// The question in a message of the formation channel, if it is one, and comes from a member.
-pub(crate) fn question(host: &Host, from: &Hello, message: Bytes) -> Option<ClientsQuestion> {
-    let question =
-        decode_message::<ClientsQuestion>(message).ok().filter(|it| !it.words.is_empty())?;
-    host.peers.directory().is_start_of(from.number, from).then_some(question)
+/// The question in a message of the formation channel, if it is one.
+pub(crate) fn question(message: Bytes) -> Option<ClientsQuestion> {
+    decode_message::<ClientsQuestion>(message).ok().filter(|it| !it.words.is_empty())
 }
 
 /// `None`: this node stops. The asking node has checked the words.
-pub(crate) async fn answer(host: &Host, question: ClientsQuestion) -> Option<Bytes> {
+pub(crate) async fn answer(
+    shell: &(impl HasRedis + Workers),
+    question: ClientsQuestion,
+) -> Option<Bytes> {
     let (subcommand, filters) = question.words.split_first()?;
     let (user, mut answer) = (question.user.as_deref(), ClientsAnswer::default());
     match lower(subcommand).as_str() {
         DENY_EVENTS => {
-            host.shared.redis.denied_events.note(user?, Events::parse(filters.first()?).ok()?);
+            shell.redis().denied_events.note(user?, Events::parse(filters.first()?).ok()?);
         }
-        "kill" => answer.closed = this_node::kill_here(host, user, None, filters).await.ok()?,
+        "kill" => answer.closed = this_node::kill_here(shell, user, None, filters).await.ok()?,
         "list" => {
-            let all = this_node::listed(host, user, filters).await.ok()?;
+            let all = this_node::listed(shell, user, filters).await.ok()?;
             for one in all.iter().filter(|one| one.id > question.after) {
-                answer.lines += &this_node::line(host, one);
+                answer.lines += &this_node::line(shell, one);
                 if answer.lines.len() >= PAGE_BYTES {
                     answer.next_after = Some(one.id);
                     break;

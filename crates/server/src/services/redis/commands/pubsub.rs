@@ -12,10 +12,10 @@ use ringfort_redis::{Error, Reply, Result, glob};
 use ringfort_request::redis::Events;
 
 use super::arguments::{lower, unsupported};
+use crate::services::handles::HasRedis;
 use crate::services::redis::clients::Client;
 use crate::services::redis::denied_events::is_silent;
 use crate::services::redis::pubsub::Kind;
-use crate::shell::worker::host::Host;
 
 /// The time for the pattern of `PUBSUB CHANNELS`, in estimated nanoseconds.
 const LIST_WORK_MAX: u64 = 50_000_000;
@@ -23,19 +23,19 @@ const CLOSING: Error = Error::of("LOADING the connection is being closed");
 
 /// `SUBSCRIBE` and its variants. The confirmations enter the mailbox together with the subscriptions, so no message overtakes them.
 pub(super) async fn subscribe(
-    host: &Host,
+    shell: &impl HasRedis,
     (client, state): (&Client, &mut connection::Client),
     (command, kind): (&'static str, Kind),
     names: &[Bytes],
 ) -> Result<Reply> {
     let mut subscribers = tokio::select! {
         biased;
-        open = host.shared.redis.broker.open() => open.map_err(|refusal| error_of(&refusal))?,
+        open = shell.redis().broker.open() => open.map_err(|refusal| error_of(&refusal))?,
         () = client.until_closed() => return Err(CLOSING),
     };
-    subscribers.check(client.id, kind, names, host.shared.info.inflight_bytes / 2)?;
+    subscribers.check(client.id, kind, names, shell.info().inflight_bytes / 2)?;
     if kind != Kind::ShardChannel {
-        check_events(host, client, names)?;
+        check_events(shell, client, names)?;
     }
     // A subscriber that has been dropped must not get a new mailbox, which would hide its lost messages.
     if !client.has_mailbox.replace(true) {
@@ -48,15 +48,15 @@ pub(super) async fn subscribe(
         confirm((command, kind), Some(name.clone()), subscribers.counts(client.id), state)
             .encode(state.protocol, &mut replies);
     }
-    subscribers.post_replies(client.id, replies, &host.inflight);
+    subscribers.post_replies(client.id, replies, shell.budget());
     Ok(Reply::Several(Vec::new()))
 }
 
 /// As in Redis, a client may subscribe to keyspace events before it turns them on, or without needing them. But a user who has asked for
 /// events and cannot get them is refused.
-fn check_events(host: &Host, client: &Client, names: &[Bytes]) -> Result<()> {
+fn check_events(shell: &impl HasRedis, client: &Client, names: &[Bytes]) -> Result<()> {
     static SILENT: LogThrottle = LogThrottle::new();
-    let present = Events(host.shared.map().settings().keyspace_events);
+    let present = Events(shell.map().settings().keyspace_events);
     if names.iter().any(|name| is_silent(name, present))
         && let Some(suppressed) = SILENT.due(Instant::now())
     {
@@ -70,17 +70,17 @@ fn check_events(host: &Host, client: &Client, names: &[Bytes]) -> Result<()> {
         return Ok(());
     }
     let description = client.description.borrow();
-    host.shared.redis.denied_events.check(description.user(), names, present)
+    shell.redis().denied_events.check(description.user(), names, present)
 }
 
 /// `UNSUBSCRIBE` and its variants. The subscriptions stop counting at once, but still get the messages that are on their way.
 pub(super) fn unsubscribe(
-    host: &Host,
+    shell: &impl HasRedis,
     (client, state): (&Client, &mut connection::Client),
     (command, kind): (&'static str, Kind),
     names: &[Bytes],
 ) -> Reply {
-    let mut subscribers = host.shared.redis.broker.subscribers();
+    let mut subscribers = shell.redis().broker.subscribers();
     subscribers.add_barrier(client.id);
     let names = if names.is_empty() { subscribers.names(client.id, kind) } else { names.to_vec() };
     if names.is_empty() {
@@ -94,7 +94,7 @@ pub(super) fn unsubscribe(
 }
 
 pub(super) async fn pubsub(
-    host: &Host,
+    shell: &impl HasRedis,
     (client, caller): (&Client, &connection::Client),
     arguments: &[Bytes],
 ) -> Result<Reply> {
@@ -103,7 +103,7 @@ pub(super) async fn pubsub(
             let all = peers.all().flat_map(|counts| counts.names(kind, caller));
             all.cloned().collect::<BTreeSet<_>>()
         };
-        count(host, client, read).await
+        count(shell, client, read).await
     };
     let subcommand = lower(&arguments[0]);
     let kind = if subcommand.starts_with("shard") { Kind::ShardChannel } else { Kind::Channel };
@@ -123,7 +123,7 @@ pub(super) async fn pubsub(
                 });
                 Reply::Array(pairs.collect())
             };
-            count(host, client, read).await
+            count(shell, client, read).await
         }
         (name @ ("channels" | "numpat" | "shardchannels"), _) => {
             Err(Error::arity(&format!("pubsub|{name}")))
@@ -137,9 +137,13 @@ pub(super) async fn pubsub(
 }
 
 /// Reads the subscriptions of all nodes.
-async fn count<T>(host: &Host, client: &Client, read: impl FnOnce(&Peers) -> T) -> Result<T> {
-    let map = host.shared.map();
-    let counting = host.shared.redis.broker.count(&map, read);
+async fn count<T>(
+    shell: &impl HasRedis,
+    client: &Client,
+    read: impl FnOnce(&Peers) -> T,
+) -> Result<T> {
+    let map = shell.map();
+    let counting = shell.redis().broker.count(&map, read);
     tokio::select! {
         biased;
         counted = counting => counted.map_err(|refusal| error_of(&refusal).into()),

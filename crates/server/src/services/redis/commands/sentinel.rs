@@ -10,10 +10,8 @@ use ringfort_redis::{Error, Reply, Result};
 use ringfort_request::ReadyCheck;
 
 use super::arguments::{self, lower, unsupported};
+use crate::services::handles::{HasMirror, HasRedis, Health, Members, NodeView, Workers};
 use crate::services::redis::clients::Client;
-use crate::shell::cluster::view;
-use crate::shell::worker::host::Host;
-use crate::shell::worker::readiness;
 
 const SUPPORTED: &str = "GET-MASTER-ADDR-BY-NAME, MASTER, MASTERS, REPLICAS and SENTINELS";
 /// The channel in which a Sentinel announces a new master.
@@ -21,9 +19,13 @@ const SWITCHES: &str = "+switch-master";
 /// How often a node looks for lost nodes.
 const LOOK_PAUSE: Duration = Duration::from_millis(500);
 
-pub(super) async fn sentinel(host: &Host, client: &Client, arguments: &[Bytes]) -> Result<Reply> {
-    let (settings, local) = (&host.shared.redis.master, client.description.borrow().local_address);
-    let own = async || is_ready(host).await.then(|| settings.address(local));
+pub(super) async fn sentinel(
+    shell: &(impl HasRedis + HasMirror + Health),
+    client: &Client,
+    arguments: &[Bytes],
+) -> Result<Reply> {
+    let (settings, local) = (&shell.redis().master, client.description.borrow().local_address);
+    let own = async || is_ready(shell).await.then(|| settings.address(local));
     let subcommand = lower(&arguments[0]);
     if let [_, name] = arguments {
         client.description.borrow_mut().master_name = Some(arguments::name("Master names", name)?);
@@ -38,12 +40,12 @@ pub(super) async fn sentinel(host: &Host, client: &Client, arguments: &[Bytes]) 
             }))
         }
         ("master", [name]) => match own().await {
-            Some(address) => Ok(describe(host, name.clone(), &address)),
+            Some(address) => Ok(describe(shell, name.clone(), &address)),
             None => Err(Error::of("ERR No such master with that name")),
         },
         ("masters", []) => {
             let address = own().await;
-            let one = |name: &String| Some(describe(host, name.clone().into(), address.as_ref()?));
+            let one = |name: &String| Some(describe(shell, name.clone().into(), address.as_ref()?));
             Ok(Reply::Array(settings.names.iter().filter_map(one).collect()))
         }
         // Clients keep the Sentinels that they were given, and read from their master if it has no replicas.
@@ -58,27 +60,28 @@ pub(super) async fn sentinel(host: &Host, client: &Client, arguments: &[Bytes]) 
 
 /// Announces this node as the new master whenever another node is lost. Some clients, such as Jedis, ask for the master only once, and
 /// would otherwise stay with the lost node. Runs on the first worker, until the future is dropped.
-pub(crate) async fn announce_losses(host: Rc<Host>) {
+pub(crate) async fn announce_losses(
+    shell: Rc<impl HasRedis + HasMirror + Health + Members + Workers>,
+) {
     let (mut lost, mut is_due) = (BTreeSet::new(), false);
     loop {
         tokio::time::sleep(LOOK_PAUSE).await;
-        let Ok(conditions) = view::conditions(&host).await else { return };
+        let Ok(conditions) = shell.conditions().await else { return };
         let silent = conditions.into_iter().filter(|of| of.state.is_silent());
         let before = std::mem::replace(&mut lost, silent.map(|of| of.node).collect());
         is_due = !lost.is_empty() && (is_due || !lost.is_subset(&before));
-        if is_due && is_ready(&host).await {
-            (0..host.shared.workers.len()).for_each(|worker| host.send_call(worker, announce));
+        if is_due && is_ready(&*shell).await {
+            (0..shell.workers()).for_each(|worker| shell.send_call(worker, announce));
             is_due = false;
         }
     }
 }
 
 /// Sends the announcement to a worker's subscribers of [`SWITCHES`]. No node knows the earlier master's address, and clients do not read it.
-fn announce(host: &Host) {
-    let (settings, mut subscribers) =
-        (&host.shared.redis.master, host.shared.redis.broker.subscribers());
+fn announce(shell: &impl HasRedis) {
+    let (settings, mut subscribers) = (&shell.redis().master, shell.redis().broker.subscribers());
     for id in subscribers.of_channel(SWITCHES.as_bytes()) {
-        let Some(client) = host.redis.open.borrow().get(&id).cloned() else { continue };
+        let Some(client) = shell.clients().open.borrow().get(&id).cloned() else { continue };
         let own = client.description.borrow();
         let ((ip, port), mut messages) = (settings.address(own.local_address), Vec::new());
         for name in own.master_name.as_ref().map_or(&settings.names[..], std::slice::from_ref) {
@@ -86,12 +89,12 @@ fn announce(host: &Host) {
                 ["message".into(), SWITCHES.into(), format!("{name} 0.0.0.0 0 {ip} {port}")];
             Reply::Push(words.map(Reply::bulk).into()).encode(own.protocol, &mut messages);
         }
-        subscribers.post_replies(id, messages, &host.inflight);
+        subscribers.post_replies(id, messages, shell.budget());
     }
 }
 
-pub(super) fn role(host: &Host) -> Reply {
-    Reply::Array(if host.shared.mirror.refuses_writes() {
+pub(super) fn role(shell: &impl HasMirror) -> Reply {
+    Reply::Array(if shell.mirror().refuses_writes() {
         vec![
             Reply::bulk("slave"),
             Reply::bulk(""),
@@ -105,21 +108,21 @@ pub(super) fn role(host: &Host) -> Reply {
 }
 
 /// A node without free space still counts, because clients must be able to remove data from a full cluster.
-async fn is_ready(host: &Host) -> bool {
+async fn is_ready(shell: &(impl HasMirror + Health)) -> bool {
     let is_met = |check: &ReadyCheck| {
         check.ok || [ReadyCheck::DISK, ReadyCheck::MEMORY].contains(&check.name)
     };
-    readiness::all(host).await.iter().all(is_met) && !host.shared.mirror.refuses_writes()
+    shell.readiness().await.iter().all(is_met) && !shell.mirror().refuses_writes()
 }
 
 /// The fields of a master that clients read.
-fn describe(host: &Host, name: Bytes, (ip, port): &(String, u16)) -> Reply {
-    let nodes = host.shared.map().members().count();
+fn describe(shell: &impl NodeView, name: Bytes, (ip, port): &(String, u16)) -> Reply {
+    let nodes = shell.map().members().count();
     let fields = [
         ("name", name),
         ("ip", ip.clone().into()),
         ("port", port.to_string().into()),
-        ("runid", host.shared.info.node_id.to_string().into()),
+        ("runid", shell.info().node_id.to_string().into()),
         ("flags", "master".into()),
         ("role-reported", "master".into()),
         ("config-epoch", "0".into()),

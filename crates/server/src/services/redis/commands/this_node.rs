@@ -10,21 +10,21 @@ use ringfort_redis::{Error, Protocol, Result};
 use ringfort_request::Refusal;
 
 use super::arguments::lower;
+use crate::services::handles::{HasRedis, Workers};
 use crate::services::redis::clients::Description;
-use crate::shell::worker::host::Host;
 
 /// The connections of this node that `CLIENT LIST` shows, in the order of their ids.
 pub(super) async fn listed(
-    host: &Host,
+    shell: &(impl HasRedis + Workers),
     user: Option<&str>,
     filter: &[Bytes],
 ) -> Result<Vec<Description>> {
     /// A question to another node must fit into one message.
     const IDS_MAX: usize = 10_000;
-    let mut all = visible(host, user).await?;
+    let mut all = visible(shell, user).await?;
     match (filter.first().map(|word| lower(word)).as_deref(), filter) {
         (None, _) => {}
-        (Some("type"), [_, kind]) => keep_type(host, &mut all, kind)?,
+        (Some("type"), [_, kind]) => keep_type(shell, &mut all, kind)?,
         (Some("id"), [_, ids @ ..]) if ids.len() > IDS_MAX => {
             return Err(format!("ERR CLIENT LIST takes at most {IDS_MAX} ids").into());
         }
@@ -40,7 +40,7 @@ pub(super) async fn listed(
 
 /// Closes the connections of this node that match all filters, and returns their number.
 pub(super) async fn kill_here(
-    host: &Host,
+    shell: &(impl HasRedis + Workers),
     user: Option<&str>,
     caller: Option<u64>,
     filters: &[Bytes],
@@ -50,7 +50,7 @@ pub(super) async fn kill_here(
     if filters.len() > WORDS_MAX {
         return Err(Error::SYNTAX);
     }
-    let (mut all, mut skips_caller) = (visible(host, user).await?, true);
+    let (mut all, mut skips_caller) = (visible(shell, user).await?, true);
     for filter in filters.chunks(2) {
         let [option, value] = filter else { return Err(Error::SYNTAX) };
         match (lower(option).as_str(), lower(value).as_str()) {
@@ -58,7 +58,7 @@ pub(super) async fn kill_here(
             ("addr", address) => all.retain(|one| one.address.to_string() == address),
             ("laddr", address) => all.retain(|one| one.local_address.to_string() == address),
             ("user", _) => all.retain(|one| one.user().as_bytes() == value),
-            ("type", _) => keep_type(host, &mut all, value)?,
+            ("type", _) => keep_type(shell, &mut all, value)?,
             ("maxage", _) => {
                 let age = Duration::from_secs(integer(value)?.try_into().unwrap_or_default());
                 all.retain(|one| clock::now().since(one.opened) >= age);
@@ -68,40 +68,43 @@ pub(super) async fn kill_here(
         }
     }
     all.retain(|one| !skips_caller || Some(one.id) != caller);
-    close(host, &all).await.map_err(|refusal| failed(&refusal))?;
+    close(shell, &all).await.map_err(|refusal| failed(&refusal))?;
     Ok(all.len() as u64)
 }
 
-async fn close(host: &Host, all: &[Description]) -> std::result::Result<(), Refusal> {
-    for worker in 0..host.shared.workers.len() {
+async fn close<S: HasRedis + Workers>(
+    shell: &S,
+    all: &[Description],
+) -> std::result::Result<(), Refusal> {
+    for worker in 0..shell.workers() {
         let ids: Vec<_> = all.iter().map(|one| one.id).collect();
-        let close = move |host: &Host| {
-            let open = host.redis.open.borrow();
+        let close = move |shell: &S| {
+            let open = shell.clients().open.borrow();
             ids.iter().filter_map(|id| open.get(id)).for_each(|client| client.close());
         };
-        host.ask(worker, close).await?;
+        shell.ask(worker, close).await?;
     }
     Ok(())
 }
 
-async fn visible(host: &Host, user: Option<&str>) -> Result<Vec<Description>> {
-    let describe = |host: &Host| -> Vec<Description> {
-        let open = host.redis.open.borrow();
+async fn visible<S: HasRedis + Workers>(shell: &S, user: Option<&str>) -> Result<Vec<Description>> {
+    let describe = |shell: &S| -> Vec<Description> {
+        let open = shell.clients().open.borrow();
         let staying = open.values().filter(|client| !client.must_close.get());
         staying.map(|client| client.description.borrow().clone()).collect()
     };
     let mut all = Vec::new();
-    for worker in 0..host.shared.workers.len() {
-        all.extend(host.ask(worker, describe).await.map_err(|refusal| failed(&refusal))?);
+    for worker in 0..shell.workers() {
+        all.extend(shell.ask(worker, describe).await.map_err(|refusal| failed(&refusal))?);
     }
     all.retain(|one| user.is_none_or(|user| one.user.as_str() == user));
     all.sort_by_key(|one| one.id);
     Ok(all)
 }
 
-fn keep_type(host: &Host, all: &mut Vec<Description>, kind: &[u8]) -> Result<()> {
+fn keep_type(shell: &impl HasRedis, all: &mut Vec<Description>, kind: &[u8]) -> Result<()> {
     let is_subscriber =
-        |one: &Description| host.shared.redis.broker.subscribers().counts(one.id) != [0; 3];
+        |one: &Description| shell.redis().broker.subscribers().counts(one.id) != [0; 3];
     match lower(kind).as_str() {
         "normal" => all.retain(|one| !is_subscriber(one)),
         "pubsub" => all.retain(is_subscriber),
@@ -120,14 +123,14 @@ pub(super) fn failed(refusal: &Refusal) -> Error {
     format!("ERR {}", refusal.detail).into()
 }
 
-pub(super) fn line(host: &Host, of: &Description) -> String {
+pub(super) fn line(shell: &impl HasRedis, of: &Description) -> String {
     let Description { id, address, local_address, name, database, command, .. } = of;
     let Description { library_name, library_version, .. } = of;
     let [age, idle] = [of.opened, of.active].map(|time| clock::now().since(time).as_secs());
     let protocol = if of.protocol == Protocol::Resp3 { 3 } else { 2 };
     // The name of a provider's user can have any characters.
     let user = of.user().replace(|it: char| it.is_whitespace() || it.is_control(), "_");
-    let subscribers = host.shared.redis.broker.subscribers();
+    let subscribers = shell.redis().broker.subscribers();
     let ([channels, patterns, sharded], (letters, mailbox_bytes)) =
         (subscribers.counts(*id), subscribers.backlog(*id));
     drop(subscribers);

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,9 +13,8 @@ use ringfort_request::{ChangeKind, HistoryPage, HistoryRead, Refusal, Selector, 
 use ringfort_types::ShardId;
 use tokio::time::{sleep, timeout};
 
+use crate::services::handles::{HasRedis, Shards};
 use crate::services::redis::leader::{context, own_principal};
-use crate::shell::worker::backend::NodeBackend;
-use crate::shell::worker::host::Host;
 
 /// How long replies wait for a shard, which covers an election, and for a shard that was late in the previous round. An unavailable
 /// shard must not stop the subscribers of other databases.
@@ -34,16 +32,16 @@ pub(super) fn channels() -> Selector {
 }
 
 /// Releases the held replies of subscribers, until the future is dropped.
-pub(super) async fn run(host: &Rc<Host>) -> Infallible {
-    let broker = &host.shared.redis.broker;
-    let shard_of = |database| keys::shard_of(database, host.shared.info.shards);
+pub(super) async fn run(shell: &(impl HasRedis + Shards)) -> Infallible {
+    let broker = &shell.redis().broker;
+    let shard_of = |database| keys::shard_of(database, shell.info().shards);
     let mut waits = BTreeMap::from_iter((0..keys::DATABASES).map(|it| (shard_of(it), WAIT_MAX)));
     let has_barrier = broker.subscribers().has_barrier.clone();
     loop {
         has_barrier.notified().await;
         let round = broker.subscribers().begin_round();
         let all = waits.iter_mut().map(|(shard, wait)| async move {
-let is_late = timeout(*wait, catch_up(host, *shard)).await.is_err();
+let is_late = timeout(*wait, catch_up(shell, *shard)).await.is_err();
 if is_late && *wait == WAIT_MAX {
 tracing::warn!(%shard, "the messages of a shard are late, so the replies to Redis subscribers do not wait for them");
 }
@@ -57,8 +55,8 @@ tracing::warn!(%shard, "the messages of a shard are late, so the replies to Redi
 }
 
 /// Returns when every message that a shard has committed before this call is in the mailboxes. The caller limits the time.
-async fn catch_up(host: &Rc<Host>, shard: ShardId) {
-    let (broker, index, mut end) = (&host.shared.redis.broker, shard.0 as usize, u64::MAX);
+async fn catch_up(shell: &(impl HasRedis + Shards), shard: ShardId) {
+    let (broker, index, mut end) = (&shell.redis().broker, shard.0 as usize, u64::MAX);
     let reached = async |least| {
         let mut relayed = broker.relayed.subscribe();
         let all = relayed.wait_for(|all| all.get(index).is_some_and(|at| *at >= least)).await;
@@ -70,7 +68,7 @@ async fn catch_up(host: &Rc<Host>, shard: ShardId) {
         if position >= end {
             return;
         }
-        match read(host, shard, position).await {
+        match read(shell, shard, position).await {
             Ok(page) if !page.is_gone => {
                 end = end.min(page.end);
                 let last = page.changes.iter().rfind(|it| it.kind() == ChangeKind::Message);
@@ -94,7 +92,7 @@ async fn catch_up(host: &Rc<Host>, shard: ShardId) {
     }
 }
 
-async fn read(host: &Rc<Host>, shard: ShardId, after: u64) -> Result<HistoryPage, Refusal> {
+async fn read(shell: &impl Shards, shard: ShardId, after: u64) -> Result<HistoryPage, Refusal> {
     let read = HistoryRead {
         selectors: vec![channels()],
         is_feed: true,
@@ -103,9 +101,7 @@ async fn read(host: &Rc<Host>, shard: ShardId, after: u64) -> Result<HistoryPage
         keys_only: true,
         ..HistoryRead::default()
     };
-    let ((follow, expected), worker) =
-        (read.to_shard(shard), host.shared.layout().worker_of(shard));
+    let (follow, expected) = read.to_shard(shard);
     let context = context(own_principal(), READ_TIME);
-    let backend = NodeBackend::new(Rc::clone(host));
-    expected.answer(backend.execute(host, worker, &context, follow.into()).await)
+    expected.answer(shell.send(&context, follow.into()).await.0)
 }

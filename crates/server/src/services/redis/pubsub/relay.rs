@@ -15,9 +15,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::mailbox::Origin;
 use super::{Broker, Kind, barrier, no_leader};
-use crate::shell::worker::backend::NodeBackend;
-use crate::shell::worker::host::Host;
-use crate::shell::worker::watches::NodeWatch;
+use crate::node_info::NodeInfo;
+use crate::services::handles::{HasRedis, Shards, Watches};
 
 /// The watch outlasts the last subscriber by this time, because some clients subscribe again for each job.
 const IDLE_TIME: Duration = Duration::from_secs(10);
@@ -33,23 +32,23 @@ const SHORTAGE_DIVISOR: usize = 16;
 const TURN_TIME: Duration = Duration::from_millis(1);
 
 /// The most bytes that may wait in all mailboxes of a node.
-pub(crate) fn queued_bytes_max(host: &Host) -> usize {
-    (host.shared.info.inflight_bytes / 2).min(32 << 20)
+pub(crate) fn queued_bytes_max(info: &NodeInfo) -> usize {
+    (info.inflight_bytes / 2).min(32 << 20)
 }
 
 /// Runs on the first worker, until the future is dropped.
-pub(crate) async fn run(host: Rc<Host>) {
-    let broker = &host.shared.redis.broker;
+pub(crate) async fn run(shell: Rc<impl HasRedis + Shards + Watches>) {
+    let broker = &shell.redis().broker;
     loop {
         while broker.failure.is_closed() {
             broker.wanted.notified().await;
         }
         let (from, positions, turn) = (WatchFrom::Now, BTreeMap::new(), Instant::now());
-        let refusals = host.inflight.refusals();
-        let relay = Relay { host: &host, broker, from, positions, turn, refusals };
+        let refusals = shell.budget().refusals();
+        let relay = Relay { shell: &shell, broker, from, positions, turn, refusals };
         let result = tokio::select! {
             result = relay.run() => result,
-            never = barrier::run(&host) => match never {},
+            never = barrier::run(&*shell) => match never {},
         };
         if let Err(refusal) = &result {
             broker.subscribers().close(&format!("it would miss messages ({})", refusal.detail));
@@ -62,8 +61,8 @@ pub(crate) async fn run(host: Rc<Host>) {
     }
 }
 
-struct Relay<'a> {
-    host: &'a Rc<Host>,
+struct Relay<'a, S> {
+    shell: &'a Rc<S>,
     broker: &'a Broker,
     from: WatchFrom,
     /// The position of the last message of each database. A watch that resumes may repeat messages.
@@ -74,7 +73,7 @@ struct Relay<'a> {
     refusals: u64,
 }
 
-impl Relay<'_> {
+impl<S: HasRedis + Watches> Relay<'_, S> {
     /// Delivers messages until the node has no subscribers.
     async fn run(mut self) -> Result<(), Refusal> {
         let (mut watch, mut batch) = self.open().await?;
@@ -85,7 +84,7 @@ impl Relay<'_> {
             for change in batch.changes.drain(..) {
                 self.deliver(&change).await;
             }
-            self.report(&watch.positions());
+            self.report(&self.shell.positions(&watch));
             // The replies to subscribers fill their mailboxes too.
             self.pace().await;
             self.from = batch.token.map_or(self.from, WatchFrom::Token);
@@ -103,7 +102,7 @@ impl Relay<'_> {
     }
 
     /// The next batch, or an empty batch if the positions are wanted.
-    async fn next(&self, watch: &mut NodeWatch) -> WatchBatch {
+    async fn next(&self, watch: &mut S::Watch) -> WatchBatch {
         tokio::select! {
             biased;
             batch = watch.next() => batch,
@@ -129,7 +128,7 @@ impl Relay<'_> {
     }
 
     /// Opens or resumes the watch, and waits for its first lines.
-    async fn open(&self) -> Result<(NodeWatch, WatchBatch), Refusal> {
+    async fn open(&self) -> Result<(S::Watch, WatchBatch), Refusal> {
         let attempts = async {
             loop {
                 match self.try_open().await {
@@ -141,11 +140,10 @@ impl Relay<'_> {
         timeout(PATIENCE, attempts).await.map_err(|_| no_leader())?
     }
 
-    async fn try_open(&self) -> Result<(NodeWatch, WatchBatch), Refusal> {
+    async fn try_open(&self) -> Result<(S::Watch, WatchBatch), Refusal> {
         let watch =
             Watch { selector: barrier::channels(), from: self.from.clone(), keys_only: false };
-        let backend = NodeBackend::new(Rc::clone(self.host));
-        let mut watch = backend.open_watch(&watch)?;
+        let mut watch = self.shell.open_watch(&watch)?;
         match watch.next().await {
             WatchBatch { note: Some(Note::End(why)), .. } => Err(why),
             first => Ok((watch, first)),
@@ -175,7 +173,7 @@ impl Relay<'_> {
     }
 
     async fn post(&mut self, origin: Origin, message: &[u8]) {
-        let mut delivery = self.broker.subscribers().begin(origin, message, &self.host.inflight);
+        let mut delivery = self.broker.subscribers().begin(origin, message, self.shell.budget());
         while let Some(rest) = delivery {
             delivery = self.broker.subscribers().advance(rest);
             self.share_thread().await;
@@ -186,9 +184,10 @@ impl Relay<'_> {
     /// Makes space in the mailboxes, if they are full.
     async fn pace(&mut self) {
         self.share_thread().await;
-        let (refusals, began) = (self.host.inflight.refusals(), Instant::now());
+        let (refusals, began) = (self.shell.budget().refusals(), Instant::now());
         let is_short = std::mem::replace(&mut self.refusals, refusals) < refusals;
-        let limit = queued_bytes_max(self.host) / if is_short { SHORTAGE_DIVISOR } else { 1 };
+        let limit =
+            queued_bytes_max(self.shell.info()) / if is_short { SHORTAGE_DIVISOR } else { 1 };
         let queued = || self.broker.subscribers().queued_bytes();
         if queued() > limit {
             while queued() > limit / 2 && began.elapsed() < DRAIN_TIME {

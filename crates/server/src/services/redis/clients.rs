@@ -39,6 +39,13 @@ impl Ids {
     }
 }
 
+/// The two ends of a connection.
+#[derive(Clone, Copy)]
+pub(super) struct Addresses {
+    pub(super) client: SocketAddr,
+    pub(super) local: SocketAddr,
+}
+
 /// What `CLIENT LIST` says about a connection.
 #[derive(Clone, Debug)]
 pub(super) struct Description {
@@ -62,11 +69,11 @@ pub(super) struct Description {
 }
 
 impl Description {
-    pub(super) fn new(id: u64, addresses: (SocketAddr, SocketAddr), now: Monotonic) -> Self {
+    pub(super) fn new(id: u64, addresses: Addresses, now: Monotonic) -> Self {
         Self {
             id,
-            address: addresses.0,
-            local_address: addresses.1,
+            address: addresses.client,
+            local_address: addresses.local,
             opened: now,
             active: now,
             user: Principal::default(),

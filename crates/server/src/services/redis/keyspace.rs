@@ -22,6 +22,12 @@ pub(super) struct Known {
     pub(super) counted: Option<(Instant, Count)>,
 }
 
+/// If the counts are older than `age_max`, a reader waits for new counts, but no longer than `patience`.
+pub(super) struct Terms {
+    pub(super) age_max: Duration,
+    pub(super) patience: Duration,
+}
+
 pub(crate) struct Census {
     /// Changes when someone wants new counts.
     pub(super) wanted: watch::Sender<()>,
@@ -37,22 +43,17 @@ impl Default for Census {
 }
 
 impl Census {
-    /// The lines of `INFO keyspace` for the databases that are `shown`. If the counts are older than `age_max`, this waits for new counts,
-    /// but no longer than `patience`.
-    pub(super) async fn lines(
-        &self,
-        (age_max, patience): (Duration, Duration),
-        shown: impl Fn(u32) -> bool,
-    ) -> String {
+    /// The lines of `INFO keyspace` for the databases that are `shown`.
+    pub(super) async fn lines(&self, terms: Terms, shown: impl Fn(u32) -> bool) -> String {
         let (now, shown) = (Instant::now(), Vec::from_iter((0..DATABASES).filter(|it| shown(*it))));
-        let since = now.checked_sub(age_max).unwrap_or(now);
+        let since = now.checked_sub(terms.age_max).unwrap_or(now);
         let is_tried =
             |all: &Vec<Known>| shown.iter().all(|it| all[*it as usize].tried >= Some(since));
         let mut latest = self.latest.subscribe();
         if !is_tried(&latest.borrow()) {
             self.wanted.send_replace(());
             // The lines say so if the census takes longer.
-            drop(timeout(patience, latest.wait_for(is_tried)).await);
+            drop(timeout(terms.patience, latest.wait_for(is_tried)).await);
         }
         let all = latest.borrow();
         lines(shown.iter().map(|it| (*it, all[*it as usize])), since, Instant::now())

@@ -20,6 +20,13 @@ use crate::services::handles::Shards;
 /// The time for a request besides its intended wait.
 const REQUEST_TIME: Duration = Duration::from_secs(5);
 
+/// When an attempt of a request begins, and when it must have ended.
+#[derive(Clone, Copy)]
+pub(super) struct AttemptTimes {
+    pub(super) arrived: Monotonic,
+    pub(super) deadline: Monotonic,
+}
+
 /// One worker's way to the leaders.
 pub(super) struct Leaders<S, B> {
     shell: Rc<S>,
@@ -55,7 +62,7 @@ impl<S: Shards, B: Serving> Leaders<S, B> {
         &self,
         login: &Login,
         request: Arc<RedisRequest>,
-        (arrived, deadline): (Monotonic, Monotonic),
+        AttemptTimes { arrived, deadline }: AttemptTimes,
     ) -> Result<RedisAnswer, Refusal> {
         let context =
             Context { arrived, deadline, principal: login.principal(), trace: Trace::default() };

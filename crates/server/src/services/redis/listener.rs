@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::io::{InspectReader, InspectWriter};
 
-use super::clients::Description;
+use super::clients::{Addresses, Description};
 use super::leader::Leaders;
 use super::login::Login;
 use super::pubsub::relay;
@@ -135,7 +135,7 @@ impl<S: CommandHandles + Shards, B: Serving> Service<S, B> {
 
     async fn serve_one(&self, stream: TcpStream, slot: Slot) -> io::Result<()> {
         connections::prepare(&stream);
-        let addresses = (stream.peer_addr()?, stream.local_addr()?);
+        let addresses = Addresses { client: stream.peer_addr()?, local: stream.local_addr()? };
         let Some((reader, mut writer, peer)) = self.open(stream).await else { return Ok(()) };
         let shell = &*self.shell;
         if slot == Slot::Refused {

@@ -17,7 +17,7 @@ use ringfort_types::Monotonic;
 use tokio::time::{sleep, timeout};
 
 use super::clients::Client;
-use super::leader::Leaders;
+use super::leader::{AttemptTimes, Leaders};
 use super::socket::{MEMORY_PAUSE, Socket};
 use super::{activity, commands, outbox};
 use crate::services::handles::{CommandHandles, Shards};
@@ -93,7 +93,8 @@ impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
                 // The client may have taken long to receive the output, so the times are computed again.
                 Action::Send { .. } | Action::Wait(..) if has_output => {}
                 Action::Send { request, deadline } => {
-                    request_time += self.send(socket, connection, request, (now, deadline)).await;
+                    let times = AttemptTimes { arrived: now, deadline };
+                    request_time += self.send(socket, connection, request, times).await;
                 }
                 Action::Wait(read, time) => {
                     Box::pin(self.wait(socket, connection, (read, time))).await?;
@@ -160,24 +161,23 @@ impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
         socket: &mut Socket,
         connection: &mut Connection,
         request: Arc<RedisRequest>,
-        (began, deadline): (Monotonic, Monotonic),
+        times: AttemptTimes,
     ) -> Duration {
         socket.count(connection.bytes());
         let login = &self.client.login;
-        let mut result = self.leaders.send(login, Arc::clone(&request), (began, deadline)).await;
+        let mut result = self.leaders.send(login, Arc::clone(&request), times).await;
         let bytes = result.as_ref().map_or(0, |answer| answer.replies.len());
         // The size of a reply is not known in advance. So a read is repeated when there is memory for its reply.
         if !request.is_write() && !socket.may_keep(bytes) {
             let detail = "the replies that wait for other clients exceed limits.inflight_bytes";
             result = Err(Refusal::new(Code::Overloaded, detail));
-            while !socket.may_keep(bytes) && clock::now() < deadline {
+            while !socket.may_keep(bytes) && clock::now() < times.deadline {
                 sleep(MEMORY_PAUSE).await;
             }
             if socket.may_keep(bytes) {
                 socket.count(connection.bytes() + bytes);
-                let again =
-                    self.leaders.send(login, Arc::clone(&request), (clock::now(), deadline));
-                result = Box::pin(again).await;
+                let again = AttemptTimes { arrived: clock::now(), ..times };
+                result = Box::pin(self.leaders.send(login, Arc::clone(&request), again)).await;
             }
         }
         if let Ok(answer) = &result {
@@ -189,7 +189,7 @@ impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
         drop(request);
         let now = clock::now();
         connection.handle_answer(now, &mut self.sessions.borrow_mut(), result);
-        now.since(began)
+        now.since(times.arrived)
     }
 
     /// Lets a blocked command wait at the leader. The input is read meanwhile, because only its end shows that the client has gone.

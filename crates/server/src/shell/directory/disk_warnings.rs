@@ -16,7 +16,7 @@ use crate::shell::storage::disk_cow;
 pub fn data_dir_warnings(data_dir: &Path, segment_bytes: u64) -> Vec<String> {
     let found = existing(data_dir);
     // An unreadable directory cannot be used either: the start reports that.
-    let total = disk::space(found).map_or(u64::MAX, |(_, total)| total);
+    let total = disk::space(found).map_or(u64::MAX, |bytes| bytes.total);
     let cow = disk_cow::warning(data_dir, found);
     let small = small_disk(data_dir, total, segment_bytes);
     [refusal(data_dir), cow, small, nested_data::warning(data_dir)].into_iter().flatten().collect()

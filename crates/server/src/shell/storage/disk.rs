@@ -258,14 +258,21 @@ impl NeededFile {
     }
 }
 
-/// Bytes that this process may still use on the disk of a directory, and the size of that disk.
-pub(crate) fn space(path: &Path) -> io::Result<(u64, u64)> {
+/// The size of a disk in bytes, and how many of them this process may still use.
+#[derive(Clone, Copy)]
+pub(crate) struct DiskBytes {
+    pub(crate) free: u64,
+    pub(crate) total: u64,
+}
+
+/// Measures the disk of a directory.
+pub(crate) fn space(path: &Path) -> io::Result<DiskBytes> {
     let stat = rustix::fs::statvfs(path)?;
     if stat.f_blocks == 0 {
         return Err(io::Error::other("the file system reports no size"));
     }
     let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
-    Ok((bytes(stat.f_bavail), bytes(stat.f_blocks)))
+    Ok(DiskBytes { free: bytes(stat.f_bavail), total: bytes(stat.f_blocks) })
 }
 
 impl Disk for FileDisk {

@@ -9,6 +9,7 @@ use ringfort_node::host::Headroom;
 use ringfort_node::{Fullness, FullnessMonitor, Space};
 use ringfort_request::ReadyCheck;
 
+use super::disk::{self, DiskBytes};
 use crate::shell::storage::failed_measurement::FailedMeasurement;
 
 /// Advice for a full disk.
@@ -62,9 +63,9 @@ impl DiskSpace {
     }
 
     /// Measures the free bytes and the size of the disk. Both are [`Space::UNKNOWN`] if that fails.
-    pub(crate) fn measure(&self) -> (u64, u64) {
-        let measured = self.failure.note(super::disk::space(&self.data_dir));
-        measured.unwrap_or((Space::UNKNOWN, Space::UNKNOWN))
+    pub(crate) fn measure(&self) -> DiskBytes {
+        let measured = self.failure.note(disk::space(&self.data_dir));
+        measured.unwrap_or(DiskBytes { free: Space::UNKNOWN, total: Space::UNKNOWN })
     }
 
     /// Takes the measurement of a worker, and whether it refuses puts.
@@ -176,7 +177,7 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let disk = DiskSpace::new(&home.path().join("data"), 1);
         let measure = || {
-            let (free, total) = disk.measure();
+            let DiskBytes { free, total } = disk.measure();
             let space = Space { free, total, segment: 1 << 20, for_flushes: 0, workers: 1 };
             disk.handle_worker(0, &space, space.growth_max() == 0);
             (disk.figures().free.is_some(), disk.is_full(), disk.check().ok)

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use ringfort_node::host::SourceId;
 use ringfort_node::{AdmissionReport, Measurement, Space, WorkerView};
 
+use crate::shell::storage::disk::DiskBytes;
 use crate::shell::storage::disk_space::LogShortage;
 use crate::shell::storage::log_thread::{Holdings, LogInput};
 use crate::shell::worker::host::Host;
@@ -16,14 +17,14 @@ pub(crate) fn for_admission(host: &Host, worker: &WorkerView<'_>) -> Measurement
 
 /// The measurement for a pass of eviction. `None` if the disk has a fault that eviction does not mend; the workers report it.
 pub(crate) fn for_eviction(host: &Host, worker: &WorkerView<'_>) -> Option<Measurement> {
-    let (free, total) = host.shared.disk_space.measure();
+    let disk = host.shared.disk_space.measure();
     let free = match host.shared.disk_space.log_shortage() {
-        None => free,
+        None => disk.free,
         // The free space does not show a quota.
         Some(LogShortage::Space) => 0,
         Some(LogShortage::Other) => return None,
     };
-    Some(measure(host, worker, (free, total)))
+    Some(measure(host, worker, DiskBytes { free, ..disk }))
 }
 
 /// Passes a worker's report to the status of memory, disk and engine, and tells the log by how much the data may grow.
@@ -51,7 +52,11 @@ pub(crate) fn report(host: &Host, worker: &WorkerView<'_>, report: &AdmissionRep
     drop(shared.log.send(LogInput::Holdings { source, holdings }));
 }
 
-fn measure(host: &Host, worker: &WorkerView<'_>, (free, total): (u64, u64)) -> Measurement {
+fn measure(
+    host: &Host,
+    worker: &WorkerView<'_>,
+    DiskBytes { free, total }: DiskBytes,
+) -> Measurement {
     let (shared, holdings) = (&host.shared, worker.holdings());
     let memory = shared.memory.measure(host.number, holdings.stored);
     let needs = &shared.disk_needs;

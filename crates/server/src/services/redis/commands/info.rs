@@ -15,13 +15,14 @@ use crate::metrics::redis::{CommandCounts, PubSubMetrics, RedisMetrics};
 use crate::services::handles::{HasMirror, HasRedis, NodeView, Workers};
 use crate::services::quotas;
 use crate::services::redis::clients::Client;
+use crate::services::redis::keyspace::Terms;
 use crate::shell::directory::lineage_files::unix_ms;
 
 /// How old the numbers of keys may be, and how long `INFO` waits for new numbers. Clients send `INFO` without arguments when they connect,
 /// and get the quick terms.
-const CENSUS_TERMS: (Duration, Duration) = (Duration::ZERO, Duration::from_secs(2));
-const QUICK_CENSUS_TERMS: (Duration, Duration) =
-    (Duration::from_secs(1), Duration::from_millis(50));
+const CENSUS_TERMS: Terms = Terms { age_max: Duration::ZERO, patience: Duration::from_secs(2) };
+const QUICK_CENSUS_TERMS: Terms =
+    Terms { age_max: Duration::from_secs(1), patience: Duration::from_millis(50) };
 
 pub(super) async fn info<S: HasRedis + HasMirror + Workers>(
     shell: &S,

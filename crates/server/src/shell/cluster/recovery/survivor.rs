@@ -1,5 +1,6 @@
 //! The data directory of a stopped node, locked for a recovery.
 
+use std::fs::Metadata;
 use std::io;
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
@@ -144,12 +145,12 @@ impl Survivor {
         if owner.uid() == 0 || !rustix::process::geteuid().is_root() {
             return Ok(());
         }
-        give_files(&self.path, (owner.uid(), owner.gid()), true).map_err(about(&self.path))
+        give_files(&self.path, &owner, true).map_err(about(&self.path))
     }
 }
 
 /// Changes the owner of a node's files that belong to root. Links are left alone, and so are other files beside the node's.
-fn give_files(directory: &Path, (user, group): (u32, u32), is_top: bool) -> io::Result<()> {
+fn give_files(directory: &Path, owner: &Metadata, is_top: bool) -> io::Result<()> {
     const WRITTEN: [&str; 6] =
         ["LOCK", identity::FILE, LINEAGE_FILE, PLAN_FILE, "tables", "rocksdb"];
     for entry in std::fs::read_dir(directory)? {
@@ -159,10 +160,10 @@ fn give_files(directory: &Path, (user, group): (u32, u32), is_top: bool) -> io::
         }
         let found = entry.metadata()?;
         if found.uid() == 0 && (found.is_dir() || found.is_file() && found.nlink() == 1) {
-            lchown(entry.path(), Some(user), Some(group))?;
+            lchown(entry.path(), Some(owner.uid()), Some(owner.gid()))?;
         }
         if found.is_dir() {
-            give_files(&entry.path(), (user, group), false)?;
+            give_files(&entry.path(), owner, false)?;
         }
     }
     Ok(())

@@ -109,7 +109,7 @@ impl Engines {
                 let needed = stored.map(|stored| {
                     stored.saturating_mul(content).checked_div(read).unwrap_or(stored)
                 });
-                let free = disk::space(&options.node.data_dir).ok().map(|(free, _)| free);
+                let free = disk::space(&options.node.data_dir).ok().map(|bytes| bytes.free);
                 full_disk([needed, free], &error)
             }
             Err(ConversionError::TooLarge) => small_memory(memory),

@@ -14,6 +14,7 @@ mod leaks;
 mod length;
 mod markers;
 mod packages;
+mod services;
 mod source;
 mod tokens;
 mod versions;
@@ -92,6 +93,7 @@ fn check(files: &[TextFile], paths: &[String]) -> Vec<Finding> {
     findings.extend(documents::check_test_command(files));
     findings.extend(markers::check_allow_list(paths));
     findings.extend(cycles::check(files));
+    findings.extend(services::check(files));
     findings.extend(versions::check(files));
     findings.extend(floor::check(files));
     findings

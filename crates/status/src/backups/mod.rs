@@ -5,7 +5,7 @@
 //!                                       ├─ Step::Check ───▶ the host lists the files of a backup, and calls Scheduler::handle_checked
 //!                                       └─ Step::Change ──▶ the host applies the change to the newest record, stores the result if the
 //!                                                           record is still the same, and calls Scheduler::handle_changed
-//!   a backup reports:  BackupsView::note, stored in the same way
+//!   a backup reports:  Reporter::note, stored in the same way
 //!   the status is read:  BackupClock::view gives the record with the times of this node, and BackupsView::warnings judges that record
 //! ```
 

@@ -215,11 +215,6 @@ pub struct ManualBackup {
     pub has_failed: bool,
 }
 
-/// A text as the record keeps it: short, and safe for a terminal.
-pub(super) fn text(given: &str) -> String {
-    given.chars().filter(|char| !char.is_control()).take(500).collect()
-}
-
 impl Default for Schedule {
     fn default() -> Self {
         Self { enabled: true, every_ms: DAY, start_ms: 2 * HOUR, keep: 7, continuous: false }
@@ -253,6 +248,29 @@ impl BackupsView {
     #[must_use]
     pub fn active(&self) -> Option<Schedule> {
         self.schedule.filter(|schedule| schedule.enabled)
+    }
+
+    /// Sets the schedule, and forgets the backups by hand that have stopped. Setting the same schedule again changes nothing else.
+    pub fn set_schedule(&mut self, schedule: Schedule, now_ms: u64) {
+        self.manual
+            .retain(|backup| backup.is_running(now_ms) && backup.seen_unix_ms <= now_ms + MINUTE);
+        if self.schedule != Some(schedule) {
+            (self.schedule, self.scheduled_unix_ms) = (Some(schedule), now_ms);
+        }
+    }
+
+    /// Forgets all backups, so that the next scheduled backup is due at once.
+    pub fn forget_backups(&mut self, now_ms: u64) {
+        self.run = None;
+        self.forget_good_backups(now_ms);
+    }
+
+    /// Forgets the good backups, and keeps the latest run.
+    pub fn forget_good_backups(&mut self, now_ms: u64) {
+        (self.last_good, self.last_scheduled, self.wanted) = (None, None, None);
+        if self.schedule.is_some() {
+            self.scheduled_unix_ms = now_ms;
+        }
     }
 
     /// Whether the schedule is on, and has encrypted its newest backup.
@@ -355,34 +373,6 @@ mod tests {
     }
 
     #[test]
-    fn the_encryption_of_the_schedule_is_stored_from_level_8() {
-        let files = Some(ringfort_request::ReportedFiles::default());
-        let report = ringfort_request::BackupReport {
-            name: "b".into(),
-            unix_ms: Some(5),
-            is_encrypted: true,
-            files,
-            ..Default::default()
-        };
-        for (level, stored) in [
-            (7, r#"{"name":"b","unix_ms":5}"#),
-            (8, r#"{"name":"b","unix_ms":5,"encrypted":true}"#),
-        ] {
-            let mut view =
-                BackupsView { schedule: Some(Schedule::default()), ..Default::default() };
-            let from = crate::backups::Reporter {
-                node: Some("a"),
-                level: ringfort_types::FeatureLevel(level),
-                mirror: None,
-            };
-            view.note(&report, from, 5);
-            assert_eq!(serde_json::to_string(&view.last_good).unwrap(), stored);
-            assert_eq!(view.is_encrypting(), level == 8);
-            assert!(!BackupsView { schedule: None, ..view }.is_encrypting());
-        }
-    }
-
-    #[test]
     fn the_stored_form_of_level_6_is_read() {
         let stored = r#"{"last_good":{"name":"b","unix_ms":5,"continuous":true,"lacks_encryption":true},"gap_unix_ms":7,"gap_reason":"rolled back"}"#;
         let view: BackupsView = serde_json::from_str(stored).unwrap();
@@ -390,6 +380,13 @@ mod tests {
         assert!(view.last_good.unwrap().is_continuous);
         assert!(warnings[0].ends_with("has begun again: rolled back"), "{warnings:?}");
         assert!(warnings[1].starts_with("the backup b is not encrypted"), "{warnings:?}");
+    }
+
+    #[test]
+    fn the_stored_form_of_level_7_is_read() {
+        let stored = include_str!("../../fixtures/backups-level7.json");
+        let record: BackupsView = serde_json::from_str(stored).unwrap();
+        assert_eq!(serde_json::json!(record), stored.parse::<serde_json::Value>().unwrap());
     }
 
     #[test]

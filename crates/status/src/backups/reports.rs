@@ -3,7 +3,7 @@
 use ringfort_request::{BackupReport, ManualReport, ReportedFiles};
 use ringfort_types::FeatureLevel;
 
-use super::record::text;
+use super::changes::{lose, offer, text};
 use super::{BackupsView, GoodBackup, ManualBackup, ScheduledBackup, WantedBackup};
 
 /// The most backups by hand that the record keeps.
@@ -21,108 +21,107 @@ pub struct Reporter<'a> {
     pub mirror: Option<&'a ringfort_mirror::Status>,
 }
 
-impl BackupsView {
+impl Reporter<'_> {
     /// Notes a report. `now_ms` is the present time on the node that takes the report.
-    pub fn note(&mut self, report: &BackupReport, from: Reporter<'_>, now_ms: u64) {
+    pub fn note(self, record: &mut BackupsView, report: &BackupReport, now_ms: u64) {
         match (&report.manual, &report.restored) {
             (None, None) if report.is_gap => {
                 let reason = report.gap_reason.as_deref();
-                self.gap_unix_ms = Some(now_ms);
-                self.gap_reason = reason.map(text);
-                self.lose(&report.name, reason.unwrap_or_default(), now_ms);
+                record.gap_unix_ms = Some(now_ms);
+                record.gap_reason = reason.map(text);
+                lose(record, &report.name, reason.unwrap_or_default(), now_ms);
             }
-            (None, None) => self.note_point(report, from, now_ms),
-            (Some(manual), _) => self.note_manual(manual, report.is_continuous, now_ms),
-            (_, Some(prefix)) => self.note_restore(prefix.is_empty(), now_ms),
+            (None, None) => note_point(record, report, self, now_ms),
+            (Some(manual), _) => note_manual(record, manual, report.is_continuous, now_ms),
+            (_, Some(prefix)) => note_restore(record, prefix.is_empty(), now_ms),
         }
         if let Some(problem) = &report.retention_problem {
-            self.retention_problem = Some(text(problem)).filter(|problem| !problem.is_empty());
+            record.retention_problem = Some(text(problem)).filter(|problem| !problem.is_empty());
         }
     }
+}
 
-    fn note_point(&mut self, report: &BackupReport, from: Reporter<'_>, now_ms: u64) {
-        let unix_ms = time_of_data(report, from.mirror, now_ms);
-        let lacks_restore = |wanted: &WantedBackup| {
-            let is_of_later_run = wanted.has_begun && from.node.is_some();
-            wanted.after_restore
-                && !is_of_later_run
-                && (unix_ms + 1..=now_ms).contains(&wanted.since_unix_ms)
-        };
-        // The report of a full backup waits for its verification, so the reports of later points can overtake it.
-        let is_overtaken = |(last, files): (&ScheduledBackup, &ReportedFiles)| {
-            last.backup.name == report.name && last.files > files.count
-        };
-        if self.wanted.as_ref().is_some_and(lacks_restore)
-            || self.last_scheduled.as_ref().zip(report.files.as_ref()).is_some_and(is_overtaken)
-        {
-            return;
-        }
-        let files = report.files.as_ref();
-        let backup = GoodBackup {
-            name: text(&report.name),
-            unix_ms,
-            is_continuous: report.is_continuous,
-            lacks_encryption: report.lacks_encryption,
-            is_encrypted: report.is_encrypted && from.level >= FeatureLevel::BACKUP_ENCRYPTION,
-            is_empty: files.is_some_and(|files| files.is_empty),
-            is_manual: from.node.is_none(),
-        };
-        if let Some((node, files)) = from.node.zip(files) {
-            self.note_scheduled(node, backup.clone(), files, now_ms);
-        }
-        if files.is_some_and(|files| files.unlisted.is_some()) {
-            self.last_good.take_if(|good| good.name == backup.name);
-        } else {
-            self.offer(backup, now_ms);
-        }
+fn note_point(record: &mut BackupsView, report: &BackupReport, from: Reporter<'_>, now_ms: u64) {
+    let unix_ms = time_of_data(report, from.mirror, now_ms);
+    let lacks_restore = |wanted: &WantedBackup| {
+        let is_of_later_run = wanted.has_begun && from.node.is_some();
+        wanted.after_restore
+            && !is_of_later_run
+            && (unix_ms + 1..=now_ms).contains(&wanted.since_unix_ms)
+    };
+    // The report of a full backup waits for its verification, so the reports of later points can overtake it.
+    let is_overtaken = |(last, files): (&ScheduledBackup, &ReportedFiles)| {
+        last.backup.name == report.name && last.files > files.count
+    };
+    if record.wanted.as_ref().is_some_and(lacks_restore)
+        || record.last_scheduled.as_ref().zip(report.files.as_ref()).is_some_and(is_overtaken)
+    {
+        return;
     }
-
-    fn note_scheduled(
-        &mut self,
-        node: &str,
-        backup: GoodBackup,
-        files: &ReportedFiles,
-        now_ms: u64,
-    ) {
-        let earlier = self.last_scheduled.take();
-        // The earlier backup is no longer checked, so it must not stay good even if a clock has given it a later time.
-        self.last_good.take_if(|good| !good.is_manual);
-        self.losses.take_if(|_| earlier.is_some());
-        self.wanted = None;
-        self.last_scheduled = Some(ScheduledBackup {
-            backup,
-            node: node.to_owned(),
-            files: files.count,
-            bytes: files.bytes,
-            proven_unix_ms: files.unlisted.is_none().then_some(now_ms),
-            problem: files.unlisted.as_deref().map(text),
-        });
+    let files = report.files.as_ref();
+    let backup = GoodBackup {
+        name: text(&report.name),
+        unix_ms,
+        is_continuous: report.is_continuous,
+        lacks_encryption: report.lacks_encryption,
+        is_encrypted: report.is_encrypted && from.level >= FeatureLevel::BACKUP_ENCRYPTION,
+        is_empty: files.is_some_and(|files| files.is_empty),
+        is_manual: from.node.is_none(),
+    };
+    if let Some((node, files)) = from.node.zip(files) {
+        note_scheduled(record, node, backup.clone(), files, now_ms);
     }
-
-    fn note_restore(&mut self, has_all_keys: bool, now_ms: u64) {
-        if has_all_keys || self.last_good.as_ref().is_some_and(|good| good.is_empty) {
-            self.forget_good_backups(now_ms);
-        }
-        self.wanted = self.schedule.map(|_| WantedBackup {
-            since_unix_ms: now_ms,
-            reason: "the earlier backups of this cluster lack the keys that were restored".into(),
-            after_restore: true,
-            has_begun: false,
-        });
+    if files.is_some_and(|files| files.unlisted.is_some()) {
+        record.last_good.take_if(|good| good.name == backup.name);
+    } else {
+        offer(record, backup, now_ms);
     }
+}
 
-    fn note_manual(&mut self, report: &ManualReport, is_continuous: bool, now_ms: u64) {
-        let (target, problem) = (text(&report.target), report.problem.as_deref().map(text));
-        self.manual
-            .retain(|known| (&known.target, known.is_continuous) != (&target, is_continuous));
-        if !report.has_ended || problem.is_some() {
-            let has_failed = report.has_ended;
-            self.manual.insert(
-                0,
-                ManualBackup { target, is_continuous, seen_unix_ms: now_ms, problem, has_failed },
-            );
-            self.manual.truncate(MANUAL_MAX);
-        }
+fn note_scheduled(
+    record: &mut BackupsView,
+    node: &str,
+    backup: GoodBackup,
+    files: &ReportedFiles,
+    now_ms: u64,
+) {
+    let earlier = record.last_scheduled.take();
+    // The earlier backup is no longer checked, so it must not stay good even if a clock has given it a later time.
+    record.last_good.take_if(|good| !good.is_manual);
+    record.losses.take_if(|_| earlier.is_some());
+    record.wanted = None;
+    record.last_scheduled = Some(ScheduledBackup {
+        backup,
+        node: node.to_owned(),
+        files: files.count,
+        bytes: files.bytes,
+        proven_unix_ms: files.unlisted.is_none().then_some(now_ms),
+        problem: files.unlisted.as_deref().map(text),
+    });
+}
+
+fn note_restore(record: &mut BackupsView, has_all_keys: bool, now_ms: u64) {
+    if has_all_keys || record.last_good.as_ref().is_some_and(|good| good.is_empty) {
+        record.forget_good_backups(now_ms);
+    }
+    record.wanted = record.schedule.map(|_| WantedBackup {
+        since_unix_ms: now_ms,
+        reason: "the earlier backups of this cluster lack the keys that were restored".into(),
+        after_restore: true,
+        has_begun: false,
+    });
+}
+
+fn note_manual(record: &mut BackupsView, report: &ManualReport, is_continuous: bool, now_ms: u64) {
+    let (target, problem) = (text(&report.target), report.problem.as_deref().map(text));
+    record.manual.retain(|known| (&known.target, known.is_continuous) != (&target, is_continuous));
+    if !report.has_ended || problem.is_some() {
+        let has_failed = report.has_ended;
+        record.manual.insert(
+            0,
+            ManualBackup { target, is_continuous, seen_unix_ms: now_ms, problem, has_failed },
+        );
+        record.manual.truncate(MANUAL_MAX);
     }
 }
 

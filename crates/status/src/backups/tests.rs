@@ -102,7 +102,7 @@ impl Pair {
                 node.proof.iter().for_each(|it| node.scheduler.handle_checked(it.clone()));
             }
             Some(Step::Change(change)) => {
-                self.record.apply(&change, unix_ms);
+                change.apply(&mut self.record, unix_ms);
                 if let Some(schedule) = node.scheduler.handle_changed(&change, &self.record) {
                     node.run = Some(LocalRun {
                         schedule,
@@ -122,7 +122,8 @@ impl Pair {
             level: FeatureLevel::NEWEST,
             mirror: None,
         };
-        self.record.note(report, from, self.times(node.unwrap_or(0)).1);
+        let now_ms = self.times(node.unwrap_or(0)).1;
+        from.note(&mut self.record, report, now_ms);
     }
 
     fn finish(&mut self, node: usize, name: &str) {
@@ -183,7 +184,7 @@ fn the_later_of_two_claims_begins_no_run() {
     let (mut pair, claim) =
         (Pair::new(false), Change::Claim { node: "b".into(), replaces: None, is_silent: false });
     pair.pass(1);
-    pair.record.apply(&claim, NOON);
+    claim.apply(&mut pair.record, NOON);
     assert_eq!(pair.nodes[1].scheduler.handle_changed(&claim, &pair.record), None);
 }
 
@@ -397,10 +398,25 @@ fn a_backup_by_hand_that_falls_silent_is_shown_until_it_is_dismissed() {
 }
 
 #[test]
-fn the_stored_form_of_level_7_is_read() {
-    let stored = include_str!("../../fixtures/backups-level7.json");
-    let record: BackupsView = serde_json::from_str(stored).unwrap();
-    assert_eq!(serde_json::json!(record), stored.parse::<serde_json::Value>().unwrap());
+fn the_encryption_of_the_schedule_is_stored_from_level_8() {
+    let files = Some(ReportedFiles::default());
+    let report = BackupReport {
+        name: "b".into(),
+        unix_ms: Some(5),
+        is_encrypted: true,
+        files,
+        ..Default::default()
+    };
+    for (level, stored) in
+        [(7, r#"{"name":"b","unix_ms":5}"#), (8, r#"{"name":"b","unix_ms":5,"encrypted":true}"#)]
+    {
+        let mut view = BackupsView { schedule: Some(Schedule::default()), ..Default::default() };
+        let from = Reporter { node: Some("a"), level: FeatureLevel(level), mirror: None };
+        from.note(&mut view, &report, 5);
+        assert_eq!(serde_json::to_string(&view.last_good).unwrap(), stored);
+        assert_eq!(view.is_encrypting(), level == 8);
+        assert!(!BackupsView { schedule: None, ..view }.is_encrypting());
+    }
 }
 
 #[test]
@@ -431,11 +447,8 @@ fn the_backup_of_a_mirror_whose_clock_was_set_back_is_no_newer_than_its_data() {
             as_of_unix_ms,
             ..Default::default()
         });
-        record.note(
-            &point("old", NOON),
-            Reporter { node: None, level: FeatureLevel::NEWEST, mirror },
-            NOON,
-        );
+        let from = Reporter { node: None, level: FeatureLevel::NEWEST, mirror };
+        from.note(&mut record, &point("old", NOON), NOON);
         assert_eq!(record.last_good.unwrap().unix_ms, unix_ms);
     }
 }

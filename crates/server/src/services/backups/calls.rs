@@ -207,7 +207,7 @@ async fn note(
     let level = shell.map().settings().feature_level;
     let mirror = shell.mirror().status();
     let note = |record: &mut BackupsView, now_ms| {
-        record.note(report, Reporter { node, level, mirror: mirror.as_ref() }, now_ms);
+        Reporter { node, level, mirror: mirror.as_ref() }.note(record, report, now_ms);
     };
     record::change(shell, context.deadline, note).await.map(drop)
 }

@@ -107,7 +107,7 @@ impl<S: MirrorHandles + Members> Runner<S> {
             }
             Some(Step::Change(change)) => {
                 log(&change);
-                let apply = |record: &mut BackupsView, now_ms| record.apply(&change, now_ms);
+                let apply = |record: &mut BackupsView, now_ms| change.apply(record, now_ms);
                 let record =
                     record::change(&*self.shell, clock::now() + CHANGE_TIME, apply).await?;
                 if let Some(schedule) = self.scheduler.handle_changed(&change, &record) {

@@ -170,7 +170,7 @@ impl Process {
             BackupStep::Report(report) => {
                 let from =
                     Reporter { node: Some(&self.id), level: FeatureLevel::NEWEST, mirror: None };
-                self.change(|record, now_ms| record.note(&report, from, now_ms)).await?;
+                self.change(|record, now_ms| from.note(record, &report, now_ms)).await?;
                 Vec::new()
             }
             // The simulated cluster has no users or quotas to copy.

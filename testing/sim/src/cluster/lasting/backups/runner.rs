@@ -126,7 +126,7 @@ impl Runner {
                 self.changing = Some(Box::pin(async move {
                     let result = process
                         .change(|record, now_ms| {
-                            record.apply(&change, now_ms);
+                            change.apply(record, now_ms);
                         })
                         .await;
                     (change, result)

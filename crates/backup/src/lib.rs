@@ -9,7 +9,7 @@
 //!
 //! # The path of a backup
 //!
-//! The command line and the nodes' scheduler (`server/src/services/backups/scheduler.rs`) both take these steps. Paths are relative to `crates/`.
+//! The command line and the runs that the [`schedule`] begins on the nodes both take these steps. Paths are relative to `crates/`.
 //!
 //! | step | file | function |
 //! | --- | --- | --- |
@@ -27,6 +27,7 @@
 //!   retention cannot take those files away.
 //! - A restore makes no key expire early, and revives no expired key unless it is asked to.
 //! - Memory depends on the number of shards and on the largest value, not on the amount of data.
+#![allow(clippy::disallowed_methods, reason = "only the module `schedule` is a core")]
 
 mod activity;
 mod call_time;
@@ -46,6 +47,7 @@ mod point;
 mod replay;
 mod repository;
 mod restore;
+pub mod schedule;
 mod target;
 #[cfg(test)]
 mod tests;

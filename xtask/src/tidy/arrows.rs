@@ -30,7 +30,7 @@ const ARROWS: [(&str, &[&str]); 41] = [
     ("server", &["request", "cluster", "node", "listener", "disk", "tables", "dial", "auth", "tls", "api", "proto", "backup", "mirror", "client", "redis", "status"]),
     ("client", &["request", "tls", "retry", "dial"]),
     ("router", &["request", "auth", "tls", "api", "listener", "client", "status"]),
-    ("backup", &["request"]),
+    ("backup", &["request", "mirror", "status"]),
     ("mirror", &["request"]),
     ("status", &["request", "mirror"]),
     ("bench", &["client"]),

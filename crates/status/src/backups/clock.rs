@@ -18,7 +18,7 @@ const STEP_KEPT: Duration = Duration::from_secs(24 * 3600);
 const LEAP_MAX: Duration = Duration::from_secs(600);
 const STEPS_MAX: usize = 16;
 /// Within this time after a step, the other nodes have shown whether this node's clock is wrong.
-pub(super) const SETTLING_TIME: Duration = Duration::from_secs(15);
+pub const SETTLING_TIME: Duration = Duration::from_secs(15);
 /// A time that a process sees this soon may be from before its start.
 const START_TIME: Duration = Duration::from_secs(30);
 

@@ -15,7 +15,7 @@ pub(super) const DAY: u64 = 24 * HOUR;
 /// The pause after a failure. It doubles with each further one.
 const RETRY_MS: u64 = 5 * SECOND;
 /// The head start of the node whose run has succeeded, or of the others if it has failed.
-pub(super) const HEAD_START_MS: u64 = 3 * SECOND;
+pub const HEAD_START_MS: u64 = 3 * SECOND;
 /// The pause before a backup, if the two backups before it have both lost files.
 const AFTER_LOSSES: Backoff =
     Backoff::new(Duration::from_secs(600), Duration::from_secs(24 * 3600));

@@ -3,11 +3,11 @@
 use std::cell::{Cell, RefCell};
 use std::path::Path;
 
+use ringfort_backup::schedule::{RETRY_TIMEOUT, STALL_TIME};
 use ringfort_backup::{
     Activity, Backup, Continuous, EncryptionKey, Error, Event, Made, Manual, Place, Retention,
     Target, announced, format_time,
 };
-use ringfort_status::backups::{RETRY_TIMEOUT, STALL_TIME};
 use serde_json::json;
 
 use super::reading::lacks_document;

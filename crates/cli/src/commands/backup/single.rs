@@ -1,7 +1,7 @@
 //! One full backup as a step of another command.
 
+use ringfort_backup::schedule::RETRY_TIMEOUT;
 use ringfort_backup::{Backup, Event, Made, Place, Target};
-use ringfort_status::backups::RETRY_TIMEOUT;
 
 use super::{Display, Remote, key_of};
 use crate::arguments::Connection;

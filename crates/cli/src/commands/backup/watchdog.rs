@@ -6,7 +6,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use ringfort_backup::Activity;
-use ringfort_status::backups::stall;
+use ringfort_backup::schedule::stall;
 use ringfort_types::Monotonic;
 use tokio::sync::watch;
 

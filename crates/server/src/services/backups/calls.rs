@@ -4,13 +4,14 @@ use bytes::Bytes;
 use prost::Message;
 use ringfort_auth::Accounts;
 use ringfort_backup::now_ms;
+use ringfort_backup::schedule::Reporter;
 use ringfort_listener::clock;
 use ringfort_node::KeyRequest;
 use ringfort_request::{
     BackupCall, BackupReport, BackupStep, Cause, ClockReadings, Code, Context, Controls,
     Description, NodeCapacity, Origin, QuotaUsage, Refusal, Response, RestoreStep, ShardRequest,
 };
-use ringfort_status::backups::{BackupsView, Reporter};
+use ringfort_status::backups::BackupsView;
 use ringfort_types::{Outcome, ShardId};
 
 use super::record;

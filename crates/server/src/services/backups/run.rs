@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
+use ringfort_backup::schedule::{LOOK_EVERY, LocalRun, RETRY_TIMEOUT};
 use ringfort_backup::{
     Activity, Backup, CallError, CallTime, Cluster, Continuous, EncryptionKey, Error, Event, Reply,
     Retention, SystemHost, Target,
 };
 use ringfort_listener::clock;
 use ringfort_request::{BackupCall, Code, Context, Refusal};
-use ringfort_status::backups::{LOOK_EVERY, LocalRun, RETRY_TIMEOUT, Schedule};
+use ringfort_status::backups::Schedule;
 use ringfort_types::Monotonic;
 use tokio::sync::{mpsc, oneshot};
 

@@ -3,13 +3,12 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use ringfort_backup::schedule::{Change, LOOK_EVERY, Proof, Scheduler, Situation, Step};
 use ringfort_backup::{EncryptionKey, Expected, ReadTurn, find_loss, now_ms};
 use ringfort_listener::clock;
 use ringfort_node::Member;
 use ringfort_request::Refusal;
-use ringfort_status::backups::{
-    BackupsView, Change, LOOK_EVERY, Proof, ScheduledBackup, Scheduler, Situation, Step,
-};
+use ringfort_status::backups::{BackupsView, ScheduledBackup};
 use tokio::sync::watch;
 use tokio::time::Interval;
 

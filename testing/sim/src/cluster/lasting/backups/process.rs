@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
+use ringfort_backup::schedule::Reporter;
 use ringfort_backup::{CallError, Cluster, Error, Host, Sleep};
 use ringfort_cluster::control::{Command, CommandRequest};
 use ringfort_node::{KeyRequest, report};
 use ringfort_request::{BackupCall, BackupStep, Code, Description, Origin, Refusal, ShardRequest};
 use ringfort_sim_random::Random;
-use ringfort_status::backups::{BackupClock, BackupsView, Reporter};
+use ringfort_status::backups::{BackupClock, BackupsView};
 use ringfort_types::{FeatureLevel, Monotonic, ShardId, Version};
 
 use crate::cluster::Run;

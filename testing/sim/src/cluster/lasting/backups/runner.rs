@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
+use ringfort_backup::schedule::{
+    Change, LOOK_EVERY, LocalRun, Proof, RETRY_TIMEOUT, Scheduler, Situation, Step,
+};
 use ringfort_backup::{
     Access, Activity, Backup, Continuous, EncryptionKey, Event, Expected, Fault, Host, MemoryStore,
     ReadTurn, Retention, Target, continuously, create, find_loss,
 };
 use ringfort_request::Refusal;
-use ringfort_status::backups::{
-    BackupsView, Change, LOOK_EVERY, LocalRun, Proof, RETRY_TIMEOUT, Schedule, Scheduler,
-    Situation, Step,
-};
+use ringfort_status::backups::{BackupsView, Schedule};
 use ringfort_types::Monotonic;
 
 use super::process::Process;

@@ -5,9 +5,8 @@
 
 use std::time::Duration;
 
+use ringfort_status::backups::ScheduledBackup;
 use ringfort_types::Monotonic;
-
-use super::ScheduledBackup;
 
 /// The interval of the checks. A check that takes longer has failed.
 const CHECK_EVERY: Duration = Duration::from_secs(60);

@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use ringfort_request::{BackupReport, ManualReport, ReportedFiles};
+use ringfort_status::backups::{BackupClock, BackupsView, Schedule};
+use ringfort_status::{ConditionView, NodeState};
 use ringfort_types::{FeatureLevel, Monotonic};
 
-use super::record::{DAY, HOUR, MINUTE};
+use super::changes::HOUR;
 use super::*;
-use crate::{ConditionView, NodeState};
 
+const MINUTE: u64 = HOUR / 60;
+const DAY: u64 = 24 * HOUR;
 const NOON: u64 = 20_000 * DAY + 12 * HOUR;
 const NAMES: [&str; 2] = ["a", "b"];
 

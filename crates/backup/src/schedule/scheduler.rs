@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use ringfort_status::ConditionView;
+use ringfort_status::backups::{
+    BackupClock, BackupRun, BackupsView, HEAD_START_MS, SETTLING_TIME, Schedule, ScheduledBackup,
+};
 use ringfort_types::{Monotonic, format_duration};
 
-use super::clock::SETTLING_TIME;
 use super::proof::{Action, Prover, Standing, Unchanged};
-use super::record::HEAD_START_MS;
-use super::{BackupClock, BackupRun, BackupsView, Change, Proof, Schedule, ScheduledBackup};
-use crate::ConditionView;
+use super::{Change, Proof};
 
 /// The interval at which a host calls [`Scheduler::look`].
 pub const LOOK_EVERY: Duration = Duration::from_millis(500);

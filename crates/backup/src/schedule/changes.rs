@@ -1,7 +1,12 @@
 //! The changes that the schedulers make to the record of the backups. `now_ms` is the present time on the changing node.
 
-use super::record::HOUR;
-use super::{BackupRun, BackupsView, GoodBackup, Proof, Schedule, ScheduledBackup, WantedBackup};
+use ringfort_status::backups::{
+    BackupRun, BackupsView, GoodBackup, Schedule, ScheduledBackup, WantedBackup,
+};
+
+use super::Proof;
+
+pub(super) const HOUR: u64 = 3_600_000;
 
 /// A change that a [`Scheduler`](super::Scheduler) asks for. It checks its conditions again, because the record may have changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,7 +59,7 @@ impl Change {
             Self::ForgetFailures => record.run.iter_mut().for_each(forget_failures),
             Self::Postpone => record.scheduled_unix_ms = now_ms,
             Self::Checked { node, backup, proof } => {
-                note_proof(record, node, backup, proof, now_ms)
+                note_proof(record, node, backup, proof, now_ms);
             }
         }
     }

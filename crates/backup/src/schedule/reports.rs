@@ -1,10 +1,12 @@
 //! Notes the reports of backups and restores in the record of the backups.
 
 use ringfort_request::{BackupReport, ManualReport, ReportedFiles};
+use ringfort_status::backups::{
+    BackupsView, GoodBackup, ManualBackup, ScheduledBackup, WantedBackup,
+};
 use ringfort_types::FeatureLevel;
 
 use super::changes::{lose, offer, text};
-use super::{BackupsView, GoodBackup, ManualBackup, ScheduledBackup, WantedBackup};
 
 /// The most backups by hand that the record keeps.
 const MANUAL_MAX: usize = 8;

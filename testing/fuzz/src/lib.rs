@@ -14,7 +14,7 @@ mod credentials;
 #[path = "../../../crates/api/tests/fake.rs"]
 #[allow(dead_code, clippy::unwrap_used)]
 mod fake;
-#[path = "../../../crates/cli/src/commands/copy/file/mod.rs"]
+#[path = "../../../crates/import/src/kv/file/mod.rs"]
 #[allow(dead_code, unused_imports)]
 mod file;
 mod gossip;

@@ -6,7 +6,7 @@ use super::Finding;
 
 /// Arrows of each crate, besides the one to `types` that everyone has.
 #[rustfmt::skip]
-const ARROWS: [(&str, &[&str]); 41] = [
+const ARROWS: [(&str, &[&str]); 42] = [
     ("types", &[]),
     ("request", &[]),
     ("raft", &[]),
@@ -31,11 +31,12 @@ const ARROWS: [(&str, &[&str]); 41] = [
     ("client", &["request", "tls", "retry", "dial"]),
     ("router", &["request", "auth", "tls", "api", "listener", "client", "status"]),
     ("backup", &["request", "mirror", "status"]),
+    ("import", &["request", "client", "redis", "status"]),
     ("mirror", &["request"]),
     ("status", &["request", "mirror"]),
     ("bench", &["client"]),
     ("ringfort", &["cli", "redis"]),
-    ("cli", &["request", "api", "listener", "otlp", "server", "auth", "tls", "router", "client", "bench", "backup", "mirror", "redis", "status"]),
+    ("cli", &["request", "api", "listener", "otlp", "server", "auth", "tls", "router", "client", "bench", "backup", "import", "mirror", "redis", "status"]),
     ("check", &[]),
     ("sim-random", &[]),
     ("sim-disk", &["disk", "sim-random"]),

@@ -92,9 +92,9 @@ const SLEEPS: &[(&str, &str)] = &[
         "crates/cli/src/starting.rs",
         "calls a server again that is starting: there is nothing to await",
     ),
-    ("crates/cli/src/commands/copy/retry.rs", "the backoff before a request is repeated"),
-    ("crates/cli/src/commands/redis/follow/follower.rs", "paces the polls of a Redis server"),
-    ("crates/cli/src/commands/redis/follow/listener.rs", "the interval between heartbeats"),
+    ("crates/import/src/kv/retry.rs", "the backoff before a request is repeated"),
+    ("crates/import/src/redis/follow/follower.rs", "paces the polls of a Redis server"),
+    ("crates/import/src/redis/follow/listener.rs", "the interval between heartbeats"),
     (
         "crates/server/src/shell/storage/disk.rs",
         "the core is left to others for a time: nothing says that they are done",

@@ -8,6 +8,7 @@ mod check_config;
 mod cluster;
 mod completions;
 mod confirm;
+#[path = "../../../import/src/kv/mod.rs"]
 mod copy;
 mod delete_range;
 mod destructive;
@@ -21,6 +22,7 @@ mod mirror;
 mod node_process;
 mod progress;
 mod quota;
+#[path = "../../../import/src/redis/mod.rs"]
 mod redis;
 mod server;
 mod stream;

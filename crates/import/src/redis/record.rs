@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn a_stored_source_is_recognised_after_a_restart_or_under_another_address() {
         let record: Record =
-            serde_json::from_str(include_str!("../../../fixtures/redis-sources.json")).unwrap();
+            serde_json::from_str(include_str!("../../fixtures/redis-sources.json")).unwrap();
         assert!(record.sources[0].left_out.has(b""));
         for (address, run_id, database, is_known) in [
             ("cache:6379", "new", 2, true),

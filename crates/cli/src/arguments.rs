@@ -39,9 +39,8 @@ pub(crate) use cluster::{
     SetNodeArguments, UpgradeCommand,
 };
 pub(crate) use connection::Connection;
-pub(crate) use copy::{ExportArguments, ImportArguments};
+pub(crate) use copy::{ExportArguments, ImportArguments, RetryArguments};
 pub(crate) use doctor::{DoctorArguments, RequestsArguments};
-pub(crate) use formats::{FileFormat, Hints, ImportFormat, TtlUnit};
 pub(crate) use lock::{LockArguments, LockHelper};
 
 const AFTER_HELP: &str = "\

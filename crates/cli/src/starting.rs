@@ -25,16 +25,26 @@ pub(crate) async fn call<T>(
 ) -> Result<T, Error> {
     let begun = Instant::now();
     loop {
-        let error = match call().await {
-            Ok(answer) => return Ok(answer),
-            Err(error) => error,
-        };
-        let retry_timeout = retry_timeout(client, &error).await.min(timeout);
-        if begun.elapsed() + PAUSE > retry_timeout {
-            return Err(error);
+        match call().await {
+            Err(error) if waits(client, timeout, begun, &error).await => {}
+            result => return result,
         }
+    }
+}
+
+/// Pauses and returns true if a call that began at `begun` should be made again after this error.
+pub(crate) async fn waits(
+    client: &Client,
+    timeout: Duration,
+    begun: Instant,
+    error: &Error,
+) -> bool {
+    let retry_timeout = retry_timeout(client, error).await.min(timeout);
+    let has_time = begun.elapsed() + PAUSE <= retry_timeout;
+    if has_time {
         tokio::time::sleep(PAUSE).await;
     }
+    has_time
 }
 
 /// How long calls may go on to fail in this way before the failure counts.

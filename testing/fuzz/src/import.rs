@@ -5,13 +5,10 @@ use std::io::Cursor;
 use ringfort_types::Version;
 use ringfort_types::request::Item;
 
-use crate::arguments::{FileFormat, Hints};
-use crate::file::{self, ReadError, Rows};
+use crate::file::{self, FileFormat, Hints, ReadError, Rows};
 
-/// What the parsers use of the command line's output.
-pub(crate) mod output {
-    pub(crate) use ringfort_status::text::human_size;
-
+/// What the parsers use of their crate.
+pub(crate) mod error {
     pub(crate) fn escape(bytes: &[u8]) -> String {
         ringfort_status::text::escape(bytes, true)
     }

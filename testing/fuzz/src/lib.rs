@@ -7,15 +7,13 @@
 mod any_input;
 #[path = "../../../crates/redis/tests/main/any_pages.rs"]
 mod any_pages;
-#[path = "../../../crates/cli/src/arguments/formats.rs"]
-mod arguments;
 mod backup;
 mod credentials;
 #[path = "../../../crates/api/tests/fake.rs"]
 #[allow(dead_code, clippy::unwrap_used)]
 mod fake;
 #[path = "../../../crates/import/src/kv/file/mod.rs"]
-#[allow(dead_code, unused_imports)]
+#[allow(dead_code, unreachable_pub, unused_imports)]
 mod file;
 mod gossip;
 #[path = "../../../crates/server/src/shell/peers/hello.rs"]
@@ -34,7 +32,7 @@ mod snapshot;
 mod token;
 mod tokens;
 
-use import::output;
+use import::error;
 
 /// Returns whether the input was accepted.
 pub type Target = fn(&[u8]) -> bool;

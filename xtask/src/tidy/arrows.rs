@@ -36,7 +36,7 @@ const ARROWS: [(&str, &[&str]); 42] = [
     ("status", &["request", "mirror"]),
     ("bench", &["client"]),
     ("ringfort", &["cli", "redis"]),
-    ("cli", &["request", "api", "listener", "otlp", "server", "auth", "tls", "router", "client", "bench", "backup", "import", "mirror", "redis", "status"]),
+    ("cli", &["request", "api", "listener", "otlp", "server", "auth", "tls", "router", "client", "bench", "backup", "import", "mirror", "status"]),
     ("check", &[]),
     ("sim-random", &[]),
     ("sim-disk", &["disk", "sim-random"]),

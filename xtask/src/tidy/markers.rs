@@ -92,7 +92,7 @@ const SLEEPS: &[(&str, &str)] = &[
         "crates/cli/src/starting.rs",
         "calls a server again that is starting: there is nothing to await",
     ),
-    ("crates/import/src/kv/retry.rs", "the backoff before a request is repeated"),
+    ("crates/import/src/cluster.rs", "the backoff before a request is repeated"),
     ("crates/import/src/redis/follow/follower.rs", "paces the polls of a Redis server"),
     ("crates/import/src/redis/follow/listener.rs", "the interval between heartbeats"),
     (

@@ -5,8 +5,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use ringfort_import::kv::FileFormat;
 
-use super::{Connection, FileFormat, Hints};
+use super::Connection;
+use super::formats::{Choice, HintArguments};
 use crate::paths;
 
 pub(super) const EXPORT_HELP: &str = "\
@@ -41,7 +43,7 @@ pub(crate) struct ExportArguments {
     pub(crate) prefix: Option<OsString>,
     /// The format of the file [default: csv if FILE ends with .csv, otherwise jsonl]
     #[arg(long, value_enum, ignore_case = true)]
-    pub(crate) format: Option<FileFormat>,
+    pub(crate) format: Option<Choice<FileFormat>>,
     /// Leave out streams and large Redis collections instead of failing
     #[arg(long)]
     pub(crate) partial: bool,
@@ -57,7 +59,7 @@ pub(crate) struct ImportArguments {
     #[arg(value_parser = paths::parser())]
     pub(crate) file: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) hints: Hints,
+    pub(crate) hints: HintArguments,
     /// Skip keys that exist, and keep their values
     #[arg(long)]
     pub(crate) if_absent: bool,

@@ -2,78 +2,116 @@
 
 use std::ffi::OsString;
 
-use clap::Args;
+use clap::builder::PossibleValue;
+use clap::{Args, ValueEnum};
 use encoding_rs::Encoding;
+use ringfort_import::kv::{FileFormat, Hints, ImportFormat, TtlUnit};
 
-/// How a file holds keys.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum FileFormat {
-    /// JSON Lines: one object a line, as in listings
-    #[value(alias = "ndjson")]
-    Jsonl,
-    /// A table with the columns key, value, ttl, key_b64 and value_b64
-    Csv,
+const JSONL_HELP: &str = "JSON Lines: one object a line, as in listings";
+
+/// A value of a flag whose type belongs to another crate, with its name and its help.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Choice<T>(pub(crate) T, &'static str, &'static str);
+
+pub(crate) trait Choices: Copy + 'static {
+    const ALL: &[Choice<Self>];
 }
 
-/// What an import reads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum ImportFormat {
-    /// JSON Lines: one object a line, as in listings
-    #[value(alias = "ndjson")]
-    Jsonl,
-    /// A table with a header
-    Csv,
-    /// A JSON array of objects, or a JSON map, with values that are not base64
-    Json,
-    /// One JSON object, whose member names are the keys
-    Map,
-    /// The output of `consul kv export`, with values in base64
-    Consul,
-    /// The output of `etcdctl get -w json`, with keys and values in base64
-    Etcd,
+impl<T: Choices> ValueEnum for Choice<T> {
+    fn value_variants<'a>() -> &'a [Self] {
+        T::ALL
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        Some(
+            PossibleValue::new(self.1)
+                .help(self.2)
+                .aliases((self.1 == "jsonl").then_some("ndjson")),
+        )
+    }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum TtlUnit {
-    /// Seconds
-    S,
-    /// Milliseconds
-    Ms,
+impl Choices for FileFormat {
+    const ALL: &[Choice<Self>] = &[
+        Choice(Self::Jsonl, "jsonl", JSONL_HELP),
+        Choice(Self::Csv, "csv", "A table with the columns key, value, ttl, key_b64 and value_b64"),
+    ];
+}
+
+impl Choices for ImportFormat {
+    const ALL: &[Choice<Self>] = &[
+        Choice(Self::Jsonl, "jsonl", JSONL_HELP),
+        Choice(Self::Csv, "csv", "A table with a header"),
+        Choice(
+            Self::Json,
+            "json",
+            "A JSON array of objects, or a JSON map, with values that are not base64",
+        ),
+        Choice(Self::Map, "map", "One JSON object, whose member names are the keys"),
+        Choice(Self::Consul, "consul", "The output of `consul kv export`, with values in base64"),
+        Choice(
+            Self::Etcd,
+            "etcd",
+            "The output of `etcdctl get -w json`, with keys and values in base64",
+        ),
+    ];
+}
+
+impl Choices for TtlUnit {
+    const ALL: &[Choice<Self>] =
+        &[Choice(Self::S, "s", "Seconds"), Choice(Self::Ms, "ms", "Milliseconds")];
 }
 
 /// What the user has said about the input of an import.
-#[derive(Clone, Debug, Default, Args)]
-pub(crate) struct Hints {
+#[derive(Clone, Debug, Args)]
+pub(crate) struct HintArguments {
     /// The format of the file [default: found from its content]
     #[arg(long, value_enum, ignore_case = true)]
-    pub(crate) format: Option<ImportFormat>,
+    format: Option<Choice<ImportFormat>>,
     /// The encoding of a file without a byte-order mark, such as windows-1252 or utf-16le [default: UTF-8]
     #[arg(long, value_name = "NAME", value_parser = encoding)]
-    pub(crate) encoding: Option<&'static Encoding>,
+    encoding: Option<&'static Encoding>,
     /// The column or JSON member that has the keys [default: key]
     #[arg(long, value_name = "NAME")]
-    pub(crate) key_column: Option<String>,
+    key_column: Option<String>,
     /// The column or JSON member that has the values [default: value]
     #[arg(long, value_name = "NAME")]
-    pub(crate) value_column: Option<String>,
+    value_column: Option<String>,
     /// The column or JSON member that has the times to live [default: ttl, ttl_s or ttl_ms]
     #[arg(long, value_name = "NAME")]
-    pub(crate) ttl_column: Option<String>,
+    ttl_column: Option<String>,
     /// The unit of times to live that are plain numbers
     #[arg(long, value_enum, value_name = "UNIT")]
-    pub(crate) ttl_unit: Option<TtlUnit>,
+    ttl_unit: Option<Choice<TtlUnit>>,
     /// Leave out this column or JSON member, even if it looks like an expiry; can be repeated
     #[arg(long, value_name = "NAME")]
-    pub(crate) ignore_column: Vec<String>,
+    ignore_column: Vec<String>,
     /// Store a value that is a JSON object or array as JSON text
     #[arg(long)]
-    pub(crate) json_values: bool,
+    json_values: bool,
     /// Leave out JSON rows whose value is null or missing
     #[arg(long)]
-    pub(crate) skip_missing: bool,
+    skip_missing: bool,
     /// Put this text in front of every key
     #[arg(long, value_name = "PREFIX")]
-    pub(crate) prefix: Option<OsString>,
+    prefix: Option<OsString>,
+}
+
+impl From<HintArguments> for Hints {
+    fn from(flags: HintArguments) -> Self {
+        Self {
+            format: flags.format.map(|choice| choice.0),
+            encoding: flags.encoding,
+            key_column: flags.key_column,
+            value_column: flags.value_column,
+            ttl_column: flags.ttl_column,
+            ttl_unit: flags.ttl_unit.map(|choice| choice.0),
+            ignore_column: flags.ignore_column,
+            json_values: flags.json_values,
+            skip_missing: flags.skip_missing,
+            prefix: flags.prefix,
+        }
+    }
 }
 
 fn encoding(name: &str) -> Result<&'static Encoding, &'static str> {

@@ -113,7 +113,7 @@ pub(crate) struct TransferArguments {
 }
 
 /// The files for the connection to the server that the URL names.
-pub(crate) struct Credentials<'a> {
+pub(crate) struct CredentialFiles<'a> {
     pub(crate) password: Option<&'a Path>,
     pub(crate) ca: Option<&'a Path>,
     /// A certificate and its private key.
@@ -121,8 +121,8 @@ pub(crate) struct Credentials<'a> {
 }
 
 impl ImportArguments {
-    pub(crate) fn credentials(&self) -> Credentials<'_> {
-        Credentials {
+    pub(crate) fn credentials(&self) -> CredentialFiles<'_> {
+        CredentialFiles {
             password: self.source_password_file.as_deref(),
             ca: self.source_ca.as_deref(),
             identity: self.source_cert.as_deref().zip(self.source_key.as_deref()),
@@ -131,8 +131,8 @@ impl ImportArguments {
 }
 
 impl ExportArguments {
-    pub(crate) fn credentials(&self) -> Credentials<'_> {
-        Credentials {
+    pub(crate) fn credentials(&self) -> CredentialFiles<'_> {
+        CredentialFiles {
             password: self.target_password_file.as_deref(),
             ca: self.target_ca.as_deref(),
             identity: self.target_cert.as_deref().zip(self.target_key.as_deref()),

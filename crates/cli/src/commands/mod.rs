@@ -8,7 +8,6 @@ mod check_config;
 mod cluster;
 mod completions;
 mod confirm;
-#[path = "../../../import/src/kv/mod.rs"]
 mod copy;
 mod delete_range;
 mod destructive;
@@ -22,7 +21,6 @@ mod mirror;
 mod node_process;
 mod progress;
 mod quota;
-#[path = "../../../import/src/redis/mod.rs"]
 mod redis;
 mod server;
 mod stream;

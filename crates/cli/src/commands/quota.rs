@@ -2,10 +2,9 @@
 
 use std::io::{self, IsTerminal};
 
-use ringfort_client::{Client, Error, Quota, QuotaOptions};
+use ringfort_client::{Client, Quota, QuotaOptions};
 use ringfort_request::Cause;
 use ringfort_request::redis::keys;
-use ringfort_types::Code;
 use serde_json::json;
 
 use super::confirm::{self, Decision};
@@ -20,20 +19,6 @@ pub(super) async fn run(command: &QuotaCommand) -> Result<Exit, Failure> {
         QuotaCommand::List(connection) => list(connection).await,
         QuotaCommand::Delete { name, connection } => delete(name, connection).await,
     }
-}
-
-/// The caches that the user can see. An import also has to work through a proxy that passes only some routes.
-pub(super) async fn caches(client: &Client) -> Result<Vec<Quota>, Error> {
-    match client.quotas().await {
-        Ok(all) => Ok(all.quotas.into_iter().filter(|it| it.when_full == "evict").collect()),
-        Err(error) if lacks_route(&error) => Ok(Vec::new()),
-        Err(error) => Err(error),
-    }
-}
-
-fn lacks_route(error: &Error) -> bool {
-    matches!(error.failure, ringfort_client::Failure::Malformed(_))
-        || matches!(error.code(), Some(Code::RouteNotFound | Code::PermissionDenied))
 }
 
 pub(super) fn import_warning(quota: &Quota) -> String {

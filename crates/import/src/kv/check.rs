@@ -1,81 +1,60 @@
 //! Checks the whole input before anything is written.
 
+use std::io::Read;
+
 use ringfort_request::redis::keys::write_fault;
+use ringfort_status::text::human_size;
 use ringfort_types::limits::VALUE_BYTES_MAX_DEFAULT;
-use serde_json::{Value, json};
 
 use super::duplicates::{Duplicates, Repetition};
-use super::file::{Notes, Problem, ReadError, Rows, shown};
+use super::file::{Hints, Problem, ReadError, Rows, shown};
 use super::input::{Input, no_room};
-use crate::arguments::Hints;
-use crate::commands::progress::Progress;
-use crate::exit::Failure;
-use crate::output::{self, Format};
+use crate::error::Error;
+use crate::time::now_ms;
 
 /// The check ends after this many problems.
 const PROBLEMS_MAX: usize = 10;
 
 /// An input without problems.
-pub(super) struct Checked {
-    pub(super) keys: u64,
+pub struct Checked {
+    pub keys: u64,
     /// How many of the keys have expired since their export.
-    pub(super) expired: u64,
+    pub expired: u64,
     /// Whether the time to live of some key counts from its export.
     pub(super) needs_clock: bool,
-    pub(super) notes: Vec<Problem>,
+    pub notes: Vec<Problem>,
 }
 
-#[derive(Default)]
-struct Findings {
-    keys: u64,
-    expired: u64,
-    needs_clock: bool,
-    problems: Vec<Problem>,
+/// The first problems of an input, by line.
+pub struct Malformed {
+    pub problems: Vec<Problem>,
     /// There may be more problems than these.
-    has_more: bool,
-    notes: Notes,
+    pub has_more: bool,
 }
 
-pub(super) fn check(
+/// Checks all rows, which it reads through the reader that `watched` returns. Fails if the input cannot be read, or changes.
+pub fn check<R: Read + Send + 'static>(
     input: &Input,
     hints: &Hints,
-    progress: Progress,
-    format: Format,
-) -> Result<Checked, Failure> {
-    let bar = progress.bytes("checking", Some(input.size_bytes()));
-    let findings = match Rows::open(Box::new(bar.wrap_read(input.reader())), hints) {
+    watched: impl FnOnce(Box<dyn Read + Send>) -> R,
+) -> Result<Result<Checked, Malformed>, Error> {
+    let verdict = match Rows::open(Box::new(watched(input.reader())), hints) {
         Ok(rows) => examine(input, hints, rows)?,
         Err(ReadError::Io(error)) => return Err(input.unreadable(&error)),
         Err(ReadError::Row(problem) | ReadError::File(problem)) => {
-            Findings { problems: vec![problem], ..Findings::default() }
+            Err(Malformed { problems: vec![problem], has_more: false })
         }
     };
-    bar.finish_and_clear();
-    input.ensure_unchanged()?;
-    let Findings { keys, expired, needs_clock, problems, has_more, notes } = findings;
-    if problems.is_empty() {
-        return Ok(Checked { keys, expired, needs_clock, notes: notes.into_sorted() });
-    }
-    let lines = Vec::from_iter(problems.iter().map(|problem| located(input, problem)));
-    let more = if has_more { "These are only the first problems. " } else { "" };
-    let message = format!("{}\n{more}Nothing was written.", lines.join("\nringfort: "));
-    let message = if format == Format::Json { &lines[0] } else { &message };
-    Err(Failure::usage(message).in_format(format).with_member("problems", documents(&problems)))
+    input.ensure_unchanged().map(|()| verdict)
 }
 
-/// A problem or a note as a message.
-pub(super) fn located(input: &Input, problem: &Problem) -> String {
-    format!("{}, line {}: {}", input.name, problem.line, problem.cause)
-}
-
-/// Problems or notes for programs.
-pub(super) fn documents(problems: &[Problem]) -> Value {
-    problems.iter().map(|problem| json!({ "line": problem.line, "cause": problem.cause })).collect()
-}
-
-fn examine(input: &Input, hints: &Hints, mut rows: Rows<'_>) -> Result<Findings, Failure> {
+fn examine(
+    input: &Input,
+    hints: &Hints,
+    mut rows: Rows<'_>,
+) -> Result<Result<Checked, Malformed>, Error> {
     let (mut keys, mut expired, mut problems) = (0, 0, Vec::new());
-    let (now_ms, mut needs_clock) = (ringfort_backup::now_ms(), false);
+    let (now_ms, mut needs_clock) = (now_ms(), false);
     let mut duplicates = Duplicates::default();
     while problems.len() <= PROBLEMS_MAX {
         match rows.next() {
@@ -87,7 +66,7 @@ fn examine(input: &Input, hints: &Hints, mut rows: Rows<'_>) -> Result<Findings,
                 let fault = write_fault(row.key.as_bytes(), Some(&row.value[..]));
                 problems.extend(fault.map(|cause| Problem { line: row.line, cause: cause.into() }));
                 if row.value.len() > VALUE_BYTES_MAX_DEFAULT {
-                    let most = output::human_size(VALUE_BYTES_MAX_DEFAULT as u64);
+                    let most = human_size(VALUE_BYTES_MAX_DEFAULT as u64);
                     let note =
                         format!("a value above {most} needs a higher limits.max_value_bytes");
                     rows.notes.add(row.line, &note);
@@ -114,7 +93,10 @@ fn examine(input: &Input, hints: &Hints, mut rows: Rows<'_>) -> Result<Findings,
     }));
     problems.sort_by_key(|problem| problem.line);
     problems.truncate(PROBLEMS_MAX);
-    Ok(Findings { keys, expired, needs_clock, problems, has_more, notes: rows.notes })
+    Ok(match problems.is_empty() {
+        true => Ok(Checked { keys, expired, needs_clock, notes: rows.notes.into_sorted() }),
+        false => Err(Malformed { problems, has_more }),
+    })
 }
 
 /// The key of each repetition that lies within one line. A whole JSON document can be one line, so the line alone would not help.

@@ -2,12 +2,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use ringfort_client::{Client, Error};
 use ringfort_types::format_duration;
 
-use super::retry::{Retries, Streak};
-use crate::arguments::Connection;
-use crate::exit::Failure;
+use crate::cluster::Cluster;
+use crate::error::Error;
 
 /// The most by which the clocks of an import and of the cluster may differ.
 const SKEW_MAX: Duration = Duration::from_secs(60);
@@ -20,18 +18,9 @@ pub(super) struct Skew {
 }
 
 impl Skew {
-    pub(super) async fn measure(
-        connection: &Connection,
-        client: &Client,
-        retries: &Retries,
-    ) -> Result<Self, Error> {
-        let (mut streak, asked) = (Streak::default(), SystemTime::now());
-        let time = loop {
-            match connection.call_raw(client, async || client.server_time().await).await {
-                Err(error) if retries.wait(&mut streak, &error).await => {}
-                result => break result?,
-            }
-        };
+    pub(super) async fn measure(cluster: &Cluster) -> Result<Self, Error> {
+        let asked = SystemTime::now();
+        let (time, _) = cluster.prepare(async |client| client.server_time().await).await?;
         Ok(Self {
             ahead: asked.duration_since(time).unwrap_or_default(),
             behind: time.duration_since(SystemTime::now()).unwrap_or_default(),
@@ -39,13 +28,13 @@ impl Skew {
     }
 
     /// Refuses an import that would judge deadlines by a time which the two clocks do not confirm.
-    pub(super) fn check(self) -> Result<(), Failure> {
+    pub(super) fn check(self) -> Result<(), Error> {
         let skew = self.ahead.max(self.behind);
         if skew <= SKEW_MAX {
             return Ok(());
         }
         let way = if self.ahead > self.behind { "ahead of" } else { "behind" };
-        Err(Failure::not_done(format_args!(
+        Err(Error::Failed(format!(
             "the clock of this machine is {} {way} the cluster's clock, so it is unknown which keys have expired since the export. Nothing was written. Correct the wrong clock. To import expired keys too, add --ignore-column exported_unix_ms, which needs no clock",
             format_duration(Duration::from_secs(skew.as_secs()))
         )))

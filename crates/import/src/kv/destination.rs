@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempPath;
 
-use crate::exit::Failure;
+use crate::error::Error;
 
-pub(in crate::commands) struct Destination {
+pub struct Destination {
     /// The name in messages.
     name: String,
     /// The temporary file, which is removed when this is dropped, and its final name. `None` for a stream.
@@ -19,32 +19,31 @@ pub(in crate::commands) struct Destination {
 
 impl Destination {
     /// Opens a file, or standard output for `None`.
-    pub(in crate::commands) fn open(path: Option<&Path>) -> Result<(Self, File), Failure> {
+    pub fn open(path: Option<&Path>) -> Result<(Self, File), Error> {
         let name = path.map_or("standard output".into(), |path| path.display().to_string());
         let opened = match path {
             Some(path) => open(path),
             None => io::stdout().as_fd().try_clone_to_owned().map(|out| (out.into(), None)),
         };
-        let (file, rename) =
-            opened.map_err(|error| Failure::usage(format_args!("{name}: {error}")))?;
+        let (file, rename) = opened.map_err(|error| Error::Invalid(format!("{name}: {error}")))?;
         Ok((Self { name, rename }, file))
     }
 
-    pub(in crate::commands) fn is_temporary(&self) -> bool {
+    pub fn is_temporary(&self) -> bool {
         self.rename.is_some()
     }
 
     /// Makes a file durable under its name.
-    pub(in crate::commands) fn finish(mut self, file: &File) -> Result<(), Failure> {
+    pub fn finish(mut self, file: &File) -> Result<(), Error> {
         let Some((temporary, path)) = self.rename.take() else { return Ok(()) };
         let renamed = file.sync_all().and_then(|()| Ok(temporary.persist(&path)?));
         let synced = renamed.and_then(|()| File::open(directory(&path))?.sync_all());
-        synced.map_err(|error| self.unwritable(&error))
+        synced.map_err(|error| self.unwritable(error))
     }
 
     /// A closed pipe is a failure too: not all keys were copied.
-    pub(in crate::commands) fn unwritable(&self, error: &io::Error) -> Failure {
-        Failure::not_done(format_args!("{} cannot be written: {error}", self.name))
+    pub fn unwritable(&self, error: io::Error) -> Error {
+        Error::Unwritable { name: self.name.clone(), source: error }
     }
 }
 

@@ -1,102 +1,82 @@
-//! `ringfort kv export`: lists the keys page by page. A thread writes one page while the next is fetched.
+//! Lists the keys page by page. A thread writes one page while the next is fetched.
 
 use std::fs::File;
-use std::io::{self, BufWriter, IsTerminal, Write};
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::io::{self, BufWriter, Write};
 
 use bytes::Bytes;
-use indicatif::ProgressBar;
-use ringfort_backup::now_ms;
 use ringfort_client::{Client, Identity, ListQuery};
 use ringfort_types::limits::LIST_LIMIT_MAX;
 use ringfort_types::request::Item;
-use serde_json::json;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use super::clock::Skew;
 use super::destination::Destination;
-use super::file;
+use super::file::{self, FileFormat};
 use super::import::joined;
 use super::omitted::{self, Omitted};
-use super::retry::{Retries, Streak};
-use crate::arguments::{ExportArguments, FileFormat};
-use crate::commands::progress::{Progress, keys};
-use crate::exit::{Exit, Failure};
-use crate::output::{self, Format};
+use crate::cluster::Cluster;
+use crate::error::{Error, escape};
+use crate::time::now_ms;
 
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// The items of a page, and the Unix time at which they have arrived.
 type Page = (Vec<Item>, u64);
 
-pub(crate) async fn run(arguments: ExportArguments) -> Result<Exit, Failure> {
-    let format = arguments.connection.output;
-    let path = arguments.file.as_deref().filter(|path| *path != "-");
-    let file_format = arguments.format.unwrap_or_else(|| format_of(path));
-    let client = arguments.connection.client()?;
-    if !is_anonymous(&arguments)? {
-        let user = arguments.connection.call(&client, async || client.whoami().await).await?;
+/// The export of all keys with a prefix.
+pub struct Export {
+    pub cluster: Cluster,
+    pub prefix: Bytes,
+    pub format: FileFormat,
+    /// Whether streams and large Redis collections are left out. Otherwise they make the export fail.
+    pub is_partial: bool,
+    /// Whether the client has no credentials, so that it has no rights to check.
+    pub is_anonymous: bool,
+}
+
+impl Export {
+    /// Fails if the user may read only some of the keys.
+    pub async fn prepare(&self) -> Result<(), Error> {
+        if self.is_anonymous {
+            return Ok(());
+        }
+        let user = self.cluster.attempt(async |client| client.whoami().await).await?;
         // Without any right, the server refuses the listing.
-        if !readable_prefixes(&user).is_empty() {
-            check_rights(&arguments, &user)?;
-        }
+        if readable_prefixes(&user).is_empty() { Ok(()) } else { check_rights(&self.prefix, &user) }
     }
-    let (destination, file) = Destination::open(path)?;
-    let progress = Progress::new(format);
-    let bar = if file.is_terminal() { progress.hidden() } else { progress }.keys("exporting", None);
 
-    let (queue, pages) = mpsc::channel(1);
-    let writing = tokio::task::spawn_blocking(move || write(file, file_format, pages));
-    let listed = tokio::select! {
-        biased;
-        failure = interruption(), if destination.is_temporary() => Err(failure),
-        listed = list(&arguments, &client, queue, &bar) => listed,
-    };
-    let written = joined(writing.await);
-    bar.finish_and_clear();
-    let (count, omitted) = listed.inspect_err(|_| {
-        if format == Format::Table && bar.position() > 0 && !destination.is_temporary() {
-            output::say(&format!(
-                "the export is incomplete: it ends after {}",
-                keys(bar.position())
-            ));
-        }
-    })?;
-    let file = written.map_err(|error| destination.unwritable(&error))?;
-    let is_file = destination.is_temporary();
-    destination.finish(&file)?;
-
-    let mut document = json!({ "exported": count });
-    match (omitted.report().filter(|_| arguments.partial), format) {
-        (Some((note, _)), Format::Table) => output::say(&note),
-        (Some((_, counts)), Format::Json) => document["omitted"] = counts,
-        (None, _) => {}
+    /// Returns the number of exported keys, and what was left out. The export of a temporary file ends when `interruption` returns.
+    pub async fn run(
+        &self,
+        (destination, file): (Destination, File),
+        interruption: impl Future<Output = Error>,
+    ) -> Result<(u64, Omitted), Error> {
+        let ((queue, pages), format) = (mpsc::channel(1), self.format);
+        let writing = tokio::task::spawn_blocking(move || write(file, format, pages));
+        let listed = tokio::select! {
+            biased;
+            error = interruption, if destination.is_temporary() => Err(error),
+            listed = list(self, queue) => listed,
+        };
+        let (written, listed) = (joined(writing.await), listed?);
+        let file = written.map_err(|error| destination.unwritable(error))?;
+        destination.finish(&file).map(|()| listed)
     }
-    match format {
-        Format::Table => output::say(&format!("exported {}", keys(count))),
-        Format::Json if is_file => output::print_answer(&document),
-        // Standard output may have the keys.
-        Format::Json => output::say(&document.to_string()),
-    }
-    Ok(Exit::Done)
 }
 
 /// A listing leaves out what the user may not read, and the export would look complete.
-fn check_rights(arguments: &ExportArguments, user: &Identity) -> Result<(), Failure> {
-    let prefix = arguments.prefix.as_deref().unwrap_or_default().as_bytes();
+fn check_rights(prefix: &[u8], user: &Identity) -> Result<(), Error> {
     let readable = readable_prefixes(user);
     if user.kind == "none" || readable.iter().any(|granted| prefix.starts_with(granted)) {
         return Ok(());
     }
     if readable.is_empty() {
-        return Err(Failure::not_done(format_args!(
-            "permission_denied: the export would be incomplete, because you may no longer read any key"
-        )));
+        return Err(Error::Failed(
+            "permission_denied: the export would be incomplete, because you may no longer read any key".into(),
+        ));
     }
-    let names = readable.iter().map(|granted| format!("\"{}\"", output::escape(granted)));
-    Err(Failure::not_done(format_args!(
+    let names = readable.iter().map(|granted| format!("\"{}\"", escape(granted)));
+    Err(Error::Failed(format!(
         "permission_denied: the export would be incomplete, because you may read only {}: choose one with --prefix",
         Vec::from_iter(names).join(", ")
     )))
@@ -107,68 +87,44 @@ fn readable_prefixes(user: &Identity) -> Vec<&[u8]> {
     reading.filter_map(|grant| grant.prefix.as_deref()).collect()
 }
 
-fn is_anonymous(arguments: &ExportArguments) -> Result<bool, Failure> {
-    let security = &arguments.connection.access()?.security;
-    Ok(security.credentials.is_none() && security.tls.is_none())
-}
-
-fn format_of(path: Option<&Path>) -> FileFormat {
-    match path.and_then(Path::extension) {
-        Some(extension) if extension.eq_ignore_ascii_case("csv") => FileFormat::Csv,
-        _ => FileFormat::Jsonl,
-    }
-}
-
 /// Fills the queue until the listing ends or the writer fails. Returns the number of keys, and what was left out.
-async fn list(
-    arguments: &ExportArguments,
-    client: &Client,
-    queue: mpsc::Sender<Page>,
-    bar: &ProgressBar,
-) -> Result<(u64, Omitted), Failure> {
-    let ExportArguments { connection, prefix, .. } = arguments;
-    let retries = Retries::new(arguments.retries.retry_for, connection.output, bar.clone());
+async fn list(export: &Export, queue: mpsc::Sender<Page>) -> Result<(u64, Omitted), Error> {
+    let Export { ref cluster, ref prefix, is_partial, is_anonymous, .. } = *export;
     let mut query = ListQuery {
-        prefix: Bytes::copy_from_slice(prefix.as_deref().unwrap_or_default().as_bytes()),
+        prefix: prefix.clone(),
         // A page also ends at 4 MiB.
         limit: Some(LIST_LIMIT_MAX),
         ..ListQuery::default()
     };
-    let (mut count, mut streak, mut omitted) = (0, Streak::default(), Omitted::default());
-    let (is_anonymous, mut skew) = (is_anonymous(arguments)?, None);
-    if !arguments.partial {
-        omitted::refuse_streams(connection, client, &retries, &query.prefix).await?;
+    let (mut count, mut omitted, mut skew) = (0, Omitted::default(), None);
+    if !is_partial {
+        omitted::refuse_streams(cluster, prefix).await?;
     }
     loop {
         // A role can be narrowed at any time, so the rights are read after each page.
-        let fetch = async || {
+        let fetch = async |client: &Client| {
             let page = client.list(&query).await?;
             Ok((page, if is_anonymous { None } else { Some(client.whoami().await?) }))
         };
-        let (mut page, user) = match connection.call_raw(client, fetch).await {
-            Ok(fetched) => fetched,
-            Err(error) if retries.wait(&mut streak, &error).await => continue,
-            Err(error) => return Err(Failure::of_call(&error, connection.output)),
-        };
+        let ((mut page, user), _) = cluster.call(fetch).await?;
         if let Some(user) = user {
-            check_rights(arguments, &user)?;
+            check_rights(prefix, &user)?;
         }
-        retries.handle_progress(&mut streak);
         omitted.take_from(&mut page.items);
-        if !arguments.partial {
-            omitted.refuse(&query.prefix)?;
+        if !is_partial {
+            omitted.refuse(prefix)?;
         }
-        count += page.items.len() as u64;
+        let keys = page.items.len() as u64;
+        count += keys;
         query.cursor = page.next_cursor;
         if skew.is_none() && page.items.iter().any(|item| item.ttl_ms.is_some()) {
-            let measured = Skew::measure(connection, client, &retries).await;
-            skew = Some(measured.map_err(|error| Failure::of_call(&error, connection.output))?);
+            skew = Some(Skew::measure(cluster).await?);
         }
         // The later of the two clocks dates the page, so that no key expires early.
         let listed_ms = now_ms() + skew.map_or(0, |skew| skew.behind.as_secs() * 1000);
         // A writer that has closed the queue returns its error.
         let is_closed = queue.send((page.items, listed_ms)).await.is_err();
-        bar.set_position(count);
+        cluster.host.advance(keys);
         if is_closed || query.cursor.is_none() {
             return Ok((count, omitted));
         }
@@ -187,20 +143,4 @@ fn write(file: File, format: FileFormat, mut pages: mpsc::Receiver<Page>) -> io:
         out.flush()?;
     }
     Ok(out.into_inner()?)
-}
-
-/// Waits for a signal that would otherwise leave the temporary file behind.
-async fn interruption() -> Failure {
-    match (signal(SignalKind::interrupt()), signal(SignalKind::terminate())) {
-        (Ok(mut interrupt), Ok(mut terminate)) => {
-            tokio::select! {
-                _ = interrupt.recv() => {}
-                _ = terminate.recv() => {}
-            }
-            Failure::not_done("the export was interrupted; no file was written")
-        }
-        (Err(error), _) | (_, Err(error)) => {
-            Failure::not_done(format_args!("signals cannot be handled: {error}"))
-        }
-    }
 }

@@ -1,4 +1,4 @@
-//! `ringfort kv import`: checks the input, then reads it again and writes its rows in parallel batches.
+//! Reads a checked input again, and writes its rows in parallel batches.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -6,25 +6,20 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
-use ringfort_client::{Error, Quota};
+use ringfort_client::Quota;
 use ringfort_types::limits::BATCH_OPERATIONS_MAX;
 use ringfort_types::request::Condition;
-use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet, LocalSet};
 
-use super::check::{self, Checked};
+use super::check::Checked;
 use super::clock::Skew;
-use super::file::{self, Problem, ReadError, Row, Rows};
+use super::file::{Hints, Problem, ReadError, Row, Rows};
 use super::input::Input;
 use super::pace::Pace;
-use super::retry::{Retries, Streak};
 use super::send::{Sender, Stop, Tally};
-use crate::arguments::{Hints, ImportArguments};
-use crate::commands::progress::{Progress, keys};
-use crate::commands::quota;
-use crate::exit::{Exit, Failure};
-use crate::output::{self, Format, grouped};
+use crate::cluster::{self, Cluster};
+use crate::error::Error;
 
 /// The keys and values of a batch. In base64 they grow by a third, and stay far below the 16 MiB of a request. A larger row is alone.
 const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -37,78 +32,50 @@ struct Batch {
     bytes: usize,
 }
 
-pub(crate) async fn run(arguments: ImportArguments) -> Result<Exit, Failure> {
-    let connection = &arguments.connection;
-    let format = connection.output;
-    let hints = arguments.hints;
-    file::check_hints(&hints).map_err(Failure::usage)?;
-    if hints.prefix.as_ref().is_some_and(|prefix| prefix.is_empty()) && !arguments.if_absent {
-        return Err(Failure::usage(
-            "--prefix is empty, so the import would overwrite the keys that have the names in the file. Give a prefix, or leave out --prefix",
-        ));
-    }
-    let progress = Progress::new(format);
-    // Wrong flags and questions for a password come before a long check.
-    let client = if arguments.dry_run { None } else { Some(connection.client()?) };
-    let input = Arc::new(Input::open(arguments.file.as_deref(), progress)?);
-    let mut checked = check::check(&input, &hints, progress, format)?;
-    if format == Format::Table {
-        checked.notes.iter().for_each(|note| output::say(&check::located(&input, note)));
-    }
-    let Some(client) = client else {
-        report_check(&checked, format)?;
-        return Ok(Exit::Done);
-    };
+/// The import of an input that has passed its [check](super::check()).
+pub struct Import {
+    pub cluster: Cluster,
+    pub input: Arc<Input>,
+    pub hints: Hints,
+    /// Whether keys that exist keep their values.
+    pub if_absent: bool,
+    /// The number of full batches that are sent at once. `None`: a load that leaves capacity for other clients.
+    pub parallel: Option<u8>,
+}
 
-    let bar = progress.keys("importing", Some(checked.keys));
-    let sender = Rc::new(Sender {
-        connection: arguments.connection,
-        client,
-        condition: if arguments.if_absent { Condition::Absent } else { Condition::Always },
-        pace: Pace::new(arguments.parallel, Instant::now()),
-        retries: Retries::new(arguments.retries.retry_for, format, bar.clone()),
-        bar,
-        tally: Tally::default(),
-        stop: RefCell::new(None),
-    });
-    let failed = |error| {
-        report_failure(Failure::of_call(&error, format), None, &sender.tally, checked.keys, format)
-    };
-    if checked.needs_clock {
-        let skew = Skew::measure(&sender.connection, &sender.client, &sender.retries).await;
-        skew.map_err(failed)?.check().map_err(|failure| failure.in_format(format))?;
-    }
-    let caches = caches(&sender).await.map_err(failed)?;
-    for note in cache_notes(&input, &hints, &caches, arguments.if_absent)
-        .map_err(|it| it.in_format(format))?
-    {
-        if format == Format::Table {
-            sender.bar.suspend(|| output::say(&check::located(&input, &note)));
+impl Import {
+    /// Fails if the cluster's clock or caches do not allow the import. Returns each cache that gets keys, with the line of its first key.
+    pub async fn prepare(&self, checked: &Checked) -> Result<Vec<(u64, Quota)>, Error> {
+        if checked.needs_clock {
+            Skew::measure(&self.cluster).await?.check()?;
         }
-        checked.notes.push(note);
+        let (caches, _) = self.cluster.prepare(cluster::caches).await?;
+        filled_caches(&self.input, &self.hints, &caches, self.if_absent)
     }
-    let (queue, batches) = mpsc::channel(1);
-    let reading = tokio::task::spawn_blocking({
-        let input = Arc::clone(&input);
-        move || read(&input, &hints, &queue)
-    });
-    LocalSet::new().run_until(send_all(&sender, batches)).await;
-    let read = joined(reading.await);
-    sender.bar.finish_and_clear();
 
-    let Tally { imported, skipped, expired, .. } = &sender.tally;
-    let (failure, line) = match (sender.stop.take(), read) {
-        (Some(Stop { error, line }), _) => (Failure::of_call(&error, format), line),
-        (None, Err(failure)) => (failure, None),
-        (None, Ok(())) if imported.get() + skipped.get() + expired.get() != checked.keys => {
-            (input.changed(), None)
-        }
-        (None, Ok(())) => {
-            report_success(&sender.tally, &checked, format);
-            return Ok(Exit::Done);
-        }
-    };
-    Err(report_failure(failure, line, &sender.tally, checked.keys, format))
+    /// Writes the rows. Returns what has become of them, and the failure if the import is incomplete.
+    pub async fn run(self, checked: &Checked) -> (Tally, Option<Stop>) {
+        let Self { cluster, input, hints, if_absent, parallel } = self;
+        let sender = Rc::new(Sender {
+            cluster,
+            condition: if if_absent { Condition::Absent } else { Condition::Always },
+            pace: Pace::new(parallel, Instant::now()),
+            tally: RefCell::default(),
+            stop: RefCell::new(None),
+        });
+        let (queue, batches) = mpsc::channel(1);
+        let reading = tokio::task::spawn_blocking({
+            let input = Arc::clone(&input);
+            move || read(&input, &hints, &queue)
+        });
+        LocalSet::new().run_until(send_all(&sender, batches)).await;
+        let (read, tally) = (joined(reading.await), sender.tally.take());
+        let is_short = tally.imported + tally.skipped + tally.expired != checked.keys;
+        let unread = read.err().or_else(|| is_short.then(|| input.changed()));
+        let unsent =
+            sender.stop.take().map(|Stop { error, line }| Stop { error: error.into(), line });
+        (tally, unsent.or(unread.map(|error| Stop { error, line: None })))
+    }
 }
 
 /// The result of a task. Its panic continues here.
@@ -117,26 +84,16 @@ pub(super) fn joined<T>(result: Result<T, JoinError>) -> T {
     result.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
-async fn caches(Sender { connection, client, retries, .. }: &Sender) -> Result<Vec<Quota>, Error> {
-    let mut streak = Streak::default();
-    loop {
-        match connection.call_raw(client, async || quota::caches(client).await).await {
-            Err(error) if retries.wait(&mut streak, &error).await => {}
-            result => return result,
-        }
-    }
-}
-
-/// Returns a warning for the first row in each cache. Fails for a row that a cache would refuse as the acquisition of a lock.
-fn cache_notes(
+/// Finds the first row in each cache. Fails for a row that a cache would refuse as the acquisition of a lock.
+fn filled_caches(
     input: &Input,
     hints: &Hints,
     caches: &[Quota],
     if_absent: bool,
-) -> Result<Vec<Problem>, Failure> {
+) -> Result<Vec<(u64, Quota)>, Error> {
     let failure = |error| read_failure(input, error);
     let mut rows = Rows::open(input.reader(), hints).map_err(failure)?;
-    let (mut warned, mut notes) = (BTreeSet::new(), Vec::new());
+    let (mut names, mut filled) = (BTreeSet::new(), Vec::new());
     while !caches.is_empty()
         && let Some(Row { key, line, ttl, .. }) = rows.next().map_err(failure)?
     {
@@ -146,17 +103,17 @@ fn cache_notes(
             let cause = format!(
                 "the cache {name:?} refuses --if-absent for a key with a time to live, because such a write acquires a lock. Import without --if-absent, or before you create the cache. Nothing was written."
             );
-            return Err(Failure::usage(check::located(input, &Problem { line, cause })));
+            return Err(Error::Invalid(input.located(&Problem { line, cause })));
         }
-        if warned.insert(name) {
-            notes.push(Problem { line, cause: quota::import_warning(cache) });
+        if names.insert(name) {
+            filled.push((line, cache.clone()));
         }
     }
-    Ok(notes)
+    Ok(filled)
 }
 
 /// The failure of a read after the check, which has found no malformed row.
-fn read_failure(input: &Input, error: ReadError) -> Failure {
+fn read_failure(input: &Input, error: ReadError) -> Error {
     match error {
         ReadError::Io(error) => input.unreadable(&error),
         ReadError::Row(_) | ReadError::File(_) => input.changed(),
@@ -164,7 +121,7 @@ fn read_failure(input: &Input, error: ReadError) -> Failure {
 }
 
 /// Fills the queue until the input ends or the queue is closed.
-fn read(input: &Input, hints: &Hints, queue: &mpsc::Sender<Batch>) -> Result<(), Failure> {
+fn read(input: &Input, hints: &Hints, queue: &mpsc::Sender<Batch>) -> Result<(), Error> {
     let failure = |error| read_failure(input, error);
     let mut rows = Rows::open(input.reader(), hints).map_err(failure)?;
     let mut batch = Batch::default();
@@ -207,88 +164,4 @@ async fn send_all(sender: &Rc<Sender>, mut batches: mpsc::Receiver<Batch>) {
     }
     drop(batches);
     sending.join_all().await;
-}
-
-fn report_check(checked: &Checked, format: Format) -> Result<(), Failure> {
-    match format {
-        Format::Table => {
-            output::say(&format!("checked {}; nothing was written", keys(checked.keys)));
-            say_expired(checked.expired);
-        }
-        Format::Json => {
-            let notes = check::documents(&checked.notes);
-            let document = json!({ "checked": checked.keys, "notes": notes });
-            output::print_json(&with_expired(document, checked.expired))?;
-        }
-    }
-    Ok(())
-}
-
-fn report_success(tally: &Tally, checked: &Checked, format: Format) {
-    let (imported, skipped) = (tally.imported.get(), tally.skipped.get());
-    match format {
-        Format::Table if checked.keys == 0 => output::say("imported 0 keys: the input has no rows"),
-        Format::Table => {
-            output::say(&format!("imported {}{}", keys(imported), skipping(skipped)));
-            say_expired(tally.expired.get());
-        }
-        Format::Json => {
-            let notes = check::documents(&checked.notes);
-            let document = json!({ "imported": imported, "skipped": skipped, "notes": notes });
-            output::print_answer(&with_expired(document, tally.expired.get()));
-        }
-    }
-}
-
-fn say_expired(expired: u64) {
-    if expired > 0 {
-        output::say(&format!(
-            "expired since the export, and left out: {}. To import expired keys too, add --ignore-column exported_unix_ms",
-            keys(expired)
-        ));
-    }
-}
-
-fn with_expired(mut document: serde_json::Value, expired: u64) -> serde_json::Value {
-    if expired > 0 {
-        document["expired"] = expired.into();
-    }
-    document
-}
-
-fn skipping(skipped: u64) -> String {
-    if skipped == 0 {
-        String::new()
-    } else {
-        format!(", skipped {} that existed", grouped(skipped))
-    }
-}
-
-/// Says how far the import came. The exit code tells whether any row is in doubt, whichever failure came first.
-fn report_failure(
-    mut failure: Failure,
-    line: Option<u64>,
-    tally: &Tally,
-    total: u64,
-    format: Format,
-) -> Failure {
-    let (imported, skipped, unknown) =
-        (tally.imported.get(), tally.skipped.get(), tally.unknown.get());
-    failure.exit = if unknown > 0 { Exit::Unknown } else { Exit::NotDone };
-    if format == Format::Table {
-        let mut text = format!("imported {} of {}", grouped(imported), keys(total));
-        text += &skipping(skipped);
-        if unknown > 0 {
-            text += &format!("; {} more may have been written", grouped(unknown));
-        }
-        if let Some(line) = line {
-            text += &format!("; line {line} failed");
-        }
-        output::say(&format!("{text}. The import can be repeated."));
-    }
-    let missing = total.saturating_sub(imported + skipped + unknown + tally.expired.get());
-    [("imported", imported), ("skipped", skipped), ("unknown", unknown), ("not_imported", missing)]
-        .into_iter()
-        .fold(failure.in_format(format), |failure, (name, n)| failure.with_member(name, n.into()))
-        .with_member("line", line.into())
 }

@@ -1,4 +1,4 @@
-//! `ringfort kv export` and `ringfort kv import`: keys to a file, and back.
+//! Copies keys to a file, and back: the work of `ringfort kv export` and `ringfort kv import`.
 //!
 //! ```text
 //!   export   pages of a listing ──► a thread that writes ──► a temporary file, renamed at the end
@@ -15,7 +15,7 @@
 
 mod check;
 mod clock;
-pub(super) mod destination;
+mod destination;
 mod duplicates;
 mod export;
 mod file;
@@ -23,8 +23,13 @@ mod import;
 mod input;
 mod omitted;
 mod pace;
-pub(super) mod retry;
 mod send;
 
-pub(crate) use export::run as export;
-pub(crate) use import::run as import;
+pub use check::{Checked, Malformed, check};
+pub use destination::Destination;
+pub use export::Export;
+pub use file::{FileFormat, Hints, ImportFormat, Problem, TtlUnit, check_hints};
+pub use import::Import;
+pub use input::Input;
+pub use omitted::Omitted;
+pub use send::{Stop, Tally};

@@ -3,37 +3,23 @@
 
 use ringfort_client::Client;
 use ringfort_request::redis::keys::INTERNAL;
-use ringfort_status::text::counted;
 use ringfort_types::request::Item;
-use serde_json::{Value, json};
 
-use super::retry::{Retries, Streak};
-use crate::arguments::Connection;
-use crate::commands::redis::Stored;
-use crate::exit::Failure;
-use crate::output;
+use crate::cluster::Cluster;
+use crate::error::{Error, escape};
+use crate::redis::Stored;
 
-/// The number of collections that the note names.
+/// The number of collections whose names are kept.
 const NAMES_MAX: usize = 10;
 
 /// Fails if a stream has this prefix.
-pub(super) async fn refuse_streams(
-    connection: &Connection,
-    client: &Client,
-    retries: &Retries,
-    prefix: &[u8],
-) -> Result<(), Failure> {
-    let (mut cursor, mut streak) = (None::<String>, Streak::default());
+pub(super) async fn refuse_streams(cluster: &Cluster, prefix: &[u8]) -> Result<(), Error> {
+    let mut cursor = None::<String>;
     loop {
-        let fetch = async || client.list_streams(prefix, cursor.as_deref()).await;
-        let page = match connection.call_raw(client, fetch).await {
-            Ok(page) => page,
-            Err(error) if retries.wait(&mut streak, &error).await => continue,
-            Err(error) => return Err(Failure::of_call(&error, connection.output)),
-        };
-        retries.handle_progress(&mut streak);
+        let fetch = async |client: &Client| client.list_streams(prefix, cursor.as_deref()).await;
+        let (page, _) = cluster.call(fetch).await?;
         if let Some(stream) = page.streams.first() {
-            return Err(refusal("streams", &output::escape(&stream.name)));
+            return Err(refusal("streams", &escape(&stream.name)));
         }
         cursor = page.next_cursor;
         if cursor.is_none() {
@@ -42,17 +28,19 @@ pub(super) async fn refuse_streams(
     }
 }
 
-fn refusal(kind: &str, example: &str) -> Failure {
-    Failure::not_done(format_args!(
+fn refusal(kind: &str, example: &str) -> Error {
+    Error::Failed(format!(
         "the export would be incomplete, because it cannot hold {kind}, such as \"{example}\". To copy everything, use `ringfort backup create`. To export the other keys, add --partial, or choose them with --prefix"
     ))
 }
 
+/// The large Redis collections, and their pages, that an export has left out.
 #[derive(Default)]
-pub(super) struct Omitted {
-    collections: u64,
-    pages: u64,
-    names: Vec<String>,
+pub struct Omitted {
+    pub collections: u64,
+    pub pages: u64,
+    /// The names of the first collections, escaped.
+    pub names: Vec<String>,
 }
 
 impl Omitted {
@@ -65,7 +53,7 @@ impl Omitted {
                 Stored::Owner => {
                     self.collections += 1;
                     if self.names.len() < NAMES_MAX {
-                        self.names.push(output::escape(item.key.as_bytes()));
+                        self.names.push(escape(item.key.as_bytes()));
                     }
                 }
             }
@@ -74,28 +62,13 @@ impl Omitted {
     }
 
     /// Fails if data with this prefix was left out. Pages without their collection are being deleted, unless the prefix selects only pages.
-    pub(super) fn refuse(&self, prefix: &[u8]) -> Result<(), Failure> {
+    pub(super) fn refuse(&self, prefix: &[u8]) -> Result<(), Error> {
         match self.names.first() {
             Some(name) => Err(refusal("large Redis collections", name)),
             None if self.pages > 0 && prefix.contains(&INTERNAL) => {
-                Err(refusal("the pages of large Redis collections", &output::escape(prefix)))
+                Err(refusal("the pages of large Redis collections", &escape(prefix)))
             }
             None => Ok(()),
         }
-    }
-
-    /// The note for people and the counts for programs. `None`: nothing was left out.
-    pub(super) fn report(&self) -> Option<(String, Value)> {
-        let Self { collections, pages, names } = self;
-        let more = if *collections > names.len() as u64 { ", …" } else { "" };
-        let what = match (*collections, *pages) {
-            (0, 0) => return None,
-            (0, _) => format!("{} of large Redis collections", counted(*pages, "page")),
-            (count, _) => {
-                format!("{} ({}{more})", counted(count, "large Redis collection"), names.join(", "))
-            }
-        };
-        let note = format!("the export omits {what}");
-        Some((note, json!({ "redis_collections": collections, "redis_pages": pages })))
     }
 }

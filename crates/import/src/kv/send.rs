@@ -3,12 +3,10 @@
 //! A request that is too large, or fails as a whole, is halved. This adapts to a lower `limits.max_request_bytes` and to a slow network,
 //! and finds the row whose value is too large.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use indicatif::ProgressBar;
-use ringfort_backup::now_ms;
 use ringfort_client::request::{Condition, Done, Operation};
 use ringfort_client::{BatchError, BatchResult, Client, Error, Failure, PutOptions, Rejection};
 use ringfort_request::is_transient;
@@ -16,39 +14,36 @@ use ringfort_types::{Code, Outcome, Refusal};
 
 use super::file::Row;
 use super::pace::Pace;
-use super::retry::{Retries, Streak};
-use crate::arguments::Connection;
+use crate::cluster::{Cluster, Streak};
+use crate::time::now_ms;
 
 /// What became of the rows.
-#[derive(Default)]
-pub(super) struct Tally {
-    pub(super) imported: Cell<u64>,
+#[derive(Clone, Copy, Default)]
+pub struct Tally {
+    pub imported: u64,
     /// The key existed, and `--if-absent` was given.
-    pub(super) skipped: Cell<u64>,
+    pub skipped: u64,
     /// The key has expired since its export.
-    pub(super) expired: Cell<u64>,
+    pub expired: u64,
     /// The row may have been written, or may still be.
-    pub(super) unknown: Cell<u64>,
+    pub unknown: u64,
 }
 
 /// The failure that ends an import.
-pub(super) struct Stop {
-    pub(super) error: Error,
+pub struct Stop<E = crate::error::Error> {
+    pub error: E,
     /// The row that failed, if it is known.
-    pub(super) line: Option<u64>,
+    pub line: Option<u64>,
 }
 
 /// What all batches of an import share.
 pub(super) struct Sender {
-    pub(super) connection: Connection,
-    pub(super) client: Client,
+    pub(super) cluster: Cluster,
     pub(super) condition: Condition,
     pub(super) pace: Pace,
-    pub(super) retries: Retries,
-    pub(super) bar: ProgressBar,
-    pub(super) tally: Tally,
+    pub(super) tally: RefCell<Tally>,
     /// After the first one, no request starts.
-    pub(super) stop: RefCell<Option<Stop>>,
+    pub(super) stop: RefCell<Option<Stop<Error>>>,
 }
 
 /// A row that is not confirmed yet.
@@ -88,7 +83,7 @@ impl Sender {
                 }
             };
             if open.len() < before {
-                self.retries.handle_progress(&mut streak);
+                self.cluster.handle_progress(&mut streak);
             }
             let Some(failed) = failed else { continue };
             if failed.error.code() == Some(Code::Overloaded) {
@@ -96,20 +91,20 @@ impl Sender {
             }
             if failed.error.code() == Some(Code::TooLarge) && failed.line.is_none() && count > 1 {
                 size_max = half;
-            } else if !self.retries.wait(&mut streak, &failed.error).await {
+            } else if !self.cluster.wait(&mut streak, &failed.error).await {
                 self.stop.borrow_mut().get_or_insert(failed);
             }
         }
         let unknown = open.iter().filter(|open| open.may_be_written).count() as u64;
-        self.tally.unknown.update(|count| count + unknown);
+        self.tally.borrow_mut().unknown += unknown;
     }
 
     fn drop_expired(&self, open: &mut VecDeque<Open>, now_ms: u64) {
         let before = open.len();
         open.retain(|open| !open.row.has_expired(now_ms));
         let expired = (before - open.len()) as u64;
-        self.tally.expired.update(|count| count + expired);
-        self.bar.inc(expired);
+        self.tally.borrow_mut().expired += expired;
+        self.cluster.host.advance(expired);
     }
 
     /// One row is sent as a plain put. Its value does not grow by base64 then, so every value that the cluster takes fits.
@@ -117,8 +112,9 @@ impl Sender {
         if let [Open { row, .. }] = part {
             let condition = self.condition.clone();
             let options = PutOptions { ttl: row.ttl_at(now_ms), condition, idempotency_key: None };
-            let put = async || self.client.put(&row.key, row.value.clone(), &options).await;
-            return match self.connection.call_raw(&self.client, put).await {
+            let put =
+                async |client: &Client| client.put(&row.key, row.value.clone(), &options).await;
+            return match self.cluster.attempt(put).await {
                 Ok(written) => Ok(vec![Ok(Done::Put(written.version))]),
                 Err(error) if error.code() == Some(Code::PreconditionFailed) => {
                     Ok(vec![Err(error.into())])
@@ -132,9 +128,10 @@ impl Sender {
             ttl: row.ttl_at(now_ms),
             condition: self.condition.clone(),
         }));
-        let batch =
-            async || self.client.batch(&puts, false, None).await.or_else(BatchError::into_results);
-        self.connection.call_raw(&self.client, batch).await
+        let batch = async |client: &Client| {
+            client.batch(&puts, false, None).await.or_else(BatchError::into_results)
+        };
+        self.cluster.attempt(batch).await
     }
 
     /// Counts what is confirmed, and returns the rest to `open`. Returns a failure, and prefers one that will not pass.
@@ -143,13 +140,13 @@ impl Sender {
         part: Vec<Open>,
         results: Vec<BatchResult>,
         open: &mut VecDeque<Open>,
-    ) -> Option<Stop> {
+    ) -> Option<Stop<Error>> {
         let mut worst: Option<(Refusal, u64)> = None;
-        let mut confirmed = 0;
+        let (mut tally, mut confirmed) = (self.tally.borrow_mut(), 0);
         for (mut sent, result) in part.into_iter().zip(results) {
             let counter = match result {
-                Ok(_) => &self.tally.imported,
-                Err(refusal) if refusal.code == Code::PreconditionFailed => &self.tally.skipped,
+                Ok(_) => &mut tally.imported,
+                Err(refusal) if refusal.code == Code::PreconditionFailed => &mut tally.skipped,
                 Err(refusal) => {
                     sent.may_be_written |= refusal.outcome != Some(Outcome::NotApplied);
                     let is_worse = |(worst, _): &(Refusal, _)| {
@@ -162,16 +159,16 @@ impl Sender {
                     continue;
                 }
             };
-            counter.update(|count| count + 1);
+            *counter += 1;
             confirmed += 1;
         }
-        self.bar.inc(confirmed);
+        self.cluster.host.advance(confirmed);
         worst.map(|(refusal, line)| Stop { error: error_of(refusal), line: Some(line) })
     }
 }
 
 /// Returns all rows of a failed request to the front of `open`.
-fn handle_error(part: Vec<Open>, error: Error, open: &mut VecDeque<Open>) -> Stop {
+fn handle_error(part: Vec<Open>, error: Error, open: &mut VecDeque<Open>) -> Stop<Error> {
     let line = if let [only] = &part[..] { Some(only.row.line) } else { None };
     for mut sent in part.into_iter().rev() {
         sent.may_be_written |= error.outcome() != Some(Outcome::NotApplied);

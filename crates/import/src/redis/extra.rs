@@ -28,14 +28,15 @@ impl Policy {
     }
 }
 
+/// The numbers of keys that the target has and the source lacks.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Extra {
-    pub(super) deleted: u64,
-    pub(super) remaining: u64,
+pub struct Extra {
+    pub deleted: u64,
+    pub remaining: u64,
     /// The remaining keys that prevent success.
-    pub(super) stale: u64,
+    pub stale: u64,
     /// Whether the policy protects a stale key.
-    pub(super) has_protected: bool,
+    pub has_protected: bool,
 }
 
 /// Those of the names that the source lacks.

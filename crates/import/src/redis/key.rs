@@ -6,7 +6,7 @@ use redis::{Cmd, FromRedisValue, ServerError, ToRedisArgs, Value};
 use ringfort_request::redis::keys::Kind;
 use ringfort_types::limits::TTL_MS_MAX;
 
-use crate::exit::Failure;
+use crate::error::Error;
 
 /// The size of one request. Each element counts [`ELEMENT_BYTES`] more, so a request has at most 1,024 elements.
 pub(super) const PIECE_BYTES: usize = 256 << 10;
@@ -35,24 +35,24 @@ pub(super) enum Stop {
     /// A following import may have missed a change, for this reason.
     Missed(String),
     /// The whole transfer ends.
-    Fatal(Failure),
+    Fatal(Error),
 }
 
-impl From<Failure> for Stop {
-    fn from(failure: Failure) -> Self {
+impl From<Error> for Stop {
+    fn from(failure: Error) -> Self {
         Self::Fatal(failure)
     }
 }
 
-impl From<Stop> for Failure {
+impl From<Stop> for Error {
     fn from(stop: Stop) -> Self {
         match stop {
             Stop::Fatal(failure) => failure,
             Stop::Problem(reason) | Stop::TooLarge(reason) | Stop::Missed(reason) => {
-                Self::not_done(reason)
+                Self::Failed(reason)
             }
-            Stop::Retry(reason) => Self::not_done(reason),
-            Stop::Gone => Self::not_done("a key has disappeared"),
+            Stop::Retry(reason) => Self::Failed(reason.into()),
+            Stop::Gone => Self::Failed("a key has disappeared".into()),
         }
     }
 }

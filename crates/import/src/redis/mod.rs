@@ -1,4 +1,4 @@
-//! `ringfort redis import` and `export`: copy keys between a Redis server and Ringfort, and then compare each key with its copy.
+//! Copies keys between a Redis server and Ringfort, and then compares each key with its copy: the work of `ringfort redis`.
 //!
 //! ```text
 //!   source ── SCAN ─┬─ small keys: many in one block ──────────────────────────┬─▶ target
@@ -9,7 +9,7 @@
 //!
 //! # Invariants
 //!
-//! An import that follows its source keeps only the second of these, and has [its own](follow).
+//! An import that follows its source keeps only the second of these, and has [its own](follow()).
 //!
 //! - **A key appears whole or not at all**, in a state that it has had in the source. A temporary key expires by itself.
 //! - **The source is only read.**
@@ -30,5 +30,10 @@ mod stream;
 mod transfer;
 mod walk;
 
-pub(super) use stored::Stored;
-pub(crate) use transfer::run;
+pub use extra::Extra;
+pub use follow::{Supervisor, follow};
+pub use report::{Direction, Problems, Report};
+pub use server::{Address, Credentials};
+pub use stored::Stored;
+pub use transfer::{Options, Transfer, existing};
+pub use walk::transfer_once;

@@ -9,8 +9,8 @@ use ringfort_types::{Code, Key};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::server::Cluster;
-use crate::exit::Failure;
+use crate::cluster::Cluster;
+use crate::error::Error;
 
 /// A list of this length may be incomplete.
 const LEFT_OUT_MAX: usize = 1000;
@@ -59,10 +59,7 @@ impl Origin {
 
 impl Record {
     /// `None`: the user has no grant for the record.
-    pub(super) async fn load(
-        cluster: &Cluster<'_>,
-        database: u32,
-    ) -> Result<Option<Self>, Failure> {
+    pub(super) async fn load(cluster: &Cluster, database: u32) -> Result<Option<Self>, Error> {
         let key = key(database);
         let found = match cluster
             .call(async |client| client.get(&key, Consistency::Linearizable).await)
@@ -70,23 +67,19 @@ impl Record {
         {
             Ok((got, _)) => got.found,
             Err(error) if error.code() == Some(Code::PermissionDenied) => return Ok(None),
-            Err(error) => return Err(cluster.failure(&error)),
+            Err(error) => return Err(error.into()),
         };
         let record =
             found.map_or(Ok(Self::default()), |found| serde_json::from_slice(&found.value));
         record.map(Some).map_err(|error| {
-            Failure::not_done(format_args!(
+            Error::Failed(format!(
                 "the record of earlier imports is damaged ({error}): delete the key {{redis{database}}}~i"
             ))
         })
     }
 
     /// Returns false if the user has no grant for the record.
-    pub(super) async fn store(
-        &self,
-        cluster: &Cluster<'_>,
-        database: u32,
-    ) -> Result<bool, Failure> {
+    pub(super) async fn store(&self, cluster: &Cluster, database: u32) -> Result<bool, Error> {
         let (key, value) = (key(database), serde_json::json!(self).to_string());
         let put = async |client: &Client| {
             client.put(&key, value.clone().into(), &PutOptions::default()).await
@@ -94,7 +87,7 @@ impl Record {
         match cluster.call(put).await {
             Ok(_) => Ok(true),
             Err(error) if error.code() == Some(Code::PermissionDenied) => Ok(false),
-            Err(error) => Err(cluster.failure(&error)),
+            Err(error) => Err(error.into()),
         }
     }
 

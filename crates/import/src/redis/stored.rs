@@ -3,7 +3,7 @@
 use ringfort_request::redis::keys::{self, CollectionHead};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stored {
+pub enum Stored {
     /// The value depends on no other key.
     Whole,
     /// The key of a collection whose elements are in pages.
@@ -12,7 +12,7 @@ pub(crate) enum Stored {
 }
 
 impl Stored {
-    pub(crate) fn of(key: &[u8], value: &[u8]) -> Self {
+    pub fn of(key: &[u8], value: &[u8]) -> Self {
         match CollectionHead::decode(value) {
             Some((head, _)) if head.pages.is_some() && keys::is_name(key) => Self::Owner,
             _ if value.starts_with(keys::MARKER) && keys::page_of(key).is_some() => Self::Page,

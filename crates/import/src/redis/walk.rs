@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use indicatif::ProgressBar;
 
 use super::extra::{self, Policy};
 use super::key::{ATTEMPTS, CONCURRENT_STREAMS, Key, Stop, Word, runs};
@@ -12,7 +11,8 @@ use super::report::{Done, Report};
 use super::server::Pair;
 use super::transfer::Transfer;
 use super::{compare, copy, read};
-use crate::exit::{Exit, Failure};
+use crate::error::Error;
+use crate::host::Host;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pass {
@@ -20,7 +20,8 @@ enum Pass {
     Compare,
 }
 
-pub(super) async fn run(transfer: &Transfer<'_>) -> Result<Exit, Failure> {
+/// Copies all keys, and compares them with their copies.
+pub async fn transfer_once(transfer: &Transfer) -> Result<Report, Error> {
     let (mut numbers, total) = transfer.filled().await?;
     numbers.extend(transfer.known().await?);
     transfer.name_skipped(&numbers).await?;
@@ -31,19 +32,22 @@ pub(super) async fn run(transfer: &Transfer<'_>) -> Result<Exit, Failure> {
     for pair in &pairs {
         policies.push(transfer.begin(*pair).await?);
     }
-    let (mut report, format) = (Report::new(transfer.direction), transfer.format());
+    let (direction, host) = (transfer.options.direction, transfer.host());
+    let (mut report, verb) = (Report::new(direction), direction.verb());
     let evictions = transfer.evictions()?;
-    let copy = Pass::Copy { replaces: transfer.arguments.replace };
-    for (pass, verb) in
-        [(copy, &*format!("{}ing", transfer.direction.verb())), (Pass::Compare, "comparing")]
-    {
-        let bar = &transfer.bar(verb, total);
+    let copy = Pass::Copy { replaces: transfer.options.replaces };
+    for (pass, name) in [(copy, &*format!("{verb}ing")), (Pass::Compare, "comparing")] {
+        host.begin_pass(name, total);
         for (&pair, policy) in pairs.iter().zip(&policies) {
-            let walk = Walk { pass, pair, bar, report: &mut report };
+            let walk = Walk { pass, pair, host, report: &mut report };
             let walked = Box::pin(walk.run(transfer.pattern(), policy)).await;
-            walked.map_err(|failure| report.explain(failure, format))?;
+            walked.map_err(|error| Error::Stopped {
+                verb,
+                copied: report.copied,
+                source: error.into(),
+            })?;
         }
-        bar.finish_and_clear();
+        host.end_pass();
     }
     for pair in pairs {
         transfer.end(pair, &report).await?;
@@ -51,25 +55,25 @@ pub(super) async fn run(transfer: &Transfer<'_>) -> Result<Exit, Failure> {
     if transfer.evictions()? > evictions {
         report.remedy = Some("The target has evicted keys. Raise its maxmemory, and export again.");
     }
-    Ok(report.finish(format))
+    Ok(report)
 }
 
 /// One pass over one database of the source.
 struct Walk<'a> {
     pass: Pass,
     pair: Pair<'a>,
-    bar: &'a ProgressBar,
+    host: &'a dyn Host,
     report: &'a mut Report,
 }
 
 impl Walk<'_> {
-    async fn run(mut self, pattern: &str, policy: &Policy) -> Result<(), Failure> {
+    async fn run(mut self, pattern: &str, policy: &Policy) -> Result<(), Error> {
         let mut scan = self.pair.source.scan(pattern);
         while let Some(names) = scan.next().await? {
             let names = self.select(names).await?;
             for name in self.visit_small(names).await? {
                 self.visit_alone(name).await?;
-                self.bar.inc(1);
+                self.host.advance(1);
             }
         }
         if self.pass == Pass::Compare {
@@ -83,7 +87,7 @@ impl Walk<'_> {
     }
 
     /// The names that this pass has to read.
-    async fn select(&mut self, mut names: Vec<Word>) -> Result<Vec<Word>, Failure> {
+    async fn select(&mut self, mut names: Vec<Word>) -> Result<Vec<Word>, Error> {
         let scanned = names.len();
         if self.pass == (Pass::Copy { replaces: false }) {
             names = copy::absent(self.pair.target, names).await?;
@@ -92,12 +96,12 @@ impl Walk<'_> {
         names.retain(|name| {
             !self.report.not_copied.contains_key(&(self.pair.source.number, name.clone()))
         });
-        self.bar.inc((scanned - names.len()) as u64);
+        self.host.advance((scanned - names.len()) as u64);
         Ok(names)
     }
 
     /// Returns the names that remain: those of large keys, and of keys with any problem.
-    async fn visit_small(&mut self, names: Vec<Word>) -> Result<BTreeSet<Word>, Failure> {
+    async fn visit_small(&mut self, names: Vec<Word>) -> Result<BTreeSet<Word>, Error> {
         let described = read::describe(self.pair.source, &names).await?.into_iter().flatten();
         let (small, mut streams): (Vec<_>, Vec<_>) = described.partition(Key::is_small);
         streams.retain(Key::is_short_stream);
@@ -114,7 +118,7 @@ impl Walk<'_> {
             for ((key, _), done) in keys.iter().zip(results.unwrap_or_default()) {
                 if let Some(done) = done.filter(|_| remaining.remove(&key.name)) {
                     self.report.count(done, 1);
-                    self.bar.inc(1);
+                    self.host.advance(1);
                 }
             }
         }
@@ -126,7 +130,7 @@ impl Walk<'_> {
                 match result {
                     Ok(done) if remaining.remove(&key.name) => {
                         self.report.count(done, 1);
-                        self.bar.inc(1);
+                        self.host.advance(1);
                     }
                     Err(Stop::Fatal(failure)) => return Err(failure),
                     _ => {}
@@ -143,7 +147,7 @@ impl Walk<'_> {
         }
     }
 
-    async fn visit_alone(&mut self, name: Word) -> Result<(), Failure> {
+    async fn visit_alone(&mut self, name: Word) -> Result<(), Error> {
         let mut attempts = 0;
         let reason = loop {
             attempts += 1;

@@ -5,6 +5,8 @@ use std::io::{BufWriter, Write};
 use bytes::Bytes;
 use prost::Message;
 use ringfort_backup::Place;
+use ringfort_import::kv::Destination;
+use ringfort_import::redis::Stored;
 use ringfort_mirror::{Clusters, Lost, lost_writes};
 use ringfort_request::redis::keys::{self, CollectionHead};
 use ringfort_request::{BackupCall, Change, ChangeKind, Code, Refusal};
@@ -14,8 +16,6 @@ use serde_json::{Map, Value, json};
 use super::site::Site;
 use crate::arguments::mirror::RejoinArguments;
 use crate::commands::backup;
-use crate::commands::copy::destination::Destination;
-use crate::commands::redis::Stored;
 use crate::exit::Failure;
 use crate::output::{self, Format};
 
@@ -58,7 +58,7 @@ impl<'a> File<'a> {
                 path.display()
             )));
         }
-        let (destination, file) = Destination::open(Some(path))?;
+        let (destination, file) = Destination::open(Some(path)).map_err(Failure::usage)?;
         Ok(Self { arguments, destination, out: BufWriter::new(file) })
     }
 
@@ -72,7 +72,7 @@ impl<'a> File<'a> {
             shards += u64::from(matches!(lost, Lost::History(_)));
             let written = writeln!(self.out, "{line}");
             written.map_err(|error| {
-                Refusal::new(Code::Internal, self.destination.unwritable(&error).into_message())
+                Refusal::new(Code::Internal, self.destination.unwritable(error).to_string())
             })
         };
         let saved = lost_writes(&Both(old, new), save).await;
@@ -82,12 +82,12 @@ impl<'a> File<'a> {
                 refusal.detail
             ))
         })?;
-        self.out.flush().map_err(|error| self.destination.unwritable(&error))?;
+        self.out.flush().map_err(|error| Failure::not_done(self.destination.unwritable(error)))?;
         // The file gets its name last, so that the command can be repeated as it is if the backup fails.
         if needs_backup && !self.arguments.no_backup {
             output::say(&back_up(self.arguments).await?);
         }
-        self.destination.finish(self.out.get_ref())?;
+        self.destination.finish(self.out.get_ref()).map_err(Failure::not_done)?;
         let path = self.arguments.save_lost.display();
         if shards == 0 {
             return Ok(format!("saved {} to {path}", counted(writes, "lost write")));

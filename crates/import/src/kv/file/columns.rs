@@ -1,8 +1,8 @@
 //! What the name of a column or of a JSON member means.
 
 use super::fields::Field;
+use super::hints::{Hints, TtlUnit};
 use super::problem::{Notes, shown};
-use crate::arguments::{Hints, TtlUnit};
 
 /// Fields of listings and reads that an import has no use for.
 const UNUSED: [&str; 2] = ["version", "staleness_ms"];
@@ -21,7 +21,7 @@ const EXPIRY_WORDS: [&str; 9] =
 const EXPIRY_NAMES: [&str; 3] = ["ex", "px", "ttl"];
 
 /// Refuses options that give one column two meanings.
-pub(crate) fn check_hints(hints: &Hints) -> Result<(), String> {
+pub fn check_hints(hints: &Hints) -> Result<(), String> {
     let chosen = [&hints.key_column, &hints.value_column, &hints.ttl_column];
     let names = Vec::from_iter(chosen.into_iter().flatten());
     for (position, name) in names.iter().enumerate() {

@@ -7,11 +7,11 @@
 use std::io::{self, Read};
 
 use csv::ByteRecord;
+use ringfort_status::text::human_size;
 use ringfort_types::limits::REQUEST_BYTES_MAX;
 
 use super::decode::{BUFFER_BYTES, Text};
 use super::problem::{NOT_TEXT, ReadError};
-use crate::output::human_size;
 
 /// The largest value if all its bytes are quotes, and room for the key.
 const RECORD_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX + (1 << 20);

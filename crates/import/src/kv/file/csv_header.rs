@@ -1,9 +1,9 @@
 //! Finds the header of a table, and with it the separator and the meaning of each column.
 
 use super::fields::Field;
+use super::hints::Hints;
 use super::problem::{Notes, ReadError, ZERO_BYTES, listed, shown};
 use super::{columns, drawn};
-use crate::arguments::Hints;
 
 const SEPARATORS: [u8; 4] = *b",;\t|";
 /// The header must be among this many lines.

@@ -4,9 +4,9 @@ use super::csv_cells::{Cell, Record, Records};
 use super::csv_header::{Column, Header};
 use super::decode::Text;
 use super::fields::{Field, Fields, Row};
+use super::hints::Hints;
 use super::problem::{Notes, ReadError, shown};
 use super::{columns, formula};
-use crate::arguments::Hints;
 
 pub(super) struct CsvRows {
     header: Header,

@@ -5,11 +5,11 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bytes::Bytes;
+use ringfort_status::text::human_size;
 use ringfort_types::limits::{REQUEST_BYTES_MAX, TTL_MS_MAX};
 use ringfort_types::{Key, parse_duration};
 
 use super::problem::shown;
-use crate::output::human_size;
 
 /// One key of a file.
 #[derive(Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! The files of export and import: JSON Lines and CSV, and for an import also JSON documents. Nothing here knows a cluster.
 //!
 //! What an export writes is read back without loss. What other programs write is read if it has one meaning, and otherwise refused with
-//! its line. Keys and values are never normalised. What a reader leaves out, it reports in its [`Notes`].
+//! its line. Keys and values are never normalised. What a reader leaves out, it reports in its [`Notes`](problem::Notes).
 
 mod columns;
 mod csv_cells;
@@ -11,6 +11,7 @@ mod decode;
 mod drawn;
 mod fields;
 mod formula;
+mod hints;
 mod json;
 mod problem;
 mod read;
@@ -18,8 +19,10 @@ mod read;
 mod tests;
 mod write;
 
-pub(super) use columns::check_hints;
+pub use columns::check_hints;
 pub(super) use fields::Row;
-pub(super) use problem::{Notes, Problem, ReadError, shown};
+pub use hints::{FileFormat, Hints, ImportFormat, TtlUnit};
+pub use problem::Problem;
+pub(super) use problem::{ReadError, shown};
 pub(super) use read::Rows;
 pub(super) use write::{header, write_item};

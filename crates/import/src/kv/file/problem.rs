@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io;
 
-use crate::output;
+use crate::error::escape;
 
 /// A message shows this many characters of the file.
 const SHOWN_MAX: usize = 40;
@@ -20,9 +20,9 @@ pub(super) const ZERO_BYTES: &str = "the file contains zero bytes (NUL), like UT
 
 /// What is wrong at a line. Lines count from 1.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Problem {
-    pub(crate) line: u64,
-    pub(crate) cause: String,
+pub struct Problem {
+    pub line: u64,
+    pub cause: String,
 }
 
 #[derive(Debug)]
@@ -80,7 +80,7 @@ impl Notes {
 pub(crate) fn shown(text: &str) -> String {
     let begin: String = text.chars().take(SHOWN_MAX).collect();
     let more = if begin.len() < text.len() { "…" } else { "" };
-    format!("\"{}{more}\"", output::escape(begin.as_bytes()))
+    format!("\"{}{more}\"", escape(begin.as_bytes()))
 }
 
 /// The first of these names from the file, for a message.

@@ -9,9 +9,9 @@ use super::csv_header::Header;
 use super::csv_rows::CsvRows;
 use super::decode::{self, Text};
 use super::fields::Row;
+use super::hints::{Hints, ImportFormat};
 use super::json::JsonRows;
 use super::problem::{Notes, ReadError, ZERO_BYTES};
-use crate::arguments::{Hints, ImportFormat};
 
 /// The format and the header are looked for in this much text.
 const HEAD_BYTES: usize = 256 << 10;

@@ -1,12 +1,10 @@
 use std::io::{Cursor, Read};
 use std::time::Duration;
 
-use clap::{Args, FromArgMatches};
 use ringfort_types::request::Item;
 use ringfort_types::{Key, Version};
 
 use super::*;
-use crate::arguments::{FileFormat, Hints};
 
 /// All rows and the notes, or the first problem.
 fn read_from(
@@ -31,12 +29,34 @@ fn read(bytes: impl AsRef<[u8]>) -> Result<(Vec<Row>, String), String> {
 
 /// The rows in brief and the notes, or the first problem, with these flags of an import.
 pub(super) fn read_with(flags: &str, file: &str) -> Result<(String, String), String> {
-    let command = Hints::augment_args(clap::Command::new("import").no_binary_name(true));
-    let hints =
-        Hints::from_arg_matches(&command.get_matches_from(flags.split_whitespace())).unwrap();
+    let hints = hints_of(flags);
     check_hints(&hints)?;
     let (rows, notes) = read_from(Cursor::new(file.as_bytes().to_vec()), &hints)?;
     Ok((brief(&rows), notes))
+}
+
+fn hints_of(flags: &str) -> Hints {
+    use ImportFormat::{Consul, Csv, Etcd, Json, Jsonl, Map};
+    fn named<T: Copy + std::fmt::Debug>(all: &[T], name: &str) -> Option<T> {
+        Some(*all.iter().find(|it| format!("{it:?}").eq_ignore_ascii_case(name)).unwrap())
+    }
+    let (mut hints, mut words) = (Hints::default(), flags.split_whitespace());
+    while let Some(flag) = words.next() {
+        let mut value = || words.next().unwrap().to_owned();
+        match flag {
+            "--format" => hints.format = named(&[Jsonl, Csv, Json, Map, Consul, Etcd], &value()),
+            "--key-column" => hints.key_column = Some(value()),
+            "--value-column" => hints.value_column = Some(value()),
+            "--ttl-column" => hints.ttl_column = Some(value()),
+            "--ttl-unit" => hints.ttl_unit = named(&[TtlUnit::S, TtlUnit::Ms], &value()),
+            "--ignore-column" => hints.ignore_column.push(value()),
+            "--json-values" => hints.json_values = true,
+            "--skip-missing" => hints.skip_missing = true,
+            "--prefix" => hints.prefix = Some(value().into()),
+            _ => panic!("unknown flag {flag}"),
+        }
+    }
+    hints
 }
 
 /// Each row as `key=value`, with `/ms` for a time to live.

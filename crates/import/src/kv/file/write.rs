@@ -11,7 +11,7 @@ use ringfort_types::request::Item;
 
 use super::csv_rows::is_sum;
 use super::formula;
-use crate::arguments::FileFormat;
+use super::hints::FileFormat;
 
 /// What a file begins with. A stream cannot know whether it will need the columns for base64.
 pub(crate) fn header(format: FileFormat) -> &'static str {

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use redis::{Cmd, Connection, RedisResult};
 
 use super::listener::Listener;
-use crate::commands::redis::key::{Stop, Word, command, parse};
-use crate::commands::redis::server::{Remote, Scan, field};
-use crate::exit::Failure;
+use crate::error::Error;
+use crate::redis::key::{Stop, Word, command, parse};
+use crate::redis::server::{Remote, Scan, field};
 
 /// The lines of `INFO` that begin with these words change if the source's keys may have changed without a notification.
 const GAPS: [(&[&str], &str); 3] = [
@@ -115,7 +115,7 @@ impl Changes {
 }
 
 /// Refuses a replica. Returns the id of the source's process.
-pub(super) fn check_source(source: &Remote) -> Result<Option<String>, Failure> {
+pub(super) fn check_source(source: &Remote) -> Result<Option<String>, Error> {
     let info: String = source.call(command("INFO", "default"))?;
     if field(&info, "role") == Some("slave") {
         return Err(source.refusal("is a replica, which cannot prove that it has all writes: give the address of the primary"));

@@ -3,19 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use indicatif::ProgressBar;
+use ringfort_status::text::counted;
 
 use super::changes::{Changes, check_source};
 use super::replica::Replica;
-use super::signals::Ending;
-use super::status::Status;
-use crate::commands::progress::keys;
-use crate::commands::redis::extra::Extra;
-use crate::commands::redis::key::{ATTEMPTS, Stop, Word};
-use crate::commands::redis::report::{Direction, Report, notice};
-use crate::commands::redis::transfer::Transfer;
-use crate::exit::{Exit, Failure};
-use crate::output::Format;
+use crate::error::Error;
+use crate::redis::extra::Extra;
+use crate::redis::key::{ATTEMPTS, Stop, Word};
+use crate::redis::report::{Direction, Report};
+use crate::redis::transfer::Transfer;
 
 const BATCH_KEYS: usize = 1000;
 const TICK: Duration = Duration::from_millis(50);
@@ -26,6 +22,16 @@ const QUIET: Duration = Duration::from_millis(500);
 const ENDING_MAX: Duration = Duration::from_secs(5);
 /// All keys are compared once more at the end if that is expected to take less than this.
 const LAST_PASS_MAX: Duration = Duration::from_secs(1);
+
+/// Decides when a following import ends, and learns how far it is behind.
+pub trait Supervisor {
+    /// Whether the import should copy the last changes, and end.
+    fn asks_to_end(&self) -> bool;
+    /// All keys are copied and compared, and rounds begin. This happens again after a change may have been missed.
+    fn handle_copied(&mut self, report: &Report);
+    /// A round has copied this many changed keys. `problems` is the number of keys that would prevent success.
+    fn handle_round(&mut self, behind: Duration, changes: u64, problems: u64);
+}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pass {
@@ -38,8 +44,8 @@ enum Pass {
 }
 
 struct Follower<'a> {
-    transfer: &'a Transfer<'a>,
-    ending: Ending,
+    transfer: &'a Transfer,
+    supervisor: &'a mut dyn Supervisor,
     replicas: Vec<Replica<'a>>,
     /// `None`: the source reports no changes, so each round compares all keys.
     changes: Option<Changes>,
@@ -61,12 +67,15 @@ struct Round {
     patching: Duration,
 }
 
-pub(in crate::commands::redis) async fn run(transfer: &Transfer<'_>) -> Result<Exit, Failure> {
+/// Copies all keys and then their changes, until the supervisor asks to end. `supervise` is called once the source is known to be usable.
+pub async fn follow<S: Supervisor>(
+    transfer: &Transfer,
+    supervise: impl FnOnce() -> std::io::Result<S>,
+) -> Result<Report, Error> {
     let run_id = check_source(&transfer.remote)?;
-    let (format, ending) = (transfer.format(), Ending::listen(transfer.format())?);
     let mut follower = Follower {
         transfer,
-        ending,
+        supervisor: &mut supervise()?,
         replicas: Vec::new(),
         changes: None,
         has_copied: false,
@@ -78,34 +87,31 @@ pub(in crate::commands::redis) async fn run(transfer: &Transfer<'_>) -> Result<E
     let mut late_copies = 0;
     let failure = loop {
         let reason = match Box::pin(follower.follow()).await {
-            Ok(report) => return Ok(report.finish(format)),
+            Ok(report) => return Ok(report),
             Err(Stop::Missed(reason)) => reason,
-            Err(Stop::Fatal(failure)) if transfer.remote.is_lost() => failure.into_message(),
-            Err(stop) => break Failure::from(stop),
+            Err(Stop::Fatal(failure)) if transfer.remote.is_lost() => failure.to_string(),
+            Err(stop) => break Error::from(stop),
         };
-        late_copies += usize::from(follower.ending.is_asked());
+        late_copies += usize::from(follower.supervisor.asks_to_end());
         if late_copies == ATTEMPTS {
-            break Failure::not_done(reason);
+            break Error::Failed(reason);
         }
-        notice(
-            format,
-            &format!("changes may have been missed, so the import copies again: {reason}"),
-        );
+        transfer
+            .host()
+            .notice(&format!("changes may have been missed, so the import copies again: {reason}"));
         if let Err(failure) = follower.reconnect().await {
             break failure;
         }
     };
-    Err(failure.about("the import has stopped, and Ringfort may lack changes of the source"))
+    Err(Error::NotFollowing(Box::new(failure)))
 }
 
 impl Follower<'_> {
     async fn follow(&mut self) -> Result<Report, Stop> {
-        let (transfer, format) = (self.transfer, self.transfer.format());
+        let transfer = self.transfer;
         self.changes = Changes::subscribe(&transfer.remote, transfer.pattern())?;
         if self.changes.is_none() {
-            notice(
-                format,
-                "the source reports no changes, so the import compares all keys again and again, and takes longer to finish. To avoid that, allow INFO commandstats, and either CLIENT TRACKING, or CONFIG GET with notify-keyspace-events set to EA",
+            transfer.host().notice("the source reports no changes, so the import compares all keys again and again, and takes longer to finish. To avoid that, allow INFO commandstats, and either CLIENT TRACKING, or CONFIG GET with notify-keyspace-events set to EA",
             );
         }
         self.audit().await?;
@@ -116,13 +122,7 @@ impl Follower<'_> {
         self.pass(Pass::Update, "comparing").await?;
         let (pass_time, pass_keys) = (began.elapsed(), self.count());
         self.round().await?;
-        if format == Format::Table && !self.ending.is_asked() {
-            self.report().say();
-            notice(
-                format,
-                "To switch, stop the source's writers, press Ctrl-C, and wait for the import to end.",
-            );
-        }
+        self.supervisor.handle_copied(&self.report());
         self.keep_up().await?;
         let is_cheap = pass_time < LAST_PASS_MAX && self.count() <= 2 * pass_keys + BATCH_KEYS;
         if self.changes.is_some() && (is_cheap || self.lacks_keys().await?) {
@@ -154,10 +154,10 @@ impl Follower<'_> {
             self.pass(Pass::Audit, "checking").await?;
         }
         if run_id != self.run_id && 2 * self.lost > copied {
-            return Err(Failure::not_done(format_args!(
+            return Err(Error::Failed(format!(
                 "the source has restarted without {} of {}, so Ringfort may have their only copy, and keeps them. To bring them back, run `ringfort redis export`. To delete them, import again with --replace --delete-extra",
                 self.lost,
-                keys(copied as u64)
+                counted(copied as u64, "key")
             )).into());
         }
         self.run_id = run_id;
@@ -165,19 +165,13 @@ impl Follower<'_> {
     }
 
     async fn keep_up(&mut self) -> Result<(), Stop> {
-        let mut status = Status::default();
-        while !self.ending.is_asked() {
+        while !self.supervisor.asks_to_end() {
             let (began, round) = (Instant::now(), self.round().await?);
             let problems = self.replicas.iter().map(|it| it.problems.len() as u64 + it.extra.stale);
-            status.handle_round(
-                self.transfer.format(),
-                began.elapsed(),
-                round.changes,
-                problems.sum(),
-            );
+            self.supervisor.handle_round(began.elapsed(), round.changes, problems.sum());
             // The source spends at most half of its time on scans of large keys.
             let resume = Instant::now() + round.patching.clamp(TICK, ENDING_MAX);
-            while Instant::now() < resume && !self.ending.is_asked() {
+            while Instant::now() < resume && !self.supervisor.asks_to_end() {
                 tokio::time::sleep(TICK).await;
             }
         }
@@ -210,15 +204,12 @@ impl Follower<'_> {
         self.copy_changes().await?;
         for index in std::mem::take(&mut self.flushed) {
             let number = self.replicas[index].pair.source.number;
-            notice(
-                self.transfer.format(),
-                &format!(
-                    "the source's database {number} may have been flushed, so the import copies again"
-                ),
-            );
+            self.transfer.host().notice(&format!(
+                "the source's database {number} may have been flushed, so the import copies again"
+            ));
             self.replicas[index].reconsider_problems();
-            self.visit(Pass::Audit, index, &ProgressBar::hidden()).await?;
-            self.visit(Pass::Sweep, index, &ProgressBar::hidden()).await?;
+            self.visit(Pass::Audit, index).await?;
+            self.visit(Pass::Sweep, index).await?;
         }
         let mut round = Round::default();
         for replica in &mut self.replicas {
@@ -262,20 +253,20 @@ impl Follower<'_> {
 
     async fn pass(&mut self, pass: Pass, verb: &str) -> Result<(), Stop> {
         let transfer = self.transfer;
-        let bar = transfer.bar(verb, self.add_replicas(BTreeSet::new()).await?);
+        transfer.host().begin_pass(verb, self.add_replicas(BTreeSet::new()).await?);
         let visit = async {
             for index in 0..self.replicas.len() {
-                self.visit(pass, index, &bar).await?;
+                self.visit(pass, index).await?;
             }
             Ok(())
         };
         let result = Box::pin(visit).await;
-        bar.finish_and_clear();
+        transfer.host().end_pass();
         result
     }
 
     /// Makes a pass over one replica.
-    async fn visit(&mut self, pass: Pass, index: usize, bar: &ProgressBar) -> Result<(), Stop> {
+    async fn visit(&mut self, pass: Pass, index: usize) -> Result<(), Stop> {
         let replica = &mut self.replicas[index];
         match pass {
             Pass::Audit => {}
@@ -287,7 +278,7 @@ impl Follower<'_> {
         let scanned = if pass == Pass::Update { replica.pair.source } else { replica.pair.target };
         let mut scan = scanned.scan(self.transfer.pattern());
         while let Some(names) = scan.next().await? {
-            bar.inc(names.len() as u64);
+            self.transfer.host().advance(names.len() as u64);
             match pass {
                 Pass::Audit => self.lost += self.replicas[index].audit(names).await?,
                 Pass::Update => self.replicas[index].update(&names, true).await?,
@@ -310,7 +301,7 @@ impl Follower<'_> {
             let mut replica = Replica::new(
                 pair,
                 self.transfer.begin(pair).await?,
-                self.transfer.arguments.replace,
+                self.transfer.options.replaces,
             );
             if self.has_copied {
                 replica.handle_first_copy_done();
@@ -321,21 +312,19 @@ impl Follower<'_> {
     }
 
     /// Resolves the source's name again, which leads to the new primary after a failover.
-    async fn reconnect(&mut self) -> Result<(), Failure> {
+    async fn reconnect(&mut self) -> Result<(), Error> {
         let (source, began) = (&self.transfer.remote, Instant::now());
         let mut said = String::new();
         self.changes = None;
         loop {
             tokio::time::sleep(RECONNECT_INTERVAL).await;
             let connected = source.reconnect().and_then(|()| check_source(source));
-            let Err(reason) = connected.map_err(Failure::into_message) else { return Ok(()) };
-            if self.ending.is_asked()
-                || began.elapsed() >= self.transfer.arguments.retries.retry_for
-            {
-                return Err(Failure::not_done(reason));
+            let Err(reason) = connected.map_err(|error| error.to_string()) else { return Ok(()) };
+            if self.supervisor.asks_to_end() || began.elapsed() >= self.transfer.cluster.retry_for {
+                return Err(Error::Failed(reason));
             }
             if reason != said {
-                notice(self.transfer.format(), &format!("waiting: {reason}"));
+                self.transfer.host().notice(&format!("waiting: {reason}"));
                 said = reason;
             }
         }

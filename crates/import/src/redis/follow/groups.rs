@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use redis::{Cmd, Value};
 
 use super::shadow::hash;
-use crate::commands::redis::key::{Stop, Word, command};
-use crate::commands::redis::server::Database;
+use crate::redis::key::{Stop, Word, command};
+use crate::redis::server::Database;
 
 /// A fingerprint covers a group with at most so many pending entries. The reply also has this many entries of the stream.
 const PENDING_MAX: i64 = 16;

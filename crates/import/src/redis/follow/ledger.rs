@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::shadow::Shadow;
-use crate::commands::redis::key::TIME_TOLERANCE_MS;
-use crate::commands::redis::read::Whole;
+use crate::redis::key::TIME_TOLERANCE_MS;
+use crate::redis::read::Whole;
 
 /// Two readings of one deadline on the same server can differ by this much.
 pub(super) const JITTER: Duration = Duration::from_secs(1);

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use redis::{Connection, RedisResult, Value};
 
-use crate::commands::redis::key::Word;
-use crate::commands::redis::server::is_match;
+use crate::redis::key::Word;
+use crate::redis::server::is_match;
 
 const PING_INTERVAL: Duration = Duration::from_millis(10);
 /// A connection that is silent for this long counts as lost.

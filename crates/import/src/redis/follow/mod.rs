@@ -1,4 +1,4 @@
-//! `ringfort redis import --follow`. RFD 48 explains the design.
+//! An import that keeps copying the changes of its source: `ringfort redis import --follow`. RFD 48 explains the design.
 //!
 //! ```text
 //!   subscribe ─▶ copy all ─▶ sweep ─▶ compare all ─▶ round ─▶ round ─▶ … ─ signal ─▶ rounds, until one finds no change
@@ -21,7 +21,5 @@ mod listener;
 mod patch;
 mod replica;
 mod shadow;
-mod signals;
-mod status;
 
-pub(super) use follower::run;
+pub use follower::{Supervisor, follow};

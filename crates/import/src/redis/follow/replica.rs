@@ -10,14 +10,13 @@ use super::groups::{self, Fingerprints};
 use super::ledger::{Author, JITTER, Ledger, Mark};
 use super::patch::{self, Content};
 use super::shadow::Shadow;
-use crate::commands::redis::extra::{self, Extra, Policy};
-use crate::commands::redis::key::{ATTEMPTS, CONCURRENT_STREAMS, Key, Stop, Word, runs};
-use crate::commands::redis::read::{Pieces, Whole};
-use crate::commands::redis::report::{Done, Report};
-use crate::commands::redis::server::Pair;
-use crate::commands::redis::{compare, copy, read};
-use crate::exit::{Exit, Failure};
-use crate::output;
+use crate::error::{Error, escape};
+use crate::redis::extra::{self, Extra, Policy};
+use crate::redis::key::{ATTEMPTS, CONCURRENT_STREAMS, Key, Stop, Word, runs};
+use crate::redis::read::{Pieces, Whole};
+use crate::redis::report::{Done, Report};
+use crate::redis::server::Pair;
+use crate::redis::{compare, copy, read};
 
 /// The memory for the shadows of one database. A collection without a shadow is read from Ringfort for each patch.
 const SHADOW_BYTES_MAX: usize = 512 << 20;
@@ -282,7 +281,7 @@ impl<'a> Replica<'a> {
                 Err(Stop::Problem(reason) | Stop::TooLarge(reason)) => break reason,
                 Err(stop) => {
                     self.unsettled.insert(name.clone());
-                    break Failure::from(stop).into_message();
+                    break Error::from(stop).to_string();
                 }
             }
         };
@@ -397,16 +396,13 @@ impl<'a> Replica<'a> {
     }
 
     /// Ends the import if the applications seem to use Ringfort already.
-    fn author(&self, name: &[u8], found: Option<Mark>) -> Result<Author, Failure> {
+    fn author(&self, name: &[u8], found: Option<Mark>) -> Result<Author, Error> {
         match self.ledger.author(name, found, Instant::now()) {
-            Author::Intruder => Err(Failure::new(
-                Exit::No,
-                format_args!(
-                    "another client has changed the key \"{}\" in Ringfort's database {}, or Ringfort has evicted that key. If your applications already use Ringfort, do not import again. Otherwise import again with --replace and --delete-extra",
-                    output::escape(name),
-                    self.pair.target.number
-                ),
-            )),
+            Author::Intruder => Err(Error::Conflict(format!(
+                "another client has changed the key \"{}\" in Ringfort's database {}, or Ringfort has evicted that key. If your applications already use Ringfort, do not import again. Otherwise import again with --replace and --delete-extra",
+                escape(name),
+                self.pair.target.number
+            ))),
             author => Ok(author),
         }
     }

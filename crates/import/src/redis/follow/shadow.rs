@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use ringfort_request::redis::keys::Kind;
 
-use crate::commands::redis::key::{Element, Word, score, without_cache};
+use crate::redis::key::{Element, Word, score, without_cache};
 
 pub(super) struct Shadow {
     kind: Kind,

@@ -5,13 +5,14 @@ mod remote;
 
 use std::hash::{BuildHasher, RandomState};
 
-pub(super) use cluster::Cluster;
 use redis::{Cmd, FromRedisValue, Value};
-pub(super) use remote::{Address, Remote, field};
+pub use remote::{Address, Credentials};
+pub(super) use remote::{Remote, field};
 use ringfort_request::redis::keys::{self, DATABASES};
 use ringfort_types::Version;
 
 use super::key::{Stop, Word, command, parse};
+use crate::cluster::Cluster;
 
 /// The names of temporary keys begin with this.
 const TEMPORARY: &str = "ringfort-import:";
@@ -19,7 +20,7 @@ const SCAN_KEYS: usize = 1000;
 
 #[derive(Clone, Copy)]
 pub(super) enum Server<'a> {
-    Cluster(&'a Cluster<'a>),
+    Cluster(&'a Cluster),
     Remote(&'a Remote),
 }
 
@@ -86,7 +87,11 @@ impl<'a> Database<'a> {
     /// Runs commands as one atomic block. They are built again for each attempt, because times to live run on.
     pub(super) async fn run(self, commands: impl Fn() -> Vec<Cmd>) -> Result<Answer, Stop> {
         match self.server {
-            Server::Cluster(cluster) => Box::pin(cluster.run(self.number, &commands)).await,
+            Server::Cluster(cluster) => {
+                let (replies, is_repeated) =
+                    Box::pin(cluster::run(cluster, self.number, &commands)).await?;
+                Ok(Answer { replies: replies.into_iter(), is_repeated })
+            }
             Server::Remote(remote) => {
                 remote.select(self.number)?;
                 Ok(Answer {
@@ -163,7 +168,9 @@ impl<'a> Database<'a> {
     /// Begins to watch one key. HTTP has no `WATCH`, so the cluster returns the key's version instead.
     pub(super) async fn watch(self, name: &[u8]) -> Result<Option<Version>, Stop> {
         match self.server {
-            Server::Cluster(cluster) => Ok(cluster.version(keys::key(self.number, name)).await?),
+            Server::Cluster(cluster) => {
+                Ok(cluster::version(cluster, keys::key(self.number, name)).await?)
+            }
             Server::Remote(_) => {
                 let commands = [redis::cmd("UNWATCH"), command("WATCH", name)];
                 parse(self.read(&commands).await?.pop()).map(|()| None)

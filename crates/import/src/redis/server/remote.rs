@@ -2,7 +2,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::fmt::Display;
-use std::path::Path;
 use std::time::Duration;
 
 use redis::{
@@ -10,27 +9,33 @@ use redis::{
     ProtocolVersion, ServerError, TlsCertificates, Value,
 };
 
-use crate::access::secret;
-use crate::arguments::redis::Credentials;
-use crate::commands::redis::key::{command, encode, error_text, parse};
-use crate::exit::Failure;
-use crate::output;
+use crate::error::{Error, escape};
+use crate::redis::key::{command, encode, error_text, parse};
 
 const CONNECT_TIME: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// What the URL says.
-pub(crate) struct Address {
+pub struct Address {
     info: ConnectionInfo,
     /// `source` or `target`.
     role: &'static str,
     /// `None`: all databases.
-    pub(crate) database: Option<u32>,
+    pub database: Option<u32>,
+}
+
+/// The secrets for the server that the URL names. Certificates and keys are PEM.
+pub struct Credentials {
+    pub password: Option<String>,
+    /// `None`: the authorities of the system.
+    pub ca: Option<Vec<u8>>,
+    /// A certificate and its private key.
+    pub identity: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 impl Address {
     /// No error repeats the URL, which may have a password.
-    pub(crate) fn parse(url: &str, role: &'static str) -> Result<Self, Failure> {
+    pub fn parse(url: &str, role: &'static str) -> Result<Self, Error> {
         let parsed = || {
             let url = redis::parse_redis_url(url).filter(|url| !url.scheme().contains("unix"))?;
             let database = match url.path().trim_matches('/') {
@@ -40,8 +45,7 @@ impl Address {
             };
             Some(Self { info: url.into_connection_info().ok()?, role, database })
         };
-        parsed().ok_or_else(|| Failure::usage(
-            format_args!("the {role} must have the form redis://[USER[:PASSWORD]@]HOST[:PORT][/DATABASE], or rediss:// for TLS. Give a password with special characters in --{role}-password-file"),
+        parsed().ok_or_else(|| Error::Invalid(format!("the {role} must have the form redis://[USER[:PASSWORD]@]HOST[:PORT][/DATABASE], or rediss:// for TLS. Give a password with special characters in --{role}-password-file"),
         ))
     }
 }
@@ -62,10 +66,7 @@ pub(crate) struct Remote {
 }
 
 impl Remote {
-    pub(crate) fn connect(
-        address: &Address,
-        credentials: &Credentials<'_>,
-    ) -> Result<Self, Failure> {
+    pub(crate) fn connect(address: &Address, credentials: Credentials) -> Result<Self, Error> {
         let mut remote = Self {
             client: client(address, credentials)?,
             connection: RefCell::new(None),
@@ -87,7 +88,7 @@ impl Remote {
         Ok(remote)
     }
 
-    pub(crate) fn reconnect(&self) -> Result<(), Failure> {
+    pub(crate) fn reconnect(&self) -> Result<(), Error> {
         self.connection.replace(Some(self.open()?));
         self.selected.set(0);
         let info = self.check_server()?;
@@ -99,7 +100,7 @@ impl Remote {
     }
 
     /// Opens a further connection.
-    pub(crate) fn open(&self) -> Result<Connection, Failure> {
+    pub(crate) fn open(&self) -> Result<Connection, Error> {
         let connection =
             self.client.get_connection_with_timeout(CONNECT_TIME).and_then(|connection| {
                 connection.set_read_timeout(Some(SILENCE_MAX))?;
@@ -110,14 +111,14 @@ impl Remote {
     }
 
     /// Returns false if the server refuses the database.
-    pub(crate) fn try_select(&self, database: u32) -> Result<bool, Failure> {
+    pub(crate) fn try_select(&self, database: u32) -> Result<bool, Error> {
         match self.select(database) {
             Err(failure) if self.is_lost() => Err(failure),
             selected => Ok(selected.is_ok()),
         }
     }
 
-    pub(crate) fn select(&self, database: u32) -> Result<(), Failure> {
+    pub(crate) fn select(&self, database: u32) -> Result<(), Error> {
         if self.selected.get() != database {
             if self.is_ringfort {
                 // Ringfort refuses `SELECT` while a key is watched.
@@ -130,7 +131,7 @@ impl Remote {
     }
 
     /// Each database that has keys, with their number.
-    pub(crate) fn databases(&self) -> Result<Vec<(u32, u64)>, Failure> {
+    pub(crate) fn databases(&self) -> Result<Vec<(u32, u64)>, Error> {
         let database = |line: &str| {
             let (number, rest) = line.strip_prefix("db")?.split_once(":keys=")?;
             Some((number.parse().ok()?, rest.split(',').next()?.parse().ok()?))
@@ -139,7 +140,7 @@ impl Remote {
     }
 
     /// Runs commands in a pipeline. Each has a reply, which may be an error.
-    pub(crate) fn run(&self, commands: &[Cmd]) -> Result<Vec<Value>, Failure> {
+    pub(crate) fn run(&self, commands: &[Cmd]) -> Result<Vec<Value>, Error> {
         if commands.is_empty() {
             return Ok(Vec::new());
         }
@@ -160,7 +161,7 @@ impl Remote {
     }
 
     /// Runs commands between `MULTI` and `EXEC`. Fails if the server refuses the block, for example because its memory is full.
-    pub(crate) fn run_block(&self, mut commands: Vec<Cmd>) -> Result<Vec<Value>, Failure> {
+    pub(crate) fn run_block(&self, mut commands: Vec<Cmd>) -> Result<Vec<Value>, Error> {
         commands.insert(0, redis::cmd("MULTI"));
         commands.push(redis::cmd("EXEC"));
         let mut replies = self.run(&commands)?;
@@ -171,16 +172,16 @@ impl Remote {
     }
 
     /// Runs a command without which the transfer cannot continue.
-    pub(crate) fn call<T: FromRedisValue>(&self, command: Cmd) -> Result<T, Failure> {
+    pub(crate) fn call<T: FromRedisValue>(&self, command: Cmd) -> Result<T, Error> {
         match self.run(&[command])?.pop() {
             Some(Value::ServerError(error)) if error.code() == "NOAUTH" => Err(self
                 .failed(format_args!("a password is needed: give --{}-password-file", self.role))),
-            reply => parse(reply).map_err(|stop| self.failed(Failure::from(stop).into_message())),
+            reply => parse(reply).map_err(|stop| self.failed(Error::from(stop))),
         }
     }
 
     /// Closes the connection after a failure that a new connection may overcome.
-    pub(crate) fn lost(&self, error: impl Display) -> Failure {
+    pub(crate) fn lost(&self, error: impl Display) -> Error {
         self.connection.take();
         self.failed(error)
     }
@@ -189,19 +190,18 @@ impl Remote {
         self.connection.borrow().is_none()
     }
 
-    pub(crate) fn refusal(&self, why: &str) -> Failure {
-        Failure::usage(format_args!("the {} {} {why}", self.role, self.address))
+    pub(crate) fn refusal(&self, why: &str) -> Error {
+        Error::Invalid(format!("the {} {} {why}", self.role, self.address))
     }
 
-    fn failed(&self, error: impl Display) -> Failure {
-        let (Self { role, address, .. }, error) =
-            (self, output::escape(error.to_string().as_bytes()));
+    fn failed(&self, error: impl Display) -> Error {
+        let (Self { role, address, .. }, error) = (self, escape(error.to_string().as_bytes()));
         let verb = if *role == "source" { "read" } else { "written" };
-        Failure::not_done(format_args!("the {role} {address} cannot be {verb}: {error}"))
+        Error::Failed(format!("the {role} {address} cannot be {verb}: {error}"))
     }
 
     /// Returns the reply to `INFO`.
-    fn check_server(&self) -> Result<String, Failure> {
+    fn check_server(&self) -> Result<String, Error> {
         let info: String = self.call(command("INFO", "default"))?;
         let refusal = info.lines().find_map(|line| match line.split_once(':')? {
             ("cluster_enabled", "1") => Some(
@@ -231,32 +231,20 @@ fn errors(replies: &[Value]) -> impl Iterator<Item = &ServerError> {
     })
 }
 
-fn client(
-    Address { info, role, .. }: &Address,
-    credentials: &Credentials<'_>,
-) -> Result<Client, Failure> {
+fn client(Address { info, role, .. }: &Address, credentials: Credentials) -> Result<Client, Error> {
     let mut settings = info.redis_settings().clone().set_db(0).set_protocol(ProtocolVersion::RESP2);
-    if let Some(file) = credentials.password {
-        settings = settings.set_password(secret::from_file("password", file)?);
+    if let Some(password) = credentials.password {
+        settings = settings.set_password(password);
     }
     let info = info.clone().set_redis_settings(settings);
-    let read = |path: &Path| {
-        std::fs::read(path).map_err(|error| {
-            Failure::usage(format_args!("{} cannot be read: {error}", path.display()))
-        })
-    };
-    let root_cert = credentials.ca.map(read).transpose()?;
-    let client_tls = match credentials.identity {
-        Some((cert, key)) => {
-            Some(ClientTlsConfig { client_cert: read(cert)?, client_key: read(key)? })
-        }
-        None => None,
-    };
+    let root_cert = credentials.ca;
+    let client_tls = credentials
+        .identity
+        .map(|(client_cert, client_key)| ClientTlsConfig { client_cert, client_key });
     let client = match root_cert.is_some() || client_tls.is_some() {
         true => Client::build_with_tls(info, TlsCertificates { client_tls, root_cert }),
         false => Client::open(info),
     };
-    client.map_err(|error| {
-        Failure::usage(format_args!("the settings for the {role} are wrong: {error}"))
-    })
+    client
+        .map_err(|error| Error::Invalid(format!("the settings for the {role} are wrong: {error}")))
 }

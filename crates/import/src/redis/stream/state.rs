@@ -5,8 +5,9 @@ use std::hash::{Hash, Hasher};
 
 use redis::{RedisWrite, ToRedisArgs, Value};
 
-use crate::commands::redis::key::{Element, Key, Stop, TIME_TOLERANCE_MS, Word, command, parse};
-use crate::commands::redis::server::Database;
+use crate::redis::key::{Element, Key, Stop, TIME_TOLERANCE_MS, Word, command, parse};
+use crate::redis::server::Database;
+use crate::time::now_ms;
 
 const PENDING_PAGE: usize = 2000;
 
@@ -14,11 +15,11 @@ type Fields = HashMap<String, Value>;
 
 /// The id of an entry: its milliseconds in the upper half, and its sequence number in the lower half.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(in crate::commands::redis) struct Id(u128);
+pub(in crate::redis) struct Id(u128);
 
 /// All of a stream except for its entries.
 #[derive(Default, Hash)]
-pub(in crate::commands::redis) struct State {
+pub(in crate::redis) struct State {
     pub(super) head: Head,
     pub(super) groups: BTreeMap<Word, Group>,
 }
@@ -50,17 +51,14 @@ pub(super) struct Pending {
 }
 
 /// Reads a range of entries in pieces.
-pub(in crate::commands::redis) struct Entries {
+pub(in crate::redis) struct Entries {
     next: Option<Id>,
     last: Id,
 }
 
 impl State {
     /// The parts are read one after the other, so they may not fit together if the stream changes meanwhile.
-    pub(in crate::commands::redis) async fn read(
-        database: Database<'_>,
-        name: &[u8],
-    ) -> Result<Self, Stop> {
+    pub(in crate::redis) async fn read(database: Database<'_>, name: &[u8]) -> Result<Self, Stop> {
         let (head, mut groups) = (Head::read(database, name).await?, BTreeMap::new());
         let listed: Vec<Fields> = match head.groups {
             0 => Vec::new(),
@@ -85,7 +83,7 @@ impl State {
     }
 
     /// Names what differs between two streams.
-    pub(in crate::commands::redis) fn difference(&self, other: &Self) -> Option<&'static str> {
+    pub(in crate::redis) fn difference(&self, other: &Self) -> Option<&'static str> {
         let outline = |head: &Head| (head.length, head.first, head.last);
         if outline(&self.head) != outline(&other.head) {
             return Some("other ids");
@@ -141,7 +139,7 @@ impl Pending {
     }
 
     pub(super) fn idle_ms(&self) -> u64 {
-        ringfort_backup::now_ms().saturating_sub(self.delivered_unix_ms)
+        now_ms().saturating_sub(self.delivered_unix_ms)
     }
 }
 
@@ -153,12 +151,12 @@ impl Hash for Pending {
 }
 
 impl Entries {
-    pub(in crate::commands::redis) fn between(first: Option<Id>, last: Id) -> Self {
+    pub(in crate::redis) fn between(first: Option<Id>, last: Id) -> Self {
         Self { next: first, last }
     }
 
     /// The next entries of the stream `name`, whose entries have about the size of those of `key`.
-    pub(in crate::commands::redis) async fn next(
+    pub(in crate::redis) async fn next(
         &mut self,
         database: Database<'_>,
         key: &Key,
@@ -177,8 +175,8 @@ impl Entries {
 }
 
 impl Id {
-    pub(in crate::commands::redis) const MIN: Self = Self(0);
-    pub(in crate::commands::redis) const MAX: Self = Self(u128::MAX);
+    pub(in crate::redis) const MIN: Self = Self(0);
+    pub(in crate::redis) const MAX: Self = Self(u128::MAX);
 
     pub(super) fn next(self) -> Option<Self> {
         self.0.checked_add(1).map(Self)
@@ -215,7 +213,7 @@ async fn read_pending(
     while let Some(first) = next.take() {
         let page: Vec<Value> =
             database.ask(command("XPENDING", (name, group, first, "+", PENDING_PAGE))).await?;
-        let (now_ms, has_more) = (ringfort_backup::now_ms(), page.len() == PENDING_PAGE);
+        let (now_ms, has_more) = (now_ms(), page.len() == PENDING_PAGE);
         for entry in page {
             let (id, owner, idle_ms, deliveries): (Word, _, u64, _) = parse(Some(entry))?;
             // `XCLAIM` would replace a time before 1970 by the present time.

@@ -8,25 +8,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use redis::{Cmd, Value};
 
 use super::state::{Entries, Group, Head, Id, Pending, State};
-use crate::commands::redis::copy::Writer;
-use crate::commands::redis::key::{Element, Key, Stop, Word, command, send_runs};
-use crate::commands::redis::server::Database;
+use crate::redis::copy::Writer;
+use crate::redis::key::{Element, Key, Stop, Word, command, send_runs};
+use crate::redis::server::Database;
 
 /// A delivery time that differs by less is not written again, because two readings of the same time differ too.
 const DELIVERY_TOLERANCE_MS: u64 = 2000;
 /// So many of the oldest entries are compared, to notice that another stream has taken the name.
 const COMPARED_ENTRIES: usize = 2000;
 
-pub(in crate::commands::redis) struct Update<'a> {
-    pub(in crate::commands::redis) source: Database<'a>,
-    pub(in crate::commands::redis) key: &'a Key,
-    pub(in crate::commands::redis) writer: Writer<'a>,
-    pub(in crate::commands::redis) new: &'a State,
+pub(in crate::redis) struct Update<'a> {
+    pub(in crate::redis) source: Database<'a>,
+    pub(in crate::redis) key: &'a Key,
+    pub(in crate::redis) writer: Writer<'a>,
+    pub(in crate::redis) new: &'a State,
 }
 
 impl Update<'_> {
     /// Returns false if the new state cannot be reached from `old`, so that the stream has to be copied from the start.
-    pub(in crate::commands::redis) async fn run(&self, old: Option<&State>) -> Result<bool, Stop> {
+    pub(in crate::redis) async fn run(&self, old: Option<&State>) -> Result<bool, Stop> {
         let (name, new, empty) = (self.writer.name, &self.new.head, State::default());
         self.check_pending_ids().await?;
         if let Some(old) = old {

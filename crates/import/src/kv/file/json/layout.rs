@@ -4,10 +4,10 @@ use std::io::Cursor;
 
 use super::super::columns;
 use super::super::fields::Field;
+use super::super::hints::{Hints, ImportFormat};
 use super::super::problem::{ReadError, shown};
 use super::ENTRY_BYTES_MAX;
 use super::scanner::Scanner;
-use crate::arguments::{Hints, ImportFormat};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Layout {

@@ -2,13 +2,13 @@
 
 use std::io::{BufRead, BufReader};
 
+use ringfort_status::text::human_size;
 use serde::de::IgnoredAny;
 
 use super::super::decode::{BUFFER_BYTES, Text};
 use super::super::problem::{NOT_TEXT, ReadError, shown};
 use super::scanner::cause_of;
 use super::{ENTRY_BYTES_MAX, Entry};
-use crate::output::human_size;
 
 pub(super) struct JsonLines {
     text: BufReader<Text>,

@@ -26,8 +26,8 @@ use self::objects::Objects;
 use self::scanner::Scanner;
 use super::decode::Text;
 use super::fields::Row;
+use super::hints::Hints;
 use super::problem::{Notes, ReadError, shown};
-use crate::arguments::Hints;
 
 /// The largest value with an escape of six bytes for each of its own, and room for the key.
 const ENTRY_BYTES_MAX: usize = 6 * REQUEST_BYTES_MAX + (1 << 20);

@@ -2,11 +2,11 @@
 
 use super::super::columns;
 use super::super::fields::{Field, Fields, Row};
+use super::super::hints::{Hints, ImportFormat};
 use super::super::problem::{Notes, ReadError, listed, shown};
 use super::layout::Layout;
 use super::source::{self, Evidence, Source};
 use super::{Entry, text};
-use crate::arguments::{Hints, ImportFormat};
 
 pub(super) struct Objects {
     base64: Base64,

@@ -5,12 +5,12 @@
 
 use std::io::{self, Read};
 
+use ringfort_status::text::human_size;
 use serde::de::IgnoredAny;
 
 use super::super::csv_cells::Lines;
 use super::super::decode::{BUFFER_BYTES, Text};
 use super::super::problem::{NOT_TEXT, ReadError};
-use crate::output::human_size;
 
 const CUT_OFF: &str = "the file ends before its JSON is complete, so it may be cut off";
 

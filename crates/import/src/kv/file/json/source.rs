@@ -5,9 +5,9 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::super::columns::{is_ignored, is_same};
 use super::super::fields::Field;
+use super::super::hints::Hints;
 use super::super::problem::{Notes, shown};
 use super::text;
-use crate::arguments::Hints;
 
 /// The members of `consul kv export` and of Consul's HTTP API, besides the key and the value.
 const CONSUL: [&str; 7] =

@@ -1,11 +1,11 @@
 use std::io::{Cursor, Read};
 
 use super::super::decode::BUFFER_BYTES;
+use super::super::hints::Hints;
 use super::super::problem::ReadError;
 use super::super::read::Rows;
 use super::super::tests::read_with;
 use super::scanner::Scanner;
-use crate::arguments::Hints;
 
 const CONSUL: &str = r#"[{"key":"a","flags":0,"value":"b25l"},{"key":"b/","flags":0,"value":""}]"#;
 const ETCD: &str = r#"{"header":{"cluster_id":1,"revision":3},"kvs":[

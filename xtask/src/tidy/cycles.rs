@@ -8,8 +8,13 @@ use super::imports::{Imports, imports};
 use super::{Finding, TextFile};
 
 /// The crates without cycles.
-const CRATES: [&str; 4] =
-    ["crates/client/src/", "crates/cluster/src/", "crates/node/src/", "crates/server/src/"];
+const CRATES: [&str; 5] = [
+    "crates/client/src/",
+    "crates/cluster/src/",
+    "crates/import/src/",
+    "crates/node/src/",
+    "crates/server/src/",
+];
 
 /// Folders whose files may still import each other, and why. An entry goes when its cycle is gone.
 const ALLOWED: [(&str, &str); 1] = [(

@@ -29,6 +29,7 @@ mod stored;
 mod stream;
 mod transfer;
 mod walk;
+mod writer;
 
 pub use extra::Extra;
 pub use follow::{Supervisor, follow};

@@ -5,11 +5,11 @@
 use ringfort_request::redis::keys::Kind;
 
 use super::shadow::{Member, Overlap, Shadow, hash, hash_element};
-use crate::redis::copy::{DISTURBED, Writer};
 use crate::redis::key::{ELEMENT_BYTES, Element, Key, Stop, command, send_runs};
 use crate::redis::read::Pieces;
 use crate::redis::server::{Database, Pair};
 use crate::redis::stream::{State, Update};
+use crate::redis::writer::{DISTURBED, Writer};
 
 /// A list up to this size is read with one command, because each push or pop would shift the positions between two pieces.
 const WHOLE_LIST_BYTES: usize = 256 << 20;

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use redis::{Cmd, Value};
 
 use super::state::{Entries, Group, Head, Id, Pending, State};
-use crate::redis::copy::Writer;
 use crate::redis::key::{Element, Key, Stop, Word, command, send_runs};
 use crate::redis::server::Database;
+use crate::redis::writer::Writer;
 
 /// A delivery time that differs by less is not written again, because two readings of the same time differ too.
 const DELIVERY_TOLERANCE_MS: u64 = 2000;

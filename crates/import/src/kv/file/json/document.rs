@@ -1,7 +1,7 @@
 //! Splits a JSON document into its entries, without holding the document in memory.
 
 use super::super::problem::{Notes, ReadError};
-use super::Entry;
+use super::entry::Entry;
 use super::layout::Layout;
 use super::scanner::Scanner;
 

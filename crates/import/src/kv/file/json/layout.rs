@@ -6,7 +6,7 @@ use super::super::columns;
 use super::super::fields::Field;
 use super::super::hints::{Hints, ImportFormat};
 use super::super::problem::{ReadError, shown};
-use super::ENTRY_BYTES_MAX;
+use super::entry::ENTRY_BYTES_MAX;
 use super::scanner::Scanner;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,8 +7,8 @@ use serde::de::IgnoredAny;
 
 use super::super::decode::{BUFFER_BYTES, Text};
 use super::super::problem::{NOT_TEXT, ReadError, shown};
+use super::entry::{ENTRY_BYTES_MAX, Entry};
 use super::scanner::cause_of;
-use super::{ENTRY_BYTES_MAX, Entry};
 
 pub(super) struct JsonLines {
     text: BufReader<Text>,

@@ -6,6 +6,7 @@
 //! ```
 
 mod document;
+mod entry;
 mod layout;
 mod lines;
 mod objects;
@@ -17,9 +18,8 @@ mod text;
 
 use std::io::{Cursor, Read};
 
-use ringfort_types::limits::REQUEST_BYTES_MAX;
-
 use self::document::Document;
+use self::entry::{ENTRY_BYTES_MAX, Entry};
 use self::layout::Layout;
 use self::lines::JsonLines;
 use self::objects::Objects;
@@ -27,21 +27,7 @@ use self::scanner::Scanner;
 use super::decode::Text;
 use super::fields::Row;
 use super::hints::Hints;
-use super::problem::{Notes, ReadError, shown};
-
-/// The largest value with an escape of six bytes for each of its own, and room for the key.
-const ENTRY_BYTES_MAX: usize = 6 * REQUEST_BYTES_MAX + (1 << 20);
-
-/// The part of a file that becomes one row.
-struct Entry {
-    line: u64,
-    /// The position in an array, from 1.
-    number: Option<u64>,
-    /// The name in a map.
-    name: Option<String>,
-    /// Valid JSON, without white space around it.
-    json: String,
-}
+use super::problem::{Notes, ReadError};
 
 enum Entries {
     Lines(JsonLines),
@@ -90,17 +76,5 @@ impl Entries {
             Self::Lines(lines) => lines.next(),
             Self::Document(document) => document.next(notes),
         }
-    }
-}
-
-impl Entry {
-    /// Names the entry as well as its line, because a whole document can be one line.
-    fn problem(&self, cause: String) -> ReadError {
-        let cause = match (&self.name, self.number) {
-            (Some(name), _) => format!("{}: {cause}", shown(name)),
-            (None, Some(number)) => format!("entry {number}: {cause}"),
-            (None, None) => cause,
-        };
-        ReadError::row(self.line, cause)
     }
 }

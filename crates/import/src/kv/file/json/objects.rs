@@ -4,9 +4,10 @@ use super::super::columns;
 use super::super::fields::{Field, Fields, Row};
 use super::super::hints::{Hints, ImportFormat};
 use super::super::problem::{Notes, ReadError, listed, shown};
+use super::entry::Entry;
 use super::layout::Layout;
 use super::source::{self, Evidence, Source};
-use super::{Entry, text};
+use super::text;
 
 pub(super) struct Objects {
     base64: Base64,

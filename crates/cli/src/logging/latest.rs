@@ -28,21 +28,21 @@ const WITHOUT_APPLICATION_TEXT: [&str; 24] = [
     "ringfort_listener::connections",
     "ringfort_listener::limits",
     "ringfort_router::router",
-    "ringfort_server::services::accounts::changes",
-    "ringfort_server::services::backups::scheduler",
-    "ringfort_server::shell::cluster",
-    "ringfort_server::shell::directory",
-    "ringfort_server::shell::peers::link",
-    "ringfort_server::shell::server",
-    "ringfort_server::shell::start",
-    "ringfort_server::shell::storage::disk_probe",
-    "ringfort_server::shell::storage::disk_space",
-    "ringfort_server::shell::storage::failed_measurement",
-    "ringfort_server::shell::storage::file_watch",
-    "ringfort_server::shell::storage::memory",
-    "ringfort_server::shell::worker::majority",
-    "ringfort_server::shell::worker::repairs",
-    "ringfort_server::shell::worker::turns",
+    "ringfort_server::accounts::changes",
+    "ringfort_server::backups::scheduler",
+    "ringfort_server::cluster",
+    "ringfort_server::directory",
+    "ringfort_server::peers::link",
+    "ringfort_server::server",
+    "ringfort_server::start",
+    "ringfort_server::storage::disk_probe",
+    "ringfort_server::storage::disk_space",
+    "ringfort_server::storage::failed_measurement",
+    "ringfort_server::storage::file_watch",
+    "ringfort_server::storage::memory",
+    "ringfort_server::worker::majority",
+    "ringfort_server::worker::repairs",
+    "ringfort_server::worker::turns",
 ];
 /// The module that logs panics. Its field `location` is a place in the source.
 const PANICS: &str = "ringfort::logging::subscriber";
@@ -57,8 +57,10 @@ pub(crate) fn latest_lines() -> Vec<String> {
 /// Whether a line comes from a module whose lines keep their text.
 pub(crate) fn keeps_text(line: &str) -> bool {
     let target = line.split(' ').nth(2).and_then(|word| word.strip_suffix(':'));
+    // The log of a node of version 0.4.0 has the same modules without these two levels.
+    let target = target.map(|it| it.replace("::shell::", "::").replace("::services::", "::"));
     WITHOUT_APPLICATION_TEXT.iter().any(|module| {
-        let rest = target.and_then(|target| target.strip_prefix(module));
+        let rest = target.as_ref().and_then(|target| target.strip_prefix(module));
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
     })
 }
@@ -139,6 +141,7 @@ mod tests {
         let logging = module_path!().strip_suffix("::latest::tests").unwrap();
         assert_eq!(PANICS, format!("{logging}::subscriber"));
         assert!(keeps_text(&format!("now WARN {logging}::queue: text")));
+        assert!(keeps_text("now WARN ringfort_server::cluster::formation: text"));
     }
 
     #[test]

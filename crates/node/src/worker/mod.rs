@@ -27,7 +27,7 @@ use ringfort_proto::ShardKeys;
 use ringfort_retry::BudgetConfig;
 use ringfort_types::{BootId, GroupId, Monotonic, NodeNumber, ReplicaId, ShardId};
 
-use admission::DiskAdmission;
+use admission::{DiskAdmission, Gate};
 use leadership::leads::Leaders;
 pub use leadership::leads::ShardLead;
 use maintenance::flush::Flushes;
@@ -278,6 +278,13 @@ impl Worker {
     /// The engine, for opening stores at start and for measuring its write stalls.
     pub(crate) fn engine_mut(&mut self) -> &mut dyn StorageEngine {
         self.replicas.engine.as_mut()
+    }
+
+    /// Lends admission the parts that it needs.
+    #[inline]
+    fn gate(&mut self) -> Gate<'_> {
+        let Self { config, replicas, placement, disk, stats, .. } = self;
+        Gate { config, replicas, placement, disk, stats }
     }
 
     /// Adds a group that is not served.

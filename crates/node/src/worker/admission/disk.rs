@@ -1,5 +1,4 @@
-//! Disk admission: decides whether a shard may grow, from the free space of this node's disk and log and of the other replicas' disks. Owns
-//! what the worker knows of all these. Also asks for memory, about which `memory` decides, and announces both to other nodes.
+//! Owns what a worker knows about the disk, the log and the memory of its node and of the other nodes, and announces its own figures.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,9 +6,8 @@ use std::time::Duration;
 use ringfort_engine::StorageEngine;
 use ringfort_log::Headroom;
 use ringfort_proto::peer::{self, Channel};
-use ringfort_raft::{Configuration, Guards, quorum_value};
 use ringfort_request::Code;
-use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId};
+use ringfort_types::{GroupId, Monotonic, NodeNumber};
 
 use super::capacities::Rooms;
 use super::exemptions::Reserves;
@@ -39,7 +37,7 @@ pub(in crate::worker) enum Full {
 #[derive(Debug)]
 pub(in crate::worker) struct DiskAdmission {
     /// How much this worker's shards may grow until the host measures the disk again.
-    growth_max: u64,
+    pub(super) growth_max: u64,
     /// The value of `growth_max` after the host's last measurement.
     measured: u64,
     /// Another node waits for the announcement of a new measurement.
@@ -155,89 +153,6 @@ impl DiskAdmission {
             Full::OwnDisk | Full::QuorumOfDisks => Code::StorageFull,
             Full::Memory(full) => self.memory.code(full),
         }
-    }
-
-    /// What keeps a group from growing by `growth` bytes; `None` if it may grow.
-    pub(in crate::worker) fn full_for<'a>(
-        &self,
-        node: NodeNumber,
-        group: GroupId,
-        configuration: impl Fn() -> Option<&'a Configuration>,
-        growth: u64,
-    ) -> Option<Full> {
-        let memory = || self.memory.full_for(node, group, &configuration, growth).map(Full::Memory);
-        self.full_disk_for(node, group, &configuration, growth).or_else(memory)
-    }
-
-    /// Whether a group cannot store so many bytes more until something is removed. Unlike [`Self::full_for`], this leaves out what ends by
-    /// itself: nodes that are silent or have not measured lately, and memory that changes take on their way to the disk.
-    pub(in crate::worker) fn lacks_room<'a>(
-        &self,
-        node: NodeNumber,
-        group: GroupId,
-        configuration: impl Fn() -> Option<&'a Configuration>,
-        bytes: u64,
-    ) -> bool {
-        let is_full = |other: NodeNumber| {
-            let room = self.peers.of(other, group).max(self.peers.lately(other, group));
-            !self.peers.is_silent(other) && bytes > room
-        };
-        let lacks_disk = match self.full_disk_for(node, group, &configuration, bytes) {
-            Some(Full::QuorumOfDisks) => configuration().is_some_and(|of| {
-                of.voters().iter().chain(of.outgoing()).any(|voter| is_full(voter.node()))
-            }),
-            full => full.is_some(),
-        };
-        let memory = match self.memory.holds_data() {
-            true => self.memory.full_for(node, group, configuration, bytes),
-            false => self.memory.full_peer_for(node, group, configuration, bytes),
-        };
-        lacks_disk || memory.is_some_and(|full| full != FullMemory::Unmeasured)
-    }
-
-    /// Whether the logs of a majority of a group's voters take entries.
-    pub(super) fn has_quorum_of_logs(&self, configuration: &Configuration) -> bool {
-        let logs = |id: ReplicaId| {
-            u64::from(!self.peers.is_silent(id.node()) && !self.rooms.has_full_log(id.node()))
-        };
-        quorum_value(configuration, Guards::default(), logs).is_some_and(|logs| logs > 0)
-    }
-
-    /// Whether an overwrite that is charged `growth` bytes can be committed although a node is full, without taking the memory that
-    /// this node needs for its own work.
-    pub(in crate::worker) fn can_overwrite(
-        &self,
-        configuration: &Configuration,
-        growth: u64,
-    ) -> bool {
-        growth <= self.memory.intake_max() && self.has_quorum_of_logs(configuration)
-    }
-
-    /// Which disks keep a group from growing.
-    ///
-    /// The leader's own disk must always have space, because the leader needs its log. The catalog is exempt and may use the reserve: its
-    /// records are small, and may be what frees space.
-    fn full_disk_for<'a>(
-        &self,
-        node: NodeNumber,
-        group: GroupId,
-        configuration: impl FnOnce() -> Option<&'a Configuration>,
-        growth: u64,
-    ) -> Option<Full> {
-        if group == GroupId::CATALOG {
-            return None;
-        }
-        if growth > self.own() {
-            return Some(Full::OwnDisk);
-        }
-        if growth == 0 || self.peers.all_have(growth) {
-            return None;
-        }
-        let of_quorum = quorum_value(configuration()?, Guards::default(), |id| match id.node() {
-            own if own == node => self.own(),
-            other => self.peers.of(other, group),
-        });
-        of_quorum.is_some_and(|bytes| growth > bytes).then_some(Full::QuorumOfDisks)
     }
 
     /// Whether the disk has space for a flush of this store. A flush that does not fit would fail, and meanwhile take the space that the
@@ -417,68 +332,5 @@ impl Worker {
     pub fn full_nodes(&self) -> Vec<NodeNumber> {
         let own = self.is_full().then_some(self.config.node);
         self.disk.peers.full(self.now).chain(own).collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::worker::admission::Memory;
-
-    const MIB: u64 = 1 << 20;
-    const OTHERS: [NodeNumber; 2] = [NodeNumber(1), NodeNumber(2)];
-    const LATER: Monotonic = Monotonic(60_000_000_000);
-
-    /// Whether a put of 100 MiB is refused, and whether the room for it is lacking.
-    fn judge(disk: &DiskAdmission) -> (bool, bool) {
-        let three =
-            Configuration::initial([0, 1, 2].map(|node| ReplicaId::new(1, NodeNumber(node))));
-        let (node, group, configuration) = (NodeNumber(0), GroupId(1), || Some(&three));
-        (
-            disk.full_for(node, group, configuration, 100 * MIB).is_some(),
-            disk.lacks_room(node, group, configuration, 100 * MIB),
-        )
-    }
-
-    #[test]
-    fn a_lost_majority_is_no_lack_of_room() {
-        let mut disk = DiskAdmission::default();
-        for now in [Monotonic::default(), LATER] {
-            disk.peers.handle_tick(now, &OTHERS.into());
-        }
-        assert_eq!(judge(&disk), (true, false));
-        assert!(disk.peers.handle(LATER, OTHERS[0], (0, 1), MIB));
-        assert_eq!(judge(&disk), (true, true), "the quorum needs a full disk");
-        assert!(disk.peers.handle(LATER, OTHERS[1], (0, 1), 200 * MIB));
-        assert_eq!(judge(&disk), (false, false));
-        disk.growth_max = MIB;
-        assert_eq!(judge(&disk), (true, true));
-    }
-
-    #[test]
-    fn puts_since_the_last_announcement_are_no_lack_of_room() {
-        for is_memory in [false, true] {
-            let mut disk = DiskAdmission::default();
-            let peers = if is_memory { &mut disk.memory.peers } else { &mut disk.peers };
-            assert!(OTHERS.iter().all(|other| peers.handle(LATER, *other, (0, 1), 200 * MIB)));
-            disk.admit(150 * MIB);
-            assert_eq!(judge(&disk), (true, false));
-        }
-    }
-
-    #[test]
-    fn memory_is_room_only_where_it_holds_the_data() {
-        let with = |holds_data| {
-            let memory =
-                Memory { limit: 128 * MIB, used: 0, workers: 1, holds_data, is_shared: false };
-            let mut disk = DiskAdmission::default();
-            disk.memory.measure(memory.share());
-            disk
-        };
-        assert_eq!(judge(&with(true)), (true, true));
-        let mut on_disk = with(false);
-        assert_eq!(judge(&on_disk), (true, false));
-        assert!(on_disk.memory.peers.handle(LATER, OTHERS[0], (0, 1), MIB));
-        assert_eq!(judge(&on_disk), (true, true), "another node has its data in memory");
     }
 }

@@ -121,11 +121,11 @@ impl MemoryAdmission {
     }
 
     /// Whose memory keeps a group from growing by `growth` bytes; `None` if it may grow.
-    pub(in crate::worker) fn full_for<'a>(
+    pub(in crate::worker) fn full_for(
         &self,
         node: NodeNumber,
         group: GroupId,
-        configuration: impl FnOnce() -> Option<&'a Configuration>,
+        configuration: Option<&Configuration>,
         growth: u64,
     ) -> Option<FullMemory> {
         if growth == 0 || group == GroupId::CATALOG {
@@ -139,17 +139,17 @@ impl MemoryAdmission {
     }
 
     /// Checks only the memory of the group's other nodes, and returns the reason if one of them cannot take `growth` more bytes.
-    pub(in crate::worker) fn full_peer_for<'a>(
+    pub(in crate::worker) fn full_peer_for(
         &self,
         node: NodeNumber,
         group: GroupId,
-        configuration: impl FnOnce() -> Option<&'a Configuration>,
+        configuration: Option<&Configuration>,
         growth: u64,
     ) -> Option<FullMemory> {
         if self.peers.all_have(growth) {
             return None;
         }
-        let configuration = configuration()?;
+        let configuration = configuration?;
         let voters = configuration.members().into_iter().filter(|id| configuration.is_voter(*id));
         let others = voters.map(ReplicaId::node);
         let asked = others.filter(|other| *other != node && !self.peers.is_silent(*other));

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   the host measures ─────▶ disk_budget, memory_budget ──┐                   ┌──▶ the put is admitted
-//!                                                         ├──▶ disk, memory ──┤
+//!                                                         ├──▶ disk ─▶ shard ─┤
 //!   other nodes announce ──▶ peer_budgets ────────────────┘                   └──▶ refusals
 //! ```
 //!
@@ -10,7 +10,7 @@
 //! | --- | --- |
 //! | By how many bytes may this node grow? | [`disk_budget`] and [`memory_budget`] are pure functions of what the host has measured. A [`measurement`] carries the result to each worker. |
 //! | By how many bytes may other nodes grow? | [`peer_budgets`] keeps what they have announced. |
-//! | May this shard grow now? | [`disk`] needs space on the leader and on a quorum. [`memory`] needs memory on every replica's node. Both subtract what they admit until the next measurement. |
+//! | May this shard grow now? | A [`shard`] needs disk space on the leader and on a quorum. [`memory`] needs memory on every replica's node. [`disk`] subtracts what is admitted until the next measurement. |
 //! | May a write pass although a limit is reached? | [`exemptions`] admits small overwrites on a full node, and the writes of other keys beside a busy one. Each draws from a [`shared_reserve`]. |
 //! | Would a write survive a restart? | [`lost_files`] knows the nodes whose files were deleted. |
 //! | What is a refused client told? | [`refusals`] names the node that is full, and the remedy. |
@@ -24,6 +24,7 @@ mod disk;
 mod disk_budget;
 mod exemptions;
 mod fullness;
+mod gate;
 mod lost_files;
 mod measurement;
 mod memory;
@@ -31,14 +32,17 @@ mod memory_budget;
 mod own_capacity;
 mod peer_budgets;
 mod refusals;
+mod shard;
 mod shared_reserve;
 
 pub(super) use disk::{DiskAdmission, Full};
 pub(crate) use disk_budget::growth;
 pub use disk_budget::{Holdings, Space, log_takes, log_target};
 pub use fullness::{Fullness, FullnessMonitor};
+pub(super) use gate::Gate;
 pub use measurement::{AdmissionReport, Measurement};
 pub(super) use memory::FullMemory;
 pub use memory_budget::{Memory, MemoryReport, MemoryShare, memory_remedy};
 pub(crate) use own_capacity::room_for;
 pub use own_capacity::room_of;
+pub(super) use shard::{Backlog, Shard};

@@ -1,37 +1,12 @@
-//! A worker's part in compactions: it [returns the space of removed data](crate::reclaim), repeats compactions that have failed, and refuses
-//! the puts of a shard whose compactions are far behind.
+//! A worker's part in compactions: it [returns the space of removed data](crate::reclaim), and repeats compactions that have failed.
 
-use std::borrow::Cow;
-
-use ringfort_engine::{Backlog, StorageEngine, TableError};
-use ringfort_request::Code;
+use ringfort_engine::TableError;
 use ringfort_types::{GroupId, Monotonic};
 
 use super::flush::Flushes;
 use crate::pace::{Pacing, Restraint};
 use crate::reclaim::{Garbage, RewriteBudget, is_worth_writing};
 use crate::worker::Worker;
-
-/// Why a growth is refused, if the shard's tables have too many unmerged files. The remaining flushes are then left to deletes, which may be
-/// what makes a compaction fit on the disk.
-pub(in crate::worker) fn backlog_refusal(
-    engine: &dyn StorageEngine,
-    group: GroupId,
-    growth: u64,
-) -> Option<(Code, Cow<'static, str>)> {
-    let status = engine.compaction_status(group);
-    if status.backlog == Backlog::Short || growth == 0 || group == GroupId::CATALOG {
-        return None;
-    }
-    let Some(error) = status.failure else {
-        let detail = "the shard is written faster than the disk merges its files";
-        return Some((Code::Overloaded, detail.into()));
-    };
-    let detail = format!(
-        "the shard has too many files, and they cannot be merged ({error}); deletes and reads still work"
-    );
-    Some((Code::StorageFull, detail.into()))
-}
 
 impl Worker {
     /// The first group of this worker whose last compaction has failed, with the reason.

@@ -14,7 +14,7 @@ use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId};
 
 use crate::eviction::{EvictionState, EvictionSurvey, KEY_OVERHEAD_BYTES};
 use crate::worker::Worker;
-use crate::worker::admission::{Full, FullMemory};
+use crate::worker::admission::{DiskAdmission, Full, FullMemory, Shard};
 use crate::worker::replicas::table::OpenReplica;
 
 /// A put that has waited is remembered for this long. That covers the time between two announcements.
@@ -54,7 +54,7 @@ struct Policy {
 
 /// Whether an evicting node will free space for a put that does not fit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Prospect {
+pub(in crate::worker) enum Prospect {
     /// The node will free space for the put.
     Room,
     /// The node will not free space for the put, for this reason.
@@ -99,7 +99,7 @@ impl Wanted {
 
 impl Eviction {
     /// Whether any node is set to evict.
-    fn is_anywhere(&self) -> bool {
+    pub(in crate::worker) fn is_anywhere(&self) -> bool {
         self.own.state != EvictionState::Off || !self.peers.is_empty()
     }
 
@@ -129,7 +129,7 @@ impl Eviction {
     }
 
     /// Notes that a put waits in a shard with replicas on these nodes. Returns whether that is news to one of them.
-    fn note_waiting(
+    pub(in crate::worker) fn note_waiting(
         &mut self,
         now: Monotonic,
         nodes: impl Iterator<Item = NodeNumber>,
@@ -252,79 +252,38 @@ impl Worker {
             }
         }
     }
-
-    /// Whether a put has to wait for room. If so, the nodes of its shard learn how much it needs.
-    pub(in crate::worker) fn holds_for_room(
-        &mut self,
-        now: Monotonic,
-        group: GroupId,
-        growth: u64,
-    ) -> bool {
-        let waits = self.waits_for_room(group, growth);
-        if waits && let Ok(open) = self.replicas.get(group) {
-            let nodes = nodes_of(open.replica.configuration());
-            if self.disk.eviction.note_waiting(now, nodes, growth) {
-                self.disk.announce_soon();
-            }
-        }
-        waits
-    }
-
-    /// Whether a put lacks room that eviction is about to make.
-    fn waits_for_room(&self, group: GroupId, growth: u64) -> bool {
-        if growth == 0 || !self.disk.eviction.is_anywhere() || self.disk.is_exhausted() {
-            return false;
-        }
-        let Some(open) = self.replicas.get(group).ok().filter(|open| open.replica.leads()) else {
-            return false;
-        };
-        let configuration = || Some(open.replica.configuration());
-        let full = self.disk.full_for(self.config.node, group, configuration, growth);
-        full.is_some_and(|full| {
-            self.eviction_for(full, group, open, growth) == Some(Prospect::Room)
-        })
-    }
-
-    /// The explanation in the refusal of a put, with the reason why nothing is evicted.
-    pub(in crate::worker) fn full_detail(&self, full: Full, group: GroupId, growth: u64) -> String {
-        let detail = self.explain_full(full, group, growth) + &self.explain_data(full, group);
-        let open = self.replicas.get(group).ok();
-        let prospect = open.and_then(|open| self.eviction_for(full, group, open, growth));
-        let Some(Prospect::NoRoom(reason)) = prospect else { return detail };
-        format!("{detail}; storage.when_full is \"evict\", but {reason}")
-    }
-
-    /// What the nodes that lack room do for a put. Of several, one that makes room counts.
-    fn eviction_for(
-        &self,
-        full: Full,
-        group: GroupId,
-        open: &OpenReplica,
-        growth: u64,
-    ) -> Option<Prospect> {
-        let (eviction, disks) = (&self.disk.eviction, &self.disk.peers);
-        let others = nodes_of(open.replica.configuration())
-            .filter(|node| *node != self.config.node && !disks.is_silent(*node));
-        let policies: Vec<_> = match full {
-            Full::Memory(FullMemory::Own) if !self.disk.memory.holds_data() => Vec::new(),
-            Full::OwnDisk | Full::Memory(FullMemory::Own) => vec![eviction.own],
-            Full::Memory(FullMemory::Other(node)) => vec![eviction.of_peer(node)],
-            // The next measurement shows which node it is, if any.
-            Full::Memory(FullMemory::Unmeasured) => {
-                let all = others.map(|node| eviction.of_peer(node)).chain([eviction.own]);
-                all.filter(|policy| policy.prospect(growth) == Some(Prospect::Room)).collect()
-            }
-            Full::QuorumOfDisks => {
-                let full = others.filter(|node| disks.of(*node, group) < growth);
-                full.map(|node| eviction.of_peer(node)).collect()
-            }
-        };
-        let prospects = policies.into_iter().filter_map(|policy| policy.prospect(growth));
-        prospects.min_by_key(|prospect| *prospect != Prospect::Room)
-    }
 }
 
-fn nodes_of(configuration: &Configuration) -> impl Iterator<Item = NodeNumber> {
+/// What the nodes that lack room do for a put. Of several, one that makes room counts.
+pub(in crate::worker) fn prospect_of(
+    shard: &Shard<'_>,
+    full: Full,
+    growth: u64,
+) -> Option<Prospect> {
+    let DiskAdmission { eviction, peers: disks, memory, .. } = shard.disk;
+    let others = nodes_of(shard.configuration?)
+        .filter(|node| *node != shard.node && !disks.is_silent(*node));
+    let policies: Vec<_> = match full {
+        Full::Memory(FullMemory::Own) if !memory.holds_data() => Vec::new(),
+        Full::OwnDisk | Full::Memory(FullMemory::Own) => vec![eviction.own],
+        Full::Memory(FullMemory::Other(node)) => vec![eviction.of_peer(node)],
+        // The next measurement shows which node it is, if any.
+        Full::Memory(FullMemory::Unmeasured) => {
+            let all = others.map(|node| eviction.of_peer(node)).chain([eviction.own]);
+            all.filter(|policy| policy.prospect(growth) == Some(Prospect::Room)).collect()
+        }
+        Full::QuorumOfDisks => {
+            let full = others.filter(|node| disks.of(*node, shard.group) < growth);
+            full.map(|node| eviction.of_peer(node)).collect()
+        }
+    };
+    let prospects = policies.into_iter().filter_map(|policy| policy.prospect(growth));
+    prospects.min_by_key(|prospect| *prospect != Prospect::Room)
+}
+
+pub(in crate::worker) fn nodes_of(
+    configuration: &Configuration,
+) -> impl Iterator<Item = NodeNumber> {
     configuration.members().into_iter().map(ReplicaId::node)
 }
 

@@ -9,6 +9,7 @@ use ringfort_replica::QueueFigures;
 use ringfort_request::StreamInfo;
 use ringfort_types::{GroupId, Monotonic, ShardId};
 
+use crate::worker::replicas::table::Replicas;
 use crate::worker::{Worker, open_shards};
 
 /// A tick begins no further step after this much work, which is counted in reads of small records.
@@ -127,16 +128,18 @@ pub(crate) fn recount(
 
 /// The space of all replicas of a worker.
 pub(crate) fn space(worker: &Worker) -> StreamSpace {
-    let spaces = open_shards(worker).map(|(_, replica)| StreamSpace {
-        stream_bytes: replica.stream_bytes(),
-        data_bytes: replica.size().bytes,
-    });
-    spaces.sum()
+    spaces(&worker.replicas).sum()
 }
 
 /// The space of all replicas of the node.
-pub(in crate::worker) fn space_of_node(worker: &Worker) -> StreamSpace {
-    [space(worker), worker.replicas.surveys.elsewhere].into_iter().sum()
+pub(in crate::worker) fn space_of_node(replicas: &Replicas) -> StreamSpace {
+    spaces(replicas).chain([replicas.surveys.elsewhere]).sum()
+}
+
+fn spaces(replicas: &Replicas) -> impl Iterator<Item = StreamSpace> {
+    let shards = replicas.groups().iter().filter(|group| **group != GroupId::CATALOG);
+    let open = shards.filter_map(|group| replicas.replica(*group));
+    open.map(|it| StreamSpace { stream_bytes: it.stream_bytes(), data_bytes: it.size().bytes })
 }
 
 /// Runs one step, and returns its work.

@@ -11,6 +11,7 @@ use ringfort_replica::Replica;
 use ringfort_types::{GroupId, Monotonic};
 
 use crate::worker::Worker;
+use crate::worker::admission::Shard;
 
 const SURVEY_EVERY: Duration = Duration::from_millis(200);
 /// The time between two changes of the budget, and before a command that has had no effect is repeated.
@@ -132,8 +133,7 @@ fn budgets(
     let squeezing = (whole / total.max(1)).max(1).ilog2() + 1;
     if now.since(retention.decided) >= PAUSE {
         let lacks_room = |(_, group): &(u64, GroupId)| {
-            let configuration = || Some(worker.replicas.get(*group).ok()?.replica.configuration());
-            worker.disk.lacks_room(worker.config.node, *group, configuration, total)
+            Shard::of(&worker.config, &worker.disk, &worker.replicas, *group).lacks_room(total)
         };
         let halvings = match total > least && sizes.iter().any(lacks_room) {
             true => squeezing,

@@ -291,7 +291,7 @@ fn admit(worker: &mut Worker, group: GroupId, request: &RedisRequest) -> Option<
         && rounds.by_database.get(&request.database).is_some_and(|own| exceeds(*own, LOCKED_SHARE))
         && !replica.locked_databases().contains_key(&request.database)
         && worker.quotas.ledger.full_cache_in(request.database).is_some();
-    (crowds_out_others || exceeds(load, 1)).then(|| worker.overloaded(request.is_write()))
+    (crowds_out_others || exceeds(load, 1)).then(|| worker.gate().overloaded(request.is_write()))
 }
 
 /// Lets a blocked command wait at a shard that this node leads.
@@ -380,7 +380,7 @@ pub(super) fn tick(worker: &mut Worker, now: Monotonic) {
     let rounds = &mut worker.redis;
     rounds.exemptions.replies.handle_tick(now, is_flushing);
     let late = Vec::from_iter(rounds.queues.values_mut().flat_map(|queue| queue.handle_tick(now)));
-    rounds.exemptions.handle_tick(worker.config.node, &worker.replicas, &worker.disk);
+    rounds.exemptions.handle_tick(&worker.config, &worker.replicas, &worker.disk);
     rounds.unswept.retain(|group| {
         let Ok(open) = worker.replicas.get(*group) else { return false };
         if open.replica.may_sweep() {
@@ -495,16 +495,18 @@ fn with_turn<T>(
         match event {
             Event::Finished(waiting, result) => finish(worker, waiting, result, None),
             Event::DiskIsExhausted(waiting) => {
-                let refusal = worker.exhausted(Kind::Write);
+                let refusal = worker.gate().explanation(group).exhausted(Kind::Write);
                 finish(worker, waiting, Err(refusal), None);
             }
             Event::FilesAreLost(waiting) => {
-                let refusal = worker.without_files();
+                let refusal = worker.gate().explanation(group).without_files();
                 finish(worker, waiting, Err(refusal), None);
             }
             Event::LacksRoom(mut waiting, growth) => {
                 // If the lack stays, the request runs again at once, and fails.
-                if let Shortage::Lasting(detail) = room::shortage(worker, now, group, growth) {
+                if let Shortage::Lasting(detail) =
+                    room::shortage(&mut worker.gate(), now, group, growth)
+                {
                     waiting.lacks_room = Some(detail);
                 }
                 // A request that waits for the pace of replies would wait again.
@@ -514,7 +516,7 @@ fn with_turn<T>(
                 worker.redis.queues.entry(group).or_default().push(waiting, pause);
             }
             Event::ProgramLacksRoom(database, growth) => {
-                let shortage = room::shortage(worker, now, group, growth);
+                let shortage = room::shortage(&mut worker.gate(), now, group, growth);
                 worker.redis.long.handle_shortage(now, database, (shortage, growth));
             }
             Event::RoundIsRefused(ticket, refusal) => worker.respond(ticket, Err(refusal)),

@@ -7,18 +7,15 @@
 use std::collections::BTreeMap;
 
 use ringfort_engine::StorageEngine;
-use ringfort_raft::Configuration;
 use ringfort_redis::long::Outcome;
 use ringfort_redis::{Admission, Growth};
 use ringfort_replica::Replica;
-use ringfort_request::Code;
-use ringfort_types::{GroupId, Monotonic, NodeNumber};
+use ringfort_types::{GroupId, Monotonic};
 
 use super::reply_pace::ReplyPace;
-use crate::worker::admission::{DiskAdmission, Full, growth};
-use crate::worker::maintenance::compactions::backlog_refusal;
+use crate::worker::WorkerConfig;
+use crate::worker::admission::{Backlog, DiskAdmission, Full, Gate, Shard, growth};
 use crate::worker::replicas::table::Replicas;
-use crate::worker::{Worker, WorkerConfig};
 
 /// By how much exempt programs may let the data of a full node grow, over all its workers. It is a quarter of the smallest reserve.
 const EXEMPT_BYTES_MAX: u64 = 8 << 20;
@@ -37,14 +34,14 @@ impl Exemptions {
     /// Forgets the shards that have left this node, or have room again.
     pub(super) fn handle_tick(
         &mut self,
-        node: NodeNumber,
+        config: &WorkerConfig,
         replicas: &Replicas,
         disk: &DiskAdmission,
     ) {
         self.growths.retain(|group, exempt| {
-            let Ok(open) = replicas.get(*group) else { return false };
-            disk.full_for(node, *group, || Some(open.replica.configuration()), *exempt).is_some()
-                || backlog_refusal(replicas.engine.as_ref(), *group, 1).is_some()
+            let shard = Shard::of(config, disk, replicas, *group);
+            shard.configuration.is_some()
+                && (shard.full_for(*exempt).is_some() || shard.backlog.is_some())
         });
     }
 }
@@ -69,56 +66,37 @@ pub(super) enum Shortage {
     Lasting(String),
 }
 
-/// The room of one shard during one round.
+/// The room of one shard during one round. The default is that of requests that only read.
+#[derive(Default)]
 pub(super) struct Room<'a> {
-    shard: Option<Shard<'a>>,
+    shard: Option<(Shard<'a>, &'a mut Exemptions)>,
+    /// How often each write is stored.
+    copies: u64,
+    exempt_bytes_max: u64,
     /// The growth that the last program had to wait for.
     pub(super) wanted: u64,
     /// What admission would charge for the sweeper's deletions.
     excluded: u64,
 }
 
-struct Shard<'a> {
-    disk: &'a DiskAdmission,
-    node: NodeNumber,
-    group: GroupId,
-    configuration: &'a Configuration,
-    /// How often each write is stored.
-    copies: u64,
-    has_backlog: bool,
-    exemptions: &'a mut Exemptions,
-    exempt_bytes_max: u64,
-}
-
 impl<'a> Room<'a> {
-    /// The room of requests that only read.
-    pub(super) fn none() -> Self {
-        Self { shard: None, wanted: 0, excluded: 0 }
-    }
-
     pub(super) fn new(
         config: &WorkerConfig,
         disk: &'a DiskAdmission,
         (group, replica, engine): (GroupId, &'a Replica, &dyn StorageEngine),
         exemptions: &'a mut Exemptions,
     ) -> Self {
-        let shard = Shard {
-            disk,
-            node: config.node,
-            group,
-            configuration: replica.configuration(),
+        Self {
+            shard: Some((Shard::new(config, disk, (group, Some(replica), engine)), exemptions)),
             copies: 1 + u64::from(replica.is_recording()),
-            has_backlog: backlog_refusal(engine, group, 1).is_some(),
-            exemptions,
             exempt_bytes_max: EXEMPT_BYTES_MAX / u64::from(config.workers),
-        };
-        Self { shard: Some(shard), wanted: 0, excluded: 0 }
+            ..Self::default()
+        }
     }
 
     /// What admission charges for effects of this size and number.
     pub(super) fn growth_of(&self, (bytes, effects): (usize, usize)) -> u64 {
-        let copies = self.shard.as_ref().map_or(0, |shard| shard.copies);
-        let all = copies * (growth(bytes as u64) - growth(0) + effects as u64 * growth(0));
+        let all = self.copies * (growth(bytes as u64) - growth(0) + effects as u64 * growth(0));
         all.saturating_sub(self.excluded)
     }
 
@@ -129,18 +107,15 @@ impl<'a> Room<'a> {
 
     /// Whether a node cannot grow this much until something is removed.
     pub(super) fn lacks(&self, growth: u64) -> bool {
-        self.shard.as_ref().is_some_and(|it| {
-            it.disk.lacks_room(it.node, it.group, || Some(it.configuration), growth)
-        })
+        self.shard.as_ref().is_some_and(|(shard, _)| shard.lacks_room(growth))
     }
 
     /// By about how many bytes a program that removes data may let the data grow: a part of the free space, or the rest of the reserve.
     pub(super) fn spare_bytes(&self) -> usize {
-        let Some(shard) = &self.shard else { return usize::MAX };
+        let Some((shard, exemptions)) = &self.shard else { return usize::MAX };
         let mut sizes = [512 << 20, 128 << 20, 32 << 20, 8 << 20].into_iter();
-        let free = sizes.find(|bytes| !shard.has_backlog && !self.lacks(growth(*bytes)));
-        let reserve =
-            || shard.exempt_bytes_max.saturating_sub(shard.exemptions.growths.values().sum());
+        let free = sizes.find(|bytes| shard.backlog.is_none() && !self.lacks(growth(*bytes)));
+        let reserve = || self.exempt_bytes_max.saturating_sub(exemptions.growths.values().sum());
         usize::try_from(free.unwrap_or_else(reserve)).unwrap_or(usize::MAX)
     }
 
@@ -151,18 +126,14 @@ impl<'a> Room<'a> {
         staged: u64,
         piece_bytes: usize,
     ) -> Staging {
-        let Some(Shard { disk, node, group, configuration, copies, has_backlog, .. }) = self.shard
-        else {
-            return Staging::Admitted;
-        };
+        let Some((shard @ Shard { disk, .. }, _)) = self.shard else { return Staging::Admitted };
         let (rest, reply_bytes) = (&outcome.growth, outcome.reply_bytes() as u64);
         let all = self.growth_of((rest.bytes, rest.effects))
             + growth(reply_bytes)
-            + (copies - 1) * staged;
+            + (self.copies - 1) * staged;
         let (next, lacks) = (all.min(growth(piece_bytes as u64)), self.lacks(all));
-        if !lacks && !has_backlog {
-            let is_full = disk.full_for(node, group, || Some(configuration), next).is_some();
-            return if is_full || disk.awaits_segment(group, next) {
+        if !lacks && shard.backlog.is_none() {
+            return if shard.full_for(next).is_some() || disk.awaits_segment(shard.group, next) {
                 Staging::Lacks(next)
             } else {
                 Staging::Admitted
@@ -200,36 +171,31 @@ impl<'a> Room<'a> {
 
     /// `None`: the reply is small, or the disks have space for it.
     fn pace_of(&mut self, program: &Growth) -> Option<&mut ReplyPace> {
-        let shard =
+        let (shard, exemptions) =
             self.shard.as_mut().filter(|_| program.reply_bytes > Growth::SMALL_REPLY_BYTES)?;
-        let Shard { disk, node, group, configuration, .. } = *shard;
-        let growth = growth(program.reply_bytes as u64);
-        let full = disk.full_for(node, group, || Some(configuration), growth)?;
-        (!matches!(full, Full::Memory(_))).then_some(&mut shard.exemptions.replies)
+        let full = shard.full_for(growth(program.reply_bytes as u64))?;
+        (!matches!(full, Full::Memory(_))).then_some(&mut exemptions.replies)
     }
 
     /// The error is the growth for which a node has no room.
     fn admit_effects(&mut self, program: &Growth) -> Result<(), u64> {
         let growth = self.growth_of((program.bytes, program.effects));
-        let Some(shard) = &mut self.shard else { return Ok(()) };
-        let Shard { disk, node, group, configuration, .. } = *shard;
-        let full = disk.full_for(node, group, || Some(configuration), growth);
-        let is_disk_ready = !shard.has_backlog && !disk.awaits_segment(group, growth);
+        let Some((shard, exemptions)) = &mut self.shard else { return Ok(()) };
+        let (group, full) = (shard.group, shard.full_for(growth));
+        let is_disk_ready = shard.backlog.is_none() && !shard.disk.awaits_segment(group, growth);
         if full.is_none() && is_disk_ready {
-            shard.exemptions.growths.remove(&group);
+            exemptions.growths.remove(&group);
             return Ok(());
         }
         // An overwrite frees its memory at once, but not its space on a disk.
-        let lacks_only_memory = matches!(full, Some(Full::Memory(_)))
-            && is_disk_ready
-            && disk.can_overwrite(configuration, growth);
+        let lacks_only_memory =
+            matches!(full, Some(Full::Memory(_))) && is_disk_ready && shard.can_overwrite(growth);
         let rewritten = program.value_bytes.saturating_sub(REWRITTEN_BYTES_MAX);
         let is_counted = !lacks_only_memory && rewritten > program.freed_bytes;
         let charge = program.net_bytes.max(if is_counted { rewritten } else { 0 }) as u64;
-        let fits =
-            charge + shard.exemptions.growths.values().sum::<u64>() <= shard.exempt_bytes_max;
+        let fits = charge + exemptions.growths.values().sum::<u64>() <= self.exempt_bytes_max;
         if lacks_only_memory && charge == 0 || program.removes_first && fits {
-            let exempt = shard.exemptions.growths.entry(group).or_default();
+            let exempt = exemptions.growths.entry(group).or_default();
             *exempt = (*exempt + charge).saturating_sub(program.freed_bytes as u64);
             return Ok(());
         }
@@ -239,24 +205,22 @@ impl<'a> Room<'a> {
 
 /// Finds out whether room will be made for a program that has found none.
 pub(super) fn shortage(
-    worker: &mut Worker,
+    gate: &mut Gate<'_>,
     now: Monotonic,
     group: GroupId,
     growth: u64,
 ) -> Shortage {
-    if worker.holds_for_room(now, group, growth) {
+    if gate.awaits_eviction(now, group, growth) {
         return Shortage::Evicting;
     }
-    let Ok(open) = worker.replicas.get(group) else { return Shortage::Passing };
-    let (node, configuration) = (worker.config.node, || Some(open.replica.configuration()));
-    let full = worker.disk.full_for(node, group, configuration, growth);
-    let backlog = backlog_refusal(worker.replicas.engine.as_ref(), group, growth);
-    if let Some(full) = full.filter(|_| worker.disk.lacks_room(node, group, configuration, growth))
-    {
-        worker.disk.refuse(now, growth, full);
-        Shortage::Lasting(worker.full_detail(full, group, growth))
-    } else if let Some((Code::StorageFull, detail)) = backlog {
-        Shortage::Lasting(detail.into_owned())
+    let shard = gate.shard(group);
+    if shard.configuration.is_none() {
+        Shortage::Passing
+    } else if let Some(full) = shard.full_for(growth).filter(|_| shard.lacks_room(growth)) {
+        gate.disk.refuse(now, growth, full);
+        Shortage::Lasting(gate.explanation(group).full(full, growth))
+    } else if growth > 0 && shard.backlog == Some(Backlog::Stuck) {
+        Shortage::Lasting(gate.explanation(group).backlog().1.into_owned())
     } else {
         Shortage::Passing
     }

@@ -132,7 +132,7 @@ impl Turn<'_> {
 
     /// Runs a request that only reads on the applied state, which is current.
     pub(super) fn read(&mut self, waiting: &mut Waiting) -> Ran {
-        let ran = self.with_runner(false, |runner, _| runner.run(waiting, &mut Room::none()));
+        let ran = self.with_runner(false, |runner, _| runner.run(waiting, &mut Room::default()));
         let Some((ran, _)) = ran else { return Ran::Refused(Refusal::of(Cause::NoLeader)) };
         self.stats.paused += u64::from(matches!(ran, Ran::Paused(why) if why != Pause::Program));
         ran
@@ -234,7 +234,7 @@ impl Turn<'_> {
             true => {
                 Room::new(self.config, self.disk, (group, replica, engine), &mut rounds.exemptions)
             }
-            false => Room::none(),
+            false => Room::default(),
         };
         rounds.leader.spare_bytes = room.spare_bytes();
         if replica.active_level() >= FeatureLevel::REDIS_FIGURES {

@@ -19,7 +19,7 @@ use super::table::Wanted;
 use crate::guard::NodeGuard;
 use crate::handle::Handle;
 use crate::pending::Kind;
-use crate::worker::admission::{Full, growth};
+use crate::worker::admission::{Full, Shard, growth};
 use crate::worker::quotas::Verdict;
 use crate::worker::replicas::table::Replicas;
 use crate::worker::{TxnAccess, Waiter, Worker, redis};
@@ -224,7 +224,7 @@ impl Worker {
         waiter: impl FnOnce() -> Waiter,
     ) -> Option<RequestResult> {
         if self.requests.pending.len() >= self.config.requests_max {
-            return Some(Err(self.overloaded(false)));
+            return Some(Err(self.gate().overloaded(false)));
         }
         let group = GroupId::of_shard(shard);
         match self.replicas.get_mut(group) {
@@ -276,7 +276,7 @@ impl Worker {
             >= self.config.requests_max
             && command.is_limited()
         {
-            return Err(self.overloaded(command.kind == Kind::Write));
+            return Err(self.gate().overloaded(command.kind == Kind::Write));
         }
         if self.has_to_wait(now, command) {
             return self.wait_as_large(now, command, waiter);
@@ -301,10 +301,10 @@ impl Worker {
             return Err(refused(kind, Code::Timeout, detail));
         }
         if self.replicas.load().bytes > self.config.unapplied_bytes_max && command.is_limited() {
-            return Err(self.overloaded(kind == Kind::Write));
+            return Err(self.gate().overloaded(kind == Kind::Write));
         }
         if self.disk.headroom() == Headroom::Exhausted {
-            return Err(self.exhausted(kind));
+            return Err(self.gate().explanation(group).exhausted(kind));
         }
         let open = self.replicas.get(group).map_err(|refusal| unqueued(kind, refusal))?;
         // A backup may wait for the end of a transaction's locks.
@@ -312,7 +312,7 @@ impl Worker {
             && kind == Kind::Write
             && !step.is_some_and(TxnStep::is_release)
         {
-            return Err(self.without_files());
+            return Err(self.gate().explanation(group).without_files());
         }
         let engine = self.replicas.engine.as_ref();
         if let Some(refusal) = closed_to(&open.replica, now, operations)
@@ -383,32 +383,32 @@ impl Worker {
         let growth = growth_of(&self.replicas, group, operations, step);
         let elsewhere =
             step.filter(|_| *identity != CommandIdentity::None).map_or(0, TxnStep::read_elsewhere);
-        let configuration = replica.configuration();
-        let full = self.disk.full_for(self.config.node, group, || Some(configuration), growth);
+        let shard = Shard::of(&self.config, &self.disk, &self.replicas, group);
+        let full = shard.full_for(growth);
         let needs_memory = self.config.guards.has(NodeGuard::PutsNeedMemory);
         let full = full.filter(|full| needs_memory || !matches!(full, Full::Memory(_)));
         let retry_max = self.config.retry_bytes_max;
         let retry_full = !replica.can_remember(engine, identity, operations, elsewhere, retry_max);
-        let backlog =
-            crate::worker::maintenance::compactions::backlog_refusal(engine, group, growth);
+        let backlog = shard.backlog.filter(|_| growth > 0 && group != GroupId::CATALOG);
         let (mut overwrite, mut answer) = (None, None);
         // A repeated write gets its first answer even if the limits are reached: it adds nothing.
         if (backlog.is_some() || full.is_some() || retry_full)
             && !replica.remembers(engine, identity, operations)
         {
-            if let Some((code, detail)) = backlog {
+            if backlog.is_some() {
+                let (code, detail) = self.gate().explanation(group).backlog();
                 return Err(refused(kind, code, detail));
             }
             if let Some(full) = full {
-                let may_draw = self.disk.can_overwrite(configuration, growth)
-                    && replica.is_small_overwrite(engine, operations);
+                let may_draw =
+                    shard.can_overwrite(growth) && replica.is_small_overwrite(engine, operations);
                 if may_draw {
                     let (reserves, workers) = (&self.disk.reserves, self.config.workers);
                     overwrite = reserves.for_overwrite((replica, engine), command, growth, workers);
                 }
                 if overwrite.is_none() {
                     self.disk.refuse(now, growth, full);
-                    let mut detail = self.full_detail(full, group, growth);
+                    let mut detail = self.gate().explanation(group).full(full, growth);
                     if may_draw {
                         detail += "; this write does not grow the data, but its share of the reserve for small overwrites is used up";
                     }
@@ -426,16 +426,6 @@ impl Worker {
         self.disk.reserves.take(now, group, overwrite, answer);
         self.disk.admit(growth);
         Ok(())
-    }
-
-    pub(in crate::worker) fn overloaded(&mut self, write: bool) -> Refusal {
-        self.stats.refused += 1;
-        let detail = "too many requests are under way on this worker (limits.inflight_requests, limits.inflight_bytes)";
-        if write {
-            Refusal::not_applied(Code::Overloaded, detail)
-        } else {
-            Refusal::new(Code::Overloaded, detail)
-        }
     }
 }
 

@@ -78,7 +78,7 @@ impl Worker {
         (self.fetches.len >= self.config.requests_max
             && !request.is_release()
             && !matches!(request, Request::Follow(_)))
-        .then(|| self.overloaded(is_write))
+        .then(|| self.gate().overloaded(is_write))
     }
 
     fn wait_for_fetch(&mut self, group: GroupId, waiting: Waiting) {

@@ -187,7 +187,7 @@ impl Worker {
 
     /// Whether a put has to wait for room that is about to be made.
     fn lacks_room(&mut self, now: Monotonic, group: GroupId, growth: u64) -> bool {
-        self.holds_for_room(now, group, growth) || self.disk.awaits_segment(group, growth)
+        self.gate().awaits_eviction(now, group, growth) || self.disk.awaits_segment(group, growth)
     }
 
     /// Whether another large write may enter the log.
@@ -216,7 +216,7 @@ impl Worker {
     ) -> Result<(), Refusal> {
         let bytes = value_bytes(command.operations);
         if self.replicas.load().bytes + self.large.bytes + bytes > self.config.unapplied_bytes_max {
-            return Err(self.overloaded(command.kind == Kind::Write));
+            return Err(self.gate().overloaded(command.kind == Kind::Write));
         }
         let verdict = self.quotas.judge(
             now,

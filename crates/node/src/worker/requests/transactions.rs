@@ -95,7 +95,7 @@ impl TxnAccess<'_> {
     ) -> Result<(), Refusal> {
         let worker = &mut *self.0;
         if worker.requests.pending.len() >= worker.config.requests_max {
-            return Err(worker.overloaded(true));
+            return Err(worker.gate().overloaded(true));
         }
         let first = txn.operations.iter().find(|each| worker.shard_of(each.key()) == txn.shard);
         let is_remembered =

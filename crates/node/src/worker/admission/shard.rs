@@ -1,0 +1,192 @@
+//! The space that one shard has on the nodes of its replicas. It owns no state.
+
+use ringfort_engine::StorageEngine;
+use ringfort_raft::{Configuration, Guards, quorum_value};
+use ringfort_replica::Replica;
+use ringfort_types::{GroupId, NodeNumber, ReplicaId};
+
+use super::disk::{DiskAdmission, Full};
+use super::memory::FullMemory;
+use crate::worker::WorkerConfig;
+use crate::worker::replicas::table::Replicas;
+
+/// Why a shard's tables have too many unmerged files. The remaining flushes are then left to deletes, which may be what makes a compaction
+/// fit on the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::worker) enum Backlog {
+    /// Compactions are slower than the writes.
+    Slow,
+    /// The last compaction has failed.
+    Stuck,
+}
+
+/// Everything that admission knows about a shard, or about the catalog, at one moment.
+#[derive(Clone, Copy)]
+pub(in crate::worker) struct Shard<'a> {
+    pub(in crate::worker) node: NodeNumber,
+    pub(in crate::worker) group: GroupId,
+    /// `None`: the replica is not open.
+    pub(in crate::worker) configuration: Option<&'a Configuration>,
+    pub(in crate::worker) disk: &'a DiskAdmission,
+    pub(in crate::worker) backlog: Option<Backlog>,
+}
+
+impl<'a> Shard<'a> {
+    #[inline]
+    pub(in crate::worker) fn new(
+        config: &WorkerConfig,
+        disk: &'a DiskAdmission,
+        (group, replica, engine): (GroupId, Option<&'a Replica>, &dyn StorageEngine),
+    ) -> Self {
+        let status = engine.compaction_status(group);
+        let backlog = (status.backlog != ringfort_engine::Backlog::Short)
+            .then(|| status.failure.map_or(Backlog::Slow, |_| Backlog::Stuck));
+        let configuration = replica.map(Replica::configuration);
+        Self { node: config.node, group, configuration, disk, backlog }
+    }
+
+    #[inline]
+    pub(in crate::worker) fn of(
+        config: &WorkerConfig,
+        disk: &'a DiskAdmission,
+        replicas: &'a Replicas,
+        group: GroupId,
+    ) -> Self {
+        Self::new(config, disk, (group, replicas.replica(group), replicas.engine.as_ref()))
+    }
+
+    /// What keeps the shard from growing by `growth` bytes; `None` if it may grow.
+    pub(in crate::worker) fn full_for(&self, growth: u64) -> Option<Full> {
+        let memory =
+            || self.disk.memory.full_for(self.node, self.group, self.configuration, growth);
+        self.full_disk_for(growth).or_else(|| memory().map(Full::Memory))
+    }
+
+    /// Whether the shard cannot store so many bytes more until something is removed. Unlike [`Self::full_for`], this leaves out what ends by
+    /// itself: nodes that are silent or have not measured lately, and memory that changes take on their way to the disk.
+    pub(in crate::worker) fn lacks_room(&self, bytes: u64) -> bool {
+        let Self { node, group, configuration, disk: DiskAdmission { peers, memory, .. }, .. } =
+            *self;
+        let is_full = |other: NodeNumber| {
+            !peers.is_silent(other)
+                && bytes > peers.of(other, group).max(peers.lately(other, group))
+        };
+        let lacks_disk = match self.full_disk_for(bytes) {
+            Some(Full::QuorumOfDisks) => configuration.is_some_and(|of| {
+                of.voters().iter().chain(of.outgoing()).any(|voter| is_full(voter.node()))
+            }),
+            full => full.is_some(),
+        };
+        let memory = match memory.holds_data() {
+            true => memory.full_for(node, group, configuration, bytes),
+            false => memory.full_peer_for(node, group, configuration, bytes),
+        };
+        lacks_disk || memory.is_some_and(|full| full != FullMemory::Unmeasured)
+    }
+
+    /// Whether an overwrite that is charged `growth` bytes can be committed although a node is full, without taking the memory that
+    /// this node needs for its own work.
+    pub(in crate::worker) fn can_overwrite(&self, growth: u64) -> bool {
+        growth <= self.disk.memory.intake_max() && self.has_quorum_of_logs()
+    }
+
+    /// Whether the logs of a majority of the voters take entries.
+    pub(super) fn has_quorum_of_logs(&self) -> bool {
+        let DiskAdmission { peers, rooms, .. } = self.disk;
+        let has_log = |id: ReplicaId| !peers.is_silent(id.node()) && !rooms.has_full_log(id.node());
+        self.configuration.and_then(|of| quorum_value(of, Guards::default(), has_log)) == Some(true)
+    }
+
+    /// Which disks keep the shard from growing.
+    ///
+    /// The leader's own disk must always have space, because the leader needs its log. The catalog is exempt and may use the reserve: its
+    /// records are small, and may be what frees space.
+    fn full_disk_for(&self, growth: u64) -> Option<Full> {
+        let Self { node, group, disk, .. } = *self;
+        if group == GroupId::CATALOG {
+            return None;
+        }
+        if growth > disk.own() {
+            return Some(Full::OwnDisk);
+        }
+        if growth == 0 || disk.peers.all_have(growth) {
+            return None;
+        }
+        let of_quorum =
+            quorum_value(self.configuration?, Guards::default(), |id| match id.node() {
+                own if own == node => disk.own(),
+                other => disk.peers.of(other, group),
+            });
+        of_quorum.is_some_and(|bytes| growth > bytes).then_some(Full::QuorumOfDisks)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfort_types::Monotonic;
+
+    use super::*;
+    use crate::worker::admission::Memory;
+
+    const MIB: u64 = 1 << 20;
+    const OTHERS: [NodeNumber; 2] = [NodeNumber(1), NodeNumber(2)];
+    const LATER: Monotonic = Monotonic(60_000_000_000);
+
+    impl<'a> Shard<'a> {
+        /// The first shard on node 0.
+        pub(in crate::worker) fn for_test(disk: &'a DiskAdmission, of: &'a Configuration) -> Self {
+            let (node, group) = (NodeNumber(0), GroupId(1));
+            Self { node, group, configuration: Some(of), disk, backlog: None }
+        }
+    }
+
+    /// Whether a put of 100 MiB is refused, and whether the room for it is lacking.
+    fn judge(disk: &DiskAdmission) -> (bool, bool) {
+        let three =
+            Configuration::initial([0, 1, 2].map(|node| ReplicaId::new(1, NodeNumber(node))));
+        let shard = Shard::for_test(disk, &three);
+        (shard.full_for(100 * MIB).is_some(), shard.lacks_room(100 * MIB))
+    }
+
+    #[test]
+    fn a_lost_majority_is_no_lack_of_room() {
+        let mut disk = DiskAdmission::default();
+        for now in [Monotonic::default(), LATER] {
+            disk.peers.handle_tick(now, &OTHERS.into());
+        }
+        assert_eq!(judge(&disk), (true, false));
+        assert!(disk.peers.handle(LATER, OTHERS[0], (0, 1), MIB));
+        assert_eq!(judge(&disk), (true, true), "the quorum needs a full disk");
+        assert!(disk.peers.handle(LATER, OTHERS[1], (0, 1), 200 * MIB));
+        assert_eq!(judge(&disk), (false, false));
+        disk.growth_max = MIB;
+        assert_eq!(judge(&disk), (true, true));
+    }
+
+    #[test]
+    fn puts_since_the_last_announcement_are_no_lack_of_room() {
+        for is_memory in [false, true] {
+            let mut disk = DiskAdmission::default();
+            let peers = if is_memory { &mut disk.memory.peers } else { &mut disk.peers };
+            assert!(OTHERS.iter().all(|other| peers.handle(LATER, *other, (0, 1), 200 * MIB)));
+            disk.admit(150 * MIB);
+            assert_eq!(judge(&disk), (true, false));
+        }
+    }
+
+    #[test]
+    fn memory_is_room_only_where_it_holds_the_data() {
+        let with = |holds_data| {
+            let memory =
+                Memory { limit: 128 * MIB, used: 0, workers: 1, holds_data, is_shared: false };
+            let mut disk = DiskAdmission::default();
+            disk.memory.measure(memory.share());
+            disk
+        };
+        assert_eq!(judge(&with(true)), (true, true));
+        let mut on_disk = with(false);
+        assert_eq!(judge(&on_disk), (true, false));
+        assert!(on_disk.memory.peers.handle(LATER, OTHERS[0], (0, 1), MIB));
+        assert_eq!(judge(&on_disk), (true, true), "another node has its data in memory");
+    }
+}

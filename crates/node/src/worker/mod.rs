@@ -283,8 +283,8 @@ impl Worker {
     /// Lends admission the parts that it needs.
     #[inline]
     fn gate(&mut self) -> Gate<'_> {
-        let Self { config, replicas, placement, disk, stats, .. } = self;
-        Gate { config, replicas, placement, disk, stats }
+        let Self { config, replicas, placement, disk, quotas, stats, .. } = self;
+        Gate { config, replicas, placement, disk, quotas, stats }
     }
 
     /// Adds a group that is not served.

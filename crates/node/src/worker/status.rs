@@ -35,7 +35,7 @@ impl Worker {
     /// Number of requests under way.
     #[must_use]
     pub fn pending(&self) -> usize {
-        self.requests.pending.len() + self.redis.len()
+        self.requests.pending.len() + self.redis.queued.requests
     }
 
     /// Counters since the start.

@@ -50,7 +50,7 @@ pub(in crate::worker) struct DiskAdmission {
     pub(in crate::worker) copy_bytes_max: u64,
     /// When the free space and this node's stores last made up at least half of the disk.
     pub(in crate::worker) owned_at: Option<Monotonic>,
-    headroom: Headroom,
+    pub(super) headroom: Headroom,
     /// This node's disk refused a put since the host's last measurement.
     refused: bool,
     pub(in crate::worker) peers: PeerDiskSpace,

@@ -4,19 +4,23 @@ use ringfort_request::{Code, Refusal};
 use ringfort_types::{GroupId, Monotonic};
 
 use super::disk::DiskAdmission;
-use super::refusals::Explanation;
-use super::shard::Shard;
+use super::judge::{Demand, Limit, judge};
+use super::refusals::{Explanation, refused};
+use super::shard::{Queued, Shard};
+use crate::pending::Kind;
 use crate::worker::maintenance::eviction::{Prospect, nodes_of, prospect_of};
+use crate::worker::quotas::QuotaState;
 use crate::worker::replicas::placement::Placement;
 use crate::worker::replicas::table::Replicas;
 use crate::worker::{WorkerConfig, WorkerStats};
 
-/// Admission at work. It changes the budgets and the counters, and only reads the replicas.
+/// Admission at work. It changes the budgets, the quotas and the counters, and only reads the replicas.
 pub(in crate::worker) struct Gate<'a> {
     pub(in crate::worker) config: &'a WorkerConfig,
     pub(in crate::worker) replicas: &'a Replicas,
     pub(in crate::worker) placement: &'a Placement,
     pub(in crate::worker) disk: &'a mut DiskAdmission,
+    pub(in crate::worker) quotas: &'a mut QuotaState,
     pub(in crate::worker) stats: &'a mut WorkerStats,
 }
 
@@ -50,17 +54,53 @@ impl Gate<'_> {
         waits
     }
 
-    pub(in crate::worker) fn overloaded(&mut self, write: bool) -> Refusal {
-        self.stats.refused += 1;
-        let detail = "too many requests are under way on this worker (limits.inflight_requests, limits.inflight_bytes)";
-        if write {
-            Refusal::not_applied(Code::Overloaded, detail)
-        } else {
-            Refusal::new(Code::Overloaded, detail)
+    /// Decides whether a request may join a queue that holds this much.
+    #[inline]
+    pub(in crate::worker) fn admit_arrival(
+        &mut self,
+        now: Monotonic,
+        group: GroupId,
+        kind: Kind,
+        queued: Queued,
+    ) -> Result<(), Refusal> {
+        let limit = judge(&self.shard(group), Demand::Arrival(queued));
+        limit.map_or(Ok(()), |limit| Err(self.refuse(now, group, kind, limit)))
+    }
+
+    /// Records that a request has failed at a limit, and returns its refusal.
+    #[cold]
+    pub(in crate::worker) fn refuse(
+        &mut self,
+        now: Monotonic,
+        group: GroupId,
+        kind: Kind,
+        limit: Limit,
+    ) -> Refusal {
+        match limit {
+            Limit::Deadline => {
+                refused(kind, Code::Timeout, "the request's time passed before it was begun")
+            }
+            Limit::Load => self.overloaded(kind),
+            Limit::Log => self.explanation(group).exhausted(kind),
+            Limit::LostFiles => self.explanation(group).without_files(),
+            Limit::Quota(refusal) => refusal,
+            Limit::BusyQuota(id) => self.quotas.ledger.give_up(id),
+            Limit::Backlog => self.explanation(group).backlog(kind),
+            Limit::Segment => refused(kind, Code::Overloaded, "the log's next segment is late"),
+            Limit::Full(full, growth) => {
+                self.disk.refuse(now, growth, full);
+                refused(kind, self.disk.code(full), self.explanation(group).full(full, growth))
+            }
         }
     }
 
-    pub(in crate::worker) fn explanation(&self, group: GroupId) -> Explanation<'_> {
+    pub(in crate::worker) fn overloaded(&mut self, kind: Kind) -> Refusal {
+        self.stats.refused += 1;
+        let detail = "too many requests are under way on this worker (limits.inflight_requests, limits.inflight_bytes)";
+        refused(kind, Code::Overloaded, detail)
+    }
+
+    fn explanation(&self, group: GroupId) -> Explanation<'_> {
         Explanation { shard: self.shard(group), replicas: self.replicas, map: self.placement.map() }
     }
 }

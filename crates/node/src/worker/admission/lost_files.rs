@@ -56,7 +56,7 @@ impl LostFiles {
 
     /// Whether this node, as the leader of a group, refuses writes.
     #[inline]
-    pub(in crate::worker) fn refuses_writes(&self, configuration: &Configuration) -> bool {
+    pub(super) fn refuses_writes(&self, configuration: &Configuration) -> bool {
         self.is_own()
             || !self.announced.is_empty() && lacks_quorum(configuration, |node| self.contains(node))
     }

@@ -1,13 +1,14 @@
-//! Admission control: is there enough memory and disk space for a write, or for a replica that moves here?
+//! Admission control: may a write proceed, and is there enough memory and disk space for a replica that moves here?
 //!
 //! ```text
-//!   the host measures ─────▶ disk_budget, memory_budget ──┐                   ┌──▶ the put is admitted
-//!                                                         ├──▶ disk ─▶ shard ─┤
-//!   other nodes announce ──▶ peer_budgets ────────────────┘                   └──▶ refusals
+//!   the host measures ─────▶ disk_budget, memory_budget ──┐                             ┌──▶ the write proceeds, or waits
+//!                                                         ├──▶ disk ──▶ shard ──▶ judge ┤
+//!   other nodes announce ──▶ peer_budgets ────────────────┘                             └──▶ gate ──▶ refusals
 //! ```
 //!
 //! | question | modules |
 //! | --- | --- |
+//! | May a write proceed? | [`judge`](mod@judge) has the rules for all kinds of writes. [`commands`] applies them to keys, batches and transactions. |
 //! | By how many bytes may this node grow? | [`disk_budget`] and [`memory_budget`] are pure functions of what the host has measured. A [`measurement`] carries the result to each worker. |
 //! | By how many bytes may other nodes grow? | [`peer_budgets`] keeps what they have announced. |
 //! | May this shard grow now? | A [`shard`] needs disk space on the leader and on a quorum. [`memory`] needs memory on every replica's node. [`disk`] subtracts what is admitted until the next measurement. |
@@ -20,11 +21,13 @@
 //! Admission frees nothing. That is the job of [eviction](crate::eviction) and of [compactions](crate::reclaim).
 
 mod capacities;
+mod commands;
 mod disk;
 mod disk_budget;
 mod exemptions;
 mod fullness;
 mod gate;
+mod judge;
 mod lost_files;
 mod measurement;
 mod memory;
@@ -35,14 +38,17 @@ mod refusals;
 mod shard;
 mod shared_reserve;
 
+pub(super) use commands::{Admitted, growth_of};
 pub(super) use disk::{DiskAdmission, Full};
 pub(crate) use disk_budget::growth;
 pub use disk_budget::{Holdings, Space, log_takes, log_target};
 pub use fullness::{Fullness, FullnessMonitor};
 pub(super) use gate::Gate;
+pub(super) use judge::{Demand, Limit, judge};
 pub use measurement::{AdmissionReport, Measurement};
 pub(super) use memory::FullMemory;
 pub use memory_budget::{Memory, MemoryReport, MemoryShare, memory_remedy};
 pub(crate) use own_capacity::room_for;
 pub use own_capacity::room_of;
-pub(super) use shard::{Backlog, Shard};
+pub(super) use refusals::{refused, unqueued};
+pub(super) use shard::{Queued, Shard};

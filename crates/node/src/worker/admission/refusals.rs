@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use ringfort_cluster::control::ClusterMap;
 use ringfort_request::quota::Quota;
 use ringfort_request::{Code, Refusal};
-use ringfort_types::{NodeNumber, ReplicaId, join_names};
+use ringfort_types::{NodeNumber, Outcome, ReplicaId, join_names};
 
 use super::disk::{DiskAdmission, Full};
 use super::memory::FullMemory;
@@ -21,7 +21,7 @@ const REMEDY_WITHOUT_LOGS: &str = "free space there, or start the nodes that are
 const CACHE_REMEDY: &str = "; a full node shrinks no cache, but you can lower the limit of a cache with `ringfort quota set`";
 
 /// What the text of a refusal is made from.
-pub(in crate::worker) struct Explanation<'a> {
+pub(super) struct Explanation<'a> {
     pub(super) shard: Shard<'a>,
     pub(super) replicas: &'a Replicas,
     pub(super) map: Option<&'a ClusterMap>,
@@ -29,7 +29,7 @@ pub(in crate::worker) struct Explanation<'a> {
 
 impl Explanation<'_> {
     /// Why the shard may not grow by `growth` bytes, what helps, and why nothing is evicted.
-    pub(in crate::worker) fn full(&self, full: Full, growth: u64) -> String {
+    pub(super) fn full(&self, full: Full, growth: u64) -> String {
         let detail = self.explain_full(full, growth) + &self.explain_data(full);
         let prospect = prospect_of(&self.shard, full, growth);
         let Some(Prospect::NoRoom(reason)) = prospect else { return detail };
@@ -37,15 +37,15 @@ impl Explanation<'_> {
     }
 
     /// Why the shard may not grow while it has too many unmerged files.
-    pub(in crate::worker) fn backlog(&self) -> (Code, Cow<'static, str>) {
+    pub(super) fn backlog(&self, kind: Kind) -> Refusal {
         let Some(error) = self.replicas.engine.compaction_status(self.shard.group).failure else {
             let detail = "the shard is written faster than the disk merges its files";
-            return (Code::Overloaded, detail.into());
+            return refused(kind, Code::Overloaded, detail);
         };
         let detail = format!(
             "the shard has too many files, and they cannot be merged ({error}); deletes and reads still work"
         );
-        (Code::StorageFull, detail.into())
+        refused(kind, Code::StorageFull, detail)
     }
 
     fn explain_full(&self, full: Full, growth: u64) -> String {
@@ -111,7 +111,7 @@ impl Explanation<'_> {
     }
 
     /// The refusal of a command for which the log has no space until it gets another segment.
-    pub(in crate::worker) fn exhausted(&self, kind: Kind) -> Refusal {
+    pub(super) fn exhausted(&self, kind: Kind) -> Refusal {
         let node = self.node_name(self.shard.node);
         let detail = format!(
             "the log of node {node} is full, and the disk gives it no further segment; free space there"
@@ -124,7 +124,7 @@ impl Explanation<'_> {
     }
 
     /// The refusal of a write that would need a node whose files are gone.
-    pub(in crate::worker) fn without_files(&self) -> Refusal {
+    pub(super) fn without_files(&self) -> Refusal {
         let names =
             Vec::from_iter(self.shard.disk.lost_files.nodes().map(|node| self.node_name(node)));
         let noun = if names.len() == 1 { "node" } else { "nodes" };
@@ -158,4 +158,18 @@ impl Explanation<'_> {
         let id = self.map.and_then(|map| map.name_of(node));
         id.map_or_else(|| node.to_string(), |id| id.to_string())
     }
+}
+
+/// A refusal of a command that was not enqueued.
+pub(in crate::worker) fn refused(
+    kind: Kind,
+    code: Code,
+    detail: impl Into<Cow<'static, str>>,
+) -> Refusal {
+    unqueued(kind, Refusal::new(code, detail))
+}
+
+/// Gives a refusal the outcome of a command that was not enqueued.
+pub(in crate::worker) fn unqueued(kind: Kind, refusal: Refusal) -> Refusal {
+    Refusal { outcome: (kind == Kind::Write).then_some(Outcome::NotApplied), ..refusal }
 }

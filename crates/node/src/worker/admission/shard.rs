@@ -20,6 +20,39 @@ pub(in crate::worker) enum Backlog {
     Stuck,
 }
 
+/// The number and the size of requests that are under way.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::worker) struct Queued {
+    pub(in crate::worker) requests: usize,
+    pub(in crate::worker) bytes: usize,
+}
+
+impl Queued {
+    /// The limits of a worker.
+    fn max(config: &WorkerConfig) -> Self {
+        Self { requests: config.requests_max, bytes: config.unapplied_bytes_max }
+    }
+
+    /// Whether no further request fits.
+    pub(super) fn exceeds(self, max: Self) -> bool {
+        self.requests >= max.requests || self.bytes > max.bytes
+    }
+
+    /// Whether these requests have used up a fraction of the worker's limits.
+    pub(in crate::worker) fn exceeds_share(self, share: usize, config: &WorkerConfig) -> bool {
+        Self { requests: self.requests * share, bytes: self.bytes * share }
+            .exceeds(Self::max(config))
+    }
+
+    pub(in crate::worker) fn add(&mut self, bytes: usize) {
+        (self.requests, self.bytes) = (self.requests + 1, self.bytes + bytes);
+    }
+
+    pub(in crate::worker) fn remove(&mut self, bytes: usize) {
+        (self.requests, self.bytes) = (self.requests - 1, self.bytes - bytes);
+    }
+}
+
 /// Everything that admission knows about a shard, or about the catalog, at one moment.
 #[derive(Clone, Copy)]
 pub(in crate::worker) struct Shard<'a> {
@@ -29,6 +62,7 @@ pub(in crate::worker) struct Shard<'a> {
     pub(in crate::worker) configuration: Option<&'a Configuration>,
     pub(in crate::worker) disk: &'a DiskAdmission,
     pub(in crate::worker) backlog: Option<Backlog>,
+    pub(super) queued_max: Queued,
 }
 
 impl<'a> Shard<'a> {
@@ -42,7 +76,14 @@ impl<'a> Shard<'a> {
         let backlog = (status.backlog != ringfort_engine::Backlog::Short)
             .then(|| status.failure.map_or(Backlog::Slow, |_| Backlog::Stuck));
         let configuration = replica.map(Replica::configuration);
-        Self { node: config.node, group, configuration, disk, backlog }
+        Self {
+            node: config.node,
+            group,
+            configuration,
+            disk,
+            backlog,
+            queued_max: Queued::max(config),
+        }
     }
 
     #[inline]
@@ -53,6 +94,11 @@ impl<'a> Shard<'a> {
         group: GroupId,
     ) -> Self {
         Self::new(config, disk, (group, replicas.replica(group), replicas.engine.as_ref()))
+    }
+
+    /// Whether a write would need a node whose files are gone.
+    pub(super) fn lacks_files(&self) -> bool {
+        self.configuration.is_some_and(|of| self.disk.lost_files.refuses_writes(of))
     }
 
     /// What keeps the shard from growing by `growth` bytes; `None` if it may grow.
@@ -136,7 +182,8 @@ mod tests {
         /// The first shard on node 0.
         pub(in crate::worker) fn for_test(disk: &'a DiskAdmission, of: &'a Configuration) -> Self {
             let (node, group) = (NodeNumber(0), GroupId(1));
-            Self { node, group, configuration: Some(of), disk, backlog: None }
+            let queued_max = Queued { requests: 10, bytes: 1000 };
+            Self { node, group, configuration: Some(of), disk, backlog: None, queued_max }
         }
     }
 

@@ -37,6 +37,7 @@ use ringfort_request::redis::{Effect, Ending, RedisAnswer, RedisRequest, RedisWa
 use ringfort_request::{Cause, Code, Context, Refusal, RequestResult, Stage, Stages};
 use ringfort_types::{ClusterId, GroupId, Monotonic, Outcome, SessionId, ShardId, ShardTime};
 
+use super::admission::{Queued, unqueued};
 use super::quotas::Ledger;
 use super::{Waiter, Worker};
 use crate::guard::NodeGuard;
@@ -125,11 +126,9 @@ pub(super) struct Rounds {
     long_work: Duration,
     /// Whether a turn has work to do.
     pub(super) due: bool,
-    /// The number and the size of the requests that are not answered.
-    len: usize,
-    bytes: usize,
-    /// The same for each database.
-    by_database: BTreeMap<u32, (usize, usize)>,
+    /// The requests that are not answered, in all and for each database.
+    pub(super) queued: Queued,
+    by_database: BTreeMap<u32, Queued>,
 }
 
 impl Rounds {
@@ -151,15 +150,9 @@ impl Rounds {
             work: Duration::ZERO,
             long_work: Duration::ZERO,
             due: false,
-            len: 0,
-            bytes: 0,
+            queued: Queued::default(),
             by_database: BTreeMap::new(),
         }
-    }
-
-    /// The number of requests that are not answered.
-    pub(super) fn len(&self) -> usize {
-        self.len
     }
 
     /// Sets the memory that the worker can still use, which limits that of scripts and long programs.
@@ -230,7 +223,7 @@ pub(super) fn serve(
 ) -> Option<RequestResult> {
     let group = GroupId::of_shard(shard);
     let mut waiting = Waiting::new(request, now, context.deadline);
-    if let Some(refusal) = admit(worker, group, &waiting.request) {
+    if let Some(refusal) = admit(worker, now, group, &waiting.request) {
         return Some(Err(refusal));
     }
     let (rounds, config) = (&worker.redis, &worker.config);
@@ -260,38 +253,41 @@ pub(super) fn serve(
     waiting.waiter = waiter();
     worker.replicas.handle_read_arrival(now, group);
     let rounds = &mut worker.redis;
-    (rounds.len, rounds.bytes, rounds.due) = (rounds.len + 1, rounds.bytes + waiting.bytes, true);
-    let own = rounds.by_database.entry(waiting.request.database).or_default();
-    *own = (own.0 + 1, own.1 + waiting.bytes);
+    rounds.due = true;
+    rounds.queued.add(waiting.bytes);
+    rounds.by_database.entry(waiting.request.database).or_default().add(waiting.bytes);
     rounds.queues.entry(group).or_default().push(waiting, pause);
     None
 }
 
 /// Refuses a request if too many requests wait already.
-fn admit(worker: &mut Worker, group: GroupId, request: &RedisRequest) -> Option<Refusal> {
-    let (rounds, config) = (&worker.redis, &worker.config);
-    let exceeds = |(len, bytes): (usize, usize), share: usize| {
-        len * share >= config.requests_max || bytes * share > config.unapplied_bytes_max
+fn admit(
+    worker: &mut Worker,
+    now: Monotonic,
+    group: GroupId,
+    request: &RedisRequest,
+) -> Option<Refusal> {
+    let (rounds, replica) = (&worker.redis, worker.replicas.replica(group)?);
+    let kind = if request.is_write() { Kind::Write } else { Kind::Read };
+    let exceeds_share = || {
+        let own = rounds.by_database.get(&request.database);
+        own.is_some_and(|own| own.exceeds_share(LOCKED_SHARE, &worker.config))
     };
-    let replica = &worker.replicas.get(group).ok()?.replica;
-    let mut load = (rounds.len, rounds.bytes);
+    let mut queued = rounds.queued;
     if let Some(lock) = replica.locked_databases().get(&request.database) {
-        let own = rounds.by_database.get(&request.database).copied().unwrap_or_default();
         if lock.owner == long::owner_of(request) || is_kill(request) {
             // These requests end the wait of all others, so they get twice the limits.
-            load = (load.0 / 2, load.1 / 2);
-        } else if request.piece.is_none() && exceeds(own, LOCKED_SHARE) {
-            return Some(Refusal {
-                outcome: request.is_write().then_some(Outcome::NotApplied),
-                ..Refusal::of(Cause::DatabaseBusy)
-            });
+            queued = Queued { requests: queued.requests / 2, bytes: queued.bytes / 2 };
+        } else if request.piece.is_none() && exceeds_share() {
+            return Some(unqueued(kind, Refusal::of(Cause::DatabaseBusy)));
         }
+    } else if kind == Kind::Write
+        && exceeds_share()
+        && worker.quotas.ledger.full_cache_in(request.database).is_some()
+    {
+        return Some(worker.gate().overloaded(kind));
     }
-    let crowds_out_others = request.is_write()
-        && rounds.by_database.get(&request.database).is_some_and(|own| exceeds(*own, LOCKED_SHARE))
-        && !replica.locked_databases().contains_key(&request.database)
-        && worker.quotas.ledger.full_cache_in(request.database).is_some();
-    (crowds_out_others || exceeds(load, 1)).then(|| worker.gate().overloaded(request.is_write()))
+    worker.gate().admit_arrival(now, group, kind, queued).err()
 }
 
 /// Lets a blocked command wait at a shard that this node leads.
@@ -494,12 +490,8 @@ fn with_turn<T>(
     for event in turn.events {
         match event {
             Event::Finished(waiting, result) => finish(worker, waiting, result, None),
-            Event::DiskIsExhausted(waiting) => {
-                let refusal = worker.gate().explanation(group).exhausted(Kind::Write);
-                finish(worker, waiting, Err(refusal), None);
-            }
-            Event::FilesAreLost(waiting) => {
-                let refusal = worker.gate().explanation(group).without_files();
+            Event::Refused(waiting, limit) => {
+                let refusal = worker.gate().refuse(now, group, Kind::Write, limit);
                 finish(worker, waiting, Err(refusal), None);
             }
             Event::LacksRoom(mut waiting, growth) => {
@@ -528,10 +520,8 @@ fn with_turn<T>(
 
 /// Answers a request. `stages` are those of its round.
 fn finish(worker: &mut Worker, waiting: Waiting, result: RequestResult, stages: Option<Stages>) {
-    worker.redis.len -= 1;
-    worker.redis.bytes -= waiting.bytes;
-    let own = worker.redis.by_database.entry(waiting.request.database).or_default();
-    *own = (own.0 - 1, own.1 - waiting.bytes);
+    worker.redis.queued.remove(waiting.bytes);
+    worker.redis.by_database.entry(waiting.request.database).or_default().remove(waiting.bytes);
     let is_write = waiting.request.is_write();
     let result = match result {
         // The connection asks again. This code does not make it suspect its script of having crashed a leader.

@@ -1,4 +1,4 @@
-//! Decides whether the nodes of a shard have room for the effects of a Redis program.
+//! Asks admission about the effects of a Redis program, and decides what follows if a node has no room for them.
 //!
 //! On a full node, a program that needs space fails with `OOM`, and the other programs of its round proceed. A program whose first
 //! write removes or moves something may grow a little, so that workers can still empty a queue. While room is about to be made, or a
@@ -13,8 +13,10 @@ use ringfort_replica::Replica;
 use ringfort_types::{GroupId, Monotonic};
 
 use super::reply_pace::ReplyPace;
+use crate::pending::Kind;
 use crate::worker::WorkerConfig;
-use crate::worker::admission::{Backlog, DiskAdmission, Full, Gate, Shard, growth};
+use crate::worker::admission::{Demand, DiskAdmission, Full, Gate, Limit, Shard, growth, judge};
+use crate::worker::quotas::Verdict;
 use crate::worker::replicas::table::Replicas;
 
 /// By how much exempt programs may let the data of a full node grow, over all its workers. It is a quarter of the smallest reserve.
@@ -105,6 +107,16 @@ impl<'a> Room<'a> {
         self.excluded += self.growth_of(size);
     }
 
+    pub(super) fn judge(&self, demand: Demand) -> Option<Limit> {
+        judge(&self.shard.as_ref()?.0, demand)
+    }
+
+    /// The limit that a program meets, after its quotas have given this verdict.
+    pub(super) fn judge_program(&self, quota: Verdict, program: &Growth) -> Option<Limit> {
+        let bytes = (program.effects > 0).then(|| self.growth_of((program.bytes, program.effects)));
+        self.judge(Demand::Growth { quota, bytes })
+    }
+
     /// Whether a node cannot grow this much until something is removed.
     pub(super) fn lacks(&self, growth: u64) -> bool {
         self.shard.as_ref().is_some_and(|(shard, _)| shard.lacks_room(growth))
@@ -126,39 +138,44 @@ impl<'a> Room<'a> {
         staged: u64,
         piece_bytes: usize,
     ) -> Staging {
-        let Some((shard @ Shard { disk, .. }, _)) = self.shard else { return Staging::Admitted };
+        let Some((Shard { disk, .. }, _)) = self.shard else { return Staging::Admitted };
         let (rest, reply_bytes) = (&outcome.growth, outcome.reply_bytes() as u64);
         let all = self.growth_of((rest.bytes, rest.effects))
             + growth(reply_bytes)
             + (self.copies - 1) * staged;
         let (next, lacks) = (all.min(growth(piece_bytes as u64)), self.lacks(all));
-        if !lacks && shard.backlog.is_none() {
-            return if shard.full_for(next).is_some() || disk.awaits_segment(shard.group, next) {
-                Staging::Lacks(next)
-            } else {
-                Staging::Admitted
-            };
+        let limit = self.judge(Demand::Growth { quota: Verdict::Admit, bytes: Some(next) });
+        if !lacks && limit != Some(Limit::Backlog) {
+            return limit.map_or(Staging::Admitted, |_| Staging::Lacks(next));
         }
         let reserve =
             (disk.memory.smallest_reserve() / 2).min(disk.free / 4).max(2 * EXEMPT_BYTES_MAX);
         let fits = staged + rest.bytes as u64 + reply_bytes <= reserve;
         let program = Growth { reply_bytes: outcome.reply_bytes(), ..rest.clone() };
-        match fits.then(|| self.admit(&program, None)) {
+        let limit = self.judge_program(Verdict::Admit, &program);
+        match fits.then(|| self.admit(&program, limit.as_ref(), None)) {
             Some(Admission::Admit) => Staging::Exempt,
             Some(_) if self.wanted == 0 => Staging::Lacks(0),
             _ => Staging::Lacks(if lacks { all } else { next }),
         }
     }
 
+    /// Decides what follows from the `limit` that [`Self::judge_program`] has found.
+    ///
     /// `lacks_room` explains why an earlier run of the program found no room, if that will not change by itself.
-    pub(super) fn admit(&mut self, program: &Growth, lacks_room: Option<&str>) -> Admission {
+    pub(super) fn admit(
+        &mut self,
+        program: &Growth,
+        limit: Option<&Limit>,
+        lacks_room: Option<&str>,
+    ) -> Admission {
         if self.pace_of(program).is_some_and(|pace| pace.is_exceeded()) {
             // No node lacks room for a growth of 0, so the program runs again.
             self.wanted = 0;
             return Admission::Wait;
         }
         if program.effects > 0
-            && let Err(wanted) = self.admit_effects(program)
+            && let Err(wanted) = self.admit_effects(program, limit)
         {
             self.wanted = wanted;
             return lacks_room.map_or(Admission::Wait, |it| Admission::Refuse(it.to_owned()));
@@ -178,24 +195,22 @@ impl<'a> Room<'a> {
     }
 
     /// The error is the growth for which a node has no room.
-    fn admit_effects(&mut self, program: &Growth) -> Result<(), u64> {
+    fn admit_effects(&mut self, program: &Growth, limit: Option<&Limit>) -> Result<(), u64> {
         let growth = self.growth_of((program.bytes, program.effects));
         let Some((shard, exemptions)) = &mut self.shard else { return Ok(()) };
-        let (group, full) = (shard.group, shard.full_for(growth));
-        let is_disk_ready = shard.backlog.is_none() && !shard.disk.awaits_segment(group, growth);
-        if full.is_none() && is_disk_ready {
-            exemptions.growths.remove(&group);
+        let Some(limit) = limit else {
+            exemptions.growths.remove(&shard.group);
             return Ok(());
-        }
+        };
         // An overwrite frees its memory at once, but not its space on a disk.
         let lacks_only_memory =
-            matches!(full, Some(Full::Memory(_))) && is_disk_ready && shard.can_overwrite(growth);
+            matches!(limit, Limit::Full(Full::Memory(_), _)) && shard.can_overwrite(growth);
         let rewritten = program.value_bytes.saturating_sub(REWRITTEN_BYTES_MAX);
         let is_counted = !lacks_only_memory && rewritten > program.freed_bytes;
         let charge = program.net_bytes.max(if is_counted { rewritten } else { 0 }) as u64;
         let fits = charge + exemptions.growths.values().sum::<u64>() <= self.exempt_bytes_max;
         if lacks_only_memory && charge == 0 || program.removes_first && fits {
-            let exempt = exemptions.growths.entry(group).or_default();
+            let exempt = exemptions.growths.entry(shard.group).or_default();
             *exempt = (*exempt + charge).saturating_sub(program.freed_bytes as u64);
             return Ok(());
         }
@@ -214,14 +229,8 @@ pub(super) fn shortage(
         return Shortage::Evicting;
     }
     let shard = gate.shard(group);
-    if shard.configuration.is_none() {
-        Shortage::Passing
-    } else if let Some(full) = shard.full_for(growth).filter(|_| shard.lacks_room(growth)) {
-        gate.disk.refuse(now, growth, full);
-        Shortage::Lasting(gate.explanation(group).full(full, growth))
-    } else if growth > 0 && shard.backlog == Some(Backlog::Stuck) {
-        Shortage::Lasting(gate.explanation(group).backlog().1.into_owned())
-    } else {
-        Shortage::Passing
+    match shard.configuration.and_then(|_| judge(&shard, Demand::Wait(growth))) {
+        Some(limit) => Shortage::Lasting(gate.refuse(now, group, Kind::Write, limit).detail.into()),
+        None => Shortage::Passing,
     }
 }

@@ -23,7 +23,8 @@ use super::room::Room;
 use super::sweep::{OWED_PAGES_MAX, sweep};
 use crate::guard::NodeGuard;
 use crate::worker::WorkerConfig;
-use crate::worker::quotas::{Ledger, Verdict};
+use crate::worker::admission::Limit;
+use crate::worker::quotas::Ledger;
 
 /// The reads of the sweeper that wait for the disk in one round, if the engine's cache is too small for a step.
 const SWEEP_READS: BlockingReads = BlockingReads { count: 32, time: None, then: Obstacle::Fetch };
@@ -504,17 +505,18 @@ impl<'a> Runner<'a> {
                 return Admission::Wait;
             }
             waiting.awaits_sweeper = self.is_sweeper_behind && growth.adds_pages;
-            let admission = match self.ledger.judge_program(self.now, &growth.quotas, false) {
-                Verdict::Refuse(refusal) => {
+            let quota = self.ledger.judge_program(self.now, &growth.quotas, false);
+            let admission = match room.judge_program(quota, &growth) {
+                Some(Limit::Quota(refusal)) => {
                     waiting.exceeds_quota = true;
                     Admission::Refuse(refusal.detail.into_owned())
                 }
-                Verdict::Wait(quota) => {
+                Some(Limit::BusyQuota(quota)) => {
                     waiting.awaited_quota = Some(quota);
                     Admission::Wait
                 }
-                Verdict::Admit if waiting.awaits_sweeper => Admission::Wait,
-                Verdict::Admit => room.admit(&growth, lacks_room),
+                _ if waiting.awaits_sweeper => Admission::Wait,
+                limit => room.admit(&growth, limit.as_ref(), lacks_room),
             };
             if admission == Admission::Admit {
                 self.ledger.charge_program(&growth.quotas);

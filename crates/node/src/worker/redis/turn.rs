@@ -14,7 +14,7 @@ use super::run::{Ran, Runner};
 use super::{LONG_WORK, Proposed, RoundStats, Rounds, TURN_WORK, abandoned_answers};
 use crate::guard::NodeGuard;
 use crate::pending::{Kind, Pending};
-use crate::worker::admission::DiskAdmission;
+use crate::worker::admission::{Demand, DiskAdmission, Limit, Shard, judge};
 use crate::worker::quotas::Ledger;
 use crate::worker::replicas::table::Replicas;
 use crate::worker::{Waiter, WorkerConfig};
@@ -22,9 +22,7 @@ use crate::worker::{Waiter, WorkerConfig};
 /// What the worker has to handle after the programs have run.
 pub(super) enum Event {
     Finished(Waiting, RequestResult),
-    DiskIsExhausted(Waiting),
-    /// The write would need a node whose files are gone.
-    FilesAreLost(Waiting),
+    Refused(Waiting, Limit),
     /// A node has no room for this growth.
     LacksRoom(Waiting, u64),
     /// A node has no room for this growth of the long program of this database.
@@ -148,14 +146,9 @@ impl Turn<'_> {
             return false;
         }
         queue.sweeps = false;
-        if self.disk.is_exhausted() {
-            for waiting in std::mem::take(&mut queue.writes) {
-                self.events.push(Event::DiskIsExhausted(waiting));
-            }
-            return false;
-        }
-        if self.disk.lost_files.refuses_writes(open.replica.configuration()) {
-            self.events.extend(queue.writes.drain(..).map(Event::FilesAreLost));
+        let shard = Shard::of(self.config, self.disk, self.replicas, self.group);
+        if let Some(limit) = judge(&shard, Demand::REDIS_START) {
+            self.events.extend(queue.writes.drain(..).map(|it| Event::Refused(it, limit.clone())));
             return false;
         }
         let (mut requests, mut others) = (Vec::with_capacity(queue.writes.len()), Vec::new());

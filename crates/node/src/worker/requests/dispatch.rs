@@ -1,16 +1,12 @@
 //! Client requests: decides whether each is answered at once, enqueued, forwarded to another node, or refused. It owns no state.
 
-use std::borrow::Cow;
-
-use ringfort_log::Headroom;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
-use ringfort_replica::{ReadResult, Replica, Submitted};
+use ringfort_replica::{ReadResult, Submitted};
 use ringfort_request::{
-    Cause, Code, Consistency, ConsumeStep, Context, GetResult, MARKS_STREAM, MirrorShard,
-    Operation, Refusal, Request, RequestResult, Response, ShardStep, Step, TxnStep, Write,
+    Cause, Code, Consistency, Context, GetResult, Operation, Refusal, Request, RequestResult,
+    Response, TxnStep, Write,
 };
-
-use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, Outcome, ShardId, shard_of_token};
+use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, ShardId, shard_of_token};
 
 use super::follows;
 use super::large::Command;
@@ -19,9 +15,7 @@ use super::table::Wanted;
 use crate::guard::NodeGuard;
 use crate::handle::Handle;
 use crate::pending::Kind;
-use crate::worker::admission::{Full, Shard, growth};
-use crate::worker::quotas::Verdict;
-use crate::worker::replicas::table::Replicas;
+use crate::worker::admission::{Admitted, Queued, unqueued};
 use crate::worker::{TxnAccess, Waiter, Worker, redis};
 
 /// Where a request for a shard is served.
@@ -224,7 +218,7 @@ impl Worker {
         waiter: impl FnOnce() -> Waiter,
     ) -> Option<RequestResult> {
         if self.requests.pending.len() >= self.config.requests_max {
-            return Some(Err(self.gate().overloaded(false)));
+            return Some(Err(self.gate().overloaded(Kind::Read)));
         }
         let group = GroupId::of_shard(shard);
         match self.replicas.get_mut(group) {
@@ -272,11 +266,14 @@ impl Worker {
         command: &Command<'_>,
         waiter: impl FnOnce() -> Waiter,
     ) -> Result<(), Refusal> {
-        if self.requests.pending.len() + self.large.len() + self.fetches.len()
-            >= self.config.requests_max
-            && command.is_limited()
-        {
-            return Err(self.gate().overloaded(command.kind == Kind::Write));
+        if command.is_limited() {
+            let requests = self.requests.pending.len() + self.large.len() + self.fetches.len();
+            self.gate().admit_arrival(
+                now,
+                command.group,
+                command.kind,
+                Queued { requests, bytes: 0 },
+            )?;
         }
         if self.has_to_wait(now, command) {
             return self.wait_as_large(now, command, waiter);
@@ -296,45 +293,9 @@ impl Worker {
         waiter: impl FnOnce() -> Waiter,
     ) -> Result<(), Refusal> {
         let &Command { context, group, identity, atomic, operations, step, kind } = command;
-        if context.deadline <= now {
-            let detail = "the request's time passed before it was begun";
-            return Err(refused(kind, Code::Timeout, detail));
-        }
-        if self.replicas.load().bytes > self.config.unapplied_bytes_max && command.is_limited() {
-            return Err(self.gate().overloaded(kind == Kind::Write));
-        }
-        if self.disk.headroom() == Headroom::Exhausted {
-            return Err(self.gate().explanation(group).exhausted(kind));
-        }
-        let open = self.replicas.get(group).map_err(|refusal| unqueued(kind, refusal))?;
-        // A backup may wait for the end of a transaction's locks.
-        if self.disk.lost_files.refuses_writes(open.replica.configuration())
-            && kind == Kind::Write
-            && !step.is_some_and(TxnStep::is_release)
-        {
-            return Err(self.gate().explanation(group).without_files());
-        }
-        let engine = self.replicas.engine.as_ref();
-        if let Some(refusal) = closed_to(&open.replica, now, operations)
-            && !open.replica.remembers(engine, identity, operations)
-        {
-            return Err(unqueued(kind, refusal));
-        }
-        let is_charged = match self.quotas.judge(now, (&self.replicas, group), (operations, step)) {
-            Some(Verdict::Admit) => true,
-            None => false,
-            // A repeated write gets its first answer, and adds nothing.
-            _ if open.replica.remembers(engine, identity, operations) => false,
-            Some(Verdict::Wait(_)) if accepted == now => {
-                return self.wait_as_large(now, command, waiter);
-            }
-            Some(Verdict::Wait(quota)) => return Err(self.quotas.ledger.give_up(quota)),
-            Some(Verdict::Refuse(refusal)) => {
-                self.quotas.ledger.count_refusal();
-                return Err(refusal);
-            }
+        let Admitted::Now { is_charged } = self.gate().admit(now, command, accepted == now)? else {
+            return self.wait_as_large(now, command, waiter);
         };
-        self.admit(now, command)?;
         let ticket = self.requests.pending.insert(accepted, context.deadline, kind, waiter());
         if is_charged {
             self.quotas.ledger.charge_command(ticket);
@@ -371,150 +332,4 @@ impl Worker {
             && self.requests.pending.len() > self.config.batching_min
             && self.replicas.get(command.group).is_ok_and(|open| !open.replica.awaits_lock())
     }
-
-    /// Checks that the disks and the memory have room for a command and for its remembered answer, and counts both.
-    ///
-    /// # Errors
-    /// There is no room, or this node does not lead the command's shard.
-    fn admit(&mut self, now: Monotonic, command: &Command<'_>) -> Result<(), Refusal> {
-        let &Command { group, identity, operations, step, kind, .. } = command;
-        let replica = &self.replicas.get(group).map_err(|refusal| unqueued(kind, refusal))?.replica;
-        let engine = self.replicas.engine.as_ref();
-        let growth = growth_of(&self.replicas, group, operations, step);
-        let elsewhere =
-            step.filter(|_| *identity != CommandIdentity::None).map_or(0, TxnStep::read_elsewhere);
-        let shard = Shard::of(&self.config, &self.disk, &self.replicas, group);
-        let full = shard.full_for(growth);
-        let needs_memory = self.config.guards.has(NodeGuard::PutsNeedMemory);
-        let full = full.filter(|full| needs_memory || !matches!(full, Full::Memory(_)));
-        let retry_max = self.config.retry_bytes_max;
-        let retry_full = !replica.can_remember(engine, identity, operations, elsewhere, retry_max);
-        let backlog = shard.backlog.filter(|_| growth > 0 && group != GroupId::CATALOG);
-        let (mut overwrite, mut answer) = (None, None);
-        // A repeated write gets its first answer even if the limits are reached: it adds nothing.
-        if (backlog.is_some() || full.is_some() || retry_full)
-            && !replica.remembers(engine, identity, operations)
-        {
-            if backlog.is_some() {
-                let (code, detail) = self.gate().explanation(group).backlog();
-                return Err(refused(kind, code, detail));
-            }
-            if let Some(full) = full {
-                let may_draw =
-                    shard.can_overwrite(growth) && replica.is_small_overwrite(engine, operations);
-                if may_draw {
-                    let (reserves, workers) = (&self.disk.reserves, self.config.workers);
-                    overwrite = reserves.for_overwrite((replica, engine), command, growth, workers);
-                }
-                if overwrite.is_none() {
-                    self.disk.refuse(now, growth, full);
-                    let mut detail = self.gate().explanation(group).full(full, growth);
-                    if may_draw {
-                        detail += "; this write does not grow the data, but its share of the reserve for small overwrites is used up";
-                    }
-                    return Err(refused(kind, self.disk.code(full), detail));
-                }
-            }
-            if retry_full {
-                let draw = self.disk.reserves.for_answer((replica, engine), command, retry_max);
-                answer = Some(draw.ok_or_else(|| cannot_remember(kind, identity))?);
-            }
-        }
-        if !replica.leads() {
-            return Err(unqueued(kind, Refusal::of(Cause::NoLeader)));
-        }
-        self.disk.reserves.take(now, group, overwrite, answer);
-        self.disk.admit(growth);
-        Ok(())
-    }
-}
-
-/// Why the state of a shard refuses operations, if that is known before they enter its log.
-#[inline]
-fn closed_to(replica: &Replica, now: Monotonic, operations: &[Operation]) -> Option<Refusal> {
-    if matches!(operations, [] | [Operation::OnShard { step: ShardStep::Mirror(_), .. }]) {
-        return None;
-    }
-    // A client takes this refusal as proof that no earlier attempt was executed. A former leader cannot know that.
-    let not_primary = replica.not_primary().filter(|_| replica.can_read_now(now));
-    not_primary
-        .map(MirrorShard::refusal)
-        .or_else(|| replica.is_restoring(operations).then(|| Refusal::of(Cause::Restoring)))
-}
-
-/// Bytes that a command's writes add to a store.
-pub(in crate::worker) fn growth_of(
-    replicas: &Replicas,
-    group: GroupId,
-    operations: &[Operation],
-    step: Option<&TxnStep>,
-) -> u64 {
-    let (engine, replica) =
-        (replicas.engine.as_ref(), replicas.get(group).ok().map(|open| &open.replica));
-    // A prepared value is stored twice: in its lock, and when that ends.
-    let copies = 1 + u64::from(matches!(step, Some(TxnStep::Prepare { .. })));
-    let of = |operation: &Operation| {
-        let is_recorded = replica.is_some_and(|replica| replica.is_recorded(operation));
-        let value = match operation {
-            // A watch can begin on a full node.
-            Operation::Append { key, .. } if key.as_bytes() == MARKS_STREAM => return 0,
-            Operation::Put { value, .. }
-            | Operation::PutKeepingTtl { value, .. }
-            | Operation::Publish { value, .. }
-            | Operation::Append { value, .. } => value.len(),
-            Operation::Increment { .. } => Step::TEXT_BYTES_MAX,
-            Operation::OnShard { step: ShardStep::Restore(step), .. } => {
-                let stored: u64 = step.stored_bytes().map(|bytes| growth(bytes as u64)).sum();
-                return (1 + u64::from(is_recorded)) * stored;
-            }
-            Operation::OnShard { step: ShardStep::Mirror(step), .. } => {
-                let stored: u64 = step.stored_bytes().map(|bytes| growth(bytes as u64)).sum();
-                return (1 + u64::from(is_recorded)) * stored;
-            }
-            // An engine on disk stores the value again, with its new deadline. So do the history and a lock.
-            Operation::Expire { key, .. } if engine.blocks() || is_recorded || copies > 1 => {
-                replica.map_or(0, |replica| replica.value_bytes(engine, key))
-            }
-            Operation::Expire { .. } => 0,
-            Operation::Consume { consume, .. } if consume.error_bytes() > 0 => {
-                consume.error_bytes()
-            }
-            Operation::Consume { consume, .. } if consume.step == Some(ConsumeStep::Create(())) => {
-                0
-            }
-            Operation::Get { .. }
-            | Operation::Check { .. }
-            | Operation::Delete { .. }
-            | Operation::Consume { .. }
-            | Operation::OnShard { step: ShardStep::DeleteListed(_), .. } => {
-                return 0;
-            }
-        };
-        (copies + u64::from(is_recorded))
-            * growth((operation.key().as_bytes().len() + value) as u64)
-    };
-    operations.iter().map(of).sum()
-}
-
-/// The refusal of a command for whose answer its shard has no memory.
-fn cannot_remember(kind: Kind, identity: &CommandIdentity) -> Refusal {
-    let detail = match identity {
-        CommandIdentity::Session(_) => "the memory for sessions is full (limits.idempotency_bytes)",
-        _ => "the memory for idempotency keys is full (limits.idempotency_bytes)",
-    };
-    refused(kind, Code::Overloaded, detail)
-}
-
-/// A refusal of a command that was not enqueued.
-pub(in crate::worker) fn refused(
-    kind: Kind,
-    code: Code,
-    detail: impl Into<Cow<'static, str>>,
-) -> Refusal {
-    unqueued(kind, Refusal::new(code, detail))
-}
-
-/// Gives a refusal the outcome of a command that was not enqueued.
-pub(super) fn unqueued(kind: Kind, refusal: Refusal) -> Refusal {
-    Refusal { outcome: (kind == Kind::Write).then_some(Outcome::NotApplied), ..refusal }
 }

@@ -20,8 +20,9 @@ use ringfort_request::{
 };
 use ringfort_types::{GroupId, Key, Monotonic, ShardId};
 
-use super::dispatch::{Place, refused};
+use super::dispatch::Place;
 use crate::pending::Kind;
+use crate::worker::admission::refused;
 use crate::worker::{Waiter, Worker};
 
 /// A request is executed after it was fetched this many times even if not all it reads is in memory, because the cache may be too small.
@@ -74,11 +75,11 @@ impl Worker {
 
     /// Why a request must not wait for the disk, if too many do.
     pub(in crate::worker) fn refuse_fetch(&mut self, request: &Request) -> Option<Refusal> {
-        let is_write = !matches!(request, Request::Get(_) | Request::List { .. });
+        let is_read = matches!(request, Request::Get(_) | Request::List { .. });
         (self.fetches.len >= self.config.requests_max
             && !request.is_release()
             && !matches!(request, Request::Follow(_)))
-        .then(|| self.gate().overloaded(is_write))
+        .then(|| self.gate().overloaded(if is_read { Kind::Read } else { Kind::Write }))
     }
 
     fn wait_for_fetch(&mut self, group: GroupId, waiting: Waiting) {

@@ -31,9 +31,10 @@ use ringfort_request::{
 };
 use ringfort_types::{GroupId, Key, Monotonic};
 
-use super::dispatch::{Place, growth_of, refused, unqueued};
+use super::dispatch::Place;
 use crate::large_window::LargeWindow;
 use crate::pending::Kind;
+use crate::worker::admission::{Queued, growth_of, refused, unqueued};
 use crate::worker::quotas::Verdict;
 use crate::worker::{Waiter, Worker};
 
@@ -101,8 +102,8 @@ pub(in crate::worker) struct LargeWrites {
     keys: BTreeMap<(GroupId, Key), usize>,
     /// Bytes of waiting values.
     bytes: usize,
-    /// The number and the bytes of the commands that wait for each quota.
-    by_quota: BTreeMap<u64, (usize, usize)>,
+    /// The commands that wait for each quota.
+    by_quota: BTreeMap<u64, Queued>,
     /// Groups that may still have a large write under way.
     groups: BTreeSet<GroupId>,
     window: LargeWindow,
@@ -115,8 +116,8 @@ impl LargeWrites {
 
     fn push(&mut self, waiting: Waiting) {
         self.bytes += waiting.bytes;
-        if let Some(load) = waiting.quota.map(|id| self.by_quota.entry(id).or_default()) {
-            *load = (load.0 + 1, load.1 + waiting.bytes);
+        if let Some(id) = waiting.quota {
+            self.by_quota.entry(id).or_default().add(waiting.bytes);
         }
         for operation in &waiting.operations {
             *self.keys.entry((waiting.group, operation.key().clone())).or_default() += 1;
@@ -127,11 +128,11 @@ impl LargeWrites {
     fn remove(&mut self, position: usize) -> Option<Waiting> {
         let waiting = self.queue.remove(position)?;
         self.bytes -= waiting.bytes;
-        if let Some((id, (len, bytes))) =
-            waiting.quota.and_then(|id| self.by_quota.remove_entry(&id))
-            && len > 1
+        if let Some((id, mut queued)) = waiting.quota.and_then(|id| self.by_quota.remove_entry(&id))
+            && queued.requests > 1
         {
-            self.by_quota.insert(id, (len - 1, bytes - waiting.bytes));
+            queued.remove(waiting.bytes);
+            self.by_quota.insert(id, queued);
         }
         for operation in &waiting.operations {
             let key = (waiting.group, operation.key().clone());
@@ -215,9 +216,9 @@ impl Worker {
         waiter: impl FnOnce() -> Waiter,
     ) -> Result<(), Refusal> {
         let bytes = value_bytes(command.operations);
-        if self.replicas.load().bytes + self.large.bytes + bytes > self.config.unapplied_bytes_max {
-            return Err(self.gate().overloaded(command.kind == Kind::Write));
-        }
+        let all =
+            Queued { requests: 0, bytes: self.replicas.load().bytes + self.large.bytes + bytes };
+        self.gate().admit_arrival(now, command.group, command.kind, all)?;
         let verdict = self.quotas.judge(
             now,
             (&self.replicas, command.group),
@@ -225,9 +226,11 @@ impl Worker {
         );
         let quota = if let Some(Verdict::Wait(id)) = verdict { Some(id) } else { None };
         if let Some(id) = quota
-            && let Some((len, bytes)) = self.large.by_quota.get(&id)
-            && (len * QUOTA_SHARE >= self.config.requests_max
-                || bytes * QUOTA_SHARE > self.config.unapplied_bytes_max)
+            && self
+                .large
+                .by_quota
+                .get(&id)
+                .is_some_and(|it| it.exceeds_share(QUOTA_SHARE, &self.config))
         {
             return Err(self.quotas.ledger.give_up(id));
         }

@@ -13,6 +13,7 @@ use super::batch::check_answer_size;
 use super::large::Command;
 use super::table::Wanted;
 use crate::pending::{Kind, result_of};
+use crate::worker::admission::Queued;
 use crate::worker::{Waiter, Worker};
 
 /// A transaction whose home this worker leads. It waits like any request.
@@ -94,9 +95,8 @@ impl TxnAccess<'_> {
         waiter: impl FnOnce() -> Waiter,
     ) -> Result<(), Refusal> {
         let worker = &mut *self.0;
-        if worker.requests.pending.len() >= worker.config.requests_max {
-            return Err(worker.gate().overloaded(true));
-        }
+        let queued = Queued { requests: worker.requests.pending.len(), bytes: 0 };
+        worker.gate().admit_arrival(now, GroupId::of_shard(txn.shard), Kind::Write, queued)?;
         let first = txn.operations.iter().find(|each| worker.shard_of(each.key()) == txn.shard);
         let is_remembered =
             worker.replicas.of_shard(txn.shard).ok().zip(first).is_some_and(|(open, first)| {

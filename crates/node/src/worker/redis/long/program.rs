@@ -25,8 +25,8 @@ use super::replies::Replies;
 use super::{STEPS_MAX, owner_of};
 use crate::guard::NodeGuard;
 use crate::worker::WorkerConfig;
-use crate::worker::admission::{DiskAdmission, growth};
-use crate::worker::quotas::{Ledger, Verdict};
+use crate::worker::admission::{Demand, DiskAdmission, Limit, growth};
+use crate::worker::quotas::Ledger;
 use crate::worker::redis::RoundStats;
 use crate::worker::redis::progress::FETCHES_MAX;
 use crate::worker::redis::room::{Exemptions, Room, Shortage, Staging};
@@ -308,8 +308,10 @@ impl Program {
         for growth in outcome.growth.quotas.iter_mut().filter(|_| outcome.flushes) {
             growth.old_bytes += parts.replica.flushed_usage(self.request.database, &growth.prefix);
         }
-        if let Verdict::Refuse(refusal) =
-            parts.ledger.judge_program(parts.now, &outcome.growth.quotas, true)
+        let quota = parts.ledger.judge_program(parts.now, &outcome.growth.quotas, true);
+        // Each piece asks for its own room.
+        if let Some(Limit::Quota(refusal)) =
+            self.room(parts).judge(Demand::Growth { quota, bytes: None })
         {
             self.exceeds_quota = true;
             return Phase::Failing(format!("OOM command not allowed: {}", refusal.detail).into());
@@ -332,16 +334,14 @@ impl Program {
 
     /// Makes the next piece a step, if there is room.
     fn stage(&mut self, parts: &mut Parts<'_>, record: &ProgramRecord) -> Option<Phase> {
-        if parts.disk.is_exhausted() {
-            return Some(Phase::Failing(Error::of(
-                "OOM command not allowed: the disk has no space for the log",
-            )));
-        }
-        if parts.disk.lost_files.refuses_writes(parts.replica.configuration()) {
-            return Some(Phase::Failing(Error::of("ERR data files were deleted or moved")));
-        }
         let piece_bytes = parts.leader.limits.piece_bytes;
         let mut room = self.room(parts);
+        if let Some(limit) = room.judge(Demand::REDIS_START) {
+            return Some(Phase::Failing(Error::of(match limit {
+                Limit::LostFiles => "ERR data files were deleted or moved",
+                _ => "OOM command not allowed: the disk has no space for the log",
+            })));
+        }
         let Phase::Staging { outcome, pieces, is_exempt } = &mut self.phase else { return None };
         match if *is_exempt {
             Staging::Exempt

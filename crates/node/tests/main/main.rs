@@ -15,6 +15,7 @@ mod forward;
 mod limits;
 mod listing;
 mod long_log;
+mod long_programs;
 mod malformed_stores;
 mod member;
 mod owner;

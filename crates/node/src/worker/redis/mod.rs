@@ -29,6 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfort_redis::connection::error_of;
 use ringfort_redis::long::is_kill;
 use ringfort_redis::{Leader, ScriptHost};
 use ringfort_replica::Replica;
@@ -510,6 +511,10 @@ fn with_turn<T>(
             Event::ProgramLacksRoom(database, growth) => {
                 let shortage = room::shortage(&mut worker.gate(), now, group, growth);
                 worker.redis.long.handle_shortage(now, database, (shortage, growth));
+            }
+            Event::ProgramIsRefused(database, limit) => {
+                let refusal = worker.gate().refuse(now, group, Kind::Write, limit);
+                worker.redis.long.fail(database, error_of(&refusal).into());
             }
             Event::RoundIsRefused(ticket, refusal) => worker.respond(ticket, Err(refusal)),
             Event::Failed(error) => drop(worker.close(group, &error)),

@@ -27,6 +27,8 @@ pub(super) enum Event {
     LacksRoom(Waiting, u64),
     /// A node has no room for this growth of the long program of this database.
     ProgramLacksRoom(u32, u64),
+    /// The long program of this database has to fail.
+    ProgramIsRefused(u32, Limit),
     RoundIsRefused(Ticket, Refusal),
     /// The engine has failed, and the replica must stop.
     Failed(MachineError),

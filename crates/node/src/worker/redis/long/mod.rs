@@ -154,8 +154,13 @@ impl LongPrograms {
         ))?;
         let victim = Arc::clone(&program.request);
         let answer = failure_after(killed(&victim), program.run_time);
-        self.interrupt(request.database, Phase::Failing(killed(&victim)));
+        self.fail(request.database, killed(&victim));
         Ok((victim, answer))
+    }
+
+    /// Ends the program of a database without effects.
+    pub(super) fn fail(&mut self, database: u32, error: Error) {
+        self.interrupt(database, Phase::Failing(error));
     }
 
     pub(super) fn handle_shortage(

@@ -337,10 +337,8 @@ impl Program {
         let piece_bytes = parts.leader.limits.piece_bytes;
         let mut room = self.room(parts);
         if let Some(limit) = room.judge(Demand::REDIS_START) {
-            return Some(Phase::Failing(Error::of(match limit {
-                Limit::LostFiles => "ERR data files were deleted or moved",
-                _ => "OOM command not allowed: the disk has no space for the log",
-            })));
+            parts.events.push(Event::ProgramIsRefused(self.request.database, limit));
+            return None;
         }
         let Phase::Staging { outcome, pieces, is_exempt } = &mut self.phase else { return None };
         match if *is_exempt {

@@ -1,0 +1,59 @@
+//! Long Redis programs that meet a limit while they stage their effects.
+
+use bytes::Bytes;
+use ringfort_cluster::control::CreatedGroups;
+use ringfort_log::Headroom;
+use ringfort_node::RoundStats;
+use ringfort_request::redis::{Call, Program, RedisRequest, keys};
+use ringfort_request::{Request, Response, ShardAnswer};
+use ringfort_sim_disk::SimDisk;
+use ringfort_sim_node::{SimNode, numbered};
+use ringfort_types::Monotonic;
+
+use crate::support::{SHARDS, context, options};
+
+fn step_until(node: &mut SimNode, holds: impl Fn(RoundStats) -> bool) {
+    for _ in 0..100 {
+        if holds(node.look().stats().rounds) {
+            return;
+        }
+        node.step().unwrap();
+    }
+    panic!("the program does not get that far: {:?}", node.look().stats().rounds);
+}
+
+#[test]
+fn a_long_program_names_the_node_whose_log_is_full() {
+    let mut options = options(CreatedGroups::None);
+    options.limits.redis_programs.piece_bytes = 100;
+    let node = &mut SimNode::start(SimDisk::new(113), options, Monotonic(1)).unwrap();
+    node.settle().unwrap();
+    let pairs = (0..50).flat_map(|key| [Bytes::from(format!("key-{key}")), vec![7; 200].into()]);
+    let arguments = Vec::from_iter([Bytes::from("MSET")].into_iter().chain(pairs));
+    let calls = vec![Call { arguments, ..Call::default() }];
+    let request = RedisRequest {
+        session: 1,
+        sequence: 2,
+        programs: vec![Program { calls, ..Program::default() }],
+        value_bytes_max: 1 << 20,
+        program_bytes_max: 1000,
+        may_be_long: true,
+        ..RedisRequest::default()
+    };
+    let (now, request) = (node.now, Request::Redis(keys::shard_of(0, SHARDS), request.into()));
+    assert_eq!(node.worker().request(now, &context(now), request.clone(), numbered(1)), None);
+    step_until(node, |stats| stats.pieces > 0);
+    node.worker().handle_headroom(Headroom::Exhausted);
+    step_until(node, |stats| stats.long_failures == 1);
+    node.worker().handle_headroom(Headroom::Ample);
+    node.settle().unwrap();
+
+    // The connection repeats its request, and gets the remembered answer.
+    assert_eq!(node.worker().request(now, &context(now), request, numbered(2)), None);
+    node.settle().unwrap();
+    let Some((2, Ok(Response::Shard(answer)))) = node.answers.pop() else { panic!("no answer") };
+    let ShardAnswer::Redis(answer) = *answer else { panic!("another answer") };
+    let reply = String::from_utf8_lossy(&answer.replies);
+    assert!(reply.starts_with("-OOM command not allowed: the log of node 0 is full"), "{reply}");
+    assert!(node.look().shards().iter().all(|shard| shard.size.keys == 0));
+}

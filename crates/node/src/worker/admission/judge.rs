@@ -85,13 +85,8 @@ pub(in crate::worker) fn judge(shard: &Shard<'_>, demand: Demand) -> Option<Limi
         Growth { bytes: Some(_), .. } if backlog.is_some() => Limit::Backlog,
         Growth { bytes: Some(bytes), .. } if disk.awaits_segment(group, bytes) => Limit::Segment,
         Growth { bytes: Some(bytes), .. } => Limit::Full(shard.full_for(bytes)?, bytes),
-        Wait(bytes)
-            if let Some(full) = shard.full_for(bytes)
-                && shard.lacks_room(bytes) =>
-        {
-            Limit::Full(full, bytes)
-        }
         Wait(1..) if backlog == Some(Backlog::Stuck) => Limit::Backlog,
+        Wait(bytes) if shard.lacks_room(bytes) => Limit::Full(shard.full_for(bytes)?, bytes),
         _ => return None,
     })
 }

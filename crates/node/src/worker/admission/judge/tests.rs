@@ -123,7 +123,7 @@ fn a_write_waits_only_for_limits_that_end_by_themselves() {
         (&[PeersFull], Demand::Wait(101), full(Full::QuorumOfDisks)),
         (&[MemoryFull], Demand::Wait(101), full(Full::Memory(FullMemory::Own))),
         (&[MergesStuck], Demand::Wait(101), Some(Limit::Backlog)),
-        (&[MergesStuck, DiskFull], Demand::Wait(101), full(Full::OwnDisk)),
+        (&[MergesStuck, DiskFull], Demand::Wait(101), Some(Limit::Backlog)),
         (&[MergesStuck, DiskFull], Demand::Wait(0), None),
     ]);
 }

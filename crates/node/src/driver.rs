@@ -20,10 +20,9 @@ use ringfort_types::{ClusterId, Monotonic, NodeNumber};
 use crate::coordinator::{Coordinator, KeyRequest, Layout, Part, ScanStats, Wait, WaitId};
 use crate::handle::Handle;
 use crate::member::{Member, MemberEffect};
-use crate::view::WorkerView;
 use crate::worker::admission::{AdmissionReport, Measurement, room_of};
 use crate::worker::maintenance::queues;
-use crate::worker::{PeerAccess, Worker, WorkerError};
+use crate::worker::{PeerAccess, Worker, WorkerError, WorkerView};
 
 mod member_tick;
 mod messages;
@@ -89,7 +88,7 @@ impl Driver {
     /// The state of the worker.
     #[must_use]
     pub fn view(&self) -> WorkerView<'_> {
-        WorkerView(&self.worker)
+        self.worker.view()
     }
 
     /// The node's member of the catalog, on the first worker.
@@ -220,7 +219,7 @@ impl Driver {
             }
             Input::Tick => {
                 worker.handle_tick(now);
-                if worker.has_full_log() {
+                if worker.disk.is_exhausted() {
                     self.meter.handle_full_log();
                 }
                 self.meter.excuse(worker.take_redis_pause());

@@ -198,7 +198,6 @@ pub use ringfort_replica::QueueFigures;
 pub use ringfort_request::Stages;
 
 pub use ringfort_replica::{ProgramPhase, ProgramRecord, Tally};
-pub use view::WorkerView;
 pub use worker::admission::{
     AdmissionReport, Fullness, FullnessMonitor, Holdings, Measurement, Memory, MemoryReport,
     MemoryShare, Space, log_takes, log_target, memory_remedy, room_of,
@@ -206,7 +205,7 @@ pub use worker::admission::{
 pub use worker::maintenance::queues::{LedQueues, StreamSpace};
 pub use worker::{
     HistoryLimits, LifecycleError, LongProgram, Reach, RoundStats, ShardLead, ShardSummary, Worker,
-    WorkerConfig, WorkerError, WorkerStats,
+    WorkerConfig, WorkerError, WorkerStats, WorkerView,
 };
 
 /// What a host runs next to the workers: the log, and the engines that it creates for them.

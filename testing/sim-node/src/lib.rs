@@ -14,7 +14,7 @@ use ringfort_engine::{Job, MemoryEngine, MemoryOptions, StorageEngine};
 use ringfort_log::{FileLog, LogEvent, LogOptions, SourceId, reopen};
 use ringfort_node::{
     Handle, NodeGuards, OpenOptions, Opened, PartId, Waiter, Worker, WorkerConfig, WorkerError,
-    WorkerLimits, creation_submission, open, split_by_worker,
+    WorkerLimits, WorkerView, creation_submission, open, split_by_worker,
 };
 use ringfort_proto::peer::{Channel, Frame};
 use ringfort_raft::{Guards, Settings};
@@ -184,8 +184,8 @@ impl SimNode {
 
     /// The worker, read-only.
     #[must_use]
-    pub fn look(&self) -> &Worker {
-        &self.worker
+    pub fn look(&self) -> WorkerView<'_> {
+        self.worker.view()
     }
 
     /// The next frame for another node.

@@ -465,7 +465,10 @@ impl Coordinator {
                 }
                 Message::Distance(distance) => self.cuts.set_distance(distance),
                 Message::Survey(at) => {
-                    self.send(0, Message::Surveyed(worker.eviction_survey(at), worker.holdings()));
+                    self.send(
+                        0,
+                        Message::Surveyed(worker.eviction_survey(at), worker.view().holdings()),
+                    );
                 }
                 Message::Surveyed(survey, holdings) => {
                     self.continue_pass(|passes| passes.handle_survey(survey, holdings));

@@ -51,7 +51,7 @@ pub(crate) use requests::list::shards_of_worker;
 use requests::stale::StaleReads;
 use requests::table::RequestTable;
 pub(crate) use requests::transactions::{Arrived, TxnAccess, open_shards, replica_of};
-pub use status::Reach;
+pub use status::{Reach, WorkerView};
 use submissions::Submissions;
 
 use crate::batching::ProposalBatching;
@@ -218,7 +218,7 @@ pub struct Worker {
     leaders: Leaders,
     heartbeats: Heartbeats,
     term_checks: TermChecks,
-    disk: DiskAdmission,
+    pub(crate) disk: DiskAdmission,
     batching: ProposalBatching,
     pub(crate) pace: Pace,
     submissions: Submissions,
@@ -278,6 +278,12 @@ impl Worker {
     /// The engine, for opening stores at start and for measuring its write stalls.
     pub(crate) fn engine_mut(&mut self) -> &mut dyn StorageEngine {
         self.replicas.engine.as_mut()
+    }
+
+    /// What a host can read of this worker.
+    #[must_use]
+    pub fn view(&self) -> WorkerView<'_> {
+        WorkerView(self)
     }
 
     /// Lends admission the parts that it needs.

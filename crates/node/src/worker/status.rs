@@ -1,12 +1,21 @@
 //! The state of a worker as operators and metrics see it. Reads the other parts and owns nothing.
 
-use ringfort_engine::{EngineStats, StoreSize};
+use std::collections::BTreeMap;
+
+use ringfort_cluster::NodeRoom;
+use ringfort_engine::{EngineStats, StoreSize, TableError};
+use ringfort_raft::Configuration;
 use ringfort_replica::Replica;
-use ringfort_types::{Applied, GroupId, Monotonic, NodeNumber, ReplicaId, ShardId};
+use ringfort_types::{Applied, GroupId, Index, Monotonic, NodeNumber, ReplicaId, ShardId};
 
 use super::admission::Holdings;
 use super::replicas::table::Slot;
 use super::{ShardSummary, Worker, WorkerStats};
+use crate::forward::ForwardStats;
+use crate::pace::Pacing;
+
+/// The state of a worker, for status, readiness, metrics and the checks of the simulator. It changes nothing.
+pub struct WorkerView<'a>(pub(crate) &'a Worker);
 
 /// Counts shards by whether they can be read and written, on this node or another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,45 +40,45 @@ pub(super) fn is_led(replica: &Replica) -> bool {
     }
 }
 
-impl Worker {
+impl<'a> WorkerView<'a> {
     /// Number of requests under way.
     #[must_use]
     pub fn pending(&self) -> usize {
-        self.requests.pending.len() + self.redis.queued.requests
+        self.0.requests.pending.len() + self.0.redis.queued.requests
     }
 
     /// Counters since the start.
     #[must_use]
     pub fn stats(&self) -> WorkerStats {
-        let (frames_split, appends_apart) = (self.outbox.split, self.outbox.apart);
-        WorkerStats { frames_split, appends_apart, ..self.stats }
+        let (frames_split, appends_apart) = (self.0.outbox.split, self.0.outbox.apart);
+        WorkerStats { frames_split, appends_apart, ..self.0.stats }
     }
 
     /// Counters and current values of the storage engine.
     #[must_use]
     pub fn engine_stats(&self) -> EngineStats {
-        self.replicas.engine.stats()
+        self.0.replicas.engine.stats()
     }
 
     /// The state of every shard of this worker.
     #[must_use]
     pub fn shards(&self) -> Vec<ShardSummary> {
-        self.replicas.groups().iter().filter_map(|group| self.summary(group.shard()?)).collect()
+        self.0.replicas.groups().iter().filter_map(|group| self.summary(group.shard()?)).collect()
     }
 
     /// The sizes of this worker's shards.
     #[must_use]
     pub fn holdings(&self) -> Holdings {
         let mut holdings = Holdings::default();
-        for group in self.replicas.groups().iter().filter(|group| group.shard().is_some()) {
-            let in_log = match self.replicas.slot(*group) {
+        for group in self.0.replicas.groups().iter().filter(|group| group.shard().is_some()) {
+            let in_log = match self.0.replicas.slot(*group) {
                 Some(Slot::Open(open)) => open.replica.log_bytes(),
                 Some(Slot::Closed(_)) => 0,
                 Some(Slot::Creating { .. } | Slot::Removing { .. }) | None => continue,
             };
-            let stored = self.replicas.engine.size(*group).unwrap_or_default().bytes;
+            let stored = self.0.replicas.engine.size(*group).unwrap_or_default().bytes;
             holdings.stored += stored;
-            let scratch = self.disk.scratch_for(self.replicas.engine.as_ref(), *group);
+            let scratch = self.0.disk.scratch_for(self.0.replicas.engine.as_ref(), *group);
             holdings.scratch = holdings.scratch.max(scratch);
             holdings.unflushed += stored.min(in_log);
         }
@@ -79,20 +88,20 @@ impl Worker {
     /// The shards that this worker leads and that have used seven eighths of their memory for idempotency keys.
     #[must_use]
     pub fn short_of_idempotency_memory(&self) -> Vec<ShardId> {
-        let short_bytes = self.config.retry_bytes_max / 8 * 7;
+        let short_bytes = self.0.config.retry_bytes_max / 8 * 7;
         let is_short = |group: &&GroupId| {
-            self.replicas.get(**group).is_ok_and(|open| {
+            self.0.replicas.get(**group).is_ok_and(|open| {
                 open.replica.leads() && open.replica.idempotency_bytes() >= short_bytes
             })
         };
-        self.replicas.groups().iter().filter(is_short).filter_map(|group| group.shard()).collect()
+        self.0.replicas.groups().iter().filter(is_short).filter_map(|group| group.shard()).collect()
     }
 
     /// Whether every open group of this worker has caught up as far as it can by itself. A group whose only voter is this node has to serve
     /// reads.
     #[must_use]
     pub fn is_replayed(&self, now: Monotonic) -> bool {
-        self.replicas.slots().filter_map(|(_, slot)| slot).all(|slot| match slot {
+        self.0.replicas.slots().filter_map(|(_, slot)| slot).all(|slot| match slot {
             Slot::Open(open) => {
                 let alone = open.replica.configuration().is_alone(open.replica.id());
                 !alone || open.replica.can_read_now(now)
@@ -104,21 +113,21 @@ impl Worker {
     /// Counts the open shards of this worker by whether they have a leader. `is_up` says whether another node can be reached.
     #[must_use]
     pub fn reach(&self, is_up: impl Fn(NodeNumber) -> bool) -> Reach {
-        let mut reach = Reach { whole: self.leaders.all_led, ..Reach::default() };
-        for group in self.replicas.groups().iter().filter(|group| group.shard().is_some()) {
-            let Ok(open) = self.replicas.get(*group) else { continue };
+        let mut reach = Reach { whole: self.0.leaders.all_led, ..Reach::default() };
+        for group in self.0.replicas.groups().iter().filter(|group| group.shard().is_some()) {
+            let Ok(open) = self.0.replicas.get(*group) else { continue };
             let configuration = open.replica.configuration();
             let voters =
                 configuration.members().into_iter().filter(|id| configuration.is_voter(*id));
             // A leader serves once a majority has an entry of its term, which a full log does not take.
             let (able, unable): (Vec<_>, Vec<_>) =
                 voters.map(ReplicaId::node).partition(|node| match *node {
-                    own if own == self.config.node => !self.has_full_log(),
-                    other => is_up(other) && !self.disk.rooms.has_full_log(other),
+                    own if own == self.0.config.node => !self.0.disk.is_exhausted(),
+                    other => is_up(other) && !self.0.disk.rooms.has_full_log(other),
                 });
             let has_majority = able.len() > unable.len();
-            let holds_up_leader = self.has_full_log() && !has_majority && {
-                let applied = self.replicas.engine.applied(*group);
+            let holds_up_leader = self.0.disk.is_exhausted() && !has_majority && {
+                let applied = self.0.replicas.engine.applied(*group);
                 applied.is_ok_and(|applied| applied.term < open.replica.leader().term)
             };
             match is_led(&open.replica) && !holds_up_leader {
@@ -134,8 +143,8 @@ impl Worker {
     /// same index must have the same term and hash.
     #[must_use]
     pub fn applied_state(&self, group: GroupId) -> Option<(Applied, u128)> {
-        match self.replicas.slot(group)? {
-            Slot::Open(open) => open.replica.applied_state(self.replicas.engine.as_ref()).ok(),
+        match self.0.replicas.slot(group)? {
+            Slot::Open(open) => open.replica.applied_state(self.0.replicas.engine.as_ref()).ok(),
             _ => None,
         }
     }
@@ -143,12 +152,13 @@ impl Worker {
     /// The Raft state of a group, which may be the catalog; `None` if the group is closed or not here.
     #[must_use]
     pub fn group_status(&self, group: GroupId) -> Option<ringfort_raft::Status> {
-        self.replicas.get(group).ok().map(|open| open.replica.status().raft)
+        self.0.replicas.get(group).ok().map(|open| open.replica.status().raft)
     }
 
     /// Groups whose replica here is to be replaced under a new id, with that replica and the reason. Includes the catalog.
-    pub fn quarantined(&self) -> impl Iterator<Item = (GroupId, ReplicaId, String)> {
-        self.replicas.groups().iter().filter_map(|group| match self.replicas.slot(*group)? {
+    pub fn quarantined(&self) -> impl Iterator<Item = (GroupId, ReplicaId, String)> + use<'a> {
+        let replicas = &self.0.replicas;
+        replicas.groups().iter().filter_map(|group| match replicas.slot(*group)? {
             Slot::Closed(closed) if closed.quarantined => {
                 Some((*group, closed.replica, closed.reason.to_string()))
             }
@@ -156,9 +166,71 @@ impl Worker {
         })
     }
 
+    /// The first group of this worker whose last compaction has failed, with the reason.
+    #[must_use]
+    pub fn failed_compaction(&self) -> Option<(GroupId, &'a TableError)> {
+        let failure =
+            |group| Some((group, self.0.replicas.engine.compaction_status(group).failure?));
+        let open =
+            self.0.replicas.groups().iter().filter(|group| self.0.replicas.get(**group).is_ok());
+        open.copied().find_map(failure)
+    }
+
+    /// How this worker's background work holds back.
+    #[must_use]
+    pub fn pacing(&self) -> Pacing {
+        let restraint = self.0.pace.restraint(self.0.now).0;
+        Pacing { restraint, waiting_rewrites: self.0.flushes.rewrites.len() }
+    }
+
+    /// Counters of forwarded requests since the start.
+    #[must_use]
+    pub fn forward_stats(&self) -> ForwardStats {
+        self.0.forwarder.stats()
+    }
+
+    /// The newest configuration of a group that its replica here knows, committed or not; `None` if the group is not open.
+    #[must_use]
+    pub fn configuration(&self, group: GroupId) -> Option<&'a Configuration> {
+        self.0.replicas.get(group).ok().map(|open| open.replica.configuration())
+    }
+
+    /// The newest committed configuration of a group that its replica here knows, with its index; `None` if the group is not open.
+    /// Decisions about members may rest on it.
+    #[must_use]
+    pub fn committed_configuration(&self, group: GroupId) -> Option<(Index, &'a Configuration)> {
+        self.0.replicas.get(group).ok().map(|open| open.replica.committed_configuration())
+    }
+
+    /// Whether the host should measure the disk before the regular time.
+    #[must_use]
+    pub fn wants_measurement(&self) -> bool {
+        self.0.disk.wants_measurement(&self.0.replicas)
+    }
+
+    /// Nodes whose disks count as full, including this one.
+    #[must_use]
+    pub fn full_nodes(&self) -> Vec<NodeNumber> {
+        self.0.disk.full_nodes(self.0.now, self.0.config.node)
+    }
+
+    /// Other nodes that have announced that their memory is full.
+    #[must_use]
+    pub fn nodes_without_memory(&self) -> Vec<NodeNumber> {
+        self.0.disk.memory.peers.full(self.0.now).collect()
+    }
+
+    /// The free capacity of each running node for which it is known. Only the first worker knows the figures of other nodes.
+    #[must_use]
+    pub fn rooms(&self) -> BTreeMap<NodeNumber, NodeRoom> {
+        let mut rooms = self.0.disk.all_rooms(&self.0.config);
+        rooms.retain(|node, _| !self.0.disk.peers.is_silent(*node));
+        rooms
+    }
+
     fn summary(&self, shard: ShardId) -> Option<ShardSummary> {
-        let stored = self.replicas.engine.size(GroupId::of_shard(shard)).unwrap_or_default();
-        Some(match self.replicas.slot(GroupId::of_shard(shard))? {
+        let stored = self.0.replicas.engine.size(GroupId::of_shard(shard)).unwrap_or_default();
+        Some(match self.0.replicas.slot(GroupId::of_shard(shard))? {
             Slot::Open(open) => ShardSummary {
                 shard,
                 replica: open.replica.id(),

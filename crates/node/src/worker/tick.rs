@@ -24,7 +24,7 @@ impl Worker {
         let distances = &self.forwarder.distances;
         self.term_checks.handle_tick(now, &mut self.replicas, distances, &mut self.outbox);
         self.tick_leads(now);
-        self.tick_disk(now);
+        self.disk.announce(now, &self.config, self.placement.nodes(), &mut self.outbox);
         self.tick_compactions(now);
         self.tick_spills();
         self.tick_spread(now);

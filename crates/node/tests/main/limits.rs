@@ -282,15 +282,15 @@ fn a_flush_that_fails_on_a_full_disk_is_repeated() {
     driver.node.disk().set_capacity(Some(used));
     driver.node.want_flush(&[ShardId(0)]);
     driver.node.settle().unwrap();
-    let stats = driver.node.worker().stats();
+    let stats = driver.node.look().stats();
     assert_eq!((stats.flushes, stats.flushes_failed), (0, 1));
     driver.check("while the disk is full");
     driver.node.disk().set_capacity(None);
-    assert_eq!(driver.node.worker().stats().flushes, 0);
+    assert_eq!(driver.node.look().stats().flushes, 0);
     // The flush is repeated without another request.
     driver.node.pass(Duration::from_secs(2)).unwrap();
     driver.node.settle().unwrap();
-    assert_eq!(driver.node.worker().stats().flushes, 1);
+    assert_eq!(driver.node.look().stats().flushes, 1);
     driver.check("once there is space");
 }
 
@@ -405,7 +405,7 @@ fn remembered_answers_expire_without_traffic() {
     driver.node.worker().write(now, &context(now), &keyed, 1).unwrap();
     driver.node.settle().unwrap();
     let remembered = |driver: &mut Driver| {
-        let shards = driver.node.worker().shards();
+        let shards = driver.node.look().shards();
         shards.iter().filter_map(|shard| Some(shard.status.as_ref()?.retry_bytes)).sum::<u64>()
     };
     assert!(remembered(&mut driver) > 0);

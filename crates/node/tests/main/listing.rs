@@ -134,7 +134,7 @@ fn with_a_due_key(seed: u64) -> Driver {
 
 /// The sum of the applied indexes of all shards.
 fn applied(driver: &mut Driver) -> u64 {
-    let shards = driver.node.worker().shards().into_iter();
+    let shards = driver.node.look().shards().into_iter();
     shards.map(|shard| shard.status.unwrap().raft.applied.0).sum()
 }
 
@@ -187,7 +187,7 @@ fn a_page_waits_for_one_entry_per_shard_however_many_keys_have_expired() {
     assert_eq!(applied(&mut driver) - before, u64::from(SHARDS));
     // The keys themselves are removed later.
     let keys = |driver: &mut Driver| -> u64 {
-        driver.node.worker().shards().iter().map(|shard| shard.size.keys).sum()
+        driver.node.look().shards().iter().map(|shard| shard.size.keys).sum()
     };
     assert_eq!(keys(&mut driver), MANY as u64);
     driver.node.pass(Duration::ZERO).unwrap();
@@ -247,10 +247,10 @@ fn a_listing_waits_for_leaders_and_a_stale_one_for_a_bound() {
         SimNode::start(SimDisk::new(15), options(CreatedGroups::None), Monotonic(1)).unwrap();
     let now = node.now;
     // Each group elects its leader, whose first entry is not durable yet.
-    while !node.worker().shards().iter().all(|shard| shard.leads) {
+    while !node.look().shards().iter().all(|shard| shard.leads) {
         assert!(node.step().unwrap());
     }
-    assert!(node.worker().reach(|_| true).missed > 0);
+    assert!(node.look().reach(|_| true).missed > 0);
     let stale = List { consistency: Consistency::Stale, ..list() };
     node.worker().list(now, &context(now), stale.clone(), 1).unwrap();
     let mut late = context(now);

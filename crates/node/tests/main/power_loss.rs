@@ -68,7 +68,7 @@ fn run(seed: u64, counts: &mut Counts) {
     }
     driver.node.settle().unwrap();
     driver.check(&format!("RINGFORT_SEED={seed} without a crash"));
-    counts.flushes += driver.node.worker().stats().flushes;
+    counts.flushes += driver.node.look().stats().flushes;
 }
 
 #[test]

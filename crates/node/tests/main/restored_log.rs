@@ -118,7 +118,7 @@ fn a_lost_replica_is_replaced_if_the_catalog_names_others() {
     let (driver, mut disk) = history(2);
     remove_log(&mut disk);
     let mut closed = driver.restart(disk, 1);
-    let first = |driver: &mut Driver| driver.node.worker().shards().swap_remove(0);
+    let first = |driver: &mut Driver| driver.node.look().shards().swap_remove(0);
     let summary = first(&mut closed);
     assert_eq!(summary.quarantined, None);
     let on = |id: ReplicaId| Replica {

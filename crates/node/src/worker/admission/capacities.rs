@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_cluster::NodeRoom;
 use ringfort_proto::peer;
-use ringfort_types::{GroupId, NodeNumber};
+use ringfort_types::{GroupId, Monotonic, NodeNumber};
 
+use super::disk::DiskAdmission;
+use super::gate::Gate;
 use crate::guard::NodeGuard;
-use crate::worker::Worker;
+use crate::worker::{Worker, WorkerConfig};
 
 /// What a worker knows about the room of all nodes.
 #[derive(Debug, Default)]
@@ -75,32 +77,40 @@ impl Worker {
     /// The room of all nodes for which it is known, including this one.
     #[must_use]
     pub fn rooms(&self) -> BTreeMap<NodeNumber, NodeRoom> {
-        let mut rooms = self.disk.rooms.peers.clone();
-        rooms.extend(self.own_room().map(|room| (self.config.node, room)));
-        if !self.config.guards.has(NodeGuard::MovesNeedRoom) {
+        self.disk.all_rooms(&self.config)
+    }
+}
+
+impl DiskAdmission {
+    pub(in crate::worker) fn all_rooms(
+        &self,
+        config: &WorkerConfig,
+    ) -> BTreeMap<NodeNumber, NodeRoom> {
+        let mut rooms = self.rooms.peers.clone();
+        rooms.extend(self.own_room().map(|room| (config.node, room)));
+        if !config.guards.has(NodeGuard::MovesNeedRoom) {
             rooms.values_mut().for_each(|room| *room = NodeRoom::UNLIMITED);
         }
         rooms
     }
 
-    /// The same without the nodes that no longer answer, whose last figures do not limit any write.
-    #[must_use]
-    pub fn rooms_of_running_nodes(&self) -> BTreeMap<NodeNumber, NodeRoom> {
-        let mut rooms = self.rooms();
-        rooms.retain(|node, _| !self.disk.peers.is_silent(*node));
-        rooms
-    }
-
     /// The room of this node, as other nodes learn it.
-    pub(in crate::worker) fn own_room(&self) -> Option<NodeRoom> {
-        let Rooms { measured, evictable, .. } = self.disk.rooms;
-        let room = measured?.with_evictable(if self.disk.eviction.is_on() { evictable } else { 0 });
+    pub(super) fn own_room(&self) -> Option<NodeRoom> {
+        let Rooms { measured, evictable, .. } = self.rooms;
+        let room = measured?.with_evictable(if self.eviction.is_on() { evictable } else { 0 });
         // The free space does not show a quota.
-        Some(if self.disk.headroom().is_short() { room.without_disk() } else { room })
+        Some(if self.headroom.is_short() { room.without_disk() } else { room })
     }
+}
 
+impl Gate<'_> {
     /// Whether this node accepts a part of a snapshot. Only those of moves are limited: a voter may need its snapshot to learn of deletes.
-    pub(in crate::worker) fn has_room_for_snapshot(&mut self, group: GroupId, bytes: u64) -> bool {
+    pub(super) fn has_room_for_snapshot(
+        &mut self,
+        now: Monotonic,
+        group: GroupId,
+        bytes: u64,
+    ) -> bool {
         let placed = self.placement.map().and_then(|map| map.shard(group.shard()?));
         let is_move = placed
             .is_some_and(|placed| placed.voters().all(|voter| voter.id.node() != self.config.node));
@@ -108,7 +118,7 @@ impl Worker {
         let is_limited = is_move && self.config.guards.has(NodeGuard::MovesNeedRoom);
         let Some(room) = rooms.measured.filter(|_| is_limited) else { return true };
         if rooms.received.saturating_mul(self.config.workers.into()) >= room.intake_max() {
-            self.disk.eviction.want(self.now, bytes);
+            self.disk.eviction.want(now, bytes);
             return false;
         }
         rooms.received += bytes;

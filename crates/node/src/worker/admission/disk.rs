@@ -14,8 +14,10 @@ use super::exemptions::Reserves;
 use super::lost_files::LostFiles;
 use super::memory::{FullMemory, MemoryAdmission};
 use super::peer_budgets::PeerDiskSpace;
-use crate::worker::Worker;
+use crate::outbox::Outbox;
 use crate::worker::maintenance::eviction::Eviction;
+use crate::worker::replicas::table::Replicas;
+use crate::worker::{Worker, WorkerConfig};
 
 /// How often this worker announces its free space to other nodes. It does so at once when the space runs out or comes back.
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
@@ -35,7 +37,7 @@ pub(in crate::worker) enum Full {
 
 /// What a worker knows about disks. All figures are bytes.
 #[derive(Debug)]
-pub(in crate::worker) struct DiskAdmission {
+pub(crate) struct DiskAdmission {
     /// How much this worker's shards may grow until the host measures the disk again.
     pub(super) growth_max: u64,
     /// The value of `growth_max` after the host's last measurement.
@@ -55,7 +57,7 @@ pub(in crate::worker) struct DiskAdmission {
     refused: bool,
     pub(in crate::worker) peers: PeerDiskSpace,
     pub(in crate::worker) memory: MemoryAdmission,
-    pub(in crate::worker) eviction: Eviction,
+    pub(crate) eviction: Eviction,
     pub(in crate::worker) rooms: Rooms,
     pub(in crate::worker) reserves: Reserves,
     pub(in crate::worker) lost_files: LostFiles,
@@ -96,7 +98,7 @@ impl DiskAdmission {
     }
 
     /// Whether the log takes no more entries.
-    pub(in crate::worker) fn is_exhausted(&self) -> bool {
+    pub(crate) fn is_exhausted(&self) -> bool {
         self.headroom == Headroom::Exhausted
     }
 
@@ -170,8 +172,80 @@ impl DiskAdmission {
         engine.scratch_bytes(group).unwrap_or(stored).max(stored.min(self.copy_bytes_max))
     }
 
-    fn is_full(&self, now: Monotonic) -> bool {
+    /// Whether the host should measure the disk before the regular time. Otherwise, a burst of puts would use up the measured space, and be
+    /// refused although the disk is not full.
+    pub(in crate::worker) fn wants_measurement(&self, replicas: &Replicas) -> bool {
+        // A measurement does not show the puts that are under way, so it would grant their space a second time.
+        self.is_asked
+            || self.growth_max.saturating_add(under_way(replicas)) < self.measured / 2
+            || self.peers.running_low(under_way(replicas)).next().is_some()
+    }
+
+    /// Makes the next announcement, which is due at once, say that this node is stopping.
+    pub(in crate::worker) fn handle_stop(&mut self) {
+        self.stops = true;
+        self.announce_soon();
+    }
+
+    /// Sends the announcement that is due, if any, to the other nodes.
+    pub(in crate::worker) fn announce(
+        &mut self,
+        now: Monotonic,
+        config: &WorkerConfig,
+        nodes: &BTreeSet<NodeNumber>,
+        outbox: &mut Outbox,
+    ) {
+        let Some(announced) = self.announcement(now, nodes) else { return };
+        let (worker, workers) = (config.source.0.into(), config.workers.into());
+        let room = (worker == 0).then(|| self.own_room().map_or_default(Into::into));
+        for node in nodes {
+            let wanted_bytes = self.eviction.wanted_of(now, *node);
+            let wants_measurement = self.to_ask.contains(node);
+            let space = peer::DiskSpace {
+                worker,
+                workers,
+                wanted_bytes,
+                room,
+                wants_measurement,
+                ..announced.clone()
+            };
+            outbox.frame(*node, Channel::Consensus).disk_space = Some(space);
+        }
+        self.to_ask.clear();
+    }
+
+    /// Handles another node's announcement of its free space. Returns whether it is valid.
+    pub(in crate::worker) fn handle_announced(
+        &mut self,
+        now: Monotonic,
+        from: NodeNumber,
+        space: &peer::DiskSpace,
+    ) -> bool {
+        let by = (space.worker, space.workers);
+        let memory = space.memory_bytes.unwrap_or(u64::MAX);
+        // The smaller figure of the two: if it is that of the memory, the disk has at least as much.
+        let disk = if memory <= space.bytes { u64::MAX } else { space.bytes };
+        let is_valid = self.peers.handle(now, from, by, disk)
+            && self.memory.peers.handle(now, from, by, memory);
+        self.memory.handle_limit(from, space.memory_limit_bytes);
+        self.eviction.handle_announced(now, from, space);
+        self.rooms.handle_announced(from, space);
+        self.peers.handle_stop(from, space.stops);
+        self.is_asked |= space.wants_measurement;
+        if self.lost_files.handle_announced(from, &space.nodes_without_files) {
+            self.announce_soon();
+        }
+        is_valid
+    }
+
+    /// Whether this node's disk counts as full: it has almost no space for growth, or less than a recently refused put needed.
+    pub(in crate::worker) fn is_full(&self, now: Monotonic) -> bool {
         self.own() < self.peers.needed(now)
+    }
+
+    /// Nodes whose disks count as full as far as this worker knows, including this node, which is `own`.
+    pub(in crate::worker) fn full_nodes(&self, now: Monotonic, own: NodeNumber) -> Vec<NodeNumber> {
+        self.peers.full(now).chain(self.is_full(now).then_some(own)).collect()
     }
 
     /// The announcement that is due now, if any, without the numbers of the worker and what depends on the receiver.
@@ -213,7 +287,7 @@ impl Worker {
     pub fn set_growth_max(&mut self, bytes: u64) -> bool {
         self.disk.change(|disk| (disk.growth_max, disk.measured) = (bytes, bytes));
         // Other nodes are asked only after a measurement, because the announcement that asks must not repeat used-up figures.
-        let running_low = self.disk.peers.take_running_low(self.growth_under_way());
+        let running_low = self.disk.peers.take_running_low(under_way(&self.replicas));
         self.disk.to_ask.extend(running_low);
         if std::mem::take(&mut self.disk.is_asked) || !self.disk.to_ask.is_empty() {
             self.disk.announce_soon();
@@ -222,22 +296,6 @@ impl Worker {
             self.flush_shrunk();
         }
         std::mem::take(&mut self.disk.refused)
-    }
-
-    /// Whether the host should measure the disk before the regular time. Otherwise, a burst of puts would use up the measured space, and be
-    /// refused although the disk is not full.
-    #[must_use]
-    pub fn wants_measurement(&self) -> bool {
-        // A measurement does not show the puts that are under way, so it would grant their space a second time.
-        let (disk, under_way) = (&self.disk, self.growth_under_way());
-        disk.is_asked
-            || disk.growth_max.saturating_add(under_way) < disk.measured / 2
-            || disk.peers.running_low(under_way).next().is_some()
-    }
-
-    /// The growth of the commands that are admitted, but not yet applied.
-    fn growth_under_way(&self) -> u64 {
-        super::growth(self.replicas.load().bytes as u64)
     }
 
     /// Sets the free space of the disk, including the reserve.
@@ -262,75 +320,14 @@ impl Worker {
         self.disk.announce_soon();
     }
 
-    /// Announces at once that this node is stopping, so that other nodes transfer no leadership to it while it answers the requests in
-    /// flight.
-    pub(in crate::worker) fn announce_stop(&mut self, now: Monotonic) {
-        self.disk.stops = true;
-        self.disk.announce_soon();
-        self.tick_disk(now);
-    }
-
-    pub(in crate::worker) fn tick_disk(&mut self, now: Monotonic) {
-        let nodes = self.placement.nodes();
-        let Some(announced) = self.disk.announcement(now, nodes) else { return };
-        let (worker, workers) = (self.config.source.0.into(), self.config.workers.into());
-        let room = (worker == 0).then(|| self.own_room().map_or_default(Into::into));
-        for node in nodes {
-            let wanted_bytes = self.disk.eviction.wanted_of(now, *node);
-            let wants_measurement = self.disk.to_ask.contains(node);
-            let space = peer::DiskSpace {
-                worker,
-                workers,
-                wanted_bytes,
-                room,
-                wants_measurement,
-                ..announced.clone()
-            };
-            self.outbox.frame(*node, Channel::Consensus).disk_space = Some(space);
-        }
-        self.disk.to_ask.clear();
-    }
-
-    /// Handles another node's announcement of its free space.
-    pub(in crate::worker) fn handle_peer_space(
-        &mut self,
-        now: Monotonic,
-        from: NodeNumber,
-        space: &peer::DiskSpace,
-    ) {
-        let by = (space.worker, space.workers);
-        let memory = space.memory_bytes.unwrap_or(u64::MAX);
-        // The smaller figure of the two: if it is that of the memory, the disk has at least as much.
-        let disk = if memory <= space.bytes { u64::MAX } else { space.bytes };
-        let valid = self.disk.peers.handle(now, from, by, disk);
-        if !(valid && self.disk.memory.peers.handle(now, from, by, memory)) {
-            self.stats.frames_malformed += 1;
-        }
-        self.disk.memory.handle_limit(from, space.memory_limit_bytes);
-        self.disk.eviction.handle_announced(now, from, space);
-        self.disk.rooms.handle_announced(from, space);
-        self.disk.peers.handle_stop(from, space.stops);
-        self.disk.is_asked |= space.wants_measurement;
-        if self.disk.lost_files.handle_announced(from, &space.nodes_without_files) {
-            self.disk.announce_soon();
-        }
-    }
-
-    /// Whether this node's disk counts as full: it has almost no space for growth, or less than a recently refused put needed.
+    /// Whether this node's disk counts as full.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.disk.is_full(self.now)
     }
+}
 
-    /// Whether this node's log takes no more entries.
-    pub(crate) fn has_full_log(&self) -> bool {
-        self.disk.is_exhausted()
-    }
-
-    /// Nodes whose disks count as full as far as this worker knows, including this one. See [`Worker::is_full`].
-    #[must_use]
-    pub fn full_nodes(&self) -> Vec<NodeNumber> {
-        let own = self.is_full().then_some(self.config.node);
-        self.disk.peers.full(self.now).chain(own).collect()
-    }
+/// The growth of the commands that are admitted, but not yet applied.
+fn under_way(replicas: &Replicas) -> u64 {
+    super::growth(replicas.load().bytes as u64)
 }

@@ -13,6 +13,7 @@ use ringfort_replica::command::{
 use ringfort_request::Code;
 use ringfort_types::{Entry, FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId};
 
+use super::gate::Gate;
 use super::memory_budget::{Memory, MemoryReport, MemoryShare, memory_remedy};
 use super::peer_budgets::PeerDiskSpace;
 use crate::worker::{Worker, open_shards};
@@ -302,30 +303,27 @@ impl Worker {
         let is_out_of_memory = self.disk.memory.own() < self.disk.memory.peers.needed(self.now);
         MemoryReport { refused, is_full: is_full || is_out_of_memory }
     }
+}
 
+impl Gate<'_> {
     /// Removes the entries from a message for which there is no memory. The leader sends them again later. Returns whether anything is left of
     /// the message. The catalog is exempt.
     pub(in crate::worker) fn fit_into_memory(
         &mut self,
+        now: Monotonic,
         group: GroupId,
         message: &mut Message,
     ) -> bool {
         if let Body::Snapshot { data, .. } = &message.body
-            && !self.has_room_for_snapshot(group, data.len() as u64)
+            && !self.has_room_for_snapshot(now, group, data.len() as u64)
         {
             return false;
         }
-        let replicas = &self.replicas;
+        let replicas = self.replicas;
         let is_overwrite = |operation: &CommandOperation| {
             let engine = replicas.engine.as_ref();
             replicas.get(group).is_ok_and(|open| open.replica.is_overwritten_by(engine, operation))
         };
         group == GroupId::CATALOG || self.disk.memory.accept(message, is_overwrite)
-    }
-
-    /// Other nodes that have announced that their memory is full, as far as this worker knows.
-    #[must_use]
-    pub fn nodes_without_memory(&self) -> Vec<NodeNumber> {
-        self.disk.memory.peers.full(self.now).collect()
     }
 }

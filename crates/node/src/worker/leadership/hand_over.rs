@@ -12,7 +12,8 @@ use crate::worker::Worker;
 impl Worker {
     /// Announces that this node is about to stop. Other nodes then transfer no leadership to it while it answers the requests in flight.
     pub fn handle_stop(&mut self, now: Monotonic) {
-        self.announce_stop(now);
+        self.disk.handle_stop();
+        self.disk.announce(now, &self.config, self.placement.nodes(), &mut self.outbox);
     }
 
     /// Transfers every group that this node leads to a voter on a reachable node: to the one with most of the log, and among equals to a

@@ -94,7 +94,7 @@ impl Worker {
         let given_up = map.members().filter(|member| member.is_given_up);
         let mut excluded: BTreeSet<_> = given_up.map(|member| member.number).collect();
         let mut workers = self.disk.peers.workers_if_all_stay(now, HEARD_WITHIN, &excluded)?;
-        if !self.full_nodes().is_empty() {
+        if !self.disk.full_nodes(self.now, self.config.node).is_empty() {
             return None;
         }
         workers.push(self.config.workers.into());

@@ -1,29 +1,13 @@
 //! A worker's part in compactions: it [returns the space of removed data](crate::reclaim), and repeats compactions that have failed.
 
-use ringfort_engine::TableError;
 use ringfort_types::{GroupId, Monotonic};
 
 use super::flush::Flushes;
-use crate::pace::{Pacing, Restraint};
+use crate::pace::Restraint;
 use crate::reclaim::{Garbage, RewriteBudget, is_worth_writing};
 use crate::worker::Worker;
 
 impl Worker {
-    /// The first group of this worker whose last compaction has failed, with the reason.
-    #[must_use]
-    pub fn failed_compaction(&self) -> Option<(GroupId, &TableError)> {
-        let failure = |group| Some((group, self.replicas.engine.compaction_status(group).failure?));
-        let open = self.replicas.groups().iter().filter(|group| self.replicas.get(**group).is_ok());
-        open.copied().find_map(failure)
-    }
-
-    /// How this worker's background work holds back.
-    #[must_use]
-    pub fn pacing(&self) -> Pacing {
-        let restraint = self.pace.restraint(self.now).0;
-        Pacing { restraint, waiting_rewrites: self.flushes.rewrites.len() }
-    }
-
     pub(in crate::worker) fn tick_compactions(&mut self, now: Monotonic) {
         // A compaction that misses a file would close its store, which a backup still has to read.
         if self.disk.lost_files.is_own() {
@@ -43,7 +27,7 @@ impl Worker {
     }
 
     fn look_for_garbage(&mut self) {
-        let has_failed = self.failed_compaction().is_some();
+        let has_failed = self.view().failed_compaction().is_some();
         let (retries, is_full) = (self.flushes.looks.retries(has_failed), self.is_full());
         let is_compacting = self.replicas.engine.is_compacting();
         let mut allowance = RewriteBudget::new(self.disk.free, is_full, is_compacting);

@@ -195,11 +195,6 @@ impl Worker {
         }
     }
 
-    /// What this worker knows about the eviction of all nodes.
-    pub(crate) fn eviction(&self) -> &Eviction {
-        &self.disk.eviction
-    }
-
     /// Sets whether this node evicts, whether it is short of room, and the largest growth of a put that may wait for room.
     pub fn set_eviction(&mut self, state: EvictionState, is_short: bool, put_max: u64) {
         let policy = Policy { state, put_max: Some(put_max) };

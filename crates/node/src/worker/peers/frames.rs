@@ -7,7 +7,6 @@ use ringfort_raft::{Body, Message, ReportedLoss};
 use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId};
 
 use super::term_checks;
-use crate::forward::ForwardStats;
 use crate::outbox::UnsentReason;
 use crate::worker::Worker;
 
@@ -41,7 +40,7 @@ impl Worker {
             self.handle_removed(from, removed);
         }
         if let Some(space) = &frame.disk_space {
-            self.handle_peer_space(now, from, space);
+            self.stats.frames_malformed += u64::from(!self.disk.handle_announced(now, from, space));
         }
         for eviction in &frame.evictions {
             self.handle_eviction(from, eviction);
@@ -81,7 +80,10 @@ impl Worker {
         // What is left of the log is kept for the records that compact it, which would have to wait behind these entries. The leader sends
         // the entries again later. The catalog's entries are exempt: they are small, and may be what frees space.
         let is_full = self.disk.headroom() == Headroom::Exhausted && group != GroupId::CATALOG;
-        if is_full && has_payload(&message) || !self.fit_into_memory(group, &mut message) {
+        let latest = self.now;
+        if is_full && has_payload(&message)
+            || !self.gate().fit_into_memory(latest, group, &mut message)
+        {
             return;
         }
         if self.would_pad_full_log(group, &message) || self.would_lose(group, &message) {
@@ -103,7 +105,7 @@ impl Worker {
         let takes = |configuration| lost.takes_entries(message.from.node(), configuration);
         lost.is_own()
             && (matches!(message.body, Body::Snapshot { .. })
-                || has_payload(message) && !self.configuration(group).is_some_and(takes))
+                || has_payload(message) && !self.view().configuration(group).is_some_and(takes))
     }
 
     /// Whether a message asks for empty entries while the log of one of the shard's nodes is full. A full log accepts empty entries, so
@@ -210,12 +212,6 @@ impl Worker {
     /// Sets how many bytes wait on the connection for consensus to a node. Appends take the connection for snapshots while that is busy.
     pub fn handle_backlog(&mut self, node: NodeNumber, bytes: usize) {
         self.outbox.set_backlog(node, bytes);
-    }
-
-    /// Counters of forwarded requests since the start.
-    #[must_use]
-    pub fn forward_stats(&self) -> ForwardStats {
-        self.forwarder.stats()
     }
 
     /// The next frame to send. Frames for one node and channel have to be sent in order; each may be lost.

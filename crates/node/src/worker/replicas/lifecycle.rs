@@ -19,7 +19,7 @@
 //!   holds. The replica does not exist before its creation is durable, so it cannot forget anything that it has said or promised. The
 //!   catalog names an id until it learns that the replica is here, and never an id that it has seen removed.
 //! - *A replica is removed only on proof* that the group has removed it: the catalog has seen a committed configuration without the id
-//!   ([`Worker::committed_configuration`]; one that is not committed may be rolled back). A record that names a later learner of this node
+//!   ([`Replica::committed_configuration`]; one that is not committed may be rolled back). A record that names a later learner of this node
 //!   without the replica that is here is such a proof. Otherwise the worker asks the group's other replicas ([`removal`](crate::worker::replicas::removal)).
 //! - *A quarantined replica is the exception.* It is replaced in place although the configuration still names it, because a node can have
 //!   only one replica of a group. Until the next start it is silent, whether or not its files exist. The group has lost its vote, and the
@@ -37,7 +37,7 @@ use ringfort_log::{Base, GroupWrite};
 use ringfort_raft::{Change, ChangeError, Configuration, DataLoss, Guards, Settings};
 use ringfort_replica::{ClockMark, Confirmation, MachineError, Replica, ReplicaConfig};
 use ringfort_request::redis::Events;
-use ringfort_types::{Entry, GroupId, HardState, Index, Levels, ReplicaId};
+use ringfort_types::{Entry, GroupId, HardState, Levels, ReplicaId};
 
 use super::table::{OpenReplica, Slot};
 use crate::guard::NodeGuard;
@@ -250,19 +250,6 @@ impl Worker {
         open.replica.propose_change(self.now, changes)?;
         self.replicas.mark_dirty(group);
         Ok(())
-    }
-
-    /// The newest configuration of a group that its replica here knows, committed or not; `None` if the group is not open.
-    #[must_use]
-    pub fn configuration(&self, group: GroupId) -> Option<&Configuration> {
-        self.replicas.get(group).ok().map(|open| open.replica.configuration())
-    }
-
-    /// The newest committed configuration of a group that its replica here knows, with its index; `None` if the group is not open.
-    /// Decisions about members may rest on it.
-    #[must_use]
-    pub fn committed_configuration(&self, group: GroupId) -> Option<(Index, &Configuration)> {
-        self.replicas.get(group).ok().map(|open| open.replica.committed_configuration())
     }
 
     /// Whether a group belongs to this worker.

@@ -66,13 +66,13 @@ fn commands_wait_while_many_are_under_way() {
     assert_eq!(trio.last(leader), before.next(), "nothing was under way: one entry, at once");
     trio.send_writes(leader, 1003..1005);
     assert_eq!(trio.last(leader), before.next(), "three are under way: two wait");
-    let until = trio.look(leader).look().turn_due().expect("a command waits");
+    let until = trio.node(leader).worker().turn_due().expect("a command waits");
     assert!(until > trio.now && until <= trio.now + Duration::from_millis(1));
     // No time passes: the wait ends because the earlier commands are answered.
     trio.settle();
     assert!((1000..1005).all(|id| trio.answers.contains_key(&id)), "{:?}", trio.answers);
     assert_eq!(trio.last(leader).0, before.0 + 2, "the two came in one entry");
-    assert_eq!(trio.look(leader).look().turn_due(), None);
+    assert_eq!(trio.node(leader).worker().turn_due(), None);
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn the_end_of_a_lock_waits_for_the_next_entry_or_tick_only_on_a_busy_worker() {
     trio.send_writes(leader, 1002..1003);
     assert_eq!(trio.last(leader).0, before + 2, "the commit shares the entry of the write");
     trio.send_commit(leader, 1003);
-    assert_eq!(trio.look(leader).look().turn_due(), None);
+    assert_eq!(trio.node(leader).worker().turn_due(), None);
     trio.run(Duration::from_millis(20));
     assert!((1000..1004).all(|id| trio.answers[&id].is_ok()), "{:?}", trio.answers);
 }
@@ -105,7 +105,7 @@ fn the_wait_ends_even_if_nothing_is_applied() {
     let (mut trio, leader, before) = with_three_under_way(23, true);
     trio.send_writes(leader, 1003..1004);
     assert_eq!(trio.last(leader), before.next());
-    let until = trio.look(leader).look().turn_due().expect("a command waits");
+    let until = trio.node(leader).worker().turn_due().expect("a command waits");
     trio.now = until;
     trio.send_writes(leader, 1004..1004);
     assert_eq!(trio.last(leader).0, before.0 + 2);
@@ -116,7 +116,7 @@ fn the_wait_ends_even_if_nothing_is_applied() {
 fn held_commands_are_proposed_before_a_leadership_transfer() {
     let (mut trio, leader, _) = with_three_under_way(24, false);
     trio.send_writes(leader, 1003..1004);
-    assert!(trio.look(leader).look().turn_due().is_some(), "a command waits");
+    assert!(trio.node(leader).worker().turn_due().is_some(), "a command waits");
     let now = trio.now;
     assert!(trio.node(leader).worker().hand_over(now, |_| true) > 0);
     trio.settle();

@@ -100,7 +100,7 @@ fn admitted_puts_use_up_the_space_of_other_nodes() {
     }
     refused(put(&mut trio, leader, 1_000));
     // Each disk has some space, and the refusal still names the full disks.
-    assert_eq!(trio.node(leader).worker().full_nodes(), others.map(NodeNumber));
+    assert_eq!(trio.node(leader).look().full_nodes(), others.map(NodeNumber));
     put(&mut trio, leader, 100).unwrap();
     // They repeat their announcements, which their hosts have not measured again.
     trio.run(Duration::from_millis(1_100));
@@ -109,7 +109,7 @@ fn admitted_puts_use_up_the_space_of_other_nodes() {
         set_space(&mut trio, node, 1 << 20);
     }
     trio.run(Duration::from_secs(1));
-    assert!(trio.node(leader).worker().full_nodes().is_empty());
+    assert!(trio.node(leader).look().full_nodes().is_empty());
 }
 
 #[test]
@@ -200,7 +200,7 @@ fn a_shard_that_needs_a_full_log_has_lost_its_majority_for_both_nodes() {
     }));
     trio.run(Duration::from_secs(10));
     for node in [intact, full] {
-        let reach = trio.node(node).worker().reach(|other| other.0 != stopped);
+        let reach = trio.node(node).look().reach(|other| other.0 != stopped);
         assert!(reach.lost > 0 && reach.missed == 0, "node {node}: {reach:?}");
     }
 }
@@ -246,7 +246,7 @@ fn the_room_of_a_dead_node_does_not_limit_a_restore() {
     let room = NodeRoom::UNLIMITED.without_disk();
     let known = |trio: &mut Trio| {
         trio.run(Duration::from_secs(7));
-        trio.node(leader).worker().rooms_of_running_nodes().get(&NodeNumber(full)).copied()
+        trio.node(leader).look().rooms().get(&NodeNumber(full)).copied()
     };
     trio.node(full).worker().set_room(room);
     assert_eq!(known(&mut trio), Some(room));
@@ -325,7 +325,7 @@ fn a_burst_asks_for_measurements_before_it_has_used_up_the_space() {
             put(&mut trio, leader, 100_000).unwrap();
             for node in [leader, one, other] {
                 let worker = trio.node(node).worker();
-                if worker.wants_measurement() {
+                if worker.view().wants_measurement() {
                     worker.set_growth_max(if small.contains(&node) { SMALL } else { u64::MAX });
                     measurements += 1;
                 }
@@ -333,7 +333,7 @@ fn a_burst_asks_for_measurements_before_it_has_used_up_the_space() {
             trio.run(Duration::from_millis(40));
         }
         assert!(measurements <= 20, "{measurements} of 60 possible measurements");
-        assert_eq!(trio.node(leader).worker().full_nodes(), []);
+        assert_eq!(trio.node(leader).look().full_nodes(), []);
     }
 }
 
@@ -348,9 +348,9 @@ fn puts_that_are_still_under_way_ask_for_no_measurement() {
     worker
         .write(now, &context(now), &Write { operation, identity: Identity::None }, 1_000)
         .unwrap();
-    assert!(!worker.wants_measurement());
+    assert!(!worker.view().wants_measurement());
     trio.settle();
-    assert!(trio.node(leader).worker().wants_measurement());
+    assert!(trio.node(leader).look().wants_measurement());
 }
 
 /// A leader judges the memory of a node by its last two announcements, one of which has to follow a measurement.
@@ -360,7 +360,7 @@ fn a_leader_asks_other_nodes_only_after_its_own_measurement() {
     set_small(&mut trio, &[one]);
     put(&mut trio, leader, 600_000).unwrap();
     trio.run(Duration::from_millis(60));
-    assert!(!trio.node(one).worker().wants_measurement());
+    assert!(!trio.node(one).look().wants_measurement());
     set_space(&mut trio, leader, u64::MAX);
-    assert!(trio.node(one).worker().wants_measurement());
+    assert!(trio.node(one).look().wants_measurement());
 }

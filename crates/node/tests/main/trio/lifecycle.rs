@@ -42,7 +42,7 @@ fn invalid_instructions_are_refused() {
     assert_eq!(worker.drop_replica(missing, replica(3, 0)), under_way);
     trio.settle();
     let worker = trio.node(0).worker();
-    assert!(worker.configuration(missing).unwrap().is_blank());
+    assert!(worker.view().configuration(missing).unwrap().is_blank());
     let used = Err(LifecycleError::Held(replica(3, 0)));
     assert_eq!(worker.create_replica(missing, replica(4, 0)), used);
     assert_eq!(
@@ -51,13 +51,13 @@ fn invalid_instructions_are_refused() {
     );
     assert_eq!(worker.drop_replica(missing, replica(3, 0)), Ok(()));
     trio.settle();
-    assert!(trio.node(0).worker().configuration(missing).is_none());
+    assert!(trio.node(0).look().configuration(missing).is_none());
 }
 
 #[test]
 fn the_only_copy_of_a_group_is_never_removed() {
     let mut driver = Driver::new(1);
-    let id = driver.node.worker().shards()[0].replica;
+    let id = driver.node.look().shards()[0].replica;
     let only = Err(LifecycleError::OnlyCopy(id));
     assert_eq!(driver.node.worker().drop_replica(GROUP, id), only);
     driver.check("nothing has changed");

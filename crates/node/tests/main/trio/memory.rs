@@ -39,9 +39,9 @@ fn the_smallest_memory_decides() {
         detail.contains(&format!("node {one} is full")) && detail.contains("256 MiB"),
         "{detail}"
     );
-    assert_eq!(trio.node(leader).worker().nodes_without_memory(), [NodeNumber(one)]);
+    assert_eq!(trio.node(leader).look().nodes_without_memory(), [NodeNumber(one)]);
     assert!(trio.node(one).worker().set_memory(share(230)).is_full);
-    assert!(trio.node(leader).worker().full_nodes().is_empty(), "the disks have space");
+    assert!(trio.node(leader).look().full_nodes().is_empty(), "the disks have space");
     delete(&mut trio, leader);
     write(&mut trio, leader, Operation::Get { key: a_key() }).unwrap();
     set_memory(&mut trio, one, 100);

@@ -123,7 +123,7 @@ pub(super) fn promote(trio: &mut Trio, counter: u64) {
         trio.run(Duration::from_millis(100));
         let leader = trio.elect(SHARD);
         let worker = trio.node(leader).worker();
-        let configuration = worker.configuration(group).unwrap();
+        let configuration = worker.view().configuration(group).unwrap();
         if configuration.is_voter(new) && !configuration.is_joint() {
             break;
         }

@@ -6,7 +6,7 @@ use ringfort_request::StreamInfo;
 use ringfort_types::{GroupId, Monotonic, NodeNumber, ShardId};
 
 use crate::worker::maintenance::queues::{self, LedQueues, StreamSpace};
-use crate::worker::{ShardLead, WorkerView, open_shards, replica_of};
+use crate::worker::{WorkerView, open_shards, replica_of};
 
 impl WorkerView<'_> {
     /// The locks of transactions in the shards that it leads.
@@ -111,12 +111,6 @@ impl WorkerView<'_> {
     #[must_use]
     pub fn peer_evicts(&self, node: NodeNumber) -> Option<bool> {
         self.0.disk.eviction.peer_evicts(node)
-    }
-
-    /// The leader of each shard of this worker, as far as it is known.
-    #[must_use]
-    pub fn leaders(&self, now: Monotonic) -> Vec<ShardLead> {
-        self.0.leaders(now)
     }
 
     /// What the worker reports to the catalog about each group.

@@ -198,8 +198,9 @@ impl Worker {
             _ => change.changes.clone(),
         };
         // A leader that leaves its group first hands over: the shard then waits for no election. The next request reaches its successor.
-        if let Some(successor) = self.successor(group, &changes)
-            && self.transfer(self.now, group, successor)
+        let mut transfers = self.transfers();
+        if let Some(successor) = transfers.successor(group, &changes)
+            && transfers.transfer(transfers.now, group, successor)
         {
             return Ok(());
         }

@@ -30,6 +30,7 @@ use ringfort_types::{BootId, GroupId, Monotonic, NodeNumber, ReplicaId, ShardId}
 use admission::{DiskAdmission, Gate};
 use leadership::leads::Leaders;
 pub use leadership::leads::ShardLead;
+use leadership::transfers::Transfers;
 use maintenance::flush::Flushes;
 pub use maintenance::retention::HistoryLimits;
 pub(crate) use maintenance::retention::trims;
@@ -291,6 +292,13 @@ impl Worker {
     fn gate(&mut self) -> Gate<'_> {
         let Self { config, replicas, placement, disk, quotas, stats, .. } = self;
         Gate { config, replicas, placement, disk, quotas, stats }
+    }
+
+    /// Lends the transfers of leaderships the parts that they need.
+    fn transfers(&mut self) -> Transfers<'_> {
+        let Self { config, placement, forwarder, disk, redis, replicas, leaders, now, .. } = self;
+        let (routes, now) = (forwarder.routes(), *now);
+        Transfers { config, placement, routes, disk, redis, replicas, leaders, now }
     }
 
     /// Adds a group that is not served.

@@ -10,7 +10,7 @@ use ringfort_types::{Applied, GroupId, Index, Monotonic, NodeNumber, ReplicaId, 
 
 use super::admission::Holdings;
 use super::replicas::table::Slot;
-use super::{ShardSummary, Worker, WorkerStats};
+use super::{ShardLead, ShardSummary, Worker, WorkerStats};
 use crate::forward::ForwardStats;
 use crate::pace::Pacing;
 
@@ -226,6 +226,12 @@ impl<'a> WorkerView<'a> {
         let mut rooms = self.0.disk.all_rooms(&self.0.config);
         rooms.retain(|node, _| !self.0.disk.peers.is_silent(*node));
         rooms
+    }
+
+    /// The leader of each shard of this worker, as far as it is known.
+    #[must_use]
+    pub fn leaders(&self, now: Monotonic) -> Vec<ShardLead> {
+        self.0.leaders.all(now, &self.0.config, &self.0.replicas, self.0.forwarder.routes())
     }
 
     fn summary(&self, shard: ShardId) -> Option<ShardSummary> {

@@ -2,7 +2,6 @@
 
 use ringfort_types::{GroupId, Monotonic};
 
-use super::leadership::zones;
 use super::maintenance::queues;
 use super::maintenance::retention;
 use super::replicas::placement::tick_timing;
@@ -23,13 +22,11 @@ impl Worker {
         self.tick_heartbeats(now);
         let distances = &self.forwarder.distances;
         self.term_checks.handle_tick(now, &mut self.replicas, distances, &mut self.outbox);
-        self.tick_leads(now);
+        self.leaders.handle_tick(now, &self.replicas, &self.placement, &mut self.outbox);
         self.disk.announce(now, &self.config, self.placement.nodes(), &mut self.outbox);
         self.tick_compactions(now);
         self.tick_spills();
-        self.tick_spread(now);
-        self.tick_shed(now);
-        zones::tick(self, now);
+        self.transfers().handle_tick(now);
         self.tick_map();
         self.tick_removal(now);
         follows::tick(self, now);

@@ -167,7 +167,7 @@ impl Worker {
             self.note_clocks();
         }
         if !out.roles.is_empty() {
-            self.announce_leaders_soon();
+            self.leaders.announce_soon();
         }
         for (group, message) in out.messages.drain(..) {
             self.outbox.message(group, message);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use ringfort_raft::{Change, Guards, PeerStatus, ReplicationState};
 use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId};
 
-use super::zones::leader_rank;
+use super::transfers::Transfers;
 use crate::worker::Worker;
 
 impl Worker {
@@ -23,6 +23,12 @@ impl Worker {
     ///
     /// Returns how many groups this node still leads that another node could lead.
     pub fn hand_over(&mut self, now: Monotonic, reachable: impl Fn(NodeNumber) -> bool) -> usize {
+        self.transfers().hand_over(now, reachable)
+    }
+}
+
+impl Transfers<'_> {
+    fn hand_over(&mut self, now: Monotonic, reachable: impl Fn(NodeNumber) -> bool) -> usize {
         let mut transferred: BTreeMap<NodeNumber, usize> = BTreeMap::new();
         let mut left = 0;
         for group in self.replicas.groups().to_vec() {
@@ -68,21 +74,8 @@ impl Worker {
                 && raft.configuration.is_voter(peer.id)
                 && !self.disk.peers.is_silent(peer.id.node())
         };
-        let rank = |peer: &&PeerStatus| (Reverse(leader_rank(self, peer.id.node())), peer.matched);
+        let rank = |peer: &&PeerStatus| (Reverse(self.leader_rank(peer.id.node())), peer.matched);
         raft.peers.iter().filter(follows).max_by_key(rank).map(|peer| peer.id)
-    }
-
-    /// Transfers a group to another voter. Returns whether the transfer has started.
-    pub(in crate::worker) fn transfer(
-        &mut self,
-        now: Monotonic,
-        group: GroupId,
-        transferee: ReplicaId,
-    ) -> bool {
-        let begun =
-            self.replicas.update(group, |open, _| open.replica.transfer(now, transferee).is_ok());
-        self.replicas.mark_dirty(group);
-        begun.unwrap_or(false)
     }
 
     /// The voter that a group should be transferred to; `None` if this node does not lead the group, or no other voter can be reached.
@@ -104,7 +97,7 @@ impl Worker {
             let is_well = !self.leaders.shedding.nodes.slow.contains(&node)
                 && self.has_disk_space(node, group);
             let is_ready = is_well && peer.matched >= status.commit;
-            (is_ready.then(|| Reverse(leader_rank(self, node))), peer.matched, Reverse(got(node)))
+            (is_ready.then(|| Reverse(self.leader_rank(node))), peer.matched, Reverse(got(node)))
         };
         voters.max_by_key(rank).map(|peer| peer.id)
     }

@@ -10,13 +10,16 @@ use std::time::Duration;
 use ringfort_engine::StoreSize;
 use ringfort_proto::peer::{self, Channel};
 use ringfort_raft::LeaderHint;
+use ringfort_retry::Routes;
 use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId, ShardId, Term};
 
 use super::shed::Shedding;
 use super::spread::Spread;
 use super::zones::Zones;
-use crate::worker::Worker;
-use crate::worker::replicas::table::OpenReplica;
+use crate::outbox::Outbox;
+use crate::worker::replicas::placement::Placement;
+use crate::worker::replicas::table::{OpenReplica, Replicas};
+use crate::worker::{Worker, WorkerConfig};
 
 /// How often this worker announces the shards that it leads. Changes are announced at once. Repeating reaches nodes that missed an
 /// announcement or have restarted.
@@ -48,16 +51,6 @@ pub(in crate::worker) struct Leaders {
     pub(in crate::worker) zones: Zones,
 }
 
-impl Leaders {
-    fn record(&mut self, shard: ShardId, new: Announcement) {
-        // A deposed leader may still announce itself: a newer term wins.
-        let is_newer = |known: &Announcement| known.is_valid(new.at) && known.term > new.term;
-        if !self.announced.get(&shard).is_some_and(is_newer) {
-            self.announced.insert(shard, new);
-        }
-    }
-}
-
 /// A leader's latest announcement of its shard.
 #[derive(Clone, Copy, Debug)]
 struct Announcement {
@@ -73,47 +66,63 @@ impl Announcement {
     }
 }
 
-impl Worker {
+impl Leaders {
     /// What is known about each shard that belongs to this worker by number, with or without a replica here. The replica ids name their
     /// nodes.
-    #[must_use]
-    pub fn leaders(&self, now: Monotonic) -> Vec<ShardLead> {
-        let (workers, own) = (u32::from(self.config.workers), u32::from(self.config.source.0));
-        let shards = (own..self.config.shards).step_by(workers as usize).map(ShardId);
-        shards.map(|shard| self.lead(now, shard)).collect()
+    pub(in crate::worker) fn all(
+        &self,
+        now: Monotonic,
+        config: &WorkerConfig,
+        replicas: &Replicas,
+        routes: &Routes,
+    ) -> Vec<ShardLead> {
+        let shards = (config.source.0.into()..config.shards).step_by(config.workers.into());
+        shards.map(|shard| self.lead(now, ShardId(shard), replicas, routes)).collect()
     }
 
-    fn lead(&self, now: Monotonic, shard: ShardId) -> ShardLead {
-        if let Ok(open) = self.replicas.of_shard(shard) {
+    fn lead(
+        &self,
+        now: Monotonic,
+        shard: ShardId,
+        replicas: &Replicas,
+        routes: &Routes,
+    ) -> ShardLead {
+        if let Ok(open) = replicas.of_shard(shard) {
             // The empty store of a joining replica does not show the size of the shard.
             let knows = !open.replica.configuration().is_blank();
             let size = knows.then(|| open.replica.size());
             return ShardLead { shard, hint: open.replica.leader(), size };
         }
-        match self.leaders.announced.get(&shard).filter(|latest| latest.is_valid(now)) {
+        match self.announced.get(&shard).filter(|latest| latest.is_valid(now)) {
             Some(Announcement { leader, term, size, .. }) => {
                 let hint = LeaderHint { leader: Some(*leader), term: *term };
                 ShardLead { shard, hint, size: *size }
             }
             None => {
-                let term = self.forwarder.routes().term(shard);
+                let term = routes.term(shard);
                 ShardLead { shard, hint: LeaderHint { leader: None, term }, size: None }
             }
         }
     }
 
     /// Makes the next tick announce what is led here, because it has changed.
-    pub(in crate::worker) fn announce_leaders_soon(&mut self) {
-        self.leaders.announce_due = Monotonic::default();
+    pub(in crate::worker) fn announce_soon(&mut self) {
+        self.announce_due = Monotonic::default();
     }
 
-    pub(in crate::worker) fn tick_leads(&mut self, now: Monotonic) {
-        if now < self.leaders.announce_due {
+    pub(in crate::worker) fn handle_tick(
+        &mut self,
+        now: Monotonic,
+        replicas: &Replicas,
+        placement: &Placement,
+        outbox: &mut Outbox,
+    ) {
+        if now < self.announce_due {
             return;
         }
-        self.leaders.announce_due = now + ANNOUNCE_EVERY;
-        for group in self.replicas.groups() {
-            let Ok(open) = self.replicas.get(*group) else { continue };
+        self.announce_due = now + ANNOUNCE_EVERY;
+        for group in replicas.groups() {
+            let Ok(open) = replicas.get(*group) else { continue };
             let Some(shard) = group.shard().filter(|_| open.replica.leads()) else { continue };
             let size = open.replica.size();
             let led = peer::LedGroup {
@@ -123,23 +132,23 @@ impl Worker {
                 keys: Some(size.keys),
                 bytes: Some(size.bytes),
             };
-            let informed_nodes = self.informed_nodes(shard, open);
-            for node in self.placement.nodes().iter().filter(|node| !informed_nodes.contains(node))
-            {
-                self.outbox.frame(*node, Channel::Consensus).led_groups.push(led);
+            let informed_nodes = informed_nodes(placement, shard, open);
+            for node in placement.nodes().iter().filter(|node| !informed_nodes.contains(node)) {
+                outbox.frame(*node, Channel::Consensus).led_groups.push(led);
             }
         }
     }
 
-    /// Nodes that learn the leader from the Raft group itself.
-    fn informed_nodes(&self, shard: ShardId, open: &OpenReplica) -> Vec<NodeNumber> {
-        let placed = self.placement.map().map_or(&[][..], |map| map.replicas(shard));
-        let is_damaged =
-            |id: ReplicaId| placed.iter().any(|replica| replica.id == id && replica.quarantined);
-        let members = open.replica.configuration().members().into_iter();
-        members.filter(|member| !is_damaged(*member)).map(ReplicaId::node).collect()
+    fn record(&mut self, shard: ShardId, new: Announcement) {
+        // A deposed leader may still announce itself: a newer term wins.
+        let is_newer = |known: &Announcement| known.is_valid(new.at) && known.term > new.term;
+        if !self.announced.get(&shard).is_some_and(is_newer) {
+            self.announced.insert(shard, new);
+        }
     }
+}
 
+impl Worker {
     /// Handles the announcement of a leader on another node.
     pub(in crate::worker) fn handle_led(
         &mut self,
@@ -161,4 +170,13 @@ impl Worker {
             _ => self.stats.frames_foreign += 1,
         }
     }
+}
+
+/// Nodes that learn the leader from the Raft group itself.
+fn informed_nodes(placement: &Placement, shard: ShardId, open: &OpenReplica) -> Vec<NodeNumber> {
+    let placed = placement.map().map_or(&[][..], |map| map.replicas(shard));
+    let is_damaged =
+        |id: ReplicaId| placed.iter().any(|replica| replica.id == id && replica.quarantined);
+    let members = open.replica.configuration().members().into_iter();
+    members.filter(|member| !is_damaged(*member)).map(ReplicaId::node).collect()
 }

@@ -4,4 +4,5 @@ pub(super) mod hand_over;
 pub(super) mod leads;
 pub(super) mod shed;
 pub(super) mod spread;
+pub(super) mod transfers;
 pub(super) mod zones;

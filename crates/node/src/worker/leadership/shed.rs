@@ -15,7 +15,7 @@ use std::time::Duration;
 use ringfort_cluster::SlowNodes;
 use ringfort_types::{GroupId, Monotonic, NodeNumber};
 
-use super::zones::leader_rank;
+use super::transfers::Transfers;
 use crate::worker::Worker;
 
 /// A tick begins at most this many transfers.
@@ -55,13 +55,15 @@ impl Worker {
     pub fn handle_slow_nodes(&mut self, nodes: SlowNodes) {
         self.leaders.shedding.nodes = nodes;
     }
+}
 
+impl Transfers<'_> {
     /// Transfers the groups that this node leads, if it has successors. Among equally good ones, each goes to the one that has received the
     /// fewest.
-    pub(in crate::worker) fn tick_shed(&mut self, now: Monotonic) {
+    pub(super) fn tick_shed(&mut self, now: Monotonic) {
         // A node that evicts has little space at any time, and makes more.
         let makes_room = self.disk.eviction.is_on() && !self.disk.headroom().is_short();
-        let is_full = self.is_full() && !makes_room;
+        let is_full = self.disk.is_full(self.now) && !makes_room;
         let shedding = &mut self.leaders.shedding;
         let is_full = shedding.handle_disk(now, is_full);
         shedding.begun.retain(|_, (at, _)| now.since(*at) < RETRY_AFTER);
@@ -91,7 +93,7 @@ impl Worker {
                 (
                     !self.has_disk_space(node, group),
                     is_slow,
-                    leader_rank(self, node),
+                    self.leader_rank(node),
                     received.get(&node).copied(),
                 )
             };
@@ -106,7 +108,7 @@ impl Worker {
     }
 
     /// Whether another node would accept the puts of a group as its leader.
-    pub(in crate::worker) fn has_disk_space(&self, node: NodeNumber, group: GroupId) -> bool {
+    pub(super) fn has_disk_space(&self, node: NodeNumber, group: GroupId) -> bool {
         let needed = self.disk.peers.needed(self.now);
         // The first figure is unlimited if the node's memory is full too.
         self.disk.peers.of(node, group) >= needed
@@ -115,7 +117,7 @@ impl Worker {
 
     /// Whether a node would lead a group better than this one. `is_full`: leaders should leave this node's disk.
     fn is_successor(&self, node: NodeNumber, group: GroupId, is_full: bool) -> bool {
-        let disk = &self.disk;
+        let disk = self.disk;
         if node == self.config.node || disk.peers.stops(node) {
             return false;
         }

@@ -24,7 +24,7 @@ use ringfort_placement::{
 use ringfort_raft::ReplicationState;
 use ringfort_types::{Epoch, GroupId, Monotonic, NodeNumber, ReplicaId, ShardId};
 
-use crate::worker::Worker;
+use super::transfers::Transfers;
 
 /// Time between two looks, and so between two transfers of a worker: each transfer delays the shard's writers for a moment.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -57,9 +57,9 @@ pub(in crate::worker) struct Spread {
     settled: Option<Known>,
 }
 
-impl Worker {
+impl Transfers<'_> {
     /// Transfers one shard, if this worker has to.
-    pub(in crate::worker) fn tick_spread(&mut self, now: Monotonic) {
+    pub(super) fn tick_spread(&mut self, now: Monotonic) {
         if now < self.leaders.spread.due {
             return;
         }
@@ -99,17 +99,16 @@ impl Worker {
         }
         workers.push(self.config.workers.into());
         excluded.extend(&self.leaders.shedding.nodes.slow);
-        let short = self.rooms().into_iter().filter(|(_, room)| room.is_short_of_disk());
+        let short = self
+            .disk
+            .all_rooms(self.config)
+            .into_iter()
+            .filter(|(_, room)| room.is_short_of_disk());
         excluded.extend(short.map(|(node, _)| node));
         let classes = classes(self.config.shards, &workers);
-        let leaders =
-            self.leaders(now).into_iter().map(|lead| Some((lead.shard, lead.hint.leader?)));
-        Some(Known {
-            epoch: map.epoch(),
-            classes,
-            leaders: leaders.collect::<Option<_>>()?,
-            excluded,
-        })
+        let leads = self.leaders.all(now, self.config, self.replicas, self.routes).into_iter();
+        let leaders = leads.map(|it| Some((it.shard, it.hint.leader?))).collect::<Option<_>>()?;
+        Some(Known { epoch: map.epoch(), classes, leaders, excluded })
     }
 
     /// The transfers that this node has to make, so that all nodes lead their share.
@@ -130,7 +129,7 @@ impl Worker {
 
     /// Whether this node leads a group, and the other replica has all that is committed and can take over at once. A replica whose disk
     /// hangs still answers heartbeats, but lacks committed entries.
-    pub(in crate::worker) fn follows(&self, (group, transferee): (GroupId, ReplicaId)) -> bool {
+    pub(super) fn follows(&self, (group, transferee): (GroupId, ReplicaId)) -> bool {
         self.replicas.get(group).is_ok_and(|open| {
             let raft = open.replica.status().raft;
             let mut peers = raft.peers.iter().filter(|peer| peer.id == transferee);

@@ -12,7 +12,8 @@ use ringfort_raft::{PeerStatus, Priority, ReplicationState};
 use ringfort_types::{GroupId, Index, Monotonic, NodeNumber, ReplicaId};
 
 use super::spread::{CALM_FOR, HEARD_WITHIN};
-use crate::worker::Worker;
+use super::transfers::Transfers;
+use crate::worker::replicas::table::Replicas;
 
 /// Time between two looks.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -40,123 +41,128 @@ pub(in crate::worker) struct Zones {
     begun: BTreeMap<GroupId, Monotonic>,
 }
 
-/// A silence that can depose a leader may end before a connection breaks or an announcement is missed.
-fn silence_max(worker: &Worker) -> Duration {
-    worker.replicas.settings.raft.election_timeout / 2
-}
-
-/// Notes a frame from a node. If the node had been silent, its period of calm starts again.
-#[inline]
-pub(in crate::worker) fn handle_frame(worker: &mut Worker, now: Monotonic, from: NodeNumber) {
-    let Some(heard) = worker.leaders.zones.heard.get_mut(&from) else { return };
-    if now.since(std::mem::replace(heard, now)) > silence_max(worker) {
-        worker.leaders.zones.calm_since.remove(&from);
+impl Zones {
+    /// Notes a frame from a node. If the node had been silent, its period of calm starts again.
+    #[inline]
+    pub(in crate::worker) fn handle_frame(
+        &mut self,
+        now: Monotonic,
+        from: NodeNumber,
+        replicas: &Replicas,
+    ) {
+        let Some(heard) = self.heard.get_mut(&from) else { return };
+        if now.since(std::mem::replace(heard, now)) > silence_max(replicas) {
+            self.calm_since.remove(&from);
+        }
     }
 }
 
-/// Sets the priorities of replicas, and transfers the groups that a better zone can lead.
-pub(in crate::worker) fn tick(worker: &mut Worker, now: Monotonic) {
-    let zones = &mut worker.leaders.zones;
-    if now < zones.due {
-        return;
-    }
-    zones.due = now + LOOK_EVERY;
-    let Some(map) = worker.placement.shared_map() else { return };
-    let is_slow = worker.leaders.shedding.nodes.campaigns_late;
-    let is_active = is_slow || !map.sites().leader_zones.is_empty();
-    if !std::mem::replace(&mut zones.is_active, is_active) && !is_active {
-        zones.heard.clear();
-        return zones.calm_since.clear();
-    }
-    zones.commits.retain(|_, (at, _)| now.since(*at) < BEHIND_MAX);
-    zones.begun.retain(|_, at| now.since(*at) < RETRY_AFTER);
-    note_calm_nodes(worker, now, &map);
-    let (unlisted, own) = (map.sites().leader_zones.len(), map.leader_rank(worker.config.node));
-    let (mut received, mut awaited) = (BTreeMap::new(), BTreeSet::new());
-    for group in worker.replicas.groups().to_vec() {
-        let Ok(open) = worker.replicas.get_mut(group) else { continue };
-        let voters = open.replica.configuration().voters();
-        let has_better = voters.iter().any(|voter| map.leader_rank(voter.node()) < own);
-        match open.replica.leads() {
-            true => awaited.extend(voters.iter().map(|voter| voter.node())),
-            false => {
-                if let Some(leader) = open.replica.leader().leader {
-                    awaited.insert(leader.node());
-                    worker.leaders.zones.begun.remove(&group);
+impl Transfers<'_> {
+    /// Sets the priorities of replicas, and transfers the groups that a better zone can lead.
+    pub(super) fn tick_zones(&mut self, now: Monotonic) {
+        let zones = &mut self.leaders.zones;
+        if now < zones.due {
+            return;
+        }
+        zones.due = now + LOOK_EVERY;
+        let Some(map) = self.placement.map() else { return };
+        let is_slow = self.leaders.shedding.nodes.campaigns_late;
+        let is_active = is_slow || !map.sites().leader_zones.is_empty();
+        if !std::mem::replace(&mut zones.is_active, is_active) && !is_active {
+            zones.heard.clear();
+            return zones.calm_since.clear();
+        }
+        zones.commits.retain(|_, (at, _)| now.since(*at) < BEHIND_MAX);
+        zones.begun.retain(|_, at| now.since(*at) < RETRY_AFTER);
+        self.note_calm_nodes(now, map);
+        let (unlisted, own) = (map.sites().leader_zones.len(), map.leader_rank(self.config.node));
+        let (mut received, mut awaited) = (BTreeMap::new(), BTreeSet::new());
+        for group in self.replicas.groups().to_vec() {
+            let Ok(open) = self.replicas.get_mut(group) else { continue };
+            let voters = open.replica.configuration().voters();
+            let has_better = voters.iter().any(|voter| map.leader_rank(voter.node()) < own);
+            match open.replica.leads() {
+                true => awaited.extend(voters.iter().map(|voter| voter.node())),
+                false => {
+                    if let Some(leader) = open.replica.leader().leader {
+                        awaited.insert(leader.node());
+                        self.leaders.zones.begun.remove(&group);
+                    }
                 }
             }
+            // With one listed zone, the others have nobody to wait for when that is lost.
+            let is_witness = has_better && own == unlisted && unlisted > 1;
+            open.replica.set_priority(if is_witness || is_slow {
+                Priority::Low
+            } else {
+                Priority::Normal
+            });
+            if has_better
+                && open.replica.leads()
+                && !self.redis.pins(group)
+                && received.values().sum::<usize>() < TRANSFERS_PER_LOOK
+                && let Some(voter) = self.better_leader(now, map, group, &received)
+                && self.transfer(now, group, voter)
+            {
+                self.leaders.zones.begun.insert(group, now);
+                *received.entry(voter.node()).or_default() += 1;
+            }
         }
-        // With one listed zone, the others have nobody to wait for when that is lost.
-        let is_witness = has_better && own == unlisted && unlisted > 1;
-        open.replica.set_priority(if is_witness || is_slow {
-            Priority::Low
-        } else {
-            Priority::Normal
+        awaited.remove(&self.config.node);
+        let (silence_max, heard) = (silence_max(self.replicas), &mut self.leaders.zones.heard);
+        heard.retain(|node, at| awaited.contains(node) || now.since(*at) > silence_max);
+        for node in awaited {
+            heard.entry(node).or_insert(now);
+        }
+    }
+
+    fn note_calm_nodes(&mut self, now: Monotonic, map: &ClusterMap) {
+        let earlier = std::mem::take(&mut self.leaders.zones.calm_since);
+        let active =
+            map.members().filter(|node| node.state == MemberState::Active && !node.is_given_up);
+        let calm = active.map(|member| member.number).filter(|node| {
+            let heard = self.leaders.zones.heard.get(node);
+            self.disk.peers.stays(now, *node, HEARD_WITHIN)
+                && heard.is_none_or(|at| now.since(*at) <= silence_max(self.replicas))
+                && !self.leaders.shedding.nodes.slow.contains(node)
         });
-        if has_better
-            && open.replica.leads()
-            && !worker.redis.pins(group)
-            && received.values().sum::<usize>() < TRANSFERS_PER_LOOK
-            && let Some(voter) = better_leader(worker, now, &map, group, &received)
-            && worker.transfer(now, group, voter)
-        {
-            worker.leaders.zones.begun.insert(group, now);
-            *received.entry(voter.node()).or_default() += 1;
+        self.leaders.zones.calm_since =
+            calm.map(|node| (node, earlier.get(&node).copied().unwrap_or(now))).collect();
+    }
+
+    /// The voter that should take over a group that this node leads. Among equals, it is the one whose node has received the fewest.
+    fn better_leader(
+        &mut self,
+        now: Monotonic,
+        map: &ClusterMap,
+        group: GroupId,
+        received: &BTreeMap<NodeNumber, usize>,
+    ) -> Option<ReplicaId> {
+        if self.leaders.zones.begun.contains_key(&group) {
+            return None;
         }
-    }
-    awaited.remove(&worker.config.node);
-    let (silence_max, heard) = (silence_max(worker), &mut worker.leaders.zones.heard);
-    heard.retain(|node, at| awaited.contains(node) || now.since(*at) > silence_max);
-    for node in awaited {
-        heard.entry(node).or_insert(now);
+        let open = self.replicas.get(group).ok().filter(|open| !open.replica.is_feeding_peer())?;
+        let raft = open.replica.status().raft;
+        let (_, commit) = *self.leaders.zones.commits.entry(group).or_insert((now, raft.commit));
+        let desired = map.group(group)?.desired();
+        let is_fit = |node: NodeNumber| {
+            let since = self.leaders.zones.calm_since.get(&node);
+            let stays = |id| desired.nodes().is_empty() || desired.contains(id);
+            since.is_some_and(|since| now.since(*since) >= CALM_FOR)
+                && map.leader_rank(node) < map.leader_rank(self.config.node)
+                && map.member(node).is_some_and(|member| stays(&member.info.name.id))
+                && self.has_disk_space(node, group)
+        };
+        let is_caught_up = |peer: &&PeerStatus| {
+            peer.state == ReplicationState::Replicate && peer.matched >= commit
+        };
+        let able = raft.peers.iter().filter(is_caught_up).map(|peer| peer.id);
+        able.filter(|id| raft.configuration.is_voter(*id) && is_fit(id.node()))
+            .min_by_key(|id| (map.leader_rank(id.node()), received.get(&id.node())))
     }
 }
 
-/// The rank of a node's zone for leaders; lower is better.
-pub(in crate::worker) fn leader_rank(worker: &Worker, node: NodeNumber) -> usize {
-    worker.placement.map().map_or(0, |map| map.leader_rank(node))
-}
-
-fn note_calm_nodes(worker: &mut Worker, now: Monotonic, map: &ClusterMap) {
-    let earlier = std::mem::take(&mut worker.leaders.zones.calm_since);
-    let active =
-        map.members().filter(|node| node.state == MemberState::Active && !node.is_given_up);
-    let calm = active.map(|member| member.number).filter(|node| {
-        let heard = worker.leaders.zones.heard.get(node);
-        worker.disk.peers.stays(now, *node, HEARD_WITHIN)
-            && heard.is_none_or(|at| now.since(*at) <= silence_max(worker))
-            && !worker.leaders.shedding.nodes.slow.contains(node)
-    });
-    worker.leaders.zones.calm_since =
-        calm.map(|node| (node, earlier.get(&node).copied().unwrap_or(now))).collect();
-}
-
-/// The voter that should take over a group that this node leads. Among equals, it is the one whose node has received the fewest.
-fn better_leader(
-    worker: &mut Worker,
-    now: Monotonic,
-    map: &ClusterMap,
-    group: GroupId,
-    received: &BTreeMap<NodeNumber, usize>,
-) -> Option<ReplicaId> {
-    if worker.leaders.zones.begun.contains_key(&group) {
-        return None;
-    }
-    let open = worker.replicas.get(group).ok().filter(|open| !open.replica.is_feeding_peer())?;
-    let raft = open.replica.status().raft;
-    let (_, commit) = *worker.leaders.zones.commits.entry(group).or_insert((now, raft.commit));
-    let desired = map.group(group)?.desired();
-    let is_fit = |node: NodeNumber| {
-        let since = worker.leaders.zones.calm_since.get(&node);
-        let stays = |id| desired.nodes().is_empty() || desired.contains(id);
-        since.is_some_and(|since| now.since(*since) >= CALM_FOR)
-            && map.leader_rank(node) < map.leader_rank(worker.config.node)
-            && map.member(node).is_some_and(|member| stays(&member.info.name.id))
-            && worker.has_disk_space(node, group)
-    };
-    let is_caught_up =
-        |peer: &&PeerStatus| peer.state == ReplicationState::Replicate && peer.matched >= commit;
-    let able = raft.peers.iter().filter(is_caught_up).map(|peer| peer.id);
-    able.filter(|id| raft.configuration.is_voter(*id) && is_fit(id.node()))
-        .min_by_key(|id| (map.leader_rank(id.node()), received.get(&id.node())))
+/// A silence that can depose a leader may end before a connection breaks or an announcement is missed.
+fn silence_max(replicas: &Replicas) -> Duration {
+    replicas.settings.raft.election_timeout / 2
 }

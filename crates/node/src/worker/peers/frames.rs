@@ -13,7 +13,7 @@ use crate::worker::Worker;
 impl Worker {
     /// Handles a frame for this worker's groups. The host has verified which node sent it.
     pub fn handle_frame(&mut self, now: Monotonic, from: NodeNumber, frame: Frame) {
-        crate::worker::leadership::zones::handle_frame(self, now, from);
+        self.leaders.zones.handle_frame(now, from, &self.replicas);
         for consensus in frame.consensus {
             self.handle_consensus(now, from, consensus);
         }

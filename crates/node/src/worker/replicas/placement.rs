@@ -48,11 +48,6 @@ impl Placement {
         self.map.as_deref()
     }
 
-    /// The map, for a caller that changes the worker meanwhile.
-    pub(in crate::worker) fn shared_map(&self) -> Option<Arc<ClusterMap>> {
-        self.map.clone()
-    }
-
     pub(in crate::worker) fn nodes(&self) -> &BTreeSet<NodeNumber> {
         &self.nodes
     }

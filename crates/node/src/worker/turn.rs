@@ -25,10 +25,7 @@ impl Worker {
         self.submissions.last_durable = self.now;
         while let Some(done) = self.submissions.durable(source, id) {
             for (group, persist) in done.persists {
-                if let Ok(open) = self.replicas.get_mut(group) {
-                    open.replica.handle_persisted(now, persist);
-                    self.replicas.mark_dirty(group);
-                }
+                self.replicas.notify(group, |replica| replica.handle_persisted(now, persist));
             }
             if let Some(record) = done.record {
                 self.handle_recorded(record);

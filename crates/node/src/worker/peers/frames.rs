@@ -93,10 +93,7 @@ impl Worker {
             self.outbox.handle_ack(group, message.from, index);
         }
         // A group that is closed or not here does not answer.
-        if let Ok(open) = self.replicas.get_mut(group) {
-            open.replica.handle_message(now, message);
-            self.replicas.mark_dirty(group);
-        }
+        self.replicas.notify(group, |replica| replica.handle_message(now, message));
     }
 
     /// Whether a message brings data that this node must not acknowledge, because its files are gone.
@@ -145,28 +142,14 @@ impl Worker {
         for consensus in frame.consensus {
             let (group, member) = (GroupId(consensus.group), ReplicaId(consensus.to));
             match is_disconnected {
-                true => self.handle_disconnected(now, group, member),
-                false => self.handle_unreachable(group, member),
+                true => self.replicas.notify(group, |it| it.handle_disconnected(now, member)),
+                false => self.replicas.notify(group, |it| it.handle_unreachable(member)),
             }
         }
         // Answers are kept and sent again, because the waiting node does not learn that one was lost: its own connection may be fine. For a
         // node that is gone they are dropped.
         if why == UnsentReason::Full || !self.disk.peers.is_silent(to) {
             self.outbox.keep(to, frame.responses);
-        }
-    }
-
-    fn handle_unreachable(&mut self, group: GroupId, replica: ReplicaId) {
-        if let Ok(open) = self.replicas.get_mut(group) {
-            open.replica.handle_unreachable(replica);
-            self.replicas.mark_dirty(group);
-        }
-    }
-
-    fn handle_disconnected(&mut self, now: Monotonic, group: GroupId, member: ReplicaId) {
-        if let Ok(open) = self.replicas.get_mut(group) {
-            open.replica.handle_disconnected(now, member);
-            self.replicas.mark_dirty(group);
         }
     }
 
@@ -197,7 +180,7 @@ impl Worker {
             let Ok(open) = self.replicas.get_mut(group) else { continue };
             let members = open.replica.configuration().members();
             for member in members.into_iter().filter(|member| member.node() == node) {
-                self.handle_disconnected(now, group, member);
+                self.replicas.notify(group, |it| it.handle_disconnected(now, member));
             }
         }
     }
@@ -205,7 +188,7 @@ impl Worker {
     /// Handles the loss of the connection for snapshots and large appends to a node.
     pub fn handle_bulk_down(&mut self, node: NodeNumber) {
         for (group, replica) in self.outbox.handle_bulk_down(node) {
-            self.handle_unreachable(group, replica);
+            self.replicas.notify(group, |it| it.handle_unreachable(replica));
         }
     }
 
@@ -220,7 +203,7 @@ impl Worker {
         if frame.is_none() {
             for (group, replica) in self.outbox.take_given_up() {
                 self.stats.appends_given_up += 1;
-                self.handle_unreachable(group, replica);
+                self.replicas.notify(group, |it| it.handle_unreachable(replica));
             }
         }
         frame

@@ -27,7 +27,7 @@ impl Worker {
         self.heartbeats.to_wake.extend(silent);
         for _ in 0..self.config.limits.wakes_per_tick {
             let Some(group) = self.heartbeats.to_wake.pop_front() else { return };
-            self.wake_group(now, group);
+            self.replicas.notify(group, |replica| replica.handle_wake(now));
         }
         self.stats.wakes_put_off += u64::from(!self.heartbeats.to_wake.is_empty());
     }
@@ -46,13 +46,6 @@ impl Worker {
             }
         }
         self.heartbeats.has_absent = has_silent || !self.heartbeats.to_wake.is_empty();
-    }
-
-    fn wake_group(&mut self, now: Monotonic, group: GroupId) {
-        if let Ok(open) = self.replicas.get_mut(group) {
-            open.replica.handle_wake(now);
-            self.replicas.mark_dirty(group);
-        }
     }
 
     /// The quiesced groups that this worker leads, by the nodes of their other members; and until when it certainly led those groups.
@@ -183,7 +176,7 @@ impl Worker {
         for Led { group, term, member, .. } in set {
             if ack.exceptions.contains(&group.0) {
                 // That member does not follow, or no longer does: the group has to exchange Raft messages.
-                self.wake_group(now, group);
+                self.replicas.notify(group, |replica| replica.handle_wake(now));
             } else if let Ok(open) = self.replicas.get_mut(group) {
                 open.replica.handle_coalesced_ack(now, member, term, sent);
             }

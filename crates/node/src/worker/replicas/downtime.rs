@@ -41,10 +41,8 @@ impl Worker {
             self.stats.frames_foreign += 1;
             return;
         };
-        if let Ok(open) = self.replicas.get_mut(GroupId(wire.group)) {
-            open.replica.handle_clock_message(now, message);
-            self.replicas.mark_dirty(GroupId(wire.group));
-        }
+        self.replicas
+            .notify(GroupId(wire.group), |replica| replica.handle_clock_message(now, message));
     }
 
     /// Executes what the replicas have put out about their clocks.

@@ -288,6 +288,15 @@ impl Replicas {
         Ok(result)
     }
 
+    /// Passes an input to a group's replica, if that is open, and marks the group for the next turn.
+    #[inline]
+    pub(in crate::worker) fn notify(&mut self, group: GroupId, input: impl FnOnce(&mut Replica)) {
+        if let Some(Slot::Open(open)) = self.slot_mut(group) {
+            input(&mut open.replica);
+            self.mark_dirty(group);
+        }
+    }
+
     /// Marks a group for the next turn, because something has happened to it.
     pub(in crate::worker) fn mark_dirty(&mut self, group: GroupId) {
         self.wake(group);

@@ -183,10 +183,7 @@ impl Worker {
     /// Executes the requests whose data has been read since the last turn.
     pub(in crate::worker) fn poll_fetched(&mut self, now: Monotonic) {
         while let Some(group) = self.replicas.engine.poll_fetched() {
-            if let Ok(open) = self.replicas.get_mut(group) {
-                open.replica.handle_fetched();
-                self.replicas.mark_dirty(group);
-            }
+            self.replicas.notify(group, ringfort_replica::Replica::handle_fetched);
             crate::worker::maintenance::queues::handle_fetched(self, now, group);
             self.redis.handle_fetched(group);
             let waiting = self.fetches.waiting.remove(&group).unwrap_or_default();

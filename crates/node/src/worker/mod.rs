@@ -289,9 +289,9 @@ impl Worker {
 
     /// Lends admission the parts that it needs.
     #[inline]
-    fn gate(&mut self) -> Gate<'_> {
+    fn gate(&mut self, now: Monotonic, group: GroupId) -> Gate<'_> {
         let Self { config, replicas, placement, disk, quotas, stats, .. } = self;
-        Gate { config, replicas, placement, disk, quotas, stats }
+        Gate { now, group, config, replicas, placement, disk, quotas, stats }
     }
 
     /// Lends the transfers of leaderships the parts that they need.

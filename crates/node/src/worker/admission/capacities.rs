@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_cluster::NodeRoom;
 use ringfort_proto::peer;
-use ringfort_types::{GroupId, Monotonic, NodeNumber};
+use ringfort_types::NodeNumber;
 
 use super::disk::DiskAdmission;
 use super::gate::Gate;
@@ -105,20 +105,15 @@ impl DiskAdmission {
 
 impl Gate<'_> {
     /// Whether this node accepts a part of a snapshot. Only those of moves are limited: a voter may need its snapshot to learn of deletes.
-    pub(super) fn has_room_for_snapshot(
-        &mut self,
-        now: Monotonic,
-        group: GroupId,
-        bytes: u64,
-    ) -> bool {
-        let placed = self.placement.map().and_then(|map| map.shard(group.shard()?));
+    pub(super) fn has_room_for_snapshot(&mut self, bytes: u64) -> bool {
+        let placed = self.placement.map().and_then(|map| map.shard(self.group.shard()?));
         let is_move = placed
             .is_some_and(|placed| placed.voters().all(|voter| voter.id.node() != self.config.node));
         let rooms = &mut self.disk.rooms;
         let is_limited = is_move && self.config.guards.has(NodeGuard::MovesNeedRoom);
         let Some(room) = rooms.measured.filter(|_| is_limited) else { return true };
         if rooms.received.saturating_mul(self.config.workers.into()) >= room.intake_max() {
-            self.disk.eviction.want(now, bytes);
+            self.disk.eviction.want(self.now, bytes);
             return false;
         }
         rooms.received += bytes;

@@ -37,23 +37,22 @@ impl Gate<'_> {
     #[inline]
     pub(in crate::worker) fn admit(
         &mut self,
-        now: Monotonic,
         command: &Command<'_>,
         may_wait: bool,
     ) -> Result<Admitted, Refusal> {
-        let &Command { context, group, identity, operations, step, kind, .. } = command;
-        let (replicas, engine) = (self.replicas, self.replicas.engine.as_ref());
+        let Self { now, group, replicas, .. } = *self;
+        let &Command { context, identity, operations, step, kind, .. } = command;
+        let engine = replicas.engine.as_ref();
         let shard = Shard::of(self.config, self.disk, replicas, group);
+        let unapplied = Queued { requests: 0, bytes: replicas.load().bytes };
         let start = Demand::Start {
             time_left: Some(context.deadline.since(now)),
-            unapplied: command
-                .is_limited()
-                .then(|| Queued { requests: 0, bytes: replicas.load().bytes }),
+            unapplied: command.is_limited().then_some(unapplied),
             // A backup may wait for the end of a transaction's locks.
             needs_files: kind == Kind::Write && !step.is_some_and(TxnStep::is_release),
         };
         if let Some(limit) = judge(&shard, start) {
-            return Err(self.refuse(now, group, kind, limit));
+            return Err(self.refuse(kind, limit));
         }
         let replica = &replicas.get(group).map_err(|refusal| unqueued(kind, refusal))?.replica;
         // A repeated write gets its first answer even if a limit is reached, because it adds nothing.
@@ -66,24 +65,24 @@ impl Gate<'_> {
         let quota = quota.filter(|_| !is_charged && !is_repeated()).unwrap_or(Verdict::Admit);
         let growth = growth_of(replicas, group, operations, step);
         let needs_memory = self.config.guards.has(NodeGuard::PutsNeedMemory);
-        let limit =
-            match judge(&shard, Demand::Growth { quota, bytes: (growth > 0).then_some(growth) }) {
-                Some(Limit::BusyQuota(_)) if may_wait => return Ok(Admitted::Later),
-                Some(Limit::BusyQuota(id)) => return Err(self.quotas.ledger.give_up(id)),
-                Some(Limit::Quota(refusal)) => {
-                    self.quotas.ledger.count_refusal();
-                    return Err(refusal);
-                }
-                Some(Limit::Full(Full::Memory(_), _)) if !needs_memory => None,
-                limit => limit,
-            };
+        let bytes = (growth > 0).then_some(growth);
+        let limit = match judge(&shard, Demand::Growth { quota, bytes }) {
+            Some(Limit::BusyQuota(_)) if may_wait => return Ok(Admitted::Later),
+            Some(Limit::BusyQuota(id)) => return Err(self.quotas.ledger.give_up(id)),
+            Some(Limit::Quota(refusal)) => {
+                self.quotas.ledger.count_refusal();
+                return Err(refusal);
+            }
+            Some(Limit::Full(Full::Memory(_), _)) if !needs_memory => None,
+            limit => limit,
+        };
         let elsewhere =
             step.filter(|_| *identity != CommandIdentity::None).map_or(0, TxnStep::read_elsewhere);
         let retry_max = self.config.retry_bytes_max;
         let retry_full = !replica.can_remember(engine, identity, operations, elsewhere, retry_max);
         let (mut overwrite, mut answer) = (None, None);
         if (limit.is_some() || retry_full) && !is_repeated() {
-            overwrite = limit.map(|limit| self.exempt(now, command, replica, limit)).transpose()?;
+            overwrite = limit.map(|limit| self.exempt(command, replica, limit)).transpose()?;
             if retry_full {
                 let draw = self.disk.reserves.for_answer((replica, engine), command, retry_max);
                 answer = Some(draw.ok_or_else(|| cannot_remember(kind, identity))?);
@@ -104,26 +103,25 @@ impl Gate<'_> {
     #[cold]
     fn exempt(
         &mut self,
-        now: Monotonic,
         command: &Command<'_>,
         replica: &Replica,
         limit: Limit,
     ) -> Result<Draw, Refusal> {
-        let &Command { group, operations, kind, .. } = command;
+        let &Command { operations, kind, .. } = command;
         let (engine, workers) = (self.replicas.engine.as_ref(), self.config.workers);
         if let Limit::Full(_, growth) = limit
-            && self.shard(group).can_overwrite(growth)
+            && self.shard().can_overwrite(growth)
             && replica.is_small_overwrite(engine, operations)
         {
             let draw =
                 self.disk.reserves.for_overwrite((replica, engine), command, growth, workers);
             return draw.ok_or_else(|| {
-                let mut refusal = self.refuse(now, group, kind, limit);
+                let mut refusal = self.refuse(kind, limit);
                 *refusal.detail.to_mut() += "; this write does not grow the data, but its share of the reserve for small overwrites is used up";
                 refusal
             });
         }
-        Err(self.refuse(now, group, kind, limit))
+        Err(self.refuse(kind, limit))
     }
 }
 
@@ -134,8 +132,7 @@ pub(in crate::worker) fn growth_of(
     operations: &[Operation],
     step: Option<&TxnStep>,
 ) -> u64 {
-    let (engine, replica) =
-        (replicas.engine.as_ref(), replicas.get(group).ok().map(|open| &open.replica));
+    let (engine, replica) = (replicas.engine.as_ref(), replicas.replica(group));
     // A prepared value is stored twice: in its lock, and when that ends.
     let copies = 1 + u64::from(matches!(step, Some(TxnStep::Prepare { .. })));
     let of = |operation: &Operation| {

@@ -14,8 +14,10 @@ use crate::worker::replicas::placement::Placement;
 use crate::worker::replicas::table::Replicas;
 use crate::worker::{WorkerConfig, WorkerStats};
 
-/// Admission at work. It changes the budgets, the quotas and the counters, and only reads the replicas.
+/// Admission for one group at one moment. It changes the budgets, the quotas and the counters, and only reads the replicas.
 pub(in crate::worker) struct Gate<'a> {
+    pub(in crate::worker) now: Monotonic,
+    pub(in crate::worker) group: GroupId,
     pub(in crate::worker) config: &'a WorkerConfig,
     pub(in crate::worker) replicas: &'a Replicas,
     pub(in crate::worker) placement: &'a Placement,
@@ -26,29 +28,21 @@ pub(in crate::worker) struct Gate<'a> {
 
 impl Gate<'_> {
     #[inline]
-    pub(in crate::worker) fn shard(&self, group: GroupId) -> Shard<'_> {
-        Shard::of(self.config, self.disk, self.replicas, group)
+    pub(in crate::worker) fn shard(&self) -> Shard<'_> {
+        Shard::of(self.config, self.disk, self.replicas, self.group)
     }
 
     /// Whether a write has to wait for room that eviction is about to make. If so, the nodes of its shard learn how much it needs.
     #[inline]
-    pub(in crate::worker) fn awaits_eviction(
-        &mut self,
-        now: Monotonic,
-        group: GroupId,
-        growth: u64,
-    ) -> bool {
+    pub(in crate::worker) fn awaits_eviction(&mut self, growth: u64) -> bool {
         if growth == 0 || !self.disk.eviction.is_anywhere() || self.disk.is_exhausted() {
             return false;
         }
-        let Some(replica) = self.replicas.replica(group).filter(|it| it.leads()) else {
-            return false;
-        };
-        let shard = self.shard(group);
+        let leader = self.replicas.replica(self.group).filter(|it| it.leads());
+        let (Some(leader), shard) = (leader, self.shard()) else { return false };
         let prospect = shard.full_for(growth).and_then(|full| prospect_of(&shard, full, growth));
-        let waits = prospect == Some(Prospect::Room);
-        if waits && self.disk.eviction.note_waiting(now, nodes_of(replica.configuration()), growth)
-        {
+        let (waits, eviction) = (prospect == Some(Prospect::Room), &mut self.disk.eviction);
+        if waits && eviction.note_waiting(self.now, nodes_of(leader.configuration()), growth) {
             self.disk.announce_soon();
         }
         waits
@@ -58,49 +52,44 @@ impl Gate<'_> {
     #[inline]
     pub(in crate::worker) fn admit_arrival(
         &mut self,
-        now: Monotonic,
-        group: GroupId,
         kind: Kind,
         queued: Queued,
     ) -> Result<(), Refusal> {
-        let limit = judge(&self.shard(group), Demand::Arrival(queued));
-        limit.map_or(Ok(()), |limit| Err(self.refuse(now, group, kind, limit)))
+        let limit = judge(&self.shard(), Demand::Arrival(queued));
+        limit.map_or(Ok(()), |limit| Err(self.refuse(kind, limit)))
     }
 
     /// Records that a request has failed at a limit, and returns its refusal.
     #[cold]
-    pub(in crate::worker) fn refuse(
-        &mut self,
-        now: Monotonic,
-        group: GroupId,
-        kind: Kind,
-        limit: Limit,
-    ) -> Refusal {
+    pub(in crate::worker) fn refuse(&mut self, kind: Kind, limit: Limit) -> Refusal {
         match limit {
             Limit::Deadline => {
                 refused(kind, Code::Timeout, "the request's time passed before it was begun")
             }
-            Limit::Load => self.overloaded(kind),
-            Limit::Log => self.explanation(group).exhausted(kind),
-            Limit::LostFiles => self.explanation(group).without_files(),
+            Limit::Load => self.stats.overloaded(kind),
+            Limit::Log => self.explanation().exhausted(kind),
+            Limit::LostFiles => self.explanation().without_files(),
             Limit::Quota(refusal) => refusal,
             Limit::BusyQuota(id) => self.quotas.ledger.give_up(id),
-            Limit::Backlog => self.explanation(group).backlog(kind),
+            Limit::Backlog => self.explanation().backlog(kind),
             Limit::Segment => refused(kind, Code::Overloaded, "the log's next segment is late"),
             Limit::Full(full, growth) => {
-                self.disk.refuse(now, growth, full);
-                refused(kind, self.disk.code(full), self.explanation(group).full(full, growth))
+                self.disk.refuse(self.now, growth, full);
+                refused(kind, self.disk.code(full), self.explanation().full(full, growth))
             }
         }
     }
 
+    fn explanation(&self) -> Explanation<'_> {
+        Explanation { shard: self.shard(), replicas: self.replicas, map: self.placement.map() }
+    }
+}
+
+impl WorkerStats {
+    /// Counts a request that is refused because of the load, and returns its refusal.
     pub(in crate::worker) fn overloaded(&mut self, kind: Kind) -> Refusal {
-        self.stats.refused += 1;
+        self.refused += 1;
         let detail = "too many requests are under way on this worker (limits.inflight_requests, limits.inflight_bytes)";
         refused(kind, Code::Overloaded, detail)
-    }
-
-    fn explanation(&self, group: GroupId) -> Explanation<'_> {
-        Explanation { shard: self.shard(group), replicas: self.replicas, map: self.placement.map() }
     }
 }

@@ -308,18 +308,13 @@ impl Worker {
 impl Gate<'_> {
     /// Removes the entries from a message for which there is no memory. The leader sends them again later. Returns whether anything is left of
     /// the message. The catalog is exempt.
-    pub(in crate::worker) fn fit_into_memory(
-        &mut self,
-        now: Monotonic,
-        group: GroupId,
-        message: &mut Message,
-    ) -> bool {
+    pub(in crate::worker) fn fit_into_memory(&mut self, message: &mut Message) -> bool {
         if let Body::Snapshot { data, .. } = &message.body
-            && !self.has_room_for_snapshot(now, group, data.len() as u64)
+            && !self.has_room_for_snapshot(data.len() as u64)
         {
             return false;
         }
-        let replicas = self.replicas;
+        let Self { group, replicas, .. } = *self;
         let is_overwrite = |operation: &CommandOperation| {
             let engine = replicas.engine.as_ref();
             replicas.get(group).is_ok_and(|open| open.replica.is_overwritten_by(engine, operation))

@@ -80,9 +80,8 @@ impl Worker {
         // What is left of the log is kept for the records that compact it, which would have to wait behind these entries. The leader sends
         // the entries again later. The catalog's entries are exempt: they are small, and may be what frees space.
         let is_full = self.disk.headroom() == Headroom::Exhausted && group != GroupId::CATALOG;
-        let latest = self.now;
         if is_full && has_payload(&message)
-            || !self.gate().fit_into_memory(latest, group, &mut message)
+            || !self.gate(self.now, group).fit_into_memory(&mut message)
         {
             return;
         }

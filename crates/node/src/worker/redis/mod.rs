@@ -286,9 +286,9 @@ fn admit(
         && exceeds_share()
         && worker.quotas.ledger.full_cache_in(request.database).is_some()
     {
-        return Some(worker.gate().overloaded(kind));
+        return Some(worker.stats.overloaded(kind));
     }
-    worker.gate().admit_arrival(now, group, kind, queued).err()
+    worker.gate(now, group).admit_arrival(kind, queued).err()
 }
 
 /// Lets a blocked command wait at a shard that this node leads.
@@ -492,13 +492,13 @@ fn with_turn<T>(
         match event {
             Event::Finished(waiting, result) => finish(worker, waiting, result, None),
             Event::Refused(waiting, limit) => {
-                let refusal = worker.gate().refuse(now, group, Kind::Write, limit);
+                let refusal = worker.gate(now, group).refuse(Kind::Write, limit);
                 finish(worker, waiting, Err(refusal), None);
             }
             Event::LacksRoom(mut waiting, growth) => {
                 // If the lack stays, the request runs again at once, and fails.
                 if let Shortage::Lasting(detail) =
-                    room::shortage(&mut worker.gate(), now, group, growth)
+                    room::shortage(&mut worker.gate(now, group), growth)
                 {
                     waiting.lacks_room = Some(detail);
                 }
@@ -509,11 +509,11 @@ fn with_turn<T>(
                 worker.redis.queues.entry(group).or_default().push(waiting, pause);
             }
             Event::ProgramLacksRoom(database, growth) => {
-                let shortage = room::shortage(&mut worker.gate(), now, group, growth);
+                let shortage = room::shortage(&mut worker.gate(now, group), growth);
                 worker.redis.long.handle_shortage(now, database, (shortage, growth));
             }
             Event::ProgramIsRefused(database, limit) => {
-                let refusal = worker.gate().refuse(now, group, Kind::Write, limit);
+                let refusal = worker.gate(now, group).refuse(Kind::Write, limit);
                 worker.redis.long.fail(database, error_of(&refusal).into());
             }
             Event::RoundIsRefused(ticket, refusal) => worker.respond(ticket, Err(refusal)),

@@ -10,7 +10,7 @@ use ringfort_engine::StorageEngine;
 use ringfort_redis::long::Outcome;
 use ringfort_redis::{Admission, Growth};
 use ringfort_replica::Replica;
-use ringfort_types::{GroupId, Monotonic};
+use ringfort_types::GroupId;
 
 use super::reply_pace::ReplyPace;
 use crate::pending::Kind;
@@ -219,18 +219,13 @@ impl<'a> Room<'a> {
 }
 
 /// Finds out whether room will be made for a program that has found none.
-pub(super) fn shortage(
-    gate: &mut Gate<'_>,
-    now: Monotonic,
-    group: GroupId,
-    growth: u64,
-) -> Shortage {
-    if gate.awaits_eviction(now, group, growth) {
+pub(super) fn shortage(gate: &mut Gate<'_>, growth: u64) -> Shortage {
+    if gate.awaits_eviction(growth) {
         return Shortage::Evicting;
     }
-    let shard = gate.shard(group);
+    let shard = gate.shard();
     match shard.configuration.and_then(|_| judge(&shard, Demand::Wait(growth))) {
-        Some(limit) => Shortage::Lasting(gate.refuse(now, group, Kind::Write, limit).detail.into()),
+        Some(limit) => Shortage::Lasting(gate.refuse(Kind::Write, limit).detail.into()),
         None => Shortage::Passing,
     }
 }

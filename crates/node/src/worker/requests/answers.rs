@@ -213,7 +213,7 @@ impl Worker {
                     Ok(Response::Shard(answer)) if matches!(**answer, ShardAnswer::Snapshot(_)) => {
                         let bytes_max = bytes_max.max(self.config.answer_bytes_max + 1);
                         let fits = self.requests.bytes_left(bytes_max) > 0;
-                        (if fits { result } else { Err(self.gate().overloaded(Kind::Read)) }, true)
+                        (if fits { result } else { Err(self.stats.overloaded(Kind::Read)) }, true)
                     }
                     // An atomic batch was executed as a whole, and is answered as a whole.
                     Ok(Response::Shard(answer)) if answer.is_of_transaction() => (result, false),
@@ -229,7 +229,7 @@ impl Worker {
             Waiter::Part { gathering, position } => {
                 let left = bytes_max.saturating_sub(self.requests.read_bytes());
                 let fits = self.requests.gatherings.fits(gathering, read_bytes(&result), left);
-                let result = if fits { result } else { Err(self.gate().overloaded(Kind::Read)) };
+                let result = if fits { result } else { Err(self.stats.overloaded(Kind::Read)) };
                 let whole = self.requests.gatherings.take(gathering, position, result, stages);
                 match whole {
                     Some((Waiter::Host(host), whole, stages)) => {
@@ -267,7 +267,7 @@ impl Worker {
         if read_bytes(&result) <= left {
             return result;
         }
-        let why = self.gate().overloaded(Kind::Read);
+        let why = self.stats.overloaded(Kind::Read);
         result?.limit_values(left, &why)
     }
 

@@ -218,7 +218,7 @@ impl Worker {
         waiter: impl FnOnce() -> Waiter,
     ) -> Option<RequestResult> {
         if self.requests.pending.len() >= self.config.requests_max {
-            return Some(Err(self.gate().overloaded(Kind::Read)));
+            return Some(Err(self.stats.overloaded(Kind::Read)));
         }
         let group = GroupId::of_shard(shard);
         match self.replicas.get_mut(group) {
@@ -268,12 +268,8 @@ impl Worker {
     ) -> Result<(), Refusal> {
         if command.is_limited() {
             let requests = self.requests.pending.len() + self.large.len() + self.fetches.len();
-            self.gate().admit_arrival(
-                now,
-                command.group,
-                command.kind,
-                Queued { requests, bytes: 0 },
-            )?;
+            let queued = Queued { requests, bytes: 0 };
+            self.gate(now, command.group).admit_arrival(command.kind, queued)?;
         }
         if self.has_to_wait(now, command) {
             return self.wait_as_large(now, command, waiter);
@@ -293,7 +289,8 @@ impl Worker {
         waiter: impl FnOnce() -> Waiter,
     ) -> Result<(), Refusal> {
         let &Command { context, group, identity, atomic, operations, step, kind } = command;
-        let Admitted::Now { is_charged } = self.gate().admit(now, command, accepted == now)? else {
+        let admitted = self.gate(now, group).admit(command, accepted == now)?;
+        let Admitted::Now { is_charged } = admitted else {
             return self.wait_as_large(now, command, waiter);
         };
         let ticket = self.requests.pending.insert(accepted, context.deadline, kind, waiter());

@@ -79,7 +79,7 @@ impl Worker {
         (self.fetches.len >= self.config.requests_max
             && !request.is_release()
             && !matches!(request, Request::Follow(_)))
-        .then(|| self.gate().overloaded(if is_read { Kind::Read } else { Kind::Write }))
+        .then(|| self.stats.overloaded(if is_read { Kind::Read } else { Kind::Write }))
     }
 
     fn wait_for_fetch(&mut self, group: GroupId, waiting: Waiting) {

@@ -188,7 +188,7 @@ impl Worker {
 
     /// Whether a put has to wait for room that is about to be made.
     fn lacks_room(&mut self, now: Monotonic, group: GroupId, growth: u64) -> bool {
-        self.gate().awaits_eviction(now, group, growth) || self.disk.awaits_segment(group, growth)
+        self.gate(now, group).awaits_eviction(growth) || self.disk.awaits_segment(group, growth)
     }
 
     /// Whether another large write may enter the log.
@@ -218,7 +218,7 @@ impl Worker {
         let bytes = value_bytes(command.operations);
         let all =
             Queued { requests: 0, bytes: self.replicas.load().bytes + self.large.bytes + bytes };
-        self.gate().admit_arrival(now, command.group, command.kind, all)?;
+        self.gate(now, command.group).admit_arrival(command.kind, all)?;
         let verdict = self.quotas.judge(
             now,
             (&self.replicas, command.group),

@@ -154,7 +154,7 @@ impl Worker {
         waiter: impl FnOnce() -> Waiter,
     ) -> Result<(), Refusal> {
         if self.requests.pending.len() >= self.config.requests_max {
-            return Err(self.gate().overloaded(Kind::Read));
+            return Err(self.stats.overloaded(Kind::Read));
         }
         if context.deadline <= now {
             let detail = "the request's time passed before it was begun";

@@ -119,7 +119,7 @@ impl Worker {
             return Some(Err(no_bound()));
         }
         if self.requests.pending.len() >= self.config.requests_max {
-            return Some(Err(self.gate().overloaded(Kind::Read)));
+            return Some(Err(self.stats.overloaded(Kind::Read)));
         }
         let ticket = self.requests.pending.insert(now, context.deadline, Kind::Read, waiter());
         let waiting = Waiting { ticket, key: key.clone(), since: now, limit };

@@ -96,7 +96,7 @@ impl TxnAccess<'_> {
     ) -> Result<(), Refusal> {
         let worker = &mut *self.0;
         let queued = Queued { requests: worker.requests.pending.len(), bytes: 0 };
-        worker.gate().admit_arrival(now, GroupId::of_shard(txn.shard), Kind::Write, queued)?;
+        worker.gate(now, GroupId::of_shard(txn.shard)).admit_arrival(Kind::Write, queued)?;
         let first = txn.operations.iter().find(|each| worker.shard_of(each.key()) == txn.shard);
         let is_remembered =
             worker.replicas.of_shard(txn.shard).ok().zip(first).is_some_and(|(open, first)| {

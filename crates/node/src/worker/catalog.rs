@@ -17,7 +17,6 @@ use super::replicas::table::{Quiet, Slot};
 use super::requests::large::Command;
 use super::{Waiter, Worker};
 use crate::guard::NodeGuard;
-use crate::pending::Kind;
 
 /// Time limit of a proposal to the catalog.
 const PROPOSAL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
@@ -108,15 +107,8 @@ impl Worker {
         let deadline = now + PROPOSAL_TIMEOUT;
         let (principal, trace) = (Principal::default(), Trace::default());
         let context = Context { arrived: now, deadline, principal, trace };
-        let command = Command {
-            context: &context,
-            group: GroupId::CATALOG,
-            identity: &CommandIdentity::None,
-            atomic: true,
-            operations,
-            kind: Kind::Write,
-            step: None,
-        };
+        let write = Command::write(&context, GroupId::CATALOG, &CommandIdentity::None, operations);
+        let command = Command { atomic: true, ..write };
         if let Err(refusal) = self.enqueue_now(now, now, &command, || Waiter::Catalog(id)) {
             self.requests.to_catalog.push_back((id, Err(refusal)));
         }

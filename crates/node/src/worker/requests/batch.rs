@@ -104,16 +104,8 @@ impl Worker {
     ) -> Result<(), Refusal> {
         check_answer_size(self, &batch.operations, 0)?;
         let identity = CommandIdentity::of(&batch.identity, context.principal.as_str(), 0);
-        let command = Command {
-            context,
-            group: GroupId::of_shard(shard),
-            identity: &identity,
-            atomic: true,
-            operations: &batch.operations,
-            kind: Kind::Write,
-            step: None,
-        };
-        self.enqueue(now, &command, waiter)
+        let write = Command::write(context, GroupId::of_shard(shard), &identity, &batch.operations);
+        self.enqueue(now, &Command { atomic: true, ..write }, waiter)
     }
 
     /// Executes operations of a batch. This node leads their shards. `places` are the places of their results in the gathered answer.

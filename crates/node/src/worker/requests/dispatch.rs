@@ -192,17 +192,8 @@ impl Worker {
             // The read follows the removal of the expired key, or the end of its lock, through the log.
             Ok(ReadResult::Due) => {
                 let get = [Operation::Get { key: key.clone() }];
-                let (identity, kind) = (&CommandIdentity::None, Kind::Read);
-                let command = Command {
-                    context,
-                    group,
-                    identity,
-                    atomic: false,
-                    operations: &get,
-                    kind,
-                    step: None,
-                };
-                self.enqueue(now, &command, waiter).err().map(Err)
+                let command = Command::write(context, group, &CommandIdentity::None, &get);
+                self.enqueue(now, &Command { kind: Kind::Read, ..command }, waiter).err().map(Err)
             }
             Err(error) => Some(Err(self.close(group, &error))),
         }
@@ -249,10 +240,8 @@ impl Worker {
     ) -> Result<(), Refusal> {
         let identity =
             &CommandIdentity::of(&write.identity, context.principal.as_str(), POSITION_SINGLE);
-        let (group, kind) = (GroupId::of_shard(shard), Kind::Write);
         let operations = std::slice::from_ref(&write.operation);
-        let command =
-            Command { context, group, identity, atomic: false, operations, kind, step: None };
+        let command = Command::write(context, GroupId::of_shard(shard), identity, operations);
         self.enqueue(now, &command, waiter)
     }
 

@@ -58,7 +58,17 @@ pub(in crate::worker) struct Command<'a> {
     pub(in crate::worker) kind: Kind,
 }
 
-impl Command<'_> {
+impl<'a> Command<'a> {
+    /// A write that is no atomic batch, and no step of a transaction.
+    pub(in crate::worker) fn write(
+        context: &'a Context,
+        group: GroupId,
+        identity: &'a CommandIdentity,
+        operations: &'a [Operation],
+    ) -> Self {
+        Self { context, group, identity, atomic: false, operations, step: None, kind: Kind::Write }
+    }
+
     /// Whether the command may be refused under overload. Commands for the catalog and steps that release locks never are.
     pub(in crate::worker) fn is_limited(&self) -> bool {
         self.group != GroupId::CATALOG && !self.step.is_some_and(TxnStep::is_release)

@@ -66,16 +66,8 @@ impl TxnAccess<'_> {
             return Some(Err(refusal));
         }
         if txn.step != TxnStep::Read {
-            let (operations, step) = (&txn.operations[..], Some(&txn.step));
-            let command = Command {
-                context,
-                group,
-                identity,
-                atomic: true,
-                operations,
-                step,
-                kind: Kind::Write,
-            };
+            let write = Command::write(context, group, identity, &txn.operations);
+            let command = Command { atomic: true, step: Some(&txn.step), ..write };
             return self.0.enqueue(now, &command, waiter).err().map(Err);
         }
         match self.0.can_read_now(now, txn.shard) {

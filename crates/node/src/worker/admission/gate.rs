@@ -55,7 +55,8 @@ impl Gate<'_> {
         kind: Kind,
         queued: Queued,
     ) -> Result<(), Refusal> {
-        let limit = judge(&self.shard(), Demand::Arrival(queued));
+        let shard = Shard::without_backlog(self.config, self.disk, self.group, None);
+        let limit = judge(&shard, Demand::Arrival(queued));
         limit.map_or(Ok(()), |limit| Err(self.refuse(kind, limit)))
     }
 

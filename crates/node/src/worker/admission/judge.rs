@@ -1,7 +1,9 @@
 //! The one decision whether a write may proceed, for keys, batches, transactions, Redis rounds and long programs.
 //!
 //! Each kind of write asks [`judge`] at every [step](Demand) of its way. To add a limit, add a [`Limit`], its rule here, and its text in
-//! [`Gate::refuse`](super::Gate::refuse). The kinds differ in what they do about a limit:
+//! [`Gate::refuse`](super::Gate::refuse). A limit on growth that does not end by itself needs a rule for [`Demand::Wait`] too.
+//!
+//! The kinds differ in what they do about a limit:
 //!
 //! | | [commands](super::commands) | Redis programs |
 //! | --- | --- | --- |
@@ -68,7 +70,8 @@ pub(in crate::worker) enum Limit {
 
 /// The first limit that a write meets. `None`: the write may proceed.
 ///
-/// The order decides what a client is told. [`Limit::Full`] comes last, so an exemption from it lifts no other limit.
+/// The order decides what a client is told. [`Limit::Full`] comes last, so a command's exemption from it lifts no other limit. A Redis
+/// program that removes data first is exempt from every limit on growth except quotas.
 #[inline]
 pub(in crate::worker) fn judge(shard: &Shard<'_>, demand: Demand) -> Option<Limit> {
     use Demand::{Arrival, Growth, Start, Wait};

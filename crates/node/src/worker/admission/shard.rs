@@ -75,15 +75,20 @@ impl<'a> Shard<'a> {
         let status = engine.compaction_status(group);
         let backlog = (status.backlog != ringfort_engine::Backlog::Short)
             .then(|| status.failure.map_or(Backlog::Slow, |_| Backlog::Stuck));
-        let configuration = replica.map(Replica::configuration);
-        Self {
-            node: config.node,
-            group,
-            configuration,
-            disk,
-            backlog,
-            queued_max: Queued::max(config),
-        }
+        Self { backlog, ..Self::without_backlog(config, disk, group, replica) }
+    }
+
+    /// For a demand other than growth. It saves the call of the engine.
+    #[inline]
+    pub(in crate::worker) fn without_backlog(
+        config: &WorkerConfig,
+        disk: &'a DiskAdmission,
+        group: GroupId,
+        replica: Option<&'a Replica>,
+    ) -> Self {
+        let (configuration, queued_max) =
+            (replica.map(Replica::configuration), Queued::max(config));
+        Self { node: config.node, group, configuration, disk, backlog: None, queued_max }
     }
 
     #[inline]

@@ -148,7 +148,8 @@ impl Turn<'_> {
             return false;
         }
         queue.sweeps = false;
-        let shard = Shard::of(self.config, self.disk, self.replicas, self.group);
+        let replica = self.replicas.replica(self.group);
+        let shard = Shard::without_backlog(self.config, self.disk, self.group, replica);
         if let Some(limit) = judge(&shard, Demand::REDIS_START) {
             self.events.extend(queue.writes.drain(..).map(|it| Event::Refused(it, limit.clone())));
             return false;

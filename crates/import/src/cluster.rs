@@ -89,7 +89,7 @@ impl Cluster {
         *streak = Streak::default();
     }
 
-    /// Waits for the next attempt. Returns false at once if there is none.
+    /// Waits before the next attempt. Returns false at once if the failure is permanent, or the time for retries has run out.
     pub(crate) async fn wait(&self, streak: &mut Streak, error: &Error) -> bool {
         let failing_for = streak.since.get_or_insert_with(Instant::now).elapsed();
         if !self.may_pass(error) || failing_for >= self.retry_for {

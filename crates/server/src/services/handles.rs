@@ -96,7 +96,7 @@ pub(crate) trait Workers: NodeView {
 pub(crate) trait Members: NodeView {
     /// The condition of each member, and of the latest nodes that have left.
     async fn conditions(&self) -> Result<Vec<ConditionView>, Refusal>;
-    /// Sends a question on a connection of its own. Returns the answer, or why there is none.
+    /// Sends a question on a connection of its own. Returns the node's answer, or the cause of the failure.
     async fn ask_member(&self, node: NodeNumber, question: &[u8]) -> Result<Bytes, String>;
     /// Sends a note about Redis subscribers, which may be lost.
     fn send_note(&self, node: NodeNumber, note: Bytes);

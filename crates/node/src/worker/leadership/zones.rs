@@ -90,7 +90,7 @@ impl Transfers<'_> {
                     }
                 }
             }
-            // With one listed zone, the others have nobody to wait for when that is lost.
+            // If only one leader zone is listed and that zone fails, no preferred voter is left, so the other voters must not delay their election.
             let is_witness = has_better && own == unlisted && unlisted > 1;
             open.replica.set_priority(if is_witness || is_slow {
                 Priority::Low

@@ -21,6 +21,7 @@ fn place() -> Result<Place> {
     // Cargo locks the directory of a profile, and promises nothing about the layout within.
     let profile_dir = test.ancestors().find(|dir| dir.join(".cargo-lock").exists());
     let profile_dir = profile_dir.context("a test without a directory")?;
+    // Cargo writes this tag only into a directory that it has created itself.
     let target = profile_dir.ancestors().find(|dir| dir.join("CACHEDIR.TAG").exists());
     Ok(Place {
         target: target
@@ -105,6 +106,7 @@ mod tests {
     #[test]
     fn a_test_knows_the_directory_of_its_profile() {
         let Place { target, profile } = place().unwrap();
-        assert!(target.join("CACHEDIR.TAG").exists() && profile != "out", "{profile:?}");
+        assert!(std::env::current_exe().unwrap().starts_with(target.join(&profile)));
+        assert!(target.join(&profile).join(".cargo-lock").exists(), "{profile:?}");
     }
 }

@@ -6,6 +6,9 @@
 //!
 //! A worker writes its two files in turn and syncs them, so a power loss leaves one intact. It saves when a reading or the wall clock has
 //! moved. A step of the wall clock therefore does not look like downtime later. `docs/formats/downtime.md` describes the files.
+//!
+//! Invariant: an entry goes to the log only while no saved reading of its group is [ahead](SavedReadings::hurry_if_ahead) of the shard's
+//! clock. A majority has each committed entry, so no majority can confirm time that had passed before that entry was written.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -23,11 +26,15 @@ const PREFIX: &str = "downtime-";
 const FORMAT: u32 = 1;
 /// More than the bytes of a [`Saved`].
 const SAVED_BYTES_MAX: usize = 128;
-/// This much downtime is not counted. A saved reading may be ahead by the tolerances of the shard's clock and of the wall clock.
+/// A saved reading may be ahead by the tolerances of the shard's clock and of the wall clock.
+const AHEAD_MAX: Duration = CLOCK_TOLERANCE.saturating_mul(2);
+/// This much downtime is not counted.
 const MARGIN_MS: u64 = 500;
-const _: () = assert!(MARGIN_MS as u128 > 2 * CLOCK_TOLERANCE.as_millis());
+const _: () = assert!(MARGIN_MS as u128 > AHEAD_MAX.as_millis());
 /// The least time between two saves for clocks that have moved, because they keep moving on a follower that lags.
 const PAUSE: Duration = Duration::from_millis(100);
+/// The least time between two recalls of the inherited readings, each of which visits all their groups.
+const RECALL_EVERY: Duration = Duration::from_millis(200);
 /// The longest time between two saves. It bounds how much time before the outage of an idle shard is reported as downtime.
 const SAVE_EVERY: Duration = Duration::from_secs(10);
 
@@ -60,6 +67,17 @@ struct Saved {
     monotonic_ns: u64,
 }
 
+impl Saved {
+    fn passed_on_wall_clock(&self, unix_ms: u64) -> Duration {
+        Duration::from_millis(unix_ms.saturating_sub(self.unix_ms))
+    }
+
+    /// No step changes the monotonic clock, but that clock starts again with each boot.
+    fn passed_in_boot(&self, boot: Option<u64>, now: Monotonic) -> Option<Duration> {
+        (boot.is_some() && boot == self.boot).then(|| now.since(Monotonic(self.monotonic_ns)))
+    }
+}
+
 /// The downtime that leaders have counted, and that no message has reported yet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Unreported {
@@ -75,6 +93,10 @@ pub(crate) struct SavedReadings {
     boot: Option<u64>,
     /// The readings of earlier processes that no reading of this process has replaced yet.
     inherited: BTreeMap<GroupId, Saved>,
+    next_recall: Monotonic,
+    /// The readings that the next process finds: those of the last completed save, or those of the save in progress.
+    durable: BTreeMap<GroupId, Saved>,
+    in_progress: BTreeMap<GroupId, Saved>,
     sequence: u64,
     /// Which of the two files exist, and which is written next.
     exists: [bool; 2],
@@ -109,6 +131,7 @@ impl SavedReadings {
             opened.next_file = own.map_or(opened.next_file, |number| 1 - number);
             opened.inherited.extend(readings.into_iter().map(|it| (GroupId(it.group), it)));
         }
+        opened.durable = opened.inherited.clone();
         opened
     }
 
@@ -117,19 +140,21 @@ impl SavedReadings {
         self.inherited.contains_key(&group)
     }
 
+    pub(crate) fn is_recall_due(&self, now: Monotonic) -> bool {
+        !self.inherited.is_empty() && now >= self.next_recall
+    }
+
     /// Passes each reading of an earlier process to `take`, with the time since added. The reading is dropped if `take` returns false.
     pub(crate) fn recall(
         &mut self,
         (now, unix_ms): (Monotonic, u64),
         mut take: impl FnMut(GroupId, ClockReading) -> bool,
     ) {
+        self.next_recall = now + RECALL_EVERY;
         let boot = self.boot;
         self.inherited.retain(|group, saved| {
-            // No step changes the monotonic clock, but it starts again with each boot.
-            let passed = match boot.is_some() && boot == saved.boot {
-                true => now.since(Monotonic(saved.monotonic_ns)),
-                false => Duration::from_millis(unix_ms.saturating_sub(saved.unix_ms)),
-            };
+            let passed =
+                saved.passed_in_boot(boot, now).unwrap_or(saved.passed_on_wall_clock(unix_ms));
             let (time, led_until) = (ShardTime(saved.time_ms), ShardTime(saved.led_until_ms));
             let reading = ClockReading { term: Term(saved.term), time, led_until };
             let time = ShardTime(reading.advanced_by(passed).time.0.saturating_sub(MARGIN_MS));
@@ -149,6 +174,32 @@ impl SavedReadings {
     pub(crate) fn handle_change(&mut self, now: Monotonic, change: ClockChange) {
         let paused = self.last.filter(|_| change == ClockChange::Moved);
         self.due = self.due.min(paused.map_or(now, |(at, _)| at + PAUSE));
+    }
+
+    /// Whether a process that started now could recall a later time than `time`, the group's true time. A save is then due at once.
+    ///
+    /// That happens when the wall clock steps forward, or when the leader's machine was paused with stopped clocks. The answer is false after a
+    /// failed save, because entries would otherwise wait for as long as the disk is full.
+    pub(crate) fn hurry_if_ahead(
+        &mut self,
+        now: Monotonic,
+        unix_ms: u64,
+        group: GroupId,
+        time: ShardTime,
+    ) -> bool {
+        let is_ahead = |readings: &BTreeMap<GroupId, Saved>| {
+            readings.get(&group).is_some_and(|saved| {
+                let in_boot = saved.passed_in_boot(self.boot, now).unwrap_or_default();
+                let passed = in_boot.max(saved.passed_on_wall_clock(unix_ms));
+                ShardTime(saved.time_ms).advanced_by(passed) > time.advanced_by(AHEAD_MAX)
+            })
+        };
+        let has_to_save =
+            !self.has_failed && (is_ahead(&self.durable) || is_ahead(&self.in_progress));
+        if has_to_save && self.operations.is_empty() {
+            self.due = now;
+        }
+        has_to_save
     }
 
     pub(crate) fn is_due(&self, now: Monotonic) -> bool {
@@ -179,8 +230,9 @@ impl SavedReadings {
             return;
         }
         self.sequence += 1;
-        let bytes =
-            encode(&Content { sequence: self.sequence, readings: all.into_values().collect() });
+        let readings = all.values().copied().collect();
+        let bytes = encode(&Content { sequence: self.sequence, readings });
+        self.in_progress = all;
         let (file, is_new) = (self.file(self.next_file), !self.exists[self.next_file]);
         self.operations.extend(is_new.then(|| DiskOperation::Create(file.clone())));
         self.operations.push_back(DiskOperation::WriteAt { file: file.clone(), offset: 0, bytes });
@@ -210,6 +262,7 @@ impl SavedReadings {
         self.exists[self.next_file] |= matches!(operation, Some(DiskOperation::Create(_)));
         if self.operations.is_empty() {
             (self.next_file, self.has_failed) = (1 - self.next_file, false);
+            self.durable = std::mem::take(&mut self.in_progress);
         }
         None
     }
@@ -291,6 +344,25 @@ mod tests {
         saved.handle_wall_clock(at(12), stepped_ms);
         save(&mut disk, &mut saved, (at(12), stepped_ms), 7000);
         assert_eq!(recalled(&mut disk, 8, (at(1), stepped_ms + 3000)), Some(9500));
+    }
+
+    #[test]
+    fn a_reading_is_ahead_until_the_jump_of_a_clock_is_saved() {
+        let mut disk = SimDisk::new(1);
+        let mut saved = SavedReadings::open(&mut disk, 0, Some(7), 8);
+        save(&mut disk, &mut saved, (at(10), NOON_MS), 5000);
+        let mut is_ahead = |unix_ms, time_ms| {
+            saved.hurry_if_ahead(at(12), NOON_MS + unix_ms, GROUP, ShardTime(time_ms))
+        };
+        assert!(!is_ahead(2000, 7000));
+        assert!(!is_ahead(0, 7000), "the wall clock has stepped back");
+        assert!(is_ahead(3000, 7000), "the wall clock has stepped forward");
+        assert!(is_ahead(1000, 6000), "the leader's clock has stood still");
+        save(&mut disk, &mut saved, (at(12), NOON_MS + 3000), 7000);
+        assert!(!saved.hurry_if_ahead(at(12), NOON_MS + 3000, GROUP, ShardTime(7000)));
+
+        let mut next = SavedReadings::open(&mut disk, 0, Some(8), 8);
+        assert!(next.hurry_if_ahead(at(1), NOON_MS + 9000, GROUP, ShardTime(8000)), "inherited");
     }
 
     #[test]

@@ -63,6 +63,8 @@ pub enum NodeGuard {
     DowntimeIsCounted,
     /// A new leader counts only the downtime that a majority confirms.
     DowntimeNeedsMajority,
+    /// An entry goes to the log only after the node has saved a jump of the clocks, which would otherwise look like downtime.
+    EntriesWaitForSavedClocks,
     /// A round of Redis programs runs only after the other writes of Redis keys have been applied.
     RoundsWaitForWrites,
     /// Other writes and new locks of Redis keys are held back while programs wait for them, so that no program starves.

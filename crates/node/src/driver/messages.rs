@@ -60,7 +60,8 @@ pub enum Input {
     Scan(StreamId, ScanInput),
     /// Something for the node's member of the catalog.
     Member(MemberInput),
-    /// The wall clock, in milliseconds of Unix time. The lag of a mirror is measured by it.
+    /// The wall clock, in milliseconds of Unix time. The host reads that clock before each turn and after the turn's other inputs, so that the
+    /// driver notices a pause of the machine before it logs anything that arrived after the pause.
     WallClock(u64),
     /// The disk and the memory were measured. The host sends this about every 500 ms, and gets an [`Output::Admission`].
     Measured(Measurement),

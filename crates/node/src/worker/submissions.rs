@@ -109,6 +109,11 @@ impl Submissions {
             && !(self.small.under_way.is_empty() && self.bulk.under_way.is_empty())
     }
 
+    /// The submission that [`Self::poll`] would return.
+    pub(super) fn next(&self) -> Option<&Submission> {
+        self.ready.front()
+    }
+
     /// The next submission for the log.
     pub(super) fn poll(&mut self) -> Option<Submission> {
         self.ready.pop_front()

@@ -426,7 +426,7 @@ impl Worker {
 
     /// The next submission for the log. The host has to pass submissions on in this order.
     pub fn poll_submission(&mut self) -> Option<Submission> {
-        self.submissions.poll()
+        if self.awaits_saved_readings() { None } else { self.submissions.poll() }
     }
 
     /// The next disk operation to execute.

@@ -194,7 +194,7 @@ impl Run {
         })
     }
 
-    fn step_clock(&mut self, node: usize, by_ms: i64) {
+    pub(super) fn step_clock(&mut self, node: usize, by_ms: i64) {
         self.trace(|| format!("the wall clock of node {node} steps by {by_ms} ms"));
         self.totals.add(Count::ClockSteps, 1);
         *self.blackouts.stepped_ms.entry(node).or_default() += by_ms;
@@ -329,6 +329,48 @@ mod tests {
             let Done::Read(Some(lock)) = read else { panic!("{ahead_ms} ms ahead: {read:?}") };
             let lived_ms = (scene.run.now - sent) / MILLI + lock.ttl_ms.unwrap();
             assert!(lived_ms >= 30_000, "{ahead_ms} ms ahead: {lived_ms}");
+        }
+    }
+
+    /// Pauses machines with stopped clocks, writes a key while the disks are slow to save the clocks, and cuts the power as soon as the write
+    /// is acknowledged. Returns how many milliseconds of its time to live the key has lost.
+    fn lost_after_pause(
+        nodes: usize,
+        paused: usize,
+        pause: u64,
+        without: Option<NodeGuard>,
+    ) -> u64 {
+        let mut scene = Scene::with(FIRST_SEED, nodes, |run| {
+            run.options.mutant = without.map(Mutant::WithoutNode)
+        });
+        let leader = scene.leader;
+        scene.call(leader, "SET awake 1 PX 60000");
+        for node in 0..nodes {
+            scene.run.machines[node].stalled_until[1] = scene.run.now + pause + SECOND;
+        }
+        for node in (leader..).take(paused) {
+            scene.run.pause_with_stopped_clock(node % nodes, pause);
+        }
+        scene.pass(pause + MILLI);
+        let sent = scene.run.now;
+        assert_eq!(scene.call(leader, "SET key 1 PX 30000"), "OK");
+        (0..nodes).for_each(|node| scene.run.power_off(node));
+        scene.pass(SECOND);
+        (0..nodes).for_each(|node| scene.run.power_on(node));
+        scene.pass(10 * SECOND);
+        let left_ms: u64 = scene.call(leader, "PTTL key").parse().unwrap_or(0);
+        30_000_u64.saturating_sub((scene.run.now - sent) / MILLI + left_ms)
+    }
+
+    #[test]
+    fn a_pause_before_a_power_loss_is_no_downtime_for_later_writes() {
+        for (nodes, paused, pause) in
+            [(1, 1, 20 * SECOND), (3, 3, 20 * SECOND), (3, 1, 900 * MILLI)]
+        {
+            let lost = |without| lost_after_pause(nodes, paused, pause, without);
+            assert_eq!(lost(None), 0, "{paused} of {nodes} nodes");
+            let lost_ms = lost(Some(NodeGuard::EntriesWaitForSavedClocks));
+            assert!(lost_ms > 0, "{paused} of {nodes} nodes: the scene misses its case");
         }
     }
 

@@ -76,7 +76,7 @@ impl Run {
         }
     }
 
-    fn pause_with_stopped_clock(&mut self, node: usize, time: u64) {
+    pub(super) fn pause_with_stopped_clock(&mut self, node: usize, time: u64) {
         let machine = &mut self.machines[node];
         if machine.process.is_none() || machine.paused {
             return;

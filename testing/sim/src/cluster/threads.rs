@@ -287,7 +287,7 @@ impl Run {
         if machine.process.is_none() || machine.paused {
             return Ok(());
         }
-        let intake = self.choose_intake();
+        let (intake, unix_ms) = (self.choose_intake(), self.stepped_wall_clock(node));
         let machine = &mut self.machines[node];
         let Some(process) = machine.process.as_mut().filter(|_| !machine.paused) else {
             return Ok(());
@@ -296,6 +296,7 @@ impl Run {
         let began = self.is_measured.then(processor_time);
         let blocked =
             (machine.impairments.read_of(Files::Stores) == HANGS).then(|| process.blocked_reads());
+        process.handle_wall_clock(machine.clock.at(self.now), unix_ms);
         let result = process.turn(thread, intake, machine.clock.at(self.now), &mut out);
         if let (Some(before), Thread::Worker(worker)) = (blocked, thread) {
             // A worker that reads a hung disk by itself hangs too.

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use ringfort_disk::DiskError;
+use ringfort_log::GroupWrite;
 use ringfort_proto::peer::{self, Channel, consensus};
 use ringfort_replica::{ClockBody, ClockMessage, ClockReading, Output};
 use ringfort_types::{FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId, ShardTime, Term};
 
 use crate::downtime::Unreported;
+use crate::guard::NodeGuard;
 use crate::worker::{Worker, describe};
 
 /// The shards of one outage elect their leaders within about this time, and share a message.
@@ -17,9 +19,12 @@ impl Worker {
     /// Takes a reading of the wall clock, in milliseconds of Unix time.
     pub(crate) fn handle_wall_clock(&mut self, now: Monotonic, unix_ms: u64) {
         self.stale.set_wall_clock(now, unix_ms);
+        self.replicas.readings.handle_wall_clock(now, unix_ms);
+        if !self.replicas.readings.is_recall_due(now) {
+            return;
+        }
         let mut readings = std::mem::take(&mut self.replicas.readings);
-        readings.handle_wall_clock(now, unix_ms);
-        // Each reading of the wall clock counts, because the clock may be corrected while the node waits for a majority.
+        // Recalls are repeated, because the clock may be corrected while the node waits for a majority.
         readings.recall((now, unix_ms), |group, reading| {
             let Ok(open) = self.replicas.get_mut(group) else { return false };
             open.replica.handle_saved_clock(now, reading);
@@ -79,6 +84,28 @@ impl Worker {
             ));
         }
         self.save_readings();
+    }
+
+    /// Whether the next submission has to wait for a save. Its entries would otherwise lose time that passed before they were written.
+    pub(in crate::worker) fn awaits_saved_readings(&mut self) -> bool {
+        let (now, replicas) = (self.now, &mut self.replicas);
+        let Some(submission) = self.submissions.next() else { return false };
+        let Some(unix_ms) = self.stale.unix_ms(now) else { return false };
+        let is_ahead = |write: &GroupWrite| {
+            let GroupWrite::Append { group, entries, .. } = write else { return false };
+            let open = replicas.get(*group).ok().filter(|_| !entries.is_empty());
+            let Some(reading) = open.and_then(|it| it.replica.clock_reading(now)) else {
+                return false;
+            };
+            replicas.readings.hurry_if_ahead(now, unix_ms, *group, reading.time)
+        };
+        let waits = submission.writes.iter().any(is_ahead)
+            && self.replicas.settings.levels.active >= FeatureLevel::DOWNTIME
+            && self.config.guards.has(NodeGuard::EntriesWaitForSavedClocks);
+        if waits {
+            self.save_readings();
+        }
+        waits
     }
 
     fn save_readings(&mut self) {

@@ -145,7 +145,6 @@ impl Turns {
         let shards = host.with_worker(|worker| worker.shards());
         host.shared.laggards().handle_shards(clock::now(), host.number, &shards);
         readiness::look_at_replicas(host, &shards);
-        host.handle(Input::WallClock(unix_ms()));
         if host.number == 0 {
             let sync = host.shared.log_stats.slowest_sync(clock::now());
             // The warnings are taken later, so that they cover these shards.
@@ -185,6 +184,7 @@ impl Turns {
         }
         let mut driver = host.driver();
         let now = clock::now();
+        pass(&mut driver, now, Input::WallClock(unix_ms()));
         self.continue_hand_over(&mut driver, now);
         host.peers.each_backlog(|node, bytes| pass(&mut driver, now, Input::Backlog(node, bytes)));
         driver.poll(now);

@@ -13,7 +13,7 @@ use crate::cluster::disk_engines::DiskEngines;
 use crate::cluster::mix::{MILLI, SECOND};
 
 const SEED: u64 = 13_500_100;
-const DAY_MS: u64 = 86_400_000;
+const DAY_MS: i64 = 86_400_000;
 
 /// Stops the leader until another node leads.
 fn fail_over(scene: &mut Scene) {
@@ -166,26 +166,19 @@ fn the_figures_of_a_stream_equal_a_count_of_its_entries() {
 #[test]
 fn an_idle_time_survives_steps_of_the_wall_clocks_and_a_failover() {
     let mut scene = Scene::new(SEED + 20, 3, None);
-    let set_clocks = |scene: &mut Scene, day: u64| {
-        let now = scene.run.now;
-        for machine in &mut scene.run.machines {
-            machine
-                .process
-                .as_mut()
-                .unwrap()
-                .handle_wall_clock(machine.clock.at(now), day * DAY_MS);
-        }
+    let step_clocks = |scene: &mut Scene, days: i64| {
+        (0..3).for_each(|node| scene.run.step_clock(node, days * DAY_MS));
     };
-    set_clocks(&mut scene, 20_001);
+    step_clocks(&mut scene, 1);
     scene
         .call(scene.leader, "XADD x 1 f v;XGROUP CREATE x g 0;XREADGROUP GROUP g dead STREAMS x >");
     let delivered = scene.run.now;
-    for (day, fails) in [(20_000, false), (20_002, false), (19_000, true), (21_000, true)] {
+    for (days, fails) in [(-1, false), (2, false), (-1002, true), (2000, true)] {
         scene.pass(3 * SECOND);
         if fails {
             fail_over(&mut scene);
         }
-        set_clocks(&mut scene, day);
+        step_clocks(&mut scene, days);
         // Each attempt of a living consumer is a write.
         scene.call(scene.leader, "XAUTOCLAIM x g alive 3600000 0");
         let reply = scene.call(scene.leader, "XPENDING x g - + 1");

@@ -69,6 +69,11 @@ impl Run {
         self.wall_clock(node).saturating_add_signed(stepped_ms)
     }
 
+    /// Lets the workers of a node read a wall clock that is behind the true time.
+    pub(super) fn set_clock_behind(&mut self, node: usize, behind_ms: u64) {
+        self.blackouts.stepped_ms.insert(node, -behind_ms.cast_signed());
+    }
+
     pub(super) fn plan_blackout(&mut self) {
         if self.options.clocks {
             let at = self.now + 1 + self.blackouts.random.below(2 * EVERY);

@@ -203,7 +203,7 @@ impl Sites {
         while world.now() < until + HEAL {
             if world.now() >= next_look {
                 next_look += 250 * MILLI;
-                self.read_wall_clocks();
+                self.set_wall_clocks();
                 self.set_faults(&mut has_faults, until);
             }
             if world.take_woken() {
@@ -270,16 +270,10 @@ impl Sites {
         }
     }
 
-    fn read_wall_clocks(&self) {
+    fn set_wall_clocks(&self) {
         for (site, run) in self.world.runs.borrow_mut().iter_mut().enumerate() {
-            let true_ms = run.unix_ms();
-            for (node, machine) in run.machines.iter_mut().enumerate() {
-                let unix_ms = true_ms - self.world.clocks.behind_ms(site, node);
-                let now = machine.clock.at(run.now);
-                machine
-                    .process
-                    .iter_mut()
-                    .for_each(|process| process.handle_wall_clock(now, unix_ms));
+            for node in 0..run.machines.len() {
+                run.set_clock_behind(node, self.world.clocks.behind_ms(site, node));
             }
         }
     }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 
+use crate::history::Origin;
 use crate::quota::Quota;
 use crate::{
     BackupPage, BackupRead, BackupReport, ClockReadings, Cut, MirrorAnswer, MirrorProgress,
@@ -66,16 +67,6 @@ pub enum BackupStep {
     /// The answer is a [`MirrorProgress`].
     #[prost(message, tag = 21)]
     MirrorProgress(MirrorProgressRead),
-}
-
-/// Positions in the history are comparable only within one origin.
-#[derive(Clone, PartialEq, Eq, Message)]
-pub struct Origin {
-    #[prost(string, tag = 1)]
-    pub cluster_id: String,
-    /// Identifies the cluster's latest recovery from a lost majority. Each recovery changes the value.
-    #[prost(uint64, tag = 2)]
-    pub recovery: u64,
 }
 
 /// What the caller is about to do. Declaring this lets the cluster refuse a caller without the permission before the work begins.

@@ -311,3 +311,13 @@ impl HistoryPage {
         Seen { position: self.through, fingerprint: self.fingerprint }
     }
 }
+
+/// Positions in the history are comparable only within one origin.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Origin {
+    #[prost(string, tag = 1)]
+    pub cluster_id: String,
+    /// Identifies the cluster's latest recovery from a lost majority. Each recovery changes the value.
+    #[prost(uint64, tag = 2)]
+    pub recovery: u64,
+}

@@ -42,13 +42,13 @@ pub use backoff::Backoff;
 pub use backup::{BackupPage, BackupRead, GroupState, ParkedState};
 pub use backup_call::{
     BACKUP_MEDIA_TYPE, BackupCall, BackupRequest, BackupStep, Controls, ControlsRead, Description,
-    Intent, LocalControlsRead, NodeCapacity, Origin, QuotaUsage, Remarks, TakeCut, TakePartialCut,
+    Intent, LocalControlsRead, NodeCapacity, QuotaUsage, Remarks, TakeCut, TakePartialCut,
 };
 pub use backup_report::{BackupReport, CLOCK_STEP_MS, ClockReadings, ManualReport, ReportedFiles};
 pub use cut::{Cut, CutRead, HOLD_MAX, ShardCut, ShardFigures, ShardState, UNDECIDED_KEYS_MAX};
 pub use fingerprint::Seen;
 pub use follow::{Follow, Followed};
-pub use history::{Change, ChangeKind, HistoryPage, HistoryRead, Selector};
+pub use history::{Change, ChangeKind, HistoryPage, HistoryRead, Origin, Selector};
 pub use jump::{VERSION_JUMP, version_at, version_floor};
 pub use messages::{
     Ack, BACKOFF_MS_MAX, Claim, Consume, ConsumeStep, ERROR_BYTES_MAX, Extend, GROUP_BYTES_MAX,
@@ -61,11 +61,14 @@ pub use mirror::{
     MirrorProgress, MirrorProgressRead, MirrorRead, MirrorShard, MirrorStep, NewRole, Promotion,
     ShardRole, StoredRecord,
 };
-pub use operation::{Done, Operation, OperationResult, Step};
+pub use operation::{Done, Operation, ShardStep, Step};
 pub use quota_change::{EvictionRisk, QuotaChange, QuotaUpdate};
 pub use range::{DeleteRange, ListedKeys, RangeDeleted, end_of_prefix, successor};
 pub use request::{Batch, Context, Get, List, Request, Write};
-pub use response::{BatchResults, Page, RequestResult, Response, aged, aged_within, too_stale};
+pub use response::{
+    BatchResults, OperationResult, Page, RequestResult, Response, ShardAnswer, aged, aged_within,
+    too_stale,
+};
 pub use restore::{
     FLOOR_LIMIT, LOAD_CHANGES_MAX, Load, RestoreClaim, RestoreRead, RestoreState, RestoreStep,
 };
@@ -74,7 +77,7 @@ pub use ringfort_types::request::{
     Found, GetResult, Identity, Item, Limits, Principal, SettingsUpdate,
 };
 pub use ringfort_types::{AtFault, Cause, Code, Refusal, is_transient};
-pub use shard::{Answer, Expected, ShardAnswer, ShardRequest, ShardStep, ShardWrite};
+pub use shard::{Answer, Expected, ShardRequest, ShardWrite};
 pub use stages::{Stage, Stages};
 pub use status::ReadyCheck;
 pub use stream::{Credit, Scan, StreamEvent};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_types::{FeatureLevel, Key, NamespaceId, Version};
 
-use crate::{Condition, Consume, Found, Refusal, ShardStep, StreamAnswer};
+use crate::{Condition, Consume, Found, ListedKeys, MirrorStep, RestoreStep, StreamAnswer};
 
 /// One operation on one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -233,6 +233,27 @@ impl Operation {
     }
 }
 
+/// What a [`ShardWrite`](crate::ShardWrite) does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ShardStep {
+    /// Removes the keys that the shard has listed for the delete of a range.
+    DeleteListed(Arc<ListedKeys>),
+    Restore(Arc<RestoreStep>),
+    Mirror(Arc<MirrorStep>),
+}
+
+impl ShardStep {
+    /// The approximate size of the step's keys and values, in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        match self {
+            Self::DeleteListed(listed) => listed.keys.iter().map(|key| key.as_bytes().len()).sum(),
+            Self::Restore(step) => prost::Message::encoded_len(&**step),
+            Self::Mirror(step) => prost::Message::encoded_len(&**step),
+        }
+    }
+}
+
 /// What an increment adds, and the bounds of its result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
@@ -289,30 +310,5 @@ impl Done {
             | Self::Deleted(_)
             | Self::Incremented { .. } => 0,
         }
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OperationResult {
-    /// What the operation did.
-    pub done: Done,
-    /// An earlier request with the same identity caused the effect, and this is its remembered result.
-    pub replayed: bool,
-}
-
-impl OperationResult {
-    /// The answer to an [`Operation::Consume`].
-    ///
-    /// # Errors
-    /// The result belongs to another operation.
-    pub fn into_consumed(self) -> Result<StreamAnswer, Refusal> {
-        let Done::Consumed(messages) = self.done else { return Err(crate::response::mismatch()) };
-        Ok(*messages)
-    }
-
-    /// The size of the values that the operation read, in bytes.
-    #[must_use]
-    pub fn read_bytes(&self) -> usize {
-        self.done.read_bytes()
     }
 }

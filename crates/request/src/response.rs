@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
+use prost::Message;
+
+use crate::redis::{RedisAnswer, RedisWoken};
 use crate::{
-    Code, Cut, Done, GetResult, Item, OperationResult, RangeDeleted, Refusal, ShardAnswer,
+    BackupPage, Code, Cut, Done, GetResult, HistoryPage, Item, MirrorAnswer, Prepared,
+    RangeDeleted, Refusal, RestoreState, ShardState, SnapshotResults, StreamAnswer,
 };
 
 /// The response to a request that was served. Otherwise the result is a [`Refusal`].
@@ -28,6 +32,31 @@ pub type RequestResult = Result<Response, Refusal>;
 
 /// The results of a batch, in the order of its operations.
 pub type BatchResults = Vec<Result<OperationResult, Refusal>>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OperationResult {
+    /// What the operation did.
+    pub done: Done,
+    /// An earlier request with the same identity caused the effect, and this is its remembered result.
+    pub replayed: bool,
+}
+
+impl OperationResult {
+    /// The answer to an [`Operation::Consume`](crate::Operation::Consume).
+    ///
+    /// # Errors
+    /// The result belongs to another operation.
+    pub fn into_consumed(self) -> Result<StreamAnswer, Refusal> {
+        let Done::Consumed(messages) = self.done else { return Err(mismatch()) };
+        Ok(*messages)
+    }
+
+    /// The size of the values that the operation read, in bytes.
+    #[must_use]
+    pub fn read_bytes(&self) -> usize {
+        self.done.read_bytes()
+    }
+}
 
 /// One page of a listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -200,6 +229,56 @@ impl Response {
             response if response.read_bytes() > bytes_max => Err(response.dropped(why())),
             response => Ok(response),
         }
+    }
+}
+
+/// Any answer to a [`ShardRequest`](crate::ShardRequest) on its way to the sender, except that to the delete of a range.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "it travels in a box")]
+pub enum ShardAnswer {
+    History(HistoryPage),
+    Stream(StreamAnswer),
+    State(ShardState),
+    Backup(BackupPage),
+    Restore(RestoreState),
+    Mirror(MirrorAnswer),
+    Prepared(Prepared),
+    Snapshot(SnapshotResults),
+    Redis(RedisAnswer),
+    Woken(RedisWoken),
+}
+
+impl ShardAnswer {
+    /// Whether this is the answer to a step of a transaction. Like the results of an atomic batch, such an answer was admitted with its
+    /// request.
+    #[must_use]
+    pub fn is_of_transaction(&self) -> bool {
+        matches!(self, Self::Prepared(_) | Self::Snapshot(_))
+    }
+
+    /// The size of what was read.
+    #[must_use]
+    pub fn read_bytes(&self) -> usize {
+        match self {
+            Self::History(page) => page.encoded_len(),
+            Self::Stream(answer) => answer.encoded_len(),
+            Self::State(state) => state.encoded_len(),
+            Self::Backup(page) => page.encoded_len(),
+            Self::Restore(state) => state.encoded_len(),
+            Self::Mirror(answer) => answer.encoded_len(),
+            Self::Redis(answer) => answer.encoded_len(),
+            Self::Woken(woken) => woken.encoded_len(),
+            Self::Prepared(Prepared { results, .. })
+            | Self::Snapshot(SnapshotResults { results, .. }) => {
+                results.iter().map(Done::read_bytes).sum()
+            }
+        }
+    }
+}
+
+impl From<ShardAnswer> for Response {
+    fn from(answer: ShardAnswer) -> Self {
+        Self::Shard(Box::new(answer))
     }
 }
 

@@ -25,11 +25,11 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use prost::Message;
 use ringfort_types::ShardId;
 
+use crate::operation::ShardStep;
 use crate::redis::{RedisAnswer, RedisRequest, RedisWait, RedisWoken};
-use crate::response::mismatch;
+use crate::response::{ShardAnswer, mismatch};
 use crate::{
     BackupPage, BackupRead, CutRead, Follow, Followed, HistoryPage, HistoryRead, Identity,
     ListedKeys, MirrorAnswer, MirrorRead, MirrorStep, Prepare, Prepared, RangeDeleted, Refusal,
@@ -96,77 +96,6 @@ pub struct ShardWrite {
     pub step: ShardStep,
     /// Identifies the delete of a range for retries. The other steps have serial numbers instead.
     pub identity: Identity,
-}
-
-/// What a [`ShardWrite`] does.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ShardStep {
-    /// Removes the keys that the shard has listed for the delete of a range.
-    DeleteListed(Arc<ListedKeys>),
-    Restore(Arc<RestoreStep>),
-    Mirror(Arc<MirrorStep>),
-}
-
-impl ShardStep {
-    /// The approximate size of the step's keys and values, in bytes.
-    #[must_use]
-    pub fn bytes(&self) -> usize {
-        match self {
-            Self::DeleteListed(listed) => listed.keys.iter().map(|key| key.as_bytes().len()).sum(),
-            Self::Restore(step) => step.encoded_len(),
-            Self::Mirror(step) => step.encoded_len(),
-        }
-    }
-}
-
-/// Any answer to a [`ShardRequest`] on its way to the sender, except that to the delete of a range.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::large_enum_variant, reason = "it travels in a box")]
-pub enum ShardAnswer {
-    History(HistoryPage),
-    Stream(StreamAnswer),
-    State(ShardState),
-    Backup(BackupPage),
-    Restore(RestoreState),
-    Mirror(MirrorAnswer),
-    Prepared(Prepared),
-    Snapshot(SnapshotResults),
-    Redis(RedisAnswer),
-    Woken(RedisWoken),
-}
-
-impl ShardAnswer {
-    /// Whether this is the answer to a step of a transaction. Like the results of an atomic batch, such an answer was admitted with its
-    /// request.
-    #[must_use]
-    pub fn is_of_transaction(&self) -> bool {
-        matches!(self, Self::Prepared(_) | Self::Snapshot(_))
-    }
-
-    /// The size of what was read.
-    #[must_use]
-    pub fn read_bytes(&self) -> usize {
-        match self {
-            Self::History(page) => page.encoded_len(),
-            Self::Stream(answer) => answer.encoded_len(),
-            Self::State(state) => state.encoded_len(),
-            Self::Backup(page) => page.encoded_len(),
-            Self::Restore(state) => state.encoded_len(),
-            Self::Mirror(answer) => answer.encoded_len(),
-            Self::Redis(answer) => answer.encoded_len(),
-            Self::Woken(woken) => woken.encoded_len(),
-            Self::Prepared(Prepared { results, .. })
-            | Self::Snapshot(SnapshotResults { results, .. }) => {
-                results.iter().map(crate::Done::read_bytes).sum()
-            }
-        }
-    }
-}
-
-impl From<ShardAnswer> for Response {
-    fn from(answer: ShardAnswer) -> Self {
-        Self::Shard(Box::new(answer))
-    }
 }
 
 macro_rules! answers {

@@ -5,8 +5,8 @@ use ringfort_types::ShardId;
 use ringfort_types::limits::{LIST_LIMIT_MAX, SHARDS_MAX};
 
 use crate::error::{DecodeError, key};
+use crate::operation::consistency;
 use crate::peer;
-use crate::request::consistency;
 
 pub(crate) fn list_to_wire(list: List, shards: &[ShardId]) -> peer::List {
     peer::List {

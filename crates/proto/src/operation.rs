@@ -1,12 +1,12 @@
-//! Operations on keys, their conditions, and the identities of writes.
+//! Operations on keys, their conditions, the identities of writes, and the consistency of reads.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
 use ringfort_request::{
-    Condition, Consume, GROUP_BYTES_MAX, Identity, ListedKeys, MirrorStep, Operation, RestoreStep,
-    ShardStep, Step,
+    Condition, Consistency, Consume, GROUP_BYTES_MAX, Identity, ListedKeys, MirrorStep, Operation,
+    RestoreStep, ShardStep, Step,
 };
 use ringfort_types::limits::{BATCH_OPERATIONS_MAX, IDEMPOTENCY_KEY_BYTES_MAX, TTL_MS_MAX};
 use ringfort_types::{Key, SessionId, Version};
@@ -224,4 +224,25 @@ fn idempotency_key(key: Bytes) -> Result<Bytes, DecodeError> {
         let what = "must be 1 to 64 visible ASCII characters";
         Err(DecodeError::invalid("identity.idempotency_key", what))
     }
+}
+
+pub(crate) fn operations(wire: Vec<peer::Operation>) -> Result<Vec<Operation>, DecodeError> {
+    if !(1..=BATCH_OPERATIONS_MAX).contains(&wire.len()) {
+        return Err(DecodeError::invalid(
+            "operations.operations",
+            "must contain 1 to 1000 operations",
+        ));
+    }
+    let of_batch = |wire: peer::Operation| match wire.try_into()? {
+        Operation::OnShard { .. } | Operation::Consume { .. } => Err(DecodeError::invalid(
+            "operations.operations",
+            "contains the delete of a range, or a step of a consumer, a restore or a mirror",
+        )),
+        operation => Ok(operation),
+    };
+    wire.into_iter().map(of_batch).collect()
+}
+
+pub(crate) fn consistency(stale: bool) -> Consistency {
+    if stale { Consistency::Stale } else { Consistency::Linearizable }
 }

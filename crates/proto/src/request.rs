@@ -14,7 +14,7 @@ use ringfort_types::{Epoch, ReplicaId, ShardId};
 
 use crate::error::{DecodeError, key};
 use crate::listing::{list_of_wire, list_to_wire, shards_of_wire};
-use crate::operation::{embedded, identity_of_wire, identity_to_wire};
+use crate::operation::{consistency, embedded, identity_of_wire, identity_to_wire, operations};
 use crate::peer::{self, request::What};
 use crate::request_id::RequestId;
 use crate::shard_keys::ShardKeys;
@@ -174,10 +174,6 @@ fn redis(wire: Bytes) -> Result<RedisRequest, DecodeError> {
     decoded.ok_or(DecodeError::invalid("request.redis", "is malformed or too long"))
 }
 
-pub(crate) fn consistency(stale: bool) -> Consistency {
-    if stale { Consistency::Stale } else { Consistency::Linearizable }
-}
-
 fn write(wire: peer::Write) -> Result<Write, DecodeError> {
     let operation: Operation =
         wire.operation.ok_or(DecodeError::missing("write.operation"))?.try_into()?;
@@ -185,23 +181,6 @@ fn write(wire: peer::Write) -> Result<Write, DecodeError> {
         return Err(DecodeError::invalid("write.operation", "is a read"));
     }
     Ok(Write { operation, identity: identity_of_wire(wire.identity)? })
-}
-
-pub(crate) fn operations(wire: Vec<peer::Operation>) -> Result<Vec<Operation>, DecodeError> {
-    if !(1..=BATCH_OPERATIONS_MAX).contains(&wire.len()) {
-        return Err(DecodeError::invalid(
-            "operations.operations",
-            "must contain 1 to 1000 operations",
-        ));
-    }
-    let of_batch = |wire: peer::Operation| match wire.try_into()? {
-        Operation::OnShard { .. } | Operation::Consume { .. } => Err(DecodeError::invalid(
-            "operations.operations",
-            "contains the delete of a range, or a step of a consumer, a restore or a mirror",
-        )),
-        operation => Ok(operation),
-    };
-    wire.into_iter().map(of_batch).collect()
 }
 
 fn part(wire: peer::Operations) -> Result<Request, DecodeError> {

@@ -5,9 +5,8 @@ use ringfort_types::limits::SHARDS_MAX;
 use ringfort_types::{ShardId, Term};
 
 use crate::error::DecodeError;
-use crate::operation::{identity_of_wire, identity_to_wire};
+use crate::operation::{identity_of_wire, identity_to_wire, operations};
 use crate::peer::{self, txn::Step};
-use crate::request::operations;
 
 pub(crate) fn to_wire(
     TxnRequest { shard, step, identity, operations, share_bytes }: TxnRequest,

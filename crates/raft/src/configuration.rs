@@ -129,7 +129,7 @@ pub enum ChangeError {
     TooMany,
     /// The proposal was refused.
     #[error(transparent)]
-    Proposal(#[from] crate::effects::ProposeError),
+    Proposal(#[from] crate::refusal::ProposeError),
 }
 
 /// The bytes are not a valid configuration.

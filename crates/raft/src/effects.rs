@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ringfort_types::{Entry, HardState, Index, ReplicaId, Term};
 
-use crate::message::{Message, SnapshotId, SnapshotMeta};
+use crate::message::{Message, ReadId, SnapshotId, SnapshotMeta};
 use crate::position::Position;
 
 /// The role of a replica in its group.
@@ -33,10 +33,6 @@ pub struct Persist {
     /// New entries. They follow the last one or replace all entries from their first index on.
     pub entries: Vec<Entry>,
 }
-
-/// Identifies a read. The host chooses it and uses it only once per start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ReadId(pub u64);
 
 /// A confirmed read. It can be served once `index` is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -115,27 +111,4 @@ impl Effects {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
-}
-
-/// The leader as far as it is known.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LeaderHint {
-    /// The leader, if known.
-    pub leader: Option<ReplicaId>,
-    /// The current term.
-    pub term: Term,
-}
-
-/// Why a proposal was refused. Nothing changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ProposeError {
-    /// This replica is not the leader. The leader may accept the proposal.
-    #[error("not the leader of term {}", .0.term)]
-    NotLeader(LeaderHint),
-    /// Leadership is being transferred. The next leader may accept the proposal.
-    #[error("leadership is being transferred to replica {0}")]
-    Transferring(ReplicaId),
-    /// Too much is uncommitted. Try again later.
-    #[error("too many proposed bytes are not committed yet")]
-    TooMuchUncommitted,
 }

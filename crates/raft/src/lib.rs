@@ -124,6 +124,7 @@ mod message;
 mod position;
 mod progress;
 mod quorum;
+mod refusal;
 mod shrink;
 mod status;
 
@@ -132,13 +133,12 @@ pub use configuration::{
     CONFIGURATION_MARK, Change, ChangeError, Configuration, ConfigurationAge, DecodeError, Learner,
     MEMBERS_MAX,
 };
-pub use effects::{
-    Effects, LeaderHint, Persist, PersistId, ProposeError, ReadId, ReadReady, Role, SnapshotEffect,
-};
+pub use effects::{Effects, Persist, PersistId, ReadReady, Role, SnapshotEffect};
 pub use group::{Group, TransferError};
 pub use guard::{Guard, Guards};
-pub use message::{Body, Message, ReportedLoss, Round, SnapshotId, SnapshotMeta};
+pub use message::{Body, Message, ReadId, ReportedLoss, Round, SnapshotId, SnapshotMeta};
 pub use position::Position;
 pub use progress::ReplicationState;
 pub use quorum::{Election, election, majority_value, quorum_value};
+pub use refusal::{LeaderHint, ProposeError};
 pub use status::{Counters, PeerStatus, Status};

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use ringfort_types::{Entry, Index, ReplicaId, Term};
 
 use crate::configuration::Configuration;
-use crate::effects::ReadId;
 use crate::position::Position;
 
 /// A message between two replicas of a group.
@@ -24,6 +23,10 @@ pub struct Message {
     /// The content.
     pub body: Body,
 }
+
+/// Identifies a read. The host chooses it and uses it only once per start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ReadId(pub u64);
 
 /// Number of a leader's heartbeat round, or of its term check, within its term, from 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -4,7 +4,8 @@
 
 use ringfort_types::{Entry, Index, Monotonic, ReplicaId, Term};
 
-use super::{Group, State};
+use super::Group;
+use super::state::State;
 use crate::configuration::Configuration;
 use crate::guard::Guard;
 use crate::message::{Body, Message};

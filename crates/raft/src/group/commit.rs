@@ -3,7 +3,8 @@
 
 use ringfort_types::{Index, Monotonic};
 
-use super::{Group, State};
+use super::Group;
+use super::state::State;
 use crate::guard::Guard;
 use crate::quorum::quorum_value;
 

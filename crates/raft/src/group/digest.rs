@@ -7,8 +7,8 @@
 
 use std::hash::{Hash, Hasher};
 
-use super::leader::Leader;
-use super::{Group, State};
+use super::Group;
+use super::state::{Leader, State};
 use crate::config::DataLoss;
 
 impl Group {

@@ -20,8 +20,9 @@ use std::time::Duration;
 
 use ringfort_types::{Monotonic, ReplicaId};
 
+use super::Group;
 use super::election::time_below;
-use super::{Follower, Group, State};
+use super::state::{Follower, State};
 use crate::config::Priority;
 use crate::guard::Guard;
 use crate::position::Position;

@@ -18,28 +18,13 @@ use std::time::Duration;
 use ringfort_types::random::Random;
 use ringfort_types::{Monotonic, ReplicaId, Term};
 
-use super::{Follower, Group, State};
+use super::Group;
+use super::state::{Follower, State, Votes};
 use crate::config::Priority;
 use crate::guard::Guard;
 use crate::message::Body;
 use crate::position::Position;
 use crate::quorum::{Election, election};
-
-/// The first answer of each voter to a candidate.
-#[derive(Clone, Debug, Default, Hash)]
-pub(super) struct Votes(Vec<(ReplicaId, bool)>);
-
-impl Votes {
-    fn record(&mut self, from: ReplicaId, granted: bool) {
-        if self.of(from).is_none() {
-            self.0.push((from, granted));
-        }
-    }
-
-    fn of(&self, id: ReplicaId) -> Option<bool> {
-        self.0.iter().find(|(from, _)| *from == id).map(|(_, granted)| *granted)
-    }
-}
 
 impl Group {
     /// This replica may have granted a lease before its start, so it does not vote until the

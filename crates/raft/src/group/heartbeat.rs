@@ -18,8 +18,8 @@ use std::time::Duration;
 
 use ringfort_types::{Index, Monotonic, ReplicaId, Term};
 
-use super::leader::Leader;
-use super::{Group, State};
+use super::Group;
+use super::state::{Leader, State};
 use crate::config::{Reads, Settings};
 use crate::guard::Guard;
 use crate::message::{Body, Message, Round};

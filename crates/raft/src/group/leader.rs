@@ -1,81 +1,22 @@
-//! The state of a leader, the start and end of its term, and its periodic work.
+//! The start and end of a leader's term, and the leader's periodic work.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_types::{Entry, Index, Monotonic, ReplicaId};
+use ringfort_types::{Entry, Monotonic, ReplicaId};
 
-use super::reads::{PendingRead, Reader};
-use super::transfer::Transfer;
-use super::{Follower, Group, State};
+use super::Group;
+use super::state::{Follower, Leader, Reader, State};
 use crate::configuration::Configuration;
-use crate::effects::{ProposeError, SnapshotEffect};
+use crate::effects::SnapshotEffect;
 use crate::guard::Guard;
 use crate::log::entry_bytes;
 use crate::message::{Body, Round};
 use crate::position::Position;
 use crate::progress::{Progress, ReplicationState};
 use crate::quorum::quorum_value;
-
-/// The state that only a leader has.
-#[derive(Clone, Debug)]
-pub(super) struct Leader {
-    /// Index of the first entry of this term, or a later index that the host has set.
-    pub(super) term_start: Index,
-    /// The other members of the effective configuration, by id.
-    pub(super) peers: Vec<Progress>,
-    pub(super) heartbeat_due: Monotonic,
-    /// The latest round of heartbeats.
-    pub(super) round: Round,
-    /// When the latest rounds were sent, newest last.
-    pub(super) rounds: VecDeque<Monotonic>,
-    /// A read waits for a round that is not sent yet.
-    pub(super) round_wanted: bool,
-    /// The latest term check.
-    pub(super) check: Round,
-    /// A read waits for a term check that has not begun.
-    pub(super) check_wanted: bool,
-    /// Reads that wait for a round or a term check, in order.
-    pub(super) reads: VecDeque<PendingRead>,
-    /// Reads that wait for the first commit of the term.
-    pub(super) early_reads: Vec<Reader>,
-    pub(super) transfer: Option<Transfer>,
-    /// Another replica was asked to take over, so there is no lease for the rest of this term.
-    pub(super) lease_forfeited: bool,
-    pub(super) uncommitted_bytes: usize,
-    /// When the group last had something to do.
-    pub(super) busy: Monotonic,
-    /// The index of the membership change that this leader began.
-    pub(super) change_begun: Option<Index>,
-    /// The leader commits nothing before this time.
-    pub(super) held_until: Monotonic,
-    /// The planned length of the hold that ends at `held_until`, or 0 without a hold. It is short, and an idle group has to stay small.
-    pub(super) hold_ns: u32,
-}
-
-impl Leader {
-    /// Ends the hold, if there is one, and returns for how many nanoseconds it has lasted.
-    pub(super) fn end_hold(&mut self, now: Monotonic) -> u64 {
-        let left = std::mem::take(&mut self.held_until).0.saturating_sub(now.0);
-        u64::from(std::mem::take(&mut self.hold_ns)).saturating_sub(left)
-    }
-
-    /// When a round was sent, if that is still known.
-    pub(super) fn sent(&self, round: Round) -> Option<Monotonic> {
-        let before_last = usize::try_from(self.round.0.checked_sub(round.0)?).ok()?;
-        self.rounds.iter().rev().nth(before_last).copied()
-    }
-
-    pub(super) fn peer(&self, id: ReplicaId) -> Option<&Progress> {
-        self.peers.iter().find(|peer| peer.id == id)
-    }
-
-    /// Whether the log must be kept for a peer that receives a snapshot or the entries after it.
-    pub(super) fn needs_log(&self, now: Monotonic, timeout: Duration) -> bool {
-        self.peers.iter().any(|peer| peer.needs_log(now, timeout))
-    }
-}
+use crate::refusal::ProposeError;
 
 impl Group {
     /// Records that a message arrived from a peer, and returns the peer. Returns `None` and counts

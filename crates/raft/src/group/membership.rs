@@ -2,13 +2,14 @@
 
 use ringfort_types::{Monotonic, ReplicaId};
 
-use super::{Group, State};
+use super::Group;
+use super::state::State;
 use crate::configuration::{Change, ChangeError, Configuration};
-use crate::effects::ProposeError;
 use crate::guard::Guard;
 use crate::position::Position;
 use crate::progress::ReplicationState;
 use crate::quorum::majority_value;
+use crate::refusal::ProposeError;
 
 impl Group {
     /// Begins a membership change by appending the joint configuration, which is effective at once.

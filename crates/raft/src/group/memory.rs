@@ -3,8 +3,9 @@
 //! Capacity is freed with heartbeats and when the group quiesces, not at once, because the next
 //! write would allocate it again.
 
+use super::Group;
 use super::snapshot::SENT_MAX;
-use super::{Group, State};
+use super::state::State;
 use crate::effects::SnapshotEffect;
 use crate::progress::Progress;
 use crate::shrink::shrink;

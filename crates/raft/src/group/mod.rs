@@ -27,6 +27,7 @@ mod reads;
 mod replication;
 mod snapshot;
 mod spill;
+mod state;
 mod term_checks;
 mod transfer;
 
@@ -38,19 +39,16 @@ use ringfort_types::{Index, Monotonic, ReplicaId, Term};
 
 use crate::config::{Config, DataLoss, InitialState};
 use crate::configuration::{CONFIGURATION_MARK, Configuration};
-use crate::effects::{
-    LeaderHint, PersistId, ProposeError, ReadId, ReadReady, Role, SnapshotEffect,
-};
+use crate::effects::{PersistId, ReadReady, Role, SnapshotEffect};
 use crate::guard::Guard;
 use crate::log::Log;
 use crate::log_writes::LogWrites;
-use crate::message::{Body, Message};
+use crate::message::{Body, Message, ReadId};
 use crate::position::Position;
+use crate::refusal::{LeaderHint, ProposeError};
 use crate::status::{Counters, PeerStatus, Status};
 
-use election::Votes;
-use leader::Leader;
-use snapshot::Incoming;
+use state::{Follower, Incoming, State};
 
 pub use transfer::TransferError;
 
@@ -115,26 +113,6 @@ pub struct Group {
     reported_role: (Role, Term),
 
     counters: Counters,
-}
-
-/// The replica's role, with the state that belongs to the role.
-#[derive(Clone, Debug)]
-enum State {
-    Follower(Follower),
-    PreCandidate(Votes),
-    Candidate(Votes),
-    Leader(Box<Leader>),
-}
-
-/// What a follower knows of its log in relation to the leader's.
-#[derive(Clone, Debug, Default, Hash)]
-struct Follower {
-    /// The log agrees with that of this term's leader up to this index.
-    matched: Index,
-    /// The last index acknowledged to the leader.
-    acknowledged: Index,
-    /// Send an acknowledgement even if it contains nothing new.
-    ack_due: bool,
 }
 
 impl Group {

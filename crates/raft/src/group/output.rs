@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 
 use ringfort_types::{Entry, HardState, Index};
 
-use super::{Group, State};
+use super::Group;
+use super::state::State;
 use crate::effects::{Effects, Persist};
 use crate::log::entry_bytes;
 use crate::message::Message;

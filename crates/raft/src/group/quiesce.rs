@@ -10,7 +10,8 @@
 
 use ringfort_types::{Monotonic, ReplicaId};
 
-use super::{Group, State};
+use super::Group;
+use super::state::State;
 use crate::guard::Guard;
 use crate::message::{Body, Message};
 use crate::position::Position;

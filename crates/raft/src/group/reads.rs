@@ -13,38 +13,19 @@
 
 use ringfort_types::{Index, Monotonic, ReplicaId};
 
-use super::{Group, State};
+use super::Group;
+use super::state::{PendingRead, Reader, State};
 use crate::config::Reads;
-use crate::effects::{ProposeError, ReadId, ReadReady};
+use crate::effects::ReadReady;
 use crate::guard::Guard;
-use crate::message::{Body, Round};
+use crate::message::{Body, ReadId, Round};
 use crate::progress::Progress;
 use crate::quorum::quorum_value;
+use crate::refusal::ProposeError;
 
 /// Largest number of waiting reads from other replicas. Further ones are dropped, and their senders
 /// ask again.
 const READS_FROM_OTHERS_MAX: usize = 4096;
-
-/// The origin of a read.
-#[derive(Clone, Copy, Debug, Hash)]
-pub(super) enum Reader {
-    /// This replica.
-    Here(ReadId),
-    /// Another replica.
-    There { replica: ReplicaId, read: ReadId, nonce: u64 },
-}
-
-/// A read that waits for a round.
-#[derive(Clone, Copy, Debug, Hash)]
-pub(super) struct PendingRead {
-    pub(super) reader: Reader,
-    index: Index,
-    /// The first round of heartbeats, and the first term check, that began after the read.
-    round: Round,
-    pub(super) check: Round,
-    /// Whether the host sees to the confirmation, so that the group may be quiesced meanwhile.
-    pub(super) is_checked: bool,
-}
 
 impl Group {
     /// Requests an index that covers everything committed before now.

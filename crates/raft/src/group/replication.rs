@@ -12,8 +12,9 @@
 
 use ringfort_types::{Entry, Index, ReplicaId};
 
+use super::Group;
 use super::snapshot::{SENT_MAX, grace_until};
-use super::{Group, State};
+use super::state::State;
 use crate::config::Settings;
 use crate::configuration::Configuration;
 use crate::effects::SnapshotEffect;

@@ -16,7 +16,8 @@
 use bytes::Bytes;
 use ringfort_types::{Index, Monotonic, ReplicaId};
 
-use super::{Group, State};
+use super::Group;
+use super::state::{Incoming, State};
 use crate::config::Settings;
 use crate::effects::SnapshotEffect;
 use crate::guard::Guard;
@@ -30,24 +31,6 @@ const CHUNKS_WORTH_KEEPING: u64 = 16;
 /// A peer is stuck after this many election timeouts without progress. The installation of a large
 /// snapshot shows none.
 const STUCK_TIMEOUTS: u32 = 60;
-
-/// A snapshot that is being received.
-#[derive(Clone, Debug, Hash)]
-pub(super) struct Incoming {
-    from: ReplicaId,
-    snapshot: SnapshotMeta,
-    /// Bytes received and staged by the host.
-    staged: u64,
-    /// Bytes after the host has staged the current chunk, and whether it is the last one.
-    staging: Option<(u64, bool)>,
-    installing: bool,
-}
-
-impl Incoming {
-    pub(super) fn staged(&self) -> u64 {
-        self.staged
-    }
-}
 
 /// A peer that has died keeps its snapshot open for at most so many election timeouts.
 const GRACE_TIMEOUTS_MAX: u32 = 600;

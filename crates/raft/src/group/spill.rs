@@ -14,8 +14,9 @@
 
 use ringfort_types::{Entry, Index, Monotonic, ReplicaId};
 
+use super::Group;
 use super::snapshot::SENT_MAX;
-use super::{Group, State};
+use super::state::State;
 use crate::effects::SnapshotEffect;
 use crate::log::entry_bytes;
 use crate::message::Body;

@@ -17,7 +17,8 @@
 
 use ringfort_types::{Monotonic, ReplicaId, Term};
 
-use super::{Group, State};
+use super::Group;
+use super::state::State;
 use crate::config::Reads;
 use crate::effects::ReadReady;
 use crate::message::Round;

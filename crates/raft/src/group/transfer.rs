@@ -9,19 +9,11 @@
 
 use ringfort_types::{Monotonic, ReplicaId};
 
-use super::{Group, State};
-use crate::effects::LeaderHint;
+use super::Group;
+use super::state::{State, Transfer};
 use crate::guard::Guard;
 use crate::message::Body;
-
-/// A transfer in progress.
-#[derive(Clone, Copy, Debug, Hash)]
-pub(super) struct Transfer {
-    pub(super) to: ReplicaId,
-    /// When to give up and accept proposals again.
-    deadline: Monotonic,
-    asked: bool,
-}
+use crate::refusal::LeaderHint;
 
 /// Why leadership is not transferred. Nothing changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

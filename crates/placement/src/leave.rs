@@ -81,7 +81,7 @@ pub fn removal_report(
     let is_affected = |group: &ShardPlacement| group.voters().any(|voter| voter.node == *node);
     let live_without = |group: &ShardPlacement| {
         let others = group.voters().filter(|voter| voter.node != *node);
-        others.filter(|voter| members.is_alive(voter)).count()
+        others.filter(|voter| voter.is_alive(members)).count()
     };
     let mut report = RemovalReport::default();
     if is_affected(catalog) && 2 * live_without(catalog) <= catalog.voters().count() {

@@ -85,12 +85,10 @@ pub use member::{
     Capacity, CapacityError, DuplicateMember, Member, MemberState, Members, ReplicationFactor,
     ReplicationFactorError, Zone,
 };
-pub use placement::{
-    ApplyError, DesiredNodes, NoActiveNode, Placement, Replica, Role, ShardPlacement,
-};
+pub use placement::{ApplyError, DesiredNodes, Placement, Replica, Role, ShardPlacement, Step};
 pub use plan::{Priority, plan};
-pub use rebalance::{desired_placement, target_catalog, target_placement};
+pub use rebalance::{NoActiveNode, desired_placement, target_catalog, target_placement};
 pub use ring::{Ring, point};
 pub use room::{Fit, next_step_with_room};
 pub use share::{Share, fair_shares};
-pub use step::{Blocker, NextStep, Step, next_step};
+pub use step::{Blocker, NextStep, next_step};

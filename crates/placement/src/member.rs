@@ -2,8 +2,6 @@
 
 use ringfort_types::NodeId;
 
-use crate::placement::Replica;
-
 /// A failure domain: nodes in one zone may fail together. Any text; nodes without a zone share the
 /// empty one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -137,12 +135,6 @@ impl Members {
     /// The member's position in [`Self::as_slice`].
     pub(crate) fn position(&self, id: &NodeId) -> Option<usize> {
         self.0.binary_search_by(|member| member.id.cmp(id)).ok()
-    }
-
-    /// Whether the replica can acknowledge entries, as far as is known.
-    pub(crate) fn is_alive(&self, replica: &Replica) -> bool {
-        let member = self.get(&replica.node);
-        !replica.quarantined && member.is_some_and(|member| member.state != MemberState::Down)
     }
 
     /// Whether the node is a member in this state.

@@ -20,9 +20,7 @@ use std::sync::Arc;
 
 use ringfort_types::{NodeId, ReplicaId, ShardId};
 
-use crate::member::{Members, ReplicationFactor};
-use crate::rebalance::target_placement;
-use crate::step::Step;
+use crate::member::{MemberState, Members};
 
 /// The role of a replica in its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -56,6 +54,12 @@ impl Replica {
     pub fn is_voter(&self) -> bool {
         self.role == Role::Voter
     }
+
+    /// Whether the replica can acknowledge entries, as far as is known.
+    pub(crate) fn is_alive(&self, members: &Members) -> bool {
+        let member = members.get(&self.node);
+        !self.quarantined && member.is_some_and(|member| member.state != MemberState::Down)
+    }
 }
 
 /// The nodes that should hold a shard: sorted by id, without duplicates.
@@ -85,11 +89,34 @@ impl DesiredNodes {
     }
 }
 
+/// One change of a shard's group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Add a learner, under a new id.
+    AddLearner {
+        /// The node that receives the replica.
+        node: NodeId,
+        /// The voter that the learner replaces when it is promoted.
+        replaces: Option<ReplicaId>,
+    },
+    /// Make the learners voters and remove the voter that they replace, in one joint change. To be done
+    /// when all of them have caught up.
+    Promote {
+        /// The learners. One that replaces a voter is alone.
+        learners: Vec<ReplicaId>,
+    },
+    /// Remove the replicas from the group, in one joint change. The leader may be among them.
+    Remove {
+        /// The replicas: voters or learners.
+        replicas: Vec<ReplicaId>,
+    },
+}
+
 /// The placement of one shard. Copies share their memory, so a map of many shards is cheap to copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ShardPlacement {
-    replicas: Arc<Vec<Replica>>,
-    desired: DesiredNodes,
+    pub(crate) replicas: Arc<Vec<Replica>>,
+    pub(crate) desired: DesiredNodes,
 }
 
 /// A step does not apply to this shard, because it was made from another placement. Nothing has
@@ -251,63 +278,14 @@ impl ShardPlacement {
 /// The placement of all shards of a cluster. A shard's number is its index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Placement {
-    shards: Vec<ShardPlacement>,
+    pub(crate) shards: Vec<ShardPlacement>,
 }
-
-/// No member is active, so no node can hold a shard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no node is active, so no node can hold a shard")]
-pub struct NoActiveNode;
 
 impl Placement {
     /// Creates a placement from the shards, in order.
     #[must_use]
     pub fn new(shards: Vec<ShardPlacement>) -> Self {
         Self { shards }
-    }
-
-    /// The placement of a new cluster: each shard has a voter on each of its desired nodes. `next_id`
-    /// returns the id for a new replica on the given node. It is called once per replica, shard by
-    /// shard.
-    ///
-    /// # Errors
-    /// No member is active.
-    pub fn initial(
-        shards: u32,
-        members: &Members,
-        factor: ReplicationFactor,
-        mut next_id: impl FnMut(&NodeId) -> ReplicaId,
-    ) -> Result<Self, NoActiveNode> {
-        let blank = (0..shards).map(|_| ShardPlacement::default()).collect();
-        let mut placement = Self { shards: blank };
-        placement.rebalance(members, factor);
-        for shard in &mut placement.shards {
-            if shard.desired.0.is_empty() {
-                return Err(NoActiveNode);
-            }
-            let mut voter = |node: &NodeId| Replica {
-                id: next_id(node),
-                node: node.clone(),
-                role: Role::Voter,
-                quarantined: false,
-            };
-            shard.replicas = Arc::new(shard.desired.0.iter().map(&mut voter).collect());
-        }
-        Ok(placement)
-    }
-
-    /// Updates the desired nodes of all shards with [`target_placement`]. Call it when the members or
-    /// the replication factor change. Returns the shards whose desired nodes changed.
-    pub fn rebalance(&mut self, members: &Members, factor: ReplicationFactor) -> Vec<ShardId> {
-        let desired = target_placement(self, members, factor);
-        let mut changed = Vec::new();
-        for ((id, shard), desired) in (0..).map(ShardId).zip(&mut self.shards).zip(desired) {
-            if shard.desired != desired {
-                shard.desired = desired;
-                changed.push(id);
-            }
-        }
-        changed
     }
 
     /// All shards, in order.

@@ -3,8 +3,8 @@
 use ringfort_types::ShardId;
 
 use crate::member::{MemberState, Members};
-use crate::placement::{Placement, Replica, ShardPlacement};
-use crate::step::{NextStep, Step, View, next_step};
+use crate::placement::{Placement, Replica, ShardPlacement, Step};
+use crate::step::{NextStep, View, next_step};
 
 /// The priority of a step. The first variant is the most urgent one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,7 +55,7 @@ fn has_begun(shard: &ShardPlacement) -> bool {
 
 fn priority(view: &View<'_>, step: &Step) -> Priority {
     let drains = |voter: &Replica| view.members.is_in_state(&voter.node, MemberState::Draining);
-    let alive = view.shard.voters().filter(|voter| view.members.is_alive(voter)).count();
+    let alive = view.shard.voters().filter(|voter| voter.is_alive(view.members)).count();
     if !matches!(step, Step::AddLearner { .. }) || has_begun(view.shard) {
         Priority::Finish
     } else if alive < view.shard.desired().nodes().len() {

@@ -17,8 +17,8 @@ use std::cmp::Reverse;
 use ringfort_types::NodeId;
 
 use crate::member::{Member, MemberState, Members};
-use crate::placement::{DesiredNodes, ShardPlacement};
-use crate::step::{NextStep, Step, next_step};
+use crate::placement::{DesiredNodes, ShardPlacement, Step};
+use crate::step::{NextStep, next_step};
 
 /// Whether a shard fits on a node that has no voter of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

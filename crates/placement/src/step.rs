@@ -43,30 +43,7 @@
 use ringfort_types::{NodeId, ReplicaId};
 
 use crate::member::{MemberState, Members};
-use crate::placement::{Replica, Role, ShardPlacement};
-
-/// One change of a shard's group.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
-    /// Add a learner, under a new id.
-    AddLearner {
-        /// The node that receives the replica.
-        node: NodeId,
-        /// The voter that the learner replaces when it is promoted.
-        replaces: Option<ReplicaId>,
-    },
-    /// Make the learners voters and remove the voter that they replace, in one joint change. To be done
-    /// when all of them have caught up.
-    Promote {
-        /// The learners. One that replaces a voter is alone.
-        learners: Vec<ReplicaId>,
-    },
-    /// Remove the replicas from the group, in one joint change. The leader may be among them.
-    Remove {
-        /// The replicas: voters or learners.
-        replicas: Vec<ReplicaId>,
-    },
-}
+use crate::placement::{Replica, Role, ShardPlacement, Step};
 
 /// What to do next for a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -176,7 +153,7 @@ impl<'a> View<'a> {
         let may_go =
             |voter: &&Replica| voter.quarantined || !self.shard.desired().contains(&voter.node);
         let mut surplus: Vec<_> = self.shard.voters().filter(may_go).collect();
-        surplus.sort_by_key(|voter| (!voter.quarantined, self.members.is_alive(voter), voter.id));
+        surplus.sort_by_key(|voter| (!voter.quarantined, voter.is_alive(self.members), voter.id));
         let together = if self.voters() == 3 && self.desired() == 1 { 2 } else { 1 };
         let replicas: Vec<_> = surplus.iter().take(together).map(|voter| voter.id).collect();
         (replicas.len() == together).then_some(NextStep::Take(Step::Remove { replicas }))
@@ -209,7 +186,7 @@ impl<'a> View<'a> {
         let too_few = self.voters() + learners < self.desired();
         let damaged = self.shard.voters().find(|voter| voter.node == *node);
         let replaced = damaged.or_else(|| {
-            self.surplus_voter().filter(|voter| !too_few || !self.members.is_alive(voter))
+            self.surplus_voter().filter(|voter| !too_few || !voter.is_alive(self.members))
         });
         let replaces = replaced.map(|voter| voter.id);
         (too_few || replaces.is_some()).then(|| Step::AddLearner { node: node.clone(), replaces })
@@ -219,7 +196,7 @@ impl<'a> View<'a> {
     fn surplus_voter(&self) -> Option<&Replica> {
         let surplus =
             self.shard.voters().filter(|voter| !self.shard.desired().contains(&voter.node));
-        surplus.min_by_key(|voter| (self.members.is_alive(voter), voter.id))
+        surplus.min_by_key(|voter| (voter.is_alive(self.members), voter.id))
     }
 
     /// Permits the step if the group has a quorum of live voters before and after it, and if the shard does
@@ -244,7 +221,7 @@ impl<'a> View<'a> {
 
     /// The number of live voters.
     fn alive(&self, shard: &ShardPlacement) -> usize {
-        shard.voters().filter(|voter| self.members.is_alive(voter)).count()
+        shard.voters().filter(|voter| voter.is_alive(self.members)).count()
     }
 
     fn is_down(&self, node: &NodeId) -> bool {

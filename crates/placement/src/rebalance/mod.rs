@@ -32,7 +32,7 @@ mod draft;
 mod target;
 
 pub use catalog::target_catalog;
-pub use target::target_placement;
+pub use target::{NoActiveNode, target_placement};
 
 use crate::member::{Members, ReplicationFactor};
 use crate::placement::{DesiredNodes, Placement};

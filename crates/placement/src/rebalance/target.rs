@@ -1,4 +1,5 @@
-//! The desired nodes of all shards while a cluster grows from one node.
+//! The desired nodes that a [`Placement`] stores: at the start of a cluster, after a change of its members, and while the cluster grows
+//! from one node.
 //!
 //! ```text
 //!   nodes    replication factor 3: the shards of a cluster that began with node a
@@ -11,12 +12,13 @@
 //! available, not more.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use ringfort_types::NodeId;
+use ringfort_types::{NodeId, ReplicaId, ShardId};
 
 use super::desired_placement;
 use crate::member::{MemberState, Members, ReplicationFactor};
-use crate::placement::{DesiredNodes, Placement, ShardPlacement};
+use crate::placement::{DesiredNodes, Placement, Replica, Role, ShardPlacement};
 
 /// Returns the desired nodes of each shard, in the order of shards: what to store when the members or the
 /// replication factor change.
@@ -47,6 +49,57 @@ pub fn target_placement(
         }
     }
     target
+}
+
+/// No member is active, so no node can hold a shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("no node is active, so no node can hold a shard")]
+pub struct NoActiveNode;
+
+impl Placement {
+    /// The placement of a new cluster: each shard has a voter on each of its desired nodes. `next_id`
+    /// returns the id for a new replica on the given node. It is called once per replica, shard by
+    /// shard.
+    ///
+    /// # Errors
+    /// No member is active.
+    pub fn initial(
+        shards: u32,
+        members: &Members,
+        factor: ReplicationFactor,
+        mut next_id: impl FnMut(&NodeId) -> ReplicaId,
+    ) -> Result<Self, NoActiveNode> {
+        let blank = (0..shards).map(|_| ShardPlacement::default()).collect();
+        let mut placement = Self { shards: blank };
+        placement.rebalance(members, factor);
+        for shard in &mut placement.shards {
+            if shard.desired.nodes().is_empty() {
+                return Err(NoActiveNode);
+            }
+            let mut voter = |node: &NodeId| Replica {
+                id: next_id(node),
+                node: node.clone(),
+                role: Role::Voter,
+                quarantined: false,
+            };
+            shard.replicas = Arc::new(shard.desired.nodes().iter().map(&mut voter).collect());
+        }
+        Ok(placement)
+    }
+
+    /// Updates the desired nodes of all shards with [`target_placement`]. Call it when the members or
+    /// the replication factor change. Returns the shards whose desired nodes changed.
+    pub fn rebalance(&mut self, members: &Members, factor: ReplicationFactor) -> Vec<ShardId> {
+        let desired = target_placement(self, members, factor);
+        let mut changed = Vec::new();
+        for ((id, shard), desired) in (0..).map(ShardId).zip(&mut self.shards).zip(desired) {
+            if shard.desired != desired {
+                shard.desired = desired;
+                changed.push(id);
+            }
+        }
+        changed
+    }
 }
 
 /// Whether the shard is on its way to three or more voters and a node among them is down for the moment. Its

@@ -19,9 +19,8 @@ use ringfort_types::GroupId;
 
 use crate::Base;
 use crate::chain::{Chain, Segment};
-use crate::format::{Body, Record, SegmentId};
+use crate::format::{Body, Record, Rewrite, SegmentId};
 use crate::group::Group;
-use crate::opening::Rewrite;
 use segment_scan::SegmentScan;
 
 /// If more than this fraction of a usual segment is still needed, groups are asked to compact

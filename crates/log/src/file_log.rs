@@ -37,7 +37,6 @@ use crate::record_writer::DroppedGroup;
 use crate::segment_pool::SegmentPool;
 use crate::submission_queue::SubmissionQueue;
 use crate::{Headroom, LogEvent, LogOptions, LogStats, SourceId, Submission, SubmissionId};
-use fill::Fill;
 
 /// The state that reopening passes to the running log.
 pub(crate) struct ReopenedState {
@@ -101,6 +100,16 @@ pub struct FileLog {
     events: VecDeque<LogEvent>,
     failed: bool,
     pub(crate) stats: LogStats,
+}
+
+/// The result of filling a batch.
+enum Fill {
+    /// The batch has records.
+    Batch,
+    /// There is nothing to write now.
+    Nothing,
+    /// The next record does not fit into the rest of the segment; the batch needs this many bytes.
+    SegmentFull(u64),
 }
 
 impl FileLog {

@@ -3,9 +3,8 @@
 use ringfort_types::{HardState, ReplicaId, Term};
 
 use crate::chain::Chain;
-use crate::format::{SegmentId, StateRecord};
+use crate::format::{Rewrite, SegmentId, StateRecord};
 use crate::live::LiveEntries;
-use crate::opening::Rewrite;
 use crate::{Base, Damage, DamageKind};
 
 #[derive(Clone, Debug, Default)]

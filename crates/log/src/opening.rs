@@ -6,31 +6,12 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-use ringfort_types::{GroupId, Index, Term};
+use ringfort_types::GroupId;
 
 use crate::builder::{Batch, BatchBuilder};
 use crate::chain::Chain;
-use crate::format::{ENTRY_HEADER_BYTES, flags, kinds, push_rewritten, push_state, state_bytes};
+use crate::format::{Rewrite, flags, kinds, push_rewritten, push_state, state_bytes};
 use crate::group::Group;
-
-/// An entry to write again in a newer segment.
-#[derive(Clone, Debug)]
-pub(crate) struct Rewrite {
-    pub(crate) group: GroupId,
-    /// The sequence number of the record that first wrote the entry.
-    pub(crate) sequence: u64,
-    pub(crate) index: Index,
-    pub(crate) term: Term,
-    pub(crate) payload: Bytes,
-}
-
-impl Rewrite {
-    /// Length of its record.
-    pub(crate) fn record_bytes(&self) -> usize {
-        ENTRY_HEADER_BYTES + self.payload.len()
-    }
-}
 
 /// Builds the batches of an opening. The builder's segment is the active one of the chain.
 pub(crate) struct Opening<'a> {

@@ -7,12 +7,11 @@ use ringfort_types::{GroupId, Index, ReplicaId};
 use crate::builder::BatchBuilder;
 use crate::chain::Chain;
 use crate::format::{
-    ENTRY_HEADER_BYTES, SegmentId, kinds, push_append, push_compact, push_create, push_drop,
-    push_hard_state, push_rewritten,
+    ENTRY_HEADER_BYTES, Rewrite, SegmentId, kinds, push_append, push_compact, push_create,
+    push_drop, push_hard_state, push_rewritten,
 };
 use crate::group::Group;
 use crate::live::LiveEntries;
-use crate::opening::Rewrite;
 use crate::submission_queue::QueueItem;
 
 /// The sequence numbers of a group that is created in batch `b` start at `b << CREATION_SHIFT`.

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::reopen::PayloadPlace;
 use ringfort_disk::{DiskError, FileName};
 use ringfort_types::{Applied, Entry, GroupId, HardState, Index, ReplicaId, Term};
+
+use crate::format::SegmentId;
 
 /// A source of submissions: a worker, numbered from 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -264,4 +265,19 @@ pub struct ReopenedLog {
     /// Damage may have hidden the creation of groups. A group that is missing here may exist, and
     /// may have voted and acknowledged. The log keeps this flag forever.
     pub groups_may_be_missing: bool,
+}
+
+/// Where a payload is in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct PayloadPlace {
+    pub(crate) segment: SegmentId,
+    pub(crate) offset: u64,
+    pub(crate) length: u32,
+    pub(crate) checksum: u32,
+}
+
+impl PayloadPlace {
+    pub(crate) fn end(&self) -> u64 {
+        self.offset + u64::from(self.length)
+    }
 }

@@ -3,7 +3,7 @@
 
 use ringfort_disk::{DiskErrorKind, DiskOperation};
 
-use super::FileLog;
+use super::{FileLog, Fill};
 use crate::LogEvent;
 use crate::builder::SegmentContext;
 use crate::format::{ALIGNMENT, BATCH_HEADER_BYTES, RECORD_HEADER_BYTES, SegmentChecksum};
@@ -18,16 +18,6 @@ const REWRITE_BYTES_PER_BATCH: u64 = 256 << 10;
 const MARKER_BYTES: u64 = ALIGNMENT;
 
 const _: () = assert!((BATCH_HEADER_BYTES + RECORD_HEADER_BYTES) as u64 <= MARKER_BYTES);
-
-/// The result of filling a batch.
-pub(super) enum Fill {
-    /// The batch has records.
-    Batch,
-    /// There is nothing to write now.
-    Nothing,
-    /// The next record does not fit into the rest of the segment; the batch needs this many bytes.
-    SegmentFull(u64),
-}
 
 impl FileLog {
     /// Fills a batch with submissions first and rewritten entries second, or in reverse order if

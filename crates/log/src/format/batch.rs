@@ -148,7 +148,7 @@ fn parse_header(
         flags: fields.u16()?,
         segment: SegmentId(fields.u64()?),
         offset: fields.u64()?,
-        sequence: super::record::counter(fields.u64()?)?,
+        sequence: super::fields::counter(fields.u64()?)?,
         previous: SegmentId(fields.u64()?),
         previous_end: fields.u64()?,
         oldest: SegmentId(fields.u64()?),

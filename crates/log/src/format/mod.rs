@@ -18,6 +18,7 @@
 
 mod batch;
 mod checksum;
+mod fields;
 mod record;
 mod salvage;
 mod state;
@@ -27,10 +28,11 @@ pub(crate) use batch::{
     read_batch, read_header,
 };
 pub(crate) use checksum::SegmentChecksum;
+pub(crate) use fields::{RECORD_HEADER_BYTES, Target};
 pub(crate) use record::{
-    Body, DIRECTORY_ENTRY_BYTES, DirectoryEntry, ENTRY_HEADER_BYTES, RECORD_HEADER_BYTES, Record,
-    RecordRead, Target, kinds, may_begin_record, push_append, push_compact, push_create,
-    push_directory, push_drop, push_hard_state, push_rewritten, push_state, read_record,
+    Body, DIRECTORY_ENTRY_BYTES, DirectoryEntry, ENTRY_HEADER_BYTES, Record, RecordRead, Rewrite,
+    kinds, may_begin_record, push_append, push_compact, push_create, push_directory, push_drop,
+    push_hard_state, push_rewritten, push_state, read_record,
 };
 pub(crate) use salvage::intact_records;
 pub(crate) use state::{StateRecord, TermRun, state_bytes};

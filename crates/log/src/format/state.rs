@@ -2,7 +2,7 @@
 
 use ringfort_types::{HardState, Index, ReplicaId, Term};
 
-use super::record::{RECORD_HEADER_BYTES, Target, read_base, read_hard_state};
+use super::fields::{RECORD_HEADER_BYTES, Target, read_base, read_hard_state};
 use super::{Fields, SegmentId};
 use crate::{Base, Damage, DamageKind};
 

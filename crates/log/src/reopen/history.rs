@@ -4,16 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_disk::Disk;
 
+use super::location::{Source, UNPROVEN};
 use super::reader::SegmentReader;
 use super::reads::Reads;
-use super::replay::{Replay, Source};
+use super::replay::Replay;
 use super::scan::{Scan, Step};
 use super::survey::{Survey, survey};
 use crate::format::{ALIGNMENT, BatchHeader, SegmentId};
 use crate::{LogError, LogOptions};
-
-/// Marks entries that are not proven durable in their segment.
-pub(super) const UNPROVEN: SegmentId = SegmentId(u64::MAX);
 
 /// If unreadable places may hide batches, this many batch numbers are skipped.
 const SKIPPED: u64 = 1 << 20;

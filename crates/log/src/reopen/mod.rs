@@ -12,6 +12,7 @@
 //! opening is complete, and nothing that it replaces is changed before that.
 
 mod history;
+mod location;
 mod payload;
 mod reader;
 mod reads;
@@ -21,27 +22,12 @@ mod scan;
 mod slots;
 mod survey;
 
-use ringfort_disk::{Disk, FileName};
+use ringfort_disk::Disk;
 use ringfort_types::Monotonic;
 
-use crate::format::SegmentId;
 use crate::{FileLog, LogError, LogOptions, ReopenedLog};
-pub(crate) use payload::PayloadPlace;
 pub use payload::load_payloads_of;
 use reads::Reads;
-
-/// A place in the log, for messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Location {
-    pub(crate) segment: SegmentId,
-    pub(crate) offset: u64,
-}
-
-impl Location {
-    fn file(self) -> FileName {
-        self.segment.file()
-    }
-}
 
 /// Opens the log in a data directory, or creates one. When it returns, the log accepts submissions,
 /// and everything that it found is durable in a new segment. Files that do not belong to the log are

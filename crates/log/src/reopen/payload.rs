@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use ringfort_disk::{Disk, DiskErrorKind, DiskOperation};
 
-use super::history::UNPROVEN;
-use super::replay::Source;
-use crate::format::{ENTRY_HEADER_BYTES, SegmentId};
+use super::location::{Source, UNPROVEN};
+use crate::format::ENTRY_HEADER_BYTES;
+use crate::store::PayloadPlace;
 use crate::{LogError, ReopenedGroup};
 
 /// Smaller payloads are always held: their places would take as much memory.
@@ -27,21 +27,6 @@ impl Payload {
             Self::Held(payload) => payload.len(),
             Self::OnDisk(place) => place.length as usize,
         }
-    }
-}
-
-/// Where a payload is in the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct PayloadPlace {
-    segment: SegmentId,
-    offset: u64,
-    length: u32,
-    checksum: u32,
-}
-
-impl PayloadPlace {
-    fn end(&self) -> u64 {
-        self.offset + u64::from(self.length)
     }
 }
 

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_types::{GroupId, HardState, Index, ReplicaId, Term};
 
-use super::Location;
+use super::location::{Location, Source};
 use super::payload::{Payload, PayloadMemory};
 use super::scan::{Region, is_numbered};
 use super::slots::{Slot, Slots};
@@ -53,20 +53,6 @@ struct Gap {
     /// The sequence number of the last record before the missing records.
     sequence: u64,
     commit: Index,
-}
-
-/// The origin of the records that are applied.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Source {
-    pub(super) segment: SegmentId,
-    /// Where the entries are stored: the segment, or a mark for unproven ones.
-    pub(super) stored_in: SegmentId,
-}
-
-impl Source {
-    pub(super) fn new(segment: SegmentId, stored_in: SegmentId) -> Self {
-        Self { segment, stored_in }
-    }
 }
 
 impl ReplayedGroup {

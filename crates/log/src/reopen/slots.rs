@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use ringfort_types::{Index, Term};
 
-use super::Location;
+use super::location::Location;
 use super::payload::Payload;
 use crate::Base;
 use crate::format::{SegmentId, StateRecord};

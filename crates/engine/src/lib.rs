@@ -30,6 +30,7 @@
 //! of its own: it catches up from the node's log. `docs/formats/snapshot.md` describes the bytes of
 //! snapshots. Every engine has to pass the tests in [`suite`].
 
+mod engine;
 mod heads;
 mod job;
 mod memory;
@@ -40,13 +41,14 @@ pub mod suite;
 mod table_engine;
 mod tables;
 
+pub use engine::{CompactionStatus, EngineStats, StorageEngine};
 pub use heads::{HEAD_BYTES, Scanned, ValueHead};
 pub use job::{Job, JobDone, JobId, JobLane};
 pub use memory::{MemoryEngine, MemoryOptions};
 pub use store::{
-    CompactionStatus, CompletedFlush, EngineError, EngineStats, Generation, Range, Retention,
-    STORED_KEY_BYTES_MAX, STORED_VALUE_BYTES_MAX, ScanControl, SnapshotId, Staging, StorageEngine,
-    StoreSize, StreamError, Value, WriteBatch, WriteOperation,
+    CompletedFlush, EngineError, Generation, Range, Retention, STORED_KEY_BYTES_MAX,
+    STORED_VALUE_BYTES_MAX, ScanControl, SnapshotId, Staging, StoreSize, StreamError, Value,
+    WriteBatch, WriteOperation,
 };
 pub use table_engine::{TableEngine, TableGuard, TableOptions};
 pub use tables::{

@@ -39,10 +39,11 @@ use self::files::SnapshotFile;
 use self::flush::Flushes;
 use self::stores::Stores;
 
+use crate::engine::{EngineStats, StorageEngine};
 use crate::records::{KeyHasher, OrderedIndex};
 use crate::store::{
-    CompletedFlush, EngineError, EngineStats, Generation, Range, Retention, ScanControl,
-    SnapshotId, StorageEngine, StoreSize, StreamError, Value, WriteBatch,
+    CompletedFlush, EngineError, Generation, Range, Retention, ScanControl, SnapshotId, StoreSize,
+    StreamError, Value, WriteBatch,
 };
 
 /// Settings of a [`MemoryEngine`].

@@ -16,10 +16,10 @@ mod decode;
 mod encode;
 mod layout;
 
-pub(crate) use decode::{Decoder, Fault, Sink};
+pub(crate) use decode::{Decoder, Sink};
 pub(crate) use encode::{Encoder, Frame};
 pub(crate) use layout::{
-    FILE_HEADER_BYTES, FORMAT_VERSION, StreamHeader, check_file_header, file_header,
+    FILE_HEADER_BYTES, FORMAT_VERSION, Fault, StreamHeader, check_file_header, file_header,
 };
 
 #[cfg(test)]

@@ -27,8 +27,9 @@ pub use model::Model;
 pub use random::Random;
 pub use tables::{ModelTables, TablesDefect};
 
+use crate::engine::StorageEngine;
 use crate::job::JobDone;
-use crate::store::{CompletedFlush, EngineError, StorageEngine};
+use crate::store::{CompletedFlush, EngineError};
 use crate::tables::TableStore;
 
 /// Creates engines for a case. All of them use the same disk, one at a time.

@@ -24,6 +24,7 @@ mod compactions;
 mod ends;
 mod errors;
 mod guard;
+mod jobs;
 mod loads;
 mod merge;
 mod opening;
@@ -49,11 +50,11 @@ use ringfort_types::{Applied, GroupId};
 
 use self::buffer::{deleted_record, value_record};
 use self::cache::{ContentId, RecordCache};
-pub(crate) use self::ends::JobResult;
-use self::ends::write_buffers;
 use self::errors::{engine_error, file_name};
 pub use self::guard::TableGuard;
 use self::guard::TableGuards;
+pub(crate) use self::jobs::JobResult;
+use self::jobs::write_buffers;
 use self::loads::{LoadJob, Loads};
 pub use self::options::TableOptions;
 use self::pieces::Pieces;
@@ -62,13 +63,13 @@ use self::snapshot::{SnapshotReader, lock};
 use self::staging::Stagings;
 use self::store::{Files, Flushing, Store};
 use self::work::{WriteKind, Writes};
+use crate::engine::{CompactionStatus, EngineStats, StorageEngine};
 use crate::heads::{Scanned, ValueHead};
 use crate::job::{Job, JobDone, JobId, JobLane};
 use crate::records::KeyHasher;
 use crate::store::{
-    CompactionStatus, CompletedFlush, EngineError, EngineStats, Generation, Range, Retention,
-    ScanControl, SnapshotId, Staging, StorageEngine, StoreSize, StreamError, Value, WriteBatch,
-    WriteOperation,
+    CompletedFlush, EngineError, Generation, Range, Retention, ScanControl, SnapshotId, Staging,
+    StoreSize, StreamError, Value, WriteBatch, WriteOperation,
 };
 use crate::tables::{TableStats, TablesId, TablesState};
 

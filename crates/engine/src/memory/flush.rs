@@ -26,7 +26,8 @@ use ringfort_types::{Applied, GroupId};
 
 use super::files::{self, SnapshotFile};
 use super::stores::Stores;
-use crate::store::{CompletedFlush, EngineError, EngineStats, Generation, SnapshotId};
+use crate::engine::EngineStats;
+use crate::store::{CompletedFlush, EngineError, Generation, SnapshotId};
 use crate::stream::file_header;
 
 /// Flushes that write at the same time.

@@ -15,44 +15,10 @@
 use xxhash_rust::xxh3::Xxh3;
 
 use super::layout::{
-    FORMAT_VERSION, FRAME_HEADER_BYTES, FrameHeader, KIND_RECORDS, PROLOGUE_BYTES,
-    STREAM_HEADER_BYTES, STREAM_MAGIC, StreamHeader, Tail, check_prologue, frame_crc, salt_of,
+    FRAME_HEADER_BYTES, Fault, FrameHeader, KIND_RECORDS, PROLOGUE_BYTES, STREAM_HEADER_BYTES,
+    STREAM_MAGIC, StreamHeader, Tail, check_prologue, frame_crc, salt_of,
 };
-use crate::store::{STORED_KEY_BYTES_MAX, STORED_VALUE_BYTES_MAX, StoreSize, StreamError};
-
-/// Why a stream or file was rejected.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
-    /// The data is damaged.
-    Damaged {
-        /// Offset in bytes.
-        offset: u64,
-        reason: String,
-    },
-    /// The data is intact, but has a newer format version.
-    Newer { found: u16 },
-}
-
-impl Fault {
-    pub(super) fn damaged(offset: u64, reason: impl Into<String>) -> Self {
-        let reason = reason.into();
-        Self::Damaged { offset, reason }
-    }
-}
-
-impl From<Fault> for StreamError {
-    fn from(fault: Fault) -> Self {
-        match fault {
-            Fault::Damaged { offset, reason } => Self { offset, reason },
-            Fault::Newer { found } => Self {
-                offset: 0,
-                reason: format!(
-                    "it has snapshot format version {found}, but this replica reads at most version {FORMAT_VERSION}"
-                ),
-            },
-        }
-    }
-}
+use crate::store::{STORED_KEY_BYTES_MAX, STORED_VALUE_BYTES_MAX, StoreSize};
 
 /// Receives the content of a stream.
 pub(crate) trait Sink {

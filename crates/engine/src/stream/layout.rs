@@ -2,8 +2,9 @@
 
 use ringfort_types::{Applied, GroupId, Index, Term};
 
-use super::Fault;
-use crate::store::{Generation, STORED_KEY_BYTES_MAX, STORED_VALUE_BYTES_MAX, StoreSize};
+use crate::store::{
+    Generation, STORED_KEY_BYTES_MAX, STORED_VALUE_BYTES_MAX, StoreSize, StreamError,
+};
 
 /// The version that is written, and the newest version that can be read.
 pub(crate) const FORMAT_VERSION: u16 = 1;
@@ -240,4 +241,38 @@ pub(super) fn u32_at(bytes: &[u8], at: usize) -> u32 {
 
 pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(std::array::from_fn(|i| bytes[at + i]))
+}
+
+/// Why a stream or file was rejected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Fault {
+    /// The data is damaged.
+    Damaged {
+        /// Offset in bytes.
+        offset: u64,
+        reason: String,
+    },
+    /// The data is intact, but has a newer format version.
+    Newer { found: u16 },
+}
+
+impl Fault {
+    pub(super) fn damaged(offset: u64, reason: impl Into<String>) -> Self {
+        let reason = reason.into();
+        Self::Damaged { offset, reason }
+    }
+}
+
+impl From<Fault> for StreamError {
+    fn from(fault: Fault) -> Self {
+        match fault {
+            Fault::Damaged { offset, reason } => Self { offset, reason },
+            Fault::Newer { found } => Self {
+                offset: 0,
+                reason: format!(
+                    "it has snapshot format version {found}, but this replica reads at most version {FORMAT_VERSION}"
+                ),
+            },
+        }
+    }
 }

@@ -12,10 +12,10 @@ use ringfort_types::{Applied, GroupId};
 use super::model::{random_batch, random_key};
 use super::random::Random;
 use super::{Harness, Model, Step};
+use crate::engine::StorageEngine;
 use crate::memory::{MemoryEngine, MemoryOptions};
 use crate::store::{
-    CompletedFlush, Generation, Range, Retention, SnapshotId, Staging, StorageEngine, StreamError,
-    WriteBatch,
+    CompletedFlush, Generation, Range, Retention, SnapshotId, Staging, StreamError, WriteBatch,
 };
 
 /// Called between the end of one process and the start of the next, for example to simulate a power

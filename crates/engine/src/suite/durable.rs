@@ -6,7 +6,8 @@ use super::model::{applied, puts, random_batch};
 use super::random::Random;
 use super::snapshots::read_rest;
 use super::{Case, Harness, Model, Step};
-use crate::store::{CompletedFlush, EngineError, Generation, Retention, StorageEngine};
+use crate::engine::StorageEngine;
+use crate::store::{CompletedFlush, EngineError, Generation, Retention};
 
 const GROUP: GroupId = GroupId(3);
 /// The retention of a group that no longer exists.

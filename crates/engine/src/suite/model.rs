@@ -6,8 +6,9 @@ use bytes::Bytes;
 use ringfort_types::{Applied, GroupId, Index, Term};
 
 use super::random::Random;
+use crate::engine::StorageEngine;
 use crate::heads::ValueHead;
-use crate::store::{Range, ScanControl, StorageEngine, StoreSize, WriteBatch, WriteOperation};
+use crate::store::{Range, ScanControl, StoreSize, WriteBatch, WriteOperation};
 
 /// A store as an ordered map.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

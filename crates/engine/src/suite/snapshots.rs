@@ -6,7 +6,8 @@ use ringfort_types::GroupId;
 use super::model::{applied, delete, puts, random_batch};
 use super::random::Random;
 use super::{Case, Harness, Model};
-use crate::store::{EngineError, SnapshotId, StorageEngine, WriteBatch};
+use crate::engine::StorageEngine;
+use crate::store::{EngineError, SnapshotId, WriteBatch};
 
 const GROUP: GroupId = GroupId(3);
 

@@ -22,6 +22,9 @@ const ENTRY_OVERHEAD: usize = 64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ContentId(pub(super) u64);
 
+/// The rows of a store's tables between two flushes: its content, and the number of flushes before.
+pub(super) type TablesVersion = (ContentId, u64);
+
 /// What is in memory of a key.
 #[derive(Clone, Copy)]
 pub(super) enum Cached<'a> {

@@ -4,65 +4,18 @@
 //! waits for the next flush or for [`retry_compaction`](crate::StorageEngine::retry_compaction), so
 //! a full disk causes no loop.
 
+mod state;
+
 use ringfort_disk::{DiskError, DiskErrorKind};
 use ringfort_types::GroupId;
 
 use super::TableEngine;
-use super::ends::JobResult;
 use super::errors::disk_error;
+use super::jobs::JobResult;
 use super::work::WriteKind;
-use crate::store::CompactionStatus;
-use crate::tables::{Backlog, TableError, TablesId};
-
-/// The compactions of one store.
-#[derive(Default)]
-pub(super) struct Compactions {
-    under_way: Option<Extent>,
-    request: Option<Request>,
-    /// The backlog at the end of the last flush or compaction.
-    backlog: Backlog,
-    failure: Option<TableError>,
-}
-
-/// Which files a compaction merges.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Extent {
-    /// The compaction merges the files that the tables choose.
-    Step,
-    All,
-}
-
-/// The state of a request to merge all files.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Request {
-    AwaitsFlush,
-    Due,
-    /// Smaller compactions continue meanwhile: they may fit on the disk.
-    AwaitsRetry,
-}
-
-impl Compactions {
-    pub(super) fn status(&self) -> CompactionStatus<'_> {
-        CompactionStatus { backlog: self.backlog, failure: self.failure.as_ref() }
-    }
-
-    /// Whether the store can be flushed.
-    pub(super) fn allow_flush(&self) -> bool {
-        self.backlog != Backlog::AtLimit
-    }
-
-    fn make_due(&mut self, awaited: Request) {
-        if self.request == Some(awaited) {
-            self.request = Some(Request::Due);
-        }
-    }
-
-    fn forget_failure(&mut self) {
-        if self.request != Some(Request::AwaitsRetry) {
-            self.failure = None;
-        }
-    }
-}
+use crate::tables::{TableError, TablesId};
+pub(super) use state::Compactions;
+use state::{Extent, Request};
 
 impl TableEngine {
     /// Compacts all files of a store, after the next flush if there are changes in memory.

@@ -9,7 +9,7 @@ use std::mem::discriminant;
 
 use bytes::Bytes;
 
-use super::cache::ContentId;
+use super::cache::TablesVersion;
 use super::skips::skip_cost;
 use crate::heads::ValueHead;
 use crate::store::Range;
@@ -205,9 +205,6 @@ impl Piece {
         PIECE_OVERHEAD + 2 * origin.len() + ends + rows + self.values.0.capacity()
     }
 }
-
-/// The rows of a store's tables between two flushes: its content, and the number of flushes before.
-pub(super) type TablesVersion = (ContentId, u64);
 
 /// The tables of a piece, its origin, and the number of reads that had ended when it was read.
 type Position = (TablesVersion, Origin, u64);

@@ -4,7 +4,8 @@
 //! Staged tables have generation 0 until the first flush of the installed content. So after a crash
 //! before that, [`StorageEngine::open`](crate::StorageEngine::open) never chooses them.
 
-use std::collections::BTreeMap;
+mod incoming;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,13 +14,14 @@ use ringfort_types::{Applied, GroupId};
 
 use super::TableEngine;
 use super::buffer::Buffer;
-use super::ends::{Flushed, JobResult, write_buffers};
 use super::errors::disk_error;
+use super::jobs::{Flushed, JobResult, write_buffers};
 use super::work::WriteKind;
-use crate::records::{Record, Sequence};
 use crate::store::{EngineError, Generation, Staging, StreamError};
-use crate::stream::{Decoder, Fault, Sink, StreamHeader};
-use crate::tables::{TableError, Tables, TablesId, TablesState};
+use crate::stream::{Decoder, Fault};
+use crate::tables::{TableError, TablesId, TablesState};
+pub(super) use incoming::Stagings;
+use incoming::{Incoming, Loader};
 
 /// The first number of staged tables. Other tables are numbered by the generation that created them.
 const FIRST_STAGED: Generation = Generation(1 << 48);
@@ -28,53 +30,6 @@ const FIRST_STAGED: Generation = Generation(1 << 48);
 const PARTS_MAX: usize = 8;
 /// The factor by which parts get smaller when the snapshots of all stores need too much memory.
 const SMALLER: usize = 8;
-
-/// A snapshot that is being received.
-struct Incoming {
-    /// Tells this snapshot from earlier ones of the same store.
-    number: u64,
-    decoder: Decoder,
-    loader: Loader,
-    error: Option<StreamError>,
-    id: TablesId,
-    /// `None`: so far, all rows are in memory.
-    tables: Option<Arc<dyn Tables>>,
-    is_writing: bool,
-    is_full: bool,
-}
-
-/// Collects records.
-struct Loader {
-    group: GroupId,
-    buffer: Buffer,
-}
-
-impl Sink for Loader {
-    fn header(&mut self, header: &StreamHeader) -> Result<(), String> {
-        match header.group == self.group {
-            true => Ok(()),
-            false => Err(format!("it belongs to group {}, not {}", header.group, self.group)),
-        }
-    }
-
-    fn record(&mut self, key_len: usize, joined: &[u8]) {
-        self.buffer.put(Record::from_joined(Sequence::default(), key_len, joined));
-    }
-}
-
-/// All snapshots that are being received.
-#[derive(Default)]
-pub(super) struct Stagings {
-    incoming: BTreeMap<GroupId, Incoming>,
-    begun: u64,
-}
-
-impl Stagings {
-    /// Memory of all records, in bytes.
-    pub(super) fn bytes(&self) -> usize {
-        self.incoming.values().map(|incoming| incoming.loader.buffer.bytes()).sum()
-    }
-}
 
 impl TableEngine {
     /// Begins to receive a snapshot.

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use ringfort_types::Applied;
 
 use super::buffer::Buffer;
-use super::cache::ContentId;
+use super::cache::{ContentId, TablesVersion};
 use super::compactions::Compactions;
 use super::merge::Merge;
-use super::pieces::TablesVersion;
 use crate::records::{KeyHasher, Record};
 use crate::store::{Generation, Range, ScanControl, StoreSize};
 use crate::tables::{TableError, Tables, TablesId};

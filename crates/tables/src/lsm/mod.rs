@@ -40,38 +40,13 @@ use ringfort_engine::{
 };
 
 use guard::io_error;
+pub use shared::LsmOptions;
 use shared::{OpenDirectory, Shared};
 use tree::{LsmStore, LsmTree};
 
 // A stored key has one more byte, and a block may hold other rows beside a value.
 const _: () = assert!(STORED_KEY_BYTES_MAX < u16::MAX as usize);
 const _: () = assert!(STORED_VALUE_BYTES_MAX < u32::MAX as usize / 2);
-
-/// Limits for all tables of a node together.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LsmOptions {
-    /// Size of the cache for blocks. Default: 64 MiB.
-    pub cache_bytes: u64,
-    /// Files that stay open between reads. Default: 256.
-    pub descriptors_max: usize,
-    /// Unmerged changes of one store. With so many, [`Tables::add`] fails until a compaction has
-    /// succeeded. Less than 8 counts as 8. Default: 128.
-    pub runs_max: u8,
-    /// Compactions plan as if the disk had at most this size, and no more free space than that. Tests
-    /// lower it. Default: no limit.
-    pub disk_bytes_max: u64,
-}
-
-impl Default for LsmOptions {
-    fn default() -> Self {
-        Self {
-            cache_bytes: 64 << 20,
-            descriptors_max: 256,
-            runs_max: 128,
-            disk_bytes_max: u64::MAX,
-        }
-    }
-}
 
 /// Tables in a directory, on the crate `lsm-tree`.
 pub struct LsmTables {

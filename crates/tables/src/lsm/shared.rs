@@ -1,4 +1,4 @@
-//! What all tables of a node share: caches, counters, and the list of open directories.
+//! What all tables of a node share: limits, caches, counters, and the list of open directories.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -11,11 +11,36 @@ use lsm_tree::{
 };
 use ringfort_engine::{SharedTableStats, TableError};
 
-use super::LsmOptions;
 use super::compaction::{RUNS_MIN, file_bytes};
 use super::directory;
 use super::guard::{io_error, reading};
 use super::tree::LsmTree;
+
+/// Limits for all tables of a node together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LsmOptions {
+    /// Size of the cache for blocks. Default: 64 MiB.
+    pub cache_bytes: u64,
+    /// Files that stay open between reads. Default: 256.
+    pub descriptors_max: usize,
+    /// Unmerged changes of one store. With so many, [`Tables::add`](ringfort_engine::Tables::add) fails until a compaction has
+    /// succeeded. Less than 8 counts as 8. Default: 128.
+    pub runs_max: u8,
+    /// Compactions plan as if the disk had at most this size, and no more free space than that. Tests
+    /// lower it. Default: no limit.
+    pub disk_bytes_max: u64,
+}
+
+impl Default for LsmOptions {
+    fn default() -> Self {
+        Self {
+            cache_bytes: 64 << 20,
+            descriptors_max: 256,
+            runs_max: 128,
+            disk_bytes_max: u64::MAX,
+        }
+    }
+}
 
 /// The open directories. Those that are being opened or closed have a dead reference.
 pub(super) type OpenTrees = HashMap<PathBuf, Weak<LsmTree>>;

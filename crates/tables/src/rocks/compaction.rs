@@ -5,8 +5,8 @@ use ringfort_engine::TableError;
 use rocksdb::properties::BACKGROUND_ERRORS;
 use rocksdb::{BottommostLevelCompaction, CompactOptions, ErrorKind, WaitForCompactOptions};
 
-use super::Shared;
 use super::error::database_error;
+use super::shared::Shared;
 
 impl Shared {
     /// Merges all files with keys of a range.

@@ -8,8 +8,8 @@ use ringfort_engine::TableError;
 use rocksdb::properties::num_files_at_level;
 use rocksdb::{IngestExternalFileOptions, SstFileWriter, WaitForCompactOptions};
 
-use super::Shared;
 use super::error::database_error;
+use super::shared::Shared;
 
 /// A change is split into files of about this size.
 const FILE_BYTES: u64 = 64 << 20;

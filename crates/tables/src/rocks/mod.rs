@@ -13,6 +13,7 @@ mod compaction;
 mod error;
 mod files;
 mod manifest;
+mod shared;
 mod store;
 
 use std::collections::HashMap;
@@ -30,6 +31,7 @@ use rocksdb::{
 };
 
 use error::{database_error, io_error};
+use shared::Shared;
 use store::{RocksStore, id_of, prefix, prefix_end};
 
 /// Files that are not yet ingested.
@@ -57,16 +59,6 @@ impl Default for RocksDbOptions {
 pub struct RocksDbTables {
     shared: Arc<Shared>,
     open: Mutex<HashMap<TablesId, Weak<RocksStore>>>,
-}
-
-struct Shared {
-    database: DB,
-    options: Options,
-    cache: Cache,
-    /// Directory for files that are not yet ingested.
-    new: PathBuf,
-    next_file: AtomicU64,
-    ingested_bytes: AtomicU64,
 }
 
 impl RocksDbTables {

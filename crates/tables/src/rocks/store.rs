@@ -10,8 +10,8 @@ use ringfort_types::GroupId;
 use rocksdb::{DBIterator, IteratorMode, ReadOptions};
 use self_cell::self_cell;
 
-use super::Shared;
 use super::error::database_error;
+use super::shared::Shared;
 use crate::row::{STATE_KEY, decode_state, encode_state, stored_key, stored_range};
 
 /// Group and generation, as big-endian numbers, so that stores are in the order of their ids.

@@ -1,17 +1,21 @@
-//! What is known about a command before it runs: its number of arguments, its keys, and who runs it.
+//! What is known about a command before it runs: its number of arguments, its keys, and who runs it. [`Db::call`] runs a command.
 
 use bytes::Bytes;
-use ringfort_request::redis::{RedisRequest, keys};
 
-use crate::commands::subcommands::Subcommand;
-pub use crate::commands::{UNSUPPORTED, all, find, resolve};
+pub use crate::commands::{UNSUPPORTED, all, find, first_key, resolve};
 use crate::db::Db;
 use crate::error::Result;
 use crate::number::parse_integer;
 use crate::reply::Reply;
 
+/// The estimated time of a call, in nanoseconds.
+const CALL_WORK: u64 = 150;
+
 /// Runs a command at the leader. It gets the arguments without the command's name, and their number fits [`Command::arity`].
 pub type Function = fn(&mut Db<'_>, &[Bytes]) -> Result<Reply>;
+
+/// The syntax, which begins with the name, the arity of the whole command, and a function that also gets the subcommand's name.
+pub(crate) type Subcommand = (&'static str, i32, Function);
 
 /// Who runs a command.
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +41,7 @@ pub enum MovableKeys {
 
 impl MovableKeys {
     /// `None`: the call is malformed.
-    fn find(self, words: &[Bytes]) -> Option<&[Bytes]> {
+    fn among(self, words: &[Bytes]) -> Option<&[Bytes]> {
         match self {
             Self::Stored(position) => {
                 let (mut options, mut key) = (words.get(position.into()..)?, None);
@@ -215,7 +219,7 @@ impl Command {
     #[must_use]
     pub fn lacks_keys_in(&self, words: &[Bytes]) -> bool {
         let needed = self.movable_keys.filter(|keys| !matches!(keys, MovableKeys::Stored(_)));
-        let lacks_movable = needed.is_some_and(|it| it.find(words).unwrap_or_default().is_empty());
+        let lacks_movable = needed.is_some_and(|it| it.among(words).unwrap_or_default().is_empty());
         !self.has(Self::IS_SCRIPT) && (lacks_movable || self.keys_in(words).next().is_none())
     }
 
@@ -228,15 +232,29 @@ impl Command {
             Err(_) => (words.len() + 1).saturating_sub(last.unsigned_abs().into()),
         };
         let fixed = words.iter().take(end).skip(first.unsigned_abs().into());
-        let movable = self.movable_keys.and_then(|keys| keys.find(words));
+        let movable = self.movable_keys.and_then(|keys| keys.among(words));
         fixed.step_by(step.max(1).into()).chain(movable.unwrap_or_default())
     }
 }
 
-/// The Ringfort key of the first key that the first command of a request names.
-#[must_use]
-pub fn first_key(request: &RedisRequest) -> Option<Bytes> {
-    let words = &request.programs.first()?.calls.first()?.arguments;
-    let name = find(words.first()?)?.keys_in(words).next()?;
-    (name.len() <= keys::NAME_BYTES_MAX).then(|| keys::key(request.database, name))
+impl Db<'_> {
+    /// Runs a command whose number of words has been checked. If the command fails, its writes are undone.
+    pub fn call(&mut self, command: &Command, words: &[Bytes]) -> Result<Reply> {
+        let (Runner::Leader(function), [_, arguments @ ..]) = (command.runner, words) else {
+            return Err(format!("ERR '{}' does not run in a database", command.name).into());
+        };
+        self.release_all();
+        self.spend(CALL_WORK + 20 * words.len() as u64)?;
+        self.buffer.keep_command();
+        self.set_counts_hits(command.counts_hits());
+        let result = function(self, arguments);
+        if result.is_err() {
+            self.buffer.undo_command();
+        } else if self.buffer.has_command_written() {
+            self.running.removes_first.get_or_insert(command.has(Command::REMOVES));
+            self.running.has_added |= !command.has(Command::REMOVES);
+        }
+        self.buffer.keep_command();
+        result
+    }
 }

@@ -7,48 +7,38 @@ mod access;
 mod entry;
 mod limits;
 mod pages;
+mod watch;
 
 use bytes::Bytes;
 use ringfort_request::redis::keys::{self, Kind};
 use ringfort_request::redis::{
     Activity, Blocked, DatabaseSize, Ending, Events, Listing, Part, Program, RedisRequest,
-    RedisWait, Store, Stored, Watched, WatchedKeys,
+    RedisWait, Store, Stored,
 };
+use ringfort_types::ShardTime;
 use ringfort_types::limits::TTL_MS_MAX;
 use ringfort_types::random::Random;
-use ringfort_types::{ShardTime, Version};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub use self::entry::Entry;
-pub(crate) use self::limits::Mode;
 pub(crate) use self::pages::{PageId, StoredPage};
+use crate::Leader;
 use crate::buffer::Buffer;
-use crate::command::{Command, Runner};
+use crate::collection::Series;
 use crate::cursors::{Pace, Position};
 use crate::error::{Error, Result};
-use crate::reply::{Protocol, Reply};
-use crate::series::Series;
-use crate::{Leader, long, stream_changes};
+use crate::leader::Moment;
+use crate::program_limits::{ITEM_BYTES, Mode};
+use crate::reply::Protocol;
 
-/// The work that a program may do without a pause, in nanoseconds. It is far below an election timeout.
-pub(crate) const WORK_MAX: u64 = 200_000_000;
-/// The estimated times of a call, a read, a listed key, and a first write, which also has to be logged and applied.
-const CALL_WORK: u64 = 150;
-const READ_WORK: u64 = 400;
+/// The estimated times of a read, a listed key, and a first write, which also has to be logged and applied.
+pub(super) const READ_WORK: u64 = 400;
 const LIST_WORK: u64 = 300;
 const WRITE_WORK: u64 = 2_000;
 /// The most keys that one attempt of a program asks the disk for.
 const GUESSES_MAX: u32 = 1024;
 /// A longer argument is rarely a key.
 const WARMED_NAME_BYTES_MAX: usize = 256;
-
-/// The times at which a round runs.
-#[derive(Clone, Copy, Debug)]
-pub struct Moment {
-    pub time: ShardTime,
-    /// The leader's wall clock, in milliseconds of Unix time.
-    pub unix_ms: u64,
-}
 
 /// The state of the program that runs.
 #[derive(Debug, Default)]
@@ -289,7 +279,7 @@ impl Db<'_> {
 
     /// Copies a part of a page, within the limits of a command.
     pub(crate) fn copy(&mut self, part: &[u8]) -> Result<Bytes> {
-        self.running.copied_bytes += part.len() + if self.is_long() { long::ITEM_BYTES } else { 0 };
+        self.running.copied_bytes += part.len() + if self.is_long() { ITEM_BYTES } else { 0 };
         if self.running.copied_bytes > 2 * self.program_bytes_max() {
             return Err(self.too_large());
         }
@@ -382,26 +372,6 @@ impl Db<'_> {
 
 /// Commands that call other commands, or that outlast a program.
 impl Db<'_> {
-    /// Runs a command whose number of words has been checked. If the command fails, its writes are undone.
-    pub fn call(&mut self, command: &Command, words: &[Bytes]) -> Result<Reply> {
-        let (Runner::Leader(function), [_, arguments @ ..]) = (command.runner, words) else {
-            return Err(format!("ERR '{}' does not run in a database", command.name).into());
-        };
-        self.release_all();
-        self.spend(CALL_WORK + 20 * words.len() as u64)?;
-        self.buffer.keep_command();
-        self.running.counts_hits = command.counts_hits();
-        let result = function(self, arguments);
-        if result.is_err() {
-            self.buffer.undo_command();
-        } else if self.buffer.has_command_written() {
-            self.running.removes_first.get_or_insert(command.has(Command::REMOVES));
-            self.running.has_added |= !command.has(Command::REMOVES);
-        }
-        self.buffer.keep_command();
-        result
-    }
-
     /// Says that the command runs a script. The commands that follow can neither block nor work in steps.
     pub fn begin_script(&mut self) {
         self.running.is_alone = false;
@@ -446,7 +416,7 @@ impl Db<'_> {
         self.running.is_alone
     }
 
-    /// Whether the command may meet [`Obstacle::Long`](ringfort_request::redis::Obstacle::Long) to become a [listing](long::Listing).
+    /// Whether the command may meet [`Obstacle::Long`](ringfort_request::redis::Obstacle::Long) to become a [listing](crate::long::Listing).
     pub(crate) fn can_become_listing(&self) -> bool {
         self.running.is_alone && self.running.resume_after.is_none() && self.request.may_be_long
     }
@@ -461,35 +431,6 @@ impl Db<'_> {
     pub fn continue_after(&mut self, name: Bytes) {
         self.running.ending =
             Some(Ending::Part(Part { resume_after: Some(name), ..Part::default() }));
-    }
-
-    /// Returns the state of keys to the connection. It ignores the buffer, whose writes count as later changes.
-    pub(crate) fn watch(&mut self, names: &[Bytes]) -> Result<()> {
-        let revision = self.store.revision().0;
-        let watched = |name: &Bytes| {
-            self.select_name(name, false)?;
-            let (version, is_stream) = self.stored_version()?;
-            let fingerprint =
-                if is_stream { stream_changes::of_entries(self, name)? } else { None };
-            Ok(Watched { name: name.clone(), version: version.0, revision, fingerprint })
-        };
-        let keys = names.iter().map(watched).collect::<Result<_>>()?;
-        self.running.ending = Some(Ending::Watched(WatchedKeys { keys }));
-        Ok(())
-    }
-
-    /// Whether a key has been written, removed or has expired since its `WATCH`.
-    pub(crate) fn has_changed(&mut self, watched: &Watched) -> Result<bool> {
-        if watched.fingerprint.is_some() {
-            return Ok(stream_changes::of_entries(self, &watched.name)? != watched.fingerprint);
-        }
-        self.select_name(&watched.name, false)?;
-        if self.buffer.get(&self.key).is_some() {
-            return Ok(true);
-        }
-        let (version, revision) = (self.stored_version()?.0, Version(watched.revision));
-        Ok(version.0 != watched.version
-            || version == Version::ABSENT && self.store.has_existed_since(&self.key, revision)?)
     }
 }
 

@@ -7,8 +7,9 @@ use bytes::Bytes;
 use ringfort_request::redis::{Obstacle, Store, keys};
 
 use crate::buffer::{Origin, Write};
-use crate::db::{Db, Mode};
+use crate::db::Db;
 use crate::error::{Error, Result};
+use crate::program_limits::Mode;
 use crate::reply::Reply;
 
 /// The estimated times of a listing, and of the removal of one key, in nanoseconds.

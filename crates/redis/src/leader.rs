@@ -1,51 +1,22 @@
-//! What a worker keeps for Redis programs, and the limits that it gives them.
+//! What a worker keeps for Redis programs, and the times that it gives them.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use ringfort_request::quota::Quotas;
 use ringfort_request::redis::Events;
+use ringfort_types::ShardTime;
 use ringfort_types::random::Random;
 
 use crate::cursors::Cursors;
-use crate::{Error, Moment, ScriptHost, long};
+use crate::program_limits::{ProgramLimits, out_of_memory, shared_bytes};
+use crate::{Error, ScriptHost};
 
-/// The limits of programs. Operators set `time` and `bytes`, and only tests change the other limits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ProgramLimits {
-    /// The work or CPU time of a long program.
-    pub time: Duration,
-    /// The memory of a long program: its effects, its reply, what its current command has read, and the values of its script.
-    pub bytes: usize,
-    /// A program with more work than this becomes long.
-    pub first_attempt: Duration,
-    /// A long program pauses after this much work.
-    pub slice: Duration,
-    /// The size of the pieces into which a long program's effects and reply are divided. At least 1.
-    pub piece_bytes: usize,
-    /// A shorter value is always logged whole.
-    pub patched_bytes_min: usize,
-}
-
-impl Default for ProgramLimits {
-    fn default() -> Self {
-        Self {
-            time: Duration::from_secs(60),
-            bytes: 1 << 30,
-            first_attempt: Duration::from_millis(20),
-            slice: Duration::from_millis(1),
-            piece_bytes: 256 << 10,
-            patched_bytes_min: 128,
-        }
-    }
-}
-
-impl ProgramLimits {
-    /// The most keys that a flush removes in a round, or in one step.
-    #[must_use]
-    pub fn flush_keys(&self) -> usize {
-        (self.piece_bytes / 256).max(2)
-    }
+/// The times at which a round runs.
+#[derive(Clone, Copy, Debug)]
+pub struct Moment {
+    pub time: ShardTime,
+    /// The leader's wall clock, in milliseconds of Unix time.
+    pub unix_ms: u64,
 }
 
 /// What a worker keeps between rounds. None of it is replicated.
@@ -156,11 +127,11 @@ impl Leader {
 
     /// The memory of a long program.
     pub(crate) fn long_bytes_max(&self) -> usize {
-        self.limits.bytes.min(long::shared_bytes(self.free_bytes))
+        self.limits.bytes.min(shared_bytes(self.free_bytes))
     }
 
     /// The error of a long program that needs more memory.
     pub(crate) fn out_of_memory(&self) -> Error {
-        long::out_of_memory(self.long_bytes_max(), self.limits.bytes)
+        out_of_memory(self.long_bytes_max(), self.limits.bytes)
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ringfort_request::redis::Obstacle;
 
 use crate::error::Error;
-use crate::long::paced;
+use crate::long::{is_running, paced, pause_if_due};
 use crate::number::format_float;
 
 /// The version of the protocol that a connection speaks.
@@ -221,4 +221,16 @@ pub(crate) fn put_number(out: &mut Vec<u8>, kind: u8, is_negative: bool, mut num
     }
     out[start..].reverse();
     out.extend_from_slice(b"\r\n");
+}
+
+/// Drops a reply. A long program can pause between its elements.
+pub(crate) fn dispose_reply(reply: Reply) {
+    match reply {
+        _ if !is_running() => {}
+        Reply::Array(all) | Reply::Set(all) => all.into_iter().for_each(dispose_reply),
+        Reply::Map(all) | Reply::Pairs(all) => {
+            all.into_iter().for_each(|(_, it)| dispose_reply(it));
+        }
+        _ => pause_if_due(),
+    }
 }

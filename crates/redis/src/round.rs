@@ -9,9 +9,11 @@ use ringfort_request::redis::{
 };
 
 use crate::buffer::Buffer;
-use crate::db::{Db, Mode, Moment, Running, WORK_MAX};
+use crate::db::{Db, Running};
 use crate::error::{Error, Result};
-use crate::reply::{Reply, put_length};
+use crate::leader::Moment;
+use crate::program_limits::{Mode, WORK_MAX};
+use crate::reply::{Reply, dispose_reply, put_length};
 use crate::{Leader, QuotaGrowth, command, long, quota_growth, series};
 
 /// A round takes no further program after this many bytes of effects and replies, or after this much work.
@@ -384,7 +386,7 @@ pub(crate) fn run_program(
         if let Err(error) =
             db.check_reply(out.len() - start + bytes).and_then(|()| db.spend(bytes as u64))
         {
-            long::dispose_reply(reply);
+            dispose_reply(reply);
             return Err(error);
         }
         let is_step = program.resume_after.is_some() && !matches!(reply, Reply::Error(_));

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use ringfort_request::redis::{Program, RedisRequest};
 
-use crate::collection::Collection;
+use crate::collection::Series;
 use crate::command::{self, Command};
 use crate::db::{Db, Running};
 
@@ -19,15 +19,6 @@ const COMMAND_BYTES_MAX: usize = 2048;
 const WORK_MAX: u64 = 1_000_000;
 /// A series also ends with a large trim, whose work is counted only when the pages are stored.
 const FREED_PAGES_MAX: usize = 64;
-
-/// The collection of a series, between two commands.
-#[derive(Debug, Default)]
-pub(crate) struct Series {
-    /// `None`: no command has opened the collection yet, or the current command has the collection.
-    pub(crate) collection: Option<Box<Collection>>,
-    /// Whether any command has changed the collection.
-    pub(crate) is_changed: bool,
-}
 
 /// The number of programs at the beginning that can form a series. 0 means that there is no series.
 pub(crate) fn length(programs: &[Program]) -> usize {

@@ -15,7 +15,8 @@ use ringfort_request::redis::{
 use ringfort_types::limits::{REQUEST_BYTES_MAX_DEFAULT, VALUE_BYTES_MAX_DEFAULT};
 use ringfort_types::{Monotonic, ShardTime, Version};
 
-pub use crate::collection::audit::{Audit, audit, forge};
+pub use crate::collection::audit::{Audit, audit};
+use crate::collection::checksum;
 use crate::connection::{Action, Client, Connection, Limits, Sessions};
 use crate::{Admission, Db, Leader, Moment, Reply, Round};
 use crate::{flush, long, sweeper};
@@ -309,4 +310,20 @@ pub fn encode_command(words: &[impl AsRef<[u8]>]) -> Vec<u8> {
     let mut out = Vec::new();
     Reply::Array(words.collect()).encode(crate::Protocol::Resp2, &mut out);
     out
+}
+
+/// Changes the value of a key or a page, and corrects the checksums above it, as a client of another API could.
+pub fn forge(store: &mut MemoryStore, key: &Bytes, value: Vec<u8>) {
+    let mut next = Some((key.clone(), value));
+    // Forged pages can form a cycle.
+    for _ in 0..16 {
+        let Some((key, value)) = next else { return };
+        let Some(stored) = store.keys.get_mut(&key) else { return };
+        let [old, new] = [&stored.value[..], &value].map(|value| checksum(value).to_le_bytes());
+        stored.value = value.into();
+        next = store.keys.iter().find_map(|(key, Stored { value, .. })| {
+            let at = memchr::memmem::find(value, &old)?;
+            Some((key.clone(), [&value[..at], &new, &value[at + new.len()..]].concat()))
+        });
+    }
 }

@@ -1,14 +1,12 @@
-//! Checks and forges stored trees, for tests.
+//! Checks stored trees, for tests.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ringfort_request::redis::Stored;
 use ringfort_request::redis::keys::{self, CollectionHead, INTERNAL, NAMES};
 
 use super::page::{Child, Page};
 use super::pager::{ROOT, Root, checksum};
-use crate::testing::MemoryStore;
 
 /// What is wrong with the collections of a store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,22 +40,6 @@ pub fn audit(all: impl IntoIterator<Item = (Bytes, Bytes)>) -> Audit {
         }
     }
     Audit { damaged, leaked: unvisited.into_keys().collect() }
-}
-
-/// Changes the value of a key or a page, and corrects the checksums above it, as a client of another API could.
-pub fn forge(store: &mut MemoryStore, key: &Bytes, value: Vec<u8>) {
-    let mut next = Some((key.clone(), value));
-    // Forged pages can form a cycle.
-    for _ in 0..16 {
-        let Some((key, value)) = next else { return };
-        let Some(stored) = store.keys.get_mut(&key) else { return };
-        let [old, new] = [&stored.value[..], &value].map(|value| checksum(value).to_le_bytes());
-        stored.value = value.into();
-        next = store.keys.iter().find_map(|(key, Stored { value, .. })| {
-            let at = memchr::memmem::find(value, &old)?;
-            Some((key.clone(), [&value[..at], &new, &value[at + new.len()..]].concat()))
-        });
-    }
 }
 
 /// `None`: the tree is damaged.

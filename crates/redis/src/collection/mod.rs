@@ -29,7 +29,7 @@ use crate::error::{Error, Result};
 use crate::long::Large;
 use page::Page;
 use pager::Pager;
-pub(crate) use pager::Root;
+pub(crate) use pager::{Root, checksum};
 pub(crate) use pager::{fetching_in_any_order, fetching_together};
 use tree::{Path, Target, Tree};
 
@@ -50,6 +50,15 @@ pub(crate) struct Collection {
     tree: Tree,
     /// The number of entries, if the collection is a stream. The stream keeps this number current.
     pub(crate) stream_len: u64,
+}
+
+/// The collection of a series, between two commands.
+#[derive(Debug, Default)]
+pub(crate) struct Series {
+    /// `None`: no command has opened the collection yet, or the current command has the collection.
+    pub(crate) collection: Option<Box<Collection>>,
+    /// Whether any command has changed the collection.
+    pub(crate) is_changed: bool,
 }
 
 impl Collection {

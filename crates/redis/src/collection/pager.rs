@@ -346,7 +346,7 @@ pub(crate) fn fetching_in_any_order<T>(
     }
 }
 
-pub(super) fn checksum(value: &[u8]) -> u32 {
+pub(crate) fn checksum(value: &[u8]) -> u32 {
     (xxh3_64(value) >> 32) as u32
 }
 

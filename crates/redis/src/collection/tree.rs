@@ -12,8 +12,9 @@ use ringfort_request::redis::Obstacle;
 
 use super::page::{Child, Entry, Page, Place};
 use super::pager::{Pager, ROOT, fetching_together};
-use crate::db::{Db, Mode};
+use crate::db::Db;
 use crate::error::{Error, Result};
+use crate::program_limits::Mode;
 
 /// The estimated time for an element that is returned, in nanoseconds.
 const ELEMENT_WORK: u64 = 100;

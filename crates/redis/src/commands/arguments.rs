@@ -75,3 +75,9 @@ pub(super) fn checked_timeout(db: &Db<'_>, ms: i64) -> Result<u64> {
     ms.checked_add_unsigned(db.unix_ms()).ok_or(Error::of("ERR timeout is out of range"))?;
     u64::try_from(ms).map_err(|_| Error::of("ERR timeout is negative"))
 }
+
+/// An option in lower case. A long word is cut, and is then still longer than every option.
+pub(super) fn lowered(word: &[u8]) -> Vec<u8> {
+    const OPTION_BYTES_MAX: usize = 24;
+    word[..word.len().min(OPTION_BYTES_MAX)].to_ascii_lowercase()
+}

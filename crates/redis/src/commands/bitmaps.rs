@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ringfort_request::redis::Events;
 use ringfort_request::redis::keys::Kind;
 
-use super::lowered;
+use super::arguments::lowered;
 use super::strings::read;
 use crate::db::{Db, Entry};
 use crate::error::{Error, Result};

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use ringfort_request::redis::Events;
 use ringfort_request::redis::keys::Kind;
 
+use super::arguments::lowered;
 use super::bitmaps::{bitcount, bitop, bitpos};
-use super::lowered;
 use crate::command::Command;
 use crate::db::{Db, Entry};
 use crate::error::{Error, Result};

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ringfort_request::redis::{DatabaseSize, Expiring, Obstacle};
 
-use super::lowered;
+use super::arguments::lowered;
 use super::random_key::randomkey;
 use crate::command::Command;
 use crate::cursors::Pace;
@@ -11,8 +11,9 @@ use crate::db::Db;
 use crate::error::{Error, Result};
 use crate::flush::flushdb;
 use crate::glob;
-use crate::long::{ITEM_BYTES, Large, size_reply};
+use crate::long::Large;
 use crate::number::integer;
+use crate::program_limits::ITEM_BYTES;
 use crate::reply::Reply;
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -186,4 +187,14 @@ fn prefetch(db: &mut Db<'_>, names: &[Bytes]) {
     for name in names {
         db.prefetch(name);
     }
+}
+
+/// The reply to `DBSIZE`. With `expiring`, it is that for [`Program::counts_deadlines`](ringfort_request::redis::Program::counts_deadlines).
+pub(crate) fn size_reply(keys: u64, expiring: Option<Expiring>) -> Reply {
+    let Some(Expiring { keys: expires, remaining_ms }) = expiring else {
+        return Reply::count(keys);
+    };
+    // A deadline lies one millisecond after the end of the time to live.
+    let average_ms = (remaining_ms / u128::from(expires.max(1))).saturating_sub(1);
+    Reply::Array(vec![Reply::count(keys), Reply::count(expires), Reply::count(average_ms)])
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use ringfort_request::redis::Events;
 use ringfort_types::ShardTime;
 
-use super::lowered;
+use super::arguments::lowered;
 use crate::command::Command;
 use crate::db::{Db, Entry};
 use crate::error::{Error, Result, shown};

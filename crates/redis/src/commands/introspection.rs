@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use ringfort_request::redis::keys::{CollectionHead, Kind};
 
-use super::{lowered, members};
+use super::arguments::lowered;
+use super::members;
 use crate::db::{Db, Entry};
 use crate::error::{Error, Result, shown};
 use crate::number::{integer, parse_integer};

@@ -4,8 +4,9 @@ use bytes::Bytes;
 use ringfort_request::redis::Events;
 use ringfort_request::redis::keys::{CollectionHead, Kind};
 
+use super::arguments::lowered;
+use super::introspection;
 use super::sort::sort;
-use super::{introspection, lowered};
 use crate::collection::Collection;
 use crate::command::Command;
 use crate::db::{Db, Entry};

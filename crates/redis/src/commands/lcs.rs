@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{lowered, strings};
+use super::arguments::lowered;
 use crate::db::Db;
 use crate::error::{Error, Result};
 use crate::long::pause_if_due;
@@ -59,11 +59,11 @@ pub(super) fn lcs(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
 }
 
 fn read(db: &mut Db<'_>, name: &[u8]) -> Result<Bytes> {
-    match strings::read(db, name) {
+    match db.get(name).and_then(|entry| entry.map(|entry| entry.string()).transpose()) {
         Err(error) if error == Error::WRONG_TYPE => {
             Err(Error::of("ERR The specified keys must contain string values"))
         }
-        read => Ok(read?.0.unwrap_or_default()),
+        read => Ok(read?.unwrap_or_default()),
     }
 }
 

@@ -1,24 +1,26 @@
 //! Lists. Their elements have empty keys, and are addressed only by position.
 
-use std::ops::Range;
+mod elements;
 
 use bytes::Bytes;
 use ringfort_request::redis::Events;
 use ringfort_request::redis::keys::Kind::List;
 
 use super::arguments::{
-    Indexes, at_least, negatable, optional_count, position, timeout_of_seconds,
+    Indexes, at_least, lowered, negatable, optional_count, position, timeout_of_seconds,
 };
+use super::members;
 use super::pops::{blocking, bpop, mpop};
 use super::positions::End::{self, Back, Front};
-use super::{lowered, members};
 use crate::collection::Collection;
 use crate::command::Command;
 use crate::db::Db;
 use crate::error::{Error, Result};
-use crate::long::{Large, paced};
+use crate::long::paced;
 use crate::number::integer;
 use crate::reply::Reply;
+pub(super) use elements::pop;
+use elements::{pop_event, read};
 
 pub(super) const COMMANDS: &[Command] = &[
     blocking("blmove", 6, lmove).with_keys(1, 2, 1),
@@ -48,27 +50,6 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::write("rpush", -3, |db, it| lpush(db, it, Back)),
     Command::write("rpushx", -3, |db, it| lpushx(db, it, Back)),
 ];
-
-/// Removes and returns up to `count` elements. `None`: the key does not exist.
-pub(super) fn pop(
-    db: &mut Db<'_>,
-    name: &Bytes,
-    end: End,
-    count: u64,
-) -> Result<Option<Vec<Reply>>> {
-    let mut list = Collection::open(db, name, List)?;
-    if !list.exists() {
-        return Ok(None);
-    }
-    let positions = end.take(0..list.len(), 0, count);
-    let popped = Large(end.arrange(read(db, &mut list, positions.clone())?));
-    list.remove_range(db, positions)?;
-    list.save(db, pop_event(end)).map(|()| Some(popped.into_inner()))
-}
-
-fn pop_event(end: End) -> &'static str {
-    if end == Front { "lpop" } else { "rpop" }
-}
 
 fn lpop(db: &mut Db<'_>, arguments: &[Bytes], end: End, command: &str) -> Result<Reply> {
     if arguments.len() > 2 {
@@ -279,8 +260,4 @@ impl Search {
 /// `None`: the list has no element with this index.
 fn parse_index(list: &Collection, text: &[u8]) -> Result<Option<u64>> {
     Ok(position(integer(text)?, list.len()).filter(|position| *position < list.len()))
-}
-
-fn read(db: &mut Db<'_>, list: &mut Collection, positions: Range<u64>) -> Result<Vec<Reply>> {
-    Ok(list.range(db, positions)?.into_iter().map(|(_, value)| Reply::Bulk(value)).collect())
 }

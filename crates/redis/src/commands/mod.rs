@@ -4,6 +4,7 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use hashbrown::HashTable;
+use ringfort_request::redis::{self, RedisRequest};
 
 use crate::command::Command;
 use crate::error::{Error, Result, shown};
@@ -36,6 +37,7 @@ pub(crate) mod streams;
 mod strings;
 pub(crate) mod subcommands;
 
+pub(crate) use database::size_reply;
 pub(crate) use general::ping;
 
 /// The groups, under the names that the manual uses.
@@ -113,9 +115,12 @@ pub fn resolve(words: &[Bytes]) -> Result<&'static Command> {
     }
 }
 
-/// An option in lower case. A long word is cut, and is then still longer than every option.
-fn lowered(word: &[u8]) -> Vec<u8> {
-    word[..word.len().min(NAME_BYTES_MAX)].to_ascii_lowercase()
+/// The Ringfort key of the first key that the first command of a request names.
+#[must_use]
+pub fn first_key(request: &RedisRequest) -> Option<Bytes> {
+    let words = &request.programs.first()?.calls.first()?.arguments;
+    let name = find(words.first()?)?.keys_in(words).next()?;
+    (name.len() <= redis::keys::NAME_BYTES_MAX).then(|| redis::keys::key(request.database, name))
 }
 
 fn unknown(name: &str, arguments: &[Bytes]) -> String {

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use ringfort_request::redis::keys::Kind;
 
-use super::lowered;
+use super::arguments::lowered;
 use crate::error::{Error, Result};
 use crate::long::{self, paced};
 

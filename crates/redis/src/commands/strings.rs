@@ -5,9 +5,9 @@ use ringfort_request::redis::Events;
 use ringfort_request::redis::keys::Kind;
 use ringfort_types::ShardTime;
 
+use super::arguments::lowered;
 use super::expiry::{Expiry, Unit};
 use super::lcs::lcs;
-use super::lowered;
 use crate::command::Command;
 use crate::db::{Db, Entry};
 use crate::error::{Error, Result};

@@ -2,13 +2,10 @@
 
 use bytes::Bytes;
 
-use crate::command::{Command, Function};
+use crate::command::{Command, Function, Subcommand};
 use crate::db::Db;
 use crate::error::{Error, Result, shown};
 use crate::reply::Reply;
-
-/// The syntax, which begins with the name, the arity of the whole command, and a function that also gets the subcommand's name.
-pub(crate) type Subcommand = (&'static str, i32, Function);
 
 /// Runs a subcommand, or `HELP`.
 pub(super) fn dispatch(

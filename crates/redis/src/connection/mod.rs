@@ -9,6 +9,7 @@
 //!                              └─ programs ─▶ Exchange ─▶ leader ────┘
 //! ```
 
+mod client;
 mod exchange;
 mod flush_all;
 mod intake;
@@ -28,10 +29,10 @@ use ringfort_request::redis::{
 use ringfort_request::{Code, Refusal};
 use ringfort_types::Monotonic;
 
+pub use client::Client;
 use exchange::{Exchange, Verdict};
 pub use exchange::{PATIENCE, error_of};
 use flush_all::FlushAll;
-pub use intake::Client;
 use intake::{Intake, Taken};
 pub use pipeline::Finished;
 use pipeline::Pipeline;

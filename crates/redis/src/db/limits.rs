@@ -2,30 +2,10 @@
 
 use ringfort_types::limits::REQUEST_BYTES_MAX;
 
-use super::{Db, Running, WORK_MAX};
+use super::{Db, Running};
 use crate::error::{Error, Result};
-use crate::{ProgramLimits, long};
-
-/// How a program runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mode {
-    /// The program runs in a round and cannot become long, so it fails at a limit.
-    Short,
-    /// The program runs in a round, and becomes long at a limit.
-    FirstAttempt,
-    Long,
-}
-
-impl Mode {
-    /// The work that the program may do in a round, in nanoseconds.
-    pub(crate) fn work_max(self, limits: &ProgramLimits) -> u64 {
-        match self {
-            Self::Short => WORK_MAX,
-            Self::FirstAttempt => long::nanos(limits.first_attempt.min(limits.time)).min(WORK_MAX),
-            Self::Long => 0,
-        }
-    }
-}
+use crate::long;
+use crate::program_limits::{Mode, UNAVAILABLE, WORK_MAX};
 
 impl Db<'_> {
     /// Whether the program pauses now and then. Such a program waits for the disk instead of meeting an obstacle.
@@ -131,7 +111,7 @@ impl Db<'_> {
         Error::Limit(format!(
             "ERR the command, MULTI block or script reads, writes or returns too much, and changed nothing: its writes and its reply must not exceed {} bytes (limits.max_request_bytes) each, or 26 MiB together{}",
             self.program_bytes_max(),
-            long::UNAVAILABLE
+            UNAVAILABLE
         ))
     }
 
@@ -144,7 +124,7 @@ impl Db<'_> {
             return Err(Error::Limit(format!(
                 "ERR the command, MULTI block or script exceeded the time limit of about {} ms, and changed nothing: do the work in smaller steps{}",
                 WORK_MAX / 1_000_000,
-                long::UNAVAILABLE
+                UNAVAILABLE
             )));
         }
         self.note_bytes();

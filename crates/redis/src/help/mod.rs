@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 
 use crate::reply::Reply;
-use syntax::Argument;
+use syntax::{Argument, map};
 
 static ENTRIES: LazyLock<Vec<Entry>> = LazyLock::new(|| {
     let groups = include_str!("commands.txt").split("\n\n").filter_map(|it| it.split_once('\n'));
@@ -60,11 +60,6 @@ impl Entry {
         ]);
         (Reply::bulk(self.name.as_str()), fields)
     }
-}
-
-/// A map of the fields that have a value.
-fn map<const N: usize>(fields: [(&'static str, Option<Reply>); N]) -> Reply {
-    Reply::Map(fields.into_iter().filter_map(|(name, it)| Some((Reply::bulk(name), it?))).collect())
 }
 
 #[cfg(test)]

@@ -8,7 +8,6 @@
 //! | `[a b\|c]` | the same, or nothing |
 //! | `a...` | `a`, once or several times |
 
-use super::map;
 use crate::reply::Reply;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -133,4 +132,9 @@ fn word(rest: &mut &'static str) -> Argument {
 
 fn take(rest: &mut &str, prefix: &str) -> bool {
     rest.strip_prefix(prefix).map(|after| *rest = after).is_some()
+}
+
+/// A map of the fields that have a value.
+pub(super) fn map<const N: usize>(fields: [(&'static str, Option<Reply>); N]) -> Reply {
+    Reply::Map(fields.into_iter().filter_map(|(name, it)| Some((Reply::bulk(name), it?))).collect())
 }

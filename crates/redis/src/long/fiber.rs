@@ -18,9 +18,18 @@ use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
 use ringfort_request::redis::{Obstacle, Store};
 
-use super::Pause;
 use crate::ScriptHost;
 use crate::error::Result;
+use crate::program_limits::nanos;
+
+/// Why a slice has ended before its program.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pause {
+    /// The slice has had its work.
+    Turn,
+    /// The engine reads from the disk. The program's current read has missed the cache so many times.
+    Fetch { misses: u32 },
+}
 
 /// What a program has used so far.
 #[derive(Clone, Copy, Debug, Default)]
@@ -106,7 +115,7 @@ impl<T> Fiber<T> {
             let now = self.host.map_or(Duration::ZERO, |host| (host.clock)());
             slice.store.set(store);
             slice.host.set(self.host);
-            slice.end.set((self.usage.work.saturating_add(super::nanos(length)), now + length));
+            slice.end.set((self.usage.work.saturating_add(nanos(length)), now + length));
             slice.usage.set(self.usage);
         });
         let result = self.coroutine.resume(());

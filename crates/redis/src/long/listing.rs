@@ -6,10 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_request::redis::{Activity, Expiring, Program, RedisAnswer, RedisRequest, keys};
 
-use super::{Outcome, nanos};
+use super::Outcome;
 use crate::buffer::Buffer;
+use crate::commands::size_reply;
 use crate::error::{Error, Result};
-use crate::reply::{Protocol, Reply, put_length};
+use crate::program_limits::nanos;
+use crate::reply::{Protocol, put_length};
 use crate::round::slow_us;
 use crate::{Growth, ProgramLimits, glob};
 
@@ -153,16 +155,6 @@ impl Listing {
         let exceeded = self.reply_bytes_max.filter(|limit| bytes > *limit);
         exceeded.map_or(Ok(()), |limit| Err(Error::reply_too_long(limit)))
     }
-}
-
-/// The reply to `DBSIZE`. With `expiring`, it is that for [`Program::counts_deadlines`].
-pub(crate) fn size_reply(keys: u64, expiring: Option<Expiring>) -> Reply {
-    let Some(Expiring { keys: expires, remaining_ms }) = expiring else {
-        return Reply::count(keys);
-    };
-    // A deadline lies one millisecond after the end of the time to live.
-    let average_ms = (remaining_ms / u128::from(expires.max(1))).saturating_sub(1);
-    Reply::Array(vec![Reply::count(keys), Reply::count(expires), Reply::count(average_ms)])
 }
 
 fn too_costly() -> Error {

@@ -17,35 +17,21 @@ use ringfort_request::redis::{Activity, Program, RedisAnswer, RedisRequest, Stor
 
 use crate::buffer::Buffer;
 use crate::command::{self, Command};
-use crate::db::{Db, Mode, WORK_MAX};
+use crate::db::Db;
 use crate::error::{Error, Result};
+use crate::program_limits::{Mode, WORK_MAX, nanos};
+pub use crate::program_limits::{out_of_memory, shared_bytes};
 use crate::round::{growth_of, names_in, run_program, slow_us};
 use crate::{Leader, Moment, ProgramLimits, Protocol, Reply};
 use fiber::Fiber;
+pub use fiber::Pause;
 pub(crate) use fiber::{dispose, is_running, note_bytes, pace, pause_if_due};
 #[cfg(feature = "lua")]
 pub(crate) use fiber::{note_output_bytes, note_script_bytes};
 pub use listing::Listing;
-pub(crate) use listing::size_reply;
 pub use outcome::Outcome;
 pub(crate) use pacing::{Large, paced};
 use store::PausingStore;
-
-/// The memory of an element that a command has copied, besides its bytes.
-pub(crate) const ITEM_BYTES: usize = 48;
-/// Ends the error of a program that could not become long.
-pub(crate) const UNAVAILABLE: &str = ". The limit is lifted when the leader's log has disk space";
-/// A full node still gives long programs this much memory, which a program in a round could take too.
-const SHARED_BYTES_MIN: usize = 48 << 20;
-
-/// Why a slice has ended before its program.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pause {
-    /// The slice has had its work.
-    Turn,
-    /// The engine reads from the disk. The program's current read has missed the cache so many times.
-    Fetch { misses: u32 },
-}
 
 /// The first program of a request, while it runs as a long program.
 pub struct Run {
@@ -144,12 +130,6 @@ impl Run {
     }
 }
 
-/// The memory that the long programs of a worker share, if the worker has `free_bytes` without them.
-#[must_use]
-pub fn shared_bytes(free_bytes: u64) -> usize {
-    usize::try_from(free_bytes / 2).unwrap_or(usize::MAX).max(SHARED_BYTES_MIN)
-}
-
 /// The answer that gives the first program of a request a status or an error.
 #[must_use]
 pub fn answer_with(reply: &Reply) -> RedisAnswer {
@@ -173,37 +153,6 @@ pub fn is_kill(request: &RedisRequest) -> bool {
     call.is_some_and(|call| {
         matches!(&call.arguments[..], [name, action] if name.eq_ignore_ascii_case(b"script") && action.eq_ignore_ascii_case(b"kill"))
     })
-}
-
-/// The error of a program that may use `bytes_max`, while the setting allows `configured`.
-#[must_use]
-pub fn out_of_memory(bytes_max: usize, configured: usize) -> Error {
-    let remedy = match bytes_max < configured {
-        true => {
-            "the node has too little free memory for limits.redis_program_bytes, so give the node more memory"
-        }
-        false => "raise limits.redis_program_bytes",
-    };
-    Error::Limit(format!(
-        "ERR the command, MULTI block or script exceeded the memory limit of {} MiB, and changed nothing: {remedy}, or do the work in smaller steps",
-        bytes_max >> 20
-    ))
-}
-
-/// Drops a reply. A long program can pause between its elements.
-pub(crate) fn dispose_reply(reply: Reply) {
-    match reply {
-        _ if !is_running() => {}
-        Reply::Array(all) | Reply::Set(all) => all.into_iter().for_each(dispose_reply),
-        Reply::Map(all) | Reply::Pairs(all) => {
-            all.into_iter().for_each(|(_, it)| dispose_reply(it));
-        }
-        _ => pause_if_due(),
-    }
-}
-
-pub(crate) fn nanos(time: Duration) -> u64 {
-    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
 fn is_limited_for_reader(request: &RedisRequest) -> bool {

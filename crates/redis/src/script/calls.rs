@@ -1,11 +1,10 @@
-//! The functions of the table `redis` that reach the database or the host.
+//! The functions of the table `redis` that reach the database.
 
 use bytes::Bytes;
-use mlua::{Lua, Value};
+use mlua::Value;
 
 use super::values::VALUE_WORK;
 use super::{failure, meter};
-use crate::ScriptHost;
 use crate::command::{self, Command};
 use crate::db::Db;
 use crate::error::{Error, Result};
@@ -41,27 +40,6 @@ pub(super) fn set_protocol(db: &mut Db<'_>, version: Option<i64>) -> mlua::Resul
         Some(3) => Protocol::Resp3,
         _ => return Err(failure::reply("ERR RESP version must be 2 or 3.")),
     });
-    Ok(())
-}
-
-pub(super) fn log(lua: &Lua, host: Option<ScriptHost>, arguments: &[Value]) -> mlua::Result<()> {
-    const LINE_BYTES_MAX: usize = 1024;
-    const LINE_WORK: usize = 20_000;
-    meter::spend(LINE_WORK + VALUE_WORK * arguments.len())?;
-    let [level, _, ..] = arguments else {
-        return Err(failure::reply("ERR server.log() requires two arguments or more."));
-    };
-    let level = level.as_integer().and_then(|it| u8::try_from(it).ok()).filter(|it| *it <= 3);
-    let level = level.ok_or_else(|| failure::reply("ERR Invalid log level."))?;
-    let mut line: Vec<u8> = Vec::new();
-    for argument in &arguments[1..] {
-        if let Some(text) = lua.coerce_string(argument.clone())? {
-            line.extend(text.as_bytes().iter().chain(b" ").take(LINE_BYTES_MAX - line.len()));
-        }
-    }
-    if let Some(host) = host {
-        (host.log)(level, String::from_utf8_lossy(&line).trim_end());
-    }
     Ok(())
 }
 

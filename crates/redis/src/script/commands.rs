@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use ringfort_request::redis::Program;
 
-use super::interpreter::{Interpreter, Script};
+use super::interpreter::Script;
+use super::run;
 use super::source::{self, Digest};
 use super::store::{self, Origin};
 use crate::db::Db;
@@ -110,7 +111,7 @@ fn compile(db: &mut Db<'_>, text: &[u8]) -> Result<(Digest, Script)> {
     db.spend((source::DIGEST_WORK * text.len()) as u64)?;
     let digest = source::digest(text);
     let cached = db.leader.interpreter.cached(&digest);
-    Ok((digest, cached.map_or_else(|| Interpreter::compile(db, digest, text), Ok)?))
+    Ok((digest, cached.map_or_else(|| run::compile(db, digest, text), Ok)?))
 }
 
 fn find(db: &mut Db<'_>, word: &[u8]) -> Result<Script> {
@@ -120,7 +121,7 @@ fn find(db: &mut Db<'_>, word: &[u8]) -> Result<Script> {
         return store::get(db, &digest)?.map(|_| script).ok_or(NO_SCRIPT);
     }
     let text = store::get_verified(db, &digest)?.ok_or(NO_SCRIPT)?;
-    Interpreter::compile(db, digest, &text)
+    run::compile(db, digest, &text)
 }
 
 fn parse_digest(word: &[u8]) -> Option<Digest> {

@@ -1,10 +1,8 @@
 //! Errors inside a script: how functions raise them, what `pcall` sees, and what the client gets.
 
-use mlua::{Lua, LuaString, Value};
+use mlua::{Lua, Value};
 
 use super::{meter, values};
-use crate::error::Error;
-use crate::long;
 
 /// The name of every script in errors.
 pub(super) const CHUNK_NAME: &str = "@user_script";
@@ -24,33 +22,6 @@ pub(super) fn message(lua: &Lua, text: &str) -> mlua::Error {
     mlua::Error::RuntimeError(format!("user_script:{}: {text}", line(lua)))
 }
 
-/// Stops the script, and names the limit.
-pub(super) fn exceeded(limit: &str) -> mlua::Error {
-    meter::stop(Error::Limit(format!("ERR the script exceeded the {limit}, and changed nothing")))
-}
-
-pub(super) fn out_of_memory() -> mlua::Error {
-    if long::is_running() {
-        return meter::stop(meter::out_of_memory());
-    }
-    exceeded(&format!("memory limit of {} MiB", meter::memory_bytes() >> 20))
-}
-
-/// Stops a script whose interpreter has been refused memory.
-fn allocation_failed() -> mlua::Error {
-    if meter::limits_step() {
-        exceeded("memory limit of about 64 MiB for one string or table")
-    } else {
-        out_of_memory()
-    }
-}
-
-/// Checks the size of a string or a reply that is being built outside the interpreter.
-pub(super) fn check_buffer(bytes: usize) -> mlua::Result<()> {
-    long::note_output_bytes(bytes);
-    if bytes > meter::memory_bytes() / 2 { Err(out_of_memory()) } else { Ok(()) }
-}
-
 /// Converts a caught error into the value that the script sees, or stops the script if the error is a limit.
 pub(super) fn caught(lua: &Lua, error: Value) -> mlua::Result<Value> {
     const THROW_WORK: usize = 5_000;
@@ -58,8 +29,10 @@ pub(super) fn caught(lua: &Lua, error: Value) -> mlua::Result<Value> {
     match &error {
         // `pcall` reveals nothing but these texts about Luau's own limits.
         Value::String(text) => match &*text.as_bytes() {
-            b"not enough memory" => Err(allocation_failed()),
-            text if text.ends_with(b"stack overflow") => Err(exceeded("limit of nested calls")),
+            b"not enough memory" => Err(meter::allocation_failed()),
+            text if text.ends_with(b"stack overflow") => {
+                Err(meter::exceeded("limit of nested calls"))
+            }
             _ => Ok(error.clone()),
         },
         Value::Error(error) => match error.downcast_ref::<Raised>() {
@@ -74,18 +47,13 @@ pub(super) fn caught(lua: &Lua, error: Value) -> mlua::Result<Value> {
 pub(super) fn uncaught(lua: &Lua, error: Value) -> mlua::Result<Value> {
     let text = match caught(lua, error)? {
         Value::Table(table) => match table.raw_get::<Value>("err")?.as_string() {
-            Some(text) => text_of(text)?,
+            Some(text) => values::text_of(text)?,
             None => "ERR unknown error".into(),
         },
-        Value::String(text) => format!("ERR {}", text_of(&text)?),
+        Value::String(text) => format!("ERR {}", values::text_of(&text)?),
         other => format!("ERR {}", other.to_string()?),
     };
     values::tagged(lua, "err", format!("{text} script: on {CHUNK_NAME}:{}.", line(lua)))
-}
-
-/// The text of a status or an error.
-pub(super) fn text_of(string: &LuaString) -> mlua::Result<String> {
-    meter::spend(20 * string.as_bytes().len()).map(|()| string.to_string_lossy())
 }
 
 /// The text of an error, without a traceback. A lack of memory also stops the script.
@@ -95,7 +63,9 @@ pub(super) fn describe(error: &mlua::Error) -> String {
         mlua::Error::BadArgument { pos, cause, .. } => {
             format!("bad argument #{pos} ({})", describe(cause))
         }
-        mlua::Error::MemoryError(_) | mlua::Error::StackError => allocation_failed().to_string(),
+        mlua::Error::MemoryError(_) | mlua::Error::StackError => {
+            meter::allocation_failed().to_string()
+        }
         mlua::Error::RuntimeError(text) => text.clone(),
         mlua::Error::SyntaxError { message, .. } => {
             format!("Error compiling script (new function): user_script:{message}")

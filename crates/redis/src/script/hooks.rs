@@ -15,8 +15,8 @@ use std::sync::Once;
 
 use mlua::{Function, Lua, ffi, lua_State};
 
+use super::meter;
 use super::numbers::{self, Integer};
-use super::{failure, meter};
 use crate::long;
 
 /// The estimated times of an instruction, and of a call or a step of a pattern, in nanoseconds.
@@ -235,7 +235,7 @@ unsafe extern "C-unwind" fn handle_interrupt(state: *mut lua_State, collector_ph
     // SAFETY: See the module.
     unsafe {
         if ffi::lua_gettop(state) > VALUES_MAX {
-            failure::exceeded(&format!("limit of {VALUES_MAX} values in a call"));
+            meter::exceeded(&format!("limit of {VALUES_MAX} values in a call"));
         }
         stop_unless(state, meter::step(CALL_WORK));
     }

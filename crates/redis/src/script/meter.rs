@@ -3,12 +3,15 @@
 //! The state belongs to the thread, because Luau's hooks have no argument for it. [`measure`] resets the state, and a long program
 //! saves it while the program pauses.
 
-use std::cell::Cell;
-use std::time::Duration;
+mod program;
+mod state;
 
-use crate::db::{Db, WORK_MAX};
-use crate::error::{Error, Result};
-use crate::{ScriptHost, long};
+use crate::error::Error;
+use crate::program_limits::WORK_MAX;
+use crate::{long, program_limits};
+pub(super) use program::{measure, with_db};
+pub(crate) use state::SavedMeter;
+use state::{CAUSE, METER};
 
 /// The most time that one instruction takes for each byte of the largest string or table, in nanoseconds.
 const BYTE_WORK_MAX: u64 = 4;
@@ -18,129 +21,10 @@ const SMALL_STEP_WORK: u64 = BYTE_WORK_MAX * (64 << 10);
 const UNTIMED_STEPS_MAX: u64 = 15;
 /// In a long program, the steps without the clock may take this long together, in nanoseconds.
 const UNTIMED_WORK_MAX: u64 = 10_000_000;
-/// The least and the most memory that a script gets in a round.
-const MEMORY_BYTES_MIN: usize = 4 << 20;
-const MEMORY_BYTES_MAX: usize = 64 << 20;
 /// One step of a long program may allocate this much, because filling more memory would take too long without a pause.
 const STEP_BYTES_MAX: usize = 72 << 20;
 /// That limit follows the interpreter's memory in steps of this size.
 const USED_BYTES_STEP: usize = 1 << 20;
-
-#[derive(Clone, Copy)]
-struct Start {
-    host: ScriptHost,
-    time: Duration,
-    work: u64,
-}
-
-#[derive(Default)]
-struct Meter {
-    /// The work of the whole program, in nanoseconds.
-    work: Cell<u64>,
-    /// The work at which the script leaves its round.
-    work_max: Cell<u64>,
-    /// The memory that the script may use, and the limit of long programs.
-    memory_bytes: Cell<(usize, usize)>,
-    /// The interpreter's memory when its limit was last set in a long program.
-    used_bytes: Cell<usize>,
-    /// The time that is set aside for the next instruction, which cannot be interrupted.
-    reserve: Cell<u64>,
-    /// How many further steps fit into the remaining time, even if each takes as long as a step can.
-    untimed_steps: Cell<u64>,
-    start: Cell<Option<Start>>,
-    is_stopped: Cell<bool>,
-}
-
-thread_local! {
-    static METER: Meter = const {
-        Meter {
-            work: Cell::new(0),
-            work_max: Cell::new(WORK_MAX),
-            memory_bytes: Cell::new((0, 0)),
-            used_bytes: Cell::new(0),
-            reserve: Cell::new(0),
-            untimed_steps: Cell::new(0),
-            start: Cell::new(None),
-            is_stopped: Cell::new(false),
-        }
-    };
-    static CAUSE: Cell<Option<Error>> = const { Cell::new(None) };
-}
-
-/// The meter of a script that pauses. It returns to the thread when it is dropped.
-#[derive(Default)]
-pub(crate) struct SavedMeter(Meter, Cell<Option<Error>>);
-
-impl SavedMeter {
-    pub(crate) fn take() -> Self {
-        let saved = Self::default();
-        saved.swap();
-        saved
-    }
-
-    fn swap(&self) {
-        METER.with(
-            |Meter {
-                 work,
-                 work_max,
-                 memory_bytes,
-                 used_bytes,
-                 reserve,
-                 untimed_steps,
-                 start,
-                 is_stopped,
-             }| {
-                work.swap(&self.0.work);
-                work_max.swap(&self.0.work_max);
-                memory_bytes.swap(&self.0.memory_bytes);
-                used_bytes.swap(&self.0.used_bytes);
-                reserve.swap(&self.0.reserve);
-                untimed_steps.swap(&self.0.untimed_steps);
-                start.swap(&self.0.start);
-                is_stopped.swap(&self.0.is_stopped);
-            },
-        );
-        CAUSE.with(|cause| cause.swap(&self.1));
-    }
-}
-
-impl Drop for SavedMeter {
-    fn drop(&mut self) {
-        self.swap();
-    }
-}
-
-/// Adds the work of `run` to the program. If the script was stopped, the cause replaces the result.
-pub(super) fn measure<T>(db: &mut Db<'_>, run: impl FnOnce(&mut Db<'_>) -> Result<T>) -> Result<T> {
-    let (host, work) = (db.leader.script_host, db.work());
-    // The other half is for strings and replies outside the interpreter.
-    let free = usize::try_from(db.leader.free_bytes / 2).unwrap_or(usize::MAX);
-    let limit = if db.is_long() { db.program_bytes_max() } else { MEMORY_BYTES_MAX };
-    METER.with(|meter| {
-        meter.work.set(work);
-        meter.work_max.set(db.mode.work_max(&db.leader.limits));
-        meter.memory_bytes.set((free.max(MEMORY_BYTES_MIN).min(limit), db.leader.limits.bytes));
-        meter.reserve.set(0);
-        meter.untimed_steps.set(0);
-        meter.start.set(host.map(|host| Start { host, time: (host.clock)(), work }));
-        meter.is_stopped.set(false);
-    });
-    let result = run(db);
-    advance(0, 0);
-    let settled = with_db(db, |_| Ok(()));
-    CAUSE.take().map_or(settled.and(result), Err)
-}
-
-/// Runs a command, which counts its work in the database.
-pub(super) fn with_db<T>(db: &mut Db<'_>, run: impl FnOnce(&mut Db<'_>) -> Result<T>) -> Result<T> {
-    db.spend(METER.with(|meter| meter.work.get()).saturating_sub(db.work()))?;
-    let result = run(db);
-    METER.with(|meter| {
-        meter.work.set(db.work());
-        meter.untimed_steps.set(0);
-    });
-    result
-}
 
 /// Like [`advance`], for an instruction or another step whose time is covered by the reserve.
 #[inline]
@@ -195,7 +79,7 @@ pub(super) fn advance(work: u64, worst_case: u64) -> bool {
 /// A long program pauses instead of running out of time, but cannot pause within a step.
 fn advance_long(work: u64, worst_case: u64) -> bool {
     if worst_case > WORK_MAX {
-        super::failure::exceeded("time limit of 200 ms for one operation on a string or a table");
+        exceeded("time limit of 200 ms for one operation on a string or a table");
         return false;
     }
     long::pace(work).map_err(stop).is_ok()
@@ -250,15 +134,37 @@ pub(super) fn follow_memory(lua: &mlua::Lua) -> mlua::Result<()> {
 }
 
 /// Whether the interpreter's present limit is that of one step, and not that of the program.
-pub(super) fn limits_step() -> bool {
+fn limits_step() -> bool {
     long::is_running()
         && METER.with(|meter| meter.used_bytes.get()) + STEP_BYTES_MAX < memory_bytes()
 }
 
-/// The error of a script in a long program that needs more memory.
-pub(super) fn out_of_memory() -> Error {
-    let (bytes_max, configured) = METER.with(|meter| meter.memory_bytes.get());
-    long::out_of_memory(bytes_max, configured)
+/// Checks the size of a string or a reply that is being built outside the interpreter.
+pub(super) fn check_buffer(bytes: usize) -> mlua::Result<()> {
+    long::note_output_bytes(bytes);
+    if bytes > memory_bytes() / 2 { Err(out_of_memory()) } else { Ok(()) }
+}
+
+/// Stops the script, and names the limit.
+pub(super) fn exceeded(limit: &str) -> mlua::Error {
+    stop(Error::Limit(format!("ERR the script exceeded the {limit}, and changed nothing")))
+}
+
+pub(super) fn out_of_memory() -> mlua::Error {
+    if long::is_running() {
+        let (bytes_max, configured) = METER.with(|meter| meter.memory_bytes.get());
+        return stop(program_limits::out_of_memory(bytes_max, configured));
+    }
+    exceeded(&format!("memory limit of {} MiB", memory_bytes() >> 20))
+}
+
+/// Stops a script whose interpreter has been refused memory.
+pub(super) fn allocation_failed() -> mlua::Error {
+    if limits_step() {
+        exceeded("memory limit of about 64 MiB for one string or table")
+    } else {
+        out_of_memory()
+    }
 }
 
 /// Stops the script. The first cause counts.
@@ -276,6 +182,10 @@ fn stopped() -> mlua::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ScriptHost;
+    use crate::script::meter::state::Start;
+    use std::cell::Cell;
+    use std::time::Duration;
 
     thread_local! {
         static READINGS: Cell<u64> = const { Cell::new(0) };

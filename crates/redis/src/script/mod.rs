@@ -16,6 +16,7 @@ mod meter;
 mod msgpack;
 mod numbers;
 mod random;
+mod run;
 mod sandbox;
 mod source;
 mod store;

@@ -39,7 +39,7 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     reason = "the memory limit bounds lengths, and floats are compared"
 )]
 fn pack(value: &Value, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
-    failure::check_buffer(out.len())?;
+    meter::check_buffer(out.len())?;
     meter::spend(VALUE_WORK)?;
     match value {
         Value::Boolean(value) => encode::write_bool(out, *value).into_lua_err(),
@@ -50,7 +50,7 @@ fn pack(value: &Value, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
         Value::Number(number) => encode::write_f64(out, *number).into_lua_err(),
         Value::String(text) => {
             let bytes = text.as_bytes();
-            failure::check_buffer(out.len() + bytes.len())?;
+            meter::check_buffer(out.len() + bytes.len())?;
             encode::write_str_len(out, bytes.len() as u32).into_lua_err()?;
             meter::spend(bytes.len()).map(|()| out.extend_from_slice(&bytes))
         }
@@ -106,11 +106,11 @@ impl<'a> Unpacker<'a> {
         let mut all = Variadic::new();
         while all.len() < limit && !self.rest.is_empty() {
             if all.len() == RESULTS_MAX {
-                return Err(failure::exceeded(&format!(
+                return Err(meter::exceeded(&format!(
                     "limit of {RESULTS_MAX} results of one cmsgpack.unpack (cmsgpack.unpack_limit reads them in parts)"
                 )));
             }
-            failure::check_buffer(2 * all.len() * size_of::<Value>())?;
+            meter::check_buffer(2 * all.len() * size_of::<Value>())?;
             all.push(self.value(0)?);
         }
         Ok(all)

@@ -1,21 +1,15 @@
 //! An instance of Luau with the globals of a Redis script.
 
-use std::cell::RefCell;
-
-use bytes::Bytes;
 use mlua::chunk::{ChunkMode, Compiler};
 use mlua::{Function, Lua, LuaOptions, LuaString, StdLib, Table, Value, Variadic};
 
 use super::random::Generator;
-use super::{calls, failure, hooks, json, meter, msgpack, source, survey, values};
-use crate::db::Db;
-use crate::reply::Reply;
+use super::values::VALUE_WORK;
+use super::{failure, hooks, json, meter, msgpack, source, survey, values};
 use crate::{ScriptHost, long};
 
 /// The most memory that a sandbox keeps between runs.
 const IDLE_BYTES_MAX: usize = 8 << 20;
-/// The estimated time to prepare a run, in nanoseconds.
-const RUN_WORK: usize = 4_000;
 
 /// The functions of Luau that scripts get, by library. They are those of Lua 5.1. `prelude.luau` adds more.
 const STANDARD: [(&str, &str); 4] = [
@@ -34,12 +28,12 @@ const STANDARD: [(&str, &str); 4] = [
 
 #[derive(Debug)]
 pub(super) struct Sandbox {
-    globals: Table,
-    redis: Table,
-    generator: Generator,
+    pub(super) globals: Table,
+    pub(super) redis: Table,
+    pub(super) generator: Generator,
     /// Calls a script. Returns the script's result, or a table with its error.
-    launch: Function,
-    lua: Lua,
+    pub(super) launch: Function,
+    pub(super) lua: Lua,
 }
 
 impl Sandbox {
@@ -58,7 +52,7 @@ impl Sandbox {
             globals.raw_set(library, table)?;
         }
         let generator = Generator::install(&lua, &globals.raw_get("math")?)?;
-        let log = move |lua: &Lua, all: Variadic<Value>| calls::log(lua, host, &all);
+        let log = move |lua: &Lua, all: Variadic<Value>| log(lua, host, &all);
         let redis = lua.create_table_from([
             ("log", lua.create_function(log)?),
             ("sha1hex", lua.create_function(sha1hex)?),
@@ -90,47 +84,6 @@ impl Sandbox {
         chunk.set_name(failure::CHUNK_NAME).set_environment(self.globals.clone()).into_function()
     }
 
-    pub(super) fn run(
-        &self,
-        db: &mut Db<'_>,
-        script: &Function,
-        (keys, arguments): (&[Bytes], &[Bytes]),
-        may_write: bool,
-    ) -> mlua::Result<Reply> {
-        meter::spend(RUN_WORK)?;
-        self.limit_memory()?;
-        let lua = &self.lua;
-        for (name, words) in [("KEYS", keys), ("ARGV", arguments)] {
-            let list = values::list(lua, words.iter().map(|word| values::string(lua, word)))?;
-            replace(&self.globals, name, list)?;
-        }
-        json::reset(lua);
-        self.generator.restart(db.random().next());
-        let db = &RefCell::new(db);
-        let result: Value = lua.scope(|scope| {
-            for (name, raises) in [("call", true), ("pcall", false)] {
-                let call = scope.create_function(move |lua, arguments: Variadic<Value>| {
-                    let db = &mut db.borrow_mut();
-                    match calls::call(db, &arguments, may_write)? {
-                        Reply::Error(text) if raises => Err(failure::reply(text)),
-                        reply => {
-                            let value = values::from_reply(lua, &reply, db.protocol());
-                            long::dispose_reply(reply);
-                            db.release_all();
-                            value
-                        }
-                    }
-                })?;
-                replace(&self.redis, name, Value::Function(call))?;
-            }
-            let setresp = scope
-                .create_function(|_, version| calls::set_protocol(&mut db.borrow_mut(), version))?;
-            replace(&self.redis, "setresp", Value::Function(setresp))?;
-            self.launch.call(script)
-        })?;
-        values::to_reply(&result, db.borrow().protocol())
-    }
-
     /// Frees the garbage of a large run. Returns whether the sandbox is small enough to be kept.
     pub(super) fn shrink(&self) -> bool {
         let collect = || {
@@ -145,17 +98,38 @@ impl Sandbox {
             || collect().is_ok() && self.lua.used_memory() <= IDLE_BYTES_MAX * 3 / 4
     }
 
-    fn limit_memory(&self) -> mlua::Result<()> {
+    pub(super) fn limit_memory(&self) -> mlua::Result<()> {
         self.lua.set_memory_limit(meter::memory_limit(self.lua.used_memory())).map(drop)
     }
 }
 
 /// Sets a field of a table that is read-only for scripts.
-fn replace(table: &Table, name: &str, value: Value) -> mlua::Result<()> {
+pub(super) fn replace(table: &Table, name: &str, value: Value) -> mlua::Result<()> {
     table.set_readonly(false);
     let result = table.raw_set(name, value);
     table.set_readonly(true);
     result
+}
+
+fn log(lua: &Lua, host: Option<ScriptHost>, arguments: &[Value]) -> mlua::Result<()> {
+    const LINE_BYTES_MAX: usize = 1024;
+    const LINE_WORK: usize = 20_000;
+    meter::spend(LINE_WORK + VALUE_WORK * arguments.len())?;
+    let [level, _, ..] = arguments else {
+        return Err(failure::reply("ERR server.log() requires two arguments or more."));
+    };
+    let level = level.as_integer().and_then(|it| u8::try_from(it).ok()).filter(|it| *it <= 3);
+    let level = level.ok_or_else(|| failure::reply("ERR Invalid log level."))?;
+    let mut line: Vec<u8> = Vec::new();
+    for argument in &arguments[1..] {
+        if let Some(text) = lua.coerce_string(argument.clone())? {
+            line.extend(text.as_bytes().iter().chain(b" ").take(LINE_BYTES_MAX - line.len()));
+        }
+    }
+    if let Some(host) = host {
+        (host.log)(level, String::from_utf8_lossy(&line).trim_end());
+    }
+    Ok(())
 }
 
 fn sha1hex(lua: &Lua, text: Option<LuaString>) -> mlua::Result<Value> {

@@ -1,9 +1,9 @@
 //! Conversions between replies and the values of Lua, by the rules of Redis.
 
 use bytes::Bytes;
-use mlua::{IntoLua, Lua, Table, Value};
+use mlua::{IntoLua, Lua, LuaString, Table, Value};
 
-use super::{failure, meter};
+use super::meter;
 use crate::long::Large;
 use crate::number::format_float;
 use crate::reply::{Protocol, Reply};
@@ -24,6 +24,11 @@ pub(super) fn string(lua: &Lua, bytes: &[u8]) -> mlua::Result<Value> {
 pub(super) fn tagged(lua: &Lua, field: &str, value: impl IntoLua) -> mlua::Result<Value> {
     meter::follow_memory(lua)?;
     lua.create_table_from([(field, value)]).map(Value::Table)
+}
+
+/// The text of a status or an error.
+pub(super) fn text_of(string: &LuaString) -> mlua::Result<String> {
+    meter::spend(20 * string.as_bytes().len()).map(|()| string.to_string_lossy())
 }
 
 pub(super) fn list(
@@ -123,7 +128,7 @@ impl Replier {
             Value::String(text) => Reply::Bulk(self.copy(&text.as_bytes())?),
             Value::Table(_) if depth == REPLY_DEPTH_MAX => {
                 let limit = format!("limit of {REPLY_DEPTH_MAX} nested tables in its reply");
-                return Err(failure::exceeded(&limit));
+                return Err(meter::exceeded(&limit));
             }
             Value::Table(table) => self.convert_table(table, depth + 1)?,
             _ => Reply::Null,
@@ -134,18 +139,16 @@ impl Replier {
         meter::spend(5 * VALUE_WORK)?;
         let field = |name: &str| table.raw_get::<Value>(name);
         if let Value::String(text) = field("err")? {
-            return Ok(Reply::error(failure::text_of(&text)?));
+            return Ok(Reply::error(text_of(&text)?));
         }
         if let Value::String(text) = field("ok")? {
-            return Ok(Reply::Status(failure::text_of(&text)?.into()));
+            return Ok(Reply::Status(text_of(&text)?.into()));
         }
         if let Some(number) = number(&field("double")?) {
             return Ok(Reply::Double(number));
         }
         if let Value::String(digits) = field("big_number")? {
-            return Ok(Reply::BigNumber(
-                failure::text_of(&digits)?.replace(['\r', '\n'], " ").into(),
-            ));
+            return Ok(Reply::BigNumber(text_of(&digits)?.replace(['\r', '\n'], " ").into()));
         }
         if let Value::Table(verbatim) = field("verbatim_string")?
             && let Value::String(text) = verbatim.raw_get("string")?
@@ -172,7 +175,7 @@ impl Replier {
 
     fn grow(&mut self, bytes: usize) -> mlua::Result<()> {
         self.bytes += bytes;
-        failure::check_buffer(self.bytes)?;
+        meter::check_buffer(self.bytes)?;
         meter::spend(VALUE_WORK + bytes)
     }
 }

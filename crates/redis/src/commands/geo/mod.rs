@@ -1,12 +1,13 @@
 //! Geospatial indexes: sorted sets whose scores stand for points.
 
 mod geometry;
+mod points;
 mod query;
 mod search;
 
 use bytes::Bytes;
 
-use super::lowered;
+use super::arguments::lowered;
 use super::sorted_sets::{SortedSet, zadd};
 use crate::command::{Command, Function};
 use crate::db::Db;
@@ -14,6 +15,7 @@ use crate::error::{Error, Result};
 use crate::long::{Large, paced};
 use crate::reply::{Protocol, Reply};
 use geometry::Point;
+use points::{COORDINATES_BYTES, POINT_WORK, coordinates, distance, locate};
 use query::Syntax::{Radius, RadiusByMember, Search};
 use search::search;
 
@@ -32,11 +34,6 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::read("geosearch", -7, |db, it| search(db, it, Search, false)),
     storing("geosearchstore", -8, |db, it| search(db, it, Search, true)).with_keys(1, 2, 1),
 ];
-
-/// The estimated time for converting a point from or to text, or for measuring its distance, in nanoseconds.
-const POINT_WORK: u64 = 300;
-/// The memory of a reply with two coordinates.
-const COORDINATES_BYTES: usize = 3 * size_of::<Reply>() + 48;
 
 const fn storing(name: &'static str, arity: i32, function: Function) -> Command {
     Command::write(name, arity, function).with(Command::LOOKS_UP)
@@ -88,27 +85,4 @@ fn describe(
         Ok(point.map_or_else(|| absent.clone(), |point| reply(point, db.protocol())))
     });
     replies.collect::<Result<_>>().map(Large::into_inner).map(Reply::Array)
-}
-
-fn locate(db: &mut Db<'_>, set: &mut SortedSet, member: &[u8]) -> Result<Option<Point>> {
-    db.spend(POINT_WORK)?;
-    Ok(set.score(db, member)?.map(Point::of_score))
-}
-
-fn distance(units: f64) -> Reply {
-    Reply::bulk(format!("{units:.4}"))
-}
-
-/// Redis rounds a coordinate to 17 decimals.
-fn coordinates(point: Point, protocol: Protocol) -> Reply {
-    let coordinate = |degrees: f64| {
-        let text = format!("{degrees:.17}");
-        match protocol {
-            Protocol::Resp2 => {
-                Reply::bulk(text.trim_end_matches('0').trim_end_matches('.').to_owned())
-            }
-            Protocol::Resp3 => Reply::Double(text.parse().unwrap_or(degrees)),
-        }
-    };
-    Reply::Array([point.longitude, point.latitude].map(coordinate).into())
 }

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::geometry::{Point, Shape};
-use super::locate;
-use crate::commands::lowered;
+use super::points::locate;
+use crate::commands::arguments::lowered;
 use crate::commands::positions::End;
 use crate::commands::sorted_sets::SortedSet;
 use crate::db::Db;

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::geometry::{Point, whole};
+use super::points::{COORDINATES_BYTES, POINT_WORK, coordinates, distance};
 use super::query::{Options, Query, Syntax};
-use super::{COORDINATES_BYTES, POINT_WORK, coordinates, distance};
 use crate::collection::fetching_in_any_order;
 use crate::commands::positions::End;
 use crate::commands::ranking::Ranking;

@@ -7,7 +7,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use ringfort_request::redis::keys::Kind;
 
-use super::lowered;
+use super::arguments::lowered;
 use super::positions::End;
 use super::ranking::Ranking;
 use super::sorted_sets::{SortedSet, ordered};

@@ -6,10 +6,9 @@ use bytes::Bytes;
 use ringfort_request::redis::keys::Kind;
 
 use super::layout::{Scored, SortedSet, ordered};
-use super::reply;
+use super::ranges::reply;
 use crate::commands::algebra::{self, Aggregate, Operation, Source};
-use crate::commands::arguments::counted_keys;
-use crate::commands::lowered;
+use crate::commands::arguments::{counted_keys, lowered};
 use crate::db::Db;
 use crate::error::{Error, Result};
 use crate::long::Large;

@@ -7,8 +7,6 @@ use super::members;
 use super::pops::{blocking, bpop, mpop};
 use super::positions::End::{Back, Front};
 use crate::command::{Command, Function};
-use crate::long::Large;
-use crate::reply::Reply;
 
 mod combinations;
 mod layout;
@@ -18,7 +16,7 @@ mod scores;
 use combinations::{combine, store, zintercard};
 pub(super) use layout::{Scored, SortedSet, decode_member, decode_score, member_key, ordered};
 use ranges::By::{Lex, Rank, Score};
-pub(super) use ranges::pop;
+pub(super) use ranges::{pair, pop};
 use ranges::{zcount, zpop, zrange, zrangestore, zremrange};
 pub(super) use scores::zadd;
 use scores::{zincrby, zmscore, zrank, zrem, zscore};
@@ -64,19 +62,6 @@ pub(super) const COMMANDS: &[Command] = &[
     combining("zunion", |db, it| combine(db, it, Union, "zunion")),
     storing("zunionstore", |db, it| store(db, it, Union, "zunionstore")),
 ];
-
-/// A member and its score as an array.
-pub(super) fn pair((member, score): Scored) -> Reply {
-    Reply::Array(vec![Reply::Bulk(member), Reply::Double(score)])
-}
-
-fn reply(members: Large<Vec<Scored>>, with_scores: bool) -> Reply {
-    let pairs = members.into_iter().map(|(member, it)| (Reply::Bulk(member), Reply::Double(it)));
-    match with_scores {
-        true => Reply::Pairs(pairs.collect()),
-        false => Reply::Array(pairs.map(|(member, _)| member).collect()),
-    }
-}
 
 const fn combining(name: &'static str, function: Function) -> Command {
     Command::read(name, -3, function).without_keys().with_counted_keys(1)

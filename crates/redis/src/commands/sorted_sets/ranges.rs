@@ -7,9 +7,7 @@ use ringfort_request::redis::Events;
 use ringfort_request::redis::keys::Kind;
 
 use super::layout::{Scored, SortedSet};
-use super::{pair, reply};
-use crate::commands::arguments::{Indexes, optional_count};
-use crate::commands::lowered;
+use crate::commands::arguments::{Indexes, lowered, optional_count};
 use crate::commands::positions::End;
 use crate::db::Db;
 use crate::error::{Error, Result};
@@ -88,6 +86,19 @@ pub(in crate::commands) fn pop(
     let popped = set.take(db, end.take(0..set.len(), 0, count))?;
     set.save(db, if end == End::Front { "zpopmin" } else { "zpopmax" })
         .map(|()| Large(end.arrange(popped.into_inner())))
+}
+
+/// A member and its score as an array.
+pub(in crate::commands) fn pair((member, score): Scored) -> Reply {
+    Reply::Array(vec![Reply::Bulk(member), Reply::Double(score)])
+}
+
+pub(super) fn reply(members: Large<Vec<Scored>>, with_scores: bool) -> Reply {
+    let pairs = members.into_iter().map(|(member, it)| (Reply::Bulk(member), Reply::Double(it)));
+    match with_scores {
+        true => Reply::Pairs(pairs.collect()),
+        false => Reply::Array(pairs.map(|(member, _)| member).collect()),
+    }
 }
 
 /// The arguments of `ZRANGE` after the key.

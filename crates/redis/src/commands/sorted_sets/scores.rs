@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::layout::SortedSet;
-use crate::commands::lowered;
+use crate::commands::arguments::lowered;
 use crate::commands::positions::End;
 use crate::db::Db;
 use crate::error::{Error, Result};

@@ -7,12 +7,13 @@ use super::clock::Clock;
 use super::groups::{Consumer, Group, Pending};
 use super::id::Id;
 use super::layout::{Stream, decode};
-use crate::commands::lowered;
+use crate::commands::arguments::lowered;
 use crate::commands::positions::End;
 use crate::db::Db;
 use crate::error::{Error, Result, shown};
-use crate::long::{ITEM_BYTES, Large};
+use crate::long::Large;
 use crate::number::parse_integer;
+use crate::program_limits::ITEM_BYTES;
 use crate::reply::Reply;
 
 const COUNT_DEFAULT: u64 = 100;

@@ -30,7 +30,8 @@ use crate::collection::Element;
 use crate::commands::positions::End;
 use crate::db::Db;
 use crate::error::{Error, Result, shown};
-use crate::long::{ITEM_BYTES, Large};
+use crate::long::Large;
+use crate::program_limits::ITEM_BYTES;
 
 /// A stream that has had a consumer group has an element with this key.
 const GROUPS_COUNTER: &[u8] = b"\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0i";

@@ -6,13 +6,15 @@ use super::groups::{ALL_IDS, Consumer, Group, Holder, Pending, len};
 use super::lag::Extent;
 use super::layout::Stream;
 use super::management::named_group;
-use crate::commands::lowered;
+use crate::command::Subcommand;
+use crate::commands::arguments::lowered;
 use crate::commands::positions::End;
-use crate::commands::subcommands::{Subcommand, dispatch, misused};
+use crate::commands::subcommands::{dispatch, misused};
 use crate::db::Db;
 use crate::error::Result;
-use crate::long::{ITEM_BYTES, Large};
+use crate::long::Large;
 use crate::number::integer;
+use crate::program_limits::ITEM_BYTES;
 use crate::reply::Reply;
 
 pub(super) const SUBCOMMANDS: &[Subcommand] = &[

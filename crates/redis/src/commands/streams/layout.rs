@@ -20,7 +20,8 @@ use crate::collection::{Collection, Element, fetching_in_any_order};
 use crate::commands::members;
 use crate::db::Db;
 use crate::error::{Error, Result};
-use crate::long::{ITEM_BYTES, Large};
+use crate::long::Large;
+use crate::program_limits::ITEM_BYTES;
 use crate::reply::Reply;
 
 const METADATA_BYTES: usize = 40;

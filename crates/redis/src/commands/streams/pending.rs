@@ -9,11 +9,12 @@ use super::groups::{ALL_IDS, Group, Holder, Pending, len};
 use super::id::Id;
 use super::layout::Stream;
 use super::reads::parse_count;
-use crate::commands::lowered;
+use crate::commands::arguments::lowered;
 use crate::commands::positions::End;
 use crate::db::Db;
 use crate::error::{Error, Result};
-use crate::long::{ITEM_BYTES, Large};
+use crate::long::Large;
+use crate::program_limits::ITEM_BYTES;
 use crate::reply::Reply;
 
 pub(super) fn xpending(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {

@@ -5,8 +5,7 @@ use ringfort_request::redis::keys::Kind;
 
 use super::id::Id;
 use super::layout::Stream;
-use crate::commands::arguments::checked_timeout;
-use crate::commands::lowered;
+use crate::commands::arguments::{checked_timeout, lowered};
 use crate::commands::positions::End;
 use crate::db::Db;
 use crate::error::{Error, Result};

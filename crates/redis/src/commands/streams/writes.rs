@@ -6,8 +6,7 @@ use ringfort_request::redis::keys::Kind;
 
 use super::id::Id;
 use super::layout::Stream;
-use crate::commands::arguments::unsigned;
-use crate::commands::lowered;
+use crate::commands::arguments::{lowered, unsigned};
 use crate::db::Db;
 use crate::error::{Error, Result};
 use crate::reply::Reply;

@@ -2,7 +2,7 @@
 
 use mlua::{Lua, Table, Value};
 
-use super::Settings;
+use super::settings::Settings;
 use crate::script::numbers::with_digits;
 use crate::script::values::{self, VALUE_WORK};
 use crate::script::{failure, meter};
@@ -80,7 +80,7 @@ impl Encoder<'_> {
         self.out.push(b'"');
         for chunk in bytes.chunks(4096) {
             meter::spend(3 * chunk.len())?;
-            failure::check_buffer(self.out.len())?;
+            meter::check_buffer(self.out.len())?;
             for &byte in chunk {
                 match byte {
                     b'"' | b'\\' | b'/' => self.out.extend([b'\\', byte]),
@@ -95,7 +95,7 @@ impl Encoder<'_> {
 
     fn put(&mut self, text: &str) -> mlua::Result<()> {
         self.out.extend_from_slice(text.as_bytes());
-        failure::check_buffer(self.out.len())?;
+        meter::check_buffer(self.out.len())?;
         meter::spend(VALUE_WORK)
     }
 

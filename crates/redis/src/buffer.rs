@@ -3,7 +3,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use ringfort_request::redis::{Effect, Patch, Stored, keys};
+use ringfort_request::redis::{Effect, Events, Patch, Stored, keys};
 use ringfort_types::ShardTime;
 
 use crate::key_map::KeyMap;
@@ -188,7 +188,8 @@ impl Buffer {
     }
 
     /// Adds a keyspace event. An event counts neither as a value nor as growth, so a full node still admits a delete.
-    pub(crate) fn notify(&mut self, (channel, message): (Bytes, Bytes)) {
+    pub(crate) fn notify(&mut self, events: Events, database: u32, name: &[u8], event: &str) {
+        let (channel, message) = events.record(database, name, event);
         self.totals.key_bytes += channel.len() + message.len();
         self.totals.replaced += channel.len() + message.len();
         self.totals.event_bytes += channel.len() + message.len();

@@ -143,7 +143,7 @@ impl Db<'_> {
             return Ok(());
         }
         self.spend(WRITE_WORK / 4 + name.len() as u64)?;
-        self.buffer.notify(self.leader.events.record(self.number(), name, event));
+        self.buffer.notify(self.leader.events, self.number(), name, event);
         self.check_size(0)
     }
 
@@ -436,10 +436,12 @@ impl Db<'_> {
 
 impl<'a> Db<'a> {
     pub(crate) fn new(
-        (store, buffer): (&'a mut dyn Store, &'a mut Buffer),
+        store: &'a mut dyn Store,
+        buffer: &'a mut Buffer,
         leader: &'a mut Leader,
         request: &'a RedisRequest,
-        (moment, mode): (Moment, Mode),
+        moment: Moment,
+        mode: Mode,
     ) -> Self {
         buffer.hash_with(leader.hash_seed);
         let work_max = mode.work_max(&leader.limits);

@@ -101,7 +101,7 @@ impl Round {
     /// Whether the round should take no further request.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        is_full((&self.buffer, self.patched_bytes_max), self.reply_bytes, self.work)
+        is_full(&self.buffer, self.patched_bytes_max, self.reply_bytes, self.work)
     }
 
     /// The estimated time that the programs have taken, including those that were undone.
@@ -133,7 +133,7 @@ impl Round {
         admit: &mut dyn FnMut(Growth) -> Admission,
     ) -> std::result::Result<RedisAnswer, Obstacle> {
         let mode = if self.allows_long { Mode::FirstAttempt } else { Mode::Short };
-        let mut db = Db::new((store, &mut self.buffer), leader, request, (self.moment, mode));
+        let mut db = Db::new(store, &mut self.buffer, leader, request, self.moment, mode);
         let (mut replies, mut answer) = (Vec::new(), RedisAnswer::default());
         let mut activity = Activity::default();
         // The programs before this position run one by one.
@@ -145,7 +145,7 @@ impl Round {
                 && let length @ 1.. = series::length(programs)
             {
                 let (series, bytes_max) = (programs[..length].iter(), self.answer_bytes_max);
-                let result = run_series(&mut db, series, (&mut replies, bytes_max), admit);
+                let result = run_series(&mut db, series, &mut replies, bytes_max, admit);
                 let work = Duration::from_nanos(db.work().min(WORK_MAX));
                 self.work += work;
                 match result {
@@ -155,9 +155,9 @@ impl Round {
                     }
                     None => single_until = position + length,
                 }
-                let size = (&*db.buffer, self.patched_bytes_max);
+                let reply_bytes = self.reply_bytes + replies.len();
                 if !answer.lengths.is_empty()
-                    && is_full(size, self.reply_bytes + replies.len(), self.work)
+                    && is_full(db.buffer, self.patched_bytes_max, reply_bytes, self.work)
                 {
                     break;
                 }
@@ -210,11 +210,8 @@ impl Round {
                 break;
             }
             answer.lengths.push(u32::try_from(replies.len() - start).unwrap_or(u32::MAX));
-            if is_full(
-                (db.buffer, self.patched_bytes_max),
-                self.reply_bytes + replies.len(),
-                self.work,
-            ) {
+            let reply_bytes = self.reply_bytes + replies.len();
+            if is_full(db.buffer, self.patched_bytes_max, reply_bytes, self.work) {
                 break;
             }
         }
@@ -233,10 +230,10 @@ impl Round {
         admit: &mut dyn FnMut(Growth) -> Admission,
     ) -> Vec<RedisAnswer> {
         let Some(first) = requests.first().map(AsRef::as_ref) else { return Vec::new() };
-        let mut db = Db::new((store, &mut self.buffer), leader, first, (self.moment, Mode::Short));
+        let mut db = Db::new(store, &mut self.buffer, leader, first, self.moment, Mode::Short);
         let (programs, mut replies) =
             (requests.iter().flat_map(|it| &it.as_ref().programs), Vec::new());
-        let lengths = run_series(&mut db, programs, (&mut replies, usize::MAX), admit);
+        let lengths = run_series(&mut db, programs, &mut replies, usize::MAX, admit);
         let work = Duration::from_nanos(db.work().min(WORK_MAX));
         self.work += work;
         let (mut lengths, mut replies) = (lengths.into_iter().flatten(), &replies[..]);
@@ -276,8 +273,7 @@ impl Round {
             program_bytes_max,
             ..RedisRequest::default()
         };
-        let mut db =
-            Db::new((store, &mut self.buffer), leader, &request, (self.moment, Mode::Short));
+        let mut db = Db::new(store, &mut self.buffer, leader, &request, self.moment, Mode::Short);
         let result = work(&mut db);
         let result = db.unless_guessed(result);
         self.work += Duration::from_nanos(db.work().min(WORK_MAX));
@@ -305,11 +301,7 @@ fn add_activity(sum: &mut Activity, program: &Activity) {
     sum.flushed_unix_ms = sum.flushed_unix_ms.or(program.flushed_unix_ms);
 }
 
-fn is_full(
-    (buffer, patched_bytes_max): (&Buffer, usize),
-    reply_bytes: usize,
-    work: Duration,
-) -> bool {
+fn is_full(buffer: &Buffer, patched_bytes_max: usize, reply_bytes: usize, work: Duration) -> bool {
     // A patched page needs little space in the log, but is still copied in memory.
     let bytes = buffer
         .totals
@@ -322,7 +314,8 @@ fn is_full(
 fn run_series<'a>(
     db: &mut Db<'_>,
     programs: impl Iterator<Item = &'a Program>,
-    (replies, answer_bytes_max): (&mut Vec<u8>, usize),
+    replies: &mut Vec<u8>,
+    answer_bytes_max: usize,
     admit: &mut dyn FnMut(Growth) -> Admission,
 ) -> Option<Vec<u32>> {
     let start = replies.len();

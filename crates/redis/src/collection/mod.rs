@@ -31,7 +31,7 @@ use page::Page;
 use pager::Pager;
 pub(crate) use pager::{Root, checksum};
 pub(crate) use pager::{fetching_in_any_order, fetching_together};
-use tree::{Path, Target, Tree};
+use tree::{Inserted, Path, Target, Tree};
 
 /// A key and a value.
 pub(crate) type Element = (Bytes, Bytes);
@@ -224,7 +224,8 @@ impl Collection {
         if let Some(value) = new(old.as_deref())?
             && old.as_deref() != Some(value.as_ref())
         {
-            self.tree.splice(db, &path, old.is_some().into(), Some((key, value.as_ref())))?;
+            let inserted = Inserted { key, value: value.as_ref() };
+            self.tree.splice(db, &path, old.is_some().into(), Some(inserted))?;
         }
         Ok(old)
     }
@@ -276,7 +277,7 @@ impl Collection {
 
     /// Inserts an element of a list.
     pub(crate) fn insert_at(&mut self, db: &mut Db<'_>, position: u64, value: &[u8]) -> Result<()> {
-        self.splice_at(db, position, 0, (b"", value))
+        self.splice_at(db, position, 0, Inserted { key: b"", value })
     }
 
     /// Replaces an element of a list.
@@ -286,7 +287,7 @@ impl Collection {
         position: u64,
         value: &[u8],
     ) -> Result<()> {
-        self.splice_at(db, position, 1, (b"", value))
+        self.splice_at(db, position, 1, Inserted { key: b"", value })
     }
 
     /// Removes the elements at these positions, as far as they exist.
@@ -377,7 +378,9 @@ impl Collection {
 
     fn rebuild(&mut self, db: &mut Db<'_>, elements: &[Element]) -> Result<()> {
         self.clear();
-        elements.iter().try_for_each(|(key, value)| self.splice_at(db, u64::MAX, 0, (key, value)))
+        elements
+            .iter()
+            .try_for_each(|(key, value)| self.splice_at(db, u64::MAX, 0, Inserted { key, value }))
     }
 
     fn find(&mut self, db: &mut Db<'_>, key: &[u8]) -> Result<(Path, Option<Bytes>)> {
@@ -392,7 +395,7 @@ impl Collection {
         db: &mut Db<'_>,
         position: u64,
         removed: u64,
-        element: (&[u8], &[u8]),
+        element: Inserted<'_>,
     ) -> Result<()> {
         let path = self.tree.find(db, Target::Position(position))?;
         self.tree.splice(db, &path, removed, Some(element)).map(drop)

@@ -234,7 +234,8 @@ impl Pager {
         let new = || Pages { id: db.leader.random.next(), bytes: 0, checksum: 0 };
         let mut pages = self.stored.unwrap_or_else(new);
         if only.is_none() {
-            pages.checksum = self.encode((ROOT, elements), owner, &mut writes)?;
+            let root = Child { number: ROOT, elements, checksum: Child::CHANGED };
+            pages.checksum = self.encode(root, owner, &mut writes)?;
         }
         fetching_in_any_order(db, long::paced(writes), |db, (number, write)| {
             let is_new = *number >= self.first_new;
@@ -254,7 +255,7 @@ impl Pager {
     /// Encodes a page and the changed pages below it, and returns the page's checksum.
     fn encode(
         &mut self,
-        (number, elements): (u64, u64),
+        Child { number, elements, .. }: Child,
         owner: &[u8],
         writes: &mut Writes,
     ) -> Result<u32> {
@@ -273,7 +274,7 @@ impl Pager {
                     .get(&child.number)
                     .is_some_and(|it| it.is_dirty && it.page.level < level)
             {
-                let checksum = self.encode((child.number, child.elements), b"", writes)?;
+                let checksum = self.encode(child, b"", writes)?;
                 page.set_child(offset, Child { checksum, ..child });
             }
         }

@@ -46,6 +46,13 @@ pub(super) struct Path {
     pub(super) position: u64,
 }
 
+/// The element that [`Tree::splice`] adds.
+#[derive(Clone, Copy)]
+pub(super) struct Inserted<'a> {
+    pub(super) key: &'a [u8],
+    pub(super) value: &'a [u8],
+}
+
 impl Tree {
     pub(super) fn new((pager, elements): (Pager, u64)) -> Self {
         Self { pager, elements, is_changed: false }
@@ -70,7 +77,7 @@ impl Tree {
         db: &mut Db<'_>,
         path: &Path,
         removed_max: u64,
-        inserted: Option<(&[u8], &[u8])>,
+        inserted: Option<Inserted<'_>>,
     ) -> Result<u64> {
         let page = self.pager.change(path.page)?;
         let (mut span, mut removed, mut leaves) = (path.offset..path.offset, 0, Vec::new());
@@ -83,7 +90,7 @@ impl Tree {
         }
         let len_before = page.bytes.len();
         match inserted {
-            Some((key, value)) => drop(page.replace(span, key, value)),
+            Some(Inserted { key, value }) => drop(page.replace(span, key, value)),
             None => drop(page.bytes.drain(span)),
         }
         let (has_shrunk, page_bytes) = (page.bytes.len() < len_before, db.page_bytes());
@@ -93,7 +100,7 @@ impl Tree {
         let mut is_child_unbalanced = is_unbalanced(page);
         db.spend(ELEMENT_WORK * (1 + leaves.len() as u64) + page.bytes.len() as u64 / 8)?;
         // A page that grows has about as much unused capacity as content.
-        self.pager.hold(db, inserted.map_or(0, |(key, value)| 2 * (2 + key.len() + value.len())));
+        self.pager.hold(db, inserted.map_or(0, |new| 2 * (2 + new.key.len() + new.value.len())));
         leaves.into_iter().for_each(|leaf| drop(self.pager.free(leaf)));
         let place = match path.position {
             0 => Place::Front,

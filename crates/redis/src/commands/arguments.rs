@@ -10,17 +10,20 @@ use crate::number::{integer, parse_float, parse_integer};
 
 /// A first and a last index. A negative index counts from the end.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Indexes(i64, i64);
+pub(super) struct Indexes {
+    pub(super) first: i64,
+    pub(super) last: i64,
+}
 
 impl Indexes {
     pub(super) fn parse(first: &[u8], last: &[u8]) -> Result<Self> {
-        Ok(Self(integer(first)?, integer(last)?))
+        Ok(Self { first: integer(first)?, last: integer(last)? })
     }
 
     /// The positions in a collection of this length.
     pub(super) fn positions(self, len: u64) -> Range<u64> {
-        let end = position(self.1, len).map_or(0, |last| (last + 1).min(len));
-        position(self.0, len).unwrap_or(0).min(end)..end
+        let end = position(self.last, len).map_or(0, |last| (last + 1).min(len));
+        position(self.first, len).unwrap_or(0).min(end)..end
     }
 }
 

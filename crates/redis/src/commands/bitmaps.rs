@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ringfort_request::redis::Events;
 use ringfort_request::redis::keys::Kind;
 
-use super::arguments::lowered;
+use super::arguments::{Indexes, lowered};
 use super::strings::read;
 use crate::db::{Db, Entry};
 use crate::error::{Error, Result};
@@ -20,7 +20,7 @@ pub(super) fn bitcount(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let (first, last) = (index(arguments.get(1), 0)?, index(arguments.get(2), -1)?);
     let unit = parse_unit(arguments.get(3..))?;
     let value = read(db, &arguments[0])?.0.unwrap_or_default();
-    let Range { start, end } = positions(&value, (first, last), unit);
+    let Range { start, end } = positions(&value, Indexes { first, last }, unit);
     if start >= end || first < 0 && first > last {
         return Ok(Reply::Integer(0));
     }
@@ -47,7 +47,7 @@ pub(super) fn bitpos(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let (Some(value), _) = read(db, &arguments[0])? else {
         return Ok(Reply::Integer(if skipped == 0 { -1 } else { 0 }));
     };
-    let Range { start, end } = positions(&value, (first, last), unit);
+    let Range { start, end } = positions(&value, Indexes { first, last }, unit);
     let mut at = start;
     while at < end {
         if (value[at / 8] ^ skipped) & 0x80 >> (at % 8) != 0 {
@@ -127,7 +127,7 @@ fn parse_unit(words: Option<&[Bytes]>) -> Result<usize> {
 }
 
 /// The positions of the bits from a first to a last index. A negative index counts from the end.
-fn positions(value: &[u8], (first, last): (i64, i64), unit: usize) -> Range<usize> {
+fn positions(value: &[u8], Indexes { first, last }: Indexes, unit: usize) -> Range<usize> {
     let len = 8 * value.len() / unit;
     let position = |index: i64| {
         let distance = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);

@@ -82,19 +82,26 @@ fn push(db: &mut Db<'_>, mut list: Collection, end: End, values: &[Bytes]) -> Re
     list.save(db, if end == Front { "lpush" } else { "rpush" }).map(|()| Reply::count(len))
 }
 
+/// The end of the source that an element leaves, and the end of the destination that receives the element.
+#[derive(Clone, Copy)]
+struct Ends {
+    from: End,
+    to: End,
+}
+
 fn lmove(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
-    let ends = (End::parse(&arguments[2], List)?, End::parse(&arguments[3], List)?);
-    move_element(db, arguments, ends, arguments.get(4))
+    let (from, to) = (End::parse(&arguments[2], List)?, End::parse(&arguments[3], List)?);
+    move_element(db, arguments, Ends { from, to }, arguments.get(4))
 }
 
 fn rpoplpush(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
-    move_element(db, arguments, (Back, Front), arguments.get(2))
+    move_element(db, arguments, Ends { from: Back, to: Front }, arguments.get(2))
 }
 
 fn move_element(
     db: &mut Db<'_>,
     names: &[Bytes],
-    (from, to): (End, End),
+    Ends { from, to }: Ends,
     timeout: Option<&Bytes>,
 ) -> Result<Reply> {
     let timeout_ms = timeout.map(|text| timeout_of_seconds(db, text)).transpose()?;

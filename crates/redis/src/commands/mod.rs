@@ -109,7 +109,7 @@ pub fn resolve(words: &[Bytes]) -> Result<&'static Command> {
         Some(command) if !command.accepts(words.len()) => Err(Error::arity(command.name)),
         Some(command) if command.subcommands.is_empty() => Ok(command),
         Some(command) => {
-            subcommands::choose((command.name, command.subcommands), arguments).map(|_| command)
+            subcommands::choose(command.name, command.subcommands, arguments).map(|_| command)
         }
         None => Err(unknown(&shown(name), arguments).into()),
     }

@@ -10,10 +10,11 @@ use crate::reply::Reply;
 /// Runs a subcommand, or `HELP`.
 pub(super) fn dispatch(
     db: &mut Db<'_>,
-    (command, all): (&str, &[Subcommand]),
+    command: &str,
+    all: &[Subcommand],
     arguments: &[Bytes],
 ) -> Result<Reply> {
-    if let Some(run) = choose((command, all), arguments)? {
+    if let Some(run) = choose(command, all, arguments)? {
         return run(db, arguments);
     }
     let lines = all.iter().map(|(syntax, ..)| Reply::Status(format!("{command} {syntax}").into()));
@@ -22,7 +23,8 @@ pub(super) fn dispatch(
 
 /// The function of the subcommand that the arguments name. `None`: the subcommand is `HELP`.
 pub(super) fn choose(
-    (command, all): (&str, &[Subcommand]),
+    command: &str,
+    all: &[Subcommand],
     arguments: &[Bytes],
 ) -> Result<Option<Function>> {
     let name = shown(&arguments[0]);

@@ -138,7 +138,7 @@ impl Listing {
         let activity =
             slow_us(time).map(|us| Activity { slow_us: Some(us), ..Activity::default() });
         let answer = RedisAnswer { activity, ..RedisAnswer::default() };
-        Outcome::new((answer, self.pieces), (Buffer::single(), Growth::default()), None)
+        Outcome::new(answer, self.pieces, Buffer::single(), Growth::default(), None)
     }
 
     fn push(&mut self, name: &[u8]) -> Result<()> {

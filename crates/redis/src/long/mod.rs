@@ -172,7 +172,7 @@ fn execute(mut leader: Leader, request: &RedisRequest, moment: Moment) -> Result
     let upcoming = names.map(|name| keys::key(request.database, name));
     let mut store = PausingStore { upcoming, is_flushed: false };
     let (mut buffer, mut rest) = (Buffer::single(), Vec::new());
-    let mut db = Db::new((&mut store, &mut buffer), &mut leader, request, (moment, Mode::Long));
+    let mut db = Db::new(&mut store, &mut buffer, &mut leader, request, moment, Mode::Long);
     let result = run_program(&mut db, program, &mut rest)
         .and_then(|ending| Ok((ending, growth_of(&mut db)?.unwrap_or_default())))
         .inspect_err(|_| db.buffer.undo_program());
@@ -182,7 +182,7 @@ fn execute(mut leader: Leader, request: &RedisRequest, moment: Moment) -> Result
     dispose(leader.interpreter);
     let (ending, growth) = result?;
     let answer = RedisAnswer { ending, activity: Some(activity), ..RedisAnswer::default() };
-    let mut outcome = Outcome::new((answer, reply), (buffer, growth), leader.script_host);
+    let mut outcome = Outcome::new(answer, reply, buffer, growth, leader.script_host);
     outcome.flushes = store.is_flushed;
     Ok(outcome)
 }

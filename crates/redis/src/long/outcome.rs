@@ -27,8 +27,10 @@ pub struct Outcome {
 
 impl Outcome {
     pub(super) fn new(
-        (answer, reply): (RedisAnswer, Vec<Bytes>),
-        (buffer, growth): (Buffer, Growth),
+        answer: RedisAnswer,
+        reply: Vec<Bytes>,
+        buffer: Buffer,
+        growth: Growth,
         host: Option<ScriptHost>,
     ) -> Self {
         let effects: Box<dyn Iterator<Item = Effect> + Send> = Box::new(buffer.into_effects());

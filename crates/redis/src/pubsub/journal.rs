@@ -25,6 +25,14 @@ pub(super) struct Journal {
     forgotten: u64,
 }
 
+/// How far another node has copied the journal.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct CopyPosition {
+    pub(super) version: u64,
+    /// The newest version of the journal when the copy began.
+    pub(super) began: u64,
+}
+
 impl Journal {
     /// Changes the number of connections that have a subscription.
     pub(super) fn add(&mut self, subscription: Subscription, change: i64) {
@@ -46,10 +54,10 @@ impl Journal {
         }
     }
 
-    /// About `bytes_max` of the changes that a copy lacks. The copy has a `version`, and `began` when that other version was the newest.
+    /// About `bytes_max` of the changes that a copy lacks.
     pub(super) fn report(
         &self,
-        (version, began): (u64, u64),
+        CopyPosition { version, began }: CopyPosition,
         bytes_max: usize,
     ) -> SubscriberReport {
         // A copy cannot have a subscription that had ended before the copy began.

@@ -10,7 +10,7 @@ use ringfort_types::{Monotonic, NodeNumber};
 
 use super::copy::Copy;
 use super::counts::Counts;
-use super::journal::Journal;
+use super::journal::{CopyPosition, Journal};
 use crate::connection::PATIENCE;
 
 /// How long a node keeps its subscribers without contact to a majority. `PUBSUB` waits as long for a node that has fallen silent.
@@ -30,8 +30,7 @@ const QUESTIONS_MAX: usize = 1024;
 /// What this node has sent to another node, and what it has heard from that node.
 #[derive(Debug, Default)]
 struct Peer {
-    /// The version of the other node's copy, and the version at which that copy began.
-    position: (u64, u64),
+    position: CopyPosition,
     /// When the last report was sent, and its number until its receipt arrives.
     reported: Option<Monotonic>,
     awaited: Option<u64>,
@@ -256,7 +255,8 @@ impl Peers {
     fn handle_receipt(&mut self, from: NodeNumber, receipt: SubscriberReceipt) {
         let Some(peer) = self.others.get_mut(&from) else { return };
         let is_ours = receipt.boot == self.boot;
-        peer.position = if is_ours { (receipt.version, receipt.began) } else { (0, 0) };
+        let position = CopyPosition { version: receipt.version, began: receipt.began };
+        peer.position = if is_ours { position } else { CopyPosition::default() };
         if is_ours {
             peer.awaited.take_if(|serial| *serial <= receipt.serial);
             // A lease from before this node last gave its lease up is void.
@@ -278,7 +278,7 @@ impl Peers {
     }
 
     fn report_time(&self, now: Monotonic, peer: &Peer) -> Option<Monotonic> {
-        let is_behind = peer.position.0 != self.journal.newest || peer.question > 0;
+        let is_behind = peer.position.version != self.journal.newest || peer.question > 0;
         let pause = match peer.awaited {
             _ if peer.is_report_due => return Some(now),
             None if is_behind => PAUSE,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use ringfort_request::redis::Program;
 
 use super::interpreter::Script;
-use super::run;
+use super::run::{self, Inputs};
 use super::source::{self, Digest};
 use super::store::{self, Origin};
 use crate::db::Db;
@@ -96,10 +96,11 @@ pub(crate) fn script(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
 }
 
 /// The values of `KEYS` and `ARGV`.
-fn inputs(arguments: &[Bytes]) -> Result<(&[Bytes], &[Bytes])> {
+fn inputs(arguments: &[Bytes]) -> Result<Inputs<'_>> {
     let keys = usize::try_from(integer(&arguments[1])?)
         .map_err(|_| Error::of("ERR Number of keys can't be negative"))?;
-    let inputs = arguments[2..].split_at_checked(keys);
+    let inputs =
+        arguments[2..].split_at_checked(keys).map(|(keys, arguments)| Inputs { keys, arguments });
     inputs.ok_or(Error::of("ERR Number of keys can't be greater than number of args"))
 }
 

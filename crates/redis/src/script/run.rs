@@ -25,6 +25,13 @@ const TOO_COMPLEX: Error = Error::of(
 /// The estimated time to prepare a run, in nanoseconds.
 const RUN_WORK: usize = 4_000;
 
+/// The words that a script sees as `KEYS` and `ARGV`.
+#[derive(Clone, Copy)]
+pub(super) struct Inputs<'a> {
+    pub(super) keys: &'a [Bytes],
+    pub(super) arguments: &'a [Bytes],
+}
+
 /// Compiles a script, and adds it to the cache.
 pub(super) fn compile(db: &mut Db<'_>, digest: Digest, text: &[u8]) -> Result<Script> {
     let (flags, code) = source::parse(text)?;
@@ -59,7 +66,7 @@ impl Script {
     pub(super) fn run(
         &self,
         db: &mut Db<'_>,
-        inputs: (&[Bytes], &[Bytes]),
+        inputs: Inputs<'_>,
         may_write: bool,
     ) -> Result<Reply> {
         if !may_write && self.flags.writes == Some(true) {
@@ -91,7 +98,7 @@ impl Sandbox {
         &self,
         db: &mut Db<'_>,
         script: &Function,
-        (keys, arguments): (&[Bytes], &[Bytes]),
+        Inputs { keys, arguments }: Inputs<'_>,
         may_write: bool,
     ) -> mlua::Result<Reply> {
         meter::spend(RUN_WORK)?;

@@ -130,7 +130,7 @@ impl Claim {
         arguments: &[Bytes],
         terms: Terms,
     ) -> Result<Self> {
-        let consumer = stream.see_consumer(db, (&arguments[0], &group), &arguments[2])?;
+        let consumer = stream.see_consumer(db, &arguments[0], &group, &arguments[2])?;
         Ok(Self {
             stream,
             group,

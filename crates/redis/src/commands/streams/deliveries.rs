@@ -28,11 +28,10 @@ pub(super) fn xreadgroup(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> 
         } else {
             Budget::without_growth(db, consumer, read.names.len())
         };
-        let limits = (&read, budget);
-        let mut consumer = stream.see_consumer(db, (name, &group), consumer)?;
+        let mut consumer = stream.see_consumer(db, name, &group, consumer)?;
         let entries = match first {
-            Some(first) => deliver_again(db, &mut stream, (&group, &consumer), first, limits)?,
-            None => deliver(db, &mut stream, (&mut group, &mut consumer), limits)?,
+            Some(first) => deliver_again(db, &mut stream, &group, &consumer, first, &read, budget)?,
+            None => deliver(db, &mut stream, &mut group, &mut consumer, &read, budget)?,
         };
         stream.save_consumer(db, &group, &consumer)?;
         if first.is_some() || !entries.is_empty() {
@@ -76,8 +75,10 @@ fn parse_first(id: &[u8]) -> Result<Option<Id>> {
 fn deliver(
     db: &mut Db<'_>,
     stream: &mut Stream,
-    (group, consumer): (&mut Group, &mut Consumer),
-    (read, mut budget): (&Read<'_>, Budget),
+    group: &mut Group,
+    consumer: &mut Consumer,
+    read: &Read<'_>,
+    mut budget: Budget,
 ) -> Result<Large<Vec<Reply>>> {
     let indexes = End::Front.take(stream.up_to(db, group.last_id)?..stream.len(), 0, read.count);
     if indexes.is_empty() {
@@ -104,9 +105,11 @@ fn deliver(
 fn deliver_again(
     db: &mut Db<'_>,
     stream: &mut Stream,
-    (group, consumer): (&Group, &Consumer),
+    group: &Group,
+    consumer: &Consumer,
     first: Id,
-    (read, mut budget): (&Read<'_>, Budget),
+    read: &Read<'_>,
+    mut budget: Budget,
 ) -> Result<Large<Vec<Reply>>> {
     let owned = stream.pending_span(db, (group, Some(consumer)), &(first..=Id::MAX))?;
     let mut entries = Large(Vec::new());

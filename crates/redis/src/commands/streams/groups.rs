@@ -192,7 +192,8 @@ impl Stream {
     pub(super) fn see_consumer(
         &mut self,
         db: &mut Db<'_>,
-        (key, group): (&Bytes, &Group),
+        key: &Bytes,
+        group: &Group,
         name: &Bytes,
     ) -> Result<Consumer> {
         let seen_at = group.clock.now;
@@ -359,7 +360,7 @@ impl Stream {
     ) -> Result<()> {
         let value = encode([new.delivered_at, new.deliveries, new.owner_number], &new.owner);
         let old = self.collection.put(db, &group.key(b'p', &new.id.key()), &value)?;
-        self.unindex(db, (group, new.id), old)?;
+        self.unindex(db, group, new.id, old)?;
         group.index_keys(new).iter().try_for_each(|key| self.collection.put(db, key, b"").map(drop))
     }
 
@@ -371,13 +372,14 @@ impl Stream {
         id: Id,
     ) -> Result<bool> {
         let old = self.collection.remove(db, &group.key(b'p', &id.key()))?;
-        self.unindex(db, (group, id), old)
+        self.unindex(db, group, id, old)
     }
 
     fn unindex(
         &mut self,
         db: &mut Db<'_>,
-        (group, id): (&Group, Id),
+        group: &Group,
+        id: Id,
         old: Option<Bytes>,
     ) -> Result<bool> {
         let Some(old) = old else { return Ok(false) };

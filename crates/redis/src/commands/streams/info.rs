@@ -28,7 +28,7 @@ const NODE_ENTRIES: u64 = 100;
 type Field = (&'static str, Reply);
 
 pub(super) fn xinfo(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
-    dispatch(db, ("XINFO", SUBCOMMANDS), arguments)
+    dispatch(db, "XINFO", SUBCOMMANDS, arguments)
 }
 
 fn consumers(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
@@ -55,7 +55,7 @@ fn groups(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
             ("consumers", Reply::count(stream.consumer_count(db, group)?)),
             ("pending", Reply::count(stream.pending_count(db, (group, None))?)),
         ];
-        fields.extend(progress(db, (&mut stream, &extent), group)?);
+        fields.extend(progress(db, &mut stream, &extent, group)?);
         Ok(fields)
     })
 }
@@ -92,7 +92,7 @@ fn full_groups(db: &mut Db<'_>, stream: &mut Stream, count: u64) -> Result<Reply
     let (all, extent) = (stream.groups(db)?, Extent::of(db, stream)?);
     list(db, all, |db, group| {
         let mut fields = vec![("name", Reply::Bulk(group.name.clone()))];
-        fields.extend(progress(db, (stream, &extent), group)?);
+        fields.extend(progress(db, stream, &extent, group)?);
         fields.extend(pending(db, stream, (group, None), count)?);
         let consumers = stream.consumers(db, group)?;
         let shown = |time| Reply::count(group.clock.to_unix(time));
@@ -112,7 +112,8 @@ fn full_groups(db: &mut Db<'_>, stream: &mut Stream, count: u64) -> Result<Reply
 
 fn progress(
     db: &mut Db<'_>,
-    (stream, extent): (&mut Stream, &Extent),
+    stream: &mut Stream,
+    extent: &Extent,
     group: &Group,
 ) -> Result<[Field; 3]> {
     let lag = extent.shows_lag(group).then(|| stream.after(db, group.last_id)).transpose()?;

@@ -22,7 +22,7 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
 ];
 
 pub(super) fn xgroup(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
-    dispatch(db, ("XGROUP", SUBCOMMANDS), arguments)
+    dispatch(db, "XGROUP", SUBCOMMANDS, arguments)
 }
 
 /// The group that the arguments of a subcommand name.
@@ -81,7 +81,7 @@ fn create_consumer(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     if stream.consumer(db, &group, &arguments[3])?.is_some() {
         return Ok(Reply::Integer(0));
     }
-    let consumer = stream.see_consumer(db, (&arguments[1], &group), &arguments[3])?;
+    let consumer = stream.see_consumer(db, &arguments[1], &group, &arguments[3])?;
     stream.save_consumer(db, &group, &consumer).map(|()| Reply::Integer(1))
 }
 

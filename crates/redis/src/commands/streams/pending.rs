@@ -91,25 +91,26 @@ impl<'a> Search<'a> {
     fn run(&mut self, db: &mut Db<'_>, stream: &mut Stream, holder: Holder<'_>) -> Result<()> {
         let by_id = stream.pending_span(db, holder, &self.ids)?;
         if self.idle_ms_min == 0 {
-            return self.examine(db, (stream, holder.0), End::Front.take(by_id, 0, self.count));
+            return self.examine(db, stream, holder.0, End::Front.take(by_id, 0, self.count));
         }
         let before = holder.0.clock.now.saturating_add(1).saturating_sub(self.idle_ms_min);
         let idle = stream.idle_span(db, holder.0, before)?;
         let tried = End::Front.take(by_id.clone(), 0, len(idle.clone()));
         for chunk in End::Front.chunks(tried.clone()) {
-            self.examine(db, (stream, holder.0), chunk)?;
+            self.examine(db, stream, holder.0, chunk)?;
             if self.found.len() as u64 == self.count {
                 return Ok(());
             }
         }
         let mut chunks = End::Front.chunks(if tried == by_id { 0..0 } else { idle });
-        chunks.try_for_each(|chunk| self.examine(db, (stream, holder.0), chunk))
+        chunks.try_for_each(|chunk| self.examine(db, stream, holder.0, chunk))
     }
 
     fn examine(
         &mut self,
         db: &mut Db<'_>,
-        (stream, group): (&mut Stream, &Group),
+        stream: &mut Stream,
+        group: &Group,
         positions: Range<u64>,
     ) -> Result<()> {
         for pending in stream.pending_at(db, group, positions)? {

@@ -41,16 +41,12 @@ pub(crate) enum Choice {
     Ask,
 }
 
-/// Decides from the number of `segments`, the `bytes` of their files, and the live entries of the
-/// oldest segment.
-pub(crate) fn choose(
-    oldest: &Segment,
-    (segments, bytes): (usize, u64),
-    target: u64,
-    segment_bytes: u64,
-) -> Choice {
+/// Decides from the number of segments, the size of their files, and the live entries of the oldest
+/// segment.
+fn choose(chain: &Chain, target: u64, segment_bytes: u64) -> Choice {
+    let oldest = chain.oldest();
     // The active segment and the one before it are always kept.
-    if bytes <= target || segments <= 2 || oldest.live_entries == 0 {
+    if chain.file_bytes() <= target || chain.len() <= 2 || oldest.live_entries == 0 {
         Choice::Nothing
     } else if oldest.live_bytes <= segment_bytes / REWRITE_SHARE {
         Choice::Rewrite
@@ -166,9 +162,8 @@ impl Compactor {
             return None;
         }
         let oldest = *chain.oldest();
-        let size = (chain.len(), chain.file_bytes());
         let may_rewrite = fits && self.unreadable != Some(oldest.id);
-        match choose(&oldest, size, self.target, self.segment_bytes) {
+        match choose(chain, self.target, self.segment_bytes) {
             Choice::Nothing => None,
             Choice::Rewrite if may_rewrite => {
                 self.begin(&oldest);

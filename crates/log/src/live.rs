@@ -86,7 +86,8 @@ impl LiveEntries {
     pub(crate) fn append(
         &mut self,
         chain: &mut Chain,
-        (index, term): (Index, Term),
+        index: Index,
+        term: Term,
         segment: SegmentId,
         bytes: u64,
     ) {

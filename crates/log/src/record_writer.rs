@@ -54,9 +54,14 @@ impl RecordWriter<'_> {
             }
             QueueItem::Entry(id, entry) => {
                 let group = self.groups.get_mut(&id).unwrap_or_else(|| missing(id));
-                let at = (entry.index, entry.term);
                 let bytes = (ENTRY_HEADER_BYTES + entry.payload.len()) as u64;
-                group.live.append(self.chain, at, self.builder.segment(), bytes);
+                group.live.append(
+                    self.chain,
+                    entry.index,
+                    entry.term,
+                    self.builder.segment(),
+                    bytes,
+                );
                 group.sequence += 1;
                 push_append(&mut self.builder.record(), id, group.sequence, entry);
                 self.builder.list(&mut group.listed, id, kinds::APPEND, group.sequence);

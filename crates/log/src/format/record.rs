@@ -221,21 +221,22 @@ fn read_directory(fields: &mut Fields<'_>) -> Option<Vec<DirectoryEntry>> {
 
 /// Writes an entry.
 pub(crate) fn push_append(target: &mut Target<'_>, group: GroupId, sequence: u64, entry: &Entry) {
-    let at = (entry.index, entry.term);
-    push_entry(target, kind::APPEND, (group, sequence), at, &entry.payload);
+    push_entry(target, kind::APPEND, group, sequence, entry.index, entry.term, &entry.payload);
 }
 
 /// Writes a copy of an entry from an older segment. It keeps its sequence number.
 pub(crate) fn push_rewritten(target: &mut Target<'_>, entry: &Rewrite) {
-    let at = (entry.index, entry.term);
-    push_entry(target, kind::REWRITTEN, (entry.group, entry.sequence), at, &entry.payload);
+    let Rewrite { group, sequence, index, term, ref payload } = *entry;
+    push_entry(target, kind::REWRITTEN, group, sequence, index, term, payload);
 }
 
 fn push_entry(
     target: &mut Target<'_>,
     kind: u8,
-    (group, sequence): (GroupId, u64),
-    (index, term): (Index, Term),
+    group: GroupId,
+    sequence: u64,
+    index: Index,
+    term: Term,
     payload: &[u8],
 ) {
     // This is the hot path: the header is built on the stack and copied once.

@@ -51,7 +51,7 @@ fn counters_always_match_the_entries() {
                     let index = Index(live.last().0 + 1 - back);
                     naive.entries.retain(|at, _| *at < index);
                     naive.entries.insert(index, (term, segment));
-                    live.append(&mut chain, (index, term), segment, 50 + random.below(50));
+                    live.append(&mut chain, index, term, segment, 50 + random.below(50));
                 }
                 1 => {
                     let ahead = random.below(live.last().0 - base.applied.index.0 + 2);
@@ -73,7 +73,7 @@ fn counters_always_match_the_entries() {
                 _ => {
                     let index = live.last().next();
                     naive.entries.insert(index, (term, segment));
-                    live.append(&mut chain, (index, term), segment, 50 + random.below(50));
+                    live.append(&mut chain, index, term, segment, 50 + random.below(50));
                 }
             }
             naive.agree(&live, &chain, &segments);

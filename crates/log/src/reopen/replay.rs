@@ -79,10 +79,11 @@ impl ReplayedGroup {
         &mut self,
         source: Source,
         sequence: u64,
-        (body, payload): (Body, Option<Payload>),
+        body: &Body,
+        payload: Option<Payload>,
         lost_at: Location,
     ) {
-        let fits = match body {
+        let fits = match *body {
             Body::Append { index, term, .. } => {
                 let slot = Slot { term, payload, stored_in: source.stored_in, sequence };
                 self.slots.append(index, slot, lost_at)
@@ -291,7 +292,7 @@ impl Replay {
             Some(group) if sequence == group.sequence + 1 && !matches!(body, Body::Drop) => {
                 group.sequence = sequence;
                 group.doubt = None;
-                group.apply(source, sequence, (body, payload), lost_at);
+                group.apply(source, sequence, &body, payload, lost_at);
                 return;
             }
             Some(group) => group.sequence,
@@ -320,7 +321,7 @@ impl Replay {
         if matches!(body, Body::Drop) {
             self.groups.remove(&id);
         } else if let Some(group) = self.groups.get_mut(&id) {
-            group.apply(source, sequence, (body, payload), lost_at);
+            group.apply(source, sequence, &body, payload, lost_at);
         }
     }
 

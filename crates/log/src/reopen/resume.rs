@@ -285,7 +285,7 @@ fn resolve(
         let payload = slot.payload.unwrap_or_else(|| Payload::Held(Bytes::new()));
         let stored_in = if slot.stored_in == UNPROVEN { fresh } else { slot.stored_in };
         let bytes = (ENTRY_HEADER_BYTES + payload.len()) as u64;
-        live.append(chain, (index, term), stored_in, bytes);
+        live.append(chain, index, term, stored_in, bytes);
         let payload = match payload {
             Payload::Held(payload) => payload,
             Payload::OnDisk(place) => {

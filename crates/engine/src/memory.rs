@@ -238,8 +238,8 @@ impl StorageEngine for MemoryEngine {
         if self.flushes.has_flush(group) {
             return Err(EngineError::FlushInProgress(group));
         }
-        let snapshot = self.stores.snapshot(group)?;
-        self.flushes.begin(group, generation, snapshot);
+        let (snapshot, applied) = self.stores.snapshot(group)?;
+        self.flushes.begin(group, generation, snapshot, applied);
         Ok(())
     }
 

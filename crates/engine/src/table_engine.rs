@@ -334,7 +334,7 @@ impl StorageEngine for TableEngine {
             Some((_, tables)) => tables.rows(Range::default()),
             None => Box::new(std::iter::empty()),
         };
-        let reader = SnapshotReader::new((group, applied), buffers, [rows(), rows()]);
+        let reader = SnapshotReader::new(group, applied, buffers, [rows(), rows()]);
         self.snapshots_made += 1;
         let id = SnapshotId(self.snapshots_made);
         let reader = Arc::new(Mutex::new(reader));

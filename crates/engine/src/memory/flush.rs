@@ -116,7 +116,8 @@ impl Flushes {
         &mut self,
         group: GroupId,
         generation: Generation,
-        (snapshot, applied): (SnapshotId, Applied),
+        snapshot: SnapshotId,
+        applied: Applied,
     ) {
         self.waiting.push_back(Flush {
             group,

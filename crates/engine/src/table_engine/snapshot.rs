@@ -46,7 +46,8 @@ pub(super) struct SnapshotReader {
 impl SnapshotReader {
     /// A snapshot of buffers, newest first, over the tables. Both iterators return all rows.
     pub(super) fn new(
-        (group, applied): (GroupId, Applied),
+        group: GroupId,
+        applied: Applied,
         buffers: Vec<Arc<Buffer>>,
         [counted, rows]: [Rows; 2],
     ) -> Self {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use lsm_tree::compaction::{Choice, CompactionStrategy, Leveled};
 use lsm_tree::{AbstractTree, AnyTree, SeqNo};
 
-use super::shared::Shared;
 use super::{directory, layout};
 
 /// Size of a file that a compaction writes on a large disk. The first level below the newest files has
@@ -25,7 +24,7 @@ const SMALL_LEVEL_BYTES: u64 = 16 << 20;
 const WAITING_RUNS_MAX: usize = 16;
 
 /// The lowest limit for unmerged changes. A compaction is due from half of it on.
-pub(super) const RUNS_MIN: u8 = 2 * NEW_FILES_MAX;
+const RUNS_MIN: u8 = 2 * NEW_FILES_MAX;
 
 /// Deleted rows, in a proportion of one to this many of all rows, start a compaction of everything.
 /// It returns the space of deleted rows, also if nothing is written any more.
@@ -36,9 +35,20 @@ const BULKY_TREE_SHARE: u64 = 8;
 /// Flushed files are bulky only from this fraction of the free space on.
 const BULKY_FREE_SHARE: u64 = 4;
 
-/// The size of the files that compactions write on a disk of this size.
-pub(super) fn file_bytes(disk_bytes: u64) -> u64 {
-    (disk_bytes / FILES_PER_DISK).clamp(FILE_BYTES_MIN, FILE_BYTES_MAX)
+/// The limits from which the compactions of all trees are chosen.
+#[derive(Clone, Copy)]
+pub(super) struct Limits {
+    /// See [`LsmOptions::runs_max`](super::LsmOptions::runs_max).
+    pub(super) runs_max: usize,
+    /// Size of a file that a compaction writes.
+    pub(super) file_bytes: u64,
+}
+
+impl Limits {
+    pub(super) fn new(runs_max: u8, disk_bytes: u64) -> Self {
+        let file_bytes = (disk_bytes / FILES_PER_DISK).clamp(FILE_BYTES_MIN, FILE_BYTES_MAX);
+        Self { runs_max: runs_max.max(RUNS_MIN).into(), file_bytes }
+    }
 }
 
 /// A compaction that is due.
@@ -51,7 +61,7 @@ pub(super) enum Due {
 
 impl Due {
     /// The next step, if any.
-    pub(super) fn choose(tree: &AnyTree, shared: &Shared) -> Option<Self> {
+    pub(super) fn choose(tree: &AnyTree, limits: Limits) -> Option<Self> {
         let version = tree.current_version();
         let (mut rows, mut deleted) = (0, 0);
         for table in version.iter_tables() {
@@ -60,17 +70,17 @@ impl Due {
         }
         let leveled = Leveled::default()
             .with_l0_threshold(NEW_FILES_MAX)
-            .with_table_target_size(shared.file_bytes);
+            .with_table_target_size(limits.file_bytes);
         let choice = leveled.choose(&version, tree.tree_config(), &Default::default());
         let level = (choice != Choice::DoNothing).then_some(Self::Level(leveled));
-        let everything = (deleted * DELETED_SHARE > rows || has_bulky_flushes(tree, shared))
+        let everything = (deleted * DELETED_SHARE > rows || has_bulky_flushes(tree, limits))
             .then_some(Self::Everything);
         let runs = version.l0().run_count();
         if runs >= NEW_FILES_MAX.into() {
             let below = version.iter_levels().skip(1).find(|level| !level.is_empty());
             let merged_max = SMALL_LEVEL_BYTES.max(MERGED_SHARE * version.l0().size());
             if below.is_some_and(|below| below.size() > merged_max)
-                && runs < WAITING_RUNS_MAX.min(shared.runs_max / 4)
+                && runs < WAITING_RUNS_MAX.min(limits.runs_max / 4)
                 && everything.is_none()
             {
                 return None;
@@ -108,13 +118,13 @@ impl Due {
 
 /// Whether the files of flushes are so large that the space reserved for a sweep would soon make the node
 /// refuse puts. No further flush would then start the compaction that splits these files.
-fn has_bulky_flushes(tree: &AnyTree, shared: &Shared) -> bool {
+fn has_bulky_flushes(tree: &AnyTree, limits: Limits) -> bool {
     let largest = |run: &layout::Run| {
         let flushed = run.files.iter().filter(|file| file.global_seqno() > 0);
         flushed.map(|file| file.metadata.file_size).max()
     };
     let bytes: u64 = layout::runs(tree).iter().filter_map(largest).sum();
-    bytes > shared.file_bytes * u64::from(NEW_FILES_MAX)
+    bytes > limits.file_bytes * u64::from(NEW_FILES_MAX)
         && bytes > tree.disk_space() / BULKY_TREE_SHARE
         && bytes > directory::space(&tree.tree_config().path).free / BULKY_FREE_SHARE
 }

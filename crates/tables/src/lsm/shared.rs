@@ -11,7 +11,7 @@ use lsm_tree::{
 };
 use ringfort_engine::{SharedTableStats, TableError};
 
-use super::compaction::{RUNS_MIN, file_bytes};
+use super::compaction::Limits;
 use super::directory;
 use super::guard::{io_error, reading};
 use super::tree::LsmTree;
@@ -45,15 +45,19 @@ impl Default for LsmOptions {
 /// The open directories. Those that are being opened or closed have a dead reference.
 pub(super) type OpenTrees = HashMap<PathBuf, Weak<LsmTree>>;
 
+/// How many blocks a tree has found in the cache, and how many it has read from the disk.
+#[derive(Clone, Copy)]
+pub(super) struct BlockReads {
+    pub(super) hits: u64,
+    pub(super) misses: u64,
+}
+
 pub(super) struct Shared {
     cache: Arc<Cache>,
     descriptors: Arc<DescriptorTable>,
-    /// See [`LsmOptions::runs_max`].
-    pub(super) runs_max: usize,
+    pub(super) limits: Limits,
     /// See [`LsmOptions::disk_bytes_max`].
     pub(super) disk_bytes_max: u64,
-    /// Size of a file that a compaction writes.
-    pub(super) file_bytes: u64,
     open: Mutex<OpenTrees>,
     /// The trees that were opened and not removed. A removed tree stays open while it is read.
     kept: Mutex<OpenTrees>,
@@ -61,8 +65,9 @@ pub(super) struct Shared {
     changed: Condvar,
     written_bytes: AtomicU64,
     compactions: AtomicU64,
-    /// Reads of blocks by trees that were closed: from the cache, and from the disk.
-    closed_reads: [AtomicU64; 2],
+    /// The sums of the [`BlockReads`] of the trees that were closed.
+    closed_hits: AtomicU64,
+    closed_misses: AtomicU64,
 }
 
 impl Shared {
@@ -70,15 +75,15 @@ impl Shared {
         Self {
             cache: Arc::new(Cache::with_capacity_bytes(options.cache_bytes)),
             descriptors: Arc::new(DescriptorTable::new(options.descriptors_max)),
-            runs_max: options.runs_max.max(RUNS_MIN).into(),
+            limits: Limits::new(options.runs_max, disk_bytes.min(options.disk_bytes_max)),
             disk_bytes_max: options.disk_bytes_max,
-            file_bytes: file_bytes(disk_bytes.min(options.disk_bytes_max)),
             open: Mutex::default(),
             kept: Mutex::default(),
             changed: Condvar::new(),
             written_bytes: AtomicU64::new(0),
             compactions: AtomicU64::new(0),
-            closed_reads: [const { AtomicU64::new(0) }; 2],
+            closed_hits: AtomicU64::new(0),
+            closed_misses: AtomicU64::new(0),
         }
     }
 
@@ -142,19 +147,20 @@ impl Shared {
         self.compactions.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn count_closed(&self, reads: (u64, u64)) {
-        self.closed_reads[0].fetch_add(reads.0, Ordering::Relaxed);
-        self.closed_reads[1].fetch_add(reads.1, Ordering::Relaxed);
+    pub(super) fn count_closed(&self, reads: BlockReads) {
+        self.closed_hits.fetch_add(reads.hits, Ordering::Relaxed);
+        self.closed_misses.fetch_add(reads.misses, Ordering::Relaxed);
     }
 
     pub(super) fn stats(&self) -> SharedTableStats {
         // Outside the lock, because dropping the last reference to a tree takes it.
         let trees: Vec<_> = self.lock().values().filter_map(Weak::upgrade).collect();
-        let [mut hits, mut misses] = [0, 1].map(|i| self.closed_reads[i].load(Ordering::Relaxed));
+        let mut hits = self.closed_hits.load(Ordering::Relaxed);
+        let mut misses = self.closed_misses.load(Ordering::Relaxed);
         for tree in trees {
             let reads = tree.block_reads();
-            hits += reads.0;
-            misses += reads.1;
+            hits += reads.hits;
+            misses += reads.misses;
         }
         SharedTableStats {
             cache_bytes: self.cache.size(),

@@ -13,11 +13,11 @@ use ringfort_engine::{
     TablesState,
 };
 
-use super::compaction::Due;
+use super::compaction::{Due, Limits};
 use super::directory;
 use super::entries::Entries;
 use super::guard::{guarded, io_error, reading};
-use super::shared::{OpenDirectory, Shared};
+use super::shared::{BlockReads, OpenDirectory};
 use super::sweep::Sweep;
 use super::view::View;
 use crate::row::{STATE_KEY, encode_state, stored_key, stored_range};
@@ -30,7 +30,7 @@ const READERS_WAIT: Duration = Duration::from_secs(1);
 const READERS_POLL: Duration = Duration::from_millis(5);
 
 /// Chooses the compaction of a tree.
-type Choose = fn(&AnyTree, &Shared) -> Option<Due>;
+type Choose = fn(&AnyTree, Limits) -> Option<Due>;
 
 /// Files by number. The reference is alive while the tree or a reader uses the file.
 type FileUses = HashMap<u64, Weak<PathBuf>>;
@@ -74,7 +74,7 @@ impl LsmTree {
     }
 
     fn new(directory: OpenDirectory, tree: AnyTree) -> Result<Self, TableError> {
-        let view = View::newest(&tree, directory.shared())?;
+        let view = View::newest(&tree, directory.shared().limits)?;
         Ok(Self {
             tree,
             view: RwLock::new(view),
@@ -98,10 +98,12 @@ impl LsmTree {
         Ok(needed)
     }
 
-    /// Blocks found in the cache, and blocks read from the disk.
-    pub(super) fn block_reads(&self) -> (u64, u64) {
+    pub(super) fn block_reads(&self) -> BlockReads {
         let metrics = self.tree.metrics();
-        (metrics.block_load_cached_count() as u64, metrics.block_load_io_count() as u64)
+        BlockReads {
+            hits: metrics.block_load_cached_count() as u64,
+            misses: metrics.block_load_io_count() as u64,
+        }
     }
 
     fn view(&self) -> Arc<View> {
@@ -111,7 +113,7 @@ impl LsmTree {
     /// Shows the newest version to reads.
     fn publish(&self) -> Result<(), TableError> {
         let _publishing = self.publishing.lock().unwrap_or_else(PoisonError::into_inner);
-        let newest = View::newest(&self.tree, self.directory.shared())?;
+        let newest = View::newest(&self.tree, self.directory.shared().limits)?;
         let older = {
             let mut view = self.view.write().unwrap_or_else(PoisonError::into_inner);
             std::mem::replace(&mut *view, newest)
@@ -200,7 +202,7 @@ impl LsmTree {
         let mut replaced = self.replaced.lock().unwrap_or_else(PoisonError::into_inner);
         let before = files(&self.tree)?;
         let shared = self.directory.shared();
-        let Some(due) = guarded(|| Ok(choose(&self.tree, shared)))? else { return Ok(()) };
+        let Some(due) = guarded(|| Ok(choose(&self.tree, shared.limits)))? else { return Ok(()) };
         let (bytes, allowed) = (
             guarded(|| Ok(due.bytes(&self.tree)))?,
             self.allowed_bytes().min(shared.disk_bytes_max / 2),
@@ -211,7 +213,7 @@ impl LsmTree {
             return self.sweep(&mut replaced, shared.disk_bytes_max / 2);
         }
         self.note_files(&mut replaced)?;
-        guarded(|| due.run(&self.tree, shared.file_bytes))?;
+        guarded(|| due.run(&self.tree, shared.limits.file_bytes))?;
         let after = files(&self.tree)?;
         let new = after.iter().filter(|(file, _)| !before.contains_key(file));
         let written =
@@ -233,7 +235,7 @@ impl LsmTree {
         while let Some(step) = guarded(|| Ok(sweep.plan(tree, step_bytes())))? {
             self.await_readers(replaced, step.bytes())?;
             self.note_files(replaced)?;
-            let written = guarded(|| step.write(tree, shared.file_bytes))?;
+            let written = guarded(|| step.write(tree, shared.limits.file_bytes))?;
             shared.count_written(written.bytes());
             let _adding = self.adding.lock().unwrap_or_else(PoisonError::into_inner);
             // Also a commit that fails may have replaced files, which the old view would keep.
@@ -355,7 +357,7 @@ impl Tables for LsmStore {
     }
 
     fn backlog(&self) -> Backlog {
-        Backlog::of(self.0.view().runs, self.0.directory.shared().runs_max)
+        Backlog::of(self.0.view().runs, self.0.directory.shared().limits.runs_max)
     }
 
     fn compact(&self) -> Result<(), TableError> {
@@ -447,6 +449,7 @@ fn ingest(
 mod tests {
     use super::*;
     use crate::LsmOptions;
+    use crate::lsm::shared::Shared;
 
     #[test]
     fn no_leftover_is_deleted_while_the_disk_has_a_newer_list_of_files() {

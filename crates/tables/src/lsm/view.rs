@@ -7,10 +7,9 @@ use lsm_tree::table::filter::standard_bloom::Builder;
 use lsm_tree::{AbstractTree, AnyTree, SeqNo, Slice};
 use ringfort_engine::{TableError, TableStats, TablesState};
 
-use super::compaction::Due;
+use super::compaction::{Due, Limits};
 use super::entries::Entries;
 use super::guard::reading;
-use super::shared::Shared;
 use super::{layout, sweep};
 use crate::row::{STATE_KEY, decode_state};
 
@@ -34,12 +33,12 @@ pub(super) struct View {
 
 impl View {
     /// The newest rows of a tree, with the state that belongs to them.
-    pub(super) fn newest(tree: &AnyTree, shared: &Shared) -> Result<Arc<Self>, TableError> {
+    pub(super) fn newest(tree: &AnyTree, limits: Limits) -> Result<Arc<Self>, TableError> {
         let (get, scan, stats) = reading(|| Ok(readers(tree)))?;
         let state = reading(|| get(&STATE_KEY))?;
         let state = state.and_then(|state| decode_state(&state));
         let state = state.ok_or_else(|| TableError::Damaged("the state is missing".to_owned()))?;
-        let needs_compaction = reading(|| Ok(Due::choose(tree, shared)))?.is_some();
+        let needs_compaction = reading(|| Ok(Due::choose(tree, limits)))?.is_some();
         let runs = reading(|| Ok(tree.current_version().l0().run_count()))?;
         let all_runs = reading(|| Ok(layout::runs(tree)))?;
         let scratch_bytes = reading(|| Ok(sweep::scratch_bytes(&all_runs)))?;

@@ -6,7 +6,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ringfort_request::{Code, Refusal};
 
-use crate::forwarded;
+/// The scheme with which a router forwards a caller. No client may use this scheme.
+pub(crate) const ROUTER_SCHEME: &str = "Ringfort-Router ";
 
 /// The longest header. JWTs with many groups have several KiB.
 const BYTES_MAX: usize = 16 << 10;
@@ -30,7 +31,7 @@ impl<'a> Credentials<'a> {
                 basic(encoded.trim())
                     .ok_or_else(|| unauthenticated("Basic credentials are NAME:PASSWORD in Base64"))
             }
-            _ if header.starts_with(forwarded::SCHEME.as_bytes()) => Err(unauthenticated(
+            _ if header.starts_with(ROUTER_SCHEME.as_bytes()) => Err(unauthenticated(
                 "only a router may forward a user, with a valid certificate of the peer CA",
             )),
             _ => Err(unauthenticated("the Authorization header is neither Basic nor Bearer")),

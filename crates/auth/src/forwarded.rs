@@ -15,11 +15,11 @@ use ringfort_request::Principal;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::caller::{Caller, CredentialKind};
+use crate::credentials::ROUTER_SCHEME;
 use crate::rights::Rights;
 
 /// The header for a client of a router for which authentication is off.
 pub const FORWARDED_ANONYMOUS: &str = "Ringfort-Router .";
-pub(crate) const SCHEME: &str = "Ringfort-Router ";
 
 /// The kinds by their numbers in a proof.
 const KINDS: [CredentialKind; 5] = [
@@ -76,7 +76,7 @@ impl Caller {
             certificates: self.certificates.clone(),
         };
         let (name, proof) = (BASE64.encode(name.as_bytes()), BASE64.encode(proof.encode_to_vec()));
-        Principal(Some([SCHEME, &name, ".", &proof].concat().into()))
+        Principal(Some([ROUTER_SCHEME, &name, ".", &proof].concat().into()))
     }
 }
 
@@ -88,7 +88,8 @@ pub fn forwarded_scope(principal: &Principal) -> &str {
 
 /// Reads the name, the kind and the proof of a header. `None`: it is malformed, or has another scheme.
 pub(crate) fn parse(header: &[u8]) -> Option<(String, CredentialKind, Proof)> {
-    let (name, proof) = str::from_utf8(header).ok()?.strip_prefix(SCHEME)?.split_once('.')?;
+    let (name, proof) =
+        str::from_utf8(header).ok()?.strip_prefix(ROUTER_SCHEME)?.split_once('.')?;
     let proof = Proof::decode(&BASE64.decode(proof).ok()?[..]).ok()?;
     Some((
         String::from_utf8(BASE64.decode(name).ok()?).ok()?,

@@ -7,11 +7,10 @@ use std::sync::Arc;
 
 use rustls::RootCertStore;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
-use x509_parser::certificate::X509Certificate;
 
 use crate::expiry::{Expiry, Period};
 use crate::explain;
-use crate::files::{read_certificates, read_revocation_lists};
+use crate::files::{fields, read_certificates, read_revocation_lists};
 use crate::findings::Findings;
 use crate::lists;
 use crate::revocation::Revocation;
@@ -51,7 +50,7 @@ impl Authorities {
         let lists = crl.map(|crl| crl.read(read_revocation_lists)).transpose()?.unwrap_or_default();
         let parsed = crl.map(|crl| lists::parse(&lists).map_err(|why| crl.unusable(why)));
         let parsed = parsed.transpose()?.unwrap_or_default();
-        let revocation = Revocation::new(&parse(&certificates), &roots.roots, &parsed);
+        let revocation = Revocation::new(&fields(&certificates), &roots.roots, &parsed);
         if let Some(crl) = crl {
             let periods = parsed.iter().filter_map(|list| {
                 let (from, until) = (list.last_update(), list.next_update()?);
@@ -66,15 +65,8 @@ impl Authorities {
 
     /// Fails if a list is ambiguous, or does not fit the CA with its name.
     pub(crate) fn check_lists(&self) -> Result<(), String> {
-        lists::check(&lists::parse(&self.lists)?, &parse(&self.certificates))
+        lists::check(&lists::parse(&self.lists)?, &fields(&self.certificates))
     }
-}
-
-/// They were parsed when they were read, so none is left out.
-pub(crate) fn parse<'a>(certificates: &'a [CertificateDer<'_>]) -> Vec<X509Certificate<'a>> {
-    let parsed =
-        certificates.iter().filter_map(|der| x509_parser::parse_x509_certificate(der).ok());
-    parsed.map(|(_, certificate)| certificate).collect()
 }
 
 fn warnings(revocation: &Revocation, ca: &str, crl: &str) -> Vec<String> {

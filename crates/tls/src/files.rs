@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use ringfort_types::text_file;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+use x509_parser::certificate::X509Certificate;
 
 /// The largest file. It has room for a revocation list with about 100,000 entries.
 const FILE_BYTES_MAX: usize = 8 << 20;
@@ -69,6 +70,13 @@ pub fn read_revocation_lists(
         return Err(unusable(path, "it contains no revocation list"));
     }
     Ok(lists)
+}
+
+/// The fields of certificates. The certificates were parsed when they were read, so none is left out.
+pub(crate) fn fields<'a>(certificates: &'a [CertificateDer<'_>]) -> Vec<X509Certificate<'a>> {
+    let parsed =
+        certificates.iter().filter_map(|der| x509_parser::parse_x509_certificate(der).ok());
+    parsed.map(|(_, certificate)| certificate).collect()
 }
 
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, FileError> {

@@ -5,8 +5,8 @@
 use rustls::pki_types::{CertificateDer, UnixTime};
 use x509_parser::certificate::X509Certificate;
 
-use crate::authorities::parse;
 use crate::expiry::seconds;
+use crate::files::fields;
 
 /// Why a certificate is not valid. The gravest reason comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,7 +34,7 @@ impl Validity {
     /// The dates of a node's chain, and of the one among the `authorities` that the chain leads to.
     #[must_use]
     pub fn for_nodes(chain: &[CertificateDer<'_>], authorities: &[CertificateDer<'_>]) -> Self {
-        let (chain, authorities) = (parse(chain), parse(authorities));
+        let (chain, authorities) = (fields(chain), fields(authorities));
         let (mut validity, mut next) = (Self::default(), chain.first());
         // The limit ends a circle of issuers.
         for _ in 0..chain.len() {
@@ -52,7 +52,7 @@ impl Validity {
     /// The dates of a server's certificate and of its issuer. Clients may know another way to a root than the rest of the chain.
     pub(crate) fn for_clients(chain: &[CertificateDer<'_>]) -> Self {
         let mut validity = Self::default();
-        for own in parse(chain).iter().take(2) {
+        for own in fields(chain).iter().take(2) {
             validity.add(own, Lapse::InvalidForClients, Lapse::InvalidForClients);
         }
         validity

@@ -13,9 +13,10 @@ use opentelemetry_sdk::trace::{SpanData, SpanExporter as _};
 use ringfort_api::diagnostics::{TraceQueue, TracedRequest};
 
 use crate::http_client::HttpClient;
-use crate::options::{ExportOptions, OptionError, Transport, shown_endpoint};
+use crate::options::{ExportOptions, OptionError, shown_endpoint};
 use crate::rejections::{Rejection, Rejections};
 use crate::spans;
+use crate::transport::Transport;
 
 /// A request waits at most this long for others to be exported with.
 const BATCH_DELAY: Duration = Duration::from_millis(500);
@@ -45,7 +46,7 @@ impl Exporter {
         };
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(refused)?;
-        let transport = runtime.block_on(async { options.transport() })?;
+        let transport = runtime.block_on(async { Transport::new(&options) })?;
         let (queue, (is_running, running)) = (Arc::<TraceQueue>::default(), sync_channel(0));
         let thread = Thread {
             options,
@@ -130,7 +131,7 @@ impl Thread {
             self.failed = result.is_err().then(Instant::now);
             if result.is_err() {
                 // The connection may be dead without a sign, and the certificates may have been renewed.
-                match self.options.transport() {
+                match Transport::new(&self.options) {
                     Ok(transport) => self.transport = transport,
                     Err(error) => {
                         result =

@@ -25,6 +25,7 @@ mod http_client;
 mod options;
 mod rejections;
 mod spans;
+mod transport;
 
 pub use exporter::Exporter;
 pub use options::{ExportOptions, OptionError, Protocol, shown_endpoint};

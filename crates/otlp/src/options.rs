@@ -1,17 +1,13 @@
-//! Where traces go, and the library's exporter for that.
+//! Where traces go, and the files of TLS for the way there.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use opentelemetry_otlp::tonic_types::transport::{Certificate, ClientTlsConfig, Identity};
-use opentelemetry_otlp::{SpanExporter, WithExportConfig, WithHttpConfig, WithTonicConfig};
 use ringfort_types::text_file;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
-
-use crate::http_client::HttpClient;
 
 /// The transports of OTLP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,12 +62,6 @@ pub(crate) struct Files {
     pub(crate) identity: Option<(Vec<u8>, Vec<u8>)>,
 }
 
-/// The way to a collector.
-pub(crate) struct Transport {
-    pub(crate) library: SpanExporter,
-    pub(crate) over_http: Option<HttpClient>,
-}
-
 /// The URL of a collector for messages. Some services have a token in the path, so only the standard path is shown.
 #[must_use]
 pub fn shown_endpoint(url: &str) -> String {
@@ -91,37 +81,11 @@ impl ExportOptions {
         self.files().map(drop)
     }
 
-    /// Creates the library's exporter, within a runtime. It connects with its first export.
-    pub(crate) fn transport(&self) -> Result<Transport, OptionError> {
-        // The library would log the content of variables that it cannot use, again for each new connection.
-        let _silenced = tracing::dispatcher::set_default(&tracing::Dispatch::none());
-        let (files, builder, mut over_http) = (self.files()?, SpanExporter::builder(), None);
-        let built = match self.protocol {
-            Protocol::Http => builder
-                .with_http()
-                .with_protocol(opentelemetry_otlp::Protocol::HttpBinary)
-                .with_http_client(over_http.insert(HttpClient::new(self, &files)?).clone())
-                .with_endpoint(&self.endpoint)
-                .with_timeout(self.timeout)
-                .build(),
-            Protocol::Grpc => {
-                let builder =
-                    builder.with_tonic().with_protocol(opentelemetry_otlp::Protocol::Grpc);
-                let builder = builder.with_endpoint(&self.endpoint).with_timeout(self.timeout);
-                if self.is_tls() { builder.with_tls_config(tls_of(files)) } else { builder }.build()
-            }
-        };
-        Ok(Transport {
-            library: built.map_err(|error| OptionError::new("tracing.endpoint", error))?,
-            over_http,
-        })
-    }
-
     pub(crate) fn is_tls(&self) -> bool {
         self.endpoint.starts_with("https:")
     }
 
-    fn files(&self) -> Result<Files, OptionError> {
+    pub(crate) fn files(&self) -> Result<Files, OptionError> {
         let certificate = |setting, path| read::<CertificateDer<'_>>(setting, path, "certificate");
         let ca = self.ca.as_ref().map(|path| certificate("tracing.ca", path)).transpose()?;
         let identity = match (&self.cert, &self.key) {
@@ -165,17 +129,6 @@ fn read<T: PemObject>(
     T::from_pem_slice(text.as_bytes())
         .map_err(|_| unusable(&format_args!("contains no {what} in PEM")))?;
     Ok(text.into_owned().into_bytes())
-}
-
-fn tls_of(files: Files) -> ClientTlsConfig {
-    let tls = match files.ca {
-        Some(ca) => ClientTlsConfig::new().ca_certificate(Certificate::from_pem(ca)),
-        None => ClientTlsConfig::new().with_native_roots(),
-    };
-    match files.identity {
-        Some((cert, key)) => tls.identity(Identity::from_pem(cert, key)),
-        None => tls,
-    }
 }
 
 #[cfg(test)]

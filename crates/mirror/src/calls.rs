@@ -10,7 +10,7 @@ use ringfort_request::{
 };
 use ringfort_types::{Monotonic, Outcome};
 
-use crate::record::{Peer, Record};
+use crate::record::{Met, Peer, Record};
 
 /// The most characters of a text of another cluster that is kept.
 const TEXT_CHARS_MAX: usize = 400;
@@ -121,15 +121,6 @@ impl Peer {
     pub(crate) async fn record(&self, clusters: &impl Clusters) -> Result<Record, Refusal> {
         Record::of(&self.shard(clusters, 0).await?.record)
     }
-}
-
-/// The cluster that answers at some addresses.
-pub(crate) struct Met {
-    pub(crate) peer: Peer,
-    pub(crate) description: Description,
-    pub(crate) record: Record,
-    /// How long ago its first shard got its last cut.
-    pub(crate) age_ms: u64,
 }
 
 pub(crate) async fn meet(clusters: &impl Clusters, urls: &[String]) -> Result<Met, Refusal> {

@@ -3,9 +3,9 @@
 use ringfort_request::{Cause, Code, Description, Refusal};
 use serde::{Deserialize, Serialize};
 
-use crate::calls::{self, Host, Met, describe, meet};
+use crate::calls::{self, Host, describe, meet};
 
-use crate::record::{Halt, Record, State};
+use crate::record::{Halt, Met, Record, State};
 use crate::rollback::{self, Rollback};
 use crate::runner::{NOT_EMPTY, all_are_empty};
 use crate::shards::Shards;

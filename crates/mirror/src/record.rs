@@ -1,9 +1,8 @@
-//! The record of a cluster's part in a mirror.
+//! The record of a cluster's part in a mirror, and what a cluster learns about the other one.
 
 use prost::Message;
-use ringfort_request::{Cause, Code, CompleteCut, Origin, Refusal, StoredRecord};
+use ringfort_request::{Cause, Code, CompleteCut, Description, Origin, Refusal, StoredRecord};
 
-use crate::calls::Met;
 use crate::problem;
 
 /// The time of data whose age is unknown. A staleness that counts from 1970 is never too low.
@@ -121,6 +120,15 @@ pub(crate) struct Record {
     /// The latest promotions of the other cluster that this cluster has yielded to or overruled, newest first.
     #[prost(uint64, repeated, tag = 23)]
     pub(crate) known_promotions: Vec<u64>,
+}
+
+/// The cluster that answers at some addresses.
+pub(crate) struct Met {
+    pub(crate) peer: Peer,
+    pub(crate) description: Description,
+    pub(crate) record: Record,
+    /// How long ago its first shard got its last cut.
+    pub(crate) age_ms: u64,
 }
 
 impl Record {

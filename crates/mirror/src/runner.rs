@@ -61,7 +61,7 @@ pub struct Runner<'a, H> {
     /// Since when the source has not named this mirror.
     unpaired: Option<Monotonic>,
     addresses: AddressSearch,
-    timers: primary::Timers,
+    timers: Timers,
     /// The rounds in a row that have got a cut from the source, and have not completed that cut.
     failed_cuts: u64,
     /// Whether the last round has failed because this cluster is full.
@@ -73,6 +73,17 @@ pub struct Runner<'a, H> {
     /// The record whose role all shards have in their copies, and the earliest time to store them after a failure.
     copied: Option<Record>,
     copy_due: Monotonic,
+}
+
+/// The times that only a primary keeps.
+#[derive(Default)]
+struct Timers {
+    /// The number of a switchover, and the time at which that switchover is cancelled.
+    handover: Option<(u64, Monotonic)>,
+    /// When the old primary last failed to accept the promotion, and why.
+    refused: Option<(Monotonic, Refusal)>,
+    /// Since when the displaced mirror has not answered.
+    displaced_silent: Option<Monotonic>,
 }
 
 impl<'a, H: Host> Runner<'a, H> {
@@ -88,7 +99,7 @@ impl<'a, H: Host> Runner<'a, H> {
             level_due: Monotonic(0),
             unpaired: None,
             addresses: AddressSearch::default(),
-            timers: primary::Timers::default(),
+            timers: Timers::default(),
             failed_cuts: 0,
             lacks_room: false,
             origin: None,

@@ -17,8 +17,7 @@ use ringfort_request::{
     StoredRecord, version_at,
 };
 
-use crate::calls::Met;
-use crate::record::{Halt, Peer, Record, State, UNKNOWN_TIME};
+use crate::record::{Halt, Met, Peer, Record, State, UNKNOWN_TIME};
 use crate::status::UNKNOWN_ROLE;
 
 /// Far more epochs than the lost nodes can have used without the survivors.

@@ -19,16 +19,6 @@ const PRESENT_EVERY: Duration = Duration::from_secs(5);
 /// A displaced mirror that does not answer for this long is forgotten, because the new mirror has probably replaced it.
 const DISPLACED_SILENCE_MAX: Duration = Duration::from_secs(30);
 
-#[derive(Default)]
-pub(super) struct Timers {
-    /// The number of a switchover, and the time at which that switchover is cancelled.
-    handover: Option<(u64, Monotonic)>,
-    /// When the old primary last failed to accept the promotion, and why.
-    refused: Option<(Monotonic, Refusal)>,
-    /// Since when the displaced mirror has not answered.
-    displaced_silent: Option<Monotonic>,
-}
-
 impl<H: Host> Runner<'_, H> {
     pub(super) async fn open(&mut self) -> Result<(), Refusal> {
         // Only a forced promotion has a floor. The old primary may have removed a cache that this cluster still has.

@@ -5,7 +5,8 @@ use std::time::Duration;
 use clap::ValueEnum;
 use ringfort_types::limits::VALUE_BYTES_MAX_DEFAULT;
 
-use crate::workload::KEYS_MAX;
+/// The maximum number of keys of a run.
+pub(crate) const KEYS_MAX: u64 = 10_000_000_000_000_000;
 
 /// The maximum number of lanes. Each uses a socket here and one at the server.
 const CONNECTIONS_MAX: usize = 10_000;

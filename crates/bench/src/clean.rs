@@ -9,9 +9,8 @@ use std::time::Instant;
 use tokio::task::JoinSet;
 
 use crate::arguments::{Arguments, Workload};
-use crate::drive::Until;
 use crate::drivers::{AnyClient, Client, Failure, Servers, connect};
-use crate::progress::Progress;
+use crate::progress::{Progress, Until};
 use crate::workload::{Kind, Operation, Operations, PREFIX, Values};
 
 /// The number of keys that are read to find out whether all keys exist.

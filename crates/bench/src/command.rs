@@ -12,8 +12,9 @@ use tokio::task::LocalSet;
 
 use crate::arguments::{Arguments, Protocol, UsageError, Workload};
 use crate::clean::{self, Trail};
-use crate::drive::{Measured, Phase, Until, drive};
+use crate::drive::{Measured, Phase, drive};
 use crate::drivers::{Endpoint, Servers, endpoint};
+use crate::progress::Until;
 use crate::report::Report;
 use crate::workload::{Operations, Values};
 

@@ -12,22 +12,13 @@ use crate::arguments::Arguments;
 use crate::cost::{Cost, CostSources, own_cpu_us};
 use crate::drivers::{AnyClient, Client, Failure, Servers, connect};
 use crate::pace::Pacer;
-use crate::progress::Progress;
+use crate::progress::{Progress, Until};
 use crate::record::Recorder;
 use crate::watchers::{Events, Watchers};
 use crate::workload::{Operation, Operations, Values};
 
 /// The pause of a lane between failed attempts to connect.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
-
-/// The length of a phase.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Until {
-    /// A duration after the warm-up.
-    Elapsed(Duration),
-    /// A number of operations after the warm-up.
-    Operations(u64),
-}
 
 /// A phase: loading, or the measured run.
 #[derive(Debug)]

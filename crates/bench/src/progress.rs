@@ -1,14 +1,21 @@
-//! Shows a progress bar on standard error, if it is a terminal.
+//! The length of a phase, and a bar that shows the progress of the phase on standard error, if that is a terminal.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::drive::Until;
-
 /// The update interval.
 const TICK: Duration = Duration::from_millis(250);
+
+/// The length of a phase.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Until {
+    /// A duration after the warm-up.
+    Elapsed(Duration),
+    /// A number of operations after the warm-up.
+    Operations(u64),
+}
 
 /// A progress bar.
 #[derive(Debug)]

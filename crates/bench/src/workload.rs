@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use ringfort_types::random::{Random, scramble};
 
-use crate::arguments::{Arguments, Distribution, Workload};
+use crate::arguments::{Arguments, Distribution, KEYS_MAX, Workload};
 
 /// The length of a key in bytes.
 pub(crate) const KEY_BYTES: usize = 16;
@@ -16,8 +16,6 @@ pub(crate) const KEY_BYTES: usize = 16;
 pub(crate) const PREFIX: &str = "_bench:";
 /// The digits of a key's number, in ascending order of bytes.
 const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-/// The maximum number of keys of a run.
-pub(crate) const KEYS_MAX: u64 = 10_000_000_000_000_000;
 const _: () = assert!(62_u64.pow(9) >= KEYS_MAX && PREFIX.len() + 9 == KEY_BYTES);
 /// The number of different positions in the random block. The block is longer than the longest value by this many bytes.
 const BLOCK_SLACK_BYTES: usize = 4096;

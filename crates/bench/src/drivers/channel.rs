@@ -11,7 +11,8 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint as TonicEndpoint};
 use tonic_prost::ProstCodec;
 
-use super::{Endpoint, Failure};
+use super::Endpoint;
+use super::client::Failure;
 
 /// The flow control windows. They are large enough to have no effect.
 const WINDOW_BYTES: u32 = 4 << 20;

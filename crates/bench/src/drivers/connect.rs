@@ -1,9 +1,13 @@
 //! Connects to servers of any kind.
 
-use super::{
-    Caller, Client, EtcdClient, Failure, GrpcClient, HttpCodec, RespCodec, RoutedClient, Servers,
-    WireClient, connect_channels,
-};
+use super::channel::{Caller, connect_channels};
+use super::client::{Client, Failure, Servers};
+use super::etcd::EtcdClient;
+use super::grpc::GrpcClient;
+use super::http::HttpCodec;
+use super::resp::RespCodec;
+use super::routed::RoutedClient;
+use super::wire::WireClient;
 use crate::arguments::{Arguments, Protocol, TargetKind};
 use crate::workload::{Operation, Values};
 

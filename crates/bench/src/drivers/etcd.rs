@@ -12,7 +12,7 @@ use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
 
 use super::channel::Caller;
-use super::{Client, Expected, Failure};
+use super::client::{Client, Expected, Failure, unsupported};
 use crate::workload::{Kind, Operation, Values};
 
 #[derive(Clone, PartialEq, Message)]
@@ -200,7 +200,7 @@ impl Client for EtcdClient {
                     _ => Err(Failure::new("bad_answer", "the transaction has not succeeded")),
                 }
             }
-            Kind::Scan | Kind::Increment => Err(super::unsupported()),
+            Kind::Scan | Kind::Increment => Err(unsupported()),
             Kind::Delete => {
                 let request = DeleteRangeRequest { key };
                 let path = "/etcdserverpb.KV/DeleteRange";

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::channel::Caller;
-use super::{Client, Expected, Failure};
+use super::client::{Client, Expected, Failure, unsupported};
 use crate::workload::{Kind, Operation, Values};
 
 /// The request of `Get`, `Put`, `Delete` and `Increment`. Only that of `Put` has a value.
@@ -97,7 +97,7 @@ impl Client for GrpcClient {
                     steps.map(|(key, by)| TxnOperation { increment: Increment { key, by } }).into();
                 self.caller.call("/ringfort.v1.KV/Txn", TxnRequest { ops }).await
             }
-            Kind::Scan => Err(super::unsupported()),
+            Kind::Scan => Err(unsupported()),
         }
     }
 }

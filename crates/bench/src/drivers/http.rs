@@ -6,8 +6,9 @@ use bytes::BytesMut;
 use ringfort_client::{Credentials, Security, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::Endpoint;
+use super::client::{Expected, Failure};
 use super::wire::{Codec, Decoded};
-use super::{Endpoint, Expected, Failure};
 use crate::workload::{Kind, Operation, Values};
 
 /// The maximum number of headers in a response.

@@ -2,8 +2,8 @@
 
 use std::io::Write as _;
 
+use super::client::{Expected, Failure};
 use super::wire::{Codec, Decoded};
-use super::{Expected, Failure};
 use crate::workload::{KEY_BYTES, Kind, Operation, Values};
 
 /// The maximum length of a line in a response.

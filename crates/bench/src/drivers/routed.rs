@@ -12,7 +12,7 @@ use ringfort_types::Key;
 use ringfort_types::limits::TIMEOUT_MS_MAX;
 use ringfort_types::request::Consistency;
 
-use super::{Client, Expected, Failure, Servers};
+use super::client::{Client, Expected, Failure, Servers};
 use crate::arguments::Arguments;
 use crate::workload::{Kind, Operation, Values};
 

@@ -13,7 +13,8 @@ use ringfort_client::{Stream, Tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Sleep;
 
-use super::{Client, Endpoint, Expected, Failure};
+use super::Endpoint;
+use super::client::{Client, Expected, Failure};
 use crate::workload::{Operation, Values};
 
 /// The initial size of the receive buffer.

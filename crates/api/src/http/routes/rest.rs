@@ -8,7 +8,7 @@ use super::in_place;
 use super::route::{Route, StreamRoute};
 use super::{
     auth, batch, change, cluster, dashboard, diagnostics, list, messages, overview, relay, session,
-    update,
+    update, watch,
 };
 use crate::Backend;
 use crate::http::HttpApi;
@@ -57,10 +57,14 @@ impl<B: Backend> HttpApi<B> {
                 return Box::pin(super::txn::serve(backend, call, parameters, body)).await;
             }
             Route::Watch | Route::Channels => {
-                return Box::pin(super::watch::serve(self, call, route, parameters, body)).await;
+                let (backend, watchers) = (&self.backend, &self.options.watchers);
+                return Box::pin(watch::serve(backend, watchers, call, route, parameters, body))
+                    .await;
             }
             Route::Channel(_) if call.parts.method == Method::GET => {
-                return Box::pin(super::watch::serve(self, call, route, parameters, body)).await;
+                let (backend, watchers) = (&self.backend, &self.options.watchers);
+                return Box::pin(watch::serve(backend, watchers, call, route, parameters, body))
+                    .await;
             }
             Route::Channel(name) => {
                 return Box::pin(messages::send(backend, call, (name, false), parameters, body))

@@ -21,16 +21,17 @@ use crate::http::response::exchange::{Exchange, Outbox};
 use crate::http::response::lines::Lines;
 use crate::http::response::reply::{Content, Reply};
 use crate::watcher::{self, Watcher};
-use crate::{Backend, HttpApi, Permission};
+use crate::{Backend, Permission, Watchers};
 
 pub(super) async fn serve<B: Backend>(
-    api: &HttpApi<B>,
+    backend: &Rc<B>,
+    watchers: &Watchers,
     call: &Call<'_>,
     route: Route<'_>,
     parameters: &[&'static str],
     body: &mut Arriving,
 ) -> Result<Reply, Refusal> {
-    let (headers, backend) = (&call.parts.headers, Rc::clone(&api.backend));
+    let (headers, backend) = (&call.parts.headers, Rc::clone(backend));
     let head = Head::parse(headers)?;
     head.refuse_identity()?;
     let query = Query::parse(call.parts.uri.query(), parameters)?;
@@ -48,7 +49,7 @@ pub(super) async fn serve<B: Backend>(
     let context = call.hand_over(&*backend, &head).await?;
     let (watch, _opening) = (Watch { selector, from, keys_only }, call.link.open_stream()?);
     let (mut watcher, mut batch) =
-        Watcher::open(&*backend, &call.access, &context, &api.options.watchers, &watch).await?;
+        Watcher::open(&*backend, &call.access, &context, watchers, &watch).await?;
     let (link, outbox) = (Rc::clone(call.link), Outbox::new(call.link));
     let (caller, authorization, request_id) =
         (call.access.caller()?, headers.get(AUTHORIZATION).cloned(), call.request_id.clone());

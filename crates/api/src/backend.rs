@@ -17,7 +17,6 @@ use ringfort_status::{ClusterReport, Resources};
 use ringfort_types::{ClusterId, Key, Monotonic, NodeId, NodeNumber, Outcome, SessionId, ShardId};
 
 use crate::budget::{Budget, Reservation};
-use crate::diagnostics::{Inquiry, InquiryAnswers};
 use crate::quotas::QuotasReport;
 use crate::upstream::{LocalFuture, Upstream};
 
@@ -37,6 +36,19 @@ pub enum ClusterUpdate {
     /// Raises the feature level, also if nodes hold the upgrade.
     FinishUpgrade,
 }
+
+/// What one node asks another. The answer is JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Inquiry {
+    /// Its diagnostics, with only its oldest lock, and no request.
+    Figures,
+    /// The same with requests.
+    Requests,
+    Samples,
+}
+
+/// The answer of each member, with its id.
+pub type InquiryAnswers = Vec<(String, Result<Bytes, Refusal>)>;
 
 /// The kinds of requests, for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -34,7 +34,7 @@ impl RedisRecorder {
     /// The ids of requests begin at `seed`.
     #[must_use]
     pub fn new(diagnostics: &Diagnostics, seed: u64) -> Self {
-        Self { recorder: diagnostics.recorder(seed), ids: RequestIds::new(seed) }
+        Self { recorder: Recorder::new(diagnostics, seed), ids: RequestIds::new(seed) }
     }
 
     /// Ends a request. `details` is called only if the request is slow, has failed, is sampled or is logged.

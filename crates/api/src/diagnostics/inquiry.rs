@@ -1,28 +1,15 @@
 //! What a process says about itself: to a client, or to another node that builds the overview of the cluster.
 
 use bytes::Bytes;
-use ringfort_request::Refusal;
 use ringfort_status::diagnostics::DiagnosticsReport;
 
 use super::{Diagnostics, locked};
 use crate::Serving;
+use crate::backend::Inquiry;
 use crate::http::BuildInfo;
 
 /// Another node gets at most this many slow requests, and as many failed ones.
 pub(crate) const INQUIRED_REQUESTS: usize = 50;
-
-/// What one node asks another. The answer is JSON.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Inquiry {
-    /// Its diagnostics, with only its oldest lock, and no request.
-    Figures,
-    /// The same with requests.
-    Requests,
-    Samples,
-}
-
-/// The answer of each member, with its id.
-pub type InquiryAnswers = Vec<(String, Result<Bytes, Refusal>)>;
 
 impl Diagnostics {
     /// Answers another node. That one removes the keys which its caller may not read.

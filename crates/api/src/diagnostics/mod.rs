@@ -26,16 +26,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use ringfort_status::diagnostics::{RequestsView, TrafficView};
 use ringfort_types::Monotonic;
 
+pub use crate::backend::{Inquiry, InquiryAnswers};
 pub(crate) use inquiry::INQUIRED_REQUESTS;
-pub use inquiry::{Inquiry, InquiryAnswers};
 pub use queue::{TraceQueue, TraceStatus, TracedRequest};
+use recent::Recent;
 pub(crate) use recorder::Recorder;
-use recorder::WorkerMemory;
 use samples::Samples;
 pub(crate) use samples::SamplesView;
 pub use samples::{SAMPLE_STEP, Sample};
 pub use sampling::{Sampling, SpanIds};
 pub(crate) use timeline::Timeline;
+use traffic::Traffic;
 
 /// The document has at most this many slow requests, and as many failed ones.
 const REQUESTS_MAX: usize = 100;
@@ -57,14 +58,14 @@ pub struct Diagnostics {
     workers: Arc<Mutex<Vec<Weak<Mutex<WorkerMemory>>>>>,
 }
 
-impl Diagnostics {
-    /// A recorder for one thread.
-    pub(crate) fn recorder(&self, seed: u64) -> Recorder {
-        let memory = Arc::default();
-        locked(&self.workers).push(Arc::downgrade(&memory));
-        Recorder::new(self.clone(), memory, seed)
-    }
+/// The part of a [`Recorder`] that other threads read.
+#[derive(Debug, Default)]
+struct WorkerMemory {
+    recent: Recent,
+    traffic: Traffic,
+}
 
+impl Diagnostics {
     /// The slowest and the latest failed requests of the last ten minutes.
     pub(crate) fn requests(&self, now: Monotonic) -> RequestsView {
         let mut view = RequestsView::default();

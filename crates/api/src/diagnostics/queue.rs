@@ -1,11 +1,11 @@
 //! The requests that wait to be exported as traces, and how the export goes.
 
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use ringfort_status::diagnostics::RequestRecord;
 
-use super::{SpanIds, locked};
+use super::SpanIds;
 
 /// More requests are dropped. Each takes about 2 KiB.
 const REQUESTS_MAX: usize = 4_096;
@@ -59,7 +59,7 @@ pub struct TraceQueue {
 impl TraceQueue {
     /// Whether one more request fits. If not, it is counted as dropped. A flood of failures leaves a quarter of the queue to other requests.
     pub(crate) fn admit(&self, is_only_failed: bool) -> bool {
-        let mut state = locked(&self.state);
+        let mut state = self.state();
         let fits =
             state.waiting.len() < REQUESTS_MAX - if is_only_failed { REQUESTS_MAX / 4 } else { 0 };
         if !fits {
@@ -71,7 +71,7 @@ impl TraceQueue {
 
     /// Adds a request that was admitted.
     pub(crate) fn push(&self, request: TracedRequest) {
-        let mut state = locked(&self.state);
+        let mut state = self.state();
         state.waiting.push(request);
         if state.waiting.len() == BATCH {
             self.has_batch.notify_one();
@@ -81,7 +81,7 @@ impl TraceQueue {
     /// Waits for a whole batch, at most this long, and returns the oldest requests. `None`: the queue is closed and empty.
     pub fn take(&self, timeout: Duration) -> Option<Vec<TracedRequest>> {
         let waits = |state: &mut State| state.waiting.len() < BATCH && !state.is_closed;
-        let waited = self.has_batch.wait_timeout_while(locked(&self.state), timeout, waits);
+        let waited = self.has_batch.wait_timeout_while(self.state(), timeout, waits);
         let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         let count = state.waiting.len().min(BATCH);
         (count > 0 || !state.is_closed).then(|| state.waiting.drain(..count).collect())
@@ -89,7 +89,7 @@ impl TraceQueue {
 
     /// Notes the end of an export of this many requests. An error is the warning for the operator.
     pub fn handle_export(&self, requests: usize, result: Result<(), String>) {
-        let State { status, overflowed, .. } = &mut *locked(&self.state);
+        let State { status, overflowed, .. } = &mut *self.state();
         // A queue that has filled during a failure says nothing about the collector's speed.
         if result.is_err() || status.warning.is_some() {
             *overflowed = None;
@@ -101,7 +101,7 @@ impl TraceQueue {
 
     /// Notes that the collector has rejected these spans of these requests. The warning outlasts later exports that succeed.
     pub fn handle_rejection(&self, requests: u64, spans: u64, warning: String) {
-        let mut state = locked(&self.state);
+        let mut state = self.state();
         state.status.dropped += requests;
         state.status.rejected_spans += spans;
         state.rejected = Some((Instant::now(), warning));
@@ -109,13 +109,13 @@ impl TraceQueue {
 
     /// Ends the waits of [`TraceQueue::take`].
     pub fn close(&self) {
-        locked(&self.state).is_closed = true;
+        self.state().is_closed = true;
         self.has_batch.notify_one();
     }
 
     /// How the export goes.
     pub fn status(&self) -> TraceStatus {
-        let state = locked(&self.state);
+        let state = self.state();
         let overflow = state.overflowed.filter(|at| at.elapsed() < LOSS_SHOWN).map(|_| {
             "traces are lost, because they come faster than the collector takes them: lower tracing.sample, raise tracing.slow, or give the collector more resources".to_owned()
         });
@@ -123,6 +123,11 @@ impl TraceQueue {
         let rejection = rejected.map(|(_, warning)| warning.clone());
         let warning = state.status.warning.clone().or(rejection).or(overflow);
         TraceStatus { warning, ..state.status.clone() }
+    }
+
+    /// After a panic, at worst a trace is missing.
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -7,16 +7,9 @@ use std::time::Duration;
 use ringfort_status::diagnostics::RequestRecord;
 use ringfort_types::{Key, Monotonic, ShardId};
 
-use super::recent::{Bar, Recent};
-use super::traffic::{STRIDE, Traffic};
-use super::{Diagnostics, locked};
-
-/// What other threads read.
-#[derive(Debug, Default)]
-pub(super) struct WorkerMemory {
-    pub(super) recent: Recent,
-    pub(super) traffic: Traffic,
-}
+use super::recent::Bar;
+use super::traffic::STRIDE;
+use super::{Diagnostics, WorkerMemory, locked};
 
 /// The recorder of one API.
 pub(crate) struct Recorder {
@@ -28,11 +21,11 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    pub(super) fn new(
-        diagnostics: Diagnostics,
-        memory: Arc<Mutex<WorkerMemory>>,
-        seed: u64,
-    ) -> Self {
+    /// A recorder for one thread.
+    pub(crate) fn new(diagnostics: &Diagnostics, seed: u64) -> Self {
+        let memory = Arc::default();
+        locked(&diagnostics.workers).push(Arc::downgrade(&memory));
+        let diagnostics = diagnostics.clone();
         Self { diagnostics, memory, bar: Cell::default(), random: Cell::new(seed) }
     }
 

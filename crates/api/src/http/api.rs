@@ -53,7 +53,7 @@ impl<B: Backend> HttpApi<B> {
             protocols: Protocols::new(&options),
             request_ids: RequestIds::new(options.request_id_seed),
             readiness: grpc::Readiness::default(),
-            recorder: options.diagnostics.recorder(options.request_id_seed),
+            recorder: Recorder::new(&options.diagnostics, options.request_id_seed),
             options,
         }
     }

@@ -21,10 +21,10 @@ use ringfort_request::{
 use ringfort_types::{Key, Monotonic, Outcome};
 
 use crate::notes::{Notes, Subject};
-use crate::rules::listing::continues_after;
+use crate::rules::listing::{continues_after, keys_of};
 use crate::rules::range_delete::common_prefix;
 use crate::rules::writes;
-use crate::{Keys, OperationKind, Serving, walks};
+use crate::{Keys, OperationKind, Serving};
 
 /// What a route requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -403,7 +403,7 @@ impl<'a> Access<'a> {
         }
         // Counts for chosen prefixes would spell out the names of keys.
         self.caller()?.check(Verb::Read, common_prefix(&delete))?;
-        let page = self.noted(backend, backend.list(context, walks::keys_of(&delete)).await)?;
+        let page = self.noted(backend, backend.list(context, keys_of(&delete)).await)?;
         let next_after = continues_after(&page)?.cloned();
         Ok(RangeDeleted { keys: page.items.len() as u64, next_after, replayed: false })
     }

@@ -6,9 +6,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_request::{Consistency, Context, DeleteRange, List, Page, Refusal};
+use ringfort_request::{Context, List, Page, Refusal};
 use ringfort_types::Key;
-use ringfort_types::limits::{LIST_LIMIT_MAX, LIST_PAGE_BYTES_MAX};
 
 use crate::Keys;
 use crate::access::Access;
@@ -25,29 +24,6 @@ pub(crate) struct Count {
     /// The last key that was counted, if more may follow.
     pub(crate) next_after: Option<Key>,
     pub(crate) staleness_ms: Option<u64>,
-}
-
-/// The listing that counts a range.
-pub(crate) fn counting(prefix: Bytes, start: Bytes, end: Bytes, consistency: Consistency) -> List {
-    List {
-        prefix,
-        start,
-        end: Some(end).filter(|end| !end.is_empty()),
-        after: None,
-        limit: LIST_LIMIT_MAX,
-        bytes_max: LIST_PAGE_BYTES_MAX,
-        keys_only: true,
-        consistency,
-        reverse: false,
-        of_streams: false,
-        max_staleness: None,
-    }
-}
-
-/// The listing that counts what a delete would remove.
-pub(crate) fn keys_of(delete: &DeleteRange) -> List {
-    let (prefix, start, end) = (delete.prefix.clone(), delete.start.clone(), delete.end.clone());
-    counting(prefix, start, end.unwrap_or_default(), Consistency::Linearizable)
 }
 
 pub(crate) async fn count<B: Keys>(

@@ -6,7 +6,7 @@ use ringfort_types::limits::{LIST_LIMIT_DEFAULT, LIST_LIMIT_MAX};
 
 use super::call::Call;
 use super::{fields, scan, v1};
-use crate::rules::listing::bound;
+use crate::rules::listing::{bound, counting};
 use crate::rules::range_delete::{self, Asked};
 use crate::{Keys, walks};
 
@@ -71,7 +71,7 @@ pub(super) async fn count<B: Keys>(call: &mut Call<'_, B>) -> Result<(), Refusal
     let list = List {
         after,
         max_staleness,
-        ..walks::counting(prefix, start, end.unwrap_or_default(), consistency)
+        ..counting(prefix, start, end.unwrap_or_default(), consistency)
     };
     let context = call.hand_over().await?;
     let count = walks::count(call.backend, call.access, &context, list).await?;

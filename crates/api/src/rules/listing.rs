@@ -1,11 +1,11 @@
-//! Listings: the bounds of a range, and the step from one page to the next.
+//! Listings: the bounds of a range, the listing that counts a range, and the step from one page to the next.
 
 use std::fmt::Display;
 
 use bytes::Bytes;
-use ringfort_request::{Code, Page, Refusal};
+use ringfort_request::{Code, Consistency, DeleteRange, List, Page, Refusal};
 use ringfort_types::Key;
-use ringfort_types::limits::KEY_BYTES_MAX;
+use ringfort_types::limits::{KEY_BYTES_MAX, LIST_LIMIT_MAX, LIST_PAGE_BYTES_MAX};
 
 /// Refuses a prefix, start or end that is longer than a key. `part` names it.
 pub(crate) fn bound(bytes: Bytes, part: impl Display) -> Result<Bytes, Refusal> {
@@ -26,4 +26,27 @@ pub(crate) fn continues_after(page: &Page) -> Result<Option<&Key>, Refusal> {
             Err(Refusal::new(Code::Internal, "a page without items says that more follow"))
         }
     }
+}
+
+/// The listing that counts a range.
+pub(crate) fn counting(prefix: Bytes, start: Bytes, end: Bytes, consistency: Consistency) -> List {
+    List {
+        prefix,
+        start,
+        end: Some(end).filter(|end| !end.is_empty()),
+        after: None,
+        limit: LIST_LIMIT_MAX,
+        bytes_max: LIST_PAGE_BYTES_MAX,
+        keys_only: true,
+        consistency,
+        reverse: false,
+        of_streams: false,
+        max_staleness: None,
+    }
+}
+
+/// The listing that counts what a delete would remove.
+pub(crate) fn keys_of(delete: &DeleteRange) -> List {
+    let (prefix, start, end) = (delete.prefix.clone(), delete.start.clone(), delete.end.clone());
+    counting(prefix, start, end.unwrap_or_default(), Consistency::Linearizable)
 }

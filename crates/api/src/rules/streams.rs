@@ -9,11 +9,11 @@ use ringfort_request::{
     JobFailure, JobState, List, MESSAGES_MAX, MessageIds, Operation, Receipt, Refusal, Release,
     StreamPart,
 };
-use ringfort_types::Key;
 use ringfort_types::limits::{TTL_MS_MAX, VERSION_MAX};
+use ringfort_types::{Key, parse_duration};
 
+use super::listing::counting;
 use super::operation::stream_name;
-use crate::walks;
 
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
 pub(crate) const LEASE_DEFAULT: Duration = Duration::from_secs(30);
@@ -41,6 +41,14 @@ pub(crate) fn append(
         ));
     }
     Ok(Operation::Append { key: stream_name(name)?, value, ttl, delay })
+}
+
+/// Parses a time that may be 0. `name` is the parameter or the member that has it.
+pub(crate) fn parse_time(text: &str, name: &str) -> Result<Duration, Refusal> {
+    if text == "0" {
+        return Ok(Duration::ZERO);
+    }
+    parse_duration(text).map_err(|error| invalid(format!("{name}: {error}")))
 }
 
 /// A delay or a backoff in milliseconds. `name` is the parameter that has it.
@@ -127,6 +135,6 @@ pub(crate) fn names(prefix: Bytes, limit: usize) -> List {
     List {
         limit,
         of_streams: true,
-        ..walks::counting(prefix, start, Bytes::new(), Consistency::Linearizable)
+        ..counting(prefix, start, Bytes::new(), Consistency::Linearizable)
     }
 }

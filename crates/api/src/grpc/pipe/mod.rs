@@ -32,6 +32,7 @@ use super::v1;
 use crate::http::connection::link::{Link, closing};
 use crate::{Backend, HttpApi};
 use answers::Answers;
+use request::Pipe;
 
 /// The most pipes of one connection. What each holds without admission is small, and so bounded by their number.
 const PIPES_MAX: u32 = 8;
@@ -39,22 +40,6 @@ const PIPES_MAX: u32 = 8;
 /// The library `h2` ends a connection with about 2,000 unread messages below this size, long before its window is full. So they are
 /// read ahead while answers wait for the client, and refused while too many requests are open.
 const SMALL_MESSAGE_BYTES: usize = 256;
-
-/// What the requests of a pipe share.
-struct Pipe<B: Backend> {
-    api: Rc<HttpApi<B>>,
-    link: Rc<Link>,
-    /// For requests without credentials of their own.
-    authorization: Option<Bytes>,
-    answers: Answers,
-}
-
-/// A pipe counts until its last request has ended, also if it was cancelled.
-impl<B: Backend> Drop for Pipe<B> {
-    fn drop(&mut self) {
-        self.link.pipes.update(|pipes| pipes - 1);
-    }
-}
 
 pub(super) async fn serve<B: Backend>(
     call: &mut Call<'_, B>,

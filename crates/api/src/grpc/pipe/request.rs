@@ -1,4 +1,4 @@
-//! One request of a pipe, from its fields to its answer.
+//! One request of a pipe, from its fields to its answer, and what the requests of a pipe share.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -13,8 +13,7 @@ use ringfort_request::{
 };
 use ringfort_types::Monotonic;
 
-use super::Pipe;
-use super::answers::Share;
+use super::answers::{Answers, Share};
 use crate::access::{Access, Permission};
 use crate::grpc::batch::{operation_of, result_of};
 use crate::grpc::fields::{self, invalid};
@@ -22,15 +21,32 @@ use crate::grpc::v1;
 use crate::grpc::v1::operation::{Op, conditional};
 use crate::grpc::v1::operation_result::Response;
 use crate::http::caught;
+use crate::http::connection::link::Link;
 use crate::http::request::request_id::header_of;
 use crate::notes::Notes;
 use crate::recording::{Ending, Recording};
 use crate::rules::deadline::{TIMEOUT_DEFAULT, TIMEOUT_MAX};
 use crate::rules::outcome::Progress;
-use crate::{Backend, Observation, OperationKind};
+use crate::{Backend, HttpApi, Observation, OperationKind};
 
 /// Credentials and traces up to this size need no admission.
 const UNCOUNTED_BYTES: usize = 2 << 10;
+
+/// What the requests of a pipe share.
+pub(super) struct Pipe<B: Backend> {
+    pub(super) api: Rc<HttpApi<B>>,
+    pub(super) link: Rc<Link>,
+    /// For requests without credentials of their own.
+    pub(super) authorization: Option<Bytes>,
+    pub(super) answers: Answers,
+}
+
+/// A pipe counts until its last request has ended, also if it was cancelled.
+impl<B: Backend> Drop for Pipe<B> {
+    fn drop(&mut self) {
+        self.link.pipes.update(|pipes| pipes - 1);
+    }
+}
 
 /// Answers a request. Without a `reservation`, the pipe has too many, and the request is refused at once.
 pub(super) async fn serve<B: Backend>(

@@ -21,7 +21,7 @@ use serde::de::{Deserialize, Deserializer, Error, SeqAccess, Visitor};
 use super::json_body;
 use super::member::{Member, named};
 use super::object::{Object, refuse_text};
-use crate::http::routes::{kv, messages};
+use crate::http::routes::kv;
 use crate::rules::operation::{
     check_ttl, check_value, condition_of, condition_of_existence, condition_of_value, refuse_key,
     step_of,
@@ -313,7 +313,7 @@ impl OperationRequest<'_> {
             Kind::Publish => Operation::Publish { key, value: needed("publish")? },
             Kind::Append => {
                 let delay =
-                    self.delay.map(|text| messages::parse_time(&text, "delay")).transpose()?;
+                    self.delay.map(|text| streams::parse_time(&text, "delay")).transpose()?;
                 streams::append(key, needed("append")?, ttl_of(ttl)?, delay)?
             }
             Kind::Get => Operation::Get { key },

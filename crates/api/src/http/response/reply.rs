@@ -30,6 +30,9 @@ const PROXY_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering")
 /// `Accept-Post`.
 const ACCEPT_POST: HeaderName = HeaderName::from_static("accept-post");
 
+/// The media type of Redis commands and their replies.
+pub(crate) const REDIS_MEDIA_TYPE: &str = "application/vnd.ringfort.resp";
+
 /// The credentials that a 401 asks for.
 const CHALLENGES: &str = r#"Basic realm="ringfort", charset="UTF-8", Bearer realm="ringfort""#;
 
@@ -73,7 +76,7 @@ impl Content {
             Self::Protobuf => Some(protobuf::MEDIA_TYPE),
             Self::Stream => Some(protobuf::STREAM_MEDIA_TYPE),
             Self::Backup => Some(ringfort_request::BACKUP_MEDIA_TYPE),
-            Self::Redis => Some(crate::http::routes::redis::MEDIA_TYPE),
+            Self::Redis => Some(REDIS_MEDIA_TYPE),
             Self::Lines => Some("application/x-ndjson"),
             Self::Events => Some("text/event-stream"),
             Self::Page => Some("text/html; charset=utf-8"),
@@ -147,6 +150,11 @@ impl Reply {
     pub(crate) fn json(mut document: Vec<u8>) -> Self {
         document.push(b'\n');
         Self::new(Content::Json, Body::Full(document.into()))
+    }
+
+    /// A JSON document, from its value.
+    pub(crate) fn document(document: &serde_json::Value) -> Self {
+        Self::json(document.to_string().into_bytes())
     }
 
     /// A refusal. `extra` is further members of the document, each with a comma before it.

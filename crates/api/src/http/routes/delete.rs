@@ -4,6 +4,7 @@ use bytes::Bytes;
 use ringfort_request::{Code, Refusal};
 
 use super::list::write_end;
+use crate::Keys;
 use crate::http::request::batch_request::one_of;
 use crate::http::request::call::Call;
 use crate::http::request::head::Head;
@@ -15,8 +16,8 @@ use crate::http::request::upload::Arriving;
 use crate::http::response::reply::Reply;
 use crate::rules::admission::Limit;
 use crate::rules::cursor::{self, Form};
+use crate::rules::listing::keys_of;
 use crate::rules::range_delete::{self, Asked};
-use crate::{Keys, walks};
 
 /// Enough for three bounds in which every byte is escaped.
 const LIMIT: Limit = Limit { part: "body", bytes_max: 128 << 10, setting: "fixed" };
@@ -55,7 +56,7 @@ pub(super) async fn serve<B: Keys>(
     let upload = json_body::read(backend, &head, body, LIMIT, call.deadline(&head)).await?;
     let (asked, position) = parse(&upload.bytes)?;
     let delete = asked.check(identity)?;
-    let list = walks::keys_of(&delete);
+    let list = keys_of(&delete);
     let form = Form { is_delete: true, is_count: delete.dry_run, ..Form::default() };
     let last =
         position.map(|position| cursor::read(&list, &form, position.as_bytes())).transpose()?;

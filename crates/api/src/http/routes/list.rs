@@ -91,7 +91,7 @@ pub(crate) async fn count<B: Keys>(
     let (prefix, start, end) =
         (bound(&query, "prefix")?, bound(&query, "start")?, bound(&query, "end")?);
     let (consistency, max_staleness) = query.consistency()?;
-    let mut list = List { max_staleness, ..walks::counting(prefix, start, end, consistency) };
+    let mut list = List { max_staleness, ..listing::counting(prefix, start, end, consistency) };
     let form = Form { is_count: true, ..Form::default() };
     list.after = after(&query, &list, &form)?;
     body.expect_none(backend, call.deadline(&head)).await?;

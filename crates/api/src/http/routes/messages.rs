@@ -9,7 +9,6 @@ use ringfort_request::{
     Claim, Claimed, Code, Done, Identity, MESSAGES_MAX, Message, Operation, Receipt, Refusal,
     StreamInfo, Write,
 };
-use ringfort_types::parse_duration;
 use serde_json::json;
 
 use super::kv::{key_of_path, parse_ttl};
@@ -31,7 +30,7 @@ use crate::http::response::reply::{Content, Reply};
 use crate::rules::admission::Limit;
 use crate::rules::operation::stream_name;
 use crate::rules::outcome::{lost_answer, mixed_up};
-use crate::rules::streams::{self, LIMIT_DEFAULT, WAIT_MAX, invalid};
+use crate::rules::streams::{self, LIMIT_DEFAULT, WAIT_MAX, invalid, parse_time};
 use crate::watchers::Place;
 use crate::{Backend, Budget, HttpApi, Keys, OperationKind, grpc};
 
@@ -70,7 +69,7 @@ pub(super) async fn send<B: Keys>(
         Done::Appended(id) => json!({ "id": id }),
         _ => return Err(mixed_up()),
     };
-    Ok(Reply { replayed: answered.replayed, ..reply(&document) })
+    Ok(Reply { replayed: answered.replayed, ..Reply::document(&document) })
 }
 
 /// Answers any other request for a stream.
@@ -125,7 +124,7 @@ pub(super) async fn serve<B: Backend>(
     }
     let (limit, base64) = (number(&query, "limit", 1..=MESSAGES_MAX)?, query.base64()?);
     match route {
-        _ if is_delete => Ok(reply(&json!({ "deleted": consumer.delete(group).await? }))),
+        _ if is_delete => Ok(Reply::document(&json!({ "deleted": consumer.delete(group).await? }))),
         StreamRoute::Claim(..) => {
             let lease = query.text("lease")?.filter(|text| !text.is_empty());
             let lease =
@@ -142,7 +141,7 @@ pub(super) async fn serve<B: Backend>(
             let document = Bytes::from(queues::page(&listed, state).to_string() + "\n");
             Ok(Reply::new(Content::Json, Body::Full(backend.budget().share(document)?)))
         }
-        StreamRoute::Info(_) => Ok(reply(&info(&consumer.info().await?))),
+        StreamRoute::Info(_) => Ok(Reply::document(&info(&consumer.info().await?))),
         _ => {
             let [after, generation] = ["after", "generation"]
                 .map(|name| number(&query, name, 0..=u64::MAX).map(Option::unwrap_or_default));
@@ -219,14 +218,6 @@ fn rest_of_claim(claimed: &Claimed) -> String {
         .collect()
 }
 
-/// Parses a time that may be 0. `name` is the parameter or the member that has it.
-pub(crate) fn parse_time(text: &str, name: &str) -> Result<Duration, Refusal> {
-    if text == "0" {
-        return Ok(Duration::ZERO);
-    }
-    parse_duration(text).map_err(|error| invalid(format!("{name}: {error}")))
-}
-
 fn wait_of(query: &Query) -> Result<Duration, Refusal> {
     let Some(text) = query.text("wait")?.filter(|text| !text.is_empty()) else {
         return Ok(Duration::ZERO);
@@ -253,10 +244,6 @@ pub(super) fn number<T: std::str::FromStr + PartialOrd + std::fmt::Display>(
         ))
     };
     text.parse().ok().filter(|number| range.contains(number)).map(Some).ok_or_else(wrong)
-}
-
-pub(super) fn reply(document: &serde_json::Value) -> Reply {
-    Reply::json(document.to_string().into_bytes())
 }
 
 pub(super) fn info(info: &StreamInfo) -> serde_json::Value {

@@ -10,7 +10,6 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::kv::parse_ttl;
-use super::messages::{parse_time, reply};
 use super::route::{GroupStep, StreamRoute};
 use crate::Keys;
 use crate::consumers::Consumer;
@@ -18,7 +17,7 @@ use crate::http::request::json_body;
 use crate::http::request::member::Member;
 use crate::http::request::object::Object;
 use crate::http::response::reply::Reply;
-use crate::rules::streams::{self, invalid};
+use crate::rules::streams::{self, invalid, parse_time};
 
 /// The values of `retain`, each with whether finished messages are removed.
 const RETENTIONS: [(&str, bool); 2] = [("all", false), ("unacknowledged", true)];
@@ -209,11 +208,11 @@ impl Change {
     ) -> Result<Reply, Refusal> {
         Ok(match self {
             Self::Group(settings) => {
-                reply(&json!({ "created": consumer.configure(group, settings).await? }))
+                Reply::document(&json!({ "created": consumer.configure(group, settings).await? }))
             }
             Self::GroupUpdate(update) => {
                 let (created, settings) = consumer.update(group, update).await?;
-                reply(&json!({
+                Reply::document(&json!({
                     "created": created,
                     "max_deliveries": Some(settings.max_deliveries).filter(|max| *max > 0),
                     "backoff_ms": settings.backoff_ms,
@@ -222,15 +221,17 @@ impl Change {
             }
             Self::Retention(removes_finished) => {
                 consumer.set_retention(removes_finished).await?;
-                reply(&json!({ "retain": retention_name(removes_finished) }))
+                Reply::document(&json!({ "retain": retention_name(removes_finished) }))
             }
             Self::Trim(trim) => {
                 let trimmed = consumer.trim(trim, identity).await?;
-                reply(&json!({ "trimmed": trimmed.count, "first_id": trimmed.stream.first_id }))
+                Reply::document(
+                    &json!({ "trimmed": trimmed.count, "first_id": trimmed.stream.first_id }),
+                )
             }
-            Self::AllDead { is_retry } => {
-                reply(&json!({ "count": consumer.settle_dead(group, is_retry, identity).await? }))
-            }
+            Self::AllDead { is_retry } => Reply::document(
+                &json!({ "count": consumer.settle_dead(group, is_retry, identity).await? }),
+            ),
             Self::Messages(step) => {
                 let (code, detail) = match step {
                     ConsumeStep::Retry(_) => {
@@ -249,7 +250,10 @@ impl Change {
                     .found
                     .iter()
                     .map(|found| if *found { json!({"status": 200}) } else { refused.clone() });
-                Reply { replayed, ..reply(&json!({ "results": Vec::from_iter(results) })) }
+                Reply {
+                    replayed,
+                    ..Reply::document(&json!({ "results": Vec::from_iter(results) }))
+                }
             }
         })
     }

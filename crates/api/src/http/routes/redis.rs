@@ -12,11 +12,9 @@ use crate::http::request::head::Head;
 use crate::http::request::query::Query;
 use crate::http::request::upload::Arriving;
 use crate::http::response::body::Body;
-use crate::http::response::reply::{Content, Reply};
+use crate::http::response::reply::{Content, REDIS_MEDIA_TYPE, Reply};
 use crate::rules::admission::Limit;
 use crate::rules::outcome::lost_answer;
-
-pub(crate) const MEDIA_TYPE: &str = "application/vnd.ringfort.resp";
 
 pub(super) async fn serve<B: Keys>(
     backend: &B,
@@ -34,8 +32,9 @@ pub(super) async fn serve<B: Keys>(
         .filter(|database| *database < DATABASES)
         .ok_or_else(|| invalid(format!("database must be a number from 0 to {}", DATABASES - 1)))?;
     // The type also keeps the pages of other sites out.
-    if call.parts.headers.get(CONTENT_TYPE).is_none_or(|given| given != MEDIA_TYPE) {
-        let detail = format!("this route takes Redis commands, with the Content-Type {MEDIA_TYPE}");
+    if call.parts.headers.get(CONTENT_TYPE).is_none_or(|given| given != REDIS_MEDIA_TYPE) {
+        let detail =
+            format!("this route takes Redis commands, with the Content-Type {REDIS_MEDIA_TYPE}");
         return Err(Refusal::not_applied(Code::UnsupportedMediaType, detail));
     }
     let upload =

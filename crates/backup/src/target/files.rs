@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tempfile::TempPath;
 
-use super::Stored;
+use super::stored::Stored;
 
 const PARTIAL_PREFIX: &str = ".ringfort-";
 const PARTIAL_SUFFIX: &str = ".partial";

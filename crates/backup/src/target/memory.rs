@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 
-use super::Stored;
+use super::stored::{Stored, created_meanwhile};
 use crate::Error;
 
 /// What a target is about to do with a file or a directory.
@@ -144,7 +144,7 @@ impl MemorySink {
         let Self { store, path, content } = self;
         let commit = || {
             if store.files.borrow().contains_key(&path) {
-                return Err(super::created_meanwhile(&path.display().to_string()));
+                return Err(created_meanwhile(&path.display().to_string()));
             }
             store.insert(path.clone(), content.into());
             Ok(())

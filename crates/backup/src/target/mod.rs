@@ -3,6 +3,7 @@
 mod files;
 mod memory;
 mod s3;
+mod stored;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -18,12 +19,11 @@ use bytes::Bytes;
 use crate::{Activity, Error, Wait};
 use files::{FileSink, FileSource};
 pub use memory::{Access, Fault, MemoryStore};
-use s3::Bucket;
+use s3::{Bucket, Download, Upload};
+use stored::Undeleted;
+pub(crate) use stored::{EXTENSION, Stored};
 pub(crate) use transfer::{Sink, Source};
-use transfer::{StoreSink, StoreSource};
-
-/// The end of the name of every file.
-pub(crate) const EXTENSION: &str = ".rfb";
+use transfer::{StoreSink, StoreSource, unwritable};
 
 /// A target as the user names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,14 +97,6 @@ enum Store {
     Directory(PathBuf),
     S3(Bucket),
     Memory(MemoryStore),
-}
-
-/// A file in a target.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Stored {
-    /// Relative to the store.
-    pub(crate) path: PathBuf,
-    pub(crate) bytes: u64,
 }
 
 impl Target {
@@ -234,7 +226,7 @@ impl Target {
             file.map(StoreSink::File).map_err(|error| unwritable(&name, &error))
         };
         let store = match &self.store {
-            Store::S3(bucket) => StoreSink::S3(bucket.create(path, is_new_name).await?),
+            Store::S3(bucket) => StoreSink::S3(Upload::begin(bucket, path, is_new_name).await?),
             Store::Memory(store) => StoreSink::Memory(store.create(path).await?),
             Store::Directory(root) => {
                 local(FileSink::create(root.join(path), self.file.is_none()).await)?
@@ -253,7 +245,7 @@ impl Target {
                 .map_err(|error| self.unreadable(&file.path, &error))
         };
         let store = match &self.store {
-            Store::S3(bucket) => StoreSource::S3(bucket.read(file)),
+            Store::S3(bucket) => StoreSource::S3(Download::new(bucket.clone(), file.clone())),
             Store::Memory(store) => StoreSource::Memory(store.read(&file.path)),
             Store::Standard => local(io::stdin().as_fd().try_clone_to_owned().map(File::from))?,
             Store::Spooled(spooled) => local(files::rewound(spooled))?,
@@ -356,44 +348,4 @@ impl Target {
         let text = format!("{} cannot be read: {error}", self.name_of(path));
         if path == Path::new("") { Error::Target(text) } else { Error::File(text) }
     }
-}
-
-/// The files that a store has refused to delete.
-#[derive(Default)]
-struct Undeleted {
-    /// The messages about the first files.
-    reasons: Vec<String>,
-    count: usize,
-}
-
-impl Undeleted {
-    const REASONS_MAX: usize = 3;
-
-    /// Notes the refusal of one file, and passes on the failure of the whole store.
-    fn note(&mut self, result: Result<(), Error>) -> Result<(), Error> {
-        let Err(Error::File(reason)) = result else { return result };
-        self.count += 1;
-        if self.reasons.len() < Self::REASONS_MAX {
-            self.reasons.push(reason);
-        }
-        Ok(())
-    }
-
-    fn into_result(mut self) -> Result<(), Error> {
-        if self.count > self.reasons.len() {
-            self.reasons.push(format!("in all, {} files cannot be deleted", self.count));
-        }
-        if self.count == 0 { Ok(()) } else { Err(Error::File(self.reasons.join("; "))) }
-    }
-}
-
-fn created_meanwhile(name: &str) -> Error {
-    Error::Target(format!(
-        "{name} was created by another process meanwhile, and a backup replaces no file: give each backup its own name, or give a directory"
-    ))
-}
-
-fn unwritable(name: &str, error: &io::Error) -> Error {
-    let name = if name == "-" { "standard output" } else { name };
-    Error::Target(format!("{name} cannot be written: {error}"))
 }

@@ -5,7 +5,7 @@ use std::io;
 use super::files::{FileSink, FileSource};
 use super::memory::{MemorySink, MemorySource};
 use super::s3::{Download, Upload};
-use super::{created_meanwhile, unwritable};
+use super::stored::created_meanwhile;
 use crate::{Activity, Error};
 
 /// Takes the bytes of one file.
@@ -86,4 +86,9 @@ impl Source {
             StoreSource::Memory(file) => file.read(count, out).await,
         }
     }
+}
+
+pub(super) fn unwritable(name: &str, error: &io::Error) -> Error {
+    let name = if name == "-" { "standard output" } else { name };
+    Error::Target(format!("{name} cannot be written: {error}"))
 }

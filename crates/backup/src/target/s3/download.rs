@@ -3,9 +3,10 @@
 use bytes::{Buf, Bytes};
 use tokio::task::JoinSet;
 
-use super::{Bucket, PART_BYTES};
+use super::Bucket;
+use super::transport::PART_BYTES;
 use crate::Error;
-use crate::target::Stored;
+use crate::target::stored::Stored;
 
 /// Reads an object in ranges, one ahead. A small object takes one request.
 pub(crate) struct Download {
@@ -17,7 +18,7 @@ pub(crate) struct Download {
 }
 
 impl Download {
-    pub(super) fn new(bucket: Bucket, file: Stored) -> Self {
+    pub(in crate::target) fn new(bucket: Bucket, file: Stored) -> Self {
         Self { bucket, file, asked: 0, part: Bytes::new(), next: JoinSet::new() }
     }
 

@@ -30,7 +30,7 @@ use object_store::path::Path as Location;
 use object_store::{MultipartId, ObjectStore, ObjectStoreExt};
 use tokio::task::JoinSet;
 
-use super::{Stored, Undeleted};
+use super::stored::{Stored, Undeleted};
 use crate::Error;
 use client::Client;
 pub(super) use download::Download;
@@ -38,8 +38,6 @@ use failure::Failure;
 use settings::Settings;
 pub(super) use upload::Upload;
 
-/// The size of the first parts, and of each read. An upload has at most 10,000 parts, so they double after each thousand.
-const PART_BYTES: usize = 8 << 20;
 const ABORT_TIME: Duration = Duration::from_secs(5);
 /// S3's limit for one bulk delete.
 const BULK_OBJECTS_MAX: usize = 1000;
@@ -80,21 +78,6 @@ impl Bucket {
 
     pub(super) fn url(&self, path: &Path) -> String {
         format!("s3://{}/{}", self.name, self.location(path))
-    }
-
-    /// Fails soon if the server cannot be reached. A user who may only put objects passes.
-    pub(super) async fn create(&self, path: &Path, is_new_name: bool) -> Result<Upload, Error> {
-        if !self.client.has_answered()
-            && let Err(failure) = self.head(path).await
-            && !matches!(failure.status(), Some(401 | 403 | 404))
-        {
-            return Err(Error::Target(self.explain(path, "written", &failure)));
-        }
-        Ok(Upload::new(self.clone(), path, is_new_name))
-    }
-
-    pub(super) fn read(&self, file: &Stored) -> Download {
-        Download::new(self.clone(), file.clone())
     }
 
     pub(super) async fn size(&self, path: &Path) -> Result<Option<u64>, Error> {

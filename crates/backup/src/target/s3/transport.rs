@@ -21,7 +21,10 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::failure::{Failure, describe};
-use super::{PART_BYTES, xml};
+use super::xml;
+
+/// The size of the first parts, and of each read. An upload has at most 10,000 parts, so they double after each thousand.
+pub(super) const PART_BYTES: usize = 8 << 20;
 
 /// A request makes progress whenever the connection takes a piece of this size.
 const PIECE_BYTES: usize = 16 << 10;

@@ -13,11 +13,12 @@ use object_store::path::Path as Location;
 use object_store::{MultipartId, ObjectStoreExt};
 use tokio::task::JoinSet;
 
+use super::Bucket;
 use super::client::Write;
 use super::failure::{Failure, describe};
-use super::{Bucket, PART_BYTES};
+use super::transport::PART_BYTES;
 use crate::Error;
-use crate::target::created_meanwhile;
+use crate::target::stored::created_meanwhile;
 
 /// So much of the end of an object is compared.
 const END_BYTES: usize = 4096;
@@ -39,9 +40,20 @@ pub(crate) struct Upload {
 }
 
 impl Upload {
-    pub(super) fn new(bucket: Bucket, path: &Path, is_new_name: bool) -> Self {
-        Self {
-            bucket,
+    /// Fails soon if the server cannot be reached. A user who may only put objects passes.
+    pub(in crate::target) async fn begin(
+        bucket: &Bucket,
+        path: &Path,
+        is_new_name: bool,
+    ) -> Result<Self, Error> {
+        if !bucket.client.has_answered()
+            && let Err(failure) = bucket.head(path).await
+            && !matches!(failure.status(), Some(401 | 403 | 404))
+        {
+            return Err(Error::Target(bucket.explain(path, "written", &failure)));
+        }
+        Ok(Self {
+            bucket: bucket.clone(),
             path: path.into(),
             is_new_name,
             buffer: Vec::new(),
@@ -50,7 +62,7 @@ impl Upload {
             multipart: None,
             parts: Vec::new(),
             sending: JoinSet::new(),
-        }
+        })
     }
 
     pub(crate) async fn write(&mut self, mut bytes: &[u8]) -> Result<(), Error> {

@@ -11,7 +11,8 @@ use futures_util::future::try_join_all;
 use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
 
-use super::{Bucket, PART_BYTES, Settings};
+use super::transport::PART_BYTES;
+use super::{Bucket, Settings};
 use crate::target::{Store, Stored};
 use crate::{Error, Target};
 use server::{Call, Fault, Request, Server};

@@ -18,8 +18,8 @@ use crate::partial::{self, Leaderless};
 use crate::repository::PARTIAL_DIRECTORY;
 use crate::target::Stored;
 use crate::{
-    EncryptionKey, Error, Event, Host, KeyId, Lacking, Observer, Phase, Point, Retention, Target,
-    exposure, format_time, repository, verify,
+    EncryptionKey, Error, Event, Host, KeyId, Lacking, Made, Observer, Phase, Point, Retention,
+    Target, exposure, format_time, repository, verify,
 };
 
 /// After a single backup, shards soon stop recording.
@@ -51,30 +51,6 @@ pub struct Backup<'a> {
     pub retry_timeout: Duration,
     /// Takes the events.
     pub observer: Observer<'a>,
-}
-
-/// A full backup that is stored.
-#[derive(Clone, Debug)]
-pub struct Made {
-    pub name: String,
-    /// Its path or URL.
-    pub location: String,
-    /// The label of its restore point: the time of its data.
-    pub unix_ms: u64,
-    /// When the backup was taken, if the cluster is a mirror, whose data is older.
-    pub taken_unix_ms: Option<u64>,
-    /// `None`: the backup is not encrypted.
-    pub key_id: Option<KeyId>,
-    /// The prefix that the backup lacks, because a restore had closed that range.
-    pub lacks_prefix: Option<Bytes>,
-    /// What the backup lacks, if it is partial.
-    pub partial: Option<Lacking>,
-    /// The number of keys.
-    pub keys: u64,
-    /// The size of the file.
-    pub bytes: u64,
-    /// Why older backups could not be deleted.
-    pub retention_error: Option<Error>,
 }
 
 /// The kinds of full backups.

@@ -58,13 +58,14 @@ pub use activity::{Activity, Wait};
 pub use call_time::CallTime;
 pub use clock::Uncertainty;
 pub use continuous::{Continuous, continuously};
-pub use create::{Backup, KeySource, Made, create, create_partial};
+pub use create::{Backup, KeySource, create, create_partial};
 pub use error::Error;
-pub use event::{Event, Observer, Phase};
+pub use event::{Event, Made, Observer, Phase};
 pub use format::{Encryption, EncryptionKey, KeyId};
 pub use host::{CallError, Cluster, Host, Reply, Sleep, SystemHost};
 pub use manual::{Manual, announced};
-pub use replay::{Lacking, Verified, verify};
+pub use partial::Lacking;
+pub use replay::{Verified, verify};
 pub use repository::{
     Choice, Expected, Listed, ListedPoint, Point, PointId, Problem, ReadTurn, Retention,
     add_known_damage, choose, find_loss, list, list_points,

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use ringfort_request::{ControlsRead, Cut, LocalControlsRead, ShardCut, TakePartialCut};
 use ringfort_types::join_names;
 
@@ -20,6 +21,31 @@ const DIAGNOSIS_TIME: Duration = Duration::from_secs(2);
 const CUT_PAUSE: Duration = Duration::from_secs(1);
 /// A warning names at most this many keys.
 const KEYS_SHOWN_MAX: usize = 10;
+
+/// What a partial backup lacks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Lacking {
+    /// The shards whose keys and streams are missing.
+    pub shards: Vec<u32>,
+    /// The number of shards that the cluster had.
+    pub shard_count: u32,
+    /// Keys of transactions that were left out, because only a missing shard knew their outcome. The list may be cut short.
+    pub undecided_keys: Vec<Bytes>,
+    /// The catalog had no leader, so the latest changes of users, roles and settings may be missing.
+    pub latest_controls: bool,
+}
+
+impl Lacking {
+    /// `None`: the point is not partial.
+    pub(crate) fn of(manifest: &Manifest) -> Option<Self> {
+        manifest.is_partial().then(|| Self {
+            shards: manifest.lacking_shards.clone(),
+            shard_count: u32::try_from(manifest.cut.shards.len()).unwrap_or(u32::MAX),
+            undecided_keys: manifest.cut.undecided_keys.clone(),
+            latest_controls: manifest.has_local_controls,
+        })
+    }
+}
 
 /// Says what a backup lacks, in sentences for the operator. A complete backup needs no warning.
 pub(crate) fn warnings(manifest: &Manifest) -> Vec<String> {

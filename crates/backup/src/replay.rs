@@ -9,8 +9,8 @@ use futures_util::{FutureExt, StreamExt};
 
 use crate::format::{Entry, Manifest, Reader, Start};
 use crate::{
-    EncryptionKey, Error, Event, Observer, Phase, Point, PointId, Target, Uncertainty, format_time,
-    repository,
+    EncryptionKey, Error, Event, Lacking, Observer, Phase, Point, PointId, Target, Uncertainty,
+    format_time, repository,
 };
 
 /// The most files that are open at a time.
@@ -44,31 +44,6 @@ pub struct Verified {
     pub(crate) manifest: Manifest,
     /// Of each file.
     pub(crate) ids: Vec<u64>,
-}
-
-/// What a partial backup lacks.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Lacking {
-    /// The shards whose keys and streams are missing.
-    pub shards: Vec<u32>,
-    /// The number of shards that the cluster had.
-    pub shard_count: u32,
-    /// Keys of transactions that were left out, because only a missing shard knew their outcome. The list may be cut short.
-    pub undecided_keys: Vec<Bytes>,
-    /// The catalog had no leader, so the latest changes of users, roles and settings may be missing.
-    pub latest_controls: bool,
-}
-
-impl Lacking {
-    /// `None`: the point is not partial.
-    pub(crate) fn of(manifest: &Manifest) -> Option<Self> {
-        manifest.is_partial().then(|| Self {
-            shards: manifest.lacking_shards.clone(),
-            shard_count: u32::try_from(manifest.cut.shards.len()).unwrap_or(u32::MAX),
-            undecided_keys: manifest.cut.undecided_keys.clone(),
-            latest_controls: manifest.has_local_controls,
-        })
-    }
 }
 
 /// Reads all files of a point. Each file is decrypted with the key that fits it. Without keys, the files must not be encrypted.

@@ -11,8 +11,8 @@ use ringfort_request::{
     version_at, version_floor,
 };
 
-use super::Restore;
 use super::age::Age;
+use super::options::Restore;
 use super::pace::Pace;
 use super::spool::SpoolId;
 use crate::calls::Calls;

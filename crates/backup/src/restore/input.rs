@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use ringfort_types::format_duration;
 
-use super::Restore;
 use super::claims::Plan;
+use super::options::Restore;
 use super::quotas::QuotaNeeds;
 use super::spool::{Spool, SpoolWriter};
 use super::survey::{self, Needs};

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use prost::Message;
 
-use super::Restore;
+use super::options::Restore;
 use crate::format::{Entry, Manifest, Start, Writer};
 use crate::replay::Replay;
 use crate::target::Stored;

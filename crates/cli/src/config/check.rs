@@ -11,8 +11,7 @@ use std::path::Path;
 use ringfort_server::DnsSeed;
 use ringfort_types::limits;
 
-use super::effective::Effective;
-use super::origin::Problems;
+use super::origin::{Origin, Origins, Problems};
 use super::role::Role;
 use super::rule::Rule;
 use super::security;
@@ -25,54 +24,53 @@ use crate::logging::Output;
 const CACHE_BYTES_MIN: usize = 16 << 20;
 
 /// Adds what the rules find.
-pub(crate) fn check(effective: &Effective, problems: &mut Problems) {
-    apply(RULES.iter().chain(security::RULES), effective, problems);
+pub(crate) fn check(settings: &Settings, origins: &Origins, problems: &mut Problems) {
+    apply(RULES.iter().chain(security::RULES), settings, origins, problems);
 }
 
 fn apply(
     rules: impl Iterator<Item = &'static Rule>,
-    effective: &Effective,
+    settings: &Settings,
+    origins: &Origins,
     problems: &mut Problems,
 ) {
     let mut found = Vec::new();
-    let is_used = |key: &&str| effective.settings.role.uses(key);
+    let is_used = |key: &&str| settings.role.uses(key);
     for rule in rules.filter(|rule| is_used(&rule.key) && rule.with.iter().all(is_used)) {
         let unread =
             problems.concern(rule.key) || rule.with.iter().any(|key| problems.concern(key));
-        if !unread && let Some(what) = (rule.what)(&effective.settings) {
+        if !unread && let Some(what) = (rule.what)(settings) {
             found.push((rule, what));
         }
     }
     for (rule, what) in found {
         // The one who is blamed may stand at its default: then who said the other did it.
         let said = std::iter::once(&rule.key).chain(rule.with);
-        let origin = said.map(|key| effective.origin(key)).max();
-        let own = effective.origin(rule.key);
-        let origin =
-            if own == super::origin::Origin::Default { origin.unwrap_or(own) } else { own };
+        let origin = said.map(|key| origins.of(key)).max();
+        let own = origins.of(rule.key);
+        let origin = if own == Origin::Default { origin.unwrap_or(own) } else { own };
         problems.add(origin, rule.key, what);
     }
 }
 
 /// Adds why the node could not use its certificates and other files, where nothing is known to be wrong with their settings.
-pub(crate) fn check_files(effective: &Effective, problems: &mut Problems) {
-    apply(security::FILE_RULES.iter(), effective, problems);
-    if let Some((key, what)) = host::unfit_client_certificates(&effective.settings) {
-        problems.add(effective.origin(key), key, what);
+pub(crate) fn check_files(settings: &Settings, origins: &Origins, problems: &mut Problems) {
+    apply(security::FILE_RULES.iter(), settings, origins, problems);
+    if let Some((key, what)) = host::unfit_client_certificates(settings) {
+        problems.add(origins.of(key), key, what);
     }
-    let export =
-        super::tracing::export_options(&effective.settings, &effective.origin("tracing.endpoint"));
+    let export = super::tracing::export_options(settings, &origins.of("tracing.endpoint"));
     if let Some(Err(error)) = export.map(|options| options.check())
-        && !super::otel::is_origin(&effective.origin(error.setting))
+        && !super::otel::is_origin(&origins.of(error.setting))
     {
-        problems.add(effective.origin(error.setting), error.setting, error.to_string());
+        problems.add(origins.of(error.setting), error.setting, error.to_string());
     }
     // Only where they can be read: a pipe would be waited for.
     let unread = ["node.id", "security.peer_ca", "security.peer_cert", "security.peer_key"];
     if !unread.iter().any(|key| problems.concern(key))
-        && let Some((key, what)) = host::unfit_peer_certificates(&effective.settings)
+        && let Some((key, what)) = host::unfit_peer_certificates(settings)
     {
-        problems.add(effective.origin(key), key, what);
+        problems.add(origins.of(key), key, what);
     }
 }
 

@@ -1,10 +1,8 @@
 //! The settings that result from all layers, and who said each.
 
-use std::collections::BTreeMap;
-
 use super::check;
 use super::layers::{Assignment, Sources};
-use super::origin::{Origin, Problems};
+use super::origin::{Origin, Origins, Problems};
 use super::otel::Otel;
 use super::role::Role;
 use super::settings::Settings;
@@ -16,8 +14,7 @@ pub(crate) struct Effective {
     pub(crate) settings: Settings,
     /// A warning for each `OTEL_` variable that cannot be used.
     pub(crate) ignored: Vec<String>,
-    /// By key; a key that is missing has its default.
-    origins: BTreeMap<&'static str, Origin>,
+    origins: Origins,
 }
 
 impl Effective {
@@ -27,7 +24,7 @@ impl Effective {
     /// Everything that is wrong, at once.
     pub(crate) fn load(sources: &Sources) -> Result<Self, Problems> {
         let (effective, mut problems) = Self::read(sources);
-        check::check_files(&effective, &mut problems);
+        check::check_files(&effective.settings, &effective.origins, &mut problems);
         problems.or(effective)
     }
 
@@ -41,7 +38,7 @@ impl Effective {
         let is_router = assignments.iter().any(|one| !Role::Node.has_section_of(&one.key));
         let role = if is_router { Role::Router } else { sources.role };
         let (effective, mut problems) = Self::of(role, sources, assignments, problems);
-        check::check_files(&effective, &mut problems);
+        check::check_files(&effective.settings, &effective.origins, &mut problems);
         problems.or(effective)
     }
 
@@ -69,12 +66,12 @@ impl Effective {
     ) -> (Self, Problems) {
         let ignored = Otel::read(&sources.environment).warnings;
         let mut effective =
-            Self { settings: Settings::of(role), ignored, origins: BTreeMap::new() };
+            Self { settings: Settings::of(role), ignored, origins: Origins::default() };
         for assignment in assignments {
             effective.assign(assignment, &mut problems);
         }
         effective.settings.choose_scheme_of_nodes();
-        check::check(&effective, &mut problems);
+        check::check(&effective.settings, &effective.origins, &mut problems);
         (effective, problems)
     }
 
@@ -97,7 +94,7 @@ impl Effective {
         }
         match (setting.set)(&mut self.settings, &value) {
             Ok(()) => {
-                self.origins.insert(setting.key, origin);
+                self.origins.0.insert(setting.key, origin);
             }
             Err(what) => problems.add(origin, key, what),
         }
@@ -105,12 +102,12 @@ impl Effective {
 
     /// Who said the value of a key.
     pub(crate) fn origin(&self, key: &str) -> Origin {
-        self.origins.get(key).cloned().unwrap_or(Origin::Default)
+        self.origins.of(key)
     }
 
     /// A warning for each given setting that only a node uses.
     pub(crate) fn without_effect(&self) -> Vec<String> {
-        let unused = self.origins.iter().filter(|(key, _)| !self.settings.role.uses(key));
+        let unused = self.origins.0.iter().filter(|(key, _)| !self.settings.role.uses(key));
         unused.map(|(key, origin)| format!("{key} ({origin}) has no effect on a router")).collect()
     }
 

@@ -1,5 +1,6 @@
 //! The origin of a value, and problems with their origin.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
@@ -29,6 +30,16 @@ impl fmt::Display for Origin {
             Self::Environment { variable } => f.write_str(variable),
             Self::Flag => f.write_str("--set"),
         }
+    }
+}
+
+/// The origins of the settings that a layer has set, by key.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Origins(pub(super) BTreeMap<&'static str, Origin>);
+
+impl Origins {
+    pub(super) fn of(&self, key: &str) -> Origin {
+        self.0.get(key).cloned().unwrap_or(Origin::Default)
     }
 }
 

@@ -9,11 +9,10 @@ use std::time::Duration;
 
 use tracing::Level;
 
-use super::queue::Line;
-use super::sink::named;
+use super::line::Line;
 
 /// Where the journal takes datagrams.
-const SOCKET: &str = "/run/systemd/journal/socket";
+pub(super) const SOCKET: &str = "/run/systemd/journal/socket";
 
 /// A connection to the journal. A journal whose queue is full is waited for, for a bounded time a line.
 pub(super) struct Journal {
@@ -27,12 +26,8 @@ impl Journal {
     ///
     /// # Errors
     /// There is no journal.
-    pub(super) fn connect(write_timeout: Duration) -> io::Result<Self> {
-        Self::connect_to(Path::new(SOCKET), write_timeout)
-    }
-
-    fn connect_to(path: &Path, write_timeout: Duration) -> io::Result<Self> {
-        let socket = named(path, connect_datagram(path, write_timeout))?;
+    pub(super) fn connect(path: &Path, write_timeout: Duration) -> io::Result<Self> {
+        let socket = connect_datagram(path, write_timeout)?;
         Ok(Self { path: path.to_owned(), write_timeout, socket })
     }
 
@@ -94,7 +89,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("journal");
         let journal = UnixDatagram::bind(&path).unwrap();
-        let connected = Journal::connect_to(&path, Duration::from_secs(60)).unwrap();
+        let connected = Journal::connect(&path, Duration::from_secs(60)).unwrap();
         let texts = || (0..10_000).map(|number| format!("line {number}\n"));
         let writer = std::thread::spawn(move || Sink::Journal(connected).write(&lines(texts())));
         let mut buffer = [0; 256];
@@ -110,7 +105,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("journal");
         let journal = UnixDatagram::bind(&path).unwrap();
-        let mut sink = Sink::Journal(Journal::connect_to(&path, Duration::from_millis(1)).unwrap());
+        let mut sink = Sink::Journal(Journal::connect(&path, Duration::from_millis(1)).unwrap());
         let line = |number: usize| (0..number).map(|_| "x\n".to_owned());
         // More than a queue of datagrams holds.
         while sink.write(&lines(line(100))).works {}

@@ -18,6 +18,7 @@
 mod choice;
 mod journal;
 mod latest;
+mod line;
 mod queue;
 mod sink;
 mod subscriber;

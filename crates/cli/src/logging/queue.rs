@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
+use super::line::Line;
 use super::sink::Sink;
 use crate::host::LOG_LINES_LOST;
 
@@ -28,12 +29,6 @@ thread_local! {
     /// This thread writes the lines. It adds at most a few for each batch that it has written, and they say what was lost: they
     /// count for no bound.
     static WRITES: Cell<bool> = const { Cell::new(false) };
-}
-
-/// A formatted event.
-pub(super) struct Line {
-    pub(super) level: Level,
-    pub(super) text: Vec<u8>,
 }
 
 #[derive(Default)]

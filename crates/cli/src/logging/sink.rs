@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::choice::Output;
-use super::journal::Journal;
-use super::queue::Line;
+use super::journal::{self, Journal};
+use super::line::Line;
 
 /// How long a busy output may take nothing before lines are given up. Longer: fewer lines are lost to a journal under load; the
 /// queue holds what comes meanwhile.
@@ -45,7 +45,10 @@ impl Sink {
     pub(super) fn open(output: &Output) -> io::Result<Self> {
         Ok(match output {
             Output::Stderr => Self::Stream(Stream::new(Target::Stderr)),
-            Output::Journald => Self::Journal(Journal::connect(WRITE_TIMEOUT)?),
+            Output::Journald => {
+                let path = Path::new(journal::SOCKET);
+                Self::Journal(named(path, Journal::connect(path, WRITE_TIMEOUT))?)
+            }
             Output::File(path) => {
                 let file = named(path, open_file(path))?;
                 Self::Stream(Stream::new(Target::File { file, path: path.clone() }))
@@ -179,7 +182,7 @@ fn await_writable(target: BorrowedFd<'_>, write_timeout: Duration) -> bool {
     }
 }
 
-pub(super) fn named<T>(path: &Path, result: io::Result<T>) -> io::Result<T> {
+fn named<T>(path: &Path, result: io::Result<T>) -> io::Result<T> {
     result.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
 }
 

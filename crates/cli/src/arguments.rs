@@ -9,6 +9,7 @@ use ringfort_types::NodeId;
 use crate::access::AccessArguments;
 use crate::output::Format;
 use crate::paths;
+use cluster::node_id;
 
 mod auth;
 pub(crate) mod backup;
@@ -279,10 +280,6 @@ pub(crate) struct BenchArguments {
     pub(crate) load: ringfort_bench::Arguments,
     #[command(flatten)]
     pub(crate) access: AccessArguments,
-}
-
-fn node_id(text: &str) -> Result<NodeId, String> {
-    NodeId::parse(text).map_err(|error| error.to_string())
 }
 
 const CHECK_EXAMPLES: &str = "\

@@ -3,15 +3,19 @@
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::process::ExitCode;
+use std::sync::OnceLock;
 
 use ringfort_client::{ConnectError, Endpoint, Error, Failure as ClientFailure};
 use ringfort_request::Cause;
 use ringfort_types::{Code, Outcome};
 use serde_json::json;
 
-use crate::access::why_withheld;
 use crate::output::Format;
 use crate::starting::is_refused_connection;
+
+/// Why the command has not sent the credentials of the URL or the profile, and what to pass instead. Unset: the command has withheld none.
+/// A process runs one command, and any of its calls can be the one that is refused.
+pub(crate) static WHY_WITHHELD: OnceLock<String> = OnceLock::new();
 
 /// How a command ended. The numbers are part of the outside contract.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,7 +92,7 @@ impl Failure {
         // A server that requires a client certificate refuses the handshake.
         let is_not_admitted = error.code() == Some(Code::Unauthenticated)
             || error.connect_error().is_some_and(ConnectError::is_tls_mismatch);
-        let withheld = why_withheld().filter(|_| is_not_admitted);
+        let withheld = WHY_WITHHELD.get().map(String::as_str).filter(|_| is_not_admitted);
         if let Some(hint) = withheld.or_else(|| hint(error.code()?)) {
             message += &format!("\n{hint}");
         }

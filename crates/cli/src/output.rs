@@ -5,8 +5,6 @@ use std::io::{self, IsTerminal, Write};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use clap::builder::styling::AnsiColor;
-use comfy_table::Color;
 
 /// What a server says at its start if it was built with the development profile.
 pub(crate) const SLOW_BUILD: Option<&str> = match cfg!(debug_assertions) {
@@ -20,7 +18,8 @@ mod table;
 
 pub(crate) use ringfort_status::text::{date, grouped, human_size, span};
 pub(crate) use table::{
-    columns, folded, narrowed_text, print_searchable_table, print_table, table_text, unbroken_table,
+    columns, folded, narrowed_text, print_searchable_table, print_table, table_text,
+    unbroken_table, with_coloured_state,
 };
 
 /// How a command prints.
@@ -77,20 +76,6 @@ pub(crate) fn has_colours(stream: &impl IsTerminal) -> bool {
 pub(crate) fn has_bars(stream: &impl IsTerminal) -> bool {
     let is_dumb = std::env::var_os("TERM").is_some_and(|terminal| terminal == "dumb");
     stream.is_terminal() && !is_dumb
-}
-
-/// Gives a text that begins with a state, such as `degraded: …`, the colour of the state, where standard output has colours.
-pub(crate) fn with_coloured_state(text: &str) -> String {
-    let end = text.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(text.len());
-    let (state, rest) = text.split_at(end);
-    let colour = match table::colour_of(state).filter(|_| has_colours(&io::stdout())) {
-        Some(Color::DarkGreen) => AnsiColor::Green,
-        Some(Color::DarkYellow) => AnsiColor::Yellow,
-        Some(Color::DarkRed) => AnsiColor::Red,
-        _ => return text.to_owned(),
-    };
-    let style = colour.on_default();
-    format!("{style}{state}{style:#}{rest}")
 }
 
 /// Whether standard output is a terminal.

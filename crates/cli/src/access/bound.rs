@@ -1,20 +1,11 @@
 //! Sources whose credentials belong to their own endpoints: `RINGFORT_URL` and the profile.
 
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use ringfort_client::Endpoint;
 
 use super::source::Source;
-use crate::exit::Failure;
-
-/// A process runs one command, and any of its calls can be the one that is refused.
-static WHY_WITHHELD: OnceLock<String> = OnceLock::new();
-
-/// Why the command has not sent the credentials of the URL or the profile, and what to pass instead. `None`: it has withheld none.
-pub(crate) fn why_withheld() -> Option<&'static str> {
-    WHY_WITHHELD.get().map(String::as_str)
-}
+use crate::exit::{Failure, WHY_WITHHELD};
 
 /// Settings, and the endpoints for which they are.
 #[derive(Default)]

@@ -17,5 +17,4 @@ pub(crate) mod secret;
 mod source;
 mod token_file;
 
-pub(crate) use bound::why_withheld;
 pub(crate) use resolve::{Access, AccessArguments};

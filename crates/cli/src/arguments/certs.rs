@@ -6,7 +6,7 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Subcommand};
 use ringfort_types::NodeId;
 
-use super::node_id;
+use super::cluster::node_id;
 use crate::output::Format;
 use crate::paths;
 

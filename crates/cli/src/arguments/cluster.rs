@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use ringfort_types::NodeId;
 use ringfort_types::request::ChangeOptions;
 
-use super::{Connection, node_id};
+use super::Connection;
 use crate::output::Format;
 use crate::paths;
 
@@ -348,4 +348,8 @@ pub(crate) struct WaitArguments {
     /// if this command is interrupted
     #[arg(long, conflicts_with = "dry_run")]
     pub(crate) wait: bool,
+}
+
+pub(super) fn node_id(text: &str) -> Result<NodeId, String> {
+    NodeId::parse(text).map_err(|error| error.to_string())
 }

@@ -24,7 +24,7 @@ pub(crate) fn run(arguments: BenchArguments) -> Result<Exit, Failure> {
             false => it.authority(),
         };
         arguments.endpoints = access.endpoints.iter().map(text).collect();
-        super::block_on(await_admission(&access))??;
+        super::runtime::block_on(await_admission(&access))??;
         access.security
     } else if access == AccessArguments::default() {
         // The credentials in the environment and the profile are not for other databases.

@@ -10,7 +10,7 @@ use ringfort_types::Code;
 use serde_json::json;
 
 use super::confirm::{Decision, confirm};
-use super::kv::identity;
+use super::operation::identity;
 use super::progress::{self, Progress};
 use crate::arguments::{Connection, DelArguments};
 use crate::exit::{Exit, Failure};

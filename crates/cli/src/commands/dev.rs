@@ -64,7 +64,8 @@ pub(crate) fn run(arguments: &DevArguments) -> Result<Exit, Failure> {
         check_port(node.peer_port, "--base-port")?;
         node.redis_port.map_or(Ok(()), |port| check_port(port, "port for --redis"))?;
     }
-    let exit = super::runtime()?.block_on(run_nodes(&nodes, !arguments.no_router, data.restart()));
+    let exit =
+        super::runtime::build()?.block_on(run_nodes(&nodes, !arguments.no_router, data.restart()));
     data.remove()?;
     exit
 }

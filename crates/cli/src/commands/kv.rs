@@ -1,19 +1,17 @@
 //! `ringfort kv`: keys from the command line.
 
-use std::ffi::{OsStr, OsString};
-use std::io::Read;
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::time::Duration;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 
 use bytes::Bytes;
 use ringfort_client::{
     DeleteOptions, FolderPage, Increment, ListPage, ListQuery, PutOptions, WriteOptions,
-    random_idempotency_key,
 };
 use ringfort_types::request::{Condition, Consistency, Item};
 use ringfort_types::{Key, Version};
 use serde_json::{Map, json};
 
+use super::operation::{identity, key, positive, say_version, value};
 use crate::arguments::in_place::{ExpireArguments, IncrArguments, TimeOrWord};
 use crate::arguments::{
     CountArguments, DelArguments, GetArguments, KvCommand, PutArguments, RangeArguments,
@@ -22,8 +20,6 @@ use crate::arguments::{
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
 
-/// A value from standard input is read up to here, which is more than any server takes.
-const INPUT_BYTES_MAX: u64 = 32 << 20;
 /// Keys asked for at once.
 const PAGE: u64 = 1000;
 /// Most characters of a value that a table shows.
@@ -49,17 +45,6 @@ pub(crate) async fn run(command: KvCommand) -> Result<Exit, Failure> {
     ended.map_err(|failure| failure.in_format(format))
 }
 
-pub(super) fn key(text: OsString) -> Result<Key, Failure> {
-    Key::new(text.into_vec()).map_err(Failure::usage)
-}
-
-/// Lets the client try again without writing twice.
-pub(super) fn identity() -> Result<Option<String>, Failure> {
-    let key = random_idempotency_key();
-    key.map(Some)
-        .ok_or_else(|| Failure::not_done("the operating system provides no random numbers"))
-}
-
 async fn put(arguments: PutArguments) -> Result<Exit, Failure> {
     let key = key(arguments.key)?;
     let format = arguments.connection.output;
@@ -78,21 +63,6 @@ async fn put(arguments: PutArguments) -> Result<Exit, Failure> {
         arguments.connection.call(&client, put).await?
     };
     Ok(say_version(written.version, format))
-}
-
-pub(super) fn say_version(version: Version, format: Format) -> Exit {
-    match format {
-        Format::Table => output::say(&format!("version {version}")),
-        Format::Json => output::print_answer(&json!({ "version": version.0 })),
-    }
-    Exit::Done
-}
-
-pub(super) fn positive(ttl: Option<Duration>, name: &str) -> Result<Option<Duration>, Failure> {
-    match ttl {
-        Some(Duration::ZERO) => Err(Failure::usage(format_args!("{name}: at least 1ms"))),
-        ttl => Ok(ttl),
-    }
 }
 
 fn condition(if_version: Option<u64>) -> Condition {
@@ -130,22 +100,6 @@ async fn expire(arguments: ExpireArguments) -> Result<Exit, Failure> {
     let expire = async || client.expire(&key, ttl, &options).await;
     let written = arguments.connection.call(&client, expire).await?;
     Ok(say_version(written.version, arguments.connection.output))
-}
-
-/// The value as it was given, or all of standard input for `-`.
-pub(super) fn value(argument: OsString) -> Result<Bytes, Failure> {
-    if argument != "-" {
-        return Ok(argument.into_vec().into());
-    }
-    let mut value = Vec::new();
-    let read = std::io::stdin().lock().take(INPUT_BYTES_MAX + 1).read_to_end(&mut value);
-    read.map_err(|error| Failure::not_done(format_args!("standard input: {error}")))?;
-    if value.len() as u64 > INPUT_BYTES_MAX {
-        return Err(Failure::usage(
-            "standard input has more than 32 MiB: no server takes such a value",
-        ));
-    }
-    Ok(value.into())
 }
 
 async fn get(arguments: GetArguments) -> Result<Exit, Failure> {

@@ -19,19 +19,21 @@ mod kv;
 mod lock;
 mod mirror;
 mod node_process;
+mod operation;
 mod progress;
 mod quota;
 mod redis;
+mod runtime;
 mod server;
 mod stream;
 mod txn;
 mod watch;
 
-use std::future::Future;
 use std::process::ExitCode;
 
 use crate::arguments::Command;
 use crate::exit::Failure;
+use runtime::block_on;
 
 /// Runs a command to its end.
 pub(crate) fn run(command: Command) -> Result<ExitCode, Failure> {
@@ -63,43 +65,4 @@ pub(crate) fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Completions { shell } => completions::run(shell),
     };
     ended.map(ExitCode::from)
-}
-
-/// Runs a future on a runtime of this thread.
-fn block_on<F: Future>(future: F) -> Result<F::Output, Failure> {
-    let runtime = runtime()?;
-    let output = runtime.block_on(future);
-    // To drop it would be to wait for names that are still being looked up.
-    runtime.shutdown_background();
-    Ok(output)
-}
-
-/// A runtime of this thread alone: a command waits for one thing, or for few.
-fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime
-        .map_err(|error| Failure::not_done(format_args!("the runtime cannot be started: {error}")))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::mpsc;
-    use std::time::Duration;
-
-    use super::*;
-
-    /// A name is looked up on a thread that nothing can interrupt.
-    #[test]
-    fn a_command_does_not_wait_for_what_it_gave_up() {
-        let (release, released) = mpsc::channel();
-        let (start, started) = tokio::sync::oneshot::channel();
-        let lookup =
-            move || start.send(()).map(|()| released.recv_timeout(Duration::from_secs(20)));
-        let command = async {
-            drop(tokio::task::spawn_blocking(lookup));
-            started.await
-        };
-        block_on(command).unwrap().unwrap();
-        assert!(release.send(()).is_ok(), "the thread has ended before the command");
-    }
 }

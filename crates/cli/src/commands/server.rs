@@ -229,7 +229,7 @@ fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), Failure
 
 /// Takes over the signals before anything is started: none is lost.
 fn monitor_signals(events: Sender<Event>) -> Result<(), Failure> {
-    let runtime = super::runtime()?;
+    let runtime = super::runtime::build()?;
     let entered = runtime.enter();
     let handle = |kind| {
         signal(kind)

@@ -8,6 +8,7 @@ use ringfort_client::{Effect, Error, Txn, TxnFault};
 use ringfort_types::Key;
 use serde_json::{Map, Value, json};
 
+use super::operation;
 use crate::arguments::txn::TxnArguments;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
@@ -17,7 +18,7 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 
 pub(super) async fn run(arguments: &TxnArguments) -> Result<Exit, Failure> {
     let (txn, connection) = (read(&arguments.file)?, &arguments.connection);
-    let txn = super::kv::identity()?.into_iter().fold(txn, Txn::idempotency_key);
+    let txn = operation::identity()?.into_iter().fold(txn, Txn::idempotency_key);
     let client = connection.client()?;
     let committed = connection.call_raw(&client, async || client.txn(&txn).await).await;
     let committed = committed.map_err(|error| failure(&txn, &error, connection.output))?;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ringfort_client::{Change, Event, WatchOptions};
 use serde_json::{Map, json};
 
-use super::kv;
+use super::operation;
 use crate::arguments::messages::{Following, PublishArguments, SubscribeArguments, WatchArguments};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
@@ -20,18 +20,19 @@ const QUIET: Duration = Duration::from_secs(1);
 pub(super) async fn publish(
     PublishArguments { channel, value, connection }: PublishArguments,
 ) -> Result<Exit, Failure> {
-    let (channel, value, identity) = (kv::key(channel)?, kv::value(value)?, kv::identity()?);
+    let (channel, value, identity) =
+        (operation::key(channel)?, operation::value(value)?, operation::identity()?);
     let version = connection
         .ask(async |client| client.publish(&channel, value.clone(), identity.as_deref()).await)
         .await?;
-    Ok(kv::say_version(version, connection.output))
+    Ok(operation::say_version(version, connection.output))
 }
 
 pub(super) async fn keys(
     WatchArguments { name, keys_only, following }: WatchArguments,
 ) -> Result<Exit, Failure> {
     let options = name
-        .map(kv::key)
+        .map(operation::key)
         .transpose()?
         .map_or_else(|| WatchOptions::prefix(prefix(&following)), |key| WatchOptions::key(&key));
     follow(if keys_only { options.keys_only() } else { options }, &following, keys_only).await
@@ -40,7 +41,7 @@ pub(super) async fn keys(
 pub(super) async fn subscribe(
     SubscribeArguments { name, following }: SubscribeArguments,
 ) -> Result<Exit, Failure> {
-    let options = name.map(kv::key).transpose()?.map_or_else(
+    let options = name.map(operation::key).transpose()?.map_or_else(
         || WatchOptions::channels(prefix(&following)),
         |name| WatchOptions::channel(&name),
     );

@@ -7,6 +7,7 @@
 use std::io::{self, IsTerminal};
 use std::ops::Range;
 
+use clap::builder::styling::AnsiColor;
 use comfy_table::{Cell, Color, ContentArrangement, Row, Table, presets};
 
 use super::{has_colours, print};
@@ -60,8 +61,22 @@ pub(crate) fn print_searchable_table(table: Table) -> io::Result<()> {
     print(fitted(&table, usize::MAX, has_colours(&io::stdout())).as_bytes())
 }
 
+/// Gives a text that begins with a state, such as `degraded: …`, the colour of the state, where standard output has colours.
+pub(crate) fn with_coloured_state(text: &str) -> String {
+    let end = text.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(text.len());
+    let (state, rest) = text.split_at(end);
+    let colour = match colour_of(state).filter(|_| has_colours(&io::stdout())) {
+        Some(Color::DarkGreen) => AnsiColor::Green,
+        Some(Color::DarkYellow) => AnsiColor::Yellow,
+        Some(Color::DarkRed) => AnsiColor::Red,
+        _ => return text.to_owned(),
+    };
+    let style = colour.on_default();
+    format!("{style}{state}{style:#}{rest}")
+}
+
 /// The colour of a state: green is well, yellow will pass or can wait, red needs an operator.
-pub(crate) fn colour_of(state: &str) -> Option<Color> {
+fn colour_of(state: &str) -> Option<Color> {
     match state {
         "active" | "healthy" | "serving" => Some(Color::DarkGreen),
         "degraded" | "draining" | "joining" | "suspect" => Some(Color::DarkYellow),

@@ -10,9 +10,11 @@ use ringfort_backup::{
 };
 use serde_json::json;
 
+use super::display::Display;
 use super::reading::lacks_document;
+use super::remote::Remote;
+use super::signals::{stop_signal, unless_stopped};
 use super::watchdog::Watchdog;
-use super::{Display, Remote, key_of, stop_signal, unless_stopped};
 use crate::arguments::backup::{CreateArguments, FileArguments};
 use crate::commands::progress::keys;
 use crate::exit::{Exit, Failure};
@@ -131,6 +133,10 @@ async fn run_once(
         ));
     }
     Ok((made.retention_error.map_or(Exit::Done, |_| Exit::NotDone), None))
+}
+
+pub(super) fn key_of(files: &FileArguments) -> Result<Option<EncryptionKey>, Error> {
+    files.key_file.as_deref().map(EncryptionKey::read).transpose()
 }
 
 /// The key in `--key-file`, which may be replaced while a continuous backup runs.

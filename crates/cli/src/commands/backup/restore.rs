@@ -12,8 +12,10 @@ use ringfort_status::ClusterReport;
 use ringfort_status::text::counted;
 use serde_json::json;
 
+use super::display::Display;
 use super::reading::{keys_of, lacks, lacks_document, refuse_terminal};
-use super::{Display, Remote, unless_stopped};
+use super::remote::Remote;
+use super::signals::unless_stopped;
 use crate::arguments::backup::RestoreArguments;
 use crate::commands::confirm::{self, Decision};
 use crate::commands::progress::keys;

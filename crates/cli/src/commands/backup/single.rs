@@ -3,7 +3,9 @@
 use ringfort_backup::schedule::RETRY_TIMEOUT;
 use ringfort_backup::{Backup, Event, Made, Place, Target};
 
-use super::{Display, Remote, key_of};
+use super::create::key_of;
+use super::display::Display;
+use super::remote::Remote;
 use crate::arguments::Connection;
 use crate::arguments::backup::FileArguments;
 use crate::exit::Failure;

@@ -3,7 +3,7 @@
 use ringfort_backup::{Error, Event, Target, Verified, format_time};
 use serde_json::json;
 
-use super::Display;
+use super::display::Display;
 use super::reading::{keys_of, lacks, lacks_document, refuse_terminal};
 use crate::arguments::backup::VerifyArguments;
 use crate::commands::progress::keys;

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use rustix::process::{Signal, getpid, getppid, kill_process, set_parent_process_death_signal};
 
-use super::{cannot_supervise, helper};
+use super::helpers::{cannot_supervise, helper};
 use crate::arguments::LockHelper;
 use crate::exit::{Exit, Failure};
 

@@ -1,4 +1,4 @@
-//! The process group of the command.
+//! The process group of the command, and the clock of its deadlines.
 
 use std::io;
 use std::process::Child;
@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
+use rustix::time::{ClockId, clock_gettime};
 
-use super::{TICK, code_of_signal, now};
+/// How often deadlines, processes and the terminal are looked at.
+pub(super) const TICK: Duration = Duration::from_millis(25);
 
 /// How long killed processes may take to end. One that waits for a disk, or that belongs to another user, may never do so.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -101,6 +103,17 @@ impl Group {
         }
         Ok(false)
     }
+}
+
+/// The time since the boot, which is the same for all processes and includes suspensions.
+pub(super) fn now() -> Duration {
+    // It is not negative.
+    Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
+}
+
+/// The exit code that a shell reports for a process that this signal has ended.
+pub(super) fn code_of_signal(signal: i32) -> u8 {
+    u8::try_from(128 + signal).unwrap_or(u8::MAX)
 }
 
 /// The group in `ID (NAME) STATE PARENT GROUP …`, unless the process has ended.

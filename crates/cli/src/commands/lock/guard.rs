@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal};
 
-use super::group::Group;
+use super::group::{Group, TICK, now};
+use super::helpers::helper;
 use super::signals::Signals;
-use super::{TICK, helper, now};
 use crate::arguments::LockHelper;
 use crate::output;
 

@@ -12,31 +12,27 @@ mod acquire;
 mod gate;
 mod group;
 mod guard;
+mod helpers;
 mod signals;
 mod terminal;
 
-use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, ExitCode};
+use std::process::{Child, ExitCode};
 use std::sync::Arc;
 use std::time::Duration;
 
 use ringfort_client::{Lock, LockError};
 use ringfort_types::Key;
 use rustix::process::Signal;
-use rustix::time::{ClockId, clock_gettime};
 
-use self::group::{Group, Leader};
+use self::group::{Group, Leader, TICK, code_of_signal, now};
 use self::guard::Guard;
+use self::helpers::cannot_supervise;
 use self::signals::Signals;
 use self::terminal::Terminal;
 use crate::arguments::{LockArguments, LockHelper};
 use crate::exit::{Exit, Failure};
 use crate::output;
-
-/// How often deadlines, processes and the terminal are looked at.
-const TICK: Duration = Duration::from_millis(25);
 
 pub(crate) async fn run(arguments: LockArguments) -> Result<ExitCode, Failure> {
     let format = arguments.connection.output;
@@ -89,11 +85,6 @@ async fn lock_and_run(arguments: &LockArguments) -> Result<u8, Failure> {
 
 fn lost(cause: &LockError) -> Failure {
     Failure::new(Exit::NotDone, format_args!("the command has lost its lock: {cause}"))
-}
-
-#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
-fn cannot_supervise(error: io::Error) -> Failure {
-    Failure::not_done(format_args!("the command cannot be supervised: {error}"))
 }
 
 /// The command and what watches over it.
@@ -179,22 +170,4 @@ impl Job {
             Failure::new(Exit::NotDone, format_args!("{what}: {error}"))
         })
     }
-}
-
-/// This executable as a helper. The path also works after an upgrade has replaced the file.
-fn helper(helper: LockHelper) -> Command {
-    let mut command = Command::new("/proc/self/exe");
-    command.arg0(helper.name());
-    command
-}
-
-/// The time since the boot, which is the same for all processes and includes suspensions.
-fn now() -> Duration {
-    // It is not negative.
-    Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
-}
-
-/// The exit code that a shell reports for a process that this signal has ended.
-fn code_of_signal(signal: i32) -> u8 {
-    u8::try_from(128 + signal).unwrap_or(u8::MAX)
 }

@@ -12,7 +12,8 @@ use rustix::process::{Signal, getpgid, getpgrp, getppid};
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
 
 use super::group::Group;
-use super::{helper, signals};
+use super::helpers::helper;
+use super::signals;
 use crate::arguments::LockHelper;
 
 const PATH: &str = "/dev/tty";

@@ -9,7 +9,7 @@ use super::error_writer::ErrorWriter;
 use super::signals::Signals;
 use super::{info, job};
 use crate::arguments::messages::{ConsumeArguments, DEFAULT_GROUP};
-use crate::commands::kv;
+use crate::commands::operation;
 use crate::exit::{Exit, Failure};
 
 /// A command takes up to three file descriptors of the consumer, and the usual limit is 1,024.
@@ -34,14 +34,14 @@ pub(super) async fn run(
     stream: &MessageStream<'_>,
 ) -> Result<Exit, Failure> {
     let connection = &arguments.stream.connection;
-    kv::positive(Some(arguments.lease), "--lease")?;
+    operation::positive(Some(arguments.lease), "--lease")?;
     job::check(&arguments.command[0])?;
     let mut consumer = stream
         .consumer(arguments.group.as_deref().unwrap_or(DEFAULT_GROUP))
         .lease(arguments.lease)
         .concurrency(arguments.concurrency.into())
         .limit(arguments.count.unwrap_or(u64::MAX));
-    if let Some(timeout) = kv::positive(arguments.job_timeout, "--job-timeout")? {
+    if let Some(timeout) = operation::positive(arguments.job_timeout, "--job-timeout")? {
         consumer = consumer.timeout(timeout);
     }
     if arguments.no_wait {

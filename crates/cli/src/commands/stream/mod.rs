@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::kv;
+use super::operation;
 use crate::arguments::messages::{Named, OneStreamCommand, StreamCommand};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
@@ -31,7 +31,7 @@ pub(super) async fn run(command: &StreamCommand) -> Result<Exit, Failure> {
 
 async fn execute(command: &OneStreamCommand) -> Result<Exit, Failure> {
     let Named { name, connection } = command.stream();
-    let (name, client) = (kv::key(name.clone())?, connection.client()?);
+    let (name, client) = (operation::key(name.clone())?, connection.client()?);
     let stream = client.stream(&name);
     let absent = |what| {
         Failure::new(
@@ -41,8 +41,11 @@ async fn execute(command: &OneStreamCommand) -> Result<Exit, Failure> {
     };
     match command {
         OneStreamCommand::Add { value, ttl, delay, .. } => {
-            let (value, ttl, identity) =
-                (kv::value(value.clone())?, kv::positive(*ttl, "--ttl")?, kv::identity()?);
+            let (value, ttl, identity) = (
+                operation::value(value.clone())?,
+                operation::positive(*ttl, "--ttl")?,
+                operation::identity()?,
+            );
             let id = connection
                 .call(&client, async || {
                     stream

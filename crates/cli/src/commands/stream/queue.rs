@@ -14,7 +14,7 @@ use crate::arguments::Connection;
 use crate::arguments::messages::{
     DEFAULT_GROUP, Deliveries, GroupListing, Named, QueueCommand, Retain,
 };
-use crate::commands::kv;
+use crate::commands::operation;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
 
@@ -41,7 +41,7 @@ enum Change {
 
 pub(super) async fn run(command: &QueueCommand) -> Result<Exit, Failure> {
     let Named { name, connection } = command.stream();
-    let (name, client) = (kv::key(name.clone())?, connection.client()?);
+    let (name, client) = (operation::key(name.clone())?, connection.client()?);
     let queue = Queue { connection, client: &client, stream: client.stream(&name) };
     let ended = execute(&queue, command).await;
     if let (Ok(Exit::No) | Err(Failure { exit: Exit::No, .. }), Some(group)) =

@@ -483,7 +483,8 @@ impl<B: Keys> Consumer<'_, B> {
 /// Also returns the name after which the next page begins.
 pub(crate) async fn list_streams<B: Keys>(
     backend: &B,
-    (access, link): (&Access<'_>, &Link),
+    access: &Access<'_>,
+    link: &Link,
     context: &Context,
     list: List,
 ) -> Result<(Vec<(Key, StreamInfo)>, Option<Key>), Refusal> {

@@ -82,7 +82,7 @@ pub(super) async fn serve<B: Keys>(
     }
     context.deadline = context.deadline + wait;
     let relay =
-        async |context: &Context| relay(upstream, context, (method, request.clone()), wait).await;
+        async |context: &Context| relay(upstream, context, method, request.clone(), wait).await;
     tokio::select! {
         answer = call.access.forward(call.backend, &context, relay) => call.answer_encoded(&answer?),
         () = call.link.until_closing(), if !wait.is_zero() => Err(closing()),
@@ -92,7 +92,8 @@ pub(super) async fn serve<B: Keys>(
 async fn relay(
     upstream: &dyn Upstream,
     context: &Context,
-    (method, body): (&str, Bytes),
+    method: &str,
+    body: Bytes,
     wait: Duration,
 ) -> Result<Bytes, Refusal> {
     let request = http::Request::post(format!("/v1/streams?method={method}"))
@@ -232,7 +233,7 @@ impl<B: Keys> StreamsCaller<'_, B> {
         let mut list = streams::names(request.prefix, limit);
         list.after = key(request.after)?;
         let (page, last) =
-            list_streams(self.backend, (self.access, self.link), &self.context, list).await?;
+            list_streams(self.backend, self.access, self.link, &self.context, list).await?;
         let streams = page.iter().map(|(name, state)| info(name, state)).collect();
         Ok(v1::ListStreamsResponse {
             streams,

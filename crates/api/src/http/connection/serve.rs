@@ -78,7 +78,7 @@ impl<B: Backend> HttpApi<B> {
         let stream = TokioIo::new(Stream::new(io.clone(), link.clone()));
         let connection = self.protocols.builder.serve_connection(stream, service);
         let mut shutdown = pin!(shutdown);
-        let result = self.drive(connection, (&link, &io), shutdown.as_mut()).await;
+        let result = self.drive(connection, &link, &io, shutdown.as_mut()).await;
         let no_http = match &result {
             Err(ConnectionError::TooSlow) => return result,
             Err(ConnectionError::Broken(error)) => error.downcast_ref::<hyper::Error>(),
@@ -121,7 +121,8 @@ impl<B: Backend> HttpApi<B> {
     async fn drive<I, S>(
         &self,
         connection: auto::Connection<'_, I, S, TokioLocalExecutor>,
-        (link, io): (&Link, &RefCell<impl AsyncRead + Unpin>),
+        link: &Link,
+        io: &RefCell<impl AsyncRead + Unpin>,
         shutdown: impl Future<Output = ()>,
     ) -> Result<(), ConnectionError>
     where

@@ -34,7 +34,8 @@ const BODY_BYTES_MAX: usize = 1024;
 pub(crate) async fn node<B: Administration>(
     backend: &B,
     call: &Call<'_>,
-    (raw_node, is_drain): (&str, bool),
+    raw_node: &str,
+    is_drain: bool,
     query: &Query,
     head: &Head<'_>,
     body: &mut Arriving,

@@ -17,7 +17,8 @@ use crate::{MetricsFormat, Serving};
 /// Answers with the own document. A router that is asked about a node has that one answer.
 pub(crate) async fn serve<B: Serving>(
     backend: &B,
-    (diagnostics, build): (&Diagnostics, &BuildInfo),
+    diagnostics: &Diagnostics,
+    build: &BuildInfo,
     call: &Call<'_>,
     query: &Query,
     head: &Head<'_>,

@@ -38,7 +38,8 @@ use crate::{Backend, Budget, HttpApi, Keys, OperationKind, grpc};
 pub(super) async fn send<B: Keys>(
     backend: &B,
     call: &Call<'_>,
-    (name, is_stream): (&str, bool),
+    name: &str,
+    is_stream: bool,
     parameters: &[&'static str],
     body: &mut Arriving,
 ) -> Result<Reply, Refusal> {
@@ -94,7 +95,7 @@ pub(super) async fn serve<B: Backend>(
     let _places = begin_wait(api, call, wait)?;
     if let Some(upstream) = backend.upstream() {
         let is_claim = matches!(route, StreamRoute::Claim(..));
-        return relay::of_stream(backend, upstream, call, &head, (body, wait), is_claim).await;
+        return relay::of_stream(backend, upstream, call, &head, body, wait, is_claim).await;
     }
     let (name, group) = route.names();
     let group = group

@@ -68,7 +68,8 @@ pub(super) async fn of_stream<B: Serving>(
     upstream: &dyn Upstream,
     call: &Call<'_>,
     head: &Head<'_>,
-    (body, wait): (&mut Arriving, Duration),
+    body: &mut Arriving,
+    wait: Duration,
     is_claim: bool,
 ) -> Result<Reply, Refusal> {
     let upload = body.read(backend, LIMIT, call.deadline(head)).await?;

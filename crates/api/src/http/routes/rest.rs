@@ -67,12 +67,11 @@ impl<B: Backend> HttpApi<B> {
                     .await;
             }
             Route::Channel(name) => {
-                return Box::pin(messages::send(backend, call, (name, false), parameters, body))
+                return Box::pin(messages::send(backend, call, name, false, parameters, body))
                     .await;
             }
             Route::Stream(StreamRoute::Messages(name)) if call.parts.method == Method::POST => {
-                return Box::pin(messages::send(backend, call, (name, true), parameters, body))
-                    .await;
+                return Box::pin(messages::send(backend, call, name, true, parameters, body)).await;
             }
             Route::Stream(route) => {
                 return Box::pin(messages::serve(self, call, route, parameters, body)).await;
@@ -125,8 +124,8 @@ impl<B: Backend> HttpApi<B> {
                 return update::finish_upgrade(backend, call, &query, &head, body).await;
             }
             Route::Node(raw) | Route::Drain(raw) => {
-                let node = (raw, matches!(route, Route::Drain(_)));
-                return change::node(backend, call, node, &query, &head, body).await;
+                let is_drain = matches!(route, Route::Drain(_));
+                return change::node(backend, call, raw, is_drain, &query, &head, body).await;
             }
             Route::Settings if call.parts.method == Method::PATCH => {
                 return change::settings(backend, call, &query, &head, body).await;
@@ -167,8 +166,16 @@ impl<B: Backend> HttpApi<B> {
                 Reply { is_secret: true, ..cluster::tagged_as(record, &head, whole) }
             }
             Route::Diagnostics => {
-                let own = (&self.options.diagnostics, &self.options.build);
-                diagnostics::serve(backend, own, call, &query, &head).await?
+                let options = &self.options;
+                diagnostics::serve(
+                    backend,
+                    &options.diagnostics,
+                    &options.build,
+                    call,
+                    &query,
+                    &head,
+                )
+                .await?
             }
             Route::Overview => Box::pin(overview::overview(backend, call, &query, &head)).await?,
             Route::Samples => Box::pin(overview::samples(backend, call, &head)).await?,

@@ -27,8 +27,7 @@ pub(super) async fn serve<B: Keys>(
     head.refuse_identity()?;
     let query = Query::parse(call.parts.uri.query(), parameters)?;
     if let Some(upstream) = backend.upstream() {
-        return relay::of_stream(backend, upstream, call, &head, (body, Duration::ZERO), false)
-            .await;
+        return relay::of_stream(backend, upstream, call, &head, body, Duration::ZERO, false).await;
     }
     let limit =
         messages::number(&query, "limit", 1..=PAGE_STREAMS_MAX)?.unwrap_or(PAGE_STREAMS_MAX);
@@ -38,7 +37,7 @@ pub(super) async fn serve<B: Keys>(
     body.expect_none(backend, call.deadline(&head)).await?;
     let context = call.hand_over(backend, &head).await?;
     let (page, last) =
-        list_streams(backend, (&call.access, call.link), &context, list.clone()).await?;
+        list_streams(backend, &call.access, call.link, &context, list.clone()).await?;
     let next_cursor = last.map(|last| cursor::write(&list, &form, &last));
     let mut streams = Vec::new();
     for (name, info) in page {

@@ -22,7 +22,8 @@ pub(super) fn print_with(
     connection: &Connection,
     done: &str,
     confirmation: &Confirmation,
-    (kind, document): (&str, Value),
+    kind: &str,
+    document: Value,
     table: &str,
 ) -> Exit {
     match connection.output {

@@ -58,9 +58,8 @@ pub(super) async fn set(name: &str, arguments: &RoleSetArguments) -> Result<Exit
         .ask(async |client| client.change_accounts(AccountChange::PutRole(name, &grants)).await)
         .await?;
     role.grants = grants;
-    let (done, document) =
-        (format!("role {name:?} has only these grants now"), ("role", json!(role)));
-    Ok(receipt::print_with(connection, &done, &receipt, document, &table(&[role])))
+    let (done, document) = (format!("role {name:?} has only these grants now"), json!(role));
+    Ok(receipt::print_with(connection, &done, &receipt, "role", document, &table(&[role])))
 }
 
 /// The present grants, without the kinds that the new grants name. The kinds are `read`, `write`, and all verbs that do not concern keys.

@@ -58,8 +58,8 @@ pub(super) async fn set(name: &str, arguments: &UserArguments) -> Result<Exit, F
     }
     user.has_password =
         !no_password && (user.has_password || *ask_password || new_password_file.is_some());
-    let (done, document) = (format!("user {name:?} is set"), ("user", json!(user)));
-    Ok(receipt::print_with(connection, &done, &receipt, document, &table(&[user])))
+    let (done, document) = (format!("user {name:?} is set"), json!(user));
+    Ok(receipt::print_with(connection, &done, &receipt, "user", document, &table(&[user])))
 }
 
 pub(super) async fn remove(name: &str, change: &ChangeArguments) -> Result<Exit, Failure> {

@@ -69,8 +69,8 @@ pub(super) async fn run(arguments: &CreateArguments) -> Result<Exit, Failure> {
         },
     };
     let ended = match continuous {
-        true => run_continuously(arguments, (backup, manual), &has_backup).await,
-        false => run_once(arguments, (backup, manual)).await,
+        true => run_continuously(arguments, backup, manual, &has_backup).await,
+        false => run_once(arguments, backup, manual).await,
     };
     display.clear();
     target.settle().await;
@@ -96,7 +96,8 @@ fn open_target(arguments: &CreateArguments) -> Result<(Target, Watchdog), Failur
 /// Returns the exit code, and the label of the last restore point.
 async fn run_continuously(
     arguments: &CreateArguments,
-    (backup, manual): (Backup<'_>, Manual<'_>),
+    backup: Backup<'_>,
+    manual: Manual<'_>,
     has_backup: &Cell<bool>,
 ) -> Result<(Exit, Option<u64>), Failure> {
     let &CreateArguments { point_every, full_every, .. } = arguments;
@@ -117,7 +118,8 @@ async fn run_continuously(
 
 async fn run_once(
     arguments: &CreateArguments,
-    (backup, manual): (Backup<'_>, Manual<'_>),
+    backup: Backup<'_>,
+    manual: Manual<'_>,
 ) -> Result<(Exit, Option<u64>), Failure> {
     let making = async {
         match arguments.partial {

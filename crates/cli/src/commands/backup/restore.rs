@@ -35,7 +35,7 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<Exit, Failure> {
     };
     // Signals are handled from the start, so that a stopped restore removes its unfinished local copy.
     let has_begun = Cell::new(false);
-    let work = restore(arguments, &cluster, (place, &spool), &display, &has_begun);
+    let work = restore(arguments, &cluster, place, &spool, &display, &has_begun);
     let ended = unless_stopped(work).await?;
     display.clear();
     ended.unwrap_or_else(|| match has_begun.get() {
@@ -64,7 +64,8 @@ fn refuse_empty_range(arguments: &RestoreArguments) -> Result<(), Failure> {
 async fn restore(
     arguments: &RestoreArguments,
     host: &dyn Host,
-    (place, spool): (&Place, &Target),
+    place: &Place,
+    spool: &Target,
     display: &Display,
     has_begun: &Cell<bool>,
 ) -> Result<Exit, Failure> {

@@ -88,8 +88,10 @@ pub(crate) struct Copier<'a> {
 
 impl<'a> Copier<'a> {
     pub(crate) fn new(
-        (calls, clock): (Calls<'a>, LabelClock<'a>),
-        (observer, activity): (Observer<'a>, &'a Activity),
+        calls: Calls<'a>,
+        clock: LabelClock<'a>,
+        observer: Observer<'a>,
+        activity: &'a Activity,
         shards: u32,
         keep_ms: u64,
         rate: Option<u64>,

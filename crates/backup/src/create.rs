@@ -165,13 +165,8 @@ pub(crate) async fn full<'a>(
     }
     observer(Event::Began(Phase::Copy, Some(shards.into())));
     let keep_ms = if is_continuous { u64::MAX } else { KEEP_MS };
-    let mut copier = Copier::new(
-        (calls.clone(), clock),
-        (observer, &target.activity),
-        shards,
-        keep_ms,
-        backup.rate,
-    );
+    let mut copier =
+        Copier::new(calls.clone(), clock, observer, &target.activity, shards, keep_ms, backup.rate);
     if let Kind::Partial(leaderless) = kind {
         copier.leave_out(leaderless);
     }

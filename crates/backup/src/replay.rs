@@ -57,7 +57,7 @@ pub async fn verify(
     keys: &[EncryptionKey],
     observer: Observer<'_>,
 ) -> Result<Verified, Error> {
-    let mut replay = Replay::new(target, point, keys, (observer, Phase::Verify));
+    let mut replay = Replay::new(target, point, keys, observer, Phase::Verify);
     match (replay.read_all().await, replay.intact()) {
         (Err(Error::Damaged(why)), Some(Intact { remedy, .. })) => Err(Error::Damaged(format!(
             "{why}. The last intact restore point of this backup {remedy}"
@@ -99,7 +99,8 @@ impl<'a> Replay<'a> {
         target: &'a Target,
         point: &'a Point,
         keys: &'a [EncryptionKey],
-        (observer, phase): (Observer<'a>, Phase),
+        observer: Observer<'a>,
+        phase: Phase,
     ) -> Self {
         let total = point.files.iter().map(|file| file.bytes).sum();
         observer(Event::Began(phase, Some(total).filter(|total| *total > 0)));

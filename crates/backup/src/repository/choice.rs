@@ -90,7 +90,7 @@ impl Candidates {
         others.sort_by_key(|candidate| candidate.unix_ms);
         let mut best = others.pop();
         if usable.iter().any(|backup| backup.uncertainty.spread_ms() > 0) {
-            best = by_all_clocks(target, &usable, best, (choice.at_ms, now_ms)).await?;
+            best = by_all_clocks(target, &usable, best, choice.at_ms, now_ms).await?;
         }
         others.reverse();
 
@@ -134,7 +134,8 @@ impl Candidates {
     /// failure. The other backups are read completely, so that the operator is not sent to a second damaged point.
     pub(crate) async fn with_remedy(
         &self,
-        (error, mut newest): (Error, Option<Intact>),
+        error: Error,
+        mut newest: Option<Intact>,
         target: &Target,
         keys: &[EncryptionKey],
         observer: Observer<'_>,
@@ -153,7 +154,7 @@ impl Candidates {
                 let warning = "the chosen restore point cannot be restored. The other backups are now read, to find the newest intact point";
                 observer(Event::Warning(warning.into()));
             }
-            let mut replay = Replay::new(target, &other.point, keys, (observer, Phase::Verify));
+            let mut replay = Replay::new(target, &other.point, keys, observer, Phase::Verify);
             match replay.read_all().await {
                 Ok(()) => {}
                 Err(Error::Target(outage)) => {
@@ -248,7 +249,8 @@ async fn by_all_clocks(
     target: &Target,
     all: &[Listed],
     by_labels: Option<Candidate>,
-    (at_ms, now_ms): (Option<u64>, u64),
+    at_ms: Option<u64>,
+    now_ms: u64,
 ) -> Result<Option<Candidate>, Error> {
     let mut options = Vec::new();
     if let Some(at_ms) = at_ms {

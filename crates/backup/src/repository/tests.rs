@@ -68,9 +68,9 @@ async fn read(target: &Target, at_ms: Option<u64>) -> (Result<u64, Error>, Strin
     let read = async {
         let choice = Choice { at_ms, ..Choice::default() };
         let found = Candidates::find(target, &choice, NOW, &observer).await?;
-        let mut replay = Replay::new(target, found.best(), &[], (&observer, Phase::Verify));
+        let mut replay = Replay::new(target, found.best(), &[], &observer, Phase::Verify);
         let Err(error) = replay.read_all().await else { return Ok(replay.intact_ms().unwrap()) };
-        let error = found.with_remedy((error, replay.intact()), target, &[], &observer).await;
+        let error = found.with_remedy(error, replay.intact(), target, &[], &observer).await;
         Err(error)
     };
     (read.await, warnings.take())

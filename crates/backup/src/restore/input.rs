@@ -30,14 +30,14 @@ impl<'a> Input<'a> {
     ) -> Result<(Self, Verified, Needs), Error> {
         let Restore { host, source, keys, observer, .. } = *restore;
         let found = Candidates::find(source, &restore.choice, host.unix_ms(), observer).await?;
-        let mut replay = Replay::new(source, found.best(), keys, (observer, Phase::Verify));
+        let mut replay = Replay::new(source, found.best(), keys, observer, Phase::Verify);
         let (spool, verified, needs) =
             match copy(restore, &mut replay, &restore.prefix, quotas).await {
                 Ok(read) => read,
                 Err(error) => {
-                    let failure = (error, replay.intact());
+                    let intact = replay.intact();
                     drop(replay);
-                    return Err(found.with_remedy(failure, source, keys, observer).await);
+                    return Err(found.with_remedy(error, intact, source, keys, observer).await);
                 }
             };
         if let Some(at_ms) = restore.choice.at_ms {
@@ -60,7 +60,7 @@ impl<'a> Input<'a> {
             ))),
         }
         let point = repository::find(source, &plan.backup, plan.sequence).await?;
-        let mut replay = Replay::new(source, &point, keys, (observer, Phase::Verify));
+        let mut replay = Replay::new(source, &point, keys, observer, Phase::Verify);
         let (spool, verified, needs) =
             copy(restore, &mut replay, &plan.prefix, QuotaNeeds::default()).await?;
         drop(replay);
@@ -122,7 +122,7 @@ impl<'a> Input<'a> {
     pub(super) fn replay<'b>(&'b self, restore: &Restore<'b>) -> Replay<'b> {
         match self {
             Self::Source(point, _) => {
-                Replay::new(restore.source, point, restore.keys, (restore.observer, Phase::Load))
+                Replay::new(restore.source, point, restore.keys, restore.observer, Phase::Load)
             }
             Self::Spool(spool) => spool.replay(restore, Phase::Load),
         }

@@ -17,7 +17,14 @@ use crate::Error;
 /// Of all changes that wait or are under way.
 const HELD_BYTES_MAX: usize = 24 << 20;
 
-type Sending<'a> = Pin<Box<dyn Future<Output = (usize, usize, Result<RestoreState, Error>)> + 'a>>;
+type Sending<'a> = Pin<Box<dyn Future<Output = Sent> + 'a>>;
+
+/// A batch whose call has ended.
+struct Sent {
+    shard: usize,
+    bytes: usize,
+    state: Result<RestoreState, Error>,
+}
 
 #[derive(Default)]
 struct Lane {
@@ -126,10 +133,7 @@ impl<'a> Loader<'a> {
         }
     }
 
-    fn handle_sent(
-        &mut self,
-        (shard, bytes, state): (usize, usize, Result<RestoreState, Error>),
-    ) -> Result<(), Error> {
+    fn handle_sent(&mut self, Sent { shard, bytes, state }: Sent) -> Result<(), Error> {
         let lane = &mut self.lanes[shard];
         (lane.is_sending, lane.keys, self.held_bytes) =
             (false, state?.keys, self.held_bytes - bytes);
@@ -178,7 +182,7 @@ impl<'a> Loader<'a> {
             if let Some(at) = paced {
                 claims.calls.host.sleep_until(at).await;
             }
-            (shard, bytes, claims.load(number, floor, load).await)
+            Sent { shard, bytes, state: claims.load(number, floor, load).await }
         }));
     }
 }

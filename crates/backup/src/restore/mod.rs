@@ -136,11 +136,11 @@ pub async fn prepare(restore: Restore<'_>) -> Result<Prepared<'_>, Error> {
             // The usage may have changed while the backup was verified.
             let quotas =
                 if quotas.is_empty() { quotas } else { calls.call(0, intent).await?.quotas };
-            for warning in needs.quotas.check((&verified.manifest, expiry), &quotas, present)? {
+            for warning in needs.quotas.check(&verified.manifest, expiry, &quotas, present)? {
                 (restore.observer)(Event::Warning(warning));
             }
             let fits = |cluster: &Description| {
-                needs.check_room((&verified, expiry), &mapping, cluster, present)
+                needs.check_room(&verified, expiry, &mapping, cluster, present)
             };
             find_room(&restore, &calls, &mut input, present.items > 0, fits).await?;
             replaced = present.items;

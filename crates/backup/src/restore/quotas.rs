@@ -78,7 +78,8 @@ impl QuotaNeeds {
     /// `replaced` is what the restore deletes first.
     pub(super) fn check(
         &self,
-        (manifest, expiry): (&Manifest, Expiry),
+        manifest: &Manifest,
+        expiry: Expiry,
         present: &[QuotaUsage],
         replaced: Present,
     ) -> Result<Vec<String>, Error> {
@@ -176,7 +177,7 @@ mod tests {
         let warnings = |used, is_cache, items| {
             let replaced = Present { items, bytes: 22 * items };
             needs
-                .check((&manifest, Expiry::AtPoint), &shop(used, is_cache), replaced)
+                .check(&manifest, Expiry::AtPoint, &shop(used, is_cache), replaced)
                 .ok()
                 .map(|all| all.len())
         };

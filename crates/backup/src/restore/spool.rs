@@ -65,7 +65,7 @@ impl<'a> Spool<'a> {
 
     /// Reads the copy. In place of the backup's name, it has the location of the source.
     pub(super) fn replay<'b>(&'b self, restore: &Restore<'b>, phase: Phase) -> Replay<'b> {
-        Replay::new(self.directory, &self.point, restore.keys, (restore.observer, phase))
+        Replay::new(self.directory, &self.point, restore.keys, restore.observer, phase)
             .beginning_at(self.id.secret)
     }
 }

@@ -109,7 +109,8 @@ impl Needs {
     /// Keys are taken to be spread evenly over the shards.
     pub(super) fn check_room(
         &self,
-        (verified, expiry): (&Verified, Expiry),
+        verified: &Verified,
+        expiry: Expiry,
         mapping: &Mapping,
         cluster: &Description,
         present: Present,

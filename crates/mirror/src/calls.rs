@@ -1,5 +1,6 @@
 //! What the core asks of its own cluster and of the other one.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -83,7 +84,8 @@ pub(crate) async fn own<R: BackupRequest>(
 /// Sends a request to a shard of the other cluster. If `origin` is given and the cluster's origin differs, the answer is `history_gone`.
 async fn other<R: BackupRequest>(
     clusters: &impl Clusters,
-    (urls, origin): (&[String], Option<&Origin>),
+    urls: &[String],
+    origin: Option<&Origin>,
     shard: u32,
     request: R,
 ) -> Result<R::Answer, Refusal> {
@@ -107,7 +109,7 @@ impl Peer {
         shard: u32,
         request: R,
     ) -> Result<R::Answer, Refusal> {
-        other(clusters, (&self.urls, Some(&self.origin)), shard, request).await
+        other(clusters, &self.urls, Some(&self.origin), shard, request).await
     }
 
     pub(crate) async fn shard(
@@ -140,7 +142,7 @@ pub(crate) async fn describe_other(
     clusters: &impl Clusters,
     urls: &[String],
 ) -> Result<Description, Refusal> {
-    other(clusters, (urls, None), 0, Intent::default()).await
+    other(clusters, urls, None, 0, Intent::default()).await
 }
 
 /// Refuses another cluster that is too old for a mirror. A fence and a promotion never depend on this check.
@@ -153,7 +155,7 @@ pub(crate) fn check_floor(other: &Description) -> Result<(), Refusal> {
 /// # Errors
 /// That cluster does not answer, or refuses this cluster's credentials.
 pub async fn accounts_at(clusters: &impl Clusters, urls: &[String]) -> Result<Bytes, Refusal> {
-    Ok(other(clusters, (urls, None), 0, ControlsRead {}).await?.accounts)
+    Ok(other(clusters, urls, None, 0, ControlsRead {}).await?.accounts)
 }
 
 pub(crate) async fn describe(clusters: &impl Clusters) -> Result<Description, Refusal> {
@@ -173,14 +175,16 @@ pub(crate) async fn read_record(clusters: &impl Clusters) -> Result<(u64, Record
     Ok((stored.epoch, Record::of(&stored)?))
 }
 
-/// Replaces the record of the epoch `replaced` by `record`, which gets the later `epoch`.
+/// Replaces the record of the epoch `epochs.start` by `record`, which gets the later epoch `epochs.end`.
 pub(crate) async fn write_record(
     host: &impl Host,
-    (replaced, epoch): (u64, u64),
+    epochs: Range<u64>,
     record: &Record,
 ) -> Result<(), Refusal> {
     let action = MirrorAction::Record(record.encode_to_vec().into());
-    step(host, 0, MirrorStep { serial: replaced, epoch, action: Some(action) }).await.map(drop)
+    step(host, 0, MirrorStep { serial: epochs.start, epoch: epochs.end, action: Some(action) })
+        .await
+        .map(drop)
 }
 
 pub(crate) async fn step(

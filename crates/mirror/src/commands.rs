@@ -138,7 +138,7 @@ pub async fn command(
             return Ok(Status { effect: Some(effect), ..present });
         }
         let next = Record { commands: record.commands + 1, failure: String::new(), ..next };
-        match calls::write_record(host, (epoch, epoch + 1), &next).await {
+        match calls::write_record(host, epoch..epoch + 1, &next).await {
             Ok(()) => return Ok(Status { effect: Some(effect), ..Status::of(&next, now, &first) }),
             Err(refusal) if refusal.has_cause(&Cause::Overtaken) => {}
             Err(refusal) => return Err(refusal),

@@ -77,7 +77,7 @@ pub(crate) async fn copy_some<H: Host>(
         let after = state.position.as_ref().map(|last| last.position);
         let seen = Vec::from_iter(state.position.as_ref().map(ShardCut::seen));
         let (page, _reservation) =
-            read_page(shards, source, shard, (after, state.cursor.clone()), seen, bytes).await?;
+            read_page(shards, source, shard, after, state.cursor.clone(), seen, bytes).await?;
         // A page has at least one item, however large.
         round_bytes += bytes.max(page.changes.iter().map(Change::bytes).sum::<usize>() as u64);
         shards.is_source_busy.set(page.restraint > 0);

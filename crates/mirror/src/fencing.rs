@@ -29,7 +29,7 @@ pub async fn handle_promotion(host: &impl Host, promotion: Promotion) -> Result<
     }
     // The count replaces the runner, which may be waiting for the broken direction of the link.
     let next = Record { commands: record.commands + 1, ..next };
-    calls::write_record(host, (epoch, epoch + 1), &next).await
+    calls::write_record(host, epoch..epoch + 1, &next).await
 }
 
 impl Record {

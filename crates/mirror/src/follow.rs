@@ -25,7 +25,8 @@ pub(crate) async fn read_page<'s, H: Host>(
     shards: &'s Shards<'_, H>,
     source: &Peer,
     shard: u32,
-    (after, cursor): (Option<u64>, Option<Bytes>),
+    after: Option<u64>,
+    cursor: Option<Bytes>,
     seen: Vec<Seen>,
     bytes_max: u64,
 ) -> Result<(BackupPage, Reservation<'s>), Refusal> {
@@ -96,7 +97,8 @@ pub(crate) fn for_mirror(change: Change, clock_ms: u64) -> Change {
 pub(crate) async fn stage<H: Host>(
     shards: &Shards<'_, H>,
     source: &Peer,
-    (shard, cut): (u32, &ShardCut),
+    shard: u32,
+    cut: &ShardCut,
     keeps: bool,
     patience: &Patience,
 ) -> Result<(), Refusal> {
@@ -120,8 +122,7 @@ pub(crate) async fn stage<H: Host>(
     loop {
         // Every page must come from one history with the last cut and the new one.
         let seen = [last.seen(), cut.seen()];
-        let read =
-            || read_page(shards, source, shard, (Some(after), None), seen.into(), PAGE_BYTES);
+        let read = || read_page(shards, source, shard, Some(after), None, seen.into(), PAGE_BYTES);
         let (page, _reservation) = patience.call(shards.host, read).await?;
         let is_last = page.through >= cut.late_through;
         if !is_last && page.through <= after {

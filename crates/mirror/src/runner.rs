@@ -195,7 +195,7 @@ impl<'a, H: Host> Runner<'a, H> {
     async fn write(&mut self, record: Record) -> Result<(), Refusal> {
         let epoch = self.shards.epoch.max(self.shards.epoch_seen.get()) + 1;
         let written =
-            calls::write_record(self.shards.host, (self.shards.epoch, epoch), &record).await;
+            calls::write_record(self.shards.host, self.shards.epoch..epoch, &record).await;
         self.is_claimed &= written.is_ok();
         written?;
         (self.shards.epoch, self.record) = (epoch, record);
@@ -432,8 +432,8 @@ impl<'a, H: Host> Runner<'a, H> {
         let keeps = taken >= self.keep_due;
         let patience = Patience::default();
         let stage = |shard: u32| {
-            let target = (shard, &cut.shards[shard as usize]);
-            follow::stage(&self.shards, source, target, keeps, &patience)
+            let target = &cut.shards[shard as usize];
+            follow::stage(&self.shards, source, shard, target, keeps, &patience)
         };
         self.shards.each_with_pages(stage).await?;
         if keeps {

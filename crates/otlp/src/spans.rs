@@ -1,5 +1,6 @@
 //! The spans of a request, with the attributes of the semantic conventions for databases, HTTP and RPC.
 
+use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
 use opentelemetry::trace::{SpanContext, SpanId, SpanKind, Status, TraceFlags, TraceState};
@@ -12,7 +13,7 @@ use ringfort_status::diagnostics::{RequestRecord, StageRecord};
 pub(crate) fn of(request: &TracedRequest) -> Vec<(&str, SpanData)> {
     let TracedRequest { record, ids, .. } = request;
     let parent = ids.parent.map(|parent| parent.span_id);
-    let whole = span(request, ids.request(), parent, &record.operation, (0, record.duration_us));
+    let whole = span(request, ids.request(), parent, &record.operation, 0..record.duration_us);
     let status = record.failure.clone().map_or(Status::Unset, Status::error);
     let (span_kind, attributes) = (SpanKind::Server, attributes(request));
     let whole = SpanData {
@@ -32,7 +33,7 @@ pub(crate) fn of(request: &TracedRequest) -> Vec<(&str, SpanData)> {
             ids.served(),
             Some(ids.stage("forward")),
             &record.operation,
-            (first.offset_us, end),
+            first.offset_us..end,
         );
         let (span_kind, attributes) = (SpanKind::Server, of_database(record));
         spans.push((
@@ -47,7 +48,7 @@ pub(crate) fn of(request: &TracedRequest) -> Vec<(&str, SpanData)> {
 fn of_stage(request: &TracedRequest, stage: &StageRecord) -> SpanData {
     let TracedRequest { record, ids, .. } = request;
     let parent = if stage.node == record.node { ids.request() } else { ids.served() };
-    let time = (stage.offset_us, stage.offset_us + stage.duration_us);
+    let time = stage.offset_us..stage.offset_us + stage.duration_us;
     let mut span = span(request, ids.stage(&stage.stage), Some(parent), &stage.stage, time);
     if stage.stage == "forward" {
         (span.span_kind, span.attributes) = (SpanKind::Client, of_database(record));
@@ -63,7 +64,7 @@ fn span(
     id: u64,
     parent: Option<u64>,
     name: &str,
-    (start_us, end_us): (u64, u64),
+    offsets_us: Range<u64>,
 ) -> SpanData {
     let at = |offset| {
         SystemTime::UNIX_EPOCH + Duration::from_micros(request.record.began_unix_us + offset)
@@ -84,8 +85,8 @@ fn span(
         parent_span_is_remote: false,
         span_kind: SpanKind::Internal,
         name: name.to_owned().into(),
-        start_time: at(start_us),
-        end_time: at(end_us),
+        start_time: at(offsets_us.start),
+        end_time: at(offsets_us.end),
         attributes: Vec::new(),
         dropped_attributes_count: 0,
         events: SpanEvents::default(),

@@ -77,7 +77,7 @@ impl Health {
         let in_state =
             |state: ShardState| cluster.shards.iter().filter(|shard| shard.state == state).count();
         let (leaderless, closed) = (in_state(ShardState::NoLeader), in_state(ShardState::Closed));
-        let mut all = reasons(cluster, (leaderless, closed), not_ready);
+        let mut all = reasons(cluster, Unserved { leaderless, closed }, not_ready);
         // Beside a known fault, a missing report is no news.
         if all.is_empty() {
             all.extend(awaited(cluster).map(|text| Reason { text, is_of_lost_majority: false }));
@@ -154,6 +154,13 @@ fn awaited(cluster: &ClusterReport) -> Option<String> {
     Some(format!("{} {has} not reported yet, so the health is unknown", named(cluster, &names)?))
 }
 
+/// The numbers of shards that are not served, by cause.
+#[derive(Clone, Copy)]
+struct Unserved {
+    leaderless: usize,
+    closed: usize,
+}
+
 struct Reason {
     text: String,
     /// Whether the sentence about a lost majority implies this reason.
@@ -163,7 +170,7 @@ struct Reason {
 /// Everything that is wrong, the worst first.
 fn reasons(
     cluster: &ClusterReport,
-    (leaderless, closed): (usize, usize),
+    Unserved { leaderless, closed }: Unserved,
     not_ready: Option<&str>,
 ) -> Vec<Reason> {
     let (node, shards) = (&cluster.answered_by, cluster.shards.len());

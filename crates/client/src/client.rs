@@ -264,7 +264,7 @@ impl Client {
         match &self.tokens {
             None => execute().await,
             Some(tokens) => {
-                Box::pin(tokens.execute(&self.shared, (bounds, call.safety), execute)).await
+                Box::pin(tokens.execute(&self.shared, bounds, call.safety, execute)).await
             }
         }
     }
@@ -281,7 +281,7 @@ impl Client {
             None => self.execute_as_is(bounds, key, call, accepts).await,
             Some(tokens) => {
                 let execute = || self.execute_as_is(bounds, key, call, accepts);
-                Box::pin(tokens.execute(&self.shared, (bounds, call.safety), execute)).await
+                Box::pin(tokens.execute(&self.shared, bounds, call.safety, execute)).await
             }
         }
     }

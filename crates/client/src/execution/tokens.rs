@@ -62,7 +62,8 @@ impl Tokens {
     pub(crate) async fn execute<F: Future<Output = Result<Answer, Error>>>(
         &self,
         shared: &Arc<Shared>,
-        (bounds, safety): (Bounds, RetrySafety),
+        bounds: Bounds,
+        safety: RetrySafety,
         execute: impl Fn() -> F,
     ) -> Result<Answer, Error> {
         let outcome = safety.is_write().then_some(Outcome::NotApplied);

@@ -11,7 +11,7 @@ use ringfort_types::{
 };
 
 use super::node::{Node, Status};
-use super::standing::{self, MapDocument};
+use super::standing::{Cluster, MapDocument};
 use crate::endpoint::Endpoint;
 use crate::routing::node_address::NodeAddress;
 
@@ -115,9 +115,8 @@ impl Map {
 
     /// Forgets its cluster if the one of a received map has taken its place.
     pub(super) fn follow(&mut self, id: &str, standing: Standing) {
-        if id != self.cluster_id
-            && standing::succeeds((&standing, id), (&self.standing, &self.cluster_id))
-        {
+        let known = Cluster { id: &self.cluster_id, standing: &self.standing };
+        if id != known.id && (Cluster { id, standing: &standing }).succeeds(&known) {
             for seed in &self.seeds {
                 let mut status = seed.status();
                 status.is_foreign =

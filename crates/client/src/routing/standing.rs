@@ -5,11 +5,19 @@ use ringfort_request::status::{Report, Standing};
 /// `GET /v1/cluster/map` has some members of the cluster's report, and a short form of its mirror.
 pub(super) type MapDocument = Report<(), Standing>;
 
-/// Whether a cluster has taken the place of another one. Each cluster comes with its id.
-pub(super) fn succeeds((new, new_id): (&Standing, &str), (old, old_id): (&Standing, &str)) -> bool {
-    let is_paired = new.peer_cluster_id.as_deref() == Some(old_id)
-        || old.peer_cluster_id.as_deref() == Some(new_id);
-    is_paired && new.serving_generation > old.serving_generation
+/// A cluster with its part in a mirror.
+pub(super) struct Cluster<'a> {
+    pub(super) id: &'a str,
+    pub(super) standing: &'a Standing,
+}
+
+impl Cluster<'_> {
+    /// Whether this cluster has taken the place of the old one.
+    pub(super) fn succeeds(&self, old: &Self) -> bool {
+        let is_paired = self.standing.peer_cluster_id.as_deref() == Some(old.id)
+            || old.standing.peer_cluster_id.as_deref() == Some(self.id);
+        is_paired && self.standing.serving_generation > old.standing.serving_generation
+    }
 }
 
 #[cfg(test)]
@@ -22,7 +30,9 @@ mod tests {
             peer_cluster_id: Some(peer.into()),
             serving_generation,
         };
-        let succeeds = |b: Standing, a: Standing| succeeds((&b, "b"), (&a, "a"));
+        let succeeds = |b: Standing, a: Standing| {
+            Cluster { id: "b", standing: &b }.succeeds(&Cluster { id: "a", standing: &a })
+        };
         assert!(succeeds(of("a", 2), Standing::default()));
         assert!(succeeds(Standing::default(), of("b", 0)));
         assert!(!succeeds(of("a", 0), Standing::default()));

@@ -16,7 +16,7 @@ use crate::grpc::gateway::{self, operation::Op};
 use crate::http::response::body::{Body, Pieces};
 use crate::rules::batch;
 use crate::rules::operation::{check_ttl, check_value, condition_of, refuse_key};
-use crate::rules::outcome::mixed_up;
+use crate::rules::outcome::{invalid, mixed_up};
 
 pub(crate) const MEDIA_TYPE: &str = "application/vnd.ringfort.gateway.v1+protobuf";
 pub(crate) const STREAM_MEDIA_TYPE: &str = "application/vnd.ringfort.gateway.v1+stream";
@@ -93,12 +93,8 @@ fn operation_of(
         Some(Op::Delete(delete)) => {
             Ok(Operation::Delete { key, condition: condition_of(delete.if_version)? })
         }
-        None => Err(invalid("the operation has none of get, put and delete".into())),
+        None => Err(invalid("the operation has none of get, put and delete")),
     }
-}
-
-fn invalid(detail: String) -> Refusal {
-    Refusal::not_applied(Code::InvalidArgument, detail)
 }
 
 fn result_of(result: Result<OperationResult, Refusal>) -> gateway::OperationResult {

@@ -1,5 +1,6 @@
 //! The outcome of a refused write. `not_applied` is said only before the backend was given the request, or by the backend.
 
+use std::borrow::Cow;
 use std::cell::Cell;
 
 use ringfort_request::{Code, Refusal};
@@ -56,6 +57,11 @@ fn outcome_of(refusal: &Refusal, handed_over: bool) -> Outcome {
 /// Whether a code says nothing about the write.
 fn leaves_doubt(code: Code) -> bool {
     matches!(code, Code::Internal | Code::Unavailable | Code::Timeout | Code::Conflict)
+}
+
+/// The refusal of a request with a wrong argument, before anything was applied.
+pub(crate) fn invalid(detail: impl Into<Cow<'static, str>>) -> Refusal {
+    Refusal::not_applied(Code::InvalidArgument, detail)
 }
 
 /// The refusal of a write that has been executed, but whose answer has no room. The code `overloaded` would promise that nothing has happened.

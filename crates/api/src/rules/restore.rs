@@ -17,6 +17,7 @@ use ringfort_types::{Key, format_duration};
 
 use super::cluster::change_settings;
 use super::operation::{check_value, refuse_key};
+use super::outcome::invalid;
 use crate::access::Access;
 use crate::{Administration, Serving};
 
@@ -237,8 +238,4 @@ async fn put_settings<B: Administration>(
         }
     }
     Ok(lines)
-}
-
-fn invalid(detail: &'static str) -> Refusal {
-    Refusal::not_applied(Code::InvalidArgument, detail)
 }

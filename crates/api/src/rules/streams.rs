@@ -1,19 +1,18 @@
 //! The limits and defaults of requests for streams.
 
-use std::borrow::Cow;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_request::{
-    Code, Consistency, ERROR_BYTES_MAX, GROUP_BYTES_MAX, GroupCursor, GroupPage, JobEnd,
-    JobFailure, JobState, List, MESSAGES_MAX, MessageIds, Operation, Receipt, Refusal, Release,
-    StreamPart,
+    Consistency, ERROR_BYTES_MAX, GROUP_BYTES_MAX, GroupCursor, GroupPage, JobEnd, JobFailure,
+    JobState, List, MESSAGES_MAX, MessageIds, Operation, Receipt, Refusal, Release, StreamPart,
 };
 use ringfort_types::limits::{TTL_MS_MAX, VERSION_MAX};
 use ringfort_types::{Key, parse_duration};
 
 use super::listing::counting;
 use super::operation::stream_name;
+use super::outcome::invalid;
 
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
 pub(crate) const LEASE_DEFAULT: Duration = Duration::from_secs(30);
@@ -21,10 +20,6 @@ pub(crate) const LEASE_DEFAULT: Duration = Duration::from_secs(30);
 pub(crate) const LIMIT_DEFAULT: u32 = 100;
 /// Each stream of a page costs a read.
 pub(crate) const PAGE_STREAMS_MAX: usize = 100;
-
-pub(crate) fn invalid(detail: impl Into<Cow<'static, str>>) -> Refusal {
-    Refusal::not_applied(Code::InvalidArgument, detail)
-}
 
 /// An append. A delay of 0 is no delay.
 pub(crate) fn append(

@@ -3,22 +3,19 @@
 use std::collections::HashSet;
 
 use ringfort_request::{
-    AtFault, Batch, BatchResults, Code, Context, Identity, Operation, Refusal, TXN_KEYS_MAX,
+    AtFault, Batch, BatchResults, Context, Identity, Operation, Refusal, TXN_KEYS_MAX,
 };
 use ringfort_types::{NamespaceId, Outcome};
 
 use super::batch::hold_values;
+use super::outcome::invalid;
 use crate::Keys;
 use crate::access::Access;
-
-fn invalid(detail: String) -> Refusal {
-    Refusal::not_applied(Code::InvalidArgument, detail)
-}
 
 /// Refuses a transaction that is empty, or has too many checks or operations.
 pub(crate) fn check_counts(checks: usize, operations: usize) -> Result<(), Refusal> {
     match checks.max(operations) {
-        0 => Err(invalid("the transaction has neither checks nor operations".to_owned())),
+        0 => Err(invalid("the transaction has neither checks nor operations")),
         1..=TXN_KEYS_MAX => Ok(()),
         _ => Err(invalid(format!(
             "a transaction has at most {TXN_KEYS_MAX} keys, and as many checks and operations"

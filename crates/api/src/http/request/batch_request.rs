@@ -13,7 +13,7 @@ use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
 use ringfort_request::TXN_KEYS_MAX;
-use ringfort_request::{Code, Condition, Operation, Refusal};
+use ringfort_request::{Condition, Operation, Refusal};
 use ringfort_types::Key;
 use ringfort_types::limits::BATCH_OPERATIONS_MAX;
 use serde::de::{Deserialize, Deserializer, Error, SeqAccess, Visitor};
@@ -26,6 +26,7 @@ use crate::rules::operation::{
     check_ttl, check_value, condition_of, condition_of_existence, condition_of_value, refuse_key,
     step_of,
 };
+use crate::rules::outcome::invalid;
 use crate::rules::{batch, streams, txn};
 
 /// Base64 of requests: with padding or without.
@@ -56,10 +57,6 @@ pub(crate) fn parse_txn(body: &Bytes, value_bytes_max: usize) -> Result<Vec<Oper
     let (checks, ops) = (checks.unwrap_or_default(), ops.unwrap_or_default());
     txn::check_counts(checks.0.len(), ops.0.len())?;
     txn::join(checks.parse(body, value_bytes_max)?, ops.parse(body, value_bytes_max)?)
-}
-
-fn invalid(detail: String) -> Refusal {
-    Refusal::not_applied(Code::InvalidArgument, detail)
 }
 
 #[derive(serde::Deserialize)]
@@ -279,7 +276,7 @@ impl<'a> OperationRequest<'a> {
 impl OperationRequest<'_> {
     fn check(self, body: &Bytes, value_bytes_max: usize) -> Result<Operation, Refusal> {
         let key = one_of("key", self.key, self.key_b64, body)?
-            .ok_or_else(|| invalid("it names no key (key or key_b64)".to_owned()))?;
+            .ok_or_else(|| invalid("it names no key (key or key_b64)"))?;
         let key = Key::new(key).map_err(|error| refuse_key(&error))?;
         let value = one_of("value", self.value, self.value_b64, body)?;
         let if_value = one_of("if_value", self.if_value, self.if_value_b64, body)?;
@@ -318,7 +315,7 @@ impl OperationRequest<'_> {
             }
             Kind::Get => Operation::Get { key },
             Kind::Check if condition == Condition::Always => {
-                return Err(invalid("it needs if_version, if_exists or if_value".to_owned()));
+                return Err(invalid("it needs if_version, if_exists or if_value"));
             }
             Kind::Check => Operation::Check { key, condition },
             Kind::Delete => Operation::Delete { key, condition },
@@ -335,7 +332,7 @@ impl OperationRequest<'_> {
             }
             Kind::Expire => match ttl {
                 (None, None) => {
-                    return Err(invalid("expire needs ttl (a time, or none) or ttl_ms".to_owned()));
+                    return Err(invalid("expire needs ttl (a time, or none) or ttl_ms"));
                 }
                 (Some("none"), None) => Operation::Expire { key, ttl: None, condition },
                 _ => Operation::Expire { key, ttl: ttl_of(ttl)?, condition },
@@ -354,7 +351,7 @@ fn one_condition(
         (version, None, None) => condition_of(version),
         (None, Some(exists), None) => Ok(condition_of_existence(exists)),
         (None, None, Some(value)) => condition_of_value(&value, value_bytes_max),
-        _ => Err(invalid("if_version, if_exists and if_value exclude each other".to_owned())),
+        _ => Err(invalid("if_version, if_exists and if_value exclude each other")),
     }
 }
 
@@ -364,7 +361,7 @@ fn ttl_of((text, ms): (Option<&str>, Option<u64>)) -> Result<Option<Duration>, R
         (None, None) => Ok(None),
         (Some(text), None) => kv::parse_ttl(text, "ttl").map(Some),
         (None, Some(ms)) => check_ttl(Duration::from_millis(ms), "ttl_ms").map(Some),
-        (Some(_), Some(_)) => Err(invalid("ttl and ttl_ms exclude each other".to_owned())),
+        (Some(_), Some(_)) => Err(invalid("ttl and ttl_ms exclude each other")),
     }
 }
 

@@ -13,6 +13,7 @@ use super::object::Object;
 use super::upload::{Arriving, Upload};
 use crate::Serving;
 use crate::rules::admission::Limit;
+use crate::rules::outcome::invalid;
 
 /// Reads the body of a request that takes JSON. The limit holds for the body as it is sent and as UTF-8.
 pub(crate) async fn read<B: Serving>(
@@ -90,8 +91,4 @@ pub(crate) fn parse<'a, T: Deserialize<'a>>(body: &'a Bytes, not: &str) -> Resul
         ))
     })?;
     serde_json::from_str(text).map_err(|error| refuse(format!("{not}: {error}")))
-}
-
-fn invalid(detail: String) -> Refusal {
-    Refusal::not_applied(Code::InvalidArgument, detail)
 }

@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use ringfort_auth::{Caller, Grant, Password, PublicKey, Receipt, Role, User, Verb};
-use ringfort_request::{Code, Refusal};
+use ringfort_request::Refusal;
 use ringfort_types::NodeId;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use crate::http::request::json_body;
 use crate::http::request::member::Member;
 use crate::http::request::object::Object;
+use crate::rules::outcome::invalid;
 
 /// The body of `PUT /v1/auth/users/{name}`. `None`: the member is omitted.
 pub(crate) struct UserChange {
@@ -146,8 +147,4 @@ fn grants(grants: &[Grant]) -> Value {
         }
     };
     grants.iter().map(document).collect()
-}
-
-fn invalid(detail: impl Into<String>) -> Refusal {
-    Refusal::not_applied(Code::InvalidArgument, detail.into())
 }

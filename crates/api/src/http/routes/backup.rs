@@ -8,7 +8,7 @@ use ringfort_auth::Verb;
 use ringfort_request::{BACKUP_MEDIA_TYPE, BackupCall, BackupStep, Code, Context, Refusal};
 use ringfort_status::backups::ScheduleUpdate;
 
-use super::change::{LIMIT, invalid};
+use super::change::LIMIT;
 use super::cluster::render;
 use super::relay;
 use crate::Administration;
@@ -21,6 +21,7 @@ use crate::http::request::upload::Arriving;
 use crate::http::response::body::Body;
 use crate::http::response::reply::{Content, Reply};
 use crate::rules::admission::Limit;
+use crate::rules::outcome::invalid;
 use crate::rules::restore;
 
 /// Each restore of a restored backup may raise the versions by twelve days of the clock. This is ten years.

@@ -2,12 +2,10 @@
 //!
 //! With `?dry_run=true` a change is checked as usual, and the answer says what it would do.
 
-use std::borrow::Cow;
-
 use http::{HeaderValue, Method, StatusCode};
 use ringfort_request::status::{ChangeDocument, Formed};
 use ringfort_request::{
-    ChangeOptions, ClusterChange, ClusterSettingsChange, Code, Refusal, SettingsUpdate,
+    ChangeOptions, ClusterChange, ClusterSettingsChange, Refusal, SettingsUpdate,
 };
 use ringfort_status::ClusterSettingsView;
 use ringfort_types::request::ReadsBy;
@@ -26,6 +24,7 @@ use crate::http::request::{json_body, percent};
 use crate::http::response::reply::Reply;
 use crate::rules::admission::Limit;
 use crate::rules::cluster::{change_settings, execute, parse_node};
+use crate::rules::outcome::invalid;
 
 /// The maximum size of a body. All settings take less than half of it.
 const BODY_BYTES_MAX: usize = 1024;
@@ -215,8 +214,4 @@ async fn read_settings<B: Administration>(
 fn count_of(member: Member<'_>, name: &'static str) -> Result<u32, Refusal> {
     let count = member.whole(name)?;
     u32::try_from(count).map_err(|_| invalid(format!("{name} is too large; got {count}")))
-}
-
-pub(crate) fn invalid(detail: impl Into<Cow<'static, str>>) -> Refusal {
-    Refusal::not_applied(Code::InvalidArgument, detail)
 }

@@ -29,8 +29,8 @@ use crate::http::response::pieces::{self, Document, Step};
 use crate::http::response::reply::{Content, Reply};
 use crate::rules::admission::Limit;
 use crate::rules::operation::stream_name;
-use crate::rules::outcome::{lost_answer, mixed_up};
-use crate::rules::streams::{self, LIMIT_DEFAULT, WAIT_MAX, invalid, parse_time};
+use crate::rules::outcome::{invalid, lost_answer, mixed_up};
+use crate::rules::streams::{self, LIMIT_DEFAULT, WAIT_MAX, parse_time};
 use crate::watchers::Place;
 use crate::{Backend, Budget, HttpApi, Keys, OperationKind, grpc};
 

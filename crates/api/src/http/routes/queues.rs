@@ -17,7 +17,8 @@ use crate::http::request::json_body;
 use crate::http::request::member::Member;
 use crate::http::request::object::Object;
 use crate::http::response::reply::Reply;
-use crate::rules::streams::{self, invalid, parse_time};
+use crate::rules::outcome::invalid;
+use crate::rules::streams::{self, parse_time};
 
 /// The values of `retain`, each with whether finished messages are removed.
 const RETENTIONS: [(&str, bool); 2] = [("all", false), ("unacknowledged", true)];

@@ -4,7 +4,6 @@ use http::header::CONTENT_TYPE;
 use ringfort_request::redis::keys::DATABASES;
 use ringfort_request::{Code, Context, Refusal};
 
-use super::change::invalid;
 use super::relay;
 use crate::Keys;
 use crate::http::request::call::Call;
@@ -14,7 +13,7 @@ use crate::http::request::upload::Arriving;
 use crate::http::response::body::Body;
 use crate::http::response::reply::{Content, REDIS_MEDIA_TYPE, Reply};
 use crate::rules::admission::Limit;
-use crate::rules::outcome::lost_answer;
+use crate::rules::outcome::{invalid, lost_answer};
 
 pub(super) async fn serve<B: Keys>(
     backend: &B,

@@ -7,7 +7,7 @@ use ringfort_request::status::ChangeDocument;
 use ringfort_request::{ChangeOptions, Refusal};
 use ringfort_types::NodeId;
 
-use super::change::{LIMIT, invalid, node_of, options_of};
+use super::change::{LIMIT, node_of, options_of};
 use super::cluster::render;
 use crate::http::request::call::Call;
 use crate::http::request::head::Head;
@@ -17,6 +17,7 @@ use crate::http::request::query::{self, Query};
 use crate::http::request::upload::Arriving;
 use crate::http::response::reply::Reply;
 use crate::rules::cluster::update_cluster;
+use crate::rules::outcome::invalid;
 use crate::{Administration, ClusterUpdate};
 
 /// As for the setting `node.capacity`.

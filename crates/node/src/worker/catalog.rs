@@ -12,10 +12,11 @@ use ringfort_replica::{ListQuery, MachineError, ProbeOutcome, ReadResult, Replic
 use ringfort_request::{Context, Operation, Principal, RequestResult, Trace};
 use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, Version};
 
+use super::Worker;
 use super::admission::room_for;
 use super::replicas::table::{Quiet, Slot};
-use super::requests::large::Command;
-use super::{Waiter, Worker};
+use super::requests::command::Command;
+use super::requests::waiter::Waiter;
 use crate::guard::NodeGuard;
 
 /// Time limit of a proposal to the catalog.

@@ -10,12 +10,33 @@ use ringfort_types::{Applied, GroupId, Index, Monotonic, NodeNumber, ReplicaId, 
 
 use super::admission::Holdings;
 use super::replicas::table::Slot;
-use super::{ShardLead, ShardSummary, Worker, WorkerStats};
+use super::{ShardLead, Worker, WorkerStats};
 use crate::forward::ForwardStats;
 use crate::pace::Pacing;
 
 /// The state of a worker, for status, readiness, metrics and the checks of the simulator. It changes nothing.
 pub struct WorkerView<'a>(pub(crate) &'a Worker);
+
+/// A shard as a worker sees it.
+#[derive(Clone, Debug)]
+pub struct ShardSummary {
+    pub shard: ShardId,
+    /// The replica on this node.
+    pub replica: ReplicaId,
+    /// Whether this replica leads its group.
+    pub leads: bool,
+    /// Why the shard is closed; `None` if it is open.
+    pub closed: Option<String>,
+    /// Why the replica is to be replaced under a new id: it is damaged or had to stop, and its group has other members. `None` if it is
+    /// healthy.
+    pub quarantined: Option<String>,
+    /// Number of live keys, and the bytes of those keys and their values.
+    pub size: StoreSize,
+    /// Everything in its store, including expiry, remembered answers and overhead.
+    pub stored: StoreSize,
+    /// The state of its Raft group and log, if it is open.
+    pub status: Option<ringfort_replica::ReplicaStatus>,
+}
 
 /// Counts shards by whether they can be read and written, on this node or another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

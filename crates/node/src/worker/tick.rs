@@ -4,7 +4,7 @@ use ringfort_types::{GroupId, Monotonic};
 
 use super::maintenance::queues;
 use super::maintenance::retention;
-use super::replicas::placement::tick_timing;
+use super::map::tick_timing;
 use super::replicas::table::Quiet;
 use super::requests::follows;
 use super::status::is_led;

@@ -1,4 +1,4 @@
-//! Owns the [room](NodeRoom) of this node and what other nodes have announced of theirs. Limits the snapshots that moves bring here.
+//! Owns the [room](NodeRoom) of this node and what other nodes have announced of theirs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,21 +6,18 @@ use ringfort_cluster::NodeRoom;
 use ringfort_proto::peer;
 use ringfort_types::NodeNumber;
 
-use super::disk::DiskAdmission;
-use super::gate::Gate;
-use crate::guard::NodeGuard;
-use crate::worker::{Worker, WorkerConfig};
+use crate::worker::Worker;
 
 /// What a worker knows about the room of all nodes.
 #[derive(Debug, Default)]
 pub(in crate::worker) struct Rooms {
     /// The host's last measurement.
-    measured: Option<NodeRoom>,
+    pub(super) measured: Option<NodeRoom>,
     /// Bytes of snapshots that this worker has accepted for moves since then.
-    received: u64,
+    pub(super) received: u64,
     /// Bytes that this node could evict.
-    evictable: u64,
-    peers: BTreeMap<NodeNumber, NodeRoom>,
+    pub(super) evictable: u64,
+    pub(super) peers: BTreeMap<NodeNumber, NodeRoom>,
     /// Other nodes whose log takes no more entries.
     full_logs: BTreeSet<NodeNumber>,
 }
@@ -78,45 +75,5 @@ impl Worker {
     #[must_use]
     pub fn rooms(&self) -> BTreeMap<NodeNumber, NodeRoom> {
         self.disk.all_rooms(&self.config)
-    }
-}
-
-impl DiskAdmission {
-    pub(in crate::worker) fn all_rooms(
-        &self,
-        config: &WorkerConfig,
-    ) -> BTreeMap<NodeNumber, NodeRoom> {
-        let mut rooms = self.rooms.peers.clone();
-        rooms.extend(self.own_room().map(|room| (config.node, room)));
-        if !config.guards.has(NodeGuard::MovesNeedRoom) {
-            rooms.values_mut().for_each(|room| *room = NodeRoom::UNLIMITED);
-        }
-        rooms
-    }
-
-    /// The room of this node, as other nodes learn it.
-    pub(super) fn own_room(&self) -> Option<NodeRoom> {
-        let Rooms { measured, evictable, .. } = self.rooms;
-        let room = measured?.with_evictable(if self.eviction.is_on() { evictable } else { 0 });
-        // The free space does not show a quota.
-        Some(if self.headroom.is_short() { room.without_disk() } else { room })
-    }
-}
-
-impl Gate<'_> {
-    /// Whether this node accepts a part of a snapshot. Only those of moves are limited: a voter may need its snapshot to learn of deletes.
-    pub(super) fn has_room_for_snapshot(&mut self, bytes: u64) -> bool {
-        let placed = self.placement.map().and_then(|map| map.shard(self.group.shard()?));
-        let is_move = placed
-            .is_some_and(|placed| placed.voters().all(|voter| voter.id.node() != self.config.node));
-        let rooms = &mut self.disk.rooms;
-        let is_limited = is_move && self.config.guards.has(NodeGuard::MovesNeedRoom);
-        let Some(room) = rooms.measured.filter(|_| is_limited) else { return true };
-        if rooms.received.saturating_mul(self.config.workers.into()) >= room.intake_max() {
-            self.disk.eviction.want(self.now, bytes);
-            return false;
-        }
-        rooms.received += bytes;
-        true
     }
 }

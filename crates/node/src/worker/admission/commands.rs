@@ -19,7 +19,7 @@ use crate::guard::NodeGuard;
 use crate::pending::Kind;
 use crate::worker::quotas::Verdict;
 use crate::worker::replicas::table::Replicas;
-use crate::worker::requests::large::Command;
+use crate::worker::requests::command::Command;
 
 /// When a command may enter its replica's queue.
 pub(in crate::worker) enum Admitted {

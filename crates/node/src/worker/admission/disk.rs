@@ -1,8 +1,9 @@
 //! Owns what a worker knows about the disk, the log and the memory of its node and of the other nodes, and announces its own figures.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ringfort_cluster::NodeRoom;
 use ringfort_engine::StorageEngine;
 use ringfort_log::Headroom;
 use ringfort_proto::peer::{self, Channel};
@@ -14,6 +15,7 @@ use super::exemptions::Reserves;
 use super::lost_files::LostFiles;
 use super::memory::{FullMemory, MemoryAdmission};
 use super::peer_budgets::PeerDiskSpace;
+use crate::guard::NodeGuard;
 use crate::outbox::Outbox;
 use crate::worker::maintenance::eviction::Eviction;
 use crate::worker::replicas::table::Replicas;
@@ -278,6 +280,26 @@ impl DiskAdmission {
         };
         self.eviction.announce(&mut space);
         Some(space)
+    }
+
+    pub(in crate::worker) fn all_rooms(
+        &self,
+        config: &WorkerConfig,
+    ) -> BTreeMap<NodeNumber, NodeRoom> {
+        let mut rooms = self.rooms.peers.clone();
+        rooms.extend(self.own_room().map(|room| (config.node, room)));
+        if !config.guards.has(NodeGuard::MovesNeedRoom) {
+            rooms.values_mut().for_each(|room| *room = NodeRoom::UNLIMITED);
+        }
+        rooms
+    }
+
+    /// The room of this node, as other nodes learn it.
+    fn own_room(&self) -> Option<NodeRoom> {
+        let Rooms { measured, evictable, .. } = self.rooms;
+        let room = measured?.with_evictable(if self.eviction.is_on() { evictable } else { 0 });
+        // The free space does not show a quota.
+        Some(if self.headroom.is_short() { room.without_disk() } else { room })
     }
 }
 

@@ -16,7 +16,7 @@ use ringfort_request::{Condition, Operation, ShardStep, TxnStep};
 use ringfort_types::{GroupId, Monotonic};
 
 use super::shared_reserve::{Draw, Reserve};
-use crate::worker::requests::large::Command;
+use crate::worker::requests::command::Command;
 
 /// The reserve for overwrites of all workers of a node. It is half of the smallest reserve of memory, and writes are charged more than
 /// twice the memory that they keep.

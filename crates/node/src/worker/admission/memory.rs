@@ -13,7 +13,6 @@ use ringfort_replica::command::{
 use ringfort_request::Code;
 use ringfort_types::{Entry, FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId};
 
-use super::gate::Gate;
 use super::memory_budget::{Memory, MemoryReport, MemoryShare, memory_remedy};
 use super::peer_budgets::PeerDiskSpace;
 use crate::worker::{Worker, open_shards};
@@ -198,7 +197,7 @@ impl MemoryAdmission {
     }
 
     /// Takes a message of another leader, without the entries for which there is no memory. Returns whether anything is left of it.
-    fn accept(
+    pub(super) fn accept(
         &mut self,
         message: &mut Message,
         is_overwrite: impl Fn(&CommandOperation) -> bool,
@@ -302,23 +301,5 @@ impl Worker {
         // Whether this node has almost no memory for growth, or less than a recently refused put needed.
         let is_out_of_memory = self.disk.memory.own() < self.disk.memory.peers.needed(self.now);
         MemoryReport { refused, is_full: is_full || is_out_of_memory }
-    }
-}
-
-impl Gate<'_> {
-    /// Removes the entries from a message for which there is no memory. The leader sends them again later. Returns whether anything is left of
-    /// the message. The catalog is exempt.
-    pub(in crate::worker) fn fit_into_memory(&mut self, message: &mut Message) -> bool {
-        if let Body::Snapshot { data, .. } = &message.body
-            && !self.has_room_for_snapshot(data.len() as u64)
-        {
-            return false;
-        }
-        let Self { group, replicas, .. } = *self;
-        let is_overwrite = |operation: &CommandOperation| {
-            let engine = replicas.engine.as_ref();
-            replicas.get(group).is_ok_and(|open| open.replica.is_overwritten_by(engine, operation))
-        };
-        group == GroupId::CATALOG || self.disk.memory.accept(message, is_overwrite)
     }
 }

@@ -27,6 +27,7 @@ mod disk_budget;
 mod exemptions;
 mod fullness;
 mod gate;
+mod intake;
 mod judge;
 mod lost_files;
 mod measurement;
@@ -46,7 +47,7 @@ pub use fullness::{Fullness, FullnessMonitor};
 pub(super) use gate::Gate;
 pub(super) use judge::{Demand, Limit, judge};
 pub use measurement::{AdmissionReport, Measurement};
-pub(super) use memory::FullMemory;
+
 pub use memory_budget::{Memory, MemoryReport, MemoryShare, memory_remedy};
 pub(crate) use own_capacity::room_for;
 pub use own_capacity::room_of;

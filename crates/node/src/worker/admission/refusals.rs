@@ -9,9 +9,9 @@ use ringfort_types::{NodeNumber, Outcome, ReplicaId, join_names};
 
 use super::disk::{DiskAdmission, Full};
 use super::memory::FullMemory;
-use super::shard::Shard;
+use super::shard::{Shard, prospect_of};
 use crate::pending::Kind;
-use crate::worker::maintenance::eviction::{Prospect, prospect_of};
+use crate::worker::maintenance::eviction::Prospect;
 use crate::worker::maintenance::queues;
 use crate::worker::replicas::table::Replicas;
 

@@ -8,6 +8,7 @@ use ringfort_types::{GroupId, NodeNumber, ReplicaId};
 use super::disk::{DiskAdmission, Full};
 use super::memory::FullMemory;
 use crate::worker::WorkerConfig;
+use crate::worker::maintenance::eviction::{Prospect, nodes_of};
 use crate::worker::replicas::table::Replicas;
 
 /// Why a shard's tables have too many unmerged files. The remaining flushes are then left to deletes, which may be what makes a compaction
@@ -170,6 +171,33 @@ impl<'a> Shard<'a> {
             });
         of_quorum.is_some_and(|bytes| growth > bytes).then_some(Full::QuorumOfDisks)
     }
+}
+
+/// What the nodes that lack room do for a put. Of several, one that makes room counts.
+pub(in crate::worker) fn prospect_of(
+    shard: &Shard<'_>,
+    full: Full,
+    growth: u64,
+) -> Option<Prospect> {
+    let DiskAdmission { eviction, peers: disks, memory, .. } = shard.disk;
+    let others = nodes_of(shard.configuration?)
+        .filter(|node| *node != shard.node && !disks.is_silent(*node));
+    let policies: Vec<_> = match full {
+        Full::Memory(FullMemory::Own) if !memory.holds_data() => Vec::new(),
+        Full::OwnDisk | Full::Memory(FullMemory::Own) => vec![eviction.own],
+        Full::Memory(FullMemory::Other(node)) => vec![eviction.of_peer(node)],
+        // The next measurement shows which node it is, if any.
+        Full::Memory(FullMemory::Unmeasured) => {
+            let all = others.map(|node| eviction.of_peer(node)).chain([eviction.own]);
+            all.filter(|policy| policy.prospect(growth) == Some(Prospect::Room)).collect()
+        }
+        Full::QuorumOfDisks => {
+            let full = others.filter(|node| disks.of(*node, shard.group) < growth);
+            full.map(|node| eviction.of_peer(node)).collect()
+        }
+    };
+    let prospects = policies.into_iter().filter_map(|policy| policy.prospect(growth));
+    prospects.min_by_key(|prospect| *prospect != Prospect::Room)
 }
 
 #[cfg(test)]

@@ -14,7 +14,6 @@ use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId};
 
 use crate::eviction::{EvictionState, EvictionSurvey, KEY_OVERHEAD_BYTES};
 use crate::worker::Worker;
-use crate::worker::admission::{DiskAdmission, Full, FullMemory, Shard};
 use crate::worker::replicas::table::OpenReplica;
 
 /// A put that has waited is remembered for this long. That covers the time between two announcements.
@@ -27,7 +26,7 @@ const RECLAIM_SHARE_URGENT: u64 = 64;
 /// What a worker knows about the eviction of all nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Eviction {
-    own: Policy,
+    pub(in crate::worker) own: Policy,
     /// This node is short of room.
     pub(in crate::worker) is_short: bool,
     /// The other nodes whose state is not `Off`.
@@ -46,7 +45,7 @@ pub(crate) struct Eviction {
 
 /// Whether a node makes room, and for which puts.
 #[derive(Clone, Copy, Debug, Default)]
-struct Policy {
+pub(in crate::worker) struct Policy {
     state: EvictionState,
     /// The largest growth of one put. `None`: any.
     put_max: Option<u64>,
@@ -63,7 +62,7 @@ pub(in crate::worker) enum Prospect {
 
 impl Policy {
     /// `None` if the node does not evict.
-    fn prospect(self, growth: u64) -> Option<Prospect> {
+    pub(in crate::worker) fn prospect(self, growth: u64) -> Option<Prospect> {
         let reason = match self.state {
             EvictionState::Off => return None,
             EvictionState::On if self.put_max.is_none_or(|max| growth <= max) => {
@@ -171,7 +170,7 @@ impl Eviction {
         self.peers.insert(from, Policy { state, put_max: space.put_max_bytes });
     }
 
-    fn of_peer(&self, node: NodeNumber) -> Policy {
+    pub(in crate::worker) fn of_peer(&self, node: NodeNumber) -> Policy {
         self.peers.get(&node).copied().unwrap_or_default()
     }
 }
@@ -247,33 +246,6 @@ impl Worker {
             }
         }
     }
-}
-
-/// What the nodes that lack room do for a put. Of several, one that makes room counts.
-pub(in crate::worker) fn prospect_of(
-    shard: &Shard<'_>,
-    full: Full,
-    growth: u64,
-) -> Option<Prospect> {
-    let DiskAdmission { eviction, peers: disks, memory, .. } = shard.disk;
-    let others = nodes_of(shard.configuration?)
-        .filter(|node| *node != shard.node && !disks.is_silent(*node));
-    let policies: Vec<_> = match full {
-        Full::Memory(FullMemory::Own) if !memory.holds_data() => Vec::new(),
-        Full::OwnDisk | Full::Memory(FullMemory::Own) => vec![eviction.own],
-        Full::Memory(FullMemory::Other(node)) => vec![eviction.of_peer(node)],
-        // The next measurement shows which node it is, if any.
-        Full::Memory(FullMemory::Unmeasured) => {
-            let all = others.map(|node| eviction.of_peer(node)).chain([eviction.own]);
-            all.filter(|policy| policy.prospect(growth) == Some(Prospect::Room)).collect()
-        }
-        Full::QuorumOfDisks => {
-            let full = others.filter(|node| disks.of(*node, shard.group) < growth);
-            full.map(|node| eviction.of_peer(node)).collect()
-        }
-    };
-    let prospects = policies.into_iter().filter_map(|policy| policy.prospect(growth));
-    prospects.min_by_key(|prospect| *prospect != Prospect::Room)
 }
 
 pub(in crate::worker) fn nodes_of(

@@ -4,5 +4,6 @@ pub(super) mod candidates;
 pub(super) mod compactions;
 pub(super) mod eviction;
 pub(super) mod flush;
+mod flushing;
 pub(crate) mod queues;
 pub(super) mod retention;

@@ -21,21 +21,6 @@ const SQUEEZED_BYTES_MIN: u64 = 1 << 20;
 /// History takes at most this fraction of the memory, if that holds the data.
 const MEMORY_SHARE: u64 = 8;
 
-/// How much history a node keeps.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HistoryLimits {
-    /// Older changes are removed, and a prefix without a reader for this long is recorded no more.
-    pub age_max: Duration,
-    /// The maximum size of the history of all replicas of the node together, in bytes.
-    pub bytes_max: u64,
-}
-
-impl Default for HistoryLimits {
-    fn default() -> Self {
-        Self { age_max: Duration::from_secs(3600), bytes_max: 256 << 20 }
-    }
-}
-
 #[derive(Debug, Default)]
 pub(in crate::worker) struct Retention {
     due: Monotonic,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ringfort_request::{Stage, Stages};
 use ringfort_types::{Monotonic, NodeNumber};
 
-use crate::worker::Waiter;
+use crate::worker::requests::waiter::{Search, Waiter};
 
 /// A request that was forwarded.
 #[derive(Debug)]
@@ -26,21 +26,6 @@ struct Attempt {
     sent: Monotonic,
     /// The stages that the answer to the attempt has reported. `None` until the answer arrives.
     stages: Option<Stages>,
-}
-
-/// The search for a node that serves a request.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Search {
-    time: Duration,
-    unanswered_by: Option<NodeNumber>,
-}
-
-impl Search {
-    /// Adds the search to the stages that followed it.
-    pub(in crate::worker) fn before(self, mut stages: Stages) -> Stages {
-        stages.unanswered_by = self.unanswered_by;
-        stages.with(Stage::FindLeader, self.time)
-    }
 }
 
 impl Forwarding {

@@ -14,7 +14,8 @@ use super::term_checks::Witness;
 use crate::forward::{Forwardable, Forwarded, Returned};
 use crate::guard::NodeGuard;
 use crate::outbox::Outbox;
-use crate::worker::{Waiter, Worker};
+use crate::worker::Worker;
+use crate::worker::requests::waiter::Waiter;
 
 /// Refuses another node's read, because too many bytes of answers wait for that node.
 const TOO_MANY_ANSWERS: &str = "too many answers are already waiting for the node that asked";

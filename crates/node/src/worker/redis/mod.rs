@@ -12,187 +12,48 @@
 //!
 //! A round is never forwarded or proposed again: the connections repeat their requests, and the shard remembers their answers.
 
+mod bounds;
 pub(super) mod counting;
+mod event;
 mod long;
 mod progress;
 mod queue;
 mod reply_pace;
 mod room;
+mod rounds;
 mod run;
 mod sight;
 mod sweep;
 mod turn;
 mod waits;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use ringfort_redis::ScriptHost;
 use ringfort_redis::connection::error_of;
 use ringfort_redis::long::is_kill;
-use ringfort_redis::{Leader, ScriptHost};
-use ringfort_replica::Replica;
-use ringfort_request::quota::Quotas;
-use ringfort_request::redis::{Effect, Ending, RedisAnswer, RedisRequest, RedisWait};
+use ringfort_request::redis::{Ending, RedisAnswer, RedisRequest, RedisWait};
 use ringfort_request::{Cause, Code, Context, Refusal, RequestResult, Stage, Stages};
-use ringfort_types::{ClusterId, GroupId, Monotonic, Outcome, SessionId, ShardId, ShardTime};
+use ringfort_types::{ClusterId, GroupId, Monotonic, Outcome, ShardId};
 
+use super::Worker;
 use super::admission::{Queued, unqueued};
-use super::quotas::Ledger;
-use super::{Waiter, Worker};
+use super::requests::waiter::Waiter;
 use crate::guard::NodeGuard;
-use crate::limits::WorkerLimits;
 use crate::pending::Kind;
+use bounds::{LONG_WORK, TURN_WORK};
+use event::Event;
 pub use long::LongProgram;
-use long::LongPrograms;
-use queue::{Pause, Queue, Waiting};
-use room::{Exemptions, Shortage};
+use queue::{Pause, Waiting};
+use room::Shortage;
+pub(super) use rounds::Rounds;
+use rounds::{Proposed, abandoned_answers};
 use run::Ran;
-use turn::{Event, Turn};
-use waits::Waits;
+use turn::Turn;
 
-/// After this much work, further requests wait for the next turn, so that heartbeats and other shards are not delayed.
-const TURN_WORK: Duration = Duration::from_millis(5);
-/// After a longer program, its shard runs no program for a while. The other shards then get the turns that their writes need.
-const LONG_WORK: Duration = Duration::from_millis(20);
-/// A shard that has lacked memory for answers this long discards the large answers that are as old. A connection that still runs has got
-/// its answer by then, even after an election. If it has not, it is closed.
-const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 /// The requests that wait for one locked database, or for the cache of one database, may take this fraction of the worker's limits.
 const LOCKED_SHARE: usize = 16;
-
-/// Counters of a worker's rounds since its start.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct RoundStats {
-    pub rounds: u64,
-    /// Requests that ran in rounds.
-    pub requests: u64,
-    /// Those of the requests that shared a series with other requests.
-    pub requests_in_series: u64,
-    /// Repeated requests that got their remembered answer.
-    pub replayed: u64,
-    /// Requests that were paused for a lock, the disk, or room.
-    pub paused: u64,
-    /// Pages of removed collections whose deletion was proposed.
-    pub swept: u64,
-    /// Large answers that were discarded before their connections had released them.
-    pub answers_discarded: u64,
-    /// Redis keys that have expired while this worker led their shard.
-    pub expired: u64,
-    /// Long programs that have locked their database. A program that runs again counts again.
-    pub long_runs: u64,
-    /// Long programs that have changed nothing because of a limit, a lack of room, or `SCRIPT KILL`.
-    pub long_failures: u64,
-    /// Pieces that long programs have staged.
-    pub pieces: u64,
-    /// Values of which a round or a piece has logged only the changes.
-    pub patches: u64,
-}
-
-impl RoundStats {
-    fn count_patches(&mut self, effects: &[Effect]) {
-        self.patches +=
-            effects.iter().filter(|it| matches!(it, Effect::Patch { .. })).count() as u64;
-    }
-}
-
-/// A round that is in the log.
-struct Proposed {
-    group: GroupId,
-    requests: Vec<(Waiting, RedisAnswer)>,
-    /// The keys for which blocked commands may have to be woken.
-    keys: Vec<Bytes>,
-}
-
-pub(super) struct Rounds {
-    queues: BTreeMap<GroupId, Queue>,
-    /// A turn begins with this group, which an earlier turn did not reach.
-    first: GroupId,
-    proposed: BTreeMap<u64, Proposed>,
-    waits: Waits,
-    /// The groups that may have pages to sweep. Each tick gives them a round, even without requests.
-    pub(super) unswept: BTreeSet<GroupId>,
-    /// The groups that lack memory for answers, and since when.
-    pub(super) short_of_answers: BTreeMap<GroupId, Monotonic>,
-    pub(super) counting: counting::Counting,
-    leader: Leader,
-    /// Tells the clocks of this cluster's shards from those of other clusters.
-    clock_id: u64,
-    long: LongPrograms,
-    exemptions: Exemptions,
-    /// The work since the last turn began.
-    work: Duration,
-    /// The work of slow rounds and slices since the last tick.
-    long_work: Duration,
-    /// Whether a turn has work to do.
-    pub(super) due: bool,
-    /// The requests that are not answered, in all and for each database.
-    pub(super) queued: Queued,
-    by_database: BTreeMap<u32, Queued>,
-}
-
-impl Rounds {
-    pub(super) fn new(seed: u64, limits: &WorkerLimits) -> Self {
-        let mut leader = Leader::new(seed);
-        (leader.page_bytes, leader.limits) = (limits.redis_page_bytes, limits.redis_programs);
-        Self {
-            queues: BTreeMap::new(),
-            first: GroupId::CATALOG,
-            proposed: BTreeMap::new(),
-            waits: Waits::default(),
-            unswept: BTreeSet::new(),
-            short_of_answers: BTreeMap::new(),
-            counting: counting::Counting::new(limits.redis_listed_keys_max),
-            leader,
-            clock_id: 0,
-            long: LongPrograms::new(limits.redis_reply_idle_max),
-            exemptions: Exemptions::default(),
-            work: Duration::ZERO,
-            long_work: Duration::ZERO,
-            due: false,
-            queued: Queued::default(),
-            by_database: BTreeMap::new(),
-        }
-    }
-
-    /// Sets the memory that the worker can still use, which limits that of scripts and long programs.
-    pub(super) fn set_free_bytes(&mut self, bytes: u64, workers: u64) {
-        self.leader.free_bytes = bytes;
-        self.long.set_free_bytes(bytes, workers);
-    }
-
-    pub(super) fn set_quotas(&mut self, quotas: Arc<Quotas>) {
-        self.leader.quotas = quotas;
-    }
-
-    /// Resumes the requests of a group whose quotas may have room again.
-    pub(super) fn handle_usage_changed(&mut self, group: GroupId, ledger: &Ledger) {
-        if let Some(queue) = self.queues.get_mut(&group) {
-            queue.resume(|pause| matches!(pause, Pause::Quota(id) if !ledger.awaits_eviction(id)));
-        }
-    }
-
-    /// A group that this worker leads has long programs in its applied state.
-    pub(super) fn handle_programs(&mut self, group: GroupId) {
-        self.due |= self.long.add_group(group);
-    }
-
-    /// Whether a transfer of a group's leadership would restart a long program, or cut off a reply.
-    pub(super) fn pins(&self, group: GroupId) -> bool {
-        self.long.pins(group)
-    }
-
-    /// The engine has read something for a group.
-    pub(super) fn handle_fetched(&mut self, group: GroupId) {
-        if let Some(queue) = self.queues.get_mut(&group) {
-            queue.resume(|pause| pause == Pause::Fetch);
-        }
-        if self.unswept.contains(&group) {
-            self.queues.entry(group).or_default().sweeps = true;
-        }
-    }
-}
 
 impl Worker {
     /// Gives Redis scripts a clock and a log.
@@ -427,20 +288,6 @@ fn late_result(worker: &mut Worker, now: Monotonic, waiting: &Waiting) -> Reques
         Refusal::of(Cause::DatabaseBusy).with_detail(holder.to_string())
     });
     Err(refusal.with_outcome(Outcome::NotApplied))
-}
-
-/// The requests whose answers a shard discards, because it has lacked memory for answers `since` a time.
-fn abandoned_answers(
-    replica: &Replica,
-    now: Monotonic,
-    since: Monotonic,
-) -> impl Iterator<Item = (SessionId, u64)> {
-    let age_ms = u64::try_from(ABANDONED_AFTER.as_millis()).unwrap_or(u64::MAX);
-    let time = ShardTime(replica.shard_time(now).0.saturating_sub(age_ms));
-    (now.since(since) >= ABANDONED_AFTER)
-        .then(|| replica.large_answers_since(time))
-        .into_iter()
-        .flatten()
 }
 
 /// Answers the requests of a round whose entry has been applied, or has failed.

@@ -8,9 +8,9 @@ use ringfort_replica::RoundWait;
 use ringfort_request::redis::RedisRequest;
 use ringfort_types::Monotonic;
 
-use super::LONG_WORK;
+use super::bounds::LONG_WORK;
 use super::progress::Progress;
-use crate::worker::Waiter;
+use crate::worker::requests::waiter::Waiter;
 
 /// The deadline of a round without requests.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(5);

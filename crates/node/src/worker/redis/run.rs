@@ -16,6 +16,7 @@ use ringfort_request::redis::{Obstacle, PieceRequest, RedisAnswer, RedisRequest,
 use ringfort_request::{Cause, Code, Refusal};
 use ringfort_types::{GroupId, Monotonic, Outcome, SessionId};
 
+use super::bounds::SMALL_ANSWER_BYTES;
 use super::long::{LongPrograms, owner_of};
 use super::progress::FETCHES_MAX;
 use super::queue::{Pause, Waiting};
@@ -33,8 +34,6 @@ const BLOCKING_READ_TIME: Duration = Duration::from_micros(100);
 const BLOCKING_TIME_MAX: Duration = Duration::from_millis(200);
 /// A run with this much work is repeated only when all its reads have ended.
 const COSTLY_WORK: Duration = Duration::from_micros(100);
-/// An answer of this size is remembered even if the memory for answers is full. The number of connections bounds such answers.
-pub(super) const SMALL_ANSWER_BYTES: usize = 2048;
 
 /// The result of running a request.
 pub(super) enum Ran {

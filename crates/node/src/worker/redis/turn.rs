@@ -1,38 +1,27 @@
 //! The work of one shard's Redis requests in one turn of the worker: its reads, and at most one round.
 
 use ringfort_redis::Moment;
+use ringfort_replica::RoundWait;
 use ringfort_replica::command::Round;
-use ringfort_replica::{MachineError, RoundWait, Ticket};
 use ringfort_request::redis::keys::{CollectionHead, is_name};
 use ringfort_request::redis::{Effect, RedisAnswer};
-use ringfort_request::{Cause, Refusal, RequestResult};
+use ringfort_request::{Cause, Refusal};
 use ringfort_types::{FeatureLevel, GroupId, Monotonic, Outcome};
 
+use super::Rounds;
+use super::bounds::{LONG_WORK, TURN_WORK};
+use super::event::Event;
 use super::queue::{Pause, Queue, WAIT_MAX, Waiting};
 use super::room::Room;
+use super::rounds::{Proposed, abandoned_answers};
 use super::run::{Ran, Runner};
-use super::{LONG_WORK, Proposed, RoundStats, Rounds, TURN_WORK, abandoned_answers};
 use crate::guard::NodeGuard;
 use crate::pending::{Kind, Pending};
-use crate::worker::admission::{Demand, DiskAdmission, Limit, Shard, judge};
+use crate::worker::admission::{Demand, DiskAdmission, Shard, judge};
 use crate::worker::quotas::Ledger;
 use crate::worker::replicas::table::Replicas;
-use crate::worker::{Waiter, WorkerConfig};
-
-/// What the worker has to handle after the programs have run.
-pub(super) enum Event {
-    Finished(Waiting, RequestResult),
-    Refused(Waiting, Limit),
-    /// A node has no room for this growth.
-    LacksRoom(Waiting, u64),
-    /// A node has no room for this growth of the long program of this database.
-    ProgramLacksRoom(u32, u64),
-    /// The long program of this database has to fail.
-    ProgramIsRefused(u32, Limit),
-    RoundIsRefused(Ticket, Refusal),
-    /// The engine has failed, and the replica must stop.
-    Failed(MachineError),
-}
+use crate::worker::requests::waiter::Waiter;
+use crate::worker::{RoundStats, WorkerConfig};
 
 pub(super) struct Turn<'a> {
     pub(super) group: GroupId,
@@ -257,7 +246,7 @@ impl Turn<'_> {
         let result = work(&mut runner, &mut room);
         let (work, growth) = (runner.work(), room.growth_of(runner.size()));
         rounds.work += work;
-        if work >= super::LONG_WORK {
+        if work >= LONG_WORK {
             rounds.long_work += work;
         }
         let finished = runner.finish();

@@ -17,8 +17,8 @@ use ringfort_request::{Cause, Refusal, RequestResult};
 use ringfort_types::{GroupId, Monotonic, Version};
 
 use super::sight::{Lookout, Sight};
-use crate::worker::Waiter;
 use crate::worker::replicas::table::Replicas;
+use crate::worker::requests::waiter::Waiter;
 
 /// The most memory that the waits of a worker may take.
 const BYTES_MAX: usize = 32 << 20;

@@ -21,37 +21,10 @@ use ringfort_raft::{SnapshotId, SnapshotMeta};
 use ringfort_replica::{Install, MachineError, Output};
 use ringfort_types::{GroupId, Monotonic};
 
+use super::installing::{Installing, Stage};
 use crate::checkpoint::{RETRY_DELAY, next_generation};
 use crate::worker::Worker;
 use crate::worker::maintenance::flush::Record;
-
-/// A snapshot in the store that is not yet recorded in the log.
-#[derive(Debug)]
-pub(in crate::worker) struct Installing {
-    snapshot: SnapshotMeta,
-    stage: Stage,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-enum Stage {
-    /// Waits to be flushed: not before this time, and not while another flush of the store is under way.
-    Waiting(Monotonic),
-    /// Is being flushed as this generation.
-    Flushing(Generation),
-    /// The record of the installed snapshot is being written to the log.
-    Recording,
-}
-
-impl Installing {
-    fn may_be_flushed(&self, now: Monotonic) -> bool {
-        matches!(self.stage, Stage::Waiting(not_before) if not_before <= now)
-    }
-
-    /// Whether the snapshot is being flushed.
-    pub(in crate::worker) fn is_flushing(&self) -> bool {
-        matches!(self.stage, Stage::Flushing(_))
-    }
-}
 
 impl Worker {
     /// Loads complete snapshots into their stores.

@@ -20,13 +20,6 @@ use crate::worker::{LifecycleError, Worker, name_of};
 /// Interval between two questions about the same replica.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Groups of which this worker holds a replica that the newest map does not name.
-#[derive(Debug, Default)]
-pub(in crate::worker) struct UnnamedReplicas {
-    groups: BTreeSet<GroupId>,
-    next_ask: Monotonic,
-}
-
 impl Worker {
     /// Compares the replica that is here with a newer placement of its group.
     pub(in crate::worker) fn note_placement(&mut self, group: GroupId, placement: &ShardPlacement) {

@@ -9,13 +9,12 @@ use ringfort_request::{Code, Refusal};
 use ringfort_types::{FeatureLevel, GroupId, Index, Monotonic, ReplicaId, ShardId};
 
 use super::closed::{ClosedGroup, closed};
-use super::install::Installing;
-use super::lifecycle::ReplicaSettings;
+use super::installing::Installing;
 use crate::clocks::Clocks;
 use crate::downtime::SavedReadings;
 use crate::downtime::Unreported;
 use crate::reclaim::Garbage;
-use crate::worker::name_of;
+use crate::worker::{ReplicaSettings, name_of};
 
 /// Whether a group needed no tick at the latest one, and nothing has happened to it since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,10 +10,11 @@ use ringfort_request::{
 };
 use ringfort_types::{GroupId, Key, Monotonic, ShardId};
 
+use super::command::Command;
 use super::dispatch::Place;
-use super::large::Command;
+use super::waiter::Waiter;
 use crate::pending::Kind;
-use crate::worker::{Waiter, Worker};
+use crate::worker::Worker;
 
 /// Limits the bytes of values in the answer to one batch. The sizes are those at the start of the batch, and include large values under
 /// way.

@@ -8,15 +8,16 @@ use ringfort_request::{
 };
 use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, ShardId, shard_of_token};
 
+use super::command::Command;
 use super::follows;
-use super::large::Command;
 use super::stale::is_recent;
 use super::table::Wanted;
+use super::waiter::Waiter;
 use crate::guard::NodeGuard;
 use crate::handle::Handle;
 use crate::pending::Kind;
 use crate::worker::admission::{Admitted, Queued, unqueued};
-use crate::worker::{TxnAccess, Waiter, Worker, redis};
+use crate::worker::{TxnAccess, Worker, redis};
 
 /// Where a request for a shard is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

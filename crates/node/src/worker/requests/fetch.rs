@@ -21,9 +21,10 @@ use ringfort_request::{
 use ringfort_types::{GroupId, Key, Monotonic, ShardId};
 
 use super::dispatch::Place;
+use super::waiter::Waiter;
 use crate::pending::Kind;
+use crate::worker::Worker;
 use crate::worker::admission::refused;
-use crate::worker::{Waiter, Worker};
 
 /// A request is executed after it was fetched this many times even if not all it reads is in memory, because the cache may be too small.
 const FETCHES_MAX: u32 = 8;

@@ -15,7 +15,8 @@ use ringfort_request::{
 
 use ringfort_types::{GroupId, Monotonic};
 
-use crate::worker::{Waiter, Worker};
+use super::waiter::Waiter;
+use crate::worker::Worker;
 
 /// The most reads that wait on one worker.
 const WAITING_MAX: usize = 1 << 17;

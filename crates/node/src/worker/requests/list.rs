@@ -14,19 +14,18 @@ use ringfort_request::{
     Cause, Code, Consistency, Context, Found, Item, List, Operation, Page, Principal, Refusal,
     Request, RequestResult, Response, Trace,
 };
-use ringfort_types::{
-    GroupId, Key, Monotonic, NamespaceId, NodeNumber, ShardId, shard_of_token, token_of_prefix,
-};
+use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, NodeNumber, ShardId};
 
-use super::answers::Gathered;
 use super::dispatch::Place;
+use super::gatherings::Gathered;
 use super::stale::{is_recent, milliseconds, renew_bound};
+use super::waiter::Waiter;
 use crate::guard::NodeGuard;
 use crate::listing::{Ahead, Fetch, Listing};
 use crate::page_shape::PageShape;
 use crate::pending::Kind;
 use crate::worker::replicas::table::Replicas;
-use crate::worker::{Waiter, Worker};
+use crate::worker::{Worker, shards_of_worker};
 
 /// Shards in which all listings together read ahead. More would push each other's records out of the cache.
 const AHEAD_SHARDS_MAX: usize = 128;
@@ -511,22 +510,5 @@ fn query_of(list: &List, part: Fetch<'_>) -> ListQuery {
         limit: part.keys,
         records_max: part.records,
         key_bytes_max: part.key_bytes,
-    }
-}
-
-/// The shards of a cluster that belong to one of a node's workers and may have keys with a prefix.
-#[must_use]
-pub(crate) fn shards_of_worker(
-    worker: u32,
-    workers: u32,
-    shards: u32,
-    prefix: &[u8],
-) -> Vec<ShardId> {
-    match token_of_prefix(NamespaceId::default(), prefix) {
-        None => (worker..shards).step_by(workers as usize).map(ShardId).collect(),
-        Some(token) => {
-            let shard = shard_of_token(token, shards);
-            (shard.0 % workers == worker).then_some(shard).into_iter().collect()
-        }
     }
 }

@@ -2,11 +2,14 @@
 
 pub(super) mod answers;
 pub(super) mod batch;
+pub(super) mod command;
 pub(super) mod dispatch;
 pub(super) mod fetch;
 pub(super) mod follows;
+pub(super) mod gatherings;
 pub(super) mod large;
 pub(super) mod list;
 pub(super) mod stale;
 pub(super) mod table;
 pub(super) mod transactions;
+pub(super) mod waiter;

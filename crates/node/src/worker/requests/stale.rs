@@ -14,8 +14,9 @@ use ringfort_request::{Cause, Code, Context, Get, GetResult, Refusal, RequestRes
 use ringfort_types::{GroupId, Key, Monotonic, ShardId};
 
 use super::dispatch::Place;
+use super::waiter::Waiter;
 use crate::pending::Kind;
-use crate::worker::{Waiter, Worker};
+use crate::worker::Worker;
 
 /// Longest wait for a first bound.
 const BOUND_WAIT_MAX: Duration = Duration::from_secs(1);

@@ -6,9 +6,10 @@ use ringfort_replica::Ticket;
 use ringfort_request::{Operation, RequestResult, Stages};
 use ringfort_types::{GroupId, Key};
 
-use super::answers::{Gatherings, Waiter};
 use super::follows::Follows;
+use super::gatherings::Gatherings;
 use super::transactions::Inbox;
+use super::waiter::Waiter;
 use crate::handle::Handle;
 use crate::pending::Pending;
 
@@ -86,9 +87,4 @@ impl RequestTable {
     pub(in crate::worker) fn has_answers(&self) -> bool {
         !self.to_host.is_empty()
     }
-}
-
-/// Bytes of the keys and values that a request read.
-pub(in crate::worker) fn read_bytes(result: &RequestResult) -> usize {
-    result.as_ref().map_or(0, ringfort_request::Response::read_bytes)
 }

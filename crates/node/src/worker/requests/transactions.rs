@@ -10,11 +10,12 @@ use ringfort_request::{
 use ringfort_types::{GroupId, Monotonic, ShardId};
 
 use super::batch::check_answer_size;
-use super::large::Command;
+use super::command::Command;
 use super::table::Wanted;
+use super::waiter::Waiter;
 use crate::pending::{Kind, result_of};
+use crate::worker::Worker;
 use crate::worker::admission::Queued;
-use crate::worker::{Waiter, Worker};
 
 /// A transaction whose home this worker leads. It waits like any request.
 #[derive(Debug)]

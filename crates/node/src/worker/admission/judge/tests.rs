@@ -4,7 +4,8 @@ use ringfort_request::Code;
 use ringfort_types::{Monotonic, NodeNumber, ReplicaId};
 
 use super::*;
-use crate::worker::admission::{DiskAdmission, FullMemory, MemoryShare};
+use crate::worker::admission::memory::FullMemory;
+use crate::worker::admission::{DiskAdmission, MemoryShare};
 
 /// What is wrong with a shard that has replicas on three nodes. A full disk or memory has 100 bytes left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

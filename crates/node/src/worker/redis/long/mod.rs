@@ -23,17 +23,16 @@ use ringfort_replica::{MachineError, Replica};
 use ringfort_request::redis::{RedisAnswer, RedisRequest, keys};
 use ringfort_types::{GroupId, Monotonic, Term};
 
-use super::ABANDONED_AFTER;
+use super::bounds::ABANDONED_AFTER;
 use super::room::Shortage;
 use crate::worker::replicas::table::Replicas;
 use listings::{Listings, Memory};
+pub(super) use program::owner_of;
 use program::{Need, Phase, Program, inline_bytes_max};
 use replies::Replies;
 pub use status::LongProgram;
 pub(super) use turn::poll;
 
-/// The most steps of one program that are in the log and not applied. Other writes of the shard wait behind these steps.
-const STEPS_MAX: usize = 4;
 /// The same for a flush. Its steps are tiny, and a million keys would take a thousand round trips without several of them under way.
 const FLUSH_STEPS_MAX: usize = 8;
 
@@ -73,14 +72,6 @@ pub(super) struct LongPrograms {
     has_worked: bool,
     /// Whether another turn has work to do.
     pub(super) is_due: bool,
-}
-
-pub(super) fn owner_of(request: &RedisRequest) -> ProgramOwner {
-    ProgramOwner {
-        database: request.database,
-        session: request.session,
-        sequence: request.sequence,
-    }
 }
 
 impl LongPrograms {

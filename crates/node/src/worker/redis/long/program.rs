@@ -16,23 +16,25 @@ use prost::Message;
 use ringfort_engine::StorageEngine;
 use ringfort_redis::long::{self, Outcome, Pause, Run};
 use ringfort_redis::{Error, Leader, Moment};
-use ringfort_replica::command::{Piece, ProgramAction, ProgramStep, RememberedAnswer, Round};
+use ringfort_replica::command::{
+    Piece, ProgramAction, ProgramOwner, ProgramStep, RememberedAnswer, Round,
+};
 use ringfort_replica::{BlockingReads, ProgramPhase, ProgramRecord, Reading, RedisReader, Replica};
 use ringfort_request::redis::{Obstacle, RedisAnswer, RedisRequest};
 use ringfort_types::{GroupId, Monotonic, SessionId, ShardTime, Term};
 
 use super::replies::Replies;
-use super::{STEPS_MAX, owner_of};
 use crate::guard::NodeGuard;
-use crate::worker::WorkerConfig;
 use crate::worker::admission::{Demand, DiskAdmission, Limit, growth};
 use crate::worker::quotas::Ledger;
-use crate::worker::redis::RoundStats;
+use crate::worker::redis::bounds::SMALL_ANSWER_BYTES;
+use crate::worker::redis::event::Event;
 use crate::worker::redis::progress::FETCHES_MAX;
 use crate::worker::redis::room::{Exemptions, Room, Shortage, Staging};
-use crate::worker::redis::run::SMALL_ANSWER_BYTES;
-use crate::worker::redis::turn::Event;
+use crate::worker::{RoundStats, WorkerConfig};
 
+/// The most steps of one program that are in the log and not applied. Other writes of the shard wait behind these steps.
+pub(super) const STEPS_MAX: usize = 4;
 /// The longest wait for transactions to leave the database, or for room.
 const STALL_MAX: Duration = Duration::from_secs(25);
 /// The longest wait for evictions from a full cache, which the lock would prevent.
@@ -421,4 +423,12 @@ pub(super) fn inline_bytes_max(request: &RedisRequest, piece_bytes: usize) -> us
 fn receipt(request: &RedisRequest, answer: &RedisAnswer) -> RememberedAnswer {
     let (session, sequence) = (SessionId(request.session), request.sequence);
     RememberedAnswer { session, sequence, answer: answer.encode_to_vec().into() }
+}
+
+pub(in crate::worker::redis) fn owner_of(request: &RedisRequest) -> ProgramOwner {
+    ProgramOwner {
+        database: request.database,
+        session: request.session,
+        sequence: request.sequence,
+    }
 }

@@ -7,11 +7,12 @@ use ringfort_replica::command::{ProgramAction, ProgramStep, Round};
 use ringfort_replica::{MachineError, ProgramPhase, Replica};
 use ringfort_types::{GroupId, Monotonic};
 
-use super::program::{Parts, Phase};
-use super::{FLUSH_STEPS_MAX, LongPrograms, STEPS_MAX};
+use super::program::{Parts, Phase, STEPS_MAX};
+use super::{FLUSH_STEPS_MAX, LongPrograms};
 use crate::guard::NodeGuard;
+use crate::worker::redis::event::Event;
 use crate::worker::redis::queue::Pause;
-use crate::worker::redis::turn::{Event, Turn};
+use crate::worker::redis::turn::Turn;
 
 /// Lets one program work, and proposes the steps that are due. Returns whether the replica has to be polled.
 pub(in crate::worker::redis) fn poll(turn: &mut Turn<'_>) -> bool {

@@ -1,0 +1,135 @@
+//! Passes a new map of the cluster to the parts that depend on the map. This file owns no state.
+
+use std::sync::Arc;
+
+use ringfort_cluster::control::{ClusterMap, ReadsBy};
+use ringfort_placement::ShardPlacement;
+use ringfort_raft::{Reads, Settings};
+use ringfort_request::redis::Events;
+use ringfort_types::{Epoch, FeatureLevel, GroupId, Monotonic, NodeNumber, ShardId};
+
+use super::Worker;
+use super::config::LEADERLESS_TIMEOUTS;
+
+impl Worker {
+    /// Returns a node, and an epoch by which it routed requests, that this node's member has to know ([`crate::Member::handle_epoch`]).
+    /// Each node is returned once until it sends another such request.
+    pub fn poll_epoch_heard(&mut self) -> Option<(NodeNumber, Epoch)> {
+        self.placement.epochs.pop_first()
+    }
+
+    /// The cluster's feature level, as far as this worker knows.
+    pub(crate) fn active_level(&self) -> FeatureLevel {
+        self.replicas.settings.levels.active
+    }
+
+    /// Handles a newer map of the cluster.
+    pub fn handle_map(&mut self, map: &Arc<ClusterMap>) {
+        crate::worker::quotas::define(self, map.quotas());
+        let is_first = !self.placement.is_known;
+        let earlier = self.placement.map.replace(Arc::clone(map));
+        // Only a map in which nothing but replicas has moved shares placements with an earlier one.
+        if let Some(earlier) = earlier
+            && map.groups().zip(earlier.groups()).any(|((_, new), (_, old))| new.is_copy_of(old))
+        {
+            return self.handle_moves(map, &earlier);
+        }
+        self.placement.due = false;
+        self.set_proposal_header(
+            map.settings().feature_level,
+            Events(map.settings().keyspace_events),
+        );
+        self.snapshot_rate.set_rate(match map.settings().balancer.bytes_per_second {
+            0 => self.config.snapshot_bytes_per_second,
+            of_node => (of_node / u64::from(self.config.workers)).max(1),
+        });
+        self.handle_placements(map.epoch(), map.shards());
+        // Members that hold no shard are nodes as well.
+        let members = map.members().map(|member| member.number);
+        self.placement.nodes.extend(members.filter(|number| *number != self.config.node));
+        let done = self.handle_placement(GroupId::CATALOG, map.catalog(), is_first);
+        self.report_placed(GroupId::CATALOG, done, true);
+    }
+
+    /// Handles the groups whose placement has changed since an earlier map.
+    fn handle_moves(&mut self, map: &ClusterMap, earlier: &ClusterMap) {
+        self.forwarder.handle_map(map.epoch(), map.shards());
+        self.forwarder.due = true;
+        for ((group, new), (_, old)) in map.groups().zip(earlier.groups()) {
+            if !new.is_copy_of(old) {
+                let done = self.handle_placement(group, new, false);
+                self.report_placed(group, done, true);
+            }
+        }
+        // A removed node is expected until its last replica is replaced.
+        let holds = |node: &NodeNumber| {
+            map.shards()
+                .iter()
+                .flat_map(ShardPlacement::replicas)
+                .any(|replica| replica.id.node() == *node)
+        };
+        self.placement.nodes.retain(|node| map.member(*node).is_some() || holds(node));
+    }
+
+    /// Makes all replicas of this worker, and those created later, put this feature level and these keyspace events into their entries.
+    /// The level never falls, even if an older map arrives later.
+    fn set_proposal_header(&mut self, active: FeatureLevel, events: Events) {
+        self.replicas.settings.keyspace_events = events;
+        let levels = &mut self.replicas.settings.levels;
+        let rises = active > levels.active;
+        levels.active = levels.active.max(active);
+        for group in self.replicas.groups().to_vec() {
+            if let Ok(open) = self.replicas.get_mut(group) {
+                open.replica.raise_level(active);
+                if active >= FeatureLevel::TERM_CHECKS {
+                    open.replica.allow_term_checks();
+                }
+                open.replica.set_keyspace_events(events);
+                // A quiescent follower asks for its leader's clock only in a poll.
+                if rises {
+                    self.replicas.mark_dirty(group);
+                }
+            }
+        }
+    }
+
+    /// Handles a newer map's placements of shards, in order.
+    pub fn handle_placements(&mut self, epoch: Epoch, shards: &[ShardPlacement]) {
+        self.forwarder.handle_map(epoch, shards);
+        let holders = shards.iter().flat_map(ShardPlacement::replicas);
+        self.placement.nodes = holders.map(|replica| replica.id.node()).collect();
+        self.placement.nodes.remove(&self.config.node);
+        self.forwarder.due = true;
+        let is_first = !std::mem::replace(&mut self.placement.is_known, true);
+        for (shard, placement) in (0..).map(ShardId).zip(shards) {
+            let group = GroupId::of_shard(shard);
+            let done = self.handle_placement(group, placement, is_first);
+            self.report_placed(group, done, true);
+        }
+    }
+}
+
+/// Gives all replicas, and those created later, the timeouts and the way of reading that the cluster has set.
+pub(in crate::worker) fn tick_timing(worker: &mut Worker, now: Monotonic) {
+    let Some(map) = worker.placement.map() else { return };
+    let (timing, reads) = (map.sites().timing, raft_reads(map.settings().reads));
+    let raft = &mut worker.replicas.settings.raft;
+    let formed = *worker.placement.formed.get_or_insert(*raft);
+    let timed = timing
+        .map_or(formed, |timing| formed.with_timing(timing.heartbeat, timing.election_timeout));
+    let new = Settings { reads, ..timed };
+    if new == *raft {
+        return;
+    }
+    *raft = new;
+    worker.forwarder.set_leaderless_max(new.election_timeout * LEADERLESS_TIMEOUTS);
+    for group in worker.replicas.groups().to_vec() {
+        if let Ok(open) = worker.replicas.get_mut(group) {
+            open.replica.set_timing(now, &new);
+        }
+    }
+}
+
+fn raft_reads(reads: ReadsBy) -> Reads {
+    if reads == ReadsBy::Lease { Reads::Lease } else { Reads::Index }
+}

@@ -204,8 +204,8 @@ pub use worker::admission::{
 };
 pub use worker::maintenance::queues::{LedQueues, StreamSpace};
 pub use worker::{
-    HistoryLimits, LifecycleError, LongProgram, Reach, RoundStats, ShardLead, ShardSummary, Worker,
-    WorkerConfig, WorkerError, WorkerStats, WorkerView,
+    HistoryLimits, LifecycleError, LongProgram, Reach, RoundStats, ShardLead, ShardSummary, Stores,
+    Worker, WorkerConfig, WorkerError, WorkerStats, WorkerView,
 };
 
 /// What a host runs next to the workers: the log, and the engines that it creates for them.

@@ -226,7 +226,7 @@ pub fn open(
     }
     spills::remove_leftovers(disk, |group| options.owner(group) == number)?;
     let missing = if missing_is_deleted { Retention::Only(Generation(0)) } else { Retention::All };
-    let kept = opened.worker.kept_generations(missing);
+    let kept = opened.worker.replicas.kept_generations(&opened.worker.config, missing);
     let removed = opened.worker.engine_mut().remove_leftovers(disk, &kept)?;
     if removed > 0 {
         opened.findings.push(format!("{removed} files of interrupted flushes were removed"));
@@ -398,7 +398,7 @@ fn is_alone(
 
 fn close(opened: &mut Opened, group: GroupId, closed: ClosedGroup) {
     opened.findings.push(format!("{} is closed: {}", name_of(group), closed.reason));
-    opened.worker.add_closed_group(group, closed);
+    opened.worker.replicas.add_closed(group, closed);
 }
 
 /// Whether a configuration among the entries names other replicas.
@@ -437,7 +437,7 @@ fn start_replica(
     let generation = Generation(restoring.base.generation);
     let quarantined = has_others(&restoring.initial_configuration, replica)
         || names_others(&restoring.entries, replica);
-    match opened.worker.start_replica(group, restoring) {
+    match opened.worker.stores().start_replica(group, restoring) {
         Ok(()) => Ok(()),
         Err(MachineError::Engine(error)) if !matches!(error, EngineError::Damaged { .. }) => {
             Err(error.into())

@@ -99,7 +99,7 @@ impl Worker {
     /// acknowledges entries, rather than continue without some of the records.
     pub(crate) fn stop_catalog(&mut self, reason: &str) {
         let reason = format!("{reason}; start a version that knows it, or report a bug");
-        drop(self.close_for(GroupId::CATALOG, reason.into()));
+        drop(self.stores().close_for(GroupId::CATALOG, reason.into()));
     }
 
     /// Proposes one atomic command to the catalog. Its answer comes with [`Worker::poll_catalog`]. The limits for clients do not apply:
@@ -197,7 +197,7 @@ impl Worker {
         {
             return Ok(());
         }
-        match self.propose_change(group, &changes) {
+        match self.stores().propose_change(group, &changes) {
             Ok(()) | Err(None) => Ok(()),
             Err(Some(error)) => Err(error),
         }

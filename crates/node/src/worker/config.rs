@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use ringfort_log::SourceId;
-use ringfort_types::{BootId, NamespaceId, NodeNumber, ShardId, shard_of_token, token_of_prefix};
+use ringfort_request::Request;
+use ringfort_types::{
+    BootId, GroupId, Key, NamespaceId, NodeNumber, ShardId, shard_of_token, token_of_prefix,
+};
 
 use crate::guard::NodeGuards;
 use crate::limits::WorkerLimits;
@@ -44,6 +47,29 @@ pub struct WorkerConfig {
     pub limits: WorkerLimits,
     /// The node's safety checks that are enabled. Only tests disable a check.
     pub guards: NodeGuards,
+}
+
+impl WorkerConfig {
+    /// The shard that a key belongs to.
+    pub(crate) fn shard_of(&self, key: &Key) -> ShardId {
+        shard_of_token(key.token(NamespaceId::default()), self.shards)
+    }
+
+    /// The shard of a request. `None`: the request may concern several shards, or has no operation.
+    pub(in crate::worker) fn shard_of_request(&self, request: &Request) -> Option<ShardId> {
+        let key = match request {
+            Request::Get(get) => &get.key,
+            Request::Write(write) => write.operation.key(),
+            Request::Atomic(batch) => batch.operations.first()?.key(),
+            request => return request.named_shard(),
+        };
+        Some(self.shard_of(key))
+    }
+
+    /// Whether a group belongs to this worker.
+    pub(in crate::worker) fn owns(&self, group: GroupId) -> bool {
+        (group.shard().unwrap_or_default().0 % u32::from(self.workers)) == u32::from(self.source.0)
+    }
 }
 
 /// How much history a node keeps.

@@ -45,7 +45,10 @@ pub(crate) use replicas::closed::{ClosedGroup, RESTORE, RESTORE_LOG, has_others,
 pub use replicas::lifecycle::LifecycleError;
 use replicas::placement::Placement;
 pub(crate) use replicas::settings::{ReopenedReplica, ReplicaSettings};
-use replicas::table::{Replicas, Slot};
+pub use replicas::stores::Stores;
+use replicas::stores::stores;
+pub(crate) use replicas::table::Replicas;
+use requests::answers::{Answers, answers};
 use requests::fetch::Fetches;
 use requests::large::LargeWrites;
 use requests::list::Listings;
@@ -98,7 +101,7 @@ pub enum WorkerError {
 /// One worker.
 pub struct Worker {
     pub(crate) config: WorkerConfig,
-    replicas: Replicas,
+    pub(crate) replicas: Replicas,
     requests: RequestTable,
     large: LargeWrites,
     fetches: Fetches,
@@ -180,6 +183,18 @@ impl Worker {
         WorkerView(self)
     }
 
+    /// Lends the parts that create, close and remove replicas.
+    #[inline]
+    pub fn stores(&mut self) -> Stores<'_> {
+        stores!(self)
+    }
+
+    /// Lends the parts that deliver answers.
+    #[inline]
+    fn answers(&mut self) -> Answers<'_> {
+        answers!(self)
+    }
+
     /// Lends admission the parts that it needs.
     #[inline]
     fn gate(&mut self, now: Monotonic, group: GroupId) -> Gate<'_> {
@@ -192,11 +207,6 @@ impl Worker {
         let Self { config, placement, forwarder, disk, redis, replicas, leaders, now, .. } = self;
         let (routes, now) = (forwarder.routes(), *now);
         Transfers { config, placement, routes, disk, redis, replicas, leaders, now }
-    }
-
-    /// Adds a group that is not served.
-    pub(crate) fn add_closed_group(&mut self, group: GroupId, closed: ClosedGroup) {
-        self.replicas.set(group, Slot::Closed(closed));
     }
 }
 

@@ -27,8 +27,8 @@ impl Worker {
         self.tick_compactions(now);
         self.tick_spills();
         self.transfers().handle_tick(now);
-        self.tick_map();
-        self.tick_removal(now);
+        self.stores().tick_map();
+        self.stores().tick_removal(now);
         follows::tick(self, now);
         redis::tick(self, now);
         quotas::tick(self, now);
@@ -39,7 +39,7 @@ impl Worker {
         self.forwarder.due = true;
         let expired = self.requests.pending.expire(now);
         self.stats.timeouts += expired.len() as u64;
-        self.answer_unfinished(expired);
+        self.answers().answer_unfinished(expired);
         self.expire_large(now);
         self.expire_fetches(now);
         // Large writes under way may have ended because their group was closed.
@@ -49,7 +49,8 @@ impl Worker {
         self.listings.queue.retain(|asked| pending.contains(asked.ticket));
         self.flushes.checkpoints.want(self.replicas.engine.flush_wanted());
         let most = self.replicas.engine.flushes_max();
-        self.flushes.due = self.flushes.checkpoints.is_due(now, most) || self.install_due(now);
+        self.flushes.due = self.flushes.checkpoints.is_due(now, most)
+            || self.flushes.install_due(now, &self.replicas);
         let mut all_led = true;
         for position in 0..self.replicas.groups().len() {
             let group = self.replicas.groups()[position];
@@ -109,10 +110,10 @@ impl Worker {
         match result {
             Ok(()) if queued => self.replicas.mark_dirty(group),
             Ok(()) => {}
-            Err(error) => drop(self.close(group, &error)),
+            Err(error) => drop(self.stores().close(group, &error)),
         }
         if lacked_space {
-            self.handle_snapshot_without_space(group);
+            self.stores().handle_snapshot_without_space(group);
         }
         is_led
     }

@@ -3,19 +3,18 @@
 
 use ringfort_disk::{DiskCompletion, DiskRequest};
 use ringfort_engine::{Job, JobDone};
-use ringfort_log::{GroupWrite, SourceId, Submission, SubmissionId};
+use ringfort_log::{SourceId, Submission, SubmissionId};
 use ringfort_replica::command::CommandIdentity;
 use ringfort_replica::{ChunkRequest, Load, Output, ReadResult, Reply, Submitted, Ticket};
-use ringfort_request::{GetResult, Operation, Refusal, RequestResult, Response, Stage, Stages};
+use ringfort_request::{GetResult, Operation, Refusal, RequestResult, Response, Stages};
 use ringfort_types::{GroupId, Key, Monotonic};
 
-use super::maintenance::flush::Record;
 use super::replicas::spilling;
 use super::requests::follows;
 use super::requests::table::Wanted;
 use super::requests::waiter::Waiter;
-use super::submissions::Writes;
 use super::{TxnAccess, Worker, WorkerError, quotas, redis};
+use crate::handle::Handle;
 use crate::pending::{Kind, result_of};
 use crate::spills::Spills;
 use crate::{clocks, downtime};
@@ -29,7 +28,7 @@ impl Worker {
                 self.replicas.notify(group, |replica| replica.handle_persisted(now, persist));
             }
             if let Some(record) = done.record {
-                self.handle_recorded(record);
+                self.stores().handle_recorded(record);
             }
         }
     }
@@ -121,12 +120,12 @@ impl Worker {
                 Ok(Ok(true)) => {}
                 Ok(Ok(false)) | Err(_) => break,
                 Ok(Err(error)) => {
-                    self.close(group, &error);
+                    self.stores().close(group, &error);
                     break;
                 }
             }
         }
-        self.submit(&mut out);
+        self.stores().submit(&mut out);
         for (group, message) in out.messages.drain(..) {
             self.outbox.message(group, message);
         }
@@ -156,11 +155,12 @@ impl Worker {
             let holds = self.holds();
             self.poll_groups(holds, &mut out);
         }
-        self.begin_installs(std::mem::take(&mut out.installs));
-        self.poll_flushes(now, &mut out);
-        self.flush_installs(now);
-        self.start_flush(now);
-        self.submit(&mut out);
+        let mut stores = self.stores();
+        stores.begin_installs(std::mem::take(&mut out.installs));
+        stores.poll_flushes(now, &mut out);
+        stores.flush_installs(now);
+        stores.start_flush(now);
+        stores.submit(&mut out);
         if self.replicas.clocks.is_early() {
             self.note_clocks();
         }
@@ -191,7 +191,7 @@ impl Worker {
             {
                 self.refuse_rest_of_batch(*gathering, refusal.code);
             }
-            self.answer_after(stages, waiting.waiter, result);
+            self.answers().answer_after(stages, waiting.waiter, result);
         }
         for ticket in std::mem::take(&mut out.reads) {
             self.finish_read(now, ticket);
@@ -201,7 +201,7 @@ impl Worker {
             if let Some((Waiter::Part { gathering, .. }, Err(refusal))) = &refused {
                 self.refuse_rest_of_batch(*gathering, refusal.code);
             }
-            self.answer_all(refused);
+            self.answers().answer_all(refused);
         }
         follows::poll(self, now);
         redis::wake(self, now);
@@ -209,7 +209,7 @@ impl Worker {
         self.forwarder.due = false;
         self.poll_forwards(now);
         let lost = self.requests.pending.lose(out.lost);
-        self.answer_unfinished(lost);
+        self.answers().answer_unfinished(lost);
         self.poll_large(now);
         self.term_checks.poll(&mut self.replicas, &self.forwarder.distances, &mut self.outbox);
     }
@@ -283,7 +283,7 @@ impl Worker {
         self.finish_stale(now, group);
         self.requests.follows.handle_polled(group);
         match polled {
-            Err(error) => drop(self.close(group, &error)),
+            Err(error) => drop(self.stores().close(group, &error)),
             Ok(_) if joins_backlog => self.replicas.backlog.push_back(group),
             Ok(_) => {}
         }
@@ -355,45 +355,30 @@ impl Worker {
         [self.batching.until(), self.snapshot_rate.until()].into_iter().flatten().min()
     }
 
-    pub(super) fn submit(&mut self, out: &mut Output) {
-        if out.writes.is_empty() {
-            return;
-        }
-        let writes = std::mem::take(&mut out.writes);
-        self.stats.entries += writes.len() as u64;
-        let persists = std::mem::take(&mut out.persists);
-        let operations = std::mem::take(&mut out.commands);
-        self.submissions.submit(Writes { writes, persists, record: None, operations });
-    }
-
-    /// Submits writes of one group that `record` describes. They follow all earlier writes of that group.
-    pub(super) fn write_record(&mut self, writes: Vec<GroupWrite>, record: Record) {
-        self.submissions.submit(Writes { writes, record: Some(record), ..Writes::default() });
-    }
-
     /// Serves a read whose replica has confirmed that it leads.
     pub(super) fn finish_read(&mut self, now: Monotonic, ticket: Ticket) {
         let (group, key) = match self.requests.reads.remove(&ticket) {
             Some((group, Wanted::Key(key))) => (group, key),
             Some((group, Wanted::Together(operations))) => {
                 let result = TxnAccess(self).read(now, group, &operations);
-                return self.respond(ticket, result);
+                return self.answers().respond(ticket, result);
             }
             None => return,
         };
         let reading = match self.replicas.get(group) {
             Ok(open) => open.replica.get(self.replicas.engine.as_ref(), now, &key),
-            Err(refusal) => return self.respond(ticket, Err(refusal)),
+            Err(refusal) => return self.answers().respond(ticket, Err(refusal)),
         };
         match reading {
             Ok(ReadResult::Found(found)) => {
-                self.respond(ticket, Ok(Response::Read(GetResult { found, staleness_ms: None })));
+                self.answers()
+                    .respond(ticket, Ok(Response::Read(GetResult { found, staleness_ms: None })));
             }
             // The read follows the removal of the expired key, or the end of its lock, through the log.
             Ok(ReadResult::Due) => self.get_through_log(now, group, ticket, key),
             Err(error) => {
-                let refusal = self.close(group, &error);
-                self.respond(ticket, Err(refusal));
+                let refusal = self.stores().close(group, &error);
+                self.answers().respond(ticket, Err(refusal));
             }
         }
     }
@@ -407,21 +392,11 @@ impl Worker {
             self.replicas.update(group, |open, engine| open.replica.submit(engine, now, command));
         match enqueued {
             Ok(Ok(())) => self.replicas.mark_dirty(group),
-            Err(refusal) => self.respond(ticket, Err(refusal)),
+            Err(refusal) => self.answers().respond(ticket, Err(refusal)),
             Ok(Err(error)) => {
-                let refusal = self.close(group, &error);
-                self.respond(ticket, Err(refusal));
+                let refusal = self.stores().close(group, &error);
+                self.answers().respond(ticket, Err(refusal));
             }
-        }
-    }
-
-    /// Answers a waiting read.
-    pub(super) fn respond(&mut self, ticket: Ticket, result: RequestResult) {
-        if let Some(waiting) = self.requests.pending.take(ticket) {
-            let is_page = matches!(result, Ok(Response::Page(_)));
-            let stage = if is_page { Stage::Scan } else { Stage::Confirm };
-            let stages = Stages::default().with(stage, self.now.since(waiting.since));
-            self.answer_after(waiting.with_disk_read(stages), waiting.waiter, result);
         }
     }
 
@@ -440,5 +415,10 @@ impl Worker {
     /// The next message for the operator.
     pub fn poll_message(&mut self) -> Option<String> {
         self.messages.pop_front()
+    }
+
+    /// The next answer for the host, with the time that the request spent in each stage.
+    pub fn poll_response(&mut self) -> Option<(Handle, RequestResult, Stages)> {
+        self.requests.poll()
     }
 }

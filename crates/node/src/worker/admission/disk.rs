@@ -315,7 +315,7 @@ impl Worker {
             self.disk.announce_soon();
         }
         if self.is_full() {
-            self.flush_shrunk();
+            self.flushes.want_shrunk(&self.replicas);
         }
         std::mem::take(&mut self.disk.refused)
     }

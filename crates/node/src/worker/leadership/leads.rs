@@ -161,7 +161,7 @@ impl Worker {
             Some(shard) if leader.node() == from => {
                 self.forwarder.handle_leader(now, shard, leader, term);
                 self.forwarder.due = true;
-                if shard.0 < self.config.shards && self.owns(group) {
+                if shard.0 < self.config.shards && self.config.owns(group) {
                     let size = led.keys.zip(led.bytes);
                     let size = size.map(|(keys, bytes)| StoreSize { keys, bytes });
                     self.leaders.record(shard, Announcement { at: now, leader, term, size });

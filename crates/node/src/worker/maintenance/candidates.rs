@@ -67,7 +67,7 @@ impl Worker {
             has_locked: false,
         };
         let found = merge.run(&groups, need).unwrap_or_else(|(group, error)| {
-            self.close(group, &error);
+            self.stores().close(group, &error);
             Candidates { is_cut: true, ..Candidates::default() }
         });
         let fetches = &mut self.disk.eviction.fetches;

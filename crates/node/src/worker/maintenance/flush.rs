@@ -2,10 +2,14 @@
 
 use ringfort_log::Base;
 use ringfort_raft::SnapshotId;
-use ringfort_types::GroupId;
+use ringfort_types::{GroupId, Monotonic};
 
 use crate::checkpoint::Checkpoints;
 use crate::reclaim::{ReclaimSchedule, Rewrites};
+use crate::worker::Replicas;
+
+/// On a full disk, a store is flushed once it has shrunk by its size divided by this number.
+const SHRUNK_SHARE: u64 = 32;
 
 /// What a submission records besides entries and hard states. It takes effect once the submission is durable.
 #[derive(Clone, Copy, Debug)]
@@ -27,4 +31,23 @@ pub(in crate::worker) struct Flushes {
     pub(in crate::worker) installs: Vec<GroupId>,
     pub(in crate::worker) looks: ReclaimSchedule,
     pub(in crate::worker) rewrites: Rewrites,
+}
+
+impl Flushes {
+    /// Flushes the stores that have shrunk, which returns their space. The log does not ask for that: deletes hardly make it longer.
+    pub(in crate::worker) fn want_shrunk(&mut self, replicas: &Replicas) {
+        let has_shrunk = |group: &GroupId| {
+            replicas.get(*group).is_ok_and(|open| {
+                open.replica.size().bytes < open.flushed_bytes - open.flushed_bytes / SHRUNK_SHARE
+            })
+        };
+        self.checkpoints.want(replicas.groups().iter().copied().filter(has_shrunk));
+    }
+
+    /// Whether the flush of a snapshot is due.
+    pub(in crate::worker) fn install_due(&self, now: Monotonic, replicas: &Replicas) -> bool {
+        let open = self.installs.iter().flat_map(|group| replicas.get(*group));
+        let mut installing = open.filter_map(|open| open.installing.as_ref());
+        installing.any(|installing| installing.may_be_flushed(now))
+    }
 }

@@ -7,22 +7,9 @@ use ringfort_types::{GroupId, Monotonic};
 
 use super::flush::Record;
 use crate::checkpoint::next_generation;
-use crate::worker::Worker;
+use crate::worker::Stores;
 
-/// On a full disk, a store is flushed once it has shrunk by its size divided by this number.
-const SHRUNK_SHARE: u64 = 32;
-
-impl Worker {
-    /// Flushes the stores that have shrunk, which returns their space. The log does not ask for that: deletes hardly make it longer.
-    pub(in crate::worker) fn flush_shrunk(&mut self) {
-        let has_shrunk = |group: &GroupId| {
-            self.replicas.get(*group).is_ok_and(|open| {
-                open.replica.size().bytes < open.flushed_bytes - open.flushed_bytes / SHRUNK_SHARE
-            })
-        };
-        self.flushes.checkpoints.want(self.replicas.groups().iter().copied().filter(has_shrunk));
-    }
-
+impl Stores<'_> {
     /// The next store to flush.
     fn next_flush(&mut self, now: Monotonic) -> Option<GroupId> {
         let (disk, engine) = (&self.disk, self.replicas.engine.as_ref());

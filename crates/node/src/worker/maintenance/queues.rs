@@ -159,7 +159,7 @@ fn step(worker: &mut Worker, now: Monotonic, group: GroupId) -> u64 {
             step.work
         }
         Err(error) => {
-            drop(worker.close(group, &error));
+            drop(worker.stores().close(group, &error));
             1
         }
     }

@@ -94,7 +94,7 @@ fn survey(retention: &mut Retention, worker: &mut Worker, now: Monotonic) {
                 retention.trims += 1;
                 worker.replicas.mark_dirty(group);
             }
-            Some((_, Err(error))) => drop(worker.close(group, &error)),
+            Some((_, Err(error))) => drop(worker.stores().close(group, &error)),
             Some((_, Ok(false))) | None => {}
         }
     }

@@ -37,7 +37,7 @@ impl Worker {
             self.handle_led(now, from, led);
         }
         for removed in &frame.removed_replicas {
-            self.handle_removed(from, removed);
+            self.stores().handle_removed(from, removed);
         }
         if let Some(space) = &frame.disk_space {
             self.stats.frames_malformed += u64::from(!self.disk.handle_announced(now, from, space));

@@ -4,5 +4,6 @@ pub(super) mod access;
 pub(super) mod forwarding;
 pub(super) mod frames;
 pub(super) mod heartbeats;
+pub(super) mod replies;
 pub(super) mod requests;
 pub(super) mod term_checks;

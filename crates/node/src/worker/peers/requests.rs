@@ -3,22 +3,16 @@
 use ringfort_cluster::control::ClusterMap;
 use ringfort_proto::{ForwardResult, ForwardedRequest, ForwardedResponse, RequestId, peer};
 use ringfort_request::redis::keys::{self, DATABASES};
-use ringfort_request::{
-    Code, Consistency, Context, Done, GetResult, Operation, OperationResult, Refusal, Request,
-    RequestResult, Response, ShardAnswer, Stages, TxnStep,
-};
+use ringfort_request::{Code, Consistency, Context, Operation, Refusal, Request, Stages, TxnStep};
 use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId, ShardId, Term};
 
 use super::forwarding::Forwarding;
+use super::replies::TOO_MANY_ANSWERS;
 use super::term_checks::Witness;
 use crate::forward::{Forwardable, Forwarded, Returned};
 use crate::guard::NodeGuard;
-use crate::outbox::Outbox;
 use crate::worker::Worker;
 use crate::worker::requests::waiter::Waiter;
-
-/// Refuses another node's read, because too many bytes of answers wait for that node.
-const TOO_MANY_ANSWERS: &str = "too many answers are already waiting for the node that asked";
 
 impl Worker {
     // --- to other nodes ---
@@ -41,7 +35,7 @@ impl Worker {
         self.forwarder.due = true;
         if let (Err(refusal), Some(Forwarding { waiter, .. })) = (begun, waiter) {
             self.stats.refused += 1;
-            self.answer(waiter, Err(refusal));
+            self.answers().answer(waiter, Err(refusal));
         }
     }
 
@@ -80,7 +74,7 @@ impl Worker {
                 if let Some(forwarding) = forwarding {
                     // The forwarder says `unavailable` when it gives up between two attempts.
                     let is_given_up = result.as_ref().is_err_and(|of| of.code == Code::Unavailable);
-                    self.answer_after(
+                    self.answers().answer_after(
                         forwarding.stages(now, !is_given_up),
                         forwarding.waiter,
                         result,
@@ -108,7 +102,7 @@ impl Worker {
         let search = forwarding.search(now);
         let waiter = Waiter::Returned { waiter: Box::new(forwarding.waiter), attempts, search };
         if let Some(refusal) = self.refuse_anonymous(&context) {
-            return self.answer(waiter, Err(refusal));
+            return self.answers().answer(waiter, Err(refusal));
         }
         if let Request::List { list, shards } = request {
             return self.list_returned(now, &context, &list, shards, waiter);
@@ -118,7 +112,7 @@ impl Worker {
         let take = || waiter.take().unwrap_or(Waiter::DISCARD);
         let result = self.serve(now, &context, shard, request, take);
         if let (Some(result), Some(waiter)) = (result, waiter) {
-            self.answer(waiter, result);
+            self.answers().answer(waiter, result);
         }
     }
 
@@ -186,7 +180,7 @@ impl Worker {
             Err(error) => {
                 self.stats.frames_malformed += 1;
                 let refusal = Refusal::not_applied(Code::Internal, error.to_string());
-                self.reply(from, id, ForwardResult::Refused(refusal));
+                self.answers().reply(from, id, ForwardResult::Refused(refusal));
             }
         }
     }
@@ -197,7 +191,7 @@ impl Worker {
             self.stats.frames_malformed += 1;
             let detail = format!("a key of the request does not belong to shard {shard}");
             let refusal = Refusal::not_applied(Code::Internal, detail);
-            return self.reply(from, id, ForwardResult::Refused(refusal));
+            return self.answers().reply(from, id, ForwardResult::Refused(refusal));
         }
         let context = Context { arrived: now, deadline: now + timeout, principal, trace };
         let elsewhere = self.elsewhere(shard, &request);
@@ -209,7 +203,7 @@ impl Worker {
         if let Some(refusal) =
             self.refuse_anonymous(&context).or_else(|| self.refuse_fetch(&request))
         {
-            return self.reply(from, id, ForwardResult::Refused(refusal));
+            return self.answers().reply(from, id, ForwardResult::Refused(refusal));
         }
         let waiter = peer_waiter(from, id, &request);
         if let Some(request) = self.fetch_first(now, &context, request, || waiter) {
@@ -231,10 +225,10 @@ impl Worker {
         match self.serve(now, context, shard, request, || waiter) {
             Some(Ok(response)) if is_snapshot && !self.outbox.fits(from, response.read_bytes()) => {
                 let refusal = Refusal::new(Code::Unavailable, TOO_MANY_ANSWERS);
-                self.reply(from, id, ForwardResult::Refused(refusal));
+                self.answers().reply(from, id, ForwardResult::Refused(refusal));
             }
-            Some(Ok(response)) => self.reply(from, id, response.into()),
-            Some(Err(refusal)) => self.reply(from, id, ForwardResult::Refused(refusal)),
+            Some(Ok(response)) => self.answers().reply(from, id, response.into()),
+            Some(Err(refusal)) => self.answers().reply(from, id, ForwardResult::Refused(refusal)),
             None => {}
         }
     }
@@ -263,16 +257,16 @@ impl Worker {
 
     /// Whether all keys of a request belong to its shard. A key in another shard's store would never be found again.
     fn belongs(&self, shard: ShardId, request: &Request) -> bool {
-        let there = |operation: &Operation| self.shard_of(operation.key()) == shard;
+        let there = |operation: &Operation| self.config.shard_of(operation.key()) == shard;
         match request {
-            Request::Get(get) => self.shard_of(&get.key) == shard,
+            Request::Get(get) => self.config.shard_of(&get.key) == shard,
             Request::Write(write) => there(&write.operation),
             Request::Atomic(batch) => batch.operations.iter().all(there),
             Request::Operations { operations, .. } => {
                 operations.iter().all(|(_, each)| there(each))
             }
             Request::Txn(txn) => {
-                let home = txn.operations.iter().map(|each| self.shard_of(each.key())).max();
+                let home = txn.operations.iter().map(|each| self.config.shard_of(each.key())).max();
                 let fits = if txn.step == TxnStep::Run {
                     home == Some(shard)
                 } else {
@@ -299,44 +293,7 @@ impl Worker {
         let hint = self.hint(shard);
         let term = hint.map_or(Term(0), |(_, term)| term);
         let (leader, epoch) = (hint.map(|(leader, _)| leader), self.forwarder.routes().epoch());
-        self.reply(to, id, ForwardResult::NotLeader { shard, leader, term, epoch });
-    }
-
-    /// Sends an answer to the node that forwarded the request.
-    pub(in crate::worker) fn answer_peer(
-        &mut self,
-        (node, id): (NodeNumber, u64),
-        shards: Vec<ShardId>,
-        result: RequestResult,
-        stages: Stages,
-    ) {
-        let result = match result {
-            // A read that had to go through the log is still answered as a read.
-            Ok(Response::Operation(OperationResult { done: Done::Read(found), .. })) => {
-                Response::Read(GetResult { found, staleness_ms: None }).into()
-            }
-            Ok(response) => ForwardResult::Served { response, shards },
-            Err(refusal) => ForwardResult::Refused(refusal),
-        };
-        queue_reply(&mut self.outbox, stages, node, RequestId(id), result);
-    }
-
-    fn reply(&mut self, to: NodeNumber, id: RequestId, result: ForwardResult) {
-        queue_reply(&mut self.outbox, self.requests.pending.stages_so_far(), to, id, result);
-    }
-}
-
-/// Limits the values in the answer to several operations. If they do not fit, each value is replaced by a refusal; the results of
-/// writes are kept, because those were executed.
-pub(in crate::worker) fn fit_for_peer(
-    outbox: &Outbox,
-    to: NodeNumber,
-    result: RequestResult,
-) -> RequestResult {
-    let response = result?;
-    match outbox.fits(to, response.read_bytes()) {
-        true => Ok(response),
-        false => response.limit_values(0, &Refusal::new(Code::Overloaded, TOO_MANY_ANSWERS)),
+        self.answers().reply(to, id, ForwardResult::NotLeader { shard, leader, term, epoch });
     }
 }
 
@@ -347,58 +304,6 @@ fn may_read_at_once(request: &Request) -> bool {
         Request::Txn(txn) => txn.step == TxnStep::Read,
         _ => false,
     }
-}
-
-/// Whether an answer may be dropped if there is no room for it. A read can be repeated, a step of a restore or a mirror has a serial
-/// number, and what a claim took comes back after its lease.
-fn may_be_dropped(response: &Response) -> bool {
-    match response {
-        Response::Read(_)
-        | Response::Page(_)
-        | Response::Operation(OperationResult { done: Done::Consumed(_), .. }) => true,
-        Response::Shard(answer) => !matches!(**answer, ShardAnswer::Prepared(_)),
-        // A transaction or an atomic batch that has only read.
-        Response::Batch(results) => results
-            .iter()
-            .all(|result| matches!(result, Ok(OperationResult { done: Done::Read(_), .. }))),
-        _ => false,
-    }
-}
-
-fn queue_reply(
-    outbox: &mut Outbox,
-    stages: Stages,
-    to: NodeNumber,
-    id: RequestId,
-    result: ForwardResult,
-) {
-    let mut bytes = match &result {
-        ForwardResult::Served { response, .. } => response.read_bytes(),
-        ForwardResult::Encoded { bytes, .. } => bytes.len(),
-        ForwardResult::Refused(_) | ForwardResult::NotLeader { .. } => 0,
-    };
-    let result = match result {
-        // The node that forwarded the request repeats it after a pause.
-        ForwardResult::Served { response, .. }
-            if may_be_dropped(&response) && !outbox.fits(to, bytes) =>
-        {
-            bytes = 0;
-            let why = match response {
-                Response::Batch(_) => Refusal::not_applied(Code::Unavailable, TOO_MANY_ANSWERS),
-                _ => Refusal::new(Code::Unavailable, TOO_MANY_ANSWERS),
-            };
-            ForwardResult::Refused(response.dropped(why))
-        }
-        // Values have grown since a transaction was admitted. A frame that is too large would never leave.
-        ForwardResult::Served { .. } if bytes > ringfort_types::limits::REQUEST_BYTES_MAX => {
-            bytes = 0;
-            let detail = "the values that were read are too large to be passed on";
-            ForwardResult::Refused(Refusal::unknown(Code::Internal, detail))
-        }
-        result => result,
-    };
-    let stages = (stages != Stages::default()).then(|| stages.into());
-    outbox.answer(to, bytes, peer::Response { stages, ..ForwardedResponse { id, result }.into() });
 }
 
 fn peer_waiter(node: NodeNumber, id: RequestId, request: &Request) -> Waiter {

@@ -228,7 +228,7 @@ pub(super) fn poll(worker: &mut Worker, now: Monotonic) -> bool {
     *due |= turn.rows_left == 0;
     let Turn { has_proposed, failures, .. } = turn;
     for (group, error) in failures {
-        worker.close(group, &error);
+        worker.stores().close(group, &error);
     }
     has_proposed
 }

@@ -58,7 +58,7 @@ pub(in crate::worker) fn poll(worker: &mut Worker, now: Monotonic) -> bool {
                 worker.replicas.mark_dirty(group);
                 has_proposed = true;
             }
-            Ok((Err(error), _)) => drop(worker.close(group, &error)),
+            Ok((Err(error), _)) => drop(worker.stores().close(group, &error)),
         }
     }
     has_proposed

@@ -12,6 +12,7 @@
 //!
 //! A round is never forwarded or proposed again: the connections repeat their requests, and the shard remembers their answers.
 
+mod answers;
 mod bounds;
 pub(super) mod counting;
 mod event;
@@ -34,7 +35,7 @@ use ringfort_redis::ScriptHost;
 use ringfort_redis::connection::error_of;
 use ringfort_redis::long::is_kill;
 use ringfort_request::redis::{Ending, RedisAnswer, RedisRequest, RedisWait};
-use ringfort_request::{Cause, Code, Context, Refusal, RequestResult, Stage, Stages};
+use ringfort_request::{Cause, Code, Context, Refusal, RequestResult};
 use ringfort_types::{ClusterId, GroupId, Monotonic, Outcome, ShardId};
 
 use super::Worker;
@@ -48,7 +49,7 @@ pub use long::LongProgram;
 use queue::{Pause, Waiting};
 use room::Shortage;
 pub(super) use rounds::Rounds;
-use rounds::{Proposed, abandoned_answers};
+use rounds::abandoned_answers;
 use run::Ran;
 use turn::Turn;
 
@@ -204,7 +205,7 @@ fn poll_listings(worker: &mut Worker, now: Monotonic) {
     }
     match result {
         Ok(has_worked) => rounds.due |= has_worked,
-        Err((group, error)) => drop(worker.close(group, &error)),
+        Err((group, error)) => drop(worker.stores().close(group, &error)),
     }
 }
 
@@ -230,7 +231,7 @@ fn poll_long(worker: &mut Worker, now: Monotonic) -> bool {
 /// Ends the waits for which an element has arrived.
 pub(super) fn wake(worker: &mut Worker, now: Monotonic) {
     let woken = worker.redis.waits.poll(now, &mut worker.replicas, &mut worker.redis.leader);
-    worker.answer_all(woken);
+    worker.answers().answer_all(woken);
 }
 
 pub(super) fn tick(worker: &mut Worker, now: Monotonic) {
@@ -257,10 +258,10 @@ pub(super) fn tick(worker: &mut Worker, now: Monotonic) {
     rounds.due |= rounds.counting.handle_tick();
     for waiting in late {
         let result = late_result(worker, now, &waiting);
-        finish(worker, waiting, result, None);
+        worker.answers().answer_redis(waiting, result, None);
     }
     let ended = worker.redis.waits.handle_tick(now, &worker.replicas);
-    worker.answer_all(ended);
+    worker.answers().answer_all(ended);
     wake(worker, now);
 }
 
@@ -290,30 +291,6 @@ fn late_result(worker: &mut Worker, now: Monotonic, waiting: &Waiting) -> Reques
     Err(refusal.with_outcome(Outcome::NotApplied))
 }
 
-/// Answers the requests of a round whose entry has been applied, or has failed.
-pub(super) fn handle_result(
-    worker: &mut Worker,
-    round: u64,
-    result: RequestResult,
-    stages: Stages,
-) {
-    let Some(Proposed { group, requests, keys }) = worker.redis.proposed.remove(&round) else {
-        return;
-    };
-    // The state machine refuses a round only if another term has begun, or a patched key has changed.
-    let refusal = result.err().map(|refusal| match refusal.code {
-        Code::Conflict => Refusal { outcome: refusal.outcome, ..Refusal::of(Cause::NoLeader) },
-        _ => refusal,
-    });
-    for (waiting, answer) in requests {
-        worker.redis.waits.handle_returned(&waiting.request);
-        let result = refusal.clone().map_or_else(|| Ok(answer.into()), Err);
-        finish(worker, waiting, result, Some(stages));
-    }
-    worker.redis.waits.handle_changed(keys);
-    worker.redis.due |= worker.redis.queues.contains_key(&group);
-}
-
 /// Runs the programs of a group on the parts of the worker that they need, and then does what concerns the other parts.
 fn with_turn<T>(
     worker: &mut Worker,
@@ -337,10 +314,12 @@ fn with_turn<T>(
     let result = work(&mut turn);
     for event in turn.events {
         match event {
-            Event::Finished(waiting, result) => finish(worker, waiting, result, None),
+            Event::Finished(waiting, result) => {
+                worker.answers().answer_redis(waiting, result, None);
+            }
             Event::Refused(waiting, limit) => {
                 let refusal = worker.gate(now, group).refuse(Kind::Write, limit);
-                finish(worker, waiting, Err(refusal), None);
+                worker.answers().answer_redis(waiting, Err(refusal), None);
             }
             Event::LacksRoom(mut waiting, growth) => {
                 // If the lack stays, the request runs again at once, and fails.
@@ -363,30 +342,11 @@ fn with_turn<T>(
                 let refusal = worker.gate(now, group).refuse(Kind::Write, limit);
                 worker.redis.long.fail(database, error_of(&refusal).into());
             }
-            Event::RoundIsRefused(ticket, refusal) => worker.respond(ticket, Err(refusal)),
-            Event::Failed(error) => drop(worker.close(group, &error)),
+            Event::RoundIsRefused(ticket, refusal) => {
+                worker.answers().respond(ticket, Err(refusal));
+            }
+            Event::Failed(error) => drop(worker.stores().close(group, &error)),
         }
     }
     result
-}
-
-/// Answers a request. `stages` are those of its round.
-fn finish(worker: &mut Worker, waiting: Waiting, result: RequestResult, stages: Option<Stages>) {
-    worker.redis.queued.remove(waiting.bytes);
-    worker.redis.by_database.entry(waiting.request.database).or_default().remove(waiting.bytes);
-    let is_write = waiting.request.is_write();
-    let result = match result {
-        // The connection asks again. This code does not make it suspect its script of having crashed a leader.
-        Err(refusal)
-            if waiting.is_running
-                && worker.config.guards.has(NodeGuard::LongProgramsAreInDoubt) =>
-        {
-            Err(Refusal::unknown(Code::Timeout, refusal.detail))
-        }
-        result => result,
-    };
-    let result = result.map_err(|it| Refusal { outcome: it.outcome.filter(|_| is_write), ..it });
-    let queued = waiting.ran.unwrap_or(worker.now).since(waiting.since);
-    let stages = stages.unwrap_or_default().with(Stage::Queue, queued);
-    worker.answer_after(stages, waiting.waiter, result);
 }

@@ -5,12 +5,10 @@ use std::fmt;
 
 use ringfort_engine::Generation;
 use ringfort_raft::Configuration;
-use ringfort_replica::MachineError;
 use ringfort_request::{Code, Refusal};
 use ringfort_types::{GroupId, ReplicaId};
 
-use super::table::Slot;
-use crate::worker::{Worker, describe, name_of};
+use crate::worker::name_of;
 
 /// A group that is not served.
 #[derive(Debug)]
@@ -70,44 +68,6 @@ pub(crate) fn reason_of(quarantined: bool, what: &str, cure: &'static str) -> Re
 /// Whether a replica's group has other members. A blank configuration does not show them, and counts as if it did.
 pub(crate) fn has_others(configuration: &Configuration, replica: ReplicaId) -> bool {
     configuration.is_blank() || configuration.members() != [replica]
-}
-
-impl Worker {
-    /// Closes a group whose replica had to stop, and answers all requests that wait for it. Returns the refusal for the request at hand.
-    pub(in crate::worker) fn close(&mut self, group: GroupId, error: &MachineError) -> Refusal {
-        let reason = self.reason(group, error);
-        self.close_for(group, reason)
-    }
-
-    /// Closes a group like [`Worker::close`], for any reason.
-    pub(in crate::worker) fn close_for(&mut self, group: GroupId, reason: Reason) -> Refusal {
-        let refusal = closed(group, &reason);
-        self.messages.push_back(format!("{} is closed: {reason}", name_of(group)));
-        if let Some(open) = self.end_replica(group) {
-            let (replica, generation) =
-                (open.replica.id(), Generation(open.replica.base().generation));
-            let quarantined = has_others(open.replica.configuration(), replica);
-            let closed = ClosedGroup { replica, reason, quarantined, in_log: true, generation };
-            self.replicas.set(group, Slot::Closed(closed));
-            // The map may already name a successor.
-            self.placement.retry();
-        }
-        refusal
-    }
-
-    /// Why a group's replica had to stop. If its store is malformed, names the file that it was read from.
-    fn reason(&self, group: GroupId, error: &MachineError) -> Reason {
-        let what = describe(error);
-        match (error, self.replicas.get(group)) {
-            (MachineError::Malformed(_), Ok(open)) if open.replica.base().generation > 0 => {
-                let file =
-                    self.replicas.engine.file(group, Generation(open.replica.base().generation));
-                let quarantined = has_others(open.replica.configuration(), open.replica.id());
-                reason_of(quarantined, &format!("{file}: {what}"), RESTORE)
-            }
-            _ => what.into(),
-        }
-    }
 }
 
 pub(in crate::worker) fn closed(group: GroupId, reason: &Reason) -> Refusal {

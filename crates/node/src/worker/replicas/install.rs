@@ -23,10 +23,10 @@ use ringfort_types::{GroupId, Monotonic};
 
 use super::installing::{Installing, Stage};
 use crate::checkpoint::{RETRY_DELAY, next_generation};
-use crate::worker::Worker;
+use crate::worker::Stores;
 use crate::worker::maintenance::flush::Record;
 
-impl Worker {
+impl Stores<'_> {
     /// Loads complete snapshots into their stores.
     pub(in crate::worker) fn begin_installs(&mut self, installs: Vec<Install>) {
         for Install { group, snapshot, stream } in installs {
@@ -60,13 +60,6 @@ impl Worker {
         open.installing = Some(Installing { snapshot, stage: Stage::Waiting(Monotonic(0)) });
         self.flushes.installs.push(group);
         Ok(())
-    }
-
-    /// Whether the flush of a snapshot is due.
-    pub(in crate::worker) fn install_due(&self, now: Monotonic) -> bool {
-        let open = self.flushes.installs.iter().flat_map(|group| self.replicas.get(*group));
-        let mut installing = open.filter_map(|open| open.installing.as_ref());
-        installing.any(|installing| installing.may_be_flushed(now))
     }
 
     /// Starts the flushes of snapshots that are due.

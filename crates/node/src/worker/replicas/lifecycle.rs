@@ -38,10 +38,10 @@ use ringfort_raft::{Change, ChangeError};
 use ringfort_replica::{Confirmation, MachineError, Replica};
 use ringfort_types::{GroupId, ReplicaId};
 
-use super::table::{OpenReplica, Slot};
+use super::table::Slot;
 use crate::guard::NodeGuard;
 use crate::worker::maintenance::flush::Record;
-use crate::worker::{ClosedGroup, ReopenedReplica, Worker, describe};
+use crate::worker::{ClosedGroup, ReopenedReplica, Replicas, Stores, WorkerConfig, describe};
 
 /// Why a replica was neither created nor removed. Nothing has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -65,7 +65,7 @@ pub enum LifecycleError {
     OnlyCopy(ReplicaId),
 }
 
-impl Worker {
+impl Stores<'_> {
     /// Creates a replica that joins its group as a learner, in place of a quarantined one if there is one. The replica sends and receives
     /// nothing before its creation is durable. Does nothing if it is here already.
     ///
@@ -79,7 +79,7 @@ impl Worker {
         self.make_replica(group, replica, false)
     }
 
-    /// As [`Worker::create_replica`]. With `is_removed`, a committed configuration without the present replica was seen, so that one is
+    /// As [`Self::create_replica`]. With `is_removed`, a committed configuration without the present replica was seen, so that one is
     /// replaced.
     pub(in crate::worker) fn make_replica(
         &mut self,
@@ -87,7 +87,7 @@ impl Worker {
         replica: ReplicaId,
         is_removed: bool,
     ) -> Result<(), LifecycleError> {
-        let is_here = replica.node() == self.config.node && self.owns(group);
+        let is_here = replica.node() == self.config.node && self.config.owns(group);
         if !self.replicas.knows(group) || !is_here {
             return Err(LifecycleError::NotForHere(replica));
         }
@@ -133,7 +133,7 @@ impl Worker {
         self.delete_replica(group, replica, false)
     }
 
-    /// As [`Worker::drop_replica`]. With `is_removed`, a committed configuration without the replica was seen, so that others have the data
+    /// As [`Self::drop_replica`]. With `is_removed`, a committed configuration without the replica was seen, so that others have the data
     /// even if this replica does not know them.
     pub(in crate::worker) fn delete_replica(
         &mut self,
@@ -170,7 +170,7 @@ impl Worker {
             let record = Record::Lifecycle(group);
             self.write_record(vec![GroupWrite::Drop { group }], record);
         } else {
-            self.remove_store(group, left);
+            self.replicas.remove_store(group, left);
             self.replicas.remove(group);
         }
         Ok(())
@@ -191,49 +191,12 @@ impl Worker {
         Ok(())
     }
 
-    /// Whether a group belongs to this worker.
-    pub(in crate::worker) fn owns(&self, group: GroupId) -> bool {
-        (group.shard().unwrap_or_default().0 % u32::from(self.config.workers))
-            == u32::from(self.config.source.0)
-    }
-
-    /// Which generations of this worker's groups a start keeps. For groups that are not served it keeps all, because their log may name the
-    /// wrong generation, or none until an operator restores it. `absent` applies to groups without a replica here.
-    pub(crate) fn kept_generations(&self, absent: Retention) -> BTreeMap<GroupId, Retention> {
-        let kept = |slot: Option<&Slot>| match slot {
-            Some(Slot::Open(open)) => Retention::Only(open.last_generation),
-            Some(_) => Retention::All,
-            None => absent,
-        };
-        let mine = self.replicas.slots().filter(|(group, _)| self.owns(*group));
-        mine.map(|(group, slot)| (group, kept(slot))).collect()
-    }
-
-    /// Removes an open replica from the worker. The requests that wait for it are answered, its flush under way is ignored, and the parts
-    /// of a snapshot that it was receiving are discarded.
-    pub(in crate::worker) fn end_replica(&mut self, group: GroupId) -> Option<Box<OpenReplica>> {
-        self.flushes.checkpoints.forget(group);
-        let mut open = self.replicas.take(group)?;
-        open.replica.release_snapshots(self.replicas.engine.as_mut());
-        self.replicas.engine.discard_staged(group);
-        self.stats.departed += open.replica.status().raft.counters;
-        let lost = self.requests.pending.lose(open.replica.abandon());
-        self.answer_unfinished(lost);
-        Some(open)
-    }
-
-    /// Removes the store and files of a removed replica.
-    fn remove_store(&mut self, group: GroupId, left: Generation) {
-        self.replicas.engine.drop_store(group);
-        self.replicas.engine.remove_generation(group, left);
-    }
-
     /// Handles the durability of a creation or removal.
     pub(in crate::worker) fn handle_lifecycle(&mut self, group: GroupId) {
         match self.replicas.slot(group) {
             Some(Slot::Creating { replica, left }) => {
                 let (replica, left) = (*replica, *left);
-                self.remove_store(group, left);
+                self.replicas.remove_store(group, left);
                 if let Err(error) = self.start_blank(group, replica) {
                     let reason = describe(&error).into();
                     let generation = Generation(0);
@@ -244,7 +207,7 @@ impl Worker {
             }
             Some(Slot::Removing { left, .. }) => {
                 let left = *left;
-                self.remove_store(group, left);
+                self.replicas.remove_store(group, left);
                 self.replicas.remove(group);
             }
             _ => {}
@@ -277,5 +240,29 @@ impl Worker {
         }
         self.replicas.open(group, replica, generation);
         Ok(())
+    }
+}
+
+impl Replicas {
+    /// Removes the store and files of a removed replica.
+    fn remove_store(&mut self, group: GroupId, left: Generation) {
+        self.engine.drop_store(group);
+        self.engine.remove_generation(group, left);
+    }
+
+    /// Which generations of this worker's groups a start keeps. For groups that are not served it keeps all, because their log may name the
+    /// wrong generation, or none until an operator restores it. `absent` applies to groups without a replica here.
+    pub(crate) fn kept_generations(
+        &self,
+        config: &WorkerConfig,
+        absent: Retention,
+    ) -> BTreeMap<GroupId, Retention> {
+        let kept = |slot: Option<&Slot>| match slot {
+            Some(Slot::Open(open)) => Retention::Only(open.last_generation),
+            Some(_) => Retention::All,
+            None => absent,
+        };
+        let mine = self.slots().filter(|(group, _)| config.owns(*group));
+        mine.map(|(group, slot)| (group, kept(slot))).collect()
     }
 }

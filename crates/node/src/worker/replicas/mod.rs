@@ -12,4 +12,5 @@ mod placing;
 pub(super) mod removal;
 pub(super) mod settings;
 pub(super) mod spilling;
+pub(super) mod stores;
 pub(super) mod table;

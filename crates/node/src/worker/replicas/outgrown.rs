@@ -11,12 +11,12 @@ use std::time::Duration;
 use ringfort_placement::Replica;
 use ringfort_types::{GroupId, Index};
 
-use crate::worker::{RESTORE, Worker, reason_of};
+use crate::worker::{RESTORE, Stores, reason_of};
 
 /// A shard has one voter less during a replacement, so a short lack of space must not cause one.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-impl Worker {
+impl Stores<'_> {
     /// Handles a snapshot for which the disk had no space. Unless the replica is quarantined, the snapshot is tried again.
     pub(in crate::worker) fn handle_snapshot_without_space(&mut self, group: GroupId) {
         let Ok(open) = self.replicas.get_mut(group) else { return };

@@ -5,7 +5,7 @@ use ringfort_placement::ShardPlacement;
 use ringfort_types::{GroupId, ReplicaId};
 
 use super::table::Slot;
-use crate::worker::{ClosedGroup, LifecycleError, RESTORE_LOG, Worker, name_of, reason_of};
+use crate::worker::{ClosedGroup, LifecycleError, RESTORE_LOG, Stores, name_of, reason_of};
 
 /// A replica that was created.
 pub(in crate::worker) struct Made {
@@ -14,7 +14,7 @@ pub(in crate::worker) struct Made {
     replaces_other: bool,
 }
 
-impl Worker {
+impl Stores<'_> {
     /// Tries again the steps of the map that were not possible before.
     pub(in crate::worker) fn tick_map(&mut self) {
         if !std::mem::take(&mut self.placement.due) {
@@ -56,7 +56,7 @@ impl Worker {
         placement: &ShardPlacement,
         is_first: bool,
     ) -> Result<Option<Made>, LifecycleError> {
-        if !self.owns(group) {
+        if !self.config.owns(group) {
             return Ok(None);
         }
         self.note_placement(group, placement);
@@ -77,7 +77,7 @@ impl Worker {
             let reason = reason_of(quarantined, "its log is missing", RESTORE_LOG);
             let (in_log, generation) = (false, Generation(0));
             let closed = ClosedGroup { replica, reason, quarantined, in_log, generation };
-            self.add_closed_group(group, closed);
+            self.replicas.add_closed(group, closed);
             // The same placement may name the learner that replaces it.
             let made = self.handle_placement(group, placement, is_first)?;
             return made.map(Some).ok_or(LifecycleError::NotHere(replica));

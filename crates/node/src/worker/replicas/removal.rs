@@ -15,12 +15,12 @@ use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId};
 
 use super::table::Slot;
 use crate::guard::NodeGuard;
-use crate::worker::{LifecycleError, Worker, name_of};
+use crate::worker::{LifecycleError, Stores, name_of};
 
 /// Interval between two questions about the same replica.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Worker {
+impl Stores<'_> {
     /// Compares the replica that is here with a newer placement of its group.
     pub(in crate::worker) fn note_placement(&mut self, group: GroupId, placement: &ShardPlacement) {
         let held = self.replicas.slot(group).map(Slot::replica);

@@ -78,7 +78,7 @@ pub(in crate::worker) struct OpenReplica {
 }
 
 /// All replicas of a worker.
-pub(in crate::worker) struct Replicas {
+pub(crate) struct Replicas {
     pub(in crate::worker) engine: Box<dyn StorageEngine>,
     pub(in crate::worker) settings: ReplicaSettings,
     /// The saved clocks of the shards.
@@ -320,6 +320,11 @@ impl Replicas {
         if let Some(quiet) = self.quiet.get_mut(group.0 as usize) {
             *quiet = Quiet::No;
         }
+    }
+
+    /// Adds a group that is not served.
+    pub(crate) fn add_closed(&mut self, group: GroupId, closed: ClosedGroup) {
+        self.set(group, Slot::Closed(closed));
     }
 }
 

@@ -1,4 +1,4 @@
-//! Delivers each answer to its waiter, and owns the answers that are put together from several parts.
+//! Delivers each answer to its waiter. This file owns no state.
 //!
 //! ```text
 //!   one request                        its waiter
@@ -10,20 +10,53 @@
 //!   one that was tried elsewhere       Returned                 ─▶ with an outcome that is true of all attempts
 //! ```
 
+use ringfort_proto::{ForwardResult, RequestId};
+use ringfort_replica::Ticket;
 use ringfort_request::{
     OperationResult, Refusal, RequestResult, Response, ShardAnswer, Stage, Stages,
 };
 use ringfort_retry::RetryState;
-use ringfort_types::Outcome;
+use ringfort_types::{Monotonic, NodeNumber, Outcome};
 
 use super::gatherings::read_bytes;
+use super::table::RequestTable;
 use super::waiter::Waiter;
-use crate::handle::Handle;
+use crate::outbox::Outbox;
 use crate::pending::{Kind, Waiting};
-use crate::worker::Worker;
-use crate::worker::peers::requests::fit_for_peer;
+use crate::worker::peers::replies;
+use crate::worker::redis::Rounds;
+use crate::worker::submissions::Submissions;
+use crate::worker::{WorkerConfig, WorkerStats};
 
-impl Worker {
+/// The parts of a worker that an answer passes on its way. No replica changes.
+pub(in crate::worker) struct Answers<'a> {
+    pub(in crate::worker) config: &'a WorkerConfig,
+    pub(in crate::worker) submissions: &'a Submissions,
+    pub(in crate::worker) requests: &'a mut RequestTable,
+    pub(in crate::worker) redis: &'a mut Rounds,
+    pub(in crate::worker) outbox: &'a mut Outbox,
+    pub(in crate::worker) stats: &'a mut WorkerStats,
+    /// The latest time that the host passed in.
+    pub(in crate::worker) now: Monotonic,
+}
+
+/// Borrows [`Answers`] from the fields of the same names. Unlike a method, the macro leaves the other fields free.
+macro_rules! answers {
+    ($parts:ident) => {
+        Answers {
+            config: &$parts.config,
+            submissions: &$parts.submissions,
+            requests: &mut $parts.requests,
+            redis: &mut $parts.redis,
+            outbox: &mut $parts.outbox,
+            stats: &mut $parts.stats,
+            now: $parts.now,
+        }
+    };
+}
+pub(in crate::worker) use answers;
+
+impl Answers<'_> {
     pub(in crate::worker) fn answer_all(
         &mut self,
         answers: impl IntoIterator<Item = (Waiter, RequestResult)>,
@@ -58,7 +91,7 @@ impl Worker {
         }
     }
 
-    /// Delivers an answer like [`Worker::answer`], and reports `stages` as the time that the request spent in each stage.
+    /// Delivers an answer like [`Self::answer`], and reports `stages` as the time that the request spent in each stage.
     pub(in crate::worker) fn answer_after(
         &mut self,
         stages: Stages,
@@ -84,7 +117,7 @@ impl Worker {
                 self.requests.push(host, result, stages, bytes);
             }
             Waiter::Peer { node, id, shards } => {
-                self.answer_peer((node, id), shards, result, stages);
+                replies::answer(self.outbox, node, RequestId(id), shards, result, stages);
             }
             Waiter::Part { gathering, position } => {
                 let left = bytes_max.saturating_sub(self.requests.read_bytes());
@@ -98,7 +131,7 @@ impl Worker {
                         self.requests.push(host, whole, stages, bytes);
                     }
                     Some((waiter @ Waiter::Peer { node, .. }, whole, stages)) => {
-                        let whole = fit_for_peer(&self.outbox, node, whole);
+                        let whole = replies::fit_for_peer(self.outbox, node, whole);
                         self.answer_after(stages, waiter, whole);
                     }
                     Some((waiter, whole, stages)) => self.answer_after(stages, waiter, whole),
@@ -111,9 +144,7 @@ impl Worker {
                     self.answer_after(stages, waiter, result.map(Response::Operation));
                 }
             }
-            Waiter::Round(round) => {
-                crate::worker::redis::handle_result(self, round, result, stages);
-            }
+            Waiter::Round(round) => self.handle_round(round, result, stages),
             Waiter::Catalog(id) => self.requests.to_catalog.push_back((id, result)),
             Waiter::Returned { waiter, attempts, search } => {
                 self.answer_after(search.before(stages), *waiter, settled(&attempts, result));
@@ -131,9 +162,24 @@ impl Worker {
         result?.limit_values(left, &why)
     }
 
-    /// The next answer for the host, with the time that the request spent in each stage.
-    pub fn poll_response(&mut self) -> Option<(Handle, RequestResult, Stages)> {
-        self.requests.poll()
+    /// Answers a waiting read.
+    pub(in crate::worker) fn respond(&mut self, ticket: Ticket, result: RequestResult) {
+        if let Some(waiting) = self.requests.pending.take(ticket) {
+            let is_page = matches!(result, Ok(Response::Page(_)));
+            let stage = if is_page { Stage::Scan } else { Stage::Confirm };
+            let stages = Stages::default().with(stage, self.now.since(waiting.since));
+            self.answer_after(waiting.with_disk_read(stages), waiting.waiter, result);
+        }
+    }
+
+    /// Answers a request of another node that has no waiter.
+    pub(in crate::worker) fn reply(
+        &mut self,
+        to: NodeNumber,
+        id: RequestId,
+        result: ForwardResult,
+    ) {
+        replies::queue_reply(self.outbox, self.requests.pending.stages_so_far(), to, id, result);
     }
 }
 

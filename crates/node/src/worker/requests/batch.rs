@@ -72,7 +72,7 @@ impl Worker {
         let mut elsewhere: BTreeMap<ShardId, Share> = BTreeMap::new();
         let (mut here, mut positions) = (Vec::new(), Vec::new());
         for (position, operation) in operations.into_iter().enumerate() {
-            let shard = self.shard_of(operation.1.key());
+            let shard = self.config.shard_of(operation.1.key());
             match self.place_of(shard) {
                 Place::Elsewhere => {
                     let (operations, parts) = elsewhere.entry(shard).or_default();
@@ -124,7 +124,7 @@ impl Worker {
         let (mut written, last_writes) = (BTreeSet::new(), self.last_writes(operations));
         let mut refused = BTreeMap::new();
         for (index, (position, operation)) in operations.iter().enumerate() {
-            let shard = self.shard_of(operation.key());
+            let shard = self.config.shard_of(operation.key());
             let write_follows = || last_writes.get(&shard).is_some_and(|last| *last > index);
             let place = places.next().unwrap_or_default();
             let waiter = || Waiter::Part { gathering, position: place };
@@ -167,7 +167,7 @@ impl Worker {
                 refused.insert(operation.key(), refusal.clone());
             }
             if let Some(result) = answer {
-                self.answer(waiter(), result);
+                self.answers().answer(waiter(), result);
             }
         }
     }
@@ -176,7 +176,9 @@ impl Worker {
     fn last_writes(&self, operations: &[(u16, Operation)]) -> BTreeMap<ShardId, usize> {
         let writes =
             operations.iter().enumerate().filter(|(_, (_, operation))| operation.is_write());
-        writes.map(|(index, (_, operation))| (self.shard_of(operation.key()), index)).collect()
+        writes
+            .map(|(index, (_, operation))| (self.config.shard_of(operation.key()), index))
+            .collect()
     }
 
     fn enqueue_one(
@@ -188,7 +190,7 @@ impl Worker {
         kind: Kind,
         waiter: impl FnOnce() -> Waiter,
     ) -> Option<RequestResult> {
-        let group = GroupId::of_shard(self.shard_of(operation.key()));
+        let group = GroupId::of_shard(self.config.shard_of(operation.key()));
         let operations = std::slice::from_ref(operation);
         let command =
             Command { context, group, identity, atomic: false, operations, kind, step: None };
@@ -201,7 +203,7 @@ impl Worker {
 
     /// Bytes of a key's present value; 0 if the key is absent or cannot be read now.
     pub(in crate::worker) fn value_bytes(&self, key: &Key) -> usize {
-        match self.replicas.of_shard(self.shard_of(key)) {
+        match self.replicas.of_shard(self.config.shard_of(key)) {
             Ok(open) => open.replica.value_bytes(self.replicas.engine.as_ref(), key),
             Err(_) => 0,
         }

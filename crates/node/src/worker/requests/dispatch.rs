@@ -6,7 +6,7 @@ use ringfort_request::{
     Cause, Code, Consistency, Context, GetResult, Operation, Refusal, Request, RequestResult,
     Response, TxnStep, Write,
 };
-use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, ShardId, shard_of_token};
+use ringfort_types::{GroupId, Key, Monotonic, ShardId};
 
 use super::command::Command;
 use super::follows;
@@ -29,23 +29,6 @@ pub(in crate::worker) enum Place {
 }
 
 impl Worker {
-    /// The shard that a key belongs to.
-    #[must_use]
-    pub fn shard_of(&self, key: &Key) -> ShardId {
-        shard_of_token(key.token(NamespaceId::default()), self.config.shards)
-    }
-
-    /// The shard of a request. `None`: the request may concern several shards, or has no operation.
-    pub(in crate::worker) fn shard_of_request(&self, request: &Request) -> Option<ShardId> {
-        let key = match request {
-            Request::Get(get) => &get.key,
-            Request::Write(write) => write.operation.key(),
-            Request::Atomic(batch) => batch.operations.first()?.key(),
-            request => return request.named_shard(),
-        };
-        Some(self.shard_of(key))
-    }
-
     /// Where a request for a shard is served.
     pub(in crate::worker) fn place_of(&self, shard: ShardId) -> Place {
         match self.replicas.of_shard(shard) {
@@ -81,7 +64,7 @@ impl Worker {
         request: Request,
         waiter: impl FnOnce() -> Waiter,
     ) -> Option<RequestResult> {
-        let shard = self.shard_of_request(&request);
+        let shard = self.config.shard_of_request(&request);
         match (request, shard) {
             (Request::Get(get), Some(shard))
                 if get.consistency == Consistency::Stale
@@ -196,7 +179,7 @@ impl Worker {
                 let command = Command::write(context, group, &CommandIdentity::None, &get);
                 self.enqueue(now, &Command { kind: Kind::Read, ..command }, waiter).err().map(Err)
             }
-            Err(error) => Some(Err(self.close(group, &error))),
+            Err(error) => Some(Err(self.stores().close(group, &error))),
         }
     }
 
@@ -300,9 +283,9 @@ impl Worker {
         })?;
         if let Err(error) = enqueued {
             // The waiter is answered like all others that the closed shard gives up.
-            self.close(group, &error);
+            self.stores().close(group, &error);
             let lost = self.requests.pending.lose(vec![ticket]);
-            self.answer_unfinished(lost);
+            self.answers().answer_unfinished(lost);
             return Ok(());
         }
         match self.can_wait_for_next_entry(command) {

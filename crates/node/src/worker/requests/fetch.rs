@@ -124,7 +124,10 @@ impl Worker {
             Request::Txn(txn) => {
                 let is_here = self.place_of(txn.shard) == Place::Here;
                 let identity = CommandIdentity::of(&txn.identity, principal, 0);
-                let own = txn.operations.iter().position(|it| self.shard_of(it.key()) == txn.shard);
+                let own = txn
+                    .operations
+                    .iter()
+                    .position(|it| self.config.shard_of(it.key()) == txn.shard);
                 let own = &txn.operations[own.filter(|_| is_here)?..];
                 // The home looks only for a remembered answer before it begins.
                 let own = if txn.step == TxnStep::Run { &own[..1] } else { own };
@@ -163,7 +166,7 @@ impl Worker {
 
     /// The group of a key, if this node reads it here.
     fn group_to_read(&self, key: &Key, consistency: Consistency) -> Option<GroupId> {
-        let shard = self.shard_of(key);
+        let shard = self.config.shard_of(key);
         let is_here = consistency == Consistency::Stale && self.serves_stale(shard)
             || self.place_of(shard) == Place::Here;
         is_here.then(|| GroupId::of_shard(shard))
@@ -173,10 +176,10 @@ impl Worker {
     fn first_shard_of(&self, request: &Request) -> ShardId {
         let shard = match request {
             Request::Operations { operations, .. } => {
-                operations.first().map(|(_, operation)| self.shard_of(operation.key()))
+                operations.first().map(|(_, operation)| self.config.shard_of(operation.key()))
             }
             Request::List { shards, .. } => shards.first().copied(),
-            request => self.shard_of_request(request),
+            request => self.config.shard_of_request(request),
         };
         shard.unwrap_or_default()
     }
@@ -221,7 +224,7 @@ impl Worker {
         let result = self.execute(now, &context, request, take);
         // The waiter is left if there is a result at once.
         if let (Some(result), Some(waiter)) = (result, waiter) {
-            self.answer(waiter, result);
+            self.answers().answer(waiter, result);
         }
     }
 
@@ -241,7 +244,11 @@ impl Worker {
             };
             let detail = "the request's time passed while its data was read from the disk";
             let stages = Stages::default().with(Stage::ReadDisk, now.since(waiting.since));
-            self.answer_after(stages, waiting.waiter, Err(refused(kind, Code::Timeout, detail)));
+            self.answers().answer_after(
+                stages,
+                waiting.waiter,
+                Err(refused(kind, Code::Timeout, detail)),
+            );
         }
     }
 }

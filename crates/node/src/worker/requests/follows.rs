@@ -200,7 +200,7 @@ fn try_group(worker: &mut Worker, now: Monotonic, group: GroupId, is_survey: boo
             (Waiter::Peer { node, id, .. }, Some(shard)) => {
                 worker.reply_not_leader(node, RequestId(id), shard);
             }
-            (waiter, _) => worker.answer(waiter, result),
+            (waiter, _) => worker.answers().answer(waiter, result),
         }
     }
 }
@@ -228,7 +228,7 @@ fn try_read(
         worker.replicas.mark_dirty(group);
     }
     match attempted {
-        Err(error) => return Some(Err(worker.close(group, &error))),
+        Err(error) => return Some(Err(worker.stores().close(group, &error))),
         Ok(Attempted::Answer(mut answer)) => {
             if let Response::Shard(shard) = &mut answer {
                 match &mut **shard {

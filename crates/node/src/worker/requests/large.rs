@@ -319,7 +319,7 @@ impl Worker {
             }
             (waiter, _) => {
                 let detail = "the shard got another leader before the write was begun";
-                self.answer(waiter, Err(refused(kind, Code::Unavailable, detail)));
+                self.answers().answer(waiter, Err(refused(kind, Code::Unavailable, detail)));
             }
         }
     }
@@ -354,7 +354,7 @@ impl Worker {
                         .is_none_or(|it| Some(it) != waiter.as_ref().and_then(batch_of)))
         };
         let behind = self.large.take(|other| other.touches(group, &keys) && !is_spared(other));
-        self.answer_all(waiter.map(|waiter| (waiter, Err(refusal.clone()))));
+        self.answers().answer_all(waiter.map(|waiter| (waiter, Err(refusal.clone()))));
         let detail = format!("an earlier write of the same key was refused: {}", refusal.detail);
         self.refuse_waiting(behind, &refusal.with_detail(detail));
     }
@@ -373,7 +373,7 @@ impl Worker {
     fn refuse_waiting(&mut self, commands: Vec<Waiting>, refusal: &Refusal) {
         for Waiting { waiter, kind, since, .. } in commands {
             let stages = Stages::default().with(Stage::Queue, self.now.since(since));
-            self.answer_after(stages, waiter, Err(unqueued(kind, refusal.clone())));
+            self.answers().answer_after(stages, waiter, Err(unqueued(kind, refusal.clone())));
         }
     }
 

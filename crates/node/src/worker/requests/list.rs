@@ -140,7 +140,7 @@ impl Worker {
         if !here.is_empty()
             && let Err(refusal) = self.list_here(now, context, list.clone(), here, page)
         {
-            self.answer(page(), Err(refusal));
+            self.answers().answer(page(), Err(refusal));
         }
     }
 
@@ -237,7 +237,8 @@ impl Worker {
                 Ok(Some(page)) => {
                     let stale = listing.list().consistency == Consistency::Stale;
                     let staleness_ms = listing.age(now).filter(|_| stale).map(milliseconds);
-                    self.respond(ticket, Ok(Response::Page(Page { staleness_ms, ..page })));
+                    self.answers()
+                        .respond(ticket, Ok(Response::Page(Page { staleness_ms, ..page })));
                 }
                 Ok(None) => {
                     self.stats.listings_put_off += 1;
@@ -285,7 +286,7 @@ impl Worker {
                 }
                 Err(error) => {
                     let refusal = self.refusal_of(error);
-                    self.respond(ticket, Err(refusal));
+                    self.answers().respond(ticket, Err(refusal));
                 }
             }
         }
@@ -456,7 +457,9 @@ impl Worker {
     fn refusal_of(&mut self, error: ListError) -> Refusal {
         match error {
             ListError::Refused(refusal) => refusal,
-            ListError::Broken(shard, error) => self.close(GroupId::of_shard(shard), &error),
+            ListError::Broken(shard, error) => {
+                self.stores().close(GroupId::of_shard(shard), &error)
+            }
             ListError::NotYet | ListError::Due | ListError::Elsewhere(_) => {
                 Refusal::new(Code::Unavailable, "a shard cannot be read yet")
             }

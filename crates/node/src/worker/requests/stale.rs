@@ -144,7 +144,7 @@ impl Worker {
         open.replica.note_read(key.as_bytes(), now);
         match open.replica.get_applied(self.replicas.engine.as_ref(), now, key) {
             Ok(found) => Ok(GetResult { found, staleness_ms: Some(milliseconds(bound)) }),
-            Err(error) => Err(self.close(group, &error)),
+            Err(error) => Err(self.stores().close(group, &error)),
         }
     }
 
@@ -162,7 +162,7 @@ impl Worker {
             // The age counts from the read's arrival, and whoever judges it adds the time since then.
             let waited = if is_checked { now.since(since) } else { Duration::ZERO };
             let got = self.read_stale(now, group, &key, waited);
-            self.respond(ticket, got.map(Response::Read));
+            self.answers().respond(ticket, got.map(Response::Read));
         }
     }
 
@@ -192,7 +192,7 @@ impl Worker {
             !waiting.is_empty()
         });
         for ticket in late {
-            self.respond(ticket, Err(no_bound()));
+            self.answers().respond(ticket, Err(no_bound()));
         }
     }
 }

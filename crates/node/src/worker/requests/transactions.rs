@@ -90,7 +90,8 @@ impl TxnAccess<'_> {
         let worker = &mut *self.0;
         let queued = Queued { requests: worker.requests.pending.len(), bytes: 0 };
         worker.gate(now, GroupId::of_shard(txn.shard)).admit_arrival(Kind::Write, queued)?;
-        let first = txn.operations.iter().find(|each| worker.shard_of(each.key()) == txn.shard);
+        let first =
+            txn.operations.iter().find(|each| worker.config.shard_of(each.key()) == txn.shard);
         let is_remembered =
             worker.replicas.of_shard(txn.shard).ok().zip(first).is_some_and(|(open, first)| {
                 open.replica.not_primary().is_some()
@@ -121,7 +122,7 @@ impl TxnAccess<'_> {
         let replica = &self.0.replicas.get(group)?.replica;
         match replica.read_together(self.0.replicas.engine.as_ref(), now, operations) {
             Ok(reply) => result_of(Answer { reply, replayed: false }),
-            Err(error) => Err(self.0.close(group, &error)),
+            Err(error) => Err(self.0.stores().close(group, &error)),
         }
     }
 
@@ -152,7 +153,7 @@ impl TxnAccess<'_> {
     /// Answers a transaction, unless the transaction was already answered at its deadline.
     pub(crate) fn answer(&mut self, ticket: Ticket, stages: Stages, result: RequestResult) {
         if let Some(waiting) = self.0.requests.pending.take(ticket) {
-            self.0.answer_after(waiting.with_disk_read(stages), waiting.waiter, result);
+            self.0.answers().answer_after(waiting.with_disk_read(stages), waiting.waiter, result);
         }
     }
 }

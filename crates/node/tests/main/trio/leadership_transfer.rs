@@ -64,7 +64,11 @@ fn a_batch_that_is_queued_when_its_leader_is_removed_can_be_repeated() {
     let mut trio = Trio::new(31);
     let leader = trio.elect(SHARDS[0]);
     let removal = [Change::Remove(replica(1, leader))];
-    trio.node(leader).worker().propose_change(GroupId::of_shard(SHARDS[0]), &removal).unwrap();
+    trio.node(leader)
+        .worker()
+        .stores()
+        .propose_change(GroupId::of_shard(SHARDS[0]), &removal)
+        .unwrap();
     let last = (ID..ID + 100).find(|id| {
         let (now, condition) = (trio.now, Condition::Always);
         let put = Operation::Put { key: key(), value: "v".into(), ttl: None, condition };

@@ -24,32 +24,32 @@ fn invalid_instructions_are_refused() {
     let mut trio = Trio::new(50);
     let missing = GroupId(4);
     let worker = trio.node(0).worker();
-    assert_eq!(worker.create_replica(GROUP, replica(1, 0)), Ok(()), "it is here");
+    assert_eq!(worker.stores().create_replica(GROUP, replica(1, 0)), Ok(()), "it is here");
     let held = Err(LifecycleError::Held(replica(1, 0)));
-    assert_eq!(worker.create_replica(GROUP, replica(2, 0)), held);
+    assert_eq!(worker.stores().create_replica(GROUP, replica(2, 0)), held);
     for (group, elsewhere) in [(GROUP, replica(2, 1)), (GroupId(99), replica(2, 0))] {
         let refused = Err(LifecycleError::NotForHere(elsewhere));
-        assert_eq!(worker.create_replica(group, elsewhere), refused);
+        assert_eq!(worker.stores().create_replica(group, elsewhere), refused);
     }
     let not_here = Err(LifecycleError::NotHere(replica(2, 0)));
-    assert_eq!(worker.drop_replica(GROUP, replica(2, 0)), not_here);
-    assert_eq!(worker.drop_replica(missing, replica(2, 0)), not_here);
+    assert_eq!(worker.stores().drop_replica(GROUP, replica(2, 0)), not_here);
+    assert_eq!(worker.stores().drop_replica(missing, replica(2, 0)), not_here);
     // Until its creation is durable, no other instruction is accepted.
-    assert_eq!(worker.create_replica(missing, replica(3, 0)), Ok(()));
-    assert_eq!(worker.create_replica(missing, replica(3, 0)), Ok(()));
+    assert_eq!(worker.stores().create_replica(missing, replica(3, 0)), Ok(()));
+    assert_eq!(worker.stores().create_replica(missing, replica(3, 0)), Ok(()));
     let under_way = Err(LifecycleError::UnderWay(replica(3, 0)));
-    assert_eq!(worker.create_replica(missing, replica(4, 0)), under_way);
-    assert_eq!(worker.drop_replica(missing, replica(3, 0)), under_way);
+    assert_eq!(worker.stores().create_replica(missing, replica(4, 0)), under_way);
+    assert_eq!(worker.stores().drop_replica(missing, replica(3, 0)), under_way);
     trio.settle();
     let worker = trio.node(0).worker();
     assert!(worker.view().configuration(missing).unwrap().is_blank());
     let used = Err(LifecycleError::Held(replica(3, 0)));
-    assert_eq!(worker.create_replica(missing, replica(4, 0)), used);
+    assert_eq!(worker.stores().create_replica(missing, replica(4, 0)), used);
     assert_eq!(
-        worker.create_replica(missing, replica(2, 0)),
+        worker.stores().create_replica(missing, replica(2, 0)),
         Err(LifecycleError::Used(replica(2, 0)))
     );
-    assert_eq!(worker.drop_replica(missing, replica(3, 0)), Ok(()));
+    assert_eq!(worker.stores().drop_replica(missing, replica(3, 0)), Ok(()));
     trio.settle();
     assert!(trio.node(0).look().configuration(missing).is_none());
 }
@@ -59,7 +59,7 @@ fn the_only_copy_of_a_group_is_never_removed() {
     let mut driver = Driver::new(1);
     let id = driver.node.look().shards()[0].replica;
     let only = Err(LifecycleError::OnlyCopy(id));
-    assert_eq!(driver.node.worker().drop_replica(GROUP, id), only);
+    assert_eq!(driver.node.worker().stores().drop_replica(GROUP, id), only);
     driver.check("nothing has changed");
 }
 
@@ -72,7 +72,11 @@ fn a_new_replica_is_silent_until_its_creation_is_durable() {
     let new = replica(2, DAMAGED);
     let learner = Learner { id: new, replaces: Some(replica(1, DAMAGED)) };
     let leader = trio.elect(SHARD);
-    trio.node(leader).worker().propose_change(GROUP, &[Change::AddLearner(learner)]).unwrap();
+    trio.node(leader)
+        .worker()
+        .stores()
+        .propose_change(GROUP, &[Change::AddLearner(learner)])
+        .unwrap();
     let spoke: Rc<Cell<bool>> = Rc::default();
     let heard = Rc::clone(&spoke);
     trio.tamper = Some(Box::new(move |from, _, frame| {
@@ -82,7 +86,7 @@ fn a_new_replica_is_silent_until_its_creation_is_durable() {
         true
     }));
     trio.node(DAMAGED).disk().stall(Lane::Log, true);
-    trio.node(DAMAGED).worker().create_replica(GROUP, new).unwrap();
+    trio.node(DAMAGED).worker().stores().create_replica(GROUP, new).unwrap();
     trio.run(Duration::from_secs(3));
     assert!(!spoke.get());
     // After a power loss before that, the same instruction creates it.
@@ -90,7 +94,7 @@ fn a_new_replica_is_silent_until_its_creation_is_durable() {
     disk.stall(Lane::Log, false);
     trio.start(DAMAGED);
     assert!(trio.summary(DAMAGED, SHARD).unwrap().quarantined.is_some());
-    trio.node(DAMAGED).worker().create_replica(GROUP, new).unwrap();
+    trio.node(DAMAGED).worker().stores().create_replica(GROUP, new).unwrap();
     trio.run(Duration::from_secs(1));
     assert!(spoke.get());
     promote(&mut trio, 2);
@@ -116,9 +120,13 @@ fn after_a_power_loss_at_any_sync_a_replacement_can_be_completed() {
         let new = replica(2, DAMAGED);
         let learner = Learner { id: new, replaces: Some(replica(1, DAMAGED)) };
         let leader = trio.elect(SHARD);
-        trio.node(leader).worker().propose_change(GROUP, &[Change::AddLearner(learner)]).unwrap();
+        trio.node(leader)
+            .worker()
+            .stores()
+            .propose_change(GROUP, &[Change::AddLearner(learner)])
+            .unwrap();
         trio.settle();
-        trio.node(DAMAGED).worker().create_replica(GROUP, new).unwrap();
+        trio.node(DAMAGED).worker().stores().create_replica(GROUP, new).unwrap();
         trio.pass(Duration::ZERO);
         for _ in 0..600 {
             if next_is_sync(trio.node(DAMAGED).disk()) {
@@ -172,7 +180,7 @@ fn check_left(trio: &Trio, disk: SimDisk, left: &mut Left) {
         }
         other => panic!("{other:?}: {summary:?}"),
     }
-    node.worker().create_replica(GROUP, new).unwrap();
+    node.worker().stores().create_replica(GROUP, new).unwrap();
     node.settle().unwrap();
     assert!(node.look().configuration(GROUP).is_some());
 }
@@ -197,14 +205,14 @@ fn a_removed_replica_leaves_no_files() {
     trio.settle();
     assert_eq!(snapshots_of_group(trio.node(gone).disk()), 1);
     let remove = [Change::Remove(replica(1, gone))];
-    trio.node(leader).worker().propose_change(GROUP, &remove).unwrap();
+    trio.node(leader).worker().stores().propose_change(GROUP, &remove).unwrap();
     trio.run(Duration::from_secs(1));
     trio.write(SHARD, 10);
     trio.node(gone).disk().stall(Lane::Background, true);
     trio.node(gone).want_flush(&SHARDS);
     trio.settle();
-    trio.node(gone).worker().drop_replica(GROUP, replica(1, gone)).unwrap();
-    assert_eq!(trio.node(gone).worker().drop_replica(GROUP, replica(1, gone)), Ok(()));
+    trio.node(gone).worker().stores().drop_replica(GROUP, replica(1, gone)).unwrap();
+    assert_eq!(trio.node(gone).worker().stores().drop_replica(GROUP, replica(1, gone)), Ok(()));
     trio.settle();
     trio.node(gone).disk().stall(Lane::Background, false);
     trio.run(Duration::from_secs(1));
@@ -217,7 +225,7 @@ fn a_removed_replica_leaves_no_files() {
     trio.kill(gone);
     trio.start(gone);
     assert!(trio.summary(gone, SHARD).unwrap().quarantined.is_some());
-    trio.node(gone).worker().drop_replica(GROUP, replica(1, gone)).unwrap();
+    trio.node(gone).worker().stores().drop_replica(GROUP, replica(1, gone)).unwrap();
     assert!(trio.summary(gone, SHARD).is_none());
 }
 

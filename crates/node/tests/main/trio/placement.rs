@@ -63,7 +63,7 @@ fn a_replica_is_replaced_once_its_group_has_removed_it() {
     trio.settle();
     assert_eq!(held(&trio), well);
     let leader = trio.elect(SHARD);
-    trio.node(leader).worker().propose_change(GROUP, &[Change::Remove(old)]).unwrap();
+    trio.node(leader).worker().stores().propose_change(GROUP, &[Change::Remove(old)]).unwrap();
     trio.run(Duration::from_secs(5));
     send_map(&mut trio, 2, &[]);
     trio.settle();
@@ -71,7 +71,7 @@ fn a_replica_is_replaced_once_its_group_has_removed_it() {
     let leader = trio.elect(SHARD);
     let (new, role) = learner(3, None);
     let change = Change::AddLearner(Learner { id: new, replaces: None });
-    trio.node(leader).worker().propose_change(GROUP, &[change]).unwrap();
+    trio.node(leader).worker().stores().propose_change(GROUP, &[change]).unwrap();
     trio.settle();
     send_map(&mut trio, 3, &[(new, role)]);
     trio.settle();
@@ -120,15 +120,15 @@ fn a_voter_that_the_log_does_not_contain_is_lost() {
     trio.write(SHARD, 300);
     let leader = trio.elect(SHARD);
     let old = replica(1, DAMAGED);
-    trio.node(leader).worker().propose_change(GROUP, &[Change::Remove(old)]).unwrap();
+    trio.node(leader).worker().stores().propose_change(GROUP, &[Change::Remove(old)]).unwrap();
     trio.run(Duration::from_secs(1));
-    trio.node(DAMAGED).worker().drop_replica(GROUP, old).unwrap();
+    trio.node(DAMAGED).worker().stores().drop_replica(GROUP, old).unwrap();
     trio.settle();
     assert_eq!(held(&trio), None);
     send_map(&mut trio, 1, &[learner(2, None)]);
     trio.settle();
     assert_eq!(held(&trio), Some(HeldReplica { replica: replica(2, DAMAGED), quarantined: false }));
-    trio.node(DAMAGED).worker().drop_replica(GROUP, replica(2, DAMAGED)).unwrap();
+    trio.node(DAMAGED).worker().stores().drop_replica(GROUP, replica(2, DAMAGED)).unwrap();
     trio.settle();
     send_map(&mut trio, 2, &[(replica(2, DAMAGED), Role::Voter)]);
     assert_eq!(held(&trio), Some(HeldReplica { replica: replica(2, DAMAGED), quarantined: true }));

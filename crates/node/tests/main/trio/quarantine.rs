@@ -110,9 +110,13 @@ pub(super) fn replace(trio: &mut Trio, counter: u64, old: u64) {
     let (group, new) = (GroupId::of_shard(SHARD), replica(counter, DAMAGED));
     let learner = Learner { id: new, replaces: Some(replica(old, DAMAGED)) };
     let leader = trio.elect(SHARD);
-    trio.node(leader).worker().propose_change(group, &[Change::AddLearner(learner)]).unwrap();
+    trio.node(leader)
+        .worker()
+        .stores()
+        .propose_change(group, &[Change::AddLearner(learner)])
+        .unwrap();
     trio.settle();
-    trio.node(DAMAGED).worker().create_replica(group, new).unwrap();
+    trio.node(DAMAGED).worker().stores().create_replica(group, new).unwrap();
     promote(trio, counter);
 }
 
@@ -128,7 +132,7 @@ pub(super) fn promote(trio: &mut Trio, counter: u64) {
             break;
         }
         // It may not have caught up yet.
-        let _tried_again = worker.propose_change(group, &[Change::Promote(new)]);
+        let _tried_again = worker.stores().propose_change(group, &[Change::Promote(new)]);
     }
     trio.check_equal(SHARD, &[0, 1, DAMAGED]);
     let configuration = trio.look(DAMAGED).look().configuration(group).unwrap();

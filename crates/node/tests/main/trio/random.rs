@@ -63,7 +63,7 @@ fn replace(trio: &mut Trio, random: &mut Random) {
         }
         None => return,
     };
-    let _not_now = trio.node(leader).worker().propose_change(group, &[change]);
+    let _not_now = trio.node(leader).worker().stores().propose_change(group, &[change]);
 }
 
 /// Sends the instructions that the catalog would derive from the leader's committed configuration. A replica that is replaced in place has
@@ -83,13 +83,13 @@ fn instruct(trio: &mut Trio, random: &mut Random) {
         if held == Some(learner.id) {
             continue;
         }
-        if trio.node(node).worker().create_replica(group, learner.id).is_err()
+        if trio.node(node).worker().stores().create_replica(group, learner.id).is_err()
             && let Some(held) = held
             && held < learner.id
             && random.one_in(3)
         {
             // From here on it is silent, as a damaged replica would be.
-            let _under_way = trio.node(node).worker().drop_replica(group, held);
+            let _under_way = trio.node(node).worker().stores().drop_replica(group, held);
         }
     }
 }
@@ -176,7 +176,7 @@ fn run(seed: u64, counts: &mut Counts) {
             let learners = trio.look(leader).look().configuration(group).unwrap().learners();
             if let Some(id) = learners.first().map(|learner| learner.id) {
                 let change = [Change::Promote(id)];
-                let _not_yet = trio.node(leader).worker().propose_change(group, &change);
+                let _not_yet = trio.node(leader).worker().stores().propose_change(group, &change);
             }
         }
     }

@@ -108,9 +108,13 @@ fn a_large_replica_without_space_for_a_snapshot_is_replaced_once() {
         assert!(has_files(), "the files stay until a successor is named");
 
         let (leader, learner) = (trio.elect(SHARDS[0]), Learner { id: new, replaces: Some(old) });
-        trio.node(leader).worker().propose_change(group, &[Change::AddLearner(learner)]).unwrap();
+        trio.node(leader)
+            .worker()
+            .stores()
+            .propose_change(group, &[Change::AddLearner(learner)])
+            .unwrap();
         trio.settle();
-        trio.node(DAMAGED).worker().create_replica(group, new).unwrap();
+        trio.node(DAMAGED).worker().stores().create_replica(group, new).unwrap();
         assert_eq!(quarantine(&mut trio), None, "the successor has nothing to give up");
         assert!(!has_files());
         tables.set_full(false);

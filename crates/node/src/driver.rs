@@ -21,7 +21,7 @@ use crate::coordinator::{Coordinator, KeyRequest, Layout, Part, ScanStats, Wait,
 use crate::handle::Handle;
 use crate::member::{Member, MemberEffect};
 use crate::worker::admission::{AdmissionReport, Measurement, room_of};
-use crate::worker::maintenance::queues;
+
 use crate::worker::{PeerAccess, Worker, WorkerError, WorkerView};
 
 mod member_tick;
@@ -191,7 +191,7 @@ impl Driver {
                 worker.handle_durable(now, source, id);
             }
             Input::CompactionNeeded(groups) => worker.handle_compaction_needed(&groups),
-            Input::Headroom(headroom) => worker.handle_headroom(headroom),
+            Input::Headroom(headroom) => worker.budgets().handle_headroom(headroom),
             Input::FilesLost => self.handle_lost_files(),
             Input::Disk(DiskOwner::Worker, completion) => worker.handle_disk(completion)?,
             Input::Disk(DiskOwner::CatalogFile, completion) => {
@@ -208,7 +208,7 @@ impl Driver {
             }
             Input::WallClock(unix_ms) => worker.handle_wall_clock(now, unix_ms),
             Input::Measured(measurement) => self.handle_measurement(measurement),
-            Input::SurveyStreams { elsewhere } => queues::begin(worker, now, elsewhere),
+            Input::SurveyStreams { elsewhere } => worker.survey_streams(now, elsewhere),
             Input::StartEviction => self.coordinator.start_eviction(now),
             Input::MeasuredForEviction(measured) => {
                 self.coordinator.handle_measurement(now, worker, self.member.as_ref(), measured);
@@ -234,7 +234,7 @@ impl Driver {
     }
 
     fn handle_lost_files(&mut self) {
-        self.worker.handle_lost_files();
+        self.worker.budgets().handle_lost_files();
         if let Some(member) = &mut self.member {
             member.gossiper.monitor.handle_lost_files();
         }
@@ -244,17 +244,17 @@ impl Driver {
         if let Some(member) = &mut self.member {
             member.gossiper.monitor.set_disk_free(space.measured_free());
         }
-        let worker = &mut self.worker;
-        worker.handle_free(space.free);
-        worker.handle_disk_size(space.total, space.free.saturating_add(stored));
+        let mut budgets = self.worker.budgets();
+        budgets.handle_free(space.free);
+        budgets.handle_disk_size(space.total, space.free.saturating_add(stored));
         // Without a measurement, moves get only the room that was last known.
         if space.measured_free().is_some() {
-            worker.set_room(room_of(&space, memory.memory));
+            budgets.set_room(room_of(&space, memory.memory));
         }
-        let memory = worker.set_memory(memory);
-        let disk_refused = worker.set_growth_max(space.growth_max());
+        let memory = budgets.set_memory(memory);
+        let disk_refused = budgets.set_growth_max(space.growth_max());
         let report =
-            AdmissionReport { space, disk_refused, disk_is_full: worker.is_full(), memory };
+            AdmissionReport { space, disk_refused, disk_is_full: self.worker.is_full(), memory };
         self.outputs.push_back(Output::Admission(report));
     }
 

@@ -199,10 +199,11 @@ pub use ringfort_request::Stages;
 
 pub use ringfort_replica::{ProgramPhase, ProgramRecord, Tally};
 pub use worker::admission::{
-    AdmissionReport, Fullness, FullnessMonitor, Holdings, Measurement, Memory, MemoryReport,
-    MemoryShare, Space, log_takes, log_target, memory_remedy, room_of,
+    AdmissionReport, Budgets, Fullness, FullnessMonitor, Holdings, Measurement, Memory,
+    MemoryReport, MemoryShare, Space, log_takes, log_target, memory_remedy, room_of,
 };
-pub use worker::maintenance::queues::{LedQueues, StreamSpace};
+pub use worker::maintenance::queues::LedQueues;
+pub use worker::maintenance::stream_space::StreamSpace;
 pub use worker::{
     HistoryLimits, LifecycleError, LongProgram, Reach, RoundStats, ShardLead, ShardSummary, Stores,
     Worker, WorkerConfig, WorkerError, WorkerStats, WorkerView,

@@ -31,8 +31,8 @@ use ringfort_status::ConditionView;
 use ringfort_status::backups::BackupClock;
 use ringfort_types::{BootId, Epoch, GroupId, Monotonic, NodeNumber, Version};
 
-use crate::worker::Worker;
 use crate::worker::catalog::record_key;
+use crate::worker::{Replicas, Stores, Worker};
 
 /// What the host must do for a member.
 #[derive(Clone, Debug)]
@@ -449,7 +449,7 @@ impl Member {
 
     /// Exchanges records, proposals and outcomes with the first worker. A turn of the worker must follow.
     pub fn poll(&mut self, now: Monotonic, worker: &mut Worker) {
-        self.take_records(now, worker);
+        self.take_records(now, &mut worker.stores());
         while let Some((id, response)) = worker.poll_catalog() {
             self.control.handle_proposed(now, ProposalId(id), outcome_of(&response));
         }
@@ -464,7 +464,7 @@ impl Member {
             self.send(to, Frame { gossip: Some(status), ..Frame::default() });
         }
         self.send_check(now);
-        self.answer_checks(now, worker);
+        self.answer_checks(now, &mut worker.replicas);
         self.freshness.handle_epoch(self.catalog().epoch());
         if self.confirmed().is_some() {
             self.control.presume_authentication(false);
@@ -472,14 +472,14 @@ impl Member {
     }
 
     /// Passes newly applied records of the catalog's replica to the control plane.
-    fn take_records(&mut self, now: Monotonic, worker: &mut Worker) {
-        let state = worker.catalog_state();
+    fn take_records(&mut self, now: Monotonic, stores: &mut Stores<'_>) {
+        let state = stores.replicas.catalog_state();
         self.may_decide_alone = state.is_some_and(|state| state.is_alone);
         let Some(state) = state else { return self.set_role(now, false) };
         if state.revision > self.applied {
-            if let Err(reason) = self.apply_records(now, worker) {
+            if let Err(reason) = self.apply_records(now, stores.replicas) {
                 // The replica must stop: without these records, the copy would be incomplete forever.
-                worker.stop_catalog(&reason);
+                stores.stop_catalog(&reason);
                 return self.set_role(now, false);
             }
             self.applied = state.revision;
@@ -487,8 +487,8 @@ impl Member {
         self.set_role(now, state.leads);
     }
 
-    fn apply_records(&mut self, now: Monotonic, worker: &Worker) -> Result<(), String> {
-        let records = worker
+    fn apply_records(&mut self, now: Monotonic, replicas: &Replicas) -> Result<(), String> {
+        let records = replicas
             .catalog_records(now, self.applied)
             .map_err(|error| format!("the catalog cannot be read: {error}"))?;
         let records = records.into_iter().map(Record::try_from).collect::<Result<Vec<_>, _>>();

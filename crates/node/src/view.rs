@@ -1,18 +1,18 @@
 //! What a host can read of a worker. The figures that need the worker's private parts are in `worker/status.rs`.
 
-use ringfort_cluster::control::GroupReport;
 use ringfort_replica::Tally;
 use ringfort_request::StreamInfo;
 use ringfort_types::{GroupId, Monotonic, NodeNumber, ShardId};
 
-use crate::worker::maintenance::queues::{self, LedQueues, StreamSpace};
-use crate::worker::{WorkerView, open_shards, replica_of};
+use crate::worker::WorkerView;
+use crate::worker::maintenance::queues::{self, LedQueues};
+use crate::worker::maintenance::stream_space::{StreamSpace, space_of};
 
 impl WorkerView<'_> {
     /// The locks of transactions in the shards that it leads.
     #[must_use]
     pub fn locks(&self, now: Monotonic) -> Vec<(ShardId, ringfort_replica::HeldLock)> {
-        let led = open_shards(self.0).filter(|(_, replica)| replica.leads());
+        let led = self.0.replicas.open_shards().filter(|(_, replica)| replica.leads());
         led.flat_map(|(shard, replica)| {
             replica.locks(now, std::time::Duration::ZERO).map(move |lock| (shard, lock))
         })
@@ -28,7 +28,11 @@ impl WorkerView<'_> {
     /// The records of long Redis programs in all its replicas.
     #[must_use]
     pub fn program_records(&self) -> Vec<crate::ProgramRecord> {
-        open_shards(self.0).flat_map(|(_, replica)| replica.programs().values().cloned()).collect()
+        self.0
+            .replicas
+            .open_shards()
+            .flat_map(|(_, replica)| replica.programs().values().cloned())
+            .collect()
     }
 
     /// The quotas of the cluster, with their usage in all shards.
@@ -40,7 +44,8 @@ impl WorkerView<'_> {
     /// For each quota of an open replica, its counter and the result of a recount. Reads the whole store.
     #[must_use]
     pub fn recount(&self, shard: ShardId) -> Option<Vec<(Tally, Tally)>> {
-        crate::worker::quotas::recount(self.0, shard)
+        let replica = self.0.replicas.replica(GroupId::of_shard(shard))?;
+        replica.recount(self.0.replicas.engine.as_ref()).ok()
     }
 
     /// For each stream of an open replica, what a read shows and the result of a recount. Reads all streams.
@@ -50,55 +55,59 @@ impl WorkerView<'_> {
         shard: ShardId,
         now: Monotonic,
     ) -> Option<Vec<(StreamInfo, StreamInfo)>> {
-        queues::recount(self.0, shard, now)
+        let replica = self.0.replicas.replica(GroupId::of_shard(shard))?;
+        replica.recount_streams(self.0.replicas.engine.as_ref(), now).ok()
     }
 
     /// The range that a restore has closed in one of its replicas.
     #[must_use]
     pub fn restoring(&self) -> Option<bytes::Bytes> {
-        open_shards(self.0).find_map(|(_, replica)| replica.restoring().cloned())
+        self.0.replicas.open_shards().find_map(|(_, replica)| replica.restoring().cloned())
     }
 
     /// Whether this worker leads the first shard of a cluster that has ever been a mirror, or has had a mirror.
     #[must_use]
     pub fn runs_mirror(&self) -> bool {
-        replica_of(self.0, ShardId(0)).is_some_and(|first| first.leads() && first.knows_mirror())
+        self.0
+            .replicas
+            .replica(GroupId::of_shard(ShardId(0)))
+            .is_some_and(|first| first.leads() && first.knows_mirror())
     }
 
     /// Whether one of its replicas has ever had a part in a mirror. `None`: it has no replica.
     #[must_use]
     pub fn knows_mirror(&self) -> Option<bool> {
-        open_shards(self.0).map(|(_, replica)| replica.knows_mirror()).max()
+        self.0.replicas.open_shards().map(|(_, replica)| replica.knows_mirror()).max()
     }
 
     /// The total size of the history in this worker's open replicas, in bytes.
     #[must_use]
     pub fn history_bytes(&self) -> u64 {
-        open_shards(self.0).map(|(_, replica)| replica.history_bytes()).sum()
+        self.0.replicas.open_shards().map(|(_, replica)| replica.history_bytes()).sum()
     }
 
     /// The streams and consumer groups of the shards that it leads.
     #[must_use]
     pub fn led_queues(&self, now: Monotonic) -> LedQueues {
-        queues::led(self.0, now)
+        queues::led(&self.0.replicas, now)
     }
 
     /// How much of the data of its replicas is in streams.
     #[must_use]
     pub fn stream_space(&self) -> StreamSpace {
-        queues::space(self.0)
+        space_of(&self.0.replicas)
     }
 
     /// How often this worker has asked a shard to trim its history.
     #[must_use]
     pub fn history_trims(&self) -> u64 {
-        crate::worker::trims(self.0)
+        self.0.retention.trims
     }
 
     /// Whether one of its replicas has a lock, or the record of a commit.
     #[must_use]
     pub fn has_transactions(&self) -> bool {
-        open_shards(self.0).any(|(_, replica)| replica.has_transactions())
+        self.0.replicas.open_shards().any(|(_, replica)| replica.has_transactions())
     }
 
     /// Keys that were evicted from shards while this worker led them.
@@ -111,11 +120,5 @@ impl WorkerView<'_> {
     #[must_use]
     pub fn peer_evicts(&self, node: NodeNumber) -> Option<bool> {
         self.0.disk.eviction.peer_evicts(node)
-    }
-
-    /// What the worker reports to the catalog about each group.
-    #[must_use]
-    pub fn reports(&self) -> Vec<(GroupId, Option<GroupReport>)> {
-        self.0.reports()
     }
 }

@@ -306,7 +306,7 @@ impl SimNode {
                         self.worker.handle_compaction_needed(&groups);
                     }
                     LogEvent::Headroom { headroom, .. } => {
-                        self.worker.handle_headroom(headroom);
+                        self.worker.budgets().handle_headroom(headroom);
                     }
                     LogEvent::Failed(error) => return Err(Stopped(error.to_string())),
                 }

@@ -202,7 +202,7 @@ impl Coordinator {
         {
             return Some(Err(refusal));
         }
-        if levels::allows(worker.active_level(), &request) {
+        if levels::allows(worker.replicas.active_level(), &request) {
             return self.execute(now, worker, context, request, waiter);
         }
         self.is_due = true;
@@ -467,7 +467,10 @@ impl Coordinator {
                 Message::Survey(at) => {
                     self.send(
                         0,
-                        Message::Surveyed(worker.eviction_survey(at), worker.view().holdings()),
+                        Message::Surveyed(
+                            worker.view().eviction_survey(at),
+                            worker.view().holdings(),
+                        ),
                     );
                 }
                 Message::Surveyed(survey, holdings) => {
@@ -475,8 +478,8 @@ impl Coordinator {
                 }
                 Message::Search { at, need } => {
                     let spans = worker.config.guards.has(NodeGuard::EvictionSpansWorkers);
-                    let found =
-                        (spans || self.number == 0).then(|| worker.eviction_candidates(at, need));
+                    let found = (spans || self.number == 0)
+                        .then(|| worker.stores().eviction_candidates(at, need));
                     self.send(0, Message::Found(found.unwrap_or_default()));
                 }
                 Message::Found(found) => {
@@ -495,7 +498,9 @@ impl Coordinator {
     }
 
     fn handle_level(&mut self, now: Monotonic, worker: &mut Worker, outlook: &Outlook) {
-        for (held, verdict) in self.levels.handle_outlook(now, worker.active_level(), outlook) {
+        for (held, verdict) in
+            self.levels.handle_outlook(now, worker.replicas.active_level(), outlook)
+        {
             let Held { waiter, context, request, .. } = held;
             let at_once = with_waiter(waiter, |waiter| match verdict {
                 Ok(()) => self.execute(now, worker, &context, request, waiter),
@@ -543,12 +548,12 @@ fn with_waiter(
 
 /// Executes the orders of a pass of eviction.
 fn follow(worker: &mut Worker, orders: Orders) {
-    worker.set_eviction(orders.state, orders.is_short, orders.put_max);
-    worker.set_evictable(orders.evictable);
+    worker.budgets().set_eviction(orders.state, orders.is_short, orders.put_max);
+    worker.budgets().set_evictable(orders.evictable);
     for (group, last) in orders.last_keys {
-        worker.evict(group, last);
+        worker.replicas.evict(group, last, worker.config.node, &mut worker.outbox);
     }
     if let Some(is_urgent) = orders.reclaim {
-        worker.reclaim(is_urgent);
+        worker.flushes.reclaim(&mut worker.replicas, is_urgent);
     }
 }

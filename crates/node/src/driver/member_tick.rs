@@ -28,7 +28,7 @@ impl Driver {
         let vitals = self.meter.take(self.worker.is_full());
         member.gossiper.links.handle_late(vitals.late);
         member.gossiper.monitor.handle_vitals(now, 0, vitals);
-        member.set_rooms(self.worker.rooms());
+        member.set_rooms(self.worker.budgets().rooms());
         member.handle_tick(now);
         let others = (1..self.layout.workers)
             .map(|worker| Output::ToWorker(worker, WorkerMessage::ReportRequest));

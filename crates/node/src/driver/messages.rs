@@ -21,7 +21,7 @@ use crate::handle::{Handle, PartId};
 use crate::member_input::MemberInput;
 use crate::outbox::UnsentReason;
 use crate::worker::admission::{AdmissionReport, Measurement};
-use crate::worker::maintenance::queues;
+use crate::worker::maintenance::stream_space::StreamSpace;
 
 /// The inputs of a driver, besides the requests of clients: see [`Driver::request`](crate::Driver::request).
 #[derive(Debug)]
@@ -66,7 +66,7 @@ pub enum Input {
     /// The disk and the memory were measured. The host sends this about every 500 ms, and gets an [`Output::Admission`].
     Measured(Measurement),
     /// Begins the surveys of streams that are due, with the space of the node's other workers. A host that shows them sends this about every 500 ms.
-    SurveyStreams { elsewhere: queues::StreamSpace },
+    SurveyStreams { elsewhere: StreamSpace },
     /// For the first worker: from now on the node evicts keys when it is short of room.
     StartEviction,
     /// The answer to [`Output::MeasureForEviction`]. `None`: the disk has a fault that eviction does not mend.

@@ -6,7 +6,7 @@ use ringfort_proto::peer::{self, Frame};
 use ringfort_types::{Monotonic, NodeNumber};
 
 use super::Member;
-use crate::worker::Worker;
+use crate::worker::Replicas;
 
 impl Member {
     /// Sends a check, if one is due, to every node that may lead the catalog.
@@ -27,19 +27,19 @@ impl Member {
     }
 
     /// Answers the checks that arrived before this node was last known to lead the catalog.
-    pub(super) fn answer_checks(&mut self, now: Monotonic, worker: &mut Worker) {
+    pub(super) fn answer_checks(&mut self, now: Monotonic, replicas: &mut Replicas) {
         if self.checks.is_empty() {
             return;
         }
         // A single node whose replica of the catalog is damaged has only its copy, and nothing can change that.
         let is_only_copy = self.map().members().count() == 1
-            && worker.catalog_state().is_none()
+            && replicas.catalog_state().is_none()
             && self.catalog().accounts().is_some();
         if !self.leads_catalog && !is_only_copy {
             return self.checks.clear();
         }
         let is_due = |_: &_, (_, arrived): &mut (u64, Monotonic)| {
-            is_only_copy || worker.confirm_catalog(now, *arrived)
+            is_only_copy || replicas.confirm_catalog(now, *arrived)
         };
         let epoch = self.catalog().epoch();
         for (to, (checked, _)) in self.checks.extract_if(.., is_due).collect::<Vec<_>>() {

@@ -10,14 +10,17 @@ use ringfort_raft::{Change, ChangeError, Learner, ReplicationState};
 use ringfort_replica::command::CommandIdentity;
 use ringfort_replica::{ListQuery, MachineError, ProbeOutcome, ReadResult, Replica};
 use ringfort_request::{Context, Operation, Principal, RequestResult, Trace};
-use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, Version};
+use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, NodeNumber, Version};
 
-use super::Worker;
 use super::admission::room_for;
+use super::leadership::transfers::transfers;
 use super::replicas::table::{Quiet, Slot};
 use super::requests::command::Command;
 use super::requests::waiter::Waiter;
+use super::{Replicas, Stores, Worker};
 use crate::guard::NodeGuard;
+use crate::spills::Spills;
+use crate::worker::leadership::transfers::Transfers;
 
 /// Time limit of a proposal to the catalog.
 const PROPOSAL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
@@ -35,10 +38,10 @@ pub(crate) struct CatalogState {
     pub(crate) revision: Version,
 }
 
-impl Worker {
+impl Replicas {
     /// The state of the catalog's replica; `None` if it is closed or not here.
     pub(crate) fn catalog_state(&self) -> Option<CatalogState> {
-        let open = self.replicas.get(GroupId::CATALOG).ok()?;
+        let open = self.get(GroupId::CATALOG).ok()?;
         let leads = open.replica.has_applied_to_current_term();
         let is_alone = open.replica.configuration().is_alone(open.replica.id());
         Some(CatalogState { leads, is_alone, revision: open.replica.revision() })
@@ -46,10 +49,10 @@ impl Worker {
 
     /// Whether the catalog's replica has applied everything that was committed before a time. If that is not known, it finds out.
     pub(crate) fn confirm_catalog(&mut self, now: Monotonic, since: Monotonic) -> bool {
-        let Ok(open) = self.replicas.get_mut(GroupId::CATALOG) else { return false };
+        let Ok(open) = self.get_mut(GroupId::CATALOG) else { return false };
         let is_current = open.replica.is_current(now, since);
         if !is_current && open.replica.probe(now) == ProbeOutcome::Sent {
-            self.replicas.mark_dirty(GroupId::CATALOG);
+            self.mark_dirty(GroupId::CATALOG);
         }
         is_current
     }
@@ -63,7 +66,7 @@ impl Worker {
         now: Monotonic,
         above: Version,
     ) -> Result<Vec<RawRecord>, MachineError> {
-        let Ok(open) = self.replicas.get(GroupId::CATALOG) else { return Ok(Vec::new()) };
+        let Ok(open) = self.get(GroupId::CATALOG) else { return Ok(Vec::new()) };
         let mut query = ListQuery {
             namespace: NamespaceId::default(),
             prefix: Bytes::new(),
@@ -77,7 +80,7 @@ impl Worker {
         };
         let mut items = Vec::new();
         loop {
-            let listed = open.replica.list(self.replicas.engine.as_ref(), now, &query)?;
+            let listed = open.replica.list(self.engine.as_ref(), now, &query)?;
             items.extend(listed.items);
             if !listed.is_cut {
                 break;
@@ -86,7 +89,7 @@ impl Worker {
         }
         let mut records = Vec::new();
         for item in items.into_iter().filter(|item| item.version > above) {
-            let reading = open.replica.get(self.replicas.engine.as_ref(), now, &item.key)?;
+            let reading = open.replica.get(self.engine.as_ref(), now, &item.key)?;
             if let ReadResult::Found(Some(found)) = reading {
                 let (key, version) = (item.key.to_bytes(), found.version);
                 records.push(RawRecord { key, version, value: found.value });
@@ -95,13 +98,48 @@ impl Worker {
         Ok(records)
     }
 
+    /// The report of a group for the catalog; `None` for a group with nothing to report, such as a closed one without other members.
+    pub(in crate::worker) fn report(
+        &self,
+        group: GroupId,
+        node: NodeNumber,
+        spills: &Spills,
+    ) -> Option<GroupReport> {
+        match self.slot(group)? {
+            Slot::Open(open) => {
+                let replica = &open.replica;
+                let learners = replica.configuration().learners();
+                let lost = |learner: &Learner| spills.lost.get(&(group, learner.id));
+                let leading = replica.leads().then(|| LeaderState {
+                    term: replica.leader().term,
+                    configuration: replica.committed_configuration().1.clone(),
+                    progress: GroupProgress {
+                        lost_spill: learners.iter().find_map(lost).map(|why| (node, *why)),
+                        ..progress_of(replica)
+                    },
+                });
+                let held = HeldReplica { replica: replica.id(), quarantined: false };
+                Some(GroupReport { group, held, leading })
+            }
+            Slot::Closed(closed) if closed.quarantined => {
+                let held = HeldReplica { replica: closed.replica, quarantined: true };
+                Some(GroupReport { group, held, leading: None })
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Stores<'_> {
     /// Stops this node's replica of the catalog because it holds records that this executable does not understand. It no longer votes or
     /// acknowledges entries, rather than continue without some of the records.
     pub(crate) fn stop_catalog(&mut self, reason: &str) {
         let reason = format!("{reason}; start a version that knows it, or report a bug");
-        drop(self.stores().close_for(GroupId::CATALOG, reason.into()));
+        drop(self.close_for(GroupId::CATALOG, reason.into()));
     }
+}
 
+impl Worker {
     /// Proposes one atomic command to the catalog. Its answer comes with [`Worker::poll_catalog`]. The limits for clients do not apply:
     /// the proposal may be what relieves the node, and the reconciler has a limit of its own.
     pub(crate) fn propose_catalog(&mut self, now: Monotonic, id: u64, operations: &[Operation]) {
@@ -120,52 +158,20 @@ impl Worker {
         self.requests.to_catalog.pop_front()
     }
 
-    /// The reports of all groups of this worker for the catalog; `None` for a group with nothing to report, such as a closed one without
-    /// other members.
-    #[must_use]
-    pub fn reports(&self) -> Vec<(GroupId, Option<GroupReport>)> {
-        self.replicas.groups().iter().map(|group| (*group, self.report(*group))).collect()
-    }
-
-    /// As [`Worker::reports`], without groups that have been quiet since the last call: their reports have not changed.
+    /// As [`WorkerView::reports`](crate::WorkerView::reports), without groups that have been quiet since the last call: their reports have not changed.
     pub fn take_reports(&mut self) -> Vec<(GroupId, Option<GroupReport>)> {
         let is_news = |group: &GroupId| self.replicas.quiet(*group) != Quiet::Reported;
         let groups: Vec<_> = self.replicas.groups().iter().copied().filter(is_news).collect();
-        let reports = groups.iter().map(|group| (*group, self.report(*group))).collect();
+        let reports = groups
+            .iter()
+            .map(|group| (*group, self.replicas.report(*group, self.config.node, &self.spills)))
+            .collect();
         for group in groups {
             if self.replicas.quiet(group) == Quiet::Yes {
                 self.replicas.set_quiet(group, Quiet::Reported);
             }
         }
         reports
-    }
-
-    fn report(&self, group: GroupId) -> Option<GroupReport> {
-        match self.replicas.slot(group)? {
-            Slot::Open(open) => {
-                let replica = &open.replica;
-                let learners = replica.configuration().learners();
-                let lost = |learner: &Learner| self.spills.lost.get(&(group, learner.id));
-                let leading = replica.leads().then(|| LeaderState {
-                    term: replica.leader().term,
-                    configuration: replica.committed_configuration().1.clone(),
-                    progress: GroupProgress {
-                        lost_spill: learners
-                            .iter()
-                            .find_map(lost)
-                            .map(|why| (self.config.node, *why)),
-                        ..progress_of(replica)
-                    },
-                });
-                let held = HeldReplica { replica: replica.id(), quarantined: false };
-                Some(GroupReport { group, held, leading })
-            }
-            Slot::Closed(closed) if closed.quarantined => {
-                let held = HeldReplica { replica: closed.replica, quarantined: true };
-                Some(GroupReport { group, held, leading: None })
-            }
-            _ => None,
-        }
     }
 
     /// Proposes a membership change that the catalog asks for, if this worker leads the group and its configuration is still the one that
@@ -191,7 +197,7 @@ impl Worker {
             _ => change.changes.clone(),
         };
         // A leader that leaves its group first hands over: the shard then waits for no election. The next request reaches its successor.
-        let mut transfers = self.transfers();
+        let mut transfers = transfers!(self);
         if let Some(successor) = transfers.successor(group, &changes)
             && transfers.transfer(transfers.now, group, successor)
         {

@@ -6,7 +6,7 @@ use ringfort_cluster::control::{ClusterMap, ReadsBy};
 use ringfort_placement::ShardPlacement;
 use ringfort_raft::{Reads, Settings};
 use ringfort_request::redis::Events;
-use ringfort_types::{Epoch, FeatureLevel, GroupId, Monotonic, NodeNumber, ShardId};
+use ringfort_types::{Epoch, GroupId, Monotonic, NodeNumber, ShardId};
 
 use super::Worker;
 use super::config::LEADERLESS_TIMEOUTS;
@@ -18,14 +18,16 @@ impl Worker {
         self.placement.epochs.pop_first()
     }
 
-    /// The cluster's feature level, as far as this worker knows.
-    pub(crate) fn active_level(&self) -> FeatureLevel {
-        self.replicas.settings.levels.active
-    }
-
     /// Handles a newer map of the cluster.
     pub fn handle_map(&mut self, map: &Arc<ClusterMap>) {
-        crate::worker::quotas::define(self, map.quotas());
+        if self.quotas.define(map.quotas(), self.config.shards) {
+            self.redis.set_quotas(Arc::clone(map.quotas()));
+            for group in self.replicas.groups().to_vec() {
+                let Ok(open) = self.replicas.get_mut(group) else { continue };
+                open.replica.mark_usage_changed();
+                self.count_usage(group, std::iter::empty());
+            }
+        }
         let is_first = !self.placement.is_known;
         let earlier = self.placement.map.replace(Arc::clone(map));
         // Only a map in which nothing but replicas has moved shares placements with an earlier one.
@@ -35,7 +37,7 @@ impl Worker {
             return self.handle_moves(map, &earlier);
         }
         self.placement.due = false;
-        self.set_proposal_header(
+        self.replicas.set_proposal_header(
             map.settings().feature_level,
             Events(map.settings().keyspace_events),
         );
@@ -71,28 +73,6 @@ impl Worker {
         self.placement.nodes.retain(|node| map.member(*node).is_some() || holds(node));
     }
 
-    /// Makes all replicas of this worker, and those created later, put this feature level and these keyspace events into their entries.
-    /// The level never falls, even if an older map arrives later.
-    fn set_proposal_header(&mut self, active: FeatureLevel, events: Events) {
-        self.replicas.settings.keyspace_events = events;
-        let levels = &mut self.replicas.settings.levels;
-        let rises = active > levels.active;
-        levels.active = levels.active.max(active);
-        for group in self.replicas.groups().to_vec() {
-            if let Ok(open) = self.replicas.get_mut(group) {
-                open.replica.raise_level(active);
-                if active >= FeatureLevel::TERM_CHECKS {
-                    open.replica.allow_term_checks();
-                }
-                open.replica.set_keyspace_events(events);
-                // A quiescent follower asks for its leader's clock only in a poll.
-                if rises {
-                    self.replicas.mark_dirty(group);
-                }
-            }
-        }
-    }
-
     /// Handles a newer map's placements of shards, in order.
     pub fn handle_placements(&mut self, epoch: Epoch, shards: &[ShardPlacement]) {
         self.forwarder.handle_map(epoch, shards);
@@ -107,25 +87,25 @@ impl Worker {
             self.stores().report_placed(group, done, true);
         }
     }
-}
 
-/// Gives all replicas, and those created later, the timeouts and the way of reading that the cluster has set.
-pub(in crate::worker) fn tick_timing(worker: &mut Worker, now: Monotonic) {
-    let Some(map) = worker.placement.map() else { return };
-    let (timing, reads) = (map.sites().timing, raft_reads(map.settings().reads));
-    let raft = &mut worker.replicas.settings.raft;
-    let formed = *worker.placement.formed.get_or_insert(*raft);
-    let timed = timing
-        .map_or(formed, |timing| formed.with_timing(timing.heartbeat, timing.election_timeout));
-    let new = Settings { reads, ..timed };
-    if new == *raft {
-        return;
-    }
-    *raft = new;
-    worker.forwarder.set_leaderless_max(new.election_timeout * LEADERLESS_TIMEOUTS);
-    for group in worker.replicas.groups().to_vec() {
-        if let Ok(open) = worker.replicas.get_mut(group) {
-            open.replica.set_timing(now, &new);
+    /// Gives all replicas, and those created later, the timeouts and the way of reading that the cluster has set.
+    pub(in crate::worker) fn tick_timing(&mut self, now: Monotonic) {
+        let Some(map) = self.placement.map() else { return };
+        let (timing, reads) = (map.sites().timing, raft_reads(map.settings().reads));
+        let raft = &mut self.replicas.settings.raft;
+        let formed = *self.placement.formed.get_or_insert(*raft);
+        let timed = timing
+            .map_or(formed, |timing| formed.with_timing(timing.heartbeat, timing.election_timeout));
+        let new = Settings { reads, ..timed };
+        if new == *raft {
+            return;
+        }
+        *raft = new;
+        self.forwarder.set_leaderless_max(new.election_timeout * LEADERLESS_TIMEOUTS);
+        for group in self.replicas.groups().to_vec() {
+            if let Ok(open) = self.replicas.get_mut(group) {
+                open.replica.set_timing(now, &new);
+            }
         }
     }
 }

@@ -26,15 +26,21 @@ use ringfort_proto::ShardKeys;
 use ringfort_retry::BudgetConfig;
 use ringfort_types::{GroupId, Monotonic};
 
-use admission::{DiskAdmission, Gate};
+use admission::{Budgets, DiskAdmission, Gate};
 use config::LEADERLESS_TIMEOUTS;
 pub(crate) use config::shards_of_worker;
 pub use config::{HistoryLimits, WorkerConfig};
 use leadership::leads::Leaders;
 pub use leadership::leads::ShardLead;
-use leadership::transfers::Transfers;
+use leadership::shed::Shedding;
+use leadership::spread::Spread;
+use leadership::zones::Zones;
 use maintenance::flush::Flushes;
-pub(crate) use maintenance::retention::trims;
+use maintenance::queues::Surveys;
+use maintenance::retention::Retention;
+use peers::heartbeats::Coalescing;
+use replicas::spilling::Spilling;
+
 pub(crate) use names::{describe, name_of};
 pub(crate) use peers::access::PeerAccess;
 use peers::forwarding::Forwarding;
@@ -54,7 +60,7 @@ use requests::large::LargeWrites;
 use requests::list::Listings;
 use requests::stale::StaleReads;
 use requests::table::RequestTable;
-pub(crate) use requests::transactions::{Arrived, TxnAccess, open_shards, replica_of};
+pub(crate) use requests::transactions::{Arrived, TxnAccess};
 pub use stats::{RoundStats, WorkerStats};
 pub use status::{Reach, ShardSummary, WorkerView};
 use submissions::Submissions;
@@ -113,17 +119,22 @@ pub struct Worker {
     forwarder: Forwarder<Option<Forwarding>>,
     placement: Placement,
     leaders: Leaders,
+    spread: Spread,
+    shedding: Shedding,
+    zones: Zones,
     heartbeats: Heartbeats,
     term_checks: TermChecks,
     pub(crate) disk: DiskAdmission,
     batching: ProposalBatching,
     pub(crate) pace: Pace,
     submissions: Submissions,
-    flushes: Flushes,
+    pub(crate) flushes: Flushes,
+    pub(crate) retention: Retention,
+    surveys: Surveys,
     snapshot_rate: SnapshotRateLimiter,
     spills: Spills,
     /// Messages to other nodes.
-    outbox: Outbox,
+    pub(crate) outbox: Outbox,
     shard_keys: ShardKeys,
     messages: VecDeque<String>,
     stats: WorkerStats,
@@ -156,6 +167,9 @@ impl Worker {
             listings: Listings::default(),
             placement: Placement::default(),
             leaders: Leaders::default(),
+            spread: Spread::default(),
+            shedding: Shedding::default(),
+            zones: Zones::default(),
             heartbeats: Heartbeats::default(),
             term_checks: TermChecks::default(),
             disk: DiskAdmission::default(),
@@ -163,6 +177,8 @@ impl Worker {
             pace: Pace::default(),
             submissions: Submissions::new(now, config.source, config.limits.bulk_write_bytes),
             flushes: Flushes::default(),
+            retention: Retention::default(),
+            surveys: Surveys::default(),
             snapshot_rate: SnapshotRateLimiter::new(config.snapshot_bytes_per_second),
             spills: Spills::default(),
             outbox: Outbox::new(config.limits, config.unapplied_bytes_max / ANSWERS_SHARE),
@@ -177,12 +193,6 @@ impl Worker {
         self.replicas.engine.as_mut()
     }
 
-    /// What a host can read of this worker.
-    #[must_use]
-    pub fn view(&self) -> WorkerView<'_> {
-        WorkerView(self)
-    }
-
     /// Lends the parts that create, close and remove replicas.
     #[inline]
     pub fn stores(&mut self) -> Stores<'_> {
@@ -195,6 +205,24 @@ impl Worker {
         answers!(self)
     }
 
+    /// Lends the parts that follow the host's measurements.
+    pub fn budgets(&mut self) -> Budgets<'_> {
+        let Self { config, replicas, disk, flushes, redis, now, .. } = self;
+        Budgets { config, replicas, disk, flushes, redis, now: *now }
+    }
+
+    /// Lends coalesced heartbeats the parts that they need.
+    fn coalescing(&mut self) -> Coalescing<'_> {
+        let Self { config, placement, disk, heartbeats, replicas, outbox, stats, .. } = self;
+        Coalescing { config, placement, disk, heartbeats, replicas, outbox, stats }
+    }
+
+    /// Lends spills the parts that they need.
+    fn spilling(&mut self) -> Spilling<'_> {
+        let Self { config, disk, spills, replicas, messages, stats, now, .. } = self;
+        Spilling { config, disk, spills, replicas, messages, stats, now: *now }
+    }
+
     /// Lends admission the parts that it needs.
     #[inline]
     fn gate(&mut self, now: Monotonic, group: GroupId) -> Gate<'_> {
@@ -202,11 +230,10 @@ impl Worker {
         Gate { now, group, config, replicas, placement, disk, quotas, stats }
     }
 
-    /// Lends the transfers of leaderships the parts that they need.
-    fn transfers(&mut self) -> Transfers<'_> {
-        let Self { config, placement, forwarder, disk, redis, replicas, leaders, now, .. } = self;
-        let (routes, now) = (forwarder.routes(), *now);
-        Transfers { config, placement, routes, disk, redis, replicas, leaders, now }
+    /// Whether this node's disk counts as full.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.disk.is_full(self.now)
     }
 }
 

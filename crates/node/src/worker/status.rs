@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 
 use ringfort_cluster::NodeRoom;
+use ringfort_cluster::control::GroupReport;
 use ringfort_engine::{EngineStats, StoreSize, TableError};
 use ringfort_raft::Configuration;
 use ringfort_replica::Replica;
 use ringfort_types::{Applied, GroupId, Index, Monotonic, NodeNumber, ReplicaId, ShardId};
 
 use super::admission::Holdings;
-use super::replicas::table::Slot;
+use super::replicas::table::{OpenReplica, Slot};
 use super::{ShardLead, Worker, WorkerStats};
+use crate::eviction::{EvictionSurvey, KEY_OVERHEAD_BYTES};
 use crate::forward::ForwardStats;
 use crate::pace::Pacing;
 
@@ -36,6 +38,14 @@ pub struct ShardSummary {
     pub stored: StoreSize,
     /// The state of its Raft group and log, if it is open.
     pub status: Option<ringfort_replica::ReplicaStatus>,
+}
+
+impl Worker {
+    /// What a host can read of this worker.
+    #[must_use]
+    pub fn view(&self) -> WorkerView<'_> {
+        WorkerView(self)
+    }
 }
 
 /// Counts shards by whether they can be read and written, on this node or another.
@@ -190,11 +200,7 @@ impl<'a> WorkerView<'a> {
     /// The first group of this worker whose last compaction has failed, with the reason.
     #[must_use]
     pub fn failed_compaction(&self) -> Option<(GroupId, &'a TableError)> {
-        let failure =
-            |group| Some((group, self.0.replicas.engine.compaction_status(group).failure?));
-        let open =
-            self.0.replicas.groups().iter().filter(|group| self.0.replicas.get(**group).is_ok());
-        open.copied().find_map(failure)
+        self.0.replicas.failed_compaction()
     }
 
     /// How this worker's background work holds back.
@@ -253,6 +259,34 @@ impl<'a> WorkerView<'a> {
     #[must_use]
     pub fn leaders(&self, now: Monotonic) -> Vec<ShardLead> {
         self.0.leaders.all(now, &self.0.config, &self.0.replicas, self.0.forwarder.routes())
+    }
+
+    /// What the worker reports to the catalog about each group.
+    #[must_use]
+    pub fn reports(&self) -> Vec<(GroupId, Option<GroupReport>)> {
+        let Worker { replicas, config, spills, .. } = self.0;
+        let report = |group: &GroupId| (*group, replicas.report(*group, config.node, spills));
+        replicas.groups().iter().map(report).collect()
+    }
+
+    /// What this worker knows that decides how much the node evicts.
+    #[must_use]
+    pub fn eviction_survey(&self, now: Monotonic) -> EvictionSurvey {
+        let open =
+            self.0.replicas.groups().iter().filter_map(|group| self.0.replicas.get(*group).ok());
+        let data = |open: &OpenReplica| {
+            let size = open.replica.size();
+            size.bytes - open.replica.unswept_bytes() + size.keys * KEY_OVERHEAD_BYTES
+        };
+
+        EvictionSurvey {
+            data: open.clone().map(data).sum(),
+            evictable: open.clone().filter(|open| open.replica.has_deadlines()).map(data).sum(),
+            wanted: self.0.disk.eviction.wanted(now),
+            unswept: open.map(|open| open.replica.unswept_bytes()).sum(),
+            is_writing: !self.0.flushes.checkpoints.is_idle()
+                || self.0.replicas.engine.is_compacting(),
+        }
     }
 
     fn summary(&self, shard: ShardId) -> Option<ShardSummary> {

@@ -2,14 +2,16 @@
 
 use ringfort_types::{GroupId, Monotonic};
 
-use super::maintenance::queues;
-use super::maintenance::retention;
-use super::map::tick_timing;
+use super::leadership::transfers::transfers;
+use super::maintenance::stream_space::StreamSpace;
+use super::replicas::stores::stores;
 use super::replicas::table::Quiet;
 use super::requests::follows;
 use super::status::is_led;
-use super::{Worker, quotas, redis};
+use super::{Worker, redis};
 use crate::guard::NodeGuard;
+use crate::worker::leadership::transfers::Transfers;
+use crate::worker::replicas::stores::Stores;
 
 impl Worker {
     /// Advances the time. The host calls it about every 20 ms.
@@ -18,22 +20,34 @@ impl Worker {
         self.replicas.clocks.handle_tick(now);
         self.expire_stale(now);
         self.tick_downtime(now);
-        tick_timing(self, now);
-        self.tick_heartbeats(now);
+        self.tick_timing(now);
+        self.coalescing().tick_heartbeats(now);
         let distances = &self.forwarder.distances;
         self.term_checks.handle_tick(now, &mut self.replicas, distances, &mut self.outbox);
         self.leaders.handle_tick(now, &self.replicas, &self.placement, &mut self.outbox);
         self.disk.announce(now, &self.config, self.placement.nodes(), &mut self.outbox);
-        self.tick_compactions(now);
-        self.tick_spills();
-        self.transfers().handle_tick(now);
+        let is_full = self.is_full();
+        self.flushes.tick_compactions(now, &mut self.replicas, &self.disk, &self.pace, is_full);
+        self.spilling().tick_spills();
+        let mut transfers = transfers!(self);
+        transfers.tick_spread(&mut self.spread, now);
+        transfers.tick_shed(&mut self.shedding, now);
+        transfers.tick_zones(&mut self.zones, now);
         self.stores().tick_map();
         self.stores().tick_removal(now);
         follows::tick(self, now);
         redis::tick(self, now);
-        quotas::tick(self, now);
-        retention::tick(self, now);
-        queues::tick(self, now);
+        let nodes = self.placement.nodes();
+        self.quotas.handle_tick(
+            now,
+            &self.config,
+            &self.replicas,
+            &self.disk,
+            &self.requests.pending,
+        );
+        self.quotas.send_report(now, self.config.workers, nodes, &mut self.outbox);
+        self.retention.handle_tick(now, &mut stores!(self));
+        self.surveys.handle_tick(now, &mut stores!(self), &mut self.fetches);
         self.outbox.retry();
         self.forwarder.handle_tick(now);
         self.forwarder.due = true;
@@ -116,5 +130,11 @@ impl Worker {
             self.stores().handle_snapshot_without_space(group);
         }
         is_led
+    }
+
+    /// Begins the surveys of streams that are due. `elsewhere` is the space of the node's other workers.
+    pub(crate) fn survey_streams(&mut self, now: Monotonic, elsewhere: StreamSpace) {
+        self.disk.streams_elsewhere = elsewhere;
+        self.surveys.begin(now, &self.replicas);
     }
 }

@@ -10,13 +10,15 @@ use ringfort_request::{GetResult, Operation, Refusal, RequestResult, Response, S
 use ringfort_types::{GroupId, Key, Monotonic};
 
 use super::replicas::spilling;
+use super::replicas::stores::stores;
 use super::requests::follows;
 use super::requests::table::Wanted;
 use super::requests::waiter::Waiter;
-use super::{TxnAccess, Worker, WorkerError, quotas, redis};
+use super::{TxnAccess, Worker, WorkerError, redis};
 use crate::handle::Handle;
 use crate::pending::{Kind, result_of};
 use crate::spills::Spills;
+use crate::worker::replicas::stores::Stores;
 use crate::{clocks, downtime};
 
 impl Worker {
@@ -29,18 +31,6 @@ impl Worker {
             }
             if let Some(record) = done.record {
                 self.stores().handle_recorded(record);
-            }
-        }
-    }
-
-    /// Takes the clock marks of all groups, as ticks do later.
-    fn note_clocks(&mut self) {
-        for position in 0..self.replicas.groups().len() {
-            let group = self.replicas.groups()[position];
-            let Ok(open) = self.replicas.get_mut(group) else { continue };
-            if let Some(mark) = open.replica.clock_mark() {
-                let replica = open.replica.id();
-                self.replicas.clocks.note(group, replica, mark);
             }
         }
     }
@@ -148,10 +138,13 @@ impl Worker {
             self.poll_groups(false, &mut out);
         }
         // The entry of the previous round may just have been applied. An eviction then shares the entry of the next round.
-        if redis::poll(self, now) | quotas::poll(self, now) | redis::counting::poll(self, now) {
+        if redis::poll(self, now)
+            | self.quotas.poll(now, &mut stores!(self))
+            | redis::counting::poll(self, now)
+        {
             self.poll_groups(false, &mut out);
         }
-        while self.send_chunks(&mut out) | self.poll_spills(&mut out) {
+        while self.send_chunks(&mut out) | self.spilling().poll_spills(&mut out) {
             let holds = self.holds();
             self.poll_groups(holds, &mut out);
         }
@@ -162,7 +155,7 @@ impl Worker {
         stores.start_flush(now);
         stores.submit(&mut out);
         if self.replicas.clocks.is_early() {
-            self.note_clocks();
+            self.replicas.note_clocks();
         }
         if !out.roles.is_empty() {
             self.leaders.announce_soon();
@@ -274,11 +267,7 @@ impl Worker {
             self.forwarder.handle_leader(now, shard, leader, hint.term);
         }
         if has_quotas {
-            quotas::handle_polled(
-                self,
-                group,
-                out.answers[answered..].iter().map(|answer| answer.0),
-            );
+            self.count_usage(group, out.answers[answered..].iter().map(|answer| answer.0));
         }
         self.finish_stale(now, group);
         self.requests.follows.handle_polled(group);
@@ -286,6 +275,13 @@ impl Worker {
             Err(error) => drop(self.stores().close(group, &error)),
             Ok(_) if joins_backlog => self.replicas.backlog.push_back(group),
             Ok(_) => {}
+        }
+    }
+
+    /// Takes the counters of a replica's quotas, and ends the charges of the answered writes. Redis requests may have waited for that.
+    pub(super) fn count_usage(&mut self, group: GroupId, answered: impl Iterator<Item = Ticket>) {
+        if self.quotas.handle_polled(&mut self.replicas, group, answered) {
+            self.redis.handle_usage_changed(group, &self.quotas.ledger);
         }
     }
 
@@ -319,7 +315,8 @@ impl Worker {
         }
         let mut sent = false;
         loop {
-            let (replicas, spills, room) = (&self.replicas, &self.spills, self.room_of_spills());
+            let (room, replicas, spills) =
+                (self.spilling().room_of_spills(), &self.replicas, &self.spills);
             let is_rate_set = self
                 .placement
                 .map()

@@ -110,7 +110,7 @@ fn deleted_data_returns_its_space_without_further_writes() {
         fill(&mut node);
         let bytes = || tables.open(tables.list().unwrap()[0]).unwrap().stats().bytes;
         let before = bytes();
-        node.worker().set_growth_max(if is_full { 0 } else { u64::MAX });
+        node.worker().budgets().set_growth_max(if is_full { 0 } else { u64::MAX });
         keys(SHARD).take(deleted).for_each(|key| delete(&mut node, key));
         // The model has no files to merge. A failure shows that all of them would be.
         tables.set_tight(true);
@@ -128,7 +128,7 @@ fn rewrites_wait_for_each_other_while_clients_write_unless_the_disk_is_full() {
         stored().for_each(|key| put(&mut node, key, 20_000).unwrap());
         node.want_flush(&shards);
         node.settle().unwrap();
-        node.worker().set_growth_max(if is_full { 0 } else { u64::MAX });
+        node.worker().budgets().set_growth_max(if is_full { 0 } else { u64::MAX });
         stored().for_each(|key| delete(&mut node, key));
         let (before, mut has_waited) = (node.look().stats().flushes, false);
         for key in keys(SHARD).take(240) {

@@ -18,8 +18,8 @@ const LONG: Duration = Duration::from_secs(3600);
 /// A node with room for a value of 0.5 MiB, which makes room for one of 1 MiB.
 fn short_of_room() -> Driver {
     let mut driver = Driver::new(1);
-    driver.node.worker().set_growth_max(3 * MIB as u64 / 2);
-    driver.node.worker().set_eviction(EvictionState::On, true, 3 * MIB as u64);
+    driver.node.worker().budgets().set_growth_max(3 * MIB as u64 / 2);
+    driver.node.worker().budgets().set_eviction(EvictionState::On, true, 3 * MIB as u64);
     driver
 }
 
@@ -60,7 +60,7 @@ fn a_put_that_would_displace_too_much_is_refused_at_once() {
     assert_eq!((refusal.code, refusal.outcome), (Code::StorageFull, Some(Outcome::NotApplied)));
     assert!(refusal.detail.contains("would displace too many keys"), "{refusal}");
     let now = driver.node.now;
-    assert_eq!(driver.node.worker().eviction_survey(now).wanted, 0);
+    assert_eq!(driver.node.worker().view().eviction_survey(now).wanted, 0);
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn a_full_node_names_the_reserve_of_a_large_shard_and_a_cache_that_can_shrink() 
     let mut driver = Driver::new(1);
     write(&mut driver, 1, put(1, MIB), LONG).unwrap();
     assert_eq!(answers(&mut driver), [(1, None)]);
-    driver.node.worker().set_growth_max(0);
+    driver.node.worker().budgets().set_growth_max(0);
     for (epoch, free, applies) in [(1, 8 * MIB, false), (2, MIB, true)] {
         let (name, prefix) = ("pages".into(), "pages/".into());
         let quota =
@@ -76,7 +76,7 @@ fn a_full_node_names_the_reserve_of_a_large_shard_and_a_cache_that_can_shrink() 
         let quotas = Arc::new(Quotas { list: vec![quota], ..Quotas::default() });
         let map = Arc::unwrap_or_clone(map(epoch, FeatureLevel::NEWEST)).with_quotas(quotas);
         driver.node.worker().handle_map(&Arc::new(map));
-        driver.node.worker().handle_free(free as u64);
+        driver.node.worker().budgets().handle_free(free as u64);
         let detail = write(&mut driver, 2, put(1, MIB), LONG).unwrap_err().detail;
         for remedy in ["1 MiB to rewrite this shard", "lower the limit of a cache"] {
             assert_eq!(detail.contains(remedy), applies, "{detail}");
@@ -110,7 +110,7 @@ fn a_large_put_with_room_passes_a_waiting_put_but_not_on_the_same_key() {
     write(&mut driver, 2, put(1, 10), LONG).unwrap();
     write(&mut driver, 3, put(2, MIB / 2), LONG).unwrap();
     assert_eq!(answers(&mut driver), [(3, None)]);
-    driver.node.worker().set_growth_max(u64::MAX);
+    driver.node.worker().budgets().set_growth_max(u64::MAX);
     assert_eq!(answers(&mut driver), [(1, None), (2, None)]);
     assert_eq!(driver.listing()[&key(1)].1.len(), 10);
 }
@@ -119,13 +119,13 @@ fn a_large_put_with_room_passes_a_waiting_put_but_not_on_the_same_key() {
 fn only_puts_wait_for_a_late_segment_of_the_log() {
     for (outcome, code) in [(Headroom::Ample, None), (Headroom::Short, Some("storage_full"))] {
         let mut driver = Driver::new(1);
-        driver.node.worker().handle_headroom(Headroom::Pending);
+        driver.node.worker().budgets().handle_headroom(Headroom::Pending);
         write(&mut driver, 1, put(1, 10), LONG).unwrap();
         write(&mut driver, 2, put(2, 10), Duration::from_millis(700)).unwrap();
         write(&mut driver, 3, delete(3), LONG).unwrap();
         assert_eq!(answers(&mut driver), [(3, None), (2, Some("timeout"))]);
         assert!(!driver.node.worker().is_full());
-        driver.node.worker().handle_headroom(outcome);
+        driver.node.worker().budgets().handle_headroom(outcome);
         assert_eq!(answers(&mut driver), [(1, code)]);
     }
 }

@@ -53,7 +53,7 @@ fn deletes_on_a_full_disk_replace_the_snapshot() {
         node.worker().write(now, &context(now), &write, 1).unwrap();
         node.settle().unwrap();
         node.want_flush(flush);
-        node.worker().set_growth_max(growth_max);
+        node.worker().budgets().set_growth_max(growth_max);
         node.pass(Duration::from_secs(1)).unwrap();
         node.settle().unwrap();
         node.look().stats().flushes
@@ -83,7 +83,7 @@ fn after_a_refused_write_a_batch_does_not_write_the_same_key() {
         driver.node.settle().unwrap();
         driver.node.answers.pop().unwrap().1.unwrap().into_batch().unwrap()
     };
-    driver.node.worker().set_growth_max(0);
+    driver.node.worker().budgets().set_growth_max(0);
     let refused = |result: &Result<_, Refusal>| {
         let said = result.as_ref().err().map(|refusal| (refusal.code, refusal.outcome));
         assert!(matches!(said, None | Some((Code::StorageFull, Some(Outcome::NotApplied)))));
@@ -91,7 +91,7 @@ fn after_a_refused_write_a_batch_does_not_write_the_same_key() {
     };
     let all: Vec<_> = batch(&mut driver).iter().map(refused).collect();
     assert_eq!(all, [true, false, true, true, true]);
-    driver.node.worker().set_growth_max(1 << 20);
+    driver.node.worker().budgets().set_growth_max(1 << 20);
     assert!(batch(&mut driver).iter().all(Result::is_ok));
     let listed: Vec<_> = driver.listing().into_keys().collect();
     assert_eq!(listed, [key(1), key(3)]);
@@ -144,14 +144,14 @@ fn after_an_unproposed_write_a_batch_does_not_write_the_same_key() {
 #[test]
 fn a_full_disk_refuses_puts_and_accepts_deletes() {
     let mut driver = Driver::new(2);
-    driver.node.worker().set_growth_max(0);
+    driver.node.worker().budgets().set_growth_max(0);
     let now = driver.node.now;
     let refusal = driver.node.worker().write(now, &context(now), &put(1), 1).unwrap_err();
     assert_eq!((refusal.code, refusal.outcome), (Code::StorageFull, Some(Outcome::NotApplied)));
     let delete = Operation::Delete { key: key(1), condition: Condition::Always };
     let delete = Write { operation: delete, identity: Identity::None };
     driver.node.worker().write(now, &context(now), &delete, 2).unwrap();
-    driver.node.worker().set_growth_max(1 << 20);
+    driver.node.worker().budgets().set_growth_max(1 << 20);
     driver.node.worker().write(now, &context(now), &put(1), 3).unwrap();
     driver.node.settle().unwrap();
     let answers: Vec<_> =
@@ -166,7 +166,7 @@ fn a_node_over_its_memory_limit_accepts_deletes_with_an_idempotency_key() {
     let mut driver = Driver::new(3);
     let (limit, used) = (256 << 20, 300 << 20);
     let memory = Memory { limit, used, workers: 1, holds_data: true, is_shared: false };
-    driver.node.worker().set_memory(memory.share());
+    driver.node.worker().budgets().set_memory(memory.share());
     let now = driver.node.now;
     let identity = || Identity::IdempotencyKey("once".into());
     let put = Write { identity: identity(), ..put(1) };
@@ -185,7 +185,7 @@ fn a_node_over_its_memory_limit_accepts_deletes_with_an_idempotency_key() {
 fn a_log_that_is_long_for_the_memory_is_flushed() {
     let mut driver = Driver::new(3);
     let memory = Memory { limit: 1 << 20, used: 0, workers: 1, holds_data: true, is_shared: false };
-    driver.node.worker().set_memory(memory.share());
+    driver.node.worker().budgets().set_memory(memory.share());
     let overwrite = |driver: &mut Driver| {
         let operation = Operation::Put {
             key: key(1),
@@ -320,7 +320,7 @@ fn a_flush_that_does_not_fit_leaves_the_space_to_the_log() {
     let leave = |driver: &mut Driver, bytes| {
         let used = driver.node.disk().used();
         driver.node.disk().set_capacity(Some(used + bytes));
-        driver.node.worker().handle_free(bytes);
+        driver.node.worker().budgets().handle_free(bytes);
     };
     leave(&mut driver, for_log);
     // Another flush that fits does not wait for it.

@@ -43,9 +43,9 @@ fn a_long_program_names_the_node_whose_log_is_full() {
     let (now, request) = (node.now, Request::Redis(keys::shard_of(0, SHARDS), request.into()));
     assert_eq!(node.worker().request(now, &context(now), request.clone(), numbered(1)), None);
     step_until(node, |stats| stats.pieces > 0);
-    node.worker().handle_headroom(Headroom::Exhausted);
+    node.worker().budgets().handle_headroom(Headroom::Exhausted);
     step_until(node, |stats| stats.long_failures == 1);
-    node.worker().handle_headroom(Headroom::Ample);
+    node.worker().budgets().handle_headroom(Headroom::Ample);
     node.settle().unwrap();
 
     // The connection repeats its request, and gets the remembered answer.

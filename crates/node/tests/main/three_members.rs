@@ -430,10 +430,10 @@ fn a_refusal_for_lack_of_room_names_the_node() {
         assert_eq!(refusal.code, Code::StorageFull);
         assert!(refusal.detail.starts_with(&start), "{}", refusal.detail);
     };
-    node.worker().set_memory(MemoryShare { growth_max: 0, ..MemoryShare::default() });
+    node.worker().budgets().set_memory(MemoryShare { growth_max: 0, ..MemoryShare::default() });
     check(node, format!("the memory of node {id} is full"));
-    node.worker().set_growth_max(0);
+    node.worker().budgets().set_growth_max(0);
     check(node, format!("the disk is full on node {id}"));
-    node.worker().handle_headroom(Headroom::Exhausted);
+    node.worker().budgets().handle_headroom(Headroom::Exhausted);
     check(node, format!("the log of node {id} is full"));
 }

@@ -6,8 +6,6 @@ use ringfort_cluster::NodeRoom;
 use ringfort_proto::peer;
 use ringfort_types::NodeNumber;
 
-use crate::worker::Worker;
-
 /// What a worker knows about the room of all nodes.
 #[derive(Debug, Default)]
 pub(in crate::worker) struct Rooms {
@@ -53,27 +51,5 @@ impl Rooms {
     pub(in crate::worker) fn retain(&mut self, nodes: &BTreeSet<NodeNumber>) {
         self.peers.retain(|node, _| nodes.contains(node));
         self.full_logs.retain(|node| nodes.contains(node));
-    }
-}
-
-impl Worker {
-    /// Sets the room of this node. No replica moves here before the first call.
-    pub fn set_room(&mut self, room: NodeRoom) {
-        let rooms = &mut self.disk.rooms;
-        rooms.received = 0;
-        if rooms.measured.replace(room).is_none() {
-            self.disk.announce_soon();
-        }
-    }
-
-    /// Sets how many bytes all workers of this node could evict. They count as room while the node evicts.
-    pub fn set_evictable(&mut self, bytes: u64) {
-        self.disk.rooms.evictable = bytes;
-    }
-
-    /// The room of all nodes for which it is known, including this one.
-    #[must_use]
-    pub fn rooms(&self) -> BTreeMap<NodeNumber, NodeRoom> {
-        self.disk.all_rooms(&self.config)
     }
 }

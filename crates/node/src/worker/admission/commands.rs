@@ -60,7 +60,7 @@ impl Gate<'_> {
         if let Some(refusal) = closed_to(replica, now, operations).filter(|_| !is_repeated()) {
             return Err(unqueued(kind, refusal));
         }
-        let quota = self.quotas.judge(now, (replicas, group), (operations, step));
+        let quota = self.quotas.judge(now, replicas, group, operations, step);
         let is_charged = matches!(quota, Some(Verdict::Admit));
         let quota = quota.filter(|_| !is_charged && !is_repeated()).unwrap_or(Verdict::Admit);
         let growth = growth_of(replicas, group, operations, step);

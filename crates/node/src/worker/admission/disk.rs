@@ -17,14 +17,13 @@ use super::memory::{FullMemory, MemoryAdmission};
 use super::peer_budgets::PeerDiskSpace;
 use crate::guard::NodeGuard;
 use crate::outbox::Outbox;
+use crate::worker::WorkerConfig;
 use crate::worker::maintenance::eviction::Eviction;
+use crate::worker::maintenance::stream_space::StreamSpace;
 use crate::worker::replicas::table::Replicas;
-use crate::worker::{Worker, WorkerConfig};
 
 /// How often this worker announces its free space to other nodes. It does so at once when the space runs out or comes back.
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
-/// At most this fraction of the disk is reserved for a snapshot that arrives beside the old files of its store.
-const COPY_SHARE: u64 = 16;
 
 /// What refuses a put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,11 +42,11 @@ pub(crate) struct DiskAdmission {
     /// How much this worker's shards may grow until the host measures the disk again.
     pub(super) growth_max: u64,
     /// The value of `growth_max` after the host's last measurement.
-    measured: u64,
+    pub(super) measured: u64,
     /// Another node waits for the announcement of a new measurement.
-    is_asked: bool,
+    pub(super) is_asked: bool,
     /// The nodes that the next announcement asks for a measurement.
-    to_ask: BTreeSet<NodeNumber>,
+    pub(super) to_ask: BTreeSet<NodeNumber>,
     /// Free space at the host's last measurement, including the reserve.
     pub(in crate::worker) free: u64,
     /// A store up to this size has a whole second copy reserved, for a snapshot from its leader.
@@ -56,13 +55,15 @@ pub(crate) struct DiskAdmission {
     pub(in crate::worker) owned_at: Option<Monotonic>,
     pub(super) headroom: Headroom,
     /// This node's disk refused a put since the host's last measurement.
-    refused: bool,
+    pub(super) refused: bool,
     pub(in crate::worker) peers: PeerDiskSpace,
     pub(in crate::worker) memory: MemoryAdmission,
     pub(crate) eviction: Eviction,
     pub(in crate::worker) rooms: Rooms,
     pub(in crate::worker) reserves: Reserves,
     pub(in crate::worker) lost_files: LostFiles,
+    /// The streams of the node's other workers, which a refusal may name.
+    pub(in crate::worker) streams_elsewhere: StreamSpace,
     /// When the free space is announced next.
     announce_due: Monotonic,
     /// The node is stopping.
@@ -87,6 +88,7 @@ impl Default for DiskAdmission {
             rooms: Rooms::default(),
             reserves: Reserves::default(),
             lost_files: LostFiles::default(),
+            streams_elsewhere: StreamSpace::default(),
             announce_due: Monotonic::default(),
             stops: false,
         }
@@ -120,7 +122,7 @@ impl DiskAdmission {
     }
 
     /// Applies a change. If space or memory ran out or came back by it, the next tick announces that.
-    fn change(&mut self, change: impl FnOnce(&mut Self)) {
+    pub(super) fn change(&mut self, change: impl FnOnce(&mut Self)) {
         let is_full = |of: &Self| (of.own() == 0, of.memory.announced() == 0, of.is_exhausted());
         let before = is_full(self);
         change(self);
@@ -303,53 +305,7 @@ impl DiskAdmission {
     }
 }
 
-impl Worker {
-    /// Sets how many bytes this worker's shards may grow until the next call. Returns whether this node's disk refused a put since the last
-    /// call.
-    pub fn set_growth_max(&mut self, bytes: u64) -> bool {
-        self.disk.change(|disk| (disk.growth_max, disk.measured) = (bytes, bytes));
-        // Other nodes are asked only after a measurement, because the announcement that asks must not repeat used-up figures.
-        let running_low = self.disk.peers.take_running_low(under_way(&self.replicas));
-        self.disk.to_ask.extend(running_low);
-        if std::mem::take(&mut self.disk.is_asked) || !self.disk.to_ask.is_empty() {
-            self.disk.announce_soon();
-        }
-        if self.is_full() {
-            self.flushes.want_shrunk(&self.replicas);
-        }
-        std::mem::take(&mut self.disk.refused)
-    }
-
-    /// Sets the free space of the disk, including the reserve.
-    pub fn handle_free(&mut self, bytes: u64) {
-        self.disk.free = bytes;
-    }
-
-    /// Sets the size of the disk, and the part that is free or holds this node's stores.
-    pub fn handle_disk_size(&mut self, bytes: u64, usable_bytes: u64) {
-        self.disk.owned_at = (usable_bytes >= bytes / 2).then_some(self.now).or(self.disk.owned_at);
-        self.disk.copy_bytes_max = bytes / COPY_SHARE;
-    }
-
-    /// Sets how much more the log can be written.
-    pub fn handle_headroom(&mut self, headroom: Headroom) {
-        self.disk.change(|disk| disk.headroom = headroom);
-    }
-
-    /// Notes that files of this node are gone. From now on it acknowledges no writes.
-    pub fn handle_lost_files(&mut self) {
-        self.disk.lost_files.handle_own(self.config.node);
-        self.disk.announce_soon();
-    }
-
-    /// Whether this node's disk counts as full.
-    #[must_use]
-    pub fn is_full(&self) -> bool {
-        self.disk.is_full(self.now)
-    }
-}
-
 /// The growth of the commands that are admitted, but not yet applied.
-fn under_way(replicas: &Replicas) -> u64 {
+pub(super) fn under_way(replicas: &Replicas) -> u64 {
     super::growth(replicas.load().bytes as u64)
 }

@@ -15,7 +15,6 @@ use ringfort_types::{Entry, FeatureLevel, GroupId, Monotonic, NodeNumber, Replic
 
 use super::memory_budget::{Memory, MemoryReport, MemoryShare, memory_remedy};
 use super::peer_budgets::PeerDiskSpace;
-use crate::worker::{Worker, open_shards};
 
 /// The log of one group may need this fraction of the memory at a start.
 const LOG_SHARE: u64 = 16;
@@ -39,7 +38,7 @@ pub(in crate::worker) struct MemoryAdmission {
     /// The bytes by which this worker's shards were allowed to grow at the host's last measurement.
     measured: u64,
     /// What was refused since the host's last measurement.
-    report: MemoryReport,
+    pub(super) report: MemoryReport,
     pub(in crate::worker) peers: PeerDiskSpace,
     /// How much other nodes may use, as far as they have announced it.
     limits: BTreeMap<NodeNumber, u64>,
@@ -287,19 +286,4 @@ fn put_bytes(
         }
     }
     bytes
-}
-
-impl Worker {
-    /// Sets the memory that this worker may use until the next call. Returns what was refused since the last one.
-    pub fn set_memory(&mut self, share: MemoryShare) -> MemoryReport {
-        let promised = open_shards(self).map(|(_, replica)| replica.promised_bytes()).sum();
-        let promised = if share.memory.holds_data { promised } else { 0 };
-        let growth_max = share.growth_max.saturating_sub(promised);
-        self.disk.change_memory(|memory| memory.measure(MemoryShare { growth_max, ..share }));
-        self.redis.set_free_bytes(share.intake_max, share.memory.workers);
-        let MemoryReport { refused, is_full } = std::mem::take(&mut self.disk.memory.report);
-        // Whether this node has almost no memory for growth, or less than a recently refused put needed.
-        let is_out_of_memory = self.disk.memory.own() < self.disk.memory.peers.needed(self.now);
-        MemoryReport { refused, is_full: is_full || is_out_of_memory }
-    }
 }

@@ -12,7 +12,7 @@ use super::memory::FullMemory;
 use super::shard::{Shard, prospect_of};
 use crate::pending::Kind;
 use crate::worker::maintenance::eviction::Prospect;
-use crate::worker::maintenance::queues;
+use crate::worker::maintenance::stream_space::{StreamSpace, space_of};
 use crate::worker::replicas::table::Replicas;
 
 const REMEDY: &str = "free space there, or delete keys; deletes and reads still work";
@@ -97,7 +97,9 @@ impl Explanation<'_> {
     }
 
     fn explain_streams(&self) -> String {
-        let space = queues::space_of_node(self.replicas);
+        let space = [space_of(self.replicas), self.shard.disk.streams_elsewhere]
+            .into_iter()
+            .sum::<StreamSpace>();
         if !space.is_notable() {
             return String::new();
         }

@@ -7,28 +7,13 @@ use ringfort_raft::{Change, Guards, PeerStatus, ReplicationState};
 use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId};
 
 use super::transfers::Transfers;
-use crate::worker::Worker;
-
-impl Worker {
-    /// Announces that this node is about to stop. Other nodes then transfer no leadership to it while it answers the requests in flight.
-    pub fn handle_stop(&mut self, now: Monotonic) {
-        self.disk.handle_stop();
-        self.disk.announce(now, &self.config, self.placement.nodes(), &mut self.outbox);
-    }
-
-    /// Transfers every group that this node leads to a voter on a reachable node: to the one with most of the log, and among equals to a
-    /// node that received few. A slow or full node is the last choice among those that have all that is committed, and of the others one in
-    /// the best zone for leaders is the first. The host calls this in each turn until nothing is left, because a transfer may fail and this
-    /// node may win a group meanwhile.
-    ///
-    /// Returns how many groups this node still leads that another node could lead.
-    pub fn hand_over(&mut self, now: Monotonic, reachable: impl Fn(NodeNumber) -> bool) -> usize {
-        self.transfers().hand_over(now, reachable)
-    }
-}
 
 impl Transfers<'_> {
-    fn hand_over(&mut self, now: Monotonic, reachable: impl Fn(NodeNumber) -> bool) -> usize {
+    pub(in crate::worker) fn hand_over(
+        &mut self,
+        now: Monotonic,
+        reachable: impl Fn(NodeNumber) -> bool,
+    ) -> usize {
         let mut transferred: BTreeMap<NodeNumber, usize> = BTreeMap::new();
         let mut left = 0;
         for group in self.replicas.groups().to_vec() {
@@ -94,8 +79,8 @@ impl Transfers<'_> {
         let got = |node| transferred.get(&node).copied().unwrap_or_default();
         let rank = |peer: &&PeerStatus| {
             let node = peer.id.node();
-            let is_well = !self.leaders.shedding.nodes.slow.contains(&node)
-                && self.has_disk_space(node, group);
+            let is_well =
+                !self.leaders.slow_nodes.slow.contains(&node) && self.has_disk_space(node, group);
             let is_ready = is_well && peer.matched >= status.commit;
             (is_ready.then(|| Reverse(self.leader_rank(node))), peer.matched, Reverse(got(node)))
         };

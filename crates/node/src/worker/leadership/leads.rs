@@ -7,19 +7,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ringfort_cluster::SlowNodes;
 use ringfort_engine::StoreSize;
 use ringfort_proto::peer::{self, Channel};
 use ringfort_raft::LeaderHint;
 use ringfort_retry::Routes;
 use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId, ShardId, Term};
 
-use super::shed::Shedding;
-use super::spread::Spread;
-use super::zones::Zones;
+use crate::forward::Forwarder;
 use crate::outbox::Outbox;
+use crate::worker::WorkerConfig;
+use crate::worker::peers::forwarding::Forwarding;
 use crate::worker::replicas::placement::Placement;
 use crate::worker::replicas::table::{OpenReplica, Replicas};
-use crate::worker::{Worker, WorkerConfig};
 
 /// How often this worker announces the shards that it leads. Changes are announced at once. Repeating reaches nodes that missed an
 /// announcement or have restarted.
@@ -46,9 +46,8 @@ pub(in crate::worker) struct Leaders {
     announced: BTreeMap<ShardId, Announcement>,
     /// When every shard with a replica here last had a leader. Quiesced groups count as led.
     pub(in crate::worker) all_led: Option<Monotonic>,
-    pub(in crate::worker) spread: Spread,
-    pub(in crate::worker) shedding: Shedding,
-    pub(in crate::worker) zones: Zones,
+    /// What the node's member has said about slow nodes.
+    pub(in crate::worker) slow_nodes: SlowNodes,
 }
 
 /// A leader's latest announcement of its shard.
@@ -139,35 +138,32 @@ impl Leaders {
         }
     }
 
-    fn record(&mut self, shard: ShardId, new: Announcement) {
-        // A deposed leader may still announce itself: a newer term wins.
-        let is_newer = |known: &Announcement| known.is_valid(new.at) && known.term > new.term;
-        if !self.announced.get(&shard).is_some_and(is_newer) {
-            self.announced.insert(shard, new);
-        }
-    }
-}
-
-impl Worker {
-    /// Handles the announcement of a leader on another node.
+    /// Handles the announcement of a leader on another node. Returns whether the announcement came from the leader's own node.
     pub(in crate::worker) fn handle_led(
         &mut self,
         now: Monotonic,
         from: NodeNumber,
         led: &peer::LedGroup,
-    ) {
+        config: &WorkerConfig,
+        forwarder: &mut Forwarder<Option<Forwarding>>,
+    ) -> bool {
         let (group, leader, term) = (GroupId(led.group), ReplicaId(led.from), Term(led.term));
-        match group.shard() {
-            Some(shard) if leader.node() == from => {
-                self.forwarder.handle_leader(now, shard, leader, term);
-                self.forwarder.due = true;
-                if shard.0 < self.config.shards && self.config.owns(group) {
-                    let size = led.keys.zip(led.bytes);
-                    let size = size.map(|(keys, bytes)| StoreSize { keys, bytes });
-                    self.leaders.record(shard, Announcement { at: now, leader, term, size });
-                }
-            }
-            _ => self.stats.frames_foreign += 1,
+        let Some(shard) = group.shard().filter(|_| leader.node() == from) else { return false };
+        forwarder.handle_leader(now, shard, leader, term);
+        forwarder.due = true;
+        if shard.0 < config.shards && config.owns(group) {
+            let size = led.keys.zip(led.bytes);
+            let size = size.map(|(keys, bytes)| StoreSize { keys, bytes });
+            self.record(shard, Announcement { at: now, leader, term, size });
+        }
+        true
+    }
+
+    fn record(&mut self, shard: ShardId, new: Announcement) {
+        // A deposed leader may still announce itself: a newer term wins.
+        let is_newer = |known: &Announcement| known.is_valid(new.at) && known.term > new.term;
+        if !self.announced.get(&shard).is_some_and(is_newer) {
+            self.announced.insert(shard, new);
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Gives the leaderships of a slow node to faster ones, and those of a node with a full disk to nodes with space. This part owns what the
-//! node's member has said about slow nodes, and since when the disk is full.
+//! Gives the leaderships of a slow node to faster ones, and those of a node with a full disk to nodes with space. This part owns since
+//! when the disk is full.
 //!
 //! | this node | hands a group to a replica that is caught up, on a node |
 //! | --- | --- |
@@ -12,11 +12,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ringfort_cluster::SlowNodes;
 use ringfort_types::{GroupId, Monotonic, NodeNumber};
 
 use super::transfers::Transfers;
-use crate::worker::Worker;
 
 /// A tick begins at most this many transfers.
 const TRANSFERS_PER_TICK: usize = 64;
@@ -27,10 +25,9 @@ const FULL_FOR: Duration = Duration::from_secs(1);
 /// A full disk is forgotten when it has had space for this long.
 const FULL_FORGOTTEN_AFTER: Duration = Duration::from_secs(5);
 
-/// The slow nodes, the state of the disk, and the recent transfers.
+/// The state of the disk, and the recent transfers.
 #[derive(Debug, Default)]
 pub(in crate::worker) struct Shedding {
-    pub(in crate::worker) nodes: SlowNodes,
     /// When the disk was first and last seen full.
     full: Option<(Monotonic, Monotonic)>,
     /// When each group was transferred, and to which node.
@@ -50,24 +47,17 @@ impl Shedding {
     }
 }
 
-impl Worker {
-    /// Sets which nodes are slow.
-    pub fn handle_slow_nodes(&mut self, nodes: SlowNodes) {
-        self.leaders.shedding.nodes = nodes;
-    }
-}
-
 impl Transfers<'_> {
     /// Transfers the groups that this node leads, if it has successors. Among equally good ones, each goes to the one that has received the
     /// fewest.
-    pub(super) fn tick_shed(&mut self, now: Monotonic) {
+    pub(in crate::worker) fn tick_shed(&mut self, shedding: &mut Shedding, now: Monotonic) {
         // A node that evicts has little space at any time, and makes more.
         let makes_room = self.disk.eviction.is_on() && !self.disk.headroom().is_short();
         let is_full = self.disk.is_full(self.now) && !makes_room;
-        let shedding = &mut self.leaders.shedding;
+        let nodes = &self.leaders.slow_nodes;
         let is_full = shedding.handle_disk(now, is_full);
         shedding.begun.retain(|_, (at, _)| now.since(*at) < RETRY_AFTER);
-        if !is_full && shedding.nodes.successors.is_empty() {
+        if !is_full && nodes.successors.is_empty() {
             return;
         }
         let mut received = BTreeMap::<NodeNumber, usize>::new();
@@ -77,19 +67,19 @@ impl Transfers<'_> {
         let mut left = TRANSFERS_PER_TICK;
         for group in self.replicas.groups().to_vec() {
             let Ok(open) = self.replicas.get(group) else { continue };
-            let shedding = &self.leaders.shedding;
+
             if left == 0 || !open.replica.leads() || shedding.begun.contains_key(&group) {
                 continue;
             }
-            if !is_full && !shedding.nodes.is_urgent && open.replica.is_feeding_peer() {
+            if !is_full && !nodes.is_urgent && open.replica.is_feeding_peer() {
                 continue;
             }
             let voters = open.replica.configuration().voters().iter().copied();
             let able = voters
                 .filter(|voter| self.is_successor(voter.node(), group, is_full))
-                .filter(|voter| self.follows((group, *voter)));
+                .filter(|voter| self.follows(group, *voter));
             let drawbacks = |node: NodeNumber| {
-                let is_slow = shedding.nodes.slow.contains(&node);
+                let is_slow = nodes.slow.contains(&node);
                 (
                     !self.has_disk_space(node, group),
                     is_slow,
@@ -100,7 +90,7 @@ impl Transfers<'_> {
             if let Some(voter) = able.min_by_key(|voter| drawbacks(voter.node()))
                 && self.transfer(now, group, voter)
             {
-                self.leaders.shedding.begun.insert(group, (now, voter.node()));
+                shedding.begun.insert(group, (now, voter.node()));
                 *received.entry(voter.node()).or_default() += 1;
                 left -= 1;
             }
@@ -124,6 +114,6 @@ impl Transfers<'_> {
         let takes_deletes = || !disk.rooms.has_full_log(node) && !disk.peers.is_silent(node);
         let takes_more =
             || self.has_disk_space(node, group) || disk.is_exhausted() && takes_deletes();
-        self.leaders.shedding.nodes.successors.contains(&node) || is_full && takes_more()
+        self.leaders.slow_nodes.successors.contains(&node) || is_full && takes_more()
     }
 }

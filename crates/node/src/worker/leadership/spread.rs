@@ -59,18 +59,17 @@ pub(in crate::worker) struct Spread {
 
 impl Transfers<'_> {
     /// Transfers one shard, if this worker has to.
-    pub(super) fn tick_spread(&mut self, now: Monotonic) {
-        if now < self.leaders.spread.due {
+    pub(in crate::worker) fn tick_spread(&mut self, spread: &mut Spread, now: Monotonic) {
+        if now < spread.due {
             return;
         }
-        self.leaders.spread.due = now + LOOK_EVERY;
+        spread.due = now + LOOK_EVERY;
         let Some(known) = self.known_if_calm(now) else {
-            self.leaders.spread.calm_since = None;
+            spread.calm_since = None;
             return;
         };
-        let calm_since = *self.leaders.spread.calm_since.get_or_insert(now);
-        if now.since(calm_since) < CALM_FOR || self.leaders.spread.settled.as_ref() == Some(&known)
-        {
+        let calm_since = *spread.calm_since.get_or_insert(now);
+        if now.since(calm_since) < CALM_FOR || spread.settled.as_ref() == Some(&known) {
             return;
         }
         let transfers = self.own_transfers(&known);
@@ -79,9 +78,10 @@ impl Transfers<'_> {
                 || self.replicas.get(group).is_ok_and(|open| open.replica.is_feeding_peer())
         };
         if transfers.is_empty() {
-            self.leaders.spread.settled = Some(known);
-        } else if let Some((group, transferee)) =
-            transfers.into_iter().find(|due| self.follows(*due) && !is_pinned(due.0))
+            spread.settled = Some(known);
+        } else if let Some((group, transferee)) = transfers
+            .into_iter()
+            .find(|(group, to)| self.follows(*group, *to) && !is_pinned(*group))
         {
             self.transfer(now, group, transferee);
         }
@@ -98,7 +98,7 @@ impl Transfers<'_> {
             return None;
         }
         workers.push(self.config.workers.into());
-        excluded.extend(&self.leaders.shedding.nodes.slow);
+        excluded.extend(&self.leaders.slow_nodes.slow);
         let short = self
             .disk
             .all_rooms(self.config)
@@ -129,7 +129,7 @@ impl Transfers<'_> {
 
     /// Whether this node leads a group, and the other replica has all that is committed and can take over at once. A replica whose disk
     /// hangs still answers heartbeats, but lacks committed entries.
-    pub(super) fn follows(&self, (group, transferee): (GroupId, ReplicaId)) -> bool {
+    pub(super) fn follows(&self, group: GroupId, transferee: ReplicaId) -> bool {
         self.replicas.get(group).is_ok_and(|open| {
             let raft = open.replica.status().raft;
             let mut peers = raft.peers.iter().filter(|peer| peer.id == transferee);

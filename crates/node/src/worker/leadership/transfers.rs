@@ -17,18 +17,29 @@ pub(in crate::worker) struct Transfers<'a> {
     pub(in crate::worker) disk: &'a DiskAdmission,
     pub(in crate::worker) redis: &'a Rounds,
     pub(in crate::worker) replicas: &'a mut Replicas,
-    pub(in crate::worker) leaders: &'a mut Leaders,
+    pub(in crate::worker) leaders: &'a Leaders,
     /// The latest time that the host passed in.
     pub(in crate::worker) now: Monotonic,
 }
 
-impl Transfers<'_> {
-    pub(in crate::worker) fn handle_tick(&mut self, now: Monotonic) {
-        self.tick_spread(now);
-        self.tick_shed(now);
-        self.tick_zones(now);
-    }
+/// Borrows [`Transfers`] from a worker. Unlike a method, the macro leaves the other fields free.
+macro_rules! transfers {
+    ($parts:ident) => {
+        Transfers {
+            config: &$parts.config,
+            placement: &$parts.placement,
+            routes: $parts.forwarder.routes(),
+            disk: &$parts.disk,
+            redis: &$parts.redis,
+            replicas: &mut $parts.replicas,
+            leaders: &$parts.leaders,
+            now: $parts.now,
+        }
+    };
+}
+pub(in crate::worker) use transfers;
 
+impl Transfers<'_> {
     /// Transfers a group to another voter. Returns whether the transfer has started.
     pub(in crate::worker) fn transfer(
         &mut self,

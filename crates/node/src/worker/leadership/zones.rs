@@ -59,14 +59,13 @@ impl Zones {
 
 impl Transfers<'_> {
     /// Sets the priorities of replicas, and transfers the groups that a better zone can lead.
-    pub(super) fn tick_zones(&mut self, now: Monotonic) {
-        let zones = &mut self.leaders.zones;
+    pub(in crate::worker) fn tick_zones(&mut self, zones: &mut Zones, now: Monotonic) {
         if now < zones.due {
             return;
         }
         zones.due = now + LOOK_EVERY;
         let Some(map) = self.placement.map() else { return };
-        let is_slow = self.leaders.shedding.nodes.campaigns_late;
+        let is_slow = self.leaders.slow_nodes.campaigns_late;
         let is_active = is_slow || !map.sites().leader_zones.is_empty();
         if !std::mem::replace(&mut zones.is_active, is_active) && !is_active {
             zones.heard.clear();
@@ -74,7 +73,7 @@ impl Transfers<'_> {
         }
         zones.commits.retain(|_, (at, _)| now.since(*at) < BEHIND_MAX);
         zones.begun.retain(|_, at| now.since(*at) < RETRY_AFTER);
-        self.note_calm_nodes(now, map);
+        self.note_calm_nodes(zones, now, map);
         let (unlisted, own) = (map.sites().leader_zones.len(), map.leader_rank(self.config.node));
         let (mut received, mut awaited) = (BTreeMap::new(), BTreeSet::new());
         for group in self.replicas.groups().to_vec() {
@@ -86,7 +85,7 @@ impl Transfers<'_> {
                 false => {
                     if let Some(leader) = open.replica.leader().leader {
                         awaited.insert(leader.node());
-                        self.leaders.zones.begun.remove(&group);
+                        zones.begun.remove(&group);
                     }
                 }
             }
@@ -101,52 +100,53 @@ impl Transfers<'_> {
                 && open.replica.leads()
                 && !self.redis.pins(group)
                 && received.values().sum::<usize>() < TRANSFERS_PER_LOOK
-                && let Some(voter) = self.better_leader(now, map, group, &received)
+                && let Some(voter) = self.better_leader(zones, now, map, group, &received)
                 && self.transfer(now, group, voter)
             {
-                self.leaders.zones.begun.insert(group, now);
+                zones.begun.insert(group, now);
                 *received.entry(voter.node()).or_default() += 1;
             }
         }
         awaited.remove(&self.config.node);
-        let (silence_max, heard) = (silence_max(self.replicas), &mut self.leaders.zones.heard);
+        let (silence_max, heard) = (silence_max(self.replicas), &mut zones.heard);
         heard.retain(|node, at| awaited.contains(node) || now.since(*at) > silence_max);
         for node in awaited {
             heard.entry(node).or_insert(now);
         }
     }
 
-    fn note_calm_nodes(&mut self, now: Monotonic, map: &ClusterMap) {
-        let earlier = std::mem::take(&mut self.leaders.zones.calm_since);
+    fn note_calm_nodes(&self, zones: &mut Zones, now: Monotonic, map: &ClusterMap) {
+        let earlier = std::mem::take(&mut zones.calm_since);
         let active =
             map.members().filter(|node| node.state == MemberState::Active && !node.is_given_up);
         let calm = active.map(|member| member.number).filter(|node| {
-            let heard = self.leaders.zones.heard.get(node);
+            let heard = zones.heard.get(node);
             self.disk.peers.stays(now, *node, HEARD_WITHIN)
                 && heard.is_none_or(|at| now.since(*at) <= silence_max(self.replicas))
-                && !self.leaders.shedding.nodes.slow.contains(node)
+                && !self.leaders.slow_nodes.slow.contains(node)
         });
-        self.leaders.zones.calm_since =
+        zones.calm_since =
             calm.map(|node| (node, earlier.get(&node).copied().unwrap_or(now))).collect();
     }
 
     /// The voter that should take over a group that this node leads. Among equals, it is the one whose node has received the fewest.
     fn better_leader(
-        &mut self,
+        &self,
+        zones: &mut Zones,
         now: Monotonic,
         map: &ClusterMap,
         group: GroupId,
         received: &BTreeMap<NodeNumber, usize>,
     ) -> Option<ReplicaId> {
-        if self.leaders.zones.begun.contains_key(&group) {
+        if zones.begun.contains_key(&group) {
             return None;
         }
         let open = self.replicas.get(group).ok().filter(|open| !open.replica.is_feeding_peer())?;
         let raft = open.replica.status().raft;
-        let (_, commit) = *self.leaders.zones.commits.entry(group).or_insert((now, raft.commit));
+        let (_, commit) = *zones.commits.entry(group).or_insert((now, raft.commit));
         let desired = map.group(group)?.desired();
         let is_fit = |node: NodeNumber| {
-            let since = self.leaders.zones.calm_since.get(&node);
+            let since = zones.calm_since.get(&node);
             let stays = |id| desired.nodes().is_empty() || desired.contains(id);
             since.is_some_and(|since| now.since(*since) >= CALM_FOR)
                 && map.leader_rank(node) < map.leader_rank(self.config.node)

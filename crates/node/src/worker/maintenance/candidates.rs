@@ -7,7 +7,7 @@ use ringfort_replica::{Evictable, EvictionPlace, MachineError};
 use ringfort_types::{GroupId, Monotonic};
 
 use crate::eviction::{Candidate, Candidates, KEY_OVERHEAD_BYTES};
-use crate::worker::Worker;
+use crate::worker::Stores;
 use crate::worker::replicas::table::Replicas;
 
 /// The most keys of one search. It limits how long the worker is busy.
@@ -42,7 +42,7 @@ struct Merge<'a> {
     has_locked: bool,
 }
 
-impl Worker {
+impl Stores<'_> {
     /// The keys that expire first, up to `need` bytes. Shards without a leader are left out, because they cannot evict.
     pub(crate) fn eviction_candidates(&mut self, now: Monotonic, need: u64) -> Candidates {
         let can_evict = |group: &GroupId| {
@@ -56,21 +56,22 @@ impl Worker {
             true => (KEYS_MAX / groups.len().max(1)).clamp(PAGE_KEYS, KEYS_MAX / 4),
             false => PAGE_KEYS,
         };
+        let may_block = self.replicas.fruitless_searches >= FETCHES_MAX;
         let merge = Merge {
-            replicas: &mut self.replicas,
+            replicas: self.replicas,
             now,
             page_keys,
-            may_block: self.disk.eviction.fetches >= FETCHES_MAX,
+            may_block,
             pages: BTreeMap::new(),
             firsts: BinaryHeap::new(),
             is_fetching: false,
             has_locked: false,
         };
         let found = merge.run(&groups, need).unwrap_or_else(|(group, error)| {
-            self.stores().close(group, &error);
+            self.close(group, &error);
             Candidates { is_cut: true, ..Candidates::default() }
         });
-        let fetches = &mut self.disk.eviction.fetches;
+        let fetches = &mut self.replicas.fruitless_searches;
         *fetches = if found.is_cut && found.keys.is_empty() { *fetches + 1 } else { 0 };
         found
     }

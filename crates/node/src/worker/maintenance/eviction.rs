@@ -1,4 +1,4 @@
-//! A worker's part in [eviction](crate::eviction): it asks leaders to evict, returns the space of removed keys, and knows whether a put
+//! A worker's part in [eviction](crate::eviction): it asks leaders to evict, and knows whether a put
 //! without room should wait.
 //!
 //! The node that is short of room chooses the keys from its own replicas, whether they lead or not. A request names the last key to evict,
@@ -12,16 +12,12 @@ use ringfort_raft::Configuration;
 use ringfort_replica::EvictionPlace;
 use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId};
 
-use crate::eviction::{EvictionState, EvictionSurvey, KEY_OVERHEAD_BYTES};
-use crate::worker::Worker;
-use crate::worker::replicas::table::OpenReplica;
+use crate::eviction::EvictionState;
+use crate::outbox::Outbox;
+use crate::worker::Replicas;
 
 /// A put that has waited is remembered for this long. That covers the time between two announcements.
 const WANTED_FOR: Duration = Duration::from_millis(1500);
-/// While the disk is short of room, a store is written again once this fraction of its size was removed.
-const RECLAIM_SHARE: u64 = 16;
-/// While puts wait for free space, a store is rewritten once this smaller fraction of its size was removed.
-const RECLAIM_SHARE_URGENT: u64 = 64;
 
 /// What a worker knows about the eviction of all nodes.
 #[derive(Debug, Default)]
@@ -37,8 +33,7 @@ pub(crate) struct Eviction {
     /// Like `wanted_here`, for each node that has a replica of a waiting put's shard.
     wanted_of: BTreeMap<NodeNumber, Wanted>,
     wanted_elsewhere: Wanted,
-    /// Searches for candidates in a row that had to wait for the disk.
-    pub(in crate::worker) fetches: u32,
+
     /// Keys that were evicted from shards while this worker led them, since its start.
     pub(crate) keys_evicted: u64,
 }
@@ -46,9 +41,9 @@ pub(crate) struct Eviction {
 /// Whether a node makes room, and for which puts.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::worker) struct Policy {
-    state: EvictionState,
+    pub(in crate::worker) state: EvictionState,
     /// The largest growth of one put. `None`: any.
-    put_max: Option<u64>,
+    pub(in crate::worker) put_max: Option<u64>,
 }
 
 /// Whether an evicting node will free space for a put that does not fit.
@@ -117,6 +112,11 @@ impl Eviction {
         self.wanted_elsewhere.note(now, bytes);
     }
 
+    /// The largest growth that a put or a move has lately waited for, here or on another node.
+    pub(in crate::worker) fn wanted(&self, now: Monotonic) -> u64 {
+        self.wanted_here.get(now).max(self.wanted_elsewhere.get(now))
+    }
+
     /// Whether a put has lately waited for room on this worker.
     pub(in crate::worker) fn has_waiting(&self, now: Monotonic) -> bool {
         self.wanted_here.get(now) > 0
@@ -175,76 +175,45 @@ impl Eviction {
     }
 }
 
-impl Worker {
-    /// What this worker knows that decides how much the node evicts.
-    #[must_use]
-    pub fn eviction_survey(&self, now: Monotonic) -> EvictionSurvey {
-        let open = self.replicas.groups().iter().filter_map(|group| self.replicas.get(*group).ok());
-        let data = |open: &OpenReplica| {
-            let size = open.replica.size();
-            size.bytes - open.replica.unswept_bytes() + size.keys * KEY_OVERHEAD_BYTES
-        };
-        let eviction = &self.disk.eviction;
-        EvictionSurvey {
-            data: open.clone().map(data).sum(),
-            evictable: open.clone().filter(|open| open.replica.has_deadlines()).map(data).sum(),
-            wanted: eviction.wanted_here.get(now).max(eviction.wanted_elsewhere.get(now)),
-            unswept: open.map(|open| open.replica.unswept_bytes()).sum(),
-            is_writing: !self.flushes.checkpoints.is_idle() || self.replicas.engine.is_compacting(),
-        }
-    }
-
-    /// Sets whether this node evicts, whether it is short of room, and the largest growth of a put that may wait for room.
-    pub fn set_eviction(&mut self, state: EvictionState, is_short: bool, put_max: u64) {
-        let policy = Policy { state, put_max: Some(put_max) };
-        if std::mem::replace(&mut self.disk.eviction.own, policy).state != state {
-            self.disk.announce_soon();
-        }
-        self.disk.eviction.is_short = is_short;
-    }
-
+impl Replicas {
     /// Has the leader of a group evict its keys up to and including this one. The request may be lost.
-    pub(crate) fn evict(&mut self, group: GroupId, last: EvictionPlace) {
-        let Ok(open) = self.replicas.get_mut(group) else { return };
+    pub(crate) fn evict(
+        &mut self,
+        group: GroupId,
+        last: EvictionPlace,
+        own: NodeNumber,
+        outbox: &mut Outbox,
+    ) {
+        let Ok(open) = self.get_mut(group) else { return };
         match open.replica.leader().leader.map(ReplicaId::node) {
-            Some(leader) if leader != self.config.node => {
+            Some(leader) if leader != own => {
                 let request =
                     peer::Eviction { group: group.0, last: last.to_bytes(), spared: last.spared };
-                self.outbox.frame(leader, Channel::Consensus).evictions.push(request);
+                outbox.frame(leader, Channel::Consensus).evictions.push(request);
             }
             _ => open.replica.evict(last),
         }
     }
 
     /// Handles the request of another node to evict. It counts whatever this node's own setting is, if that node has a replica.
+    /// Returns whether the request is well-formed.
     pub(in crate::worker) fn handle_eviction(
         &mut self,
         from: NodeNumber,
         request: &peer::Eviction,
-    ) {
+    ) -> bool {
         let group = GroupId(request.group);
         let Some(mut last) =
             EvictionPlace::parse(&request.last).filter(|_| group.shard().is_some())
         else {
-            self.stats.frames_malformed += 1;
-            return;
+            return false;
         };
-        let Ok(open) = self.replicas.get_mut(group) else { return };
+        let Ok(open) = self.get_mut(group) else { return true };
         if nodes_of(open.replica.configuration()).any(|node| node == from) {
             last.spared.clone_from(&request.spared);
             open.replica.evict(last);
         }
-    }
-
-    /// Writes the stores again from which enough was removed, which returns that space to the disk. `is_urgent`: puts wait for it.
-    pub(crate) fn reclaim(&mut self, is_urgent: bool) {
-        let share = if is_urgent { RECLAIM_SHARE_URGENT } else { RECLAIM_SHARE };
-        for group in self.replicas.groups().to_vec() {
-            let Ok(open) = self.replicas.get(group) else { continue };
-            if open.garbage.removed() > open.replica.size().bytes / share {
-                self.write_again(group);
-            }
-        }
+        true
     }
 }
 

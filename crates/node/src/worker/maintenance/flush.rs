@@ -23,7 +23,7 @@ pub(in crate::worker) enum Record {
 
 /// The flushes of a worker.
 #[derive(Debug, Default)]
-pub(in crate::worker) struct Flushes {
+pub(crate) struct Flushes {
     pub(in crate::worker) checkpoints: Checkpoints,
     /// A delayed flush may start now.
     pub(in crate::worker) due: bool,

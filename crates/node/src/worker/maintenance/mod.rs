@@ -7,3 +7,4 @@ pub(super) mod flush;
 mod flushing;
 pub(crate) mod queues;
 pub(super) mod retention;
+pub(crate) mod stream_space;

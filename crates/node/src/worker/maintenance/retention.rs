@@ -10,7 +10,7 @@ use std::time::Duration;
 use ringfort_replica::Replica;
 use ringfort_types::{GroupId, Monotonic};
 
-use crate::worker::Worker;
+use crate::worker::Stores;
 use crate::worker::admission::Shard;
 
 const SURVEY_EVERY: Duration = Duration::from_millis(200);
@@ -22,7 +22,7 @@ const SQUEEZED_BYTES_MIN: u64 = 1 << 20;
 const MEMORY_SHARE: u64 = 8;
 
 #[derive(Debug, Default)]
-pub(in crate::worker) struct Retention {
+pub(crate) struct Retention {
     due: Monotonic,
     /// How often the budget is halved, and when that was last decided.
     halvings: u32,
@@ -30,104 +30,102 @@ pub(in crate::worker) struct Retention {
     /// The groups that were asked to trim, each with its floor and the time.
     asked: BTreeMap<GroupId, (u64, Monotonic)>,
     fetches: BTreeMap<GroupId, u8>,
-    trims: u64,
+    /// The number of trims that this worker has asked for.
+    pub(crate) trims: u64,
     /// The size that each history may reach, whatever the sizes of the other histories.
     pub(in crate::worker) share_bytes: u64,
     /// The size to which the largest histories would be cut if a node lacked room now.
     pub(in crate::worker) halved_bytes_max: u64,
 }
 
-pub(in crate::worker) fn tick(worker: &mut Worker, now: Monotonic) {
-    if now >= worker.replicas.retention.due {
-        let mut retention = std::mem::take(&mut worker.replicas.retention);
-        survey(&mut retention, worker, now);
-        worker.replicas.retention = retention;
-    }
-}
-
-/// The number of trims that a worker has asked for.
-pub(crate) fn trims(worker: &Worker) -> u64 {
-    worker.replicas.retention.trims
-}
-
-fn survey(retention: &mut Retention, worker: &mut Worker, now: Monotonic) {
-    let size_of = |group: &GroupId| {
-        Some((worker.replicas.get(*group).ok()?.replica.history_bytes(), *group))
-            .filter(|(bytes, _)| *bytes > 0)
-    };
-    let mut sizes: Vec<_> = worker.replicas.groups().iter().filter_map(size_of).collect();
-    let (budget, squeezed) = budgets(retention, worker, now, &sizes);
-    retention.share_bytes = budget / worker.replicas.groups().len().max(1) as u64;
-    sizes.sort_unstable();
-    retention.halved_bytes_max = level(sizes.iter().map(|(bytes, _)| *bytes), squeezed);
-    let has_room = retention.halvings == 0;
-    let spared = |replica: &Replica| if has_room { replica.spared_history_bytes(now) } else { 0 };
-    for (bytes, group) in &mut sizes {
-        *bytes -= worker.replicas.get(*group).map_or(0, |open| spared(&open.replica));
-    }
-    sizes.sort_unstable();
-    let bytes_max = level(sizes.iter().map(|(bytes, _)| *bytes), budget);
-    // A shard that is far too large needs several commands.
-    let is_urgent =
-        sizes.last().is_some_and(|(bytes, _)| *bytes > bytes_max.saturating_add(bytes_max / 4));
-    retention.due = if is_urgent { now } else { now + SURVEY_EVERY };
-    retention.asked.retain(|_, (_, at)| now.since(*at) < PAUSE);
-    if worker.disk.is_exhausted() {
-        return;
-    }
-    for (_, group) in sizes {
-        let (asked, age_max) = (&mut retention.asked, worker.config.history.age_max);
-        let fetches = retention.fetches.entry(group).or_default();
-        let trimmed = worker.replicas.update(group, |open, engine| {
-            let floor = open.replica.history_floor();
-            let is_under_way = asked.get(&group).is_some_and(|(before, _)| *before == floor)
-                && !open.replica.is_trim_refused();
-            (!is_under_way).then(|| {
-                // A trim goes an eighth below its limit.
-                let bytes_max = bytes_max.saturating_add(spared(&open.replica) * 8 / 7);
-                (floor, open.replica.trim_history(engine, now, bytes_max, age_max, fetches))
-            })
-        });
-        match trimmed.ok().flatten() {
-            Some((floor, Ok(true))) => {
-                asked.insert(group, (floor, now));
-                retention.trims += 1;
-                worker.replicas.mark_dirty(group);
+impl Retention {
+    /// Has leaders trim the histories that are too large, if a survey is due.
+    pub(in crate::worker) fn handle_tick(&mut self, now: Monotonic, stores: &mut Stores<'_>) {
+        if now < self.due {
+            return;
+        }
+        let size_of = |group: &GroupId| {
+            Some((stores.replicas.get(*group).ok()?.replica.history_bytes(), *group))
+                .filter(|(bytes, _)| *bytes > 0)
+        };
+        let mut sizes: Vec<_> = stores.replicas.groups().iter().filter_map(size_of).collect();
+        let (budget, squeezed) = self.budgets(now, stores, &sizes);
+        self.share_bytes = budget / stores.replicas.groups().len().max(1) as u64;
+        sizes.sort_unstable();
+        self.halved_bytes_max = level(sizes.iter().map(|(bytes, _)| *bytes), squeezed);
+        let has_room = self.halvings == 0;
+        let spared =
+            |replica: &Replica| if has_room { replica.spared_history_bytes(now) } else { 0 };
+        for (bytes, group) in &mut sizes {
+            *bytes -= stores.replicas.get(*group).map_or(0, |open| spared(&open.replica));
+        }
+        sizes.sort_unstable();
+        let bytes_max = level(sizes.iter().map(|(bytes, _)| *bytes), budget);
+        // A shard that is far too large needs several commands.
+        let is_urgent =
+            sizes.last().is_some_and(|(bytes, _)| *bytes > bytes_max.saturating_add(bytes_max / 4));
+        self.due = if is_urgent { now } else { now + SURVEY_EVERY };
+        self.asked.retain(|_, (_, at)| now.since(*at) < PAUSE);
+        if stores.disk.is_exhausted() {
+            return;
+        }
+        for (_, group) in sizes {
+            let (asked, age_max) = (&mut self.asked, stores.config.history.age_max);
+            let fetches = self.fetches.entry(group).or_default();
+            let trimmed = stores.replicas.update(group, |open, engine| {
+                let floor = open.replica.history_floor();
+                let is_under_way = asked.get(&group).is_some_and(|(before, _)| *before == floor)
+                    && !open.replica.is_trim_refused();
+                (!is_under_way).then(|| {
+                    // A trim goes an eighth below its limit.
+                    let bytes_max = bytes_max.saturating_add(spared(&open.replica) * 8 / 7);
+                    (floor, open.replica.trim_history(engine, now, bytes_max, age_max, fetches))
+                })
+            });
+            match trimmed.ok().flatten() {
+                Some((floor, Ok(true))) => {
+                    asked.insert(group, (floor, now));
+                    self.trims += 1;
+                    stores.replicas.mark_dirty(group);
+                }
+                Some((_, Err(error))) => drop(stores.close(group, &error)),
+                Some((_, Ok(false))) | None => {}
             }
-            Some((_, Err(error))) => drop(worker.stores().close(group, &error)),
-            Some((_, Ok(false))) | None => {}
         }
     }
-}
 
-/// The bytes for all histories of a worker, which have these sizes: now, and after a lack of room.
-fn budgets(
-    retention: &mut Retention,
-    worker: &Worker,
-    now: Monotonic,
-    sizes: &[(u64, GroupId)],
-) -> (u64, u64) {
-    let memory = Some(worker.disk.memory.limit())
-        .filter(|limit| *limit > 0 && worker.disk.memory.holds_data());
-    let whole =
-        worker.config.history.bytes_max.min(memory.map_or(u64::MAX, |limit| limit / MEMORY_SHARE))
-            / u64::from(worker.config.workers);
-    let least = whole.min(SQUEEZED_BYTES_MIN);
-    let total: u64 = sizes.iter().map(|(bytes, _)| bytes).sum();
-    // A lack of room halves the budget until the budget is below the present size.
-    let squeezing = (whole / total.max(1)).max(1).ilog2() + 1;
-    if now.since(retention.decided) >= PAUSE {
-        let lacks_room = |(_, group): &(u64, GroupId)| {
-            Shard::of(&worker.config, &worker.disk, &worker.replicas, *group).lacks_room(total)
-        };
-        let halvings = match total > least && sizes.iter().any(lacks_room) {
-            true => squeezing,
-            false => retention.halvings.saturating_sub(1),
-        };
-        (retention.halvings, retention.decided) = (halvings, now);
+    /// The bytes for all histories of a worker, which have these sizes: now, and after a lack of room.
+    fn budgets(
+        &mut self,
+        now: Monotonic,
+        stores: &Stores<'_>,
+        sizes: &[(u64, GroupId)],
+    ) -> (u64, u64) {
+        let memory = Some(stores.disk.memory.limit())
+            .filter(|limit| *limit > 0 && stores.disk.memory.holds_data());
+        let whole = stores
+            .config
+            .history
+            .bytes_max
+            .min(memory.map_or(u64::MAX, |limit| limit / MEMORY_SHARE))
+            / u64::from(stores.config.workers);
+        let least = whole.min(SQUEEZED_BYTES_MIN);
+        let total: u64 = sizes.iter().map(|(bytes, _)| bytes).sum();
+        // A lack of room halves the budget until the budget is below the present size.
+        let squeezing = (whole / total.max(1)).max(1).ilog2() + 1;
+        if now.since(self.decided) >= PAUSE {
+            let lacks_room = |(_, group): &(u64, GroupId)| {
+                Shard::of(stores.config, stores.disk, stores.replicas, *group).lacks_room(total)
+            };
+            let halvings = match total > least && sizes.iter().any(lacks_room) {
+                true => squeezing,
+                false => self.halvings.saturating_sub(1),
+            };
+            (self.halvings, self.decided) = (halvings, now);
+        }
+        let after = |halvings| whole.unbounded_shr(halvings).max(least);
+        (after(self.halvings), after(squeezing))
     }
-    let after = |halvings| whole.unbounded_shr(halvings).max(least);
-    (after(retention.halvings), after(squeezing))
 }
 
 /// The size to which the largest of some ascending sizes have to be cut, so that their sum is within a budget.

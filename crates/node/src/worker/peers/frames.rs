@@ -1,27 +1,28 @@
 //! Frames from other nodes, which carry Raft messages, heartbeats, announcements, requests and answers; and changes of the connections to
 //! other nodes.
 
-use ringfort_log::Headroom;
+use ringfort_cluster::SlowNodes;
 use ringfort_proto::peer::{self, Channel, Frame};
-use ringfort_raft::{Body, Message, ReportedLoss};
+use ringfort_raft::{Body, Message};
 use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId};
 
 use super::term_checks;
 use crate::outbox::UnsentReason;
 use crate::worker::Worker;
+use crate::worker::leadership::transfers::{Transfers, transfers};
 
 impl Worker {
     /// Handles a frame for this worker's groups. The host has verified which node sent it.
     pub fn handle_frame(&mut self, now: Monotonic, from: NodeNumber, frame: Frame) {
-        self.leaders.zones.handle_frame(now, from, &self.replicas);
+        self.zones.handle_frame(now, from, &self.replicas);
         for consensus in frame.consensus {
             self.handle_consensus(now, from, consensus);
         }
         if let Some(heartbeat) = &frame.heartbeat {
-            self.handle_coalesced_heartbeat(now, from, heartbeat);
+            self.coalescing().handle_coalesced_heartbeat(now, from, heartbeat);
         }
         for ack in &frame.heartbeat_acks {
-            self.handle_coalesced_ack(now, from, ack);
+            self.coalescing().handle_coalesced_ack(now, from, ack);
         }
         if !frame.term_checks.is_empty() {
             term_checks::answer(from, frame.term_checks, &self.replicas, &mut self.outbox);
@@ -34,7 +35,8 @@ impl Worker {
             }
         }
         for led in &frame.led_groups {
-            self.handle_led(now, from, led);
+            let is_own = self.leaders.handle_led(now, from, led, &self.config, &mut self.forwarder);
+            self.stats.frames_foreign += u64::from(!is_own);
         }
         for removed in &frame.removed_replicas {
             self.stores().handle_removed(from, removed);
@@ -43,7 +45,8 @@ impl Worker {
             self.stats.frames_malformed += u64::from(!self.disk.handle_announced(now, from, space));
         }
         for eviction in &frame.evictions {
-            self.handle_eviction(from, eviction);
+            self.stats.frames_malformed +=
+                u64::from(!self.replicas.handle_eviction(from, eviction));
         }
         if !frame.usage_report.is_empty() {
             match prost::Message::decode(frame.usage_report) {
@@ -77,15 +80,7 @@ impl Worker {
             self.stats.frames_foreign += 1;
             return;
         }
-        // What is left of the log is kept for the records that compact it, which would have to wait behind these entries. The leader sends
-        // the entries again later. The catalog's entries are exempt: they are small, and may be what frees space.
-        let is_full = self.disk.headroom() == Headroom::Exhausted && group != GroupId::CATALOG;
-        if is_full && has_payload(&message)
-            || !self.gate(self.now, group).fit_into_memory(&mut message)
-        {
-            return;
-        }
-        if self.would_pad_full_log(group, &message) || self.would_lose(group, &message) {
+        if !self.gate(self.now, group).takes(&mut message) {
             return;
         }
         if let Body::AppendAck { index } = message.body {
@@ -93,28 +88,6 @@ impl Worker {
         }
         // A group that is closed or not here does not answer.
         self.replicas.notify(group, |replica| replica.handle_message(now, message));
-    }
-
-    /// Whether a message brings data that this node must not acknowledge, because its files are gone.
-    fn would_lose(&self, group: GroupId, message: &Message) -> bool {
-        let lost = &self.disk.lost_files;
-        let takes = |configuration| lost.takes_entries(message.from.node(), configuration);
-        lost.is_own()
-            && (matches!(message.body, Body::Snapshot { .. })
-                || has_payload(message) && !self.view().configuration(group).is_some_and(takes))
-    }
-
-    /// Whether a message asks for empty entries while the log of one of the shard's nodes is full. A full log accepts empty entries, so
-    /// they would take what is left of it. The follower asks again after each heartbeat.
-    fn would_pad_full_log(&self, group: GroupId, message: &Message) -> bool {
-        let Body::AppendReject { previous, lost: ReportedLoss::Entries, .. } = message.body else {
-            return false;
-        };
-        let Ok(open) = self.replicas.get(group) else { return false };
-        let members = open.replica.configuration().members();
-        let is_full = self.disk.is_exhausted()
-            || members.iter().any(|member| self.disk.rooms.has_full_log(member.node()));
-        is_full && group != GroupId::CATALOG && previous > open.replica.status().raft.last
     }
 
     /// Takes back a frame that no connection accepted: the node has received nothing of it.
@@ -173,7 +146,7 @@ impl Worker {
 
     /// Handles the loss of the connection for consensus to a node.
     pub fn handle_consensus_down(&mut self, now: Monotonic, node: NodeNumber) {
-        self.leaders.zones.calm_since.remove(&node);
+        self.zones.calm_since.remove(&node);
         self.term_checks.handle_disconnected(node);
         for group in self.replicas.groups().to_vec() {
             let Ok(open) = self.replicas.get_mut(group) else { continue };
@@ -207,11 +180,25 @@ impl Worker {
         }
         frame
     }
-}
 
-/// Whether an append carries more than the empty entry with which a leader's term begins. That one is always accepted: without it, a shard
-/// on full disks could not even be read.
-fn has_payload(message: &Message) -> bool {
-    let Body::Append { entries, .. } = &message.body else { return false };
-    entries.iter().any(|entry| !entry.payload.is_empty())
+    /// Sets which nodes are slow.
+    pub fn handle_slow_nodes(&mut self, nodes: SlowNodes) {
+        self.leaders.slow_nodes = nodes;
+    }
+
+    /// Announces that this node is about to stop. Other nodes then transfer no leadership to it while it answers the requests in flight.
+    pub fn handle_stop(&mut self, now: Monotonic) {
+        self.disk.handle_stop();
+        self.disk.announce(now, &self.config, self.placement.nodes(), &mut self.outbox);
+    }
+
+    /// Transfers every group that this node leads to a voter on a reachable node: to the one with most of the log, and among equals to a
+    /// node that received few. A slow or full node is the last choice among those that have all that is committed, and of the others one in
+    /// the best zone for leaders is the first. The host calls this in each turn until nothing is left, because a transfer may fail and this
+    /// node may win a group meanwhile.
+    ///
+    /// Returns how many groups this node still leads that another node could lead.
+    pub fn hand_over(&mut self, now: Monotonic, reachable: impl Fn(NodeNumber) -> bool) -> usize {
+        transfers!(self).hand_over(now, reachable)
+    }
 }

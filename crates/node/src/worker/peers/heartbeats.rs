@@ -8,11 +8,25 @@ use bytes::Bytes;
 use ringfort_proto::peer::{self, Channel};
 use ringfort_types::{BootId, GroupId, Monotonic, NodeNumber, ReplicaId, Term};
 
-use crate::heartbeats::Led;
+use crate::heartbeats::{Heartbeats, Led};
 use crate::limits::{WORKERS_MAX, is_worker};
-use crate::worker::Worker;
+use crate::outbox::Outbox;
+use crate::worker::admission::DiskAdmission;
+use crate::worker::replicas::placement::Placement;
+use crate::worker::{Replicas, WorkerConfig, WorkerStats};
 
-impl Worker {
+/// The parts of a worker that coalesced heartbeats use.
+pub(in crate::worker) struct Coalescing<'a> {
+    pub(in crate::worker) config: &'a WorkerConfig,
+    pub(in crate::worker) placement: &'a Placement,
+    pub(in crate::worker) disk: &'a DiskAdmission,
+    pub(in crate::worker) heartbeats: &'a mut Heartbeats,
+    pub(in crate::worker) replicas: &'a mut Replicas,
+    pub(in crate::worker) outbox: &'a mut Outbox,
+    pub(in crate::worker) stats: &'a mut WorkerStats,
+}
+
+impl Coalescing<'_> {
     /// Sends heartbeats that are due, and wakes groups that must not stay quiesced, a limited number per tick.
     pub(in crate::worker) fn tick_heartbeats(&mut self, now: Monotonic) {
         let timeout = self.replicas.settings.raft.election_timeout;

@@ -1,4 +1,4 @@
-//! Quotas and caches at one worker (`docs/rfd/0049-quotas-and-caches.md`). This file connects the parts with the worker.
+//! Quotas and caches at one worker (`docs/rfd/0049-quotas-and-caches.md`). This file owns the parts, and orders their work.
 //!
 //! | step | file |
 //! | --- | --- |
@@ -27,10 +27,14 @@ use ringfort_proto::peer::Channel;
 use ringfort_replica::{Tally, Ticket};
 use ringfort_request::quota::{Quotas, QuotasStatus, QuotasVersion};
 use ringfort_request::{Decision, Operation, TxnStep, UsageFigures, UsageReport};
-use ringfort_types::{GroupId, Monotonic, ShardId};
+use ringfort_types::{GroupId, Monotonic, NodeNumber, ShardId};
 
-use super::Worker;
+use super::admission::DiskAdmission;
 use super::replicas::table::Replicas;
+use super::requests::waiter::Waiter;
+use super::{Stores, WorkerConfig};
+use crate::outbox::Outbox;
+use crate::pending::Pending;
 use account::Account;
 pub(super) use account::Verdict;
 use evictions::Evictions;
@@ -85,8 +89,10 @@ impl QuotaState {
     pub(super) fn judge(
         &mut self,
         now: Monotonic,
-        (replicas, group): (&Replicas, GroupId),
-        (operations, step): (&[Operation], Option<&TxnStep>),
+        replicas: &Replicas,
+        group: GroupId,
+        operations: &[Operation],
+        step: Option<&TxnStep>,
     ) -> Option<Verdict> {
         // A decision without locks only records the failure of a transaction.
         if self.ledger.is_empty()
@@ -125,139 +131,146 @@ impl QuotaState {
                 Some((TABLE_BITS_MAX.min(memory_bytes / TABLES_SHARE * 8 / keys.max(1)), now));
         }
     }
-}
 
-pub(crate) fn recount(worker: &Worker, shard: ShardId) -> Option<Vec<(Tally, Tally)>> {
-    worker.replicas.of_shard(shard).ok()?.replica.recount(worker.replicas.engine.as_ref()).ok()
-}
-
-/// Takes the definitions of a newer map.
-pub(super) fn define(worker: &mut Worker, definitions: &Arc<Quotas>) {
-    let (state, shards) = (&mut worker.quotas, worker.config.shards);
-    if definitions.version == state.ledger.definitions.version {
-        return;
-    }
-    worker.redis.set_quotas(Arc::clone(definitions));
-    state.ledger.define(Arc::clone(definitions), shards);
-    state.reports.applied.resize(shards as usize, QuotasVersion::default());
-    (state.evictions, state.led, state.due) = (Evictions::default(), BTreeSet::new(), true);
-    for group in worker.replicas.groups().to_vec() {
-        if let Ok(open) = worker.replicas.get_mut(group) {
-            open.replica.mark_usage_changed();
-            handle_polled(worker, group, std::iter::empty());
+    /// Takes the definitions of a newer map. Returns whether they are new. The caller then has to count the usage of all replicas again.
+    pub(super) fn define(&mut self, definitions: &Arc<Quotas>, shards: u32) -> bool {
+        if definitions.version == self.ledger.definitions.version {
+            return false;
         }
+        self.ledger.define(Arc::clone(definitions), shards);
+        self.reports.applied.resize(shards as usize, QuotasVersion::default());
+        (self.evictions, self.led, self.due) = (Evictions::default(), BTreeSet::new(), true);
+        true
     }
-}
 
-/// Takes the counters of a replica, and ends the charges of the writes that the replica has answered.
-pub(super) fn handle_polled(
-    worker: &mut Worker,
-    group: GroupId,
-    answered: impl Iterator<Item = Ticket>,
-) {
-    let (Some(shard), Ok(open)) = (group.shard(), worker.replicas.get_mut(group)) else { return };
-    let QuotaState { ledger, reports, evictions, led, behind, table_bits, .. } = &mut worker.quotas;
-    let replica = &mut open.replica;
-    let (leads, version, index) =
-        (replica.has_applied_to_current_term(), replica.quotas().version, replica.applied().0);
-    let has_new_definitions = reports.handle_applied(shard, version);
-    if !leads {
-        led.remove(&shard);
-    } else if led.insert(shard) || has_new_definitions {
-        behind.insert(shard);
-        reports.repeat_soon();
-        replica.mark_usage_changed();
-    }
-    answered.for_each(|ticket| ledger.release(ticket));
-    replica.take_usage(table_bits.map_or(0, |(bits, _)| bits), |position, quota, counter| {
-        let position = (version == ledger.definitions.version).then_some(position);
-        let Some(position) =
-            position.or_else(|| ledger.definitions.position_of_prefix(&quota.prefix))
-        else {
-            return;
+    /// Takes the counters of a replica, and ends the charges of the writes that the replica has answered. Returns whether the group
+    /// is a shard with an open replica.
+    pub(super) fn handle_polled(
+        &mut self,
+        replicas: &mut Replicas,
+        group: GroupId,
+        answered: impl Iterator<Item = Ticket>,
+    ) -> bool {
+        let (Some(shard), Ok(open)) = (group.shard(), replicas.get_mut(group)) else {
+            return false;
         };
-        let (account, tally) = (&mut ledger.accounts[position], counter.record.tally);
-        if leads && counter.evicted.keys > 0 {
-            account.handle_evicted(counter.evicted.keys, counter.evicted.key_bytes);
-        }
-        let bytes = tally.key_bytes.saturating_add(tally.stream_bytes + counter.locked_bytes);
-        let is_counted = counter.record.uncounted.is_none();
-        let Tally { keys, stream_bytes, .. } = tally;
-        let change =
-            account.update(shard, UsageFigures { index, bytes, keys, is_counted, stream_bytes });
-        if leads {
-            account.mark_unreported(shard, change);
-            if account.quota.evicts() && account.home == Some(shard) && account.is_crowded() {
-                evictions.wake((position, shard));
-            }
-        }
-    });
-    worker.redis.handle_usage_changed(group, &worker.quotas.ledger);
-}
-
-/// Lets hands and counts work. Returns whether a replica has to be polled again.
-#[inline]
-pub(super) fn poll(worker: &mut Worker, now: Monotonic) -> bool {
-    let QuotaState { ledger, reports, evictions, led, behind, refusing, due, .. } =
-        &mut worker.quotas;
-    *due = false;
-    if behind.is_empty() && evictions.is_idle() || worker.disk.is_exhausted() {
-        return false;
-    }
-    let (replicas, rows_max) = (&mut worker.replicas, worker.config.limits.listing_units_per_turn);
-    let mut turn = Turn {
-        now,
-        replicas,
-        rows_left: rows_max,
-        has_proposed: false,
-        refusing,
-        failures: Vec::new(),
-    };
-    *due = evictions.poll(&mut turn, ledger, led) || turn.rows_left == 0;
-    turn.rows_left = rows_max;
-    behind.retain(|shard| {
-        let is_done = !led.contains(shard)
-            || turn.with_replica(*shard, |replica, engine, rows_left| {
-                replica.advance_quotas((engine, now), &ledger.definitions, rows_left)
-            }) == Some(true);
-        if is_done {
+        let Self { ledger, reports, evictions, led, behind, table_bits, .. } = self;
+        let replica = &mut open.replica;
+        let (leads, version, index) =
+            (replica.has_applied_to_current_term(), replica.quotas().version, replica.applied().0);
+        let has_new_definitions = reports.handle_applied(shard, version);
+        if !leads {
+            led.remove(&shard);
+        } else if led.insert(shard) || has_new_definitions {
+            behind.insert(shard);
             reports.repeat_soon();
+            replica.mark_usage_changed();
         }
-        !is_done
-    });
-    *due |= turn.rows_left == 0;
-    let Turn { has_proposed, failures, .. } = turn;
-    for (group, error) in failures {
-        worker.stores().close(group, &error);
+        answered.for_each(|ticket| ledger.release(ticket));
+        replica.take_usage(table_bits.map_or(0, |(bits, _)| bits), |position, quota, counter| {
+            let position = (version == ledger.definitions.version).then_some(position);
+            let Some(position) =
+                position.or_else(|| ledger.definitions.position_of_prefix(&quota.prefix))
+            else {
+                return;
+            };
+            let (account, tally) = (&mut ledger.accounts[position], counter.record.tally);
+            if leads && counter.evicted.keys > 0 {
+                account.handle_evicted(counter.evicted.keys, counter.evicted.key_bytes);
+            }
+            let bytes = tally.key_bytes.saturating_add(tally.stream_bytes + counter.locked_bytes);
+            let is_counted = counter.record.uncounted.is_none();
+            let Tally { keys, stream_bytes, .. } = tally;
+            let change = account
+                .update(shard, UsageFigures { index, bytes, keys, is_counted, stream_bytes });
+            if leads {
+                account.mark_unreported(shard, change);
+                if account.quota.evicts() && account.home == Some(shard) && account.is_crowded() {
+                    evictions.wake((position, shard));
+                }
+            }
+        });
+        true
     }
-    has_proposed
-}
 
-pub(super) fn tick(worker: &mut Worker, now: Monotonic) {
-    let (state, workers) = (&mut worker.quotas, worker.config.workers);
-    state.refusing.clear();
-    state.led.retain(|shard| worker.replicas.of_shard(*shard).is_ok());
-    state.ticked_at = now;
-    state.reports.handle_tick(now, &state.ledger, &state.led);
-    for account in &mut state.ledger.accounts {
-        account.handle_tick(now);
-    }
-    let memory_bytes =
-        Some(worker.disk.memory.limit()).filter(|known| *known > 0).unwrap_or(u64::MAX);
-    state.size_tables(now, memory_bytes / u64::from(workers));
-    state.ledger.retain(|ticket| worker.requests.pending.contains(ticket));
-    state.evictions.handle_tick(now, &mut state.ledger, (&state.led, &worker.replicas));
-    state.due |= !state.evictions.is_idle() || !state.behind.is_empty();
-    let nodes = worker.placement.nodes();
-    if !state.ledger.is_empty()
-        && state.local_report.is_none()
-        && (workers > 1 || !nodes.is_empty())
-        && let Some(report) = state.reports.poll(now, &mut state.ledger, &state.led)
-    {
-        let encoded = Bytes::from(report.encode_to_vec());
-        for node in nodes {
-            worker.outbox.frame(*node, Channel::Consensus).usage_report = encoded.clone();
+    /// Lets hands and counts work. Returns whether a replica has to be polled again.
+    #[inline]
+    pub(super) fn poll(&mut self, now: Monotonic, stores: &mut Stores<'_>) -> bool {
+        let Self { ledger, reports, evictions, led, behind, refusing, due, .. } = self;
+        *due = false;
+        if behind.is_empty() && evictions.is_idle() || stores.disk.is_exhausted() {
+            return false;
         }
-        (state.local_report, state.due) = (Some(Arc::new(report)), true);
+        let (replicas, rows_max) =
+            (&mut *stores.replicas, stores.config.limits.listing_units_per_turn);
+        let mut turn = Turn {
+            now,
+            replicas,
+            rows_left: rows_max,
+            has_proposed: false,
+            refusing,
+            failures: Vec::new(),
+        };
+        *due = evictions.poll(&mut turn, ledger, led) || turn.rows_left == 0;
+        turn.rows_left = rows_max;
+        behind.retain(|shard| {
+            let is_done = !led.contains(shard)
+                || turn.with_replica(*shard, |replica, engine, rows_left| {
+                    replica.advance_quotas((engine, now), &ledger.definitions, rows_left)
+                }) == Some(true);
+            if is_done {
+                reports.repeat_soon();
+            }
+            !is_done
+        });
+        *due |= turn.rows_left == 0;
+        let Turn { has_proposed, failures, .. } = turn;
+        for (group, error) in failures {
+            stores.close(group, &error);
+        }
+        has_proposed
+    }
+
+    pub(super) fn handle_tick(
+        &mut self,
+        now: Monotonic,
+        config: &WorkerConfig,
+        replicas: &Replicas,
+        disk: &DiskAdmission,
+        pending: &Pending<Waiter>,
+    ) {
+        self.refusing.clear();
+        self.led.retain(|shard| replicas.of_shard(*shard).is_ok());
+        self.ticked_at = now;
+        self.reports.handle_tick(now, &self.ledger, &self.led);
+        for account in &mut self.ledger.accounts {
+            account.handle_tick(now);
+        }
+        let memory_bytes = Some(disk.memory.limit()).filter(|known| *known > 0).unwrap_or(u64::MAX);
+        self.size_tables(now, memory_bytes / u64::from(config.workers));
+        self.ledger.retain(|ticket| pending.contains(ticket));
+        self.evictions.handle_tick(now, &mut self.ledger, (&self.led, replicas));
+        self.due |= !self.evictions.is_idle() || !self.behind.is_empty();
+    }
+
+    /// Tells the other workers of this node and of `nodes` the figures of the led shards, if a report is due.
+    pub(super) fn send_report(
+        &mut self,
+        now: Monotonic,
+        workers: u16,
+        nodes: &BTreeSet<NodeNumber>,
+        outbox: &mut Outbox,
+    ) {
+        if !self.ledger.is_empty()
+            && self.local_report.is_none()
+            && (workers > 1 || !nodes.is_empty())
+            && let Some(report) = self.reports.poll(now, &mut self.ledger, &self.led)
+        {
+            let encoded = Bytes::from(report.encode_to_vec());
+            for node in nodes {
+                outbox.frame(*node, Channel::Consensus).usage_report = encoded.clone();
+            }
+            (self.local_report, self.due) = (Some(Arc::new(report)), true);
+        }
     }
 }

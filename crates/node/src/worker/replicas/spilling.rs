@@ -1,17 +1,32 @@
 //! Connects the leaders with their [spills](crate::spills), and ends a spill before it harms the node.
 
+use std::collections::VecDeque;
+
 use ringfort_cluster::control::SpillObstacle;
 use ringfort_replica::{Output, Replica, SpillRequest};
-use ringfort_types::GroupId;
+use ringfort_types::{GroupId, Monotonic};
 
 use super::table::OpenReplica;
 use crate::spills::{Reader, SpillEvent, Spills};
-use crate::worker::{Worker, name_of};
+use crate::worker::admission::DiskAdmission;
+use crate::worker::{Replicas, WorkerConfig, WorkerStats, name_of};
 
 /// A peer may be this many bytes behind, or twice the size of its store. A peer that is further behind is better served by a new snapshot.
 const SPILL_BYTES_MIN: u64 = 1 << 30;
 
-impl Worker {
+/// The parts of a worker that spills use.
+pub(in crate::worker) struct Spilling<'a> {
+    pub(in crate::worker) config: &'a WorkerConfig,
+    pub(in crate::worker) disk: &'a DiskAdmission,
+    pub(in crate::worker) spills: &'a mut Spills,
+    pub(in crate::worker) replicas: &'a mut Replicas,
+    pub(in crate::worker) messages: &'a mut VecDeque<String>,
+    pub(in crate::worker) stats: &'a mut WorkerStats,
+    /// The latest time that the host passed in.
+    pub(in crate::worker) now: Monotonic,
+}
+
+impl Spilling<'_> {
     /// Executes the requests of the leaders, and passes them what was read. Returns whether their replicas have to be polled again.
     pub(in crate::worker) fn poll_spills(&mut self, out: &mut Output) -> bool {
         for (group, request) in std::mem::take(&mut out.spills) {

@@ -31,7 +31,7 @@ use crate::worker::{
 pub struct Stores<'a> {
     pub(in crate::worker) config: &'a WorkerConfig,
     pub(in crate::worker) disk: &'a DiskAdmission,
-    pub(in crate::worker) replicas: &'a mut Replicas,
+    pub(crate) replicas: &'a mut Replicas,
     pub(in crate::worker) placement: &'a mut Placement,
     pub(in crate::worker) flushes: &'a mut Flushes,
     pub(in crate::worker) submissions: &'a mut Submissions,

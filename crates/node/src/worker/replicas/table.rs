@@ -3,8 +3,9 @@
 
 use std::collections::VecDeque;
 
-use ringfort_engine::{Generation, StorageEngine};
+use ringfort_engine::{Generation, StorageEngine, TableError};
 use ringfort_replica::{Load, Replica};
+use ringfort_request::redis::Events;
 use ringfort_request::{Code, Refusal};
 use ringfort_types::{FeatureLevel, GroupId, Index, Monotonic, ReplicaId, ShardId};
 
@@ -79,17 +80,15 @@ pub(in crate::worker) struct OpenReplica {
 
 /// All replicas of a worker.
 pub(crate) struct Replicas {
-    pub(in crate::worker) engine: Box<dyn StorageEngine>,
+    pub(crate) engine: Box<dyn StorageEngine>,
     pub(in crate::worker) settings: ReplicaSettings,
     /// The saved clocks of the shards.
     pub(in crate::worker) clocks: Clocks,
     /// What the next process needs to count its downtime.
     pub(in crate::worker) readings: SavedReadings,
     pub(in crate::worker) unreported: Option<Unreported>,
-    /// How much history the replicas keep.
-    pub(in crate::worker) retention: crate::worker::maintenance::retention::Retention,
-    /// The shards whose streams are being surveyed.
-    pub(in crate::worker) surveys: crate::worker::maintenance::queues::Surveys,
+    /// The searches for keys to evict that have had to wait for the disk, in a row.
+    pub(in crate::worker) fruitless_searches: u32,
     /// By group; `None` where another worker owns the group or this node has no replica of it.
     slots: Vec<Option<Slot>>,
     /// This worker's groups, in order.
@@ -115,8 +114,7 @@ impl Replicas {
         Self {
             engine,
             settings,
-            retention: crate::worker::maintenance::retention::Retention::default(),
-            surveys: crate::worker::maintenance::queues::Surveys::default(),
+            fruitless_searches: 0,
             clocks,
             readings,
             unreported: None,
@@ -225,7 +223,7 @@ impl Replicas {
     }
 
     /// As [`Replicas::get`], without the cost of a refusal.
-    pub(in crate::worker) fn replica(&self, group: GroupId) -> Option<&Replica> {
+    pub(crate) fn replica(&self, group: GroupId) -> Option<&Replica> {
         match self.slot(group)? {
             Slot::Open(open) => Some(&open.replica),
             _ => None,
@@ -325,6 +323,56 @@ impl Replicas {
     /// Adds a group that is not served.
     pub(crate) fn add_closed(&mut self, group: GroupId, closed: ClosedGroup) {
         self.set(group, Slot::Closed(closed));
+    }
+
+    /// The open replicas of shards, in order.
+    pub(crate) fn open_shards(&self) -> impl Iterator<Item = (ShardId, &Replica)> {
+        self.own.iter().filter_map(|group| Some((group.shard()?, self.replica(*group)?)))
+    }
+
+    /// The cluster's feature level, as far as this worker knows.
+    pub(crate) fn active_level(&self) -> FeatureLevel {
+        self.settings.levels.active
+    }
+
+    /// Makes all replicas of this worker, and those created later, put this feature level and these keyspace events into their entries.
+    /// The level never falls, even if an older map arrives later.
+    pub(in crate::worker) fn set_proposal_header(&mut self, active: FeatureLevel, events: Events) {
+        self.settings.keyspace_events = events;
+        let levels = &mut self.settings.levels;
+        let rises = active > levels.active;
+        levels.active = levels.active.max(active);
+        for group in self.groups().to_vec() {
+            if let Ok(open) = self.get_mut(group) {
+                open.replica.raise_level(active);
+                if active >= FeatureLevel::TERM_CHECKS {
+                    open.replica.allow_term_checks();
+                }
+                open.replica.set_keyspace_events(events);
+                // A quiescent follower asks for its leader's clock only in a poll.
+                if rises {
+                    self.mark_dirty(group);
+                }
+            }
+        }
+    }
+
+    /// Takes the clock marks of all groups, as ticks do later.
+    pub(in crate::worker) fn note_clocks(&mut self) {
+        for position in 0..self.groups().len() {
+            let group = self.groups()[position];
+            let Ok(open) = self.get_mut(group) else { continue };
+            if let Some(mark) = open.replica.clock_mark() {
+                let replica = open.replica.id();
+                self.clocks.note(group, replica, mark);
+            }
+        }
+    }
+
+    /// The first open group whose last compaction has failed, with the reason.
+    pub(in crate::worker) fn failed_compaction(&self) -> Option<(GroupId, &TableError)> {
+        let mut open = self.own.iter().filter(|group| self.replica(**group).is_some());
+        open.find_map(|group| Some((*group, self.engine.compaction_status(*group).failure?)))
     }
 }
 

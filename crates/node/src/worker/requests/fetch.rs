@@ -25,6 +25,7 @@ use super::waiter::Waiter;
 use crate::pending::Kind;
 use crate::worker::Worker;
 use crate::worker::admission::refused;
+use crate::worker::replicas::stores::{Stores, stores};
 
 /// A request is executed after it was fetched this many times even if not all it reads is in memory, because the cache may be too small.
 const FETCHES_MAX: u32 = 8;
@@ -188,7 +189,7 @@ impl Worker {
     pub(in crate::worker) fn poll_fetched(&mut self, now: Monotonic) {
         while let Some(group) = self.replicas.engine.poll_fetched() {
             self.replicas.notify(group, ringfort_replica::Replica::handle_fetched);
-            crate::worker::maintenance::queues::handle_fetched(self, now, group);
+            self.surveys.handle_fetched(now, &mut stores!(self), &mut self.fetches, group);
             self.redis.handle_fetched(group);
             let waiting = self.fetches.waiting.remove(&group).unwrap_or_default();
             self.fetches.len -= waiting.len();

@@ -234,7 +234,7 @@ fn try_read(
                 match &mut **shard {
                     ShardAnswer::Backup(page) => page.restraint = worker.pace.restraint(now).0,
                     ShardAnswer::Mirror(state) => {
-                        let retention = &worker.replicas.retention;
+                        let retention = &worker.retention;
                         state.history_share_bytes = retention.share_bytes;
                         state.history_safe_bytes =
                             state.history_safe_bytes.min(retention.halved_bytes_max);

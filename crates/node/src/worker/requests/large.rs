@@ -193,11 +193,8 @@ impl Worker {
         let all =
             Queued { requests: 0, bytes: self.replicas.load().bytes + self.large.bytes + bytes };
         self.gate(now, command.group).admit_arrival(command.kind, all)?;
-        let verdict = self.quotas.judge(
-            now,
-            (&self.replicas, command.group),
-            (command.operations, command.step),
-        );
+        let verdict =
+            self.quotas.judge(now, &self.replicas, command.group, command.operations, command.step);
         let quota = if let Some(Verdict::Wait(id)) = verdict { Some(id) } else { None };
         if let Some(id) = quota
             && self
@@ -235,11 +232,11 @@ impl Worker {
             let group = next.group;
             let growth = growth_of(&self.replicas, group, &next.operations, next.step.as_ref());
             let is_behind = held.get(&group).is_some_and(|keys| next.touches(group, keys));
-            let command = (&next.operations[..], next.step.as_ref());
+            let (operations, step) = (&next.operations[..], next.step.as_ref());
             let awaits_quota = now.since(next.since) < QUOTA_WAIT_MAX
                 && (next.quota.is_some_and(|id| self.quotas.ledger.awaits_eviction(id))
                     || matches!(
-                        self.quotas.judge(now, (&self.replicas, group), command),
+                        self.quotas.judge(now, &self.replicas, group, operations, step),
                         Some(Verdict::Wait(_))
                     ));
             if is_behind || awaits_quota || self.lacks_room(now, group, growth) {

@@ -83,7 +83,7 @@ struct Waiting {
 impl Worker {
     /// Whether this node's replica takes stale reads. A stuck node leaves them to the other replicas, because its disk may never answer.
     pub(in crate::worker) fn serves_stale(&self, shard: ShardId) -> bool {
-        !self.leaders.shedding.nodes.forwards_stale_reads || self.place_of(shard) == Place::Here
+        !self.leaders.slow_nodes.forwards_stale_reads || self.place_of(shard) == Place::Here
     }
 
     /// Reads one key from this node's replica.

@@ -135,7 +135,7 @@ impl TxnAccess<'_> {
     }
 
     pub(crate) fn replica(&self, shard: ShardId) -> Option<&Replica> {
-        replica_of(self.0, shard)
+        self.0.replicas.replica(GroupId::of_shard(shard))
     }
 
     /// See [`Replica::begin_attempt`].
@@ -156,14 +156,4 @@ impl TxnAccess<'_> {
             self.0.answers().answer_after(waiting.with_disk_read(stages), waiting.waiter, result);
         }
     }
-}
-
-/// The replicas of a worker's shards that are open.
-pub(crate) fn open_shards(worker: &Worker) -> impl Iterator<Item = (ShardId, &Replica)> {
-    worker.shards_of(b"").into_iter().filter_map(|shard| Some((shard, replica_of(worker, shard)?)))
-}
-
-/// The replica of a shard, if it is open.
-pub(crate) fn replica_of(worker: &Worker, shard: ShardId) -> Option<&Replica> {
-    worker.replicas.of_shard(shard).ok().map(|open| &open.replica)
 }

@@ -29,7 +29,7 @@ pub(super) fn begin(seed: u64) -> (Trio, u16, [u16; 2]) {
 
 /// Sets how many bytes a node may grow, and waits until it has announced that.
 pub(super) fn set_space(trio: &mut Trio, node: u16, bytes: u64) {
-    trio.node(node).worker().set_growth_max(bytes);
+    trio.node(node).worker().budgets().set_growth_max(bytes);
     trio.run(Duration::from_millis(60));
 }
 
@@ -73,7 +73,7 @@ fn a_shard_grows_while_a_quorum_of_disks_has_space() {
     set_space(&mut trio, other, 0);
     let detail = refused(put(&mut trio, leader, 100));
     assert!(detail.contains(&format!("node {one} is full and node {other} is full")), "{detail}");
-    assert!(!trio.node(leader).worker().set_growth_max(u64::MAX), "this disk has space");
+    assert!(!trio.node(leader).worker().budgets().set_growth_max(u64::MAX), "this disk has space");
     write(&mut trio, leader, Operation::Delete { key: a_key(), condition: Condition::Always })
         .unwrap();
     write(&mut trio, leader, Operation::Get { key: a_key() }).unwrap();
@@ -178,11 +178,11 @@ fn if_all_disks_are_full_leaders_stay_while_their_logs_take_deletes() {
     assert_eq!(trio.leader(SHARDS[0]), Some(leader));
     delete(&mut trio, leader).unwrap();
     for node in [one, leader] {
-        trio.node(node).worker().handle_headroom(Headroom::Exhausted);
+        trio.node(node).worker().budgets().handle_headroom(Headroom::Exhausted);
         trio.run(Duration::from_millis(60));
     }
     assert_eq!(trio.leader(SHARDS[0]), Some(other));
-    trio.node(one).worker().handle_headroom(Headroom::Short);
+    trio.node(one).worker().budgets().handle_headroom(Headroom::Short);
     delete(&mut trio, other).unwrap();
 }
 
@@ -190,7 +190,7 @@ fn if_all_disks_are_full_leaders_stay_while_their_logs_take_deletes() {
 #[test]
 fn a_shard_that_needs_a_full_log_has_lost_its_majority_for_both_nodes() {
     let (mut trio, stopped, [intact, full]) = begin(80);
-    trio.node(full).worker().handle_headroom(Headroom::Exhausted);
+    trio.node(full).worker().budgets().handle_headroom(Headroom::Exhausted);
     trio.run(Duration::from_millis(60));
     trio.tamper = Some(Box::new(move |from, to, frame| {
         // The simulated log has space, so the entries are kept from it.
@@ -208,11 +208,11 @@ fn a_shard_that_needs_a_full_log_has_lost_its_majority_for_both_nodes() {
 #[test]
 fn a_node_that_evicts_keeps_its_leaderships_until_no_key_is_left() {
     let (mut trio, leader, _) = begin(78);
-    trio.node(leader).worker().set_eviction(EvictionState::On, true, u64::MAX);
+    trio.node(leader).worker().budgets().set_eviction(EvictionState::On, true, u64::MAX);
     set_space(&mut trio, leader, 0);
     trio.run(Duration::from_secs(3));
     assert_eq!(trio.leader(SHARDS[0]), Some(leader));
-    trio.node(leader).worker().set_eviction(EvictionState::NoKeys, true, u64::MAX);
+    trio.node(leader).worker().budgets().set_eviction(EvictionState::NoKeys, true, u64::MAX);
     trio.run(Duration::from_secs(2));
     assert_ne!(trio.elect(SHARDS[0]), leader);
 }
@@ -229,13 +229,13 @@ fn other_nodes_learn_the_room_of_a_node_with_what_it_would_evict() {
     };
     let known = |trio: &mut Trio| {
         trio.run(Duration::from_millis(1_100));
-        trio.node(leader).worker().rooms().get(&NodeNumber(one)).copied()
+        trio.node(leader).worker().budgets().rooms().get(&NodeNumber(one)).copied()
     };
     assert_eq!(known(&mut trio), None, "it has measured nothing");
-    trio.node(one).worker().set_room(room(10_000));
-    trio.node(one).worker().set_evictable(5_000);
+    trio.node(one).worker().budgets().set_room(room(10_000));
+    trio.node(one).worker().budgets().set_evictable(5_000);
     assert_eq!(known(&mut trio), Some(room(10_000)));
-    trio.node(one).worker().set_eviction(EvictionState::On, false, u64::MAX);
+    trio.node(one).worker().budgets().set_eviction(EvictionState::On, false, u64::MAX);
     assert_eq!(known(&mut trio), Some(room(15_000)));
 }
 
@@ -248,7 +248,7 @@ fn the_room_of_a_dead_node_does_not_limit_a_restore() {
         trio.run(Duration::from_secs(7));
         trio.node(leader).look().rooms().get(&NodeNumber(full)).copied()
     };
-    trio.node(full).worker().set_room(room);
+    trio.node(full).worker().budgets().set_room(room);
     assert_eq!(known(&mut trio), Some(room));
     trio.kill(full);
     assert_eq!(known(&mut trio), None);
@@ -308,7 +308,7 @@ const SMALL: u64 = 2_000_000;
 /// Gives these nodes a small disk, and waits until they have announced that.
 fn set_small(trio: &mut Trio, nodes: &[u16]) {
     for node in nodes {
-        trio.node(*node).worker().set_growth_max(SMALL);
+        trio.node(*node).worker().budgets().set_growth_max(SMALL);
     }
     trio.run(Duration::from_millis(1_100));
 }
@@ -326,7 +326,11 @@ fn a_burst_asks_for_measurements_before_it_has_used_up_the_space() {
             for node in [leader, one, other] {
                 let worker = trio.node(node).worker();
                 if worker.view().wants_measurement() {
-                    worker.set_growth_max(if small.contains(&node) { SMALL } else { u64::MAX });
+                    worker.budgets().set_growth_max(if small.contains(&node) {
+                        SMALL
+                    } else {
+                        u64::MAX
+                    });
                     measurements += 1;
                 }
             }

@@ -178,7 +178,7 @@ fn an_installation_waits_until_a_full_disk_has_space() {
     let stats = trio.look(LAGS).look().stats();
     assert!(stats.flushes_failed >= 2 && installed(&trio) == before, "{stats:?}");
     // Once the node knows the free space, it writes nothing that cannot fit.
-    trio.node(LAGS).worker().handle_free(0);
+    trio.node(LAGS).worker().budgets().handle_free(0);
     trio.settle();
     let failed = trio.look(LAGS).look().stats().flushes_failed;
     trio.run(Duration::from_secs(5));
@@ -190,7 +190,7 @@ fn an_installation_waits_until_a_full_disk_has_space() {
     let disk = trio.node(LAGS).disk().clone();
     starts_whole(&trio, disk, "a full disk");
     trio.node(LAGS).disk().set_capacity(None);
-    trio.node(LAGS).worker().handle_free(u64::MAX);
+    trio.node(LAGS).worker().budgets().handle_free(u64::MAX);
     wait_for_install(&mut trio, before);
     trio.check_equal(SHARDS[0], &[0, 1, LAGS]);
 }

@@ -11,7 +11,7 @@ use super::{SHARDS, Trio};
 use crate::support::{Requests, context};
 
 fn lose_files(trio: &mut Trio, node: u16) {
-    trio.node(node).worker().handle_lost_files();
+    trio.node(node).worker().budgets().handle_lost_files();
     trio.run(Duration::from_millis(100));
 }
 

@@ -19,7 +19,7 @@ fn share(used: u64) -> MemoryShare {
 /// Sets how much memory a node uses, and waits until it has announced that twice: a single announcement may be about puts that it has not
 /// measured yet.
 pub(super) fn set_memory(trio: &mut Trio, node: u16, used: u64) {
-    trio.node(node).worker().set_memory(share(used));
+    trio.node(node).worker().budgets().set_memory(share(used));
     trio.run(Duration::from_millis(1_100));
 }
 
@@ -40,7 +40,7 @@ fn the_smallest_memory_decides() {
         "{detail}"
     );
     assert_eq!(trio.node(leader).look().nodes_without_memory(), [NodeNumber(one)]);
-    assert!(trio.node(one).worker().set_memory(share(230)).is_full);
+    assert!(trio.node(one).worker().budgets().set_memory(share(230)).is_full);
     assert!(trio.node(leader).look().full_nodes().is_empty(), "the disks have space");
     delete(&mut trio, leader);
     write(&mut trio, leader, Operation::Get { key: a_key() }).unwrap();
@@ -68,7 +68,7 @@ fn puts_that_use_up_the_measured_memory_are_repeated_later() {
         let overwrite = |trio: &mut Trio| put(trio, leader, 60_000);
         let refusal = (0..20).find_map(|_| overwrite(&mut trio).err()).unwrap();
         assert_eq!((refusal.code, refusal.outcome), (Code::Overloaded, Some(Outcome::NotApplied)));
-        assert!(trio.node(leader).worker().set_memory(share(100)).refused == 0);
+        assert!(trio.node(leader).worker().budgets().set_memory(share(100)).refused == 0);
         set_memory(&mut trio, limited, 223);
         overwrite(&mut trio).unwrap();
         refused(put(&mut trio, leader, 600_000));
@@ -87,7 +87,7 @@ fn a_node_without_memory_accepts_no_entries_that_grow_it() {
         raft.durable < trio.leader_commit()
     };
     let unannounced = MemoryShare { growth_max: u64::MAX, ..share(256) };
-    trio.node(one).worker().set_memory(unannounced);
+    trio.node(one).worker().budgets().set_memory(unannounced);
     delete(&mut trio, leader);
     trio.run(Duration::from_secs(1));
     assert!(!lags(&trio));

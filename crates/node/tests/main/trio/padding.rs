@@ -27,11 +27,11 @@ fn pad(trio: &mut Trio, leader: u16, follower: u16) -> u64 {
 #[test]
 fn no_empty_entries_are_appended_while_a_log_is_full() {
     let (mut trio, leader, [one, other]) = begin(95);
-    trio.node(leader).worker().handle_headroom(Headroom::Exhausted);
+    trio.node(leader).worker().budgets().handle_headroom(Headroom::Exhausted);
     assert_eq!(pad(&mut trio, leader, one), 0);
-    trio.node(leader).worker().handle_headroom(Headroom::Ample);
+    trio.node(leader).worker().budgets().handle_headroom(Headroom::Ample);
     for (headroom, appended) in [(Headroom::Exhausted, 0), (Headroom::Ample, 10)] {
-        trio.node(other).worker().handle_headroom(headroom);
+        trio.node(other).worker().budgets().handle_headroom(headroom);
         trio.run(Duration::from_millis(60));
         assert_eq!(pad(&mut trio, leader, one), appended);
     }

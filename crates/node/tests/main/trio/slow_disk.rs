@@ -92,7 +92,7 @@ fn a_flush_that_no_longer_fits_delays_no_answer() {
     trio.pass(Duration::from_millis(20));
     send_write(&mut trio, leader);
     assert_eq!(trio.asked.len(), 1, "the flush waits for the log, and the answer with it");
-    trio.node(leader).worker().handle_free(0);
+    trio.node(leader).worker().budgets().handle_free(0);
     trio.run(Duration::from_millis(200));
     assert!(trio.asked.is_empty(), "nothing waits for a flush that cannot begin");
 }

@@ -75,7 +75,7 @@ fn a_damaged_spill_costs_another_snapshot() {
 #[test]
 fn a_spill_leaves_the_last_disk_space_to_the_clients() {
     let (mut trio, leader) = with_spill();
-    trio.node(leader).worker().set_growth_max(100_000);
+    trio.node(leader).worker().budgets().set_growth_max(100_000);
     (0..5).for_each(|_| trio.write(SHARDS[0], 1000));
     assert_eq!(trio.look(leader).look().stats().spills_abandoned, 1);
     // The useless snapshot is not completed, and the next snapshot needs no spill yet.
@@ -86,16 +86,16 @@ fn a_spill_leaves_the_last_disk_space_to_the_clients() {
 #[test]
 fn a_spill_gives_way_to_the_writes_of_other_shards() {
     let (mut trio, leader) = with_spill();
-    trio.node(leader).worker().set_growth_max(100_000);
+    trio.node(leader).worker().budgets().set_growth_max(100_000);
     trio.run(Duration::from_millis(500));
     assert_eq!(spill_of(&mut trio, leader), None);
     // The reader is a voter, so no move of the shard has begun again.
-    let reports = trio.node(leader).worker().reports();
+    let reports = trio.node(leader).look().reports();
     let (_, report) = reports.into_iter().find(|(it, _)| it.shard() == Some(SHARDS[0])).unwrap();
     assert_eq!(report.unwrap().leading.unwrap().progress.lost_spill, None);
     assert!(lags(&mut Laggards::default(), &trio, leader), "the status would say healthy");
     // A node that stays full gives up its leadership, and the new leader would send another snapshot.
-    trio.node(leader).worker().set_growth_max(1 << 30);
+    trio.node(leader).worker().budgets().set_growth_max(1 << 30);
     assert_eq!(catch_up(&mut trio, leader), 1);
 }
 
@@ -105,7 +105,7 @@ fn a_spill_whose_last_reader_has_finished_is_given_up_without_a_message() {
         let (mut trio, leader) = with_spill();
         let raft = trio.summary(leader, SHARDS[0]).unwrap().status.unwrap().raft;
         let (now, worker) = (trio.now, trio.node(leader).worker());
-        worker.set_growth_max(100_000);
+        worker.budgets().set_growth_max(100_000);
         // The tick gives up the spill, and the replica learns that in the next turn.
         worker.handle_tick(now);
         if has_finished {
@@ -131,7 +131,7 @@ fn a_spill_whose_last_reader_has_finished_is_given_up_without_a_message() {
 #[test]
 fn a_receiver_that_answers_but_is_stuck_does_not_keep_a_slow_leader() {
     let (mut trio, leader) = with_spill();
-    trio.node(leader).worker().set_growth_max(100_000);
+    trio.node(leader).worker().budgets().set_growth_max(100_000);
     trio.run(Duration::from_millis(200));
     assert!(!sheds(&mut trio, leader, false));
     trio.run(60 * settings().election_timeout);
@@ -174,7 +174,7 @@ fn a_voter_lags_until_it_has_the_spill_and_its_former_leader_says_so_for_a_while
 fn a_mildly_slow_leader_finishes_a_long_snapshot_first() {
     let (mut trio, leader) = with_spill();
     // The next snapshot is long enough to be worth keeping.
-    trio.node(leader).worker().set_growth_max(100_000);
+    trio.node(leader).worker().budgets().set_growth_max(100_000);
     (0..5).for_each(|_| trio.write(SHARDS[0], 1000));
     trio.run(Duration::from_millis(200));
     assert!(!sheds(&mut trio, leader, false));
@@ -193,7 +193,7 @@ fn a_rate_that_is_set_holds_while_the_spill_has_room() {
         let leader = trio.elect(SHARDS[0]);
         let map = map_with(1, ReplicaId(0), |settings| settings.balancer.bytes_per_second = 1_000);
         trio.node(leader).worker().handle_map(&map.into());
-        trio.node(leader).worker().set_growth_max(room);
+        trio.node(leader).worker().budgets().set_growth_max(room);
         trio.cut_off.clear();
         trio.run(Duration::from_millis(1_500));
         (0..40).for_each(|_| trio.write(SHARDS[0], 1000));

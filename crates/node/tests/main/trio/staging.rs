@@ -82,12 +82,12 @@ fn a_large_replica_without_space_for_a_snapshot_is_replaced_once() {
         for node in 0..3 {
             trio.node(node).worker().handle_map(&Arc::new(map_with_damage(2, new)));
         }
-        trio.node(DAMAGED).worker().handle_disk_size(1024, 100);
+        trio.node(DAMAGED).worker().budgets().handle_disk_size(1024, 100);
         if part_bytes == SMALL_PARTS {
             assert_eq!(quarantine(&mut trio), None, "another program fills the disk");
         } else {
             trio.run(Duration::from_secs(10));
-            trio.node(DAMAGED).worker().handle_disk_size(1024, 1024);
+            trio.node(DAMAGED).worker().budgets().handle_disk_size(1024, 1024);
         }
         trio.run(Duration::from_secs(15));
         assert_eq!(
@@ -96,10 +96,10 @@ fn a_large_replica_without_space_for_a_snapshot_is_replaced_once() {
             "the lack of space may pass"
         );
 
-        trio.node(DAMAGED).worker().handle_disk_size(u64::MAX, u64::MAX);
+        trio.node(DAMAGED).worker().budgets().handle_disk_size(u64::MAX, u64::MAX);
         assert_eq!(quarantine(&mut trio), None, "the replica takes little of the disk");
 
-        trio.node(DAMAGED).worker().handle_disk_size(1024, 1024);
+        trio.node(DAMAGED).worker().budgets().handle_disk_size(1024, 1024);
         trio.node(DAMAGED).worker().handle_map(&Arc::new(map_with_damage(3, replica(1, 0))));
         assert_eq!(quarantine(&mut trio), None, "the other voters are no majority");
 

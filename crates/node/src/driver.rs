@@ -22,7 +22,7 @@ use crate::handle::Handle;
 use crate::member::{Member, MemberEffect};
 use crate::worker::admission::{AdmissionReport, Measurement, room_of};
 
-use crate::worker::{PeerAccess, Worker, WorkerError, WorkerView};
+use crate::worker::{Worker, WorkerError, WorkerView};
 
 mod member_tick;
 mod messages;
@@ -64,7 +64,7 @@ impl Driver {
         started: Monotonic,
         internal: fn() -> Handle,
     ) -> Self {
-        worker.set_cluster(cluster);
+        worker.redis.set_cluster(cluster);
         let config = &worker.config;
         if let Some(member) = &mut member {
             member.gossiper.monitor.set_workers(config.workers.into());
@@ -206,7 +206,7 @@ impl Driver {
                     input.pass_to(now, member);
                 }
             }
-            Input::WallClock(unix_ms) => worker.handle_wall_clock(now, unix_ms),
+            Input::WallClock(unix_ms) => worker.shard_clocks().handle_wall_clock(now, unix_ms),
             Input::Measured(measurement) => self.handle_measurement(measurement),
             Input::SurveyStreams { elsewhere } => worker.survey_streams(now, elsewhere),
             Input::StartEviction => self.coordinator.start_eviction(now),
@@ -222,7 +222,7 @@ impl Driver {
                 if worker.disk.is_exhausted() {
                     self.meter.handle_full_log();
                 }
-                self.meter.excuse(worker.take_redis_pause());
+                self.meter.excuse(worker.redis.take_pause());
                 self.meter.handle_tick(self.now);
                 self.meter.handle_write_stall(worker.engine_mut().write_stall());
                 self.coordinator.handle_tick(now);
@@ -299,7 +299,7 @@ impl Driver {
             }
             WorkerMessage::SlowNodes(nodes) => self.worker.handle_slow_nodes(nodes),
             WorkerMessage::Distances(distances) => {
-                PeerAccess(&mut self.worker).set_distances(distances);
+                self.worker.peer_access().set_distances(distances);
             }
             WorkerMessage::Reports(reports) => {
                 if let Some(member) = &mut self.member {

@@ -22,7 +22,7 @@ impl WorkerView<'_> {
     /// The long Redis programs that hold a database in the shards that this worker leads.
     #[must_use]
     pub fn long_programs(&self, now: Monotonic) -> Vec<crate::LongProgram> {
-        self.0.long_programs(now)
+        self.0.redis.long_programs(now, &self.0.replicas)
     }
 
     /// The records of long Redis programs in all its replicas.

@@ -69,7 +69,7 @@ use crate::handle::{Handle, PartId};
 use crate::member::Member;
 use crate::pace::Restraint;
 use crate::worker::admission::{Holdings, Measurement};
-use crate::worker::{TxnAccess, Worker, WorkerConfig};
+use crate::worker::{Worker, WorkerConfig};
 
 /// A message between the coordinators of a node. Hosts only pass it on.
 #[derive(Clone, Debug)]
@@ -326,7 +326,7 @@ impl Coordinator {
         while let Some((step, context, request)) = self.range_deletes.poll_request() {
             self.ask(now, worker, &context, (step.shard(), request), Purpose::RangeDelete(step));
         }
-        for (sent, context, request) in self.transactions.poll(now, &mut TxnAccess(worker)) {
+        for (sent, context, request) in self.transactions.poll(now, &mut worker.txn_access()) {
             let request = (request.shard, Request::Txn(Box::new(request)));
             self.ask(now, worker, &context, request, Purpose::Txn(sent));
         }

@@ -7,7 +7,7 @@ use ringfort_types::{Monotonic, NodeNumber, ShardId};
 use super::parts::Split;
 use super::scans::{Action, PageRead, ScanInput, ScanStats};
 use super::{Coordinator, Effect, Message, Purpose};
-use crate::worker::{PeerAccess, Worker};
+use crate::worker::Worker;
 
 impl Coordinator {
     /// Opens a scan, as [`Driver::open_scan`](crate::Driver::open_scan) describes.
@@ -60,7 +60,7 @@ impl Coordinator {
             Action::Send(to, id, message) if to == worker.config.node => {
                 self.scans.handle_message(now, to, id, message);
             }
-            Action::Send(to, id, message) => PeerAccess(worker).send(to, id, message),
+            Action::Send(to, id, message) => worker.peer_access().send(to, id, message),
             Action::Locate { stream, prefix, is_stale } => {
                 for to in 0..self.layout.workers {
                     self.send(to, Message::Locate { stream, prefix: prefix.clone(), is_stale });
@@ -80,7 +80,10 @@ impl Coordinator {
         let refusal = if shards.iter().any(|shard| shard.0 >= self.layout.shards) {
             Some(Refusal::new(Code::Internal, "the stream names a shard that does not exist"))
         } else {
-            worker.refuse_anonymous(&context).filter(|_| read.reader() != worker.config.node)
+            worker
+                .placement
+                .refuse_anonymous(&context)
+                .filter(|_| read.reader() != worker.config.node)
         };
         if let Some(refusal) = refusal {
             return self.scans.handle_page(now, read, Err(refusal));
@@ -100,7 +103,7 @@ impl Coordinator {
     ) {
         let (own, shards) = (worker.config.node, worker.shards_of(prefix));
         let at = |(leader, led): (Option<_>, _)| (leader.filter(|_| !is_stale).unwrap_or(own), led);
-        let leaders = PeerAccess(worker).leaders(&shards).into_iter().map(at).collect();
+        let leaders = worker.peer_access().leaders(&shards).into_iter().map(at).collect();
         self.send(stream.worker().into(), Message::Located(stream, leaders));
     }
 }

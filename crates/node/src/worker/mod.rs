@@ -24,9 +24,9 @@ use ringfort_disk::DiskError;
 use ringfort_engine::StorageEngine;
 use ringfort_proto::ShardKeys;
 use ringfort_retry::BudgetConfig;
-use ringfort_types::{GroupId, Monotonic};
+use ringfort_types::{GroupId, Monotonic, ShardId};
 
-use admission::{Budgets, DiskAdmission, Gate};
+use admission::{Budgets, DiskAdmission, Gate, gate};
 use config::LEADERLESS_TIMEOUTS;
 pub(crate) use config::shards_of_worker;
 pub use config::{HistoryLimits, WorkerConfig};
@@ -38,28 +38,30 @@ use leadership::zones::Zones;
 use maintenance::flush::Flushes;
 use maintenance::queues::Surveys;
 use maintenance::retention::Retention;
-use peers::heartbeats::Coalescing;
-use replicas::spilling::Spilling;
-
 pub(crate) use names::{describe, name_of};
-pub(crate) use peers::access::PeerAccess;
+use peers::access::PeerAccess;
 use peers::forwarding::Forwarding;
+use peers::heartbeats::Coalescing;
 use peers::term_checks::TermChecks;
 pub use redis::LongProgram;
 use redis::Rounds;
 pub(crate) use replicas::closed::{ClosedGroup, RESTORE, RESTORE_LOG, has_others, reason_of};
+use replicas::downtime::ShardClocks;
 pub use replicas::lifecycle::LifecycleError;
 use replicas::placement::Placement;
 pub(crate) use replicas::settings::{ReopenedReplica, ReplicaSettings};
+use replicas::spilling::Spilling;
 pub use replicas::stores::Stores;
 use replicas::stores::stores;
 pub(crate) use replicas::table::Replicas;
 use requests::answers::{Answers, answers};
-use requests::fetch::Fetches;
+use requests::fetch::{Fetches, Prefetch};
+use requests::follows::{Following, Follows};
 use requests::large::LargeWrites;
-use requests::list::Listings;
+use requests::listings::Listings;
 use requests::stale::StaleReads;
 use requests::table::RequestTable;
+use requests::transactions::Inbox;
 pub(crate) use requests::transactions::{Arrived, TxnAccess};
 pub use stats::{RoundStats, WorkerStats};
 pub use status::{Reach, ShardSummary, WorkerView};
@@ -111,13 +113,15 @@ pub struct Worker {
     requests: RequestTable,
     large: LargeWrites,
     fetches: Fetches,
-    pub(crate) stale: StaleReads,
+    stale: StaleReads,
     listings: Listings,
-    redis: Rounds,
+    follows: Follows,
+    transactions: Inbox,
+    pub(crate) redis: Rounds,
     pub(crate) quotas: quotas::QuotaState,
     /// Requests forwarded to other nodes.
     forwarder: Forwarder<Option<Forwarding>>,
-    placement: Placement,
+    pub(crate) placement: Placement,
     leaders: Leaders,
     spread: Spread,
     shedding: Shedding,
@@ -165,6 +169,8 @@ impl Worker {
             shard_keys: ShardKeys::new(config.shards),
             stale: StaleReads::default(),
             listings: Listings::default(),
+            follows: Follows::default(),
+            transactions: Inbox::default(),
             placement: Placement::default(),
             leaders: Leaders::default(),
             spread: Spread::default(),
@@ -223,17 +229,58 @@ impl Worker {
         Spilling { config, disk, spills, replicas, messages, stats, now: *now }
     }
 
+    /// Lends the parts that count downtime.
+    #[inline]
+    pub(crate) fn shard_clocks(&mut self) -> ShardClocks<'_> {
+        let Self { config, submissions, replicas, stale, outbox, messages, stats, now, .. } = self;
+        ShardClocks { config, submissions, replicas, stale, outbox, messages, stats, now: *now }
+    }
+
+    /// Lends the parts that fetch what a request reads.
+    fn prefetch(&mut self) -> Prefetch<'_> {
+        let Self { config, forwarder, leaders, quotas, shard_keys, replicas, fetches, .. } = self;
+        Prefetch { config, forwarder, leaders, quotas, shard_keys, replicas, fetches }
+    }
+
+    /// Lends waiting reads the parts that they need.
+    fn following(&mut self) -> Following<'_> {
+        let stores = stores!(self);
+        let Self { retention, pace, forwarder, leaders, follows, .. } = self;
+        Following { retention, pace, forwarder, leaders, follows, stores }
+    }
+
+    /// Lends the coordinator the parts that transactions need.
+    #[inline]
+    pub(crate) fn txn_access(&mut self) -> TxnAccess<'_> {
+        TxnAccess {
+            inbox: &mut self.transactions,
+            replicas: &mut self.replicas,
+            answers: answers!(self),
+        }
+    }
+
+    /// Lends the coordinator the parts that lead to other nodes.
+    pub(crate) fn peer_access(&mut self) -> PeerAccess<'_> {
+        PeerAccess { forwarder: &mut self.forwarder, outbox: &mut self.outbox }
+    }
+
     /// Lends admission the parts that it needs.
     #[inline]
     fn gate(&mut self, now: Monotonic, group: GroupId) -> Gate<'_> {
-        let Self { config, replicas, placement, disk, quotas, stats, .. } = self;
-        Gate { now, group, config, replicas, placement, disk, quotas, stats }
+        gate!(self, now, group)
     }
 
     /// Whether this node's disk counts as full.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.disk.is_full(self.now)
+    }
+
+    /// The shards of this worker that may have keys with a prefix, whether or not this node leads them.
+    #[must_use]
+    pub fn shards_of(&self, prefix: &[u8]) -> Vec<ShardId> {
+        let (own, workers) = (self.config.source.0.into(), self.config.workers.into());
+        shards_of_worker(own, workers, self.config.shards, prefix)
     }
 }
 

@@ -2,24 +2,24 @@
 
 use ringfort_types::{GroupId, Monotonic};
 
-use super::leadership::transfers::transfers;
+use super::Worker;
+use super::leadership::transfers::{Transfers, transfers};
 use super::maintenance::stream_space::StreamSpace;
 use super::replicas::stores::stores;
 use super::replicas::table::Quiet;
-use super::requests::follows;
+use super::requests::answers::answers;
 use super::status::is_led;
-use super::{Worker, redis};
 use crate::guard::NodeGuard;
-use crate::worker::leadership::transfers::Transfers;
 use crate::worker::replicas::stores::Stores;
+use crate::worker::requests::answers::Answers;
 
 impl Worker {
     /// Advances the time. The host calls it about every 20 ms.
     pub fn handle_tick(&mut self, now: Monotonic) {
         self.now = self.now.max(now);
         self.replicas.clocks.handle_tick(now);
-        self.expire_stale(now);
-        self.tick_downtime(now);
+        self.stale.expire(now, &mut stores!(self));
+        self.shard_clocks().tick_downtime(now);
         self.tick_timing(now);
         self.coalescing().tick_heartbeats(now);
         let distances = &self.forwarder.distances;
@@ -35,8 +35,8 @@ impl Worker {
         transfers.tick_zones(&mut self.zones, now);
         self.stores().tick_map();
         self.stores().tick_removal(now);
-        follows::tick(self, now);
-        redis::tick(self, now);
+        self.following().tick(now);
+        self.tick_redis(now);
         let nodes = self.placement.nodes();
         self.quotas.handle_tick(
             now,
@@ -54,8 +54,8 @@ impl Worker {
         let expired = self.requests.pending.expire(now);
         self.stats.timeouts += expired.len() as u64;
         self.answers().answer_unfinished(expired);
-        self.expire_large(now);
-        self.expire_fetches(now);
+        self.large.expire(now, &mut answers!(self), &self.disk, &mut self.quotas.ledger);
+        self.fetches.expire(now, &mut answers!(self));
         // Large writes under way may have ended because their group was closed.
         self.poll_large(now);
         let pending = &self.requests.pending;
@@ -92,7 +92,7 @@ impl Worker {
             self.flushes.checkpoints.want([group]);
         }
         if open.replica.has_transactions() && open.replica.serves() {
-            self.requests.transactions.unresolved.extend(group.shard());
+            self.transactions.unresolved.extend(group.shard());
         }
         let is_led = group == GroupId::CATALOG || is_led(&open.replica);
         let unmonitored = self.config.guards.has(NodeGuard::QuiescedAreMonitored)

@@ -11,14 +11,15 @@ use ringfort_types::{GroupId, Key, Monotonic};
 
 use super::replicas::spilling;
 use super::replicas::stores::stores;
-use super::requests::follows;
+use super::requests::answers::answers;
 use super::requests::table::Wanted;
 use super::requests::waiter::Waiter;
-use super::{TxnAccess, Worker, WorkerError, redis};
+use super::{Worker, WorkerError};
 use crate::handle::Handle;
 use crate::pending::{Kind, result_of};
 use crate::spills::Spills;
 use crate::worker::replicas::stores::Stores;
+use crate::worker::requests::answers::Answers;
 use crate::{clocks, downtime};
 
 impl Worker {
@@ -51,7 +52,7 @@ impl Worker {
             return Ok(());
         }
         if completion.id == downtime::OPERATION {
-            self.handle_readings_saved(completion.result.err());
+            self.shard_clocks().handle_readings_saved(completion.result.err());
             return Ok(());
         }
         if Spills::owns(completion.id) {
@@ -86,7 +87,7 @@ impl Worker {
             || self.listings.due
             || self.redis.due
             || self.quotas.due
-            || self.requests.transactions.has_work()
+            || self.transactions.has_work()
             || self.forwarder.due
             || self.term_checks.has_work()
             || self.spills.has_work()
@@ -119,7 +120,7 @@ impl Worker {
         for (group, message) in out.messages.drain(..) {
             self.outbox.message(group, message);
         }
-        self.poll_downtime(&mut out);
+        self.shard_clocks().poll_downtime(&mut out);
     }
 
     /// Runs one turn.
@@ -128,7 +129,7 @@ impl Worker {
         self.now = self.now.max(now);
         if std::mem::take(&mut self.fetches.due) {
             self.poll_fetched(now);
-            self.requests.follows.handle_fetched();
+            self.follows.handle_fetched();
         }
         let holds = self.holds();
         self.poll_backlog(holds, &mut out);
@@ -138,10 +139,7 @@ impl Worker {
             self.poll_groups(false, &mut out);
         }
         // The entry of the previous round may just have been applied. An eviction then shares the entry of the next round.
-        if redis::poll(self, now)
-            | self.quotas.poll(now, &mut stores!(self))
-            | redis::counting::poll(self, now)
-        {
+        if self.poll_redis(now) | self.poll_quotas(now) | self.count_databases(now) {
             self.poll_groups(false, &mut out);
         }
         while self.send_chunks(&mut out) | self.spilling().poll_spills(&mut out) {
@@ -163,7 +161,7 @@ impl Worker {
         for (group, message) in out.messages.drain(..) {
             self.outbox.message(group, message);
         }
-        self.poll_downtime(&mut out);
+        self.shard_clocks().poll_downtime(&mut out);
         if out.has_followed_write {
             self.pace.handle_followed_write(now);
         }
@@ -182,7 +180,7 @@ impl Worker {
             if let (Waiter::Part { gathering, .. }, Err(refusal), true) =
                 (&waiting.waiter, &result, is_blocked)
             {
-                self.refuse_rest_of_batch(*gathering, refusal.code);
+                self.large.refuse_rest_of_batch(&mut answers!(self), *gathering, refusal.code);
             }
             self.answers().answer_after(stages, waiting.waiter, result);
         }
@@ -192,12 +190,14 @@ impl Worker {
         for (ticket, error) in out.refused.drain(..) {
             let refused = self.requests.pending.refuse(ticket, &error);
             if let Some((Waiter::Part { gathering, .. }, Err(refusal))) = &refused {
-                self.refuse_rest_of_batch(*gathering, refusal.code);
+                self.large.refuse_rest_of_batch(&mut answers!(self), *gathering, refusal.code);
             }
             self.answers().answer_all(refused);
         }
-        follows::poll(self, now);
-        redis::wake(self, now);
+        if self.follows.is_due() {
+            self.following().poll(now);
+        }
+        self.wake_redis(now);
         self.work_on_listings(now);
         self.forwarder.due = false;
         self.poll_forwards(now);
@@ -269,13 +269,25 @@ impl Worker {
         if has_quotas {
             self.count_usage(group, out.answers[answered..].iter().map(|answer| answer.0));
         }
-        self.finish_stale(now, group);
-        self.requests.follows.handle_polled(group);
+        if self.stale.awaits(group) {
+            self.stale.finish(now, &mut stores!(self), group);
+        }
+        self.follows.handle_polled(group);
         match polled {
             Err(error) => drop(self.stores().close(group, &error)),
             Ok(_) if joins_backlog => self.replicas.backlog.push_back(group),
             Ok(_) => {}
         }
+    }
+
+    /// Returns whether a replica has to be polled again.
+    fn poll_quotas(&mut self, now: Monotonic) -> bool {
+        let (has_proposed, failures) =
+            self.quotas.poll(now, &self.config, &mut self.replicas, &self.disk);
+        for (group, error) in failures {
+            self.stores().close(group, &error);
+        }
+        has_proposed
     }
 
     /// Takes the counters of a replica's quotas, and ends the charges of the answered writes. Redis requests may have waited for that.
@@ -357,7 +369,7 @@ impl Worker {
         let (group, key) = match self.requests.reads.remove(&ticket) {
             Some((group, Wanted::Key(key))) => (group, key),
             Some((group, Wanted::Together(operations))) => {
-                let result = TxnAccess(self).read(now, group, &operations);
+                let result = self.stores().read_together(now, group, &operations);
                 return self.answers().respond(ticket, result);
             }
             None => return,
@@ -399,7 +411,8 @@ impl Worker {
 
     /// The next submission for the log. The host has to pass submissions on in this order.
     pub fn poll_submission(&mut self) -> Option<Submission> {
-        if self.awaits_saved_readings() { None } else { self.submissions.poll() }
+        self.submissions.next()?;
+        if self.shard_clocks().awaits_saved_readings() { None } else { self.submissions.poll() }
     }
 
     /// The next disk operation to execute.

@@ -69,7 +69,7 @@ const RULES: &[(&str, Option<Work>)] = &[
     ("ringfort_engine::", Some(Work::Apply)),
     ("ringfort_types::key::", Some(Work::Routing)),
     ("ringfort_retry::", Some(Work::Routing)),
-    ("Worker>::place_of", Some(Work::Routing)),
+    ("ringfort_node::worker::requests::routing", Some(Work::Routing)),
     // Raft. For shared functions, the caller determines the work.
     ("ringfort_raft::log::", CALLER),
     ("ringfort_raft::progress::", CALLER),
@@ -104,6 +104,7 @@ const RULES: &[(&str, Option<Work>)] = &[
     ("ringfort_node::outbox", Some(Work::Frames)),
     ("ringfort_node::worker::peers::frames", Some(Work::Frames)),
     ("ringfort_node::worker::peers::requests", Some(Work::Forwarding)),
+    ("ringfort_node::worker::peers::replies", Some(Work::Forwarding)),
     ("ringfort_node::forward", Some(Work::Forwarding)),
     ("ringfort_server::shell::peers", Some(Work::Frames)),
     ("ringfort_server::shell::worker::peer_", Some(Work::Frames)),

@@ -26,6 +26,23 @@ pub(in crate::worker) struct Gate<'a> {
     pub(in crate::worker) stats: &'a mut WorkerStats,
 }
 
+/// Borrows [`Gate`] from the fields of the same names. Unlike a method, the macro leaves the other fields free.
+macro_rules! gate {
+    ($parts:ident, $now:expr, $group:expr) => {
+        Gate {
+            now: $now,
+            group: $group,
+            config: &$parts.config,
+            replicas: &$parts.replicas,
+            placement: &$parts.placement,
+            disk: &mut $parts.disk,
+            quotas: &mut $parts.quotas,
+            stats: &mut $parts.stats,
+        }
+    };
+}
+pub(in crate::worker) use gate;
+
 impl Gate<'_> {
     #[inline]
     pub(in crate::worker) fn shard(&self) -> Shard<'_> {
@@ -46,6 +63,12 @@ impl Gate<'_> {
             self.disk.announce_soon();
         }
         waits
+    }
+
+    /// Whether a put has to wait for room that is about to be made.
+    #[inline]
+    pub(in crate::worker) fn awaits_room(&mut self, growth: u64) -> bool {
+        self.awaits_eviction(growth) || self.disk.awaits_segment(self.group, growth)
     }
 
     /// Decides whether a request may join a queue that holds this much.

@@ -47,7 +47,7 @@ pub(super) use disk::{DiskAdmission, Full};
 pub(crate) use disk_budget::growth;
 pub use disk_budget::{Holdings, Space, log_takes, log_target};
 pub use fullness::{Fullness, FullnessMonitor};
-pub(super) use gate::Gate;
+pub(super) use gate::{Gate, gate};
 pub(super) use judge::{Demand, Limit, judge};
 pub use measurement::{AdmissionReport, Measurement};
 

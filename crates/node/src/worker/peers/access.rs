@@ -5,20 +5,25 @@ use ringfort_proto::{ProducerId, StreamMessage};
 use ringfort_request::Credit;
 use ringfort_types::{NodeNumber, ShardId};
 
-use crate::worker::Worker;
+use super::forwarding::Forwarding;
+use crate::forward::Forwarder;
+use crate::outbox::Outbox;
 
 /// A worker's knowledge of other nodes, and its way to them.
-pub(crate) struct PeerAccess<'a>(pub(crate) &'a mut Worker);
+pub(crate) struct PeerAccess<'a> {
+    pub(in crate::worker) forwarder: &'a mut Forwarder<Option<Forwarding>>,
+    pub(in crate::worker) outbox: &'a mut Outbox,
+}
 
 impl PeerAccess<'_> {
     /// Divides shards of the worker by their leaders. `None`: no leader is known and reachable.
     pub(crate) fn leaders(&self, shards: &[ShardId]) -> Vec<(Option<NodeNumber>, Vec<ShardId>)> {
-        self.0.forwarder.divide(shards)
+        self.forwarder.divide(shards)
     }
 
     /// Sets how far the nodes of other zones are.
     pub(crate) fn set_distances(&mut self, distances: Distances) {
-        self.0.forwarder.distances = distances;
+        self.forwarder.distances = distances;
     }
 
     /// Adds a message to the turn's frame for a node.
@@ -27,10 +32,6 @@ impl PeerAccess<'_> {
             StreamMessage::Item { page, .. } => Credit::cost(page),
             _ => 0,
         };
-        self.0.outbox.stream(
-            to,
-            usize::try_from(bytes).unwrap_or(usize::MAX),
-            (id, message).into(),
-        );
+        self.outbox.stream(to, usize::try_from(bytes).unwrap_or(usize::MAX), (id, message).into());
     }
 }

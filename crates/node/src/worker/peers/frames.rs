@@ -69,7 +69,7 @@ impl Worker {
 
     fn handle_consensus(&mut self, now: Monotonic, from: NodeNumber, consensus: peer::Consensus) {
         if matches!(consensus.body, Some(peer::consensus::Body::ShardClock(_))) {
-            return self.handle_clock_message(now, from, &consensus);
+            return self.shard_clocks().handle_clock_message(now, from, &consensus);
         }
         let message: Result<(GroupId, Message), _> = consensus.try_into();
         let Ok((group, mut message)) = message else {

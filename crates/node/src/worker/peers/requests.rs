@@ -1,17 +1,15 @@
 //! Requests between nodes: forwards this node's requests to the leaders of their shards, and serves those that other nodes forward here.
 
-use ringfort_cluster::control::ClusterMap;
 use ringfort_proto::{ForwardResult, ForwardedRequest, ForwardedResponse, RequestId, peer};
-use ringfort_request::redis::keys::{self, DATABASES};
-use ringfort_request::{Code, Consistency, Context, Operation, Refusal, Request, Stages, TxnStep};
+use ringfort_request::{Code, Context, Refusal, Request, Stages, TxnStep};
 use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId, ShardId, Term};
 
 use super::forwarding::Forwarding;
 use super::replies::TOO_MANY_ANSWERS;
 use super::term_checks::Witness;
 use crate::forward::{Forwardable, Forwarded, Returned};
-use crate::guard::NodeGuard;
 use crate::worker::Worker;
+use crate::worker::requests::routing::{Routing, routing};
 use crate::worker::requests::waiter::Waiter;
 
 impl Worker {
@@ -93,7 +91,7 @@ impl Worker {
             matches!(&returned.forwarded.request, Request::List { shards, .. } if shards.len() > 1);
         let here = self.replicas.of_shard(shard).is_ok_and(|open| open.replica.serves());
         if !here && !several {
-            let hint = self.hint(shard);
+            let hint = routing!(self).hint(shard);
             return self.forwarder.handle_not_local(now, returned, hint);
         }
         let Returned { forwarded, waiter: Some(forwarding), attempts } = returned else { return };
@@ -101,7 +99,7 @@ impl Worker {
         let context = Context { arrived: now, deadline, principal, trace };
         let search = forwarding.search(now);
         let waiter = Waiter::Returned { waiter: Box::new(forwarding.waiter), attempts, search };
-        if let Some(refusal) = self.refuse_anonymous(&context) {
+        if let Some(refusal) = self.placement.refuse_anonymous(&context) {
             return self.answers().answer(waiter, Err(refusal));
         }
         if let Request::List { list, shards } = request {
@@ -114,14 +112,6 @@ impl Worker {
         if let (Some(result), Some(waiter)) = (result, waiter) {
             self.answers().answer(waiter, result);
         }
-    }
-
-    /// Refuses a forwarded request whose permissions were not checked: its node did not know that authentication is on.
-    pub(crate) fn refuse_anonymous(&self, context: &Context) -> Option<Refusal> {
-        let detail = "authentication was turned on or off, and not every node knows it yet";
-        let is_needed = self.placement.map().is_some_and(ClusterMap::needs_identity);
-        (is_needed && context.principal.0.is_none())
-            .then(|| Refusal::not_applied(Code::Unavailable, detail))
     }
 
     /// Handles another node's answer.
@@ -141,16 +131,6 @@ impl Worker {
             }
             Err(_) => self.stats.frames_malformed += 1,
         }
-    }
-
-    /// The leader of a shard as this node's replica knows it; `None` while this node transfers leadership.
-    fn hint(&self, shard: ShardId) -> Option<(ReplicaId, Term)> {
-        let replica = &self.replicas.of_shard(shard).ok()?.replica;
-        let hint = replica.leader();
-        if replica.leads() && !replica.serves() {
-            return None;
-        }
-        Some((hint.leader?, hint.term))
     }
 
     // --- from other nodes ---
@@ -187,21 +167,23 @@ impl Worker {
 
     fn handle_forwarded(&mut self, now: Monotonic, from: NodeNumber, forward: ForwardedRequest) {
         let ForwardedRequest { id, shard, epoch, timeout, principal, trace, request, .. } = forward;
-        if !self.belongs(shard, &request) {
+        if !self.config.belongs(shard, &request) {
             self.stats.frames_malformed += 1;
             let detail = format!("a key of the request does not belong to shard {shard}");
             let refusal = Refusal::not_applied(Code::Internal, detail);
             return self.answers().reply(from, id, ForwardResult::Refused(refusal));
         }
         let context = Context { arrived: now, deadline: now + timeout, principal, trace };
-        let elsewhere = self.elsewhere(shard, &request);
+        let elsewhere = routing!(self).elsewhere(shard, &request);
         let own_epoch = self.forwarder.routes().epoch();
         self.placement.note_epoch(from, epoch, own_epoch, elsewhere.is_some());
         if let Some(shard) = elsewhere {
             return self.reply_not_leader(from, id, shard);
         }
-        if let Some(refusal) =
-            self.refuse_anonymous(&context).or_else(|| self.refuse_fetch(&request))
+        if let Some(refusal) = self
+            .placement
+            .refuse_anonymous(&context)
+            .or_else(|| self.fetches.refuse(&request, &self.config, &mut self.stats))
         {
             return self.answers().reply(from, id, ForwardResult::Refused(refusal));
         }
@@ -233,67 +215,14 @@ impl Worker {
         }
     }
 
-    /// The first shard of a request that this node cannot serve, if any.
-    pub(in crate::worker) fn elsewhere(
-        &self,
-        shard: ShardId,
-        request: &Request,
-    ) -> Option<ShardId> {
-        let any_replica = match request {
-            Request::List { list, .. } => list.consistency == Consistency::Stale,
-            Request::Get(get) if get.consistency == Consistency::Stale => true,
-            _ => !self.config.guards.has(NodeGuard::OnlyLeadersServe),
-        };
-        let is_here = |shard: &ShardId| {
-            let open = self.replicas.of_shard(*shard);
-            open.is_ok_and(|open| any_replica && self.serves_stale(*shard) || open.replica.serves())
-        };
-        let mut shards = match request {
-            Request::List { shards, .. } => shards.iter(),
-            _ => std::slice::from_ref(&shard).iter(),
-        };
-        shards.find(|shard| !is_here(shard)).copied()
-    }
-
-    /// Whether all keys of a request belong to its shard. A key in another shard's store would never be found again.
-    fn belongs(&self, shard: ShardId, request: &Request) -> bool {
-        let there = |operation: &Operation| self.config.shard_of(operation.key()) == shard;
-        match request {
-            Request::Get(get) => self.config.shard_of(&get.key) == shard,
-            Request::Write(write) => there(&write.operation),
-            Request::Atomic(batch) => batch.operations.iter().all(there),
-            Request::Operations { operations, .. } => {
-                operations.iter().all(|(_, each)| there(each))
-            }
-            Request::Txn(txn) => {
-                let home = txn.operations.iter().map(|each| self.config.shard_of(each.key())).max();
-                let fits = if txn.step == TxnStep::Run {
-                    home == Some(shard)
-                } else {
-                    txn.operations.iter().all(there)
-                };
-                fits && txn.shard == shard
-            }
-            Request::Follow(_) | Request::ShardWrite(_) => request.named_shard() == Some(shard),
-            Request::Redis(_, request) => {
-                request.database < DATABASES
-                    && keys::shard_of(request.database, self.config.shards) == shard
-            }
-            // A listing names shards, not keys.
-            Request::List { .. } => true,
-        }
-    }
-
     pub(in crate::worker) fn reply_not_leader(
         &mut self,
         to: NodeNumber,
         id: RequestId,
         shard: ShardId,
     ) {
-        let hint = self.hint(shard);
-        let term = hint.map_or(Term(0), |(_, term)| term);
-        let (leader, epoch) = (hint.map(|(leader, _)| leader), self.forwarder.routes().epoch());
-        self.answers().reply(to, id, ForwardResult::NotLeader { shard, leader, term, epoch });
+        let result = routing!(self).not_leader(shard);
+        self.answers().reply(to, id, result);
     }
 }
 

@@ -24,15 +24,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use ringfort_proto::peer::Channel;
-use ringfort_replica::{Tally, Ticket};
+use ringfort_replica::{MachineError, Tally, Ticket};
 use ringfort_request::quota::{Quotas, QuotasStatus, QuotasVersion};
 use ringfort_request::{Decision, Operation, TxnStep, UsageFigures, UsageReport};
 use ringfort_types::{GroupId, Monotonic, NodeNumber, ShardId};
 
+use super::WorkerConfig;
 use super::admission::DiskAdmission;
 use super::replicas::table::Replicas;
 use super::requests::waiter::Waiter;
-use super::{Stores, WorkerConfig};
 use crate::outbox::Outbox;
 use crate::pending::Pending;
 use account::Account;
@@ -193,16 +193,21 @@ impl QuotaState {
         true
     }
 
-    /// Lets hands and counts work. Returns whether a replica has to be polled again.
+    /// Lets hands and counts work. Returns whether a replica has to be polled again, and the replicas that must stop.
     #[inline]
-    pub(super) fn poll(&mut self, now: Monotonic, stores: &mut Stores<'_>) -> bool {
+    pub(super) fn poll(
+        &mut self,
+        now: Monotonic,
+        config: &WorkerConfig,
+        replicas: &mut Replicas,
+        disk: &DiskAdmission,
+    ) -> (bool, Vec<(GroupId, MachineError)>) {
         let Self { ledger, reports, evictions, led, behind, refusing, due, .. } = self;
         *due = false;
-        if behind.is_empty() && evictions.is_idle() || stores.disk.is_exhausted() {
-            return false;
+        if behind.is_empty() && evictions.is_idle() || disk.is_exhausted() {
+            return (false, Vec::new());
         }
-        let (replicas, rows_max) =
-            (&mut *stores.replicas, stores.config.limits.listing_units_per_turn);
+        let rows_max = config.limits.listing_units_per_turn;
         let mut turn = Turn {
             now,
             replicas,
@@ -224,11 +229,7 @@ impl QuotaState {
             !is_done
         });
         *due |= turn.rows_left == 0;
-        let Turn { has_proposed, failures, .. } = turn;
-        for (group, error) in failures {
-            stores.close(group, &error);
-        }
-        has_proposed
+        (turn.has_proposed, turn.failures)
     }
 
     pub(super) fn handle_tick(

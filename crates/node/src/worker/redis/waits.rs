@@ -90,7 +90,9 @@ impl Waits {
     pub(super) fn insert(
         &mut self,
         now: Monotonic,
-        (group, wait, until): (GroupId, RedisWait, Monotonic),
+        group: GroupId,
+        wait: &RedisWait,
+        until: Monotonic,
         waiter: Waiter,
     ) -> Vec<Bytes> {
         self.last += 1;

@@ -1,5 +1,6 @@
 //! The worker's part in counting downtime: it carries the replicas' questions about the time, saves their readings, and reports the result.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use ringfort_disk::DiskError;
@@ -10,12 +11,28 @@ use ringfort_types::{FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId, Sh
 
 use crate::downtime::Unreported;
 use crate::guard::NodeGuard;
-use crate::worker::{Worker, describe};
+use crate::outbox::Outbox;
+use crate::worker::requests::stale::StaleReads;
+use crate::worker::submissions::Submissions;
+use crate::worker::{Replicas, WorkerConfig, WorkerStats, describe};
 
 /// The shards of one outage elect their leaders within about this time, and share a message.
 const REPORT_AFTER: Duration = Duration::from_secs(1);
 
-impl Worker {
+/// The parts of a worker that count downtime. `stale` has the latest reading of the wall clock.
+pub(crate) struct ShardClocks<'a> {
+    pub(in crate::worker) config: &'a WorkerConfig,
+    pub(in crate::worker) submissions: &'a Submissions,
+    pub(in crate::worker) replicas: &'a mut Replicas,
+    pub(in crate::worker) stale: &'a mut StaleReads,
+    pub(in crate::worker) outbox: &'a mut Outbox,
+    pub(in crate::worker) messages: &'a mut VecDeque<String>,
+    pub(in crate::worker) stats: &'a mut WorkerStats,
+    /// The latest time that the host passed in.
+    pub(in crate::worker) now: Monotonic,
+}
+
+impl ShardClocks<'_> {
     /// Takes a reading of the wall clock, in milliseconds of Unix time.
     pub(crate) fn handle_wall_clock(&mut self, now: Monotonic, unix_ms: u64) {
         self.stale.set_wall_clock(now, unix_ms);

@@ -2,7 +2,7 @@
 
 pub(super) mod backlog;
 pub(super) mod closed;
-mod downtime;
+pub(super) mod downtime;
 pub(super) mod install;
 pub(super) mod installing;
 pub(super) mod lifecycle;

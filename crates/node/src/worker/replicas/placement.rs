@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use ringfort_cluster::control::ClusterMap;
 use ringfort_raft::Settings;
+use ringfort_request::{Code, Context, Refusal};
 use ringfort_types::{Epoch, GroupId, Monotonic, NodeNumber};
 
 /// What a worker knows about the placement of all groups.
 #[derive(Debug, Default)]
-pub(in crate::worker) struct Placement {
+pub(crate) struct Placement {
     /// The newest map.
     pub(in crate::worker) map: Option<Arc<ClusterMap>>,
     /// The settings of Raft before the first map changed them.
@@ -54,6 +55,14 @@ impl Placement {
             let oldest = self.epochs.entry(from).or_insert(epoch);
             *oldest = epoch.min(*oldest);
         }
+    }
+
+    /// Refuses a forwarded request whose permissions were not checked: its node did not know that authentication is on.
+    pub(crate) fn refuse_anonymous(&self, context: &Context) -> Option<Refusal> {
+        let detail = "authentication was turned on or off, and not every node knows it yet";
+        let is_needed = self.map().is_some_and(ClusterMap::needs_identity);
+        (is_needed && context.principal.0.is_none())
+            .then(|| Refusal::not_applied(Code::Unavailable, detail))
     }
 }
 

@@ -8,13 +8,13 @@ use ringfort_replica::command::CommandIdentity;
 use ringfort_request::{
     Batch, Code, Context, Identity, Operation, Refusal, Request, RequestResult,
 };
-use ringfort_types::{GroupId, Key, Monotonic, ShardId};
+use ringfort_types::{GroupId, Monotonic, ShardId};
 
 use super::command::Command;
-use super::dispatch::Place;
+use super::routing::{Place, Routing, routing};
 use super::waiter::Waiter;
 use crate::pending::Kind;
-use crate::worker::Worker;
+use crate::worker::{Replicas, Worker, WorkerConfig};
 
 /// Limits the bytes of values in the answer to one batch. The sizes are those at the start of the batch, and include large values under
 /// way.
@@ -24,9 +24,22 @@ struct AnswerLimit<'a> {
 }
 
 impl<'a> AnswerLimit<'a> {
+    fn new(left: usize) -> Self {
+        Self { left, puts: LargestPuts::default() }
+    }
+
     /// Counts the value that one operation reads.
-    fn take(&mut self, worker: &Worker, operation: &'a Operation) -> Result<(), Refusal> {
-        let bytes = self.puts.read_bytes(operation, |key| worker.value_bytes(key));
+    fn take(
+        &mut self,
+        config: &WorkerConfig,
+        replicas: &Replicas,
+        operation: &'a Operation,
+    ) -> Result<(), Refusal> {
+        // A key that is absent or cannot be read now counts as empty.
+        let bytes = self.puts.read_bytes(operation, |key| {
+            let replica = replicas.replica(GroupId::of_shard(config.shard_of(key)));
+            replica.map_or(0, |replica| replica.value_bytes(replicas.engine.as_ref(), key))
+        });
         let Some(left) = self.left.checked_sub(bytes) else {
             let detail = "the values that the batch reads exceed limits.max_request_bytes";
             return Err(Refusal::new(Code::TooLarge, detail));
@@ -38,14 +51,14 @@ impl<'a> AnswerLimit<'a> {
 
 /// Refuses atomic operations that would read too much.
 pub(in crate::worker) fn check_answer_size(
-    worker: &Worker,
+    config: &WorkerConfig,
+    replicas: &Replicas,
     operations: &[Operation],
     read_elsewhere: usize,
 ) -> Result<(), Refusal> {
-    let mut limit = worker.answer_limit();
-    limit.left = limit.left.saturating_sub(read_elsewhere);
+    let mut limit = AnswerLimit::new(config.answer_bytes_max.saturating_sub(read_elsewhere));
     for (position, operation) in operations.iter().enumerate() {
-        limit.take(worker, operation).map_err(|refusal| Refusal {
+        limit.take(config, replicas, operation).map_err(|refusal| Refusal {
             failed_op: Some(position),
             ..Refusal::not_applied(refusal.code, refusal.detail)
         })?;
@@ -73,7 +86,7 @@ impl Worker {
         let (mut here, mut positions) = (Vec::new(), Vec::new());
         for (position, operation) in operations.into_iter().enumerate() {
             let shard = self.config.shard_of(operation.1.key());
-            match self.place_of(shard) {
+            match routing!(self).place_of(shard) {
                 Place::Elsewhere => {
                     let (operations, parts) = elsewhere.entry(shard).or_default();
                     parts.push((position, operation.1.is_write()));
@@ -103,7 +116,7 @@ impl Worker {
         batch: &Batch,
         waiter: impl FnOnce() -> Waiter,
     ) -> Result<(), Refusal> {
-        check_answer_size(self, &batch.operations, 0)?;
+        check_answer_size(&self.config, &self.replicas, &batch.operations, 0)?;
         let identity = CommandIdentity::of(&batch.identity, context.principal.as_str(), 0);
         let write = Command::write(context, GroupId::of_shard(shard), &identity, &batch.operations);
         self.enqueue(now, &Command { atomic: true, ..write }, waiter)
@@ -120,15 +133,15 @@ impl Worker {
         places: impl IntoIterator<Item = usize>,
     ) {
         let mut places = places.into_iter();
-        let mut limit = self.answer_limit();
-        let (mut written, last_writes) = (BTreeSet::new(), self.last_writes(operations));
+        let mut limit = AnswerLimit::new(self.config.answer_bytes_max);
+        let (mut written, last_writes) = (BTreeSet::new(), last_writes(&self.config, operations));
         let mut refused = BTreeMap::new();
         for (index, (position, operation)) in operations.iter().enumerate() {
             let shard = self.config.shard_of(operation.key());
             let write_follows = || last_writes.get(&shard).is_some_and(|last| *last > index);
             let place = places.next().unwrap_or_default();
             let waiter = || Waiter::Part { gathering, position: place };
-            let answer = match limit.take(self, operation) {
+            let answer = match limit.take(&self.config, &self.replicas, operation) {
                 Err(refusal) if operation.is_write() => {
                     Some(Err(Refusal::not_applied(refusal.code, refusal.detail)))
                 }
@@ -172,15 +185,6 @@ impl Worker {
         }
     }
 
-    /// The index of the last write to each shard.
-    fn last_writes(&self, operations: &[(u16, Operation)]) -> BTreeMap<ShardId, usize> {
-        let writes =
-            operations.iter().enumerate().filter(|(_, (_, operation))| operation.is_write());
-        writes
-            .map(|(index, (_, operation))| (self.config.shard_of(operation.key()), index))
-            .collect()
-    }
-
     fn enqueue_one(
         &mut self,
         now: Monotonic,
@@ -196,18 +200,12 @@ impl Worker {
             Command { context, group, identity, atomic: false, operations, kind, step: None };
         self.enqueue(now, &command, waiter).err().map(Err)
     }
+}
 
-    fn answer_limit<'a>(&self) -> AnswerLimit<'a> {
-        AnswerLimit { left: self.config.answer_bytes_max, puts: LargestPuts::default() }
-    }
-
-    /// Bytes of a key's present value; 0 if the key is absent or cannot be read now.
-    pub(in crate::worker) fn value_bytes(&self, key: &Key) -> usize {
-        match self.replicas.of_shard(self.config.shard_of(key)) {
-            Ok(open) => open.replica.value_bytes(self.replicas.engine.as_ref(), key),
-            Err(_) => 0,
-        }
-    }
+/// The index of the last write to each shard.
+fn last_writes(config: &WorkerConfig, operations: &[(u16, Operation)]) -> BTreeMap<ShardId, usize> {
+    let writes = operations.iter().enumerate().filter(|(_, (_, operation))| operation.is_write());
+    writes.map(|(index, (_, operation))| (config.shard_of(operation.key()), index)).collect()
 }
 
 /// The refusal of a write that follows a refused write of the same key. A mirror's refusal is kept unchanged, because its text names the

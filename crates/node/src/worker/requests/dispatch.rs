@@ -3,41 +3,24 @@
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
 use ringfort_replica::{ReadResult, Submitted};
 use ringfort_request::{
-    Cause, Code, Consistency, Context, GetResult, Operation, Refusal, Request, RequestResult,
-    Response, TxnStep, Write,
+    Cause, Code, Consistency, Context, Decision, GetResult, Operation, Refusal, Request,
+    RequestResult, Response, TxnRequest, TxnStep, Write,
 };
 use ringfort_types::{GroupId, Key, Monotonic, ShardId};
 
+use super::batch::check_answer_size;
 use super::command::Command;
-use super::follows;
-use super::stale::is_recent;
+use super::routing::{Place, Routing, routing};
 use super::table::Wanted;
 use super::waiter::Waiter;
 use crate::guard::NodeGuard;
 use crate::handle::Handle;
 use crate::pending::Kind;
-use crate::worker::admission::{Admitted, Queued, unqueued};
-use crate::worker::{TxnAccess, Worker, redis};
-
-/// Where a request for a shard is served.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::worker) enum Place {
-    /// By this node's replica: it leads the shard, or no other node has a replica.
-    Here,
-    /// By another node's replica, or by the next leader if this node's replica is transferring leadership.
-    Elsewhere,
-}
+use crate::worker::Worker;
+use crate::worker::admission::{Admitted, Gate, Queued, gate, unqueued};
+use crate::worker::replicas::stores::{Stores, stores};
 
 impl Worker {
-    /// Where a request for a shard is served.
-    pub(in crate::worker) fn place_of(&self, shard: ShardId) -> Place {
-        match self.replicas.of_shard(shard) {
-            Ok(open) if open.replica.serves() => Place::Here,
-            _ if self.forwarder.routes().has_remote_replica(shard) => Place::Elsewhere,
-            _ => Place::Here,
-        }
-    }
-
     /// Handles a client's request. Returns the result if it is known at once. Otherwise calls `waiter`, and the result comes later with
     /// [`Worker::poll_response`].
     pub fn request(
@@ -49,7 +32,7 @@ impl Worker {
     ) -> Option<RequestResult> {
         let mut waiter = Some(waiter);
         let mut waiter = || waiter.take().map_or(Waiter::DISCARD, |waiter| Waiter::Host(waiter()));
-        if let Some(refusal) = self.refuse_fetch(&request) {
+        if let Some(refusal) = self.fetches.refuse(&request, &self.config, &mut self.stats) {
             return Some(Err(refusal));
         }
         let request = self.fetch_first(now, context, request, &mut waiter)?;
@@ -68,13 +51,19 @@ impl Worker {
         match (request, shard) {
             (Request::Get(get), Some(shard))
                 if get.consistency == Consistency::Stale
-                    && is_recent(self, now, context, shard, get.max_staleness, |replica| {
-                        replica.staleness_of(now, &get.key)
-                    }) =>
+                    && routing!(self).serves_stale(shard)
+                    && self.stale.is_recent(
+                        now,
+                        &mut self.replicas,
+                        context,
+                        shard,
+                        get.max_staleness,
+                        |replica| replica.staleness_of(now, &get.key),
+                    ) =>
             {
-                self.get_stale(now, context, shard, &get, waiter)
+                self.stale.get(now, &mut stores!(self), context, shard, &get, waiter)
             }
-            (request, Some(shard)) if self.place_of(shard) == Place::Here => {
+            (request, Some(shard)) if routing!(self).place_of(shard) == Place::Here => {
                 self.serve(now, context, shard, request, waiter)
             }
             (Request::Txn(txn), _)
@@ -111,7 +100,7 @@ impl Worker {
     ) -> Option<RequestResult> {
         match request {
             Request::Get(get) if get.consistency == Consistency::Stale => {
-                self.get_stale(now, context, shard, &get, waiter)
+                self.stale.get(now, &mut stores!(self), context, shard, &get, waiter)
             }
             Request::Get(get) => self.get_here(now, context, shard, &get.key, waiter),
             Request::Write(write) => {
@@ -133,13 +122,53 @@ impl Worker {
                 self.batch_here(now, context, &identity, &operations, gathering, positions);
                 None
             }
-            Request::Txn(txn) => TxnAccess(self).serve(now, context, *txn, waiter),
-            Request::Follow(follow) => follows::serve(self, now, context, *follow, waiter),
+            Request::Txn(txn) => self.serve_txn(now, context, *txn, waiter),
+            Request::Follow(follow) => self.following().serve(now, context, *follow, waiter),
             Request::Redis(shard, request) => {
-                redis::serve(self, now, context, (shard, request), waiter)
+                self.serve_redis(now, context, shard, request, waiter)
             }
             Request::List { list, shards } => {
                 self.list_here(now, context, list, shards, waiter).err().map(Err)
+            }
+        }
+    }
+
+    /// Serves a transaction request for a shard that this node leads.
+    fn serve_txn(
+        &mut self,
+        now: Monotonic,
+        context: &Context,
+        txn: TxnRequest,
+        waiter: impl FnOnce() -> Waiter,
+    ) -> Option<RequestResult> {
+        let group = GroupId::of_shard(txn.shard);
+        let identity = &CommandIdentity::of(&txn.identity, context.principal.as_str(), 0);
+        if txn.step == TxnStep::Run {
+            let (gate, pending) = (&mut gate!(self, now, group), &mut self.requests.pending);
+            return self
+                .transactions
+                .accept(gate, pending, context, identity, txn, waiter)
+                .err()
+                .map(Err);
+        }
+        let of_others = |share: u32| self.config.answer_bytes_max.saturating_sub(share as usize);
+        let read_elsewhere = txn.share_bytes.map_or(txn.step.read_elsewhere(), of_others);
+        // Without an execution, the present values do not matter.
+        if !matches!(txn.step, TxnStep::Decide(Decision { locks: None, .. }))
+            && let Err(refusal) =
+                check_answer_size(&self.config, &self.replicas, &txn.operations, read_elsewhere)
+        {
+            return Some(Err(refusal));
+        }
+        if txn.step != TxnStep::Read {
+            let write = Command::write(context, group, identity, &txn.operations);
+            let command = Command { atomic: true, step: Some(&txn.step), ..write };
+            return self.enqueue(now, &command, waiter).err().map(Err);
+        }
+        match self.can_read_now(now, txn.shard) {
+            true => Some(self.stores().read_together(now, group, &txn.operations)),
+            false => {
+                self.get_later(now, txn.shard, context, Wanted::Together(txn.operations), waiter)
             }
         }
     }
@@ -244,8 +273,12 @@ impl Worker {
             let queued = Queued { requests, bytes: 0 };
             self.gate(now, command.group).admit_arrival(command.kind, queued)?;
         }
-        if self.has_to_wait(now, command) {
-            return self.wait_as_large(now, command, waiter);
+        if self.large.has_to_wait(
+            &mut gate!(self, now, command.group),
+            &self.forwarder.distances,
+            command,
+        ) {
+            return self.large.wait(&mut gate!(self, now, command.group), command, waiter);
         }
         self.enqueue_now(now, now, command, waiter)
     }
@@ -264,7 +297,7 @@ impl Worker {
         let &Command { context, group, identity, atomic, operations, step, kind } = command;
         let admitted = self.gate(now, group).admit(command, accepted == now)?;
         let Admitted::Now { is_charged } = admitted else {
-            return self.wait_as_large(now, command, waiter);
+            return self.large.wait(&mut gate!(self, now, command.group), command, waiter);
         };
         let ticket = self.requests.pending.insert(accepted, context.deadline, kind, waiter());
         if is_charged {

@@ -12,33 +12,35 @@
 use std::collections::BTreeMap;
 use std::slice::from_ref;
 
-use ringfort_proto::RequestId;
+use ringfort_proto::ShardKeys;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE};
 use ringfort_replica::{Fetcher, fetch_key};
 use ringfort_request::{
     Code, Consistency, Context, Operation, Refusal, Request, Stage, Stages, TxnStep,
 };
-use ringfort_types::{GroupId, Key, Monotonic, ShardId};
+use ringfort_types::{GroupId, Key, Monotonic};
 
-use super::dispatch::Place;
+use super::answers::Answers;
+use super::routing::{Place, Routing, routing};
 use super::waiter::Waiter;
+use crate::forward::Forwarder;
 use crate::pending::Kind;
-use crate::worker::Worker;
 use crate::worker::admission::refused;
-use crate::worker::replicas::stores::{Stores, stores};
-
-/// A request is executed after it was fetched this many times even if not all it reads is in memory, because the cache may be too small.
-const FETCHES_MAX: u32 = 8;
+use crate::worker::leadership::leads::Leaders;
+use crate::worker::peers::forwarding::Forwarding;
+use crate::worker::quotas::QuotaState;
+use crate::worker::{Replicas, WorkerConfig, WorkerStats};
 
 /// With this many reads under way, puts without a condition wait too. Only the requests that wait here limit the reads.
 const BLIND_READS_MAX: u64 = 1024;
 
-struct Waiting {
-    context: Context,
-    request: Request,
-    waiter: Waiter,
-    fetches: u32,
-    since: Monotonic,
+/// A request that waits for the disk.
+pub(super) struct Waiting {
+    pub(super) context: Context,
+    pub(super) request: Request,
+    pub(super) waiter: Waiter,
+    pub(super) fetches: u32,
+    pub(super) since: Monotonic,
 }
 
 /// The requests that wait for the disk, by the group that they wait for.
@@ -55,50 +57,83 @@ impl Fetches {
     pub(in crate::worker) fn len(&self) -> usize {
         self.len
     }
+
+    /// Why a request must not wait for the disk, if too many do.
+    #[inline]
+    pub(in crate::worker) fn refuse(
+        &self,
+        request: &Request,
+        config: &WorkerConfig,
+        stats: &mut WorkerStats,
+    ) -> Option<Refusal> {
+        let is_read = matches!(request, Request::Get(_) | Request::List { .. });
+        (self.len >= config.requests_max
+            && !request.is_release()
+            && !matches!(request, Request::Follow(_)))
+        .then(|| stats.overloaded(if is_read { Kind::Read } else { Kind::Write }))
+    }
+
+    /// Makes a request wait for a group.
+    pub(super) fn push(&mut self, group: GroupId, waiting: Waiting) {
+        // The next turn passes the reads on to the host.
+        self.due = true;
+        self.len += 1;
+        self.waiting.entry(group).or_default().push(waiting);
+    }
+
+    /// Refuses requests whose deadline has passed while they waited for the disk.
+    pub(in crate::worker) fn expire(&mut self, now: Monotonic, answers: &mut Answers<'_>) {
+        let mut late = Vec::new();
+        self.waiting.retain(|_, waiting| {
+            late.extend(waiting.extract_if(.., |waiting| waiting.context.deadline <= now));
+            !waiting.is_empty()
+        });
+        self.len -= late.len();
+        answers.stats.timeouts += late.len() as u64;
+        for waiting in late {
+            let kind = match &waiting.request {
+                Request::Get(_) | Request::List { .. } => Kind::Read,
+                _ => Kind::Write,
+            };
+            let detail = "the request's time passed while its data was read from the disk";
+            let stages = Stages::default().with(Stage::ReadDisk, now.since(waiting.since));
+            answers.answer_after(stages, waiting.waiter, Err(refused(kind, Code::Timeout, detail)));
+        }
+    }
+
+    /// Removes and returns the requests that wait for a group.
+    pub(super) fn take(&mut self, group: GroupId) -> Vec<Waiting> {
+        let waiting = self.waiting.remove(&group).unwrap_or_default();
+        self.len -= waiting.len();
+        waiting
+    }
 }
 
-impl Worker {
-    /// Makes a request wait if something that it reads is not in memory. Otherwise returns the request.
-    pub(in crate::worker) fn fetch_first(
+/// The parts of a worker that tell what a request reads, and start the reads.
+pub(in crate::worker) struct Prefetch<'a> {
+    pub(in crate::worker) config: &'a WorkerConfig,
+    pub(in crate::worker) forwarder: &'a Forwarder<Option<Forwarding>>,
+    pub(in crate::worker) leaders: &'a Leaders,
+    pub(in crate::worker) quotas: &'a QuotaState,
+    pub(in crate::worker) shard_keys: &'a ShardKeys,
+    pub(in crate::worker) replicas: &'a mut Replicas,
+    pub(in crate::worker) fetches: &'a mut Fetches,
+}
+
+impl Prefetch<'_> {
+    /// Fetches everything that a request reads on this worker. Returns a group for which something is missing.
+    pub(super) fn missing(
         &mut self,
         now: Monotonic,
         context: &Context,
-        request: Request,
-        waiter: impl FnOnce() -> Waiter,
-    ) -> Option<Request> {
-        if !self.replicas.engine.blocks() {
-            return Some(request);
-        }
-        let Some(group) = self.missing(now, context, &request) else { return Some(request) };
-        let (context, waiter) = (context.clone(), waiter());
-        self.wait_for_fetch(group, Waiting { context, request, waiter, fetches: 0, since: now });
-        None
-    }
-
-    /// Why a request must not wait for the disk, if too many do.
-    pub(in crate::worker) fn refuse_fetch(&mut self, request: &Request) -> Option<Refusal> {
-        let is_read = matches!(request, Request::Get(_) | Request::List { .. });
-        (self.fetches.len >= self.config.requests_max
-            && !request.is_release()
-            && !matches!(request, Request::Follow(_)))
-        .then(|| self.stats.overloaded(if is_read { Kind::Read } else { Kind::Write }))
-    }
-
-    fn wait_for_fetch(&mut self, group: GroupId, waiting: Waiting) {
-        // The next turn passes the reads on to the host.
-        self.fetches.due = true;
-        self.fetches.len += 1;
-        self.fetches.waiting.entry(group).or_default().push(waiting);
-    }
-
-    /// Fetches everything that a request reads on this worker. Returns a group for which something is missing.
-    fn missing(&mut self, now: Monotonic, context: &Context, request: &Request) -> Option<GroupId> {
+        request: &Request,
+    ) -> Option<GroupId> {
         let principal = context.principal.as_str();
-        let group_of = |key: &Key| self.group_to_read(key, Consistency::default());
+        let group_of = |key: &Key| routing!(self).group_to_read(key, Consistency::default());
         let on_shard;
         let commands: Vec<(GroupId, CommandIdentity, &[Operation])> = match request {
             Request::Get(get) => {
-                let group = self.group_to_read(&get.key, get.consistency)?;
+                let group = routing!(self).group_to_read(&get.key, get.consistency)?;
                 let is_ready = fetch_key(self.replicas.engine.as_mut(), group, &get.key);
                 return (!is_ready).then_some(group);
             }
@@ -123,7 +158,7 @@ impl Worker {
                 })
                 .collect(),
             Request::Txn(txn) => {
-                let is_here = self.place_of(txn.shard) == Place::Here;
+                let is_here = routing!(self).place_of(txn.shard) == Place::Here;
                 let identity = CommandIdentity::of(&txn.identity, principal, 0);
                 let own = txn
                     .operations
@@ -163,93 +198,5 @@ impl Worker {
         }
         // Gets beyond this limit are refused.
         fetcher.finish(self.config.answer_bytes_max)
-    }
-
-    /// The group of a key, if this node reads it here.
-    fn group_to_read(&self, key: &Key, consistency: Consistency) -> Option<GroupId> {
-        let shard = self.config.shard_of(key);
-        let is_here = consistency == Consistency::Stale && self.serves_stale(shard)
-            || self.place_of(shard) == Place::Here;
-        is_here.then(|| GroupId::of_shard(shard))
-    }
-
-    /// The shard of a request from another node, or its first one.
-    fn first_shard_of(&self, request: &Request) -> ShardId {
-        let shard = match request {
-            Request::Operations { operations, .. } => {
-                operations.first().map(|(_, operation)| self.config.shard_of(operation.key()))
-            }
-            Request::List { shards, .. } => shards.first().copied(),
-            request => self.config.shard_of_request(request),
-        };
-        shard.unwrap_or_default()
-    }
-
-    /// Executes the requests whose data has been read since the last turn.
-    pub(in crate::worker) fn poll_fetched(&mut self, now: Monotonic) {
-        while let Some(group) = self.replicas.engine.poll_fetched() {
-            self.replicas.notify(group, ringfort_replica::Replica::handle_fetched);
-            self.surveys.handle_fetched(now, &mut stores!(self), &mut self.fetches, group);
-            self.redis.handle_fetched(group);
-            let waiting = self.fetches.waiting.remove(&group).unwrap_or_default();
-            self.fetches.len -= waiting.len();
-            for mut waiting in waiting {
-                let begun = self.replicas.engine.reads_begun();
-                let missing = self.missing(now, &waiting.context, &waiting.request);
-                // Other reads of the group may have ended before its own.
-                waiting.fetches += u32::from(self.replicas.engine.reads_begun() > begun);
-                match missing.filter(|_| waiting.fetches < FETCHES_MAX) {
-                    Some(group) => self.wait_for_fetch(group, waiting),
-                    None => {
-                        self.requests.pending.disk_read = Some(now.since(waiting.since));
-                        self.execute_fetched(now, waiting);
-                        self.requests.pending.disk_read = None;
-                    }
-                }
-            }
-        }
-    }
-
-    fn execute_fetched(&mut self, now: Monotonic, waiting: Waiting) {
-        let Waiting { context, request, waiter, .. } = waiting;
-        if let Waiter::Peer { node, id, .. } = waiter {
-            let (id, shard) = (RequestId(id), self.first_shard_of(&request));
-            // The shard may have got another leader.
-            return match self.elsewhere(shard, &request) {
-                Some(shard) => self.reply_not_leader(node, id, shard),
-                None => self.serve_peer(now, (node, id), &context, shard, request),
-            };
-        }
-        let mut waiter = Some(waiter);
-        let take = || waiter.take().unwrap_or(Waiter::DISCARD);
-        let result = self.execute(now, &context, request, take);
-        // The waiter is left if there is a result at once.
-        if let (Some(result), Some(waiter)) = (result, waiter) {
-            self.answers().answer(waiter, result);
-        }
-    }
-
-    /// Refuses requests whose deadline has passed while they waited for the disk.
-    pub(in crate::worker) fn expire_fetches(&mut self, now: Monotonic) {
-        let mut late = Vec::new();
-        self.fetches.waiting.retain(|_, waiting| {
-            late.extend(waiting.extract_if(.., |waiting| waiting.context.deadline <= now));
-            !waiting.is_empty()
-        });
-        self.fetches.len -= late.len();
-        self.stats.timeouts += late.len() as u64;
-        for waiting in late {
-            let kind = match &waiting.request {
-                Request::Get(_) | Request::List { .. } => Kind::Read,
-                _ => Kind::Write,
-            };
-            let detail = "the request's time passed while its data was read from the disk";
-            let stages = Stages::default().with(Stage::ReadDisk, now.since(waiting.since));
-            self.answers().answer_after(
-                stages,
-                waiting.waiter,
-                Err(refused(kind, Code::Timeout, detail)),
-            );
-        }
     }
 }

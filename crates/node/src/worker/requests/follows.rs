@@ -15,8 +15,14 @@ use ringfort_request::{
 
 use ringfort_types::{GroupId, Monotonic};
 
+use super::routing::Routing;
 use super::waiter::Waiter;
-use crate::worker::Worker;
+use crate::forward::Forwarder;
+use crate::pace::Pace;
+use crate::worker::Stores;
+use crate::worker::leadership::leads::Leaders;
+use crate::worker::maintenance::retention::Retention;
+use crate::worker::peers::forwarding::Forwarding;
 
 /// The most reads that wait on one worker.
 const WAITING_MAX: usize = 1 << 17;
@@ -66,6 +72,11 @@ impl Follows {
         self.polled.extend(self.waiting.keys().filter(|group| !self.quiet.contains_key(group)));
     }
 
+    /// Whether a group with waiting reads was polled in this turn.
+    pub(in crate::worker) fn is_due(&self) -> bool {
+        !self.polled.is_empty()
+    }
+
     #[inline]
     pub(in crate::worker) fn handle_polled(&mut self, group: GroupId) {
         if self.waiting.contains_key(&group) {
@@ -74,186 +85,197 @@ impl Follows {
     }
 }
 
-/// Serves a read of a shard that this node leads.
-pub(in crate::worker) fn serve(
-    worker: &mut Worker,
-    now: Monotonic,
-    context: &Context,
-    follow: Follow,
-    waiter: impl FnOnce() -> Waiter,
-) -> Option<RequestResult> {
-    let (group, left) = (GroupId::of_shard(follow.shard), context.deadline.since(now));
-    let left = left.saturating_sub(ANSWER_TIME.min(left / 4));
-    if let Followed::Redis(wait) = follow.what {
-        return crate::worker::redis::wait(
-            worker,
-            now,
-            (group, wait, now + left.min(follow.wait)),
-            waiter,
-        );
-    }
-    if let Followed::Backup(read) = &follow.what
-        && let Err(refusal) = ringfort_request::floor::check_reader(read)
-    {
-        return Some(Err(refusal));
-    }
-    let keep = (!worker.disk.is_exhausted()).then_some(worker.config.history.age_max);
-    let attempt =
-        Attempt { asked: now, timeout: Some(left), may_wait: true, keep, ..Attempt::default() };
-    let waits_until = now + left.min(follow.wait);
-    let mut read =
-        Read { what: follow.what, attempt, waits_until, deadline: now + left, seen: None };
-    worker.replicas.handle_read_arrival(now, group);
-    let result = try_read(worker, now, group, &mut read);
-    let follows = &mut worker.requests.follows;
-    if result.is_none() {
-        if follows.len >= WAITING_MAX {
-            return Some(Err(Refusal::new(Code::Overloaded, "too many reads wait on this worker")));
+/// The parts of a worker from which waiting reads are served.
+pub(in crate::worker) struct Following<'a> {
+    pub(in crate::worker) retention: &'a Retention,
+    pub(in crate::worker) pace: &'a Pace,
+    pub(in crate::worker) forwarder: &'a Forwarder<Option<Forwarding>>,
+    pub(in crate::worker) leaders: &'a Leaders,
+    pub(in crate::worker) follows: &'a mut Follows,
+    pub(in crate::worker) stores: Stores<'a>,
+}
+
+impl Following<'_> {
+    /// Serves a read of a shard that this node leads.
+    pub(in crate::worker) fn serve(
+        &mut self,
+        now: Monotonic,
+        context: &Context,
+        follow: Follow,
+        waiter: impl FnOnce() -> Waiter,
+    ) -> Option<RequestResult> {
+        let (group, left) = (GroupId::of_shard(follow.shard), context.deadline.since(now));
+        let left = left.saturating_sub(ANSWER_TIME.min(left / 4));
+        if let Followed::Redis(wait) = follow.what {
+            let until = now + left.min(follow.wait);
+            return self.stores.redis.wait(now, self.stores.config, group, &wait, until, waiter);
         }
-        follows.len += 1;
-        follows.quiet.remove(&group);
-        follows.waiting.entry(group).or_default().push((read, waiter()));
+        if let Followed::Backup(read) = &follow.what
+            && let Err(refusal) = ringfort_request::floor::check_reader(read)
+        {
+            return Some(Err(refusal));
+        }
+        let keep = (!self.stores.disk.is_exhausted()).then_some(self.stores.config.history.age_max);
+        let attempt =
+            Attempt { asked: now, timeout: Some(left), may_wait: true, keep, ..Attempt::default() };
+        let waits_until = now + left.min(follow.wait);
+        let mut read =
+            Read { what: follow.what, attempt, waits_until, deadline: now + left, seen: None };
+        self.stores.replicas.handle_read_arrival(now, group);
+        let result = self.try_read(now, group, &mut read);
+        let follows = &mut *self.follows;
+        if result.is_none() {
+            if follows.len >= WAITING_MAX {
+                return Some(Err(Refusal::new(
+                    Code::Overloaded,
+                    "too many reads wait on this worker",
+                )));
+            }
+            follows.len += 1;
+            follows.quiet.remove(&group);
+            follows.waiting.entry(group).or_default().push((read, waiter()));
+        }
+        result
     }
-    result
-}
 
-/// Tries the reads of the groups that this turn has polled.
-pub(in crate::worker) fn poll(worker: &mut Worker, now: Monotonic) {
-    while let Some(group) = worker.requests.follows.polled.pop_first() {
-        try_group(worker, now, group, false);
-    }
-}
-
-pub(in crate::worker) fn tick(worker: &mut Worker, now: Monotonic) {
-    let follows = &mut worker.requests.follows;
-    if now.since(follows.surveyed) >= SURVEY_EVERY {
-        follows.surveyed = now;
-        for group in Vec::from_iter(follows.waiting.keys().copied()) {
-            try_group(worker, now, group, true);
+    /// Tries the reads of the groups that this turn has polled.
+    pub(in crate::worker) fn poll(&mut self, now: Monotonic) {
+        while let Some(group) = self.follows.polled.pop_first() {
+            self.try_group(now, group, false);
         }
     }
-}
 
-/// Of the consumers of a group, only the one that has waited longest is tried. Its claim has the next one tried.
-fn try_group(worker: &mut Worker, now: Monotonic, group: GroupId, is_survey: bool) {
-    let any_news = worker
-        .replicas
-        .get(group)
-        .ok()
-        .filter(|open| open.replica.serves())
-        .map(|open| open.replica.any_news());
-    if !is_survey
-        && any_news.is_some()
-        && worker.requests.follows.quiet.get(&group) == any_news.as_ref()
-    {
-        return;
+    pub(in crate::worker) fn tick(&mut self, now: Monotonic) {
+        let follows = &mut *self.follows;
+        if now.since(follows.surveyed) >= SURVEY_EVERY {
+            follows.surveyed = now;
+            for group in Vec::from_iter(follows.waiting.keys().copied()) {
+                self.try_group(now, group, true);
+            }
+        }
     }
-    worker.requests.follows.quiet.remove(&group);
-    let Some(mut waiting) = worker.requests.follows.waiting.remove(&group) else { return };
-    let mut tried = BTreeSet::new();
-    let (mut results, mut bytes) = (Vec::new(), 0);
-    let ended = waiting.extract_if(.., |(read, _)| {
-        let news = worker
+
+    /// Of the consumers of a group, only the one that has waited longest is tried. Its claim has the next one tried.
+    fn try_group(&mut self, now: Monotonic, group: GroupId, is_survey: bool) {
+        let any_news = self
+            .stores
             .replicas
             .get(group)
             .ok()
             .filter(|open| open.replica.serves())
-            .map(|open| open.replica.news(&read.what));
-        let is_idle = read.seen.is_some() && news.is_some() && now < read.waits_until;
-        // A lease may have ended.
-        let has_news = read.seen != news || is_survey && read.consumers().is_some();
-        if is_idle
-            && (!has_news
-                || read
-                    .consumers()
-                    .is_some_and(|(name, group)| !tried.insert((name.clone(), group.clone()))))
-        {
-            return false;
+            .map(|open| open.replica.any_news());
+        if !is_survey && any_news.is_some() && self.follows.quiet.get(&group) == any_news.as_ref() {
+            return;
         }
-        // One message may wake thousands of readers. Those beyond the limit ask again, and then share the copy that the first ones have.
-        let is_repeated = matches!(read.what, Followed::Stream(_) | Followed::History(_));
-        let result = match is_repeated && bytes > worker.config.unapplied_bytes_max / 4 {
-            true => Some(Err(Refusal::new(Code::Overloaded, "too many reads were woken at once"))),
-            false => try_read(worker, now, group, read),
-        };
-        bytes += result.iter().flatten().map(Response::read_bytes).sum::<usize>();
-        result.map(|result| results.push(result)).is_some()
-    });
-    let ended: Vec<_> = ended.collect();
-    worker.requests.follows.len -= ended.len();
-    if !waiting.is_empty() {
-        let is_quiet = waiting.iter().all(|(read, _)| read.seen.is_some());
-        worker
-            .requests
-            .follows
-            .quiet
-            .extend(any_news.filter(|_| is_quiet).map(|news| (group, news)));
-        worker.requests.follows.waiting.insert(group, waiting);
-    }
-    for ((_, waiter), result) in ended.into_iter().zip(results) {
-        match (
-            waiter,
-            group.shard().filter(|shard| {
-                !worker.replicas.of_shard(*shard).is_ok_and(|open| open.replica.serves())
-            }),
-        ) {
-            (Waiter::Peer { node, id, .. }, Some(shard)) => {
-                worker.reply_not_leader(node, RequestId(id), shard);
+        self.follows.quiet.remove(&group);
+        let Some(mut waiting) = self.follows.waiting.remove(&group) else { return };
+        let mut tried = BTreeSet::new();
+        let (mut results, mut bytes) = (Vec::new(), 0);
+        let ended = waiting.extract_if(.., |(read, _)| {
+            let news = self
+                .stores
+                .replicas
+                .get(group)
+                .ok()
+                .filter(|open| open.replica.serves())
+                .map(|open| open.replica.news(&read.what));
+            let is_idle = read.seen.is_some() && news.is_some() && now < read.waits_until;
+            // A lease may have ended.
+            let has_news = read.seen != news || is_survey && read.consumers().is_some();
+            if is_idle
+                && (!has_news
+                    || read
+                        .consumers()
+                        .is_some_and(|(name, group)| !tried.insert((name.clone(), group.clone()))))
+            {
+                return false;
             }
-            (waiter, _) => worker.answers().answer(waiter, result),
-        }
-    }
-}
-
-fn try_read(
-    worker: &mut Worker,
-    now: Monotonic,
-    group: GroupId,
-    read: &mut Read,
-) -> Option<RequestResult> {
-    read.attempt.may_wait = now < read.waits_until;
-    let tried = worker.replicas.update(group, |open, engine| {
-        let replica = Some(&mut open.replica).filter(|replica| replica.serves())?;
-        Some((
-            replica.follow(engine, now, &mut read.what, &mut read.attempt),
-            replica.news(&read.what),
-        ))
-    });
-    let (attempted, news) = match tried {
-        Ok(Some(tried)) => tried,
-        Ok(None) => return Some(Err(Refusal::of(Cause::NoLeader))),
-        Err(refusal) => return Some(Err(refusal)),
-    };
-    if std::mem::take(&mut read.attempt.needs_poll) {
-        worker.replicas.mark_dirty(group);
-    }
-    match attempted {
-        Err(error) => return Some(Err(worker.stores().close(group, &error))),
-        Ok(Attempted::Answer(mut answer)) => {
-            if let Response::Shard(shard) = &mut answer {
-                match &mut **shard {
-                    ShardAnswer::Backup(page) => page.restraint = worker.pace.restraint(now).0,
-                    ShardAnswer::Mirror(state) => {
-                        let retention = &worker.retention;
-                        state.history_share_bytes = retention.share_bytes;
-                        state.history_safe_bytes =
-                            state.history_safe_bytes.min(retention.halved_bytes_max);
-                    }
-                    _ => {}
+            // One message may wake thousands of readers. Those beyond the limit ask again, and then share the copy that the first ones have.
+            let is_repeated = matches!(read.what, Followed::Stream(_) | Followed::History(_));
+            let result = match is_repeated && bytes > self.stores.config.unapplied_bytes_max / 4 {
+                true => {
+                    Some(Err(Refusal::new(Code::Overloaded, "too many reads were woken at once")))
                 }
+                false => self.try_read(now, group, read),
+            };
+            bytes += result.iter().flatten().map(Response::read_bytes).sum::<usize>();
+            result.map(|result| results.push(result)).is_some()
+        });
+        let ended: Vec<_> = ended.collect();
+        self.follows.len -= ended.len();
+        if !waiting.is_empty() {
+            let is_quiet = waiting.iter().all(|(read, _)| read.seen.is_some());
+            self.follows.quiet.extend(any_news.filter(|_| is_quiet).map(|news| (group, news)));
+            self.follows.waiting.insert(group, waiting);
+        }
+        for ((_, waiter), result) in ended.into_iter().zip(results) {
+            match (
+                waiter,
+                group.shard().filter(|shard| {
+                    !self.stores.replicas.of_shard(*shard).is_ok_and(|open| open.replica.serves())
+                }),
+            ) {
+                (Waiter::Peer { node, id, .. }, Some(shard)) => {
+                    let Stores { config, replicas, .. } = &self.stores;
+                    let (forwarder, leaders) = (self.forwarder, self.leaders);
+                    let result = Routing { config, replicas, forwarder, leaders }.not_leader(shard);
+                    self.stores.answers().reply(node, RequestId(id), result);
+                }
+                (waiter, _) => self.stores.answers().answer(waiter, result),
             }
-            return Some(Ok(answer));
         }
-        Ok(Attempted::Restoring) => return Some(Err(Refusal::of(Cause::Restoring))),
-        Ok(Attempted::NotPrimary(primary)) => {
-            return Some(Err(Refusal::of(Cause::not_primary(&primary))));
-        }
-        Ok(Attempted::Unchanged) => read.seen = Some(news),
-        Ok(Attempted::Later) if now >= read.deadline => {
-            let detail = "the read has waited for a lock, for the disk or for a majority until its time passed";
-            return Some(Err(Refusal::new(Code::Timeout, detail)));
-        }
-        Ok(Attempted::Later) => read.seen = None,
     }
-    None
+
+    fn try_read(
+        &mut self,
+        now: Monotonic,
+        group: GroupId,
+        read: &mut Read,
+    ) -> Option<RequestResult> {
+        read.attempt.may_wait = now < read.waits_until;
+        let tried = self.stores.replicas.update(group, |open, engine| {
+            let replica = Some(&mut open.replica).filter(|replica| replica.serves())?;
+            Some((
+                replica.follow(engine, now, &mut read.what, &mut read.attempt),
+                replica.news(&read.what),
+            ))
+        });
+        let (attempted, news) = match tried {
+            Ok(Some(tried)) => tried,
+            Ok(None) => return Some(Err(Refusal::of(Cause::NoLeader))),
+            Err(refusal) => return Some(Err(refusal)),
+        };
+        if std::mem::take(&mut read.attempt.needs_poll) {
+            self.stores.replicas.mark_dirty(group);
+        }
+        match attempted {
+            Err(error) => return Some(Err(self.stores.close(group, &error))),
+            Ok(Attempted::Answer(mut answer)) => {
+                if let Response::Shard(shard) = &mut answer {
+                    match &mut **shard {
+                        ShardAnswer::Backup(page) => page.restraint = self.pace.restraint(now).0,
+                        ShardAnswer::Mirror(state) => {
+                            let retention = self.retention;
+                            state.history_share_bytes = retention.share_bytes;
+                            state.history_safe_bytes =
+                                state.history_safe_bytes.min(retention.halved_bytes_max);
+                        }
+                        _ => {}
+                    }
+                }
+                return Some(Ok(answer));
+            }
+            Ok(Attempted::Restoring) => return Some(Err(Refusal::of(Cause::Restoring))),
+            Ok(Attempted::NotPrimary(primary)) => {
+                return Some(Err(Refusal::of(Cause::not_primary(&primary))));
+            }
+            Ok(Attempted::Unchanged) => read.seen = Some(news),
+            Ok(Attempted::Later) if now >= read.deadline => {
+                let detail = "the read has waited for a lock, for the disk or for a majority until its time passed";
+                return Some(Err(Refusal::new(Code::Timeout, detail)));
+            }
+            Ok(Attempted::Later) => read.seen = None,
+        }
+        None
+    }
 }

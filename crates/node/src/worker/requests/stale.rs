@@ -13,10 +13,9 @@ use ringfort_replica::{ProbeOutcome, Replica};
 use ringfort_request::{Cause, Code, Context, Get, GetResult, Refusal, RequestResult, Response};
 use ringfort_types::{GroupId, Key, Monotonic, ShardId};
 
-use super::dispatch::Place;
 use super::waiter::Waiter;
 use crate::pending::Kind;
-use crate::worker::Worker;
+use crate::worker::{Replicas, Stores};
 
 /// Longest wait for a first bound.
 const BOUND_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -80,23 +79,45 @@ struct Waiting {
     limit: Option<Duration>,
 }
 
-impl Worker {
-    /// Whether this node's replica takes stale reads. A stuck node leaves them to the other replicas, because its disk may never answer.
-    pub(in crate::worker) fn serves_stale(&self, shard: ShardId) -> bool {
-        !self.leaders.slow_nodes.forwards_stale_reads || self.place_of(shard) == Place::Here
+impl StaleReads {
+    /// Whether this node has a replica of a shard that is recent enough for a stale read. If it is behind, it probes its leader, so that
+    /// later reads can stay here.
+    pub(in crate::worker) fn is_recent(
+        &self,
+        now: Monotonic,
+        replicas: &mut Replicas,
+        context: &Context,
+        shard: ShardId,
+        max_staleness: Option<Duration>,
+        bound: impl FnOnce(&Replica) -> Option<Duration>,
+    ) -> bool {
+        let group = GroupId::of_shard(shard);
+        let Ok(open) = replicas.get_mut(group) else { return false };
+        let Some(limit) = max_staleness else { return true };
+        let left = limit.saturating_sub(now.since(context.arrived) + HEADROOM_MAX.min(limit / 10));
+        // In a mirror, another replica may know a lower bound on the lag.
+        let lag = self.lag(now, &open.replica).unwrap_or_default();
+        let is_recent = bound(&open.replica).is_some_and(|bound| bound.max(lag) <= left);
+        if open.replica.staleness(now).is_none_or(|own| own > limit / 2)
+            && open.replica.probe(now) != ProbeOutcome::Waiting
+        {
+            replicas.mark_dirty(group);
+        }
+        is_recent
     }
 
     /// Reads one key from this node's replica.
-    pub(in crate::worker) fn get_stale(
+    pub(in crate::worker) fn get(
         &mut self,
         now: Monotonic,
+        stores: &mut Stores<'_>,
         context: &Context,
         shard: ShardId,
         get: &Get,
         waiter: impl FnOnce() -> Waiter,
     ) -> Option<RequestResult> {
         let (group, key, limit) = (GroupId::of_shard(shard), &get.key, get.max_staleness);
-        let open = match self.replicas.get_mut(group) {
+        let open = match stores.replicas.get_mut(group) {
             Ok(open) => open,
             Err(refusal) => return Some(Err(refusal)),
         };
@@ -110,48 +131,60 @@ impl Worker {
             probed = open.replica.probe(now);
             // A probe wakes the group, even if no leader is known.
             if probed != ProbeOutcome::Waiting {
-                self.replicas.mark_dirty(group);
+                stores.replicas.mark_dirty(group);
             }
         }
         if bound.is_some() {
-            return Some(self.read_stale(now, group, key, Duration::ZERO).map(Response::Read));
+            return Some(self.read(now, stores, group, key, Duration::ZERO).map(Response::Read));
         }
         if probed == ProbeOutcome::NoLeader {
             return Some(Err(no_bound()));
         }
-        if self.requests.pending.len() >= self.config.requests_max {
-            return Some(Err(self.stats.overloaded(Kind::Read)));
+        if stores.requests.pending.len() >= stores.config.requests_max {
+            return Some(Err(stores.stats.overloaded(Kind::Read)));
         }
-        let ticket = self.requests.pending.insert(now, context.deadline, Kind::Read, waiter());
+        let ticket = stores.requests.pending.insert(now, context.deadline, Kind::Read, waiter());
         let waiting = Waiting { ticket, key: key.clone(), since: now, limit };
-        self.stale.waiting.entry(group).or_default().push(waiting);
+        self.waiting.entry(group).or_default().push(waiting);
         None
     }
 
-    fn read_stale(
-        &mut self,
+    fn read(
+        &self,
         now: Monotonic,
+        stores: &mut Stores<'_>,
         group: GroupId,
         key: &Key,
         waited: Duration,
     ) -> Result<GetResult, Refusal> {
-        let open = self.replicas.get(group)?;
+        let open = stores.replicas.get(group)?;
         if open.replica.is_key_restoring(key) {
             return Err(Refusal::of(Cause::Restoring));
         }
         let Some(bound) = open.replica.staleness_of(now, key) else { return Err(no_bound()) };
-        let bound = bound.saturating_sub(waited).max(self.stale.lag(now, &open.replica)?);
+        let bound = bound.saturating_sub(waited).max(self.lag(now, &open.replica)?);
         open.replica.note_read(key.as_bytes(), now);
-        match open.replica.get_applied(self.replicas.engine.as_ref(), now, key) {
+        match open.replica.get_applied(stores.replicas.engine.as_ref(), now, key) {
             Ok(found) => Ok(GetResult { found, staleness_ms: Some(milliseconds(bound)) }),
-            Err(error) => Err(self.stores().close(group, &error)),
+            Err(error) => Err(stores.close(group, &error)),
         }
     }
 
+    /// Whether a read may wait for a bound of a group.
+    #[inline]
+    pub(in crate::worker) fn awaits(&self, group: GroupId) -> bool {
+        self.waiting.contains_key(&group)
+    }
+
     /// Answers the waiting stale reads of a group for which a bound is known that is as low as it can get.
-    pub(in crate::worker) fn finish_stale(&mut self, now: Monotonic, group: GroupId) {
-        let Some(waiting) = self.stale.waiting.get_mut(&group) else { return };
-        let Some(replica) = self.replicas.replica(group) else { return };
+    pub(in crate::worker) fn finish(
+        &mut self,
+        now: Monotonic,
+        stores: &mut Stores<'_>,
+        group: GroupId,
+    ) {
+        let Some(waiting) = self.waiting.get_mut(&group) else { return };
+        let Some(replica) = stores.replicas.replica(group) else { return };
         if replica.staleness(now).is_none() {
             return;
         }
@@ -161,27 +194,27 @@ impl Worker {
         for Waiting { ticket, key, since, .. } in ready {
             // The age counts from the read's arrival, and whoever judges it adds the time since then.
             let waited = if is_checked { now.since(since) } else { Duration::ZERO };
-            let got = self.read_stale(now, group, &key, waited);
-            self.answers().respond(ticket, got.map(Response::Read));
+            let got = self.read(now, stores, group, &key, waited);
+            stores.answers().respond(ticket, got.map(Response::Read));
         }
     }
 
     /// Refuses stale reads that have waited too long, and drops those that were answered otherwise.
-    pub(in crate::worker) fn expire_stale(&mut self, now: Monotonic) {
-        for group in Vec::from_iter(self.stale.waiting.keys().copied()) {
-            self.finish_stale(now, group);
+    pub(in crate::worker) fn expire(&mut self, now: Monotonic, stores: &mut Stores<'_>) {
+        for group in Vec::from_iter(self.waiting.keys().copied()) {
+            self.finish(now, stores, group);
             // A read may have arrived while no further probe could be sent.
-            if self.stale.waiting.get(&group).is_some_and(|waiting| !waiting.is_empty())
-                && let Ok(open) = self.replicas.get_mut(group)
+            if self.waiting.get(&group).is_some_and(|waiting| !waiting.is_empty())
+                && let Ok(open) = stores.replicas.get_mut(group)
                 && open.replica.leads()
                 && open.replica.confirm_leadership(now)
             {
-                self.replicas.mark_dirty(group);
+                stores.replicas.mark_dirty(group);
             }
         }
         let mut late = Vec::new();
-        let pending = &self.requests.pending;
-        self.stale.waiting.retain(|_, waiting| {
+        let pending = &stores.requests.pending;
+        self.waiting.retain(|_, waiting| {
             waiting.retain(|waiting| {
                 let is_late = now.since(waiting.since) >= BOUND_WAIT_MAX;
                 if is_late {
@@ -192,7 +225,7 @@ impl Worker {
             !waiting.is_empty()
         });
         for ticket in late {
-            self.answers().respond(ticket, Err(no_bound()));
+            stores.answers().respond(ticket, Err(no_bound()));
         }
     }
 }
@@ -210,41 +243,13 @@ fn no_bound() -> Refusal {
     Refusal::new(Code::Unavailable, "no bound can be given for how old an answer would be")
 }
 
-/// Whether this node has a replica of a shard that is recent enough for a stale read. If it is behind, it probes its leader, so that
-/// later reads can stay here.
-pub(in crate::worker) fn is_recent(
-    worker: &mut Worker,
-    now: Monotonic,
-    context: &Context,
-    shard: ShardId,
-    max_staleness: Option<Duration>,
-    bound: impl FnOnce(&Replica) -> Option<Duration>,
-) -> bool {
-    if !worker.serves_stale(shard) {
-        return false;
-    }
-    let group = GroupId::of_shard(shard);
-    let Ok(open) = worker.replicas.get_mut(group) else { return false };
-    let Some(limit) = max_staleness else { return true };
-    let left = limit.saturating_sub(now.since(context.arrived) + HEADROOM_MAX.min(limit / 10));
-    // In a mirror, another replica may know a lower bound on the lag.
-    let lag = worker.stale.lag(now, &open.replica).unwrap_or_default();
-    let is_recent = bound(&open.replica).is_some_and(|bound| bound.max(lag) <= left);
-    if open.replica.staleness(now).is_none_or(|own| own > limit / 2)
-        && open.replica.probe(now) != ProbeOutcome::Waiting
-    {
-        worker.replicas.mark_dirty(group);
-    }
-    is_recent
-}
-
 /// Probes the leader if the bound is large. The node that has sent a listing may need a smaller one for its next page.
-pub(in crate::worker) fn renew_bound(worker: &mut Worker, now: Monotonic, shard: ShardId) {
+pub(in crate::worker) fn renew_bound(replicas: &mut Replicas, now: Monotonic, shard: ShardId) {
     let group = GroupId::of_shard(shard);
-    if let Ok(open) = worker.replicas.get_mut(group)
+    if let Ok(open) = replicas.get_mut(group)
         && open.replica.staleness(now).is_some_and(|bound| bound > renewed_above(&open.replica))
         && open.replica.probe(now) != ProbeOutcome::Waiting
     {
-        worker.replicas.mark_dirty(group);
+        replicas.mark_dirty(group);
     }
 }

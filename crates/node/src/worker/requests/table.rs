@@ -6,9 +6,7 @@ use ringfort_replica::Ticket;
 use ringfort_request::{Operation, RequestResult, Stages};
 use ringfort_types::{GroupId, Key};
 
-use super::follows::Follows;
 use super::gatherings::Gatherings;
-use super::transactions::Inbox;
 use super::waiter::Waiter;
 use crate::handle::Handle;
 use crate::pending::Pending;
@@ -28,8 +26,7 @@ pub(in crate::worker) struct RequestTable {
     pub(in crate::worker) gatherings: Gatherings,
     /// Reads that wait until a replica has confirmed that it still leads.
     pub(in crate::worker) reads: BTreeMap<Ticket, (GroupId, Wanted)>,
-    pub(in crate::worker) transactions: Inbox,
-    pub(in crate::worker) follows: Follows,
+
     /// Answers to proposals to the catalog.
     pub(in crate::worker) to_catalog: VecDeque<(u64, RequestResult)>,
     /// Answers for the host, each with the number of bytes that it adds to `to_host_bytes`.
@@ -44,8 +41,7 @@ impl RequestTable {
             pending: Pending::new(),
             gatherings: Gatherings::default(),
             reads: BTreeMap::new(),
-            transactions: Inbox::default(),
-            follows: Follows::default(),
+
             to_catalog: VecDeque::new(),
             to_host: VecDeque::new(),
             to_host_bytes: 0,

@@ -20,6 +20,8 @@ use std::time::Duration;
 
 use ringfort_types::{BootId, GroupId, Monotonic, NodeNumber, ReplicaId, Term};
 
+use crate::limits::PeerWorker;
+
 /// Rounds whose sending time is remembered. Acknowledging an older round renews no lease.
 const ROUNDS_MAX: usize = 64;
 
@@ -140,7 +142,7 @@ impl ToNode {
         })
     }
 
-    /// Handles an acknowledgement from one worker of the node, `by` of `of`. Returns when its round was sent and the groups that it covers;
+    /// Handles an acknowledgement from one worker of the node. Returns when its round was sent and the groups that it covers;
     /// `None` if it is outdated.
     ///
     /// On a long link, the set may have changed since the round was sent. The groups that have stayed in the set are still covered.
@@ -149,7 +151,7 @@ impl ToNode {
         now: Monotonic,
         round: u64,
         version: u64,
-        (by, of): (u32, u32),
+        PeerWorker { number: by, of }: PeerWorker,
     ) -> Option<(Monotonic, Vec<Led>)> {
         if version > self.version || round > self.round || of == 0 {
             return None;
@@ -300,7 +302,7 @@ mod tests {
         node.begin(Monotonic(2), vec![led(0), led(2)], now);
         let set = vec![led(0), led(1), Led { term: Term(2), ..led(2) }, led(3)];
         node.begin(Monotonic(3), set, now);
-        let covered = node.acknowledged(Monotonic(4), round, version, (0, 1));
+        let covered = node.acknowledged(Monotonic(4), round, version, PeerWorker::ONLY);
         assert_eq!(covered, Some((now, vec![led(0)])));
     }
 
@@ -309,7 +311,7 @@ mod tests {
         let mut node = ToNode::default();
         for round in 1..=3 {
             node.begin(Monotonic(10 * round), vec![led(0)], Monotonic(0));
-            node.acknowledged(Monotonic(10 * round + 1), round, 1, (0, 1));
+            node.acknowledged(Monotonic(10 * round + 1), round, 1, PeerWorker::ONLY);
         }
         let named = [0, 21, 22, u64::MAX].map(|led_until| {
             node.begin(Monotonic(40), vec![led(0)], Monotonic(led_until)).unwrap().acknowledged

@@ -8,9 +8,22 @@ use ringfort_redis::ProgramLimits;
 /// Most workers of a node. A larger number from another node is rejected, because each worker takes memory here.
 pub const WORKERS_MAX: u16 = 256;
 
-/// Whether a node can have `of` workers, one of which has this number.
-pub(crate) fn is_worker(number: u32, of: u32) -> bool {
-    number < of && of <= WORKERS_MAX.into()
+/// One worker of another node, as a message names it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PeerWorker {
+    pub(crate) number: u32,
+    /// The number of that node's workers.
+    pub(crate) of: u32,
+}
+
+impl PeerWorker {
+    #[cfg(test)]
+    pub(crate) const ONLY: Self = Self { number: 0, of: 1 };
+
+    /// Whether a node can have such a worker.
+    pub(crate) fn is_valid(self) -> bool {
+        self.number < self.of && self.of <= WORKERS_MAX.into()
+    }
 }
 
 /// Limits of a worker. None of them affects how log entries are applied, so nodes may differ.

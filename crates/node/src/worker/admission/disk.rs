@@ -16,6 +16,7 @@ use super::lost_files::LostFiles;
 use super::memory::{FullMemory, MemoryAdmission};
 use super::peer_budgets::PeerDiskSpace;
 use crate::guard::NodeGuard;
+use crate::limits::PeerWorker;
 use crate::outbox::Outbox;
 use crate::worker::WorkerConfig;
 use crate::worker::maintenance::eviction::Eviction;
@@ -225,7 +226,7 @@ impl DiskAdmission {
         from: NodeNumber,
         space: &peer::DiskSpace,
     ) -> bool {
-        let by = (space.worker, space.workers);
+        let by = PeerWorker { number: space.worker, of: space.workers };
         let memory = space.memory_bytes.unwrap_or(u64::MAX);
         // The smaller figure of the two: if it is that of the memory, the disk has at least as much.
         let disk = if memory <= space.bytes { u64::MAX } else { space.bytes };

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use ringfort_types::{GroupId, Monotonic, NodeNumber};
 
-use crate::limits::is_worker;
+use crate::limits::PeerWorker;
 
 /// A node without an announcement for this long, several times their interval, is silent.
 const SILENT_AFTER: Duration = Duration::from_secs(5);
@@ -65,12 +65,13 @@ impl PeerDiskSpace {
         &mut self,
         now: Monotonic,
         node: NodeNumber,
-        (by, of): (u32, u32),
+        worker: PeerWorker,
         bytes: u64,
     ) -> bool {
-        if !is_worker(by, of) {
+        if !worker.is_valid() {
             return false;
         }
+        let PeerWorker { number: by, of } = worker;
         let workers = self.nodes.entry(node).or_insert_with(|| Workers::expected(now));
         if workers.of != of {
             *workers = Workers { of, ..Workers::expected(now) };
@@ -236,7 +237,7 @@ mod tests {
     fn admitted_growth_counts_until_the_next_announcement() {
         let mut space = PeerDiskSpace::default();
         assert!(space.all_have(u64::MAX), "no node has spoken");
-        assert!(space.handle(NOW, B, (0, 1), 100));
+        assert!(space.handle(NOW, B, PeerWorker::ONLY, 100));
         assert!(space.all_have(100) && !space.all_have(101));
         space.admit(60);
         assert_eq!((space.of(B, GroupId(1)), space.all_have(41)), (40, false));
@@ -244,7 +245,7 @@ mod tests {
         space.admit(60);
         assert_eq!(space.of(B, GroupId(1)), 0);
         assert_eq!(space.full(NOW).collect::<Vec<_>>(), [B]);
-        assert!(space.handle(NOW, B, (0, 1), FULL_BELOW));
+        assert!(space.handle(NOW, B, PeerWorker::ONLY, FULL_BELOW));
         assert!(space.all_have(FULL_BELOW));
         assert_eq!(space.full(NOW).count(), 0);
         assert_eq!(space.of(NodeNumber(2), GroupId(1)), u64::MAX);
@@ -253,33 +254,33 @@ mod tests {
     #[test]
     fn a_node_with_too_little_space_for_a_put_is_full_for_a_while() {
         let mut space = PeerDiskSpace::default();
-        assert!(space.handle(NOW, B, (0, 1), 2 * FULL_BELOW));
+        assert!(space.handle(NOW, B, PeerWorker::ONLY, 2 * FULL_BELOW));
         space.refuse(NOW, 2 * FULL_BELOW);
         assert_eq!(space.full(NOW).count(), 0, "it had space for that, others had not");
         space.refuse(NOW, 2 * FULL_BELOW + 1);
         assert_eq!(space.full(NOW).collect::<Vec<_>>(), [B]);
         assert_eq!(space.full(NOW + REFUSED_FOR).count(), 0);
-        assert!(space.handle(NOW, B, (0, 1), 3 * FULL_BELOW));
+        assert!(space.handle(NOW, B, PeerWorker::ONLY, 3 * FULL_BELOW));
         assert_eq!(space.full(NOW).count(), 0);
         space.refuse(NOW, 1);
-        assert!(space.handle(NOW, B, (0, 1), FULL_BELOW - 1));
+        assert!(space.handle(NOW, B, PeerWorker::ONLY, FULL_BELOW - 1));
         assert_eq!(space.full(NOW).collect::<Vec<_>>(), [B], "little is as good as nothing");
     }
 
     #[test]
     fn each_worker_announces_the_space_of_its_own_groups() {
         let mut space = PeerDiskSpace::default();
-        assert!(space.handle(NOW, B, (1, 2), 7));
+        assert!(space.handle(NOW, B, PeerWorker { number: 1, of: 2 }, 7));
         // Shards 0 and 1, and the catalog.
         let of = |space: &PeerDiskSpace| [1, 2, 0].map(|group| space.of(B, GroupId(group)));
         assert_eq!(of(&space), [u64::MAX, 7, u64::MAX]);
-        assert!(space.handle(NOW, B, (0, 2), 0));
+        assert!(space.handle(NOW, B, PeerWorker { number: 0, of: 2 }, 0));
         assert_eq!(of(&space), [0, 7, 0]);
         // The node has restarted with one worker.
-        assert!(space.handle(NOW, B, (0, 1), 9));
+        assert!(space.handle(NOW, B, PeerWorker::ONLY, 9));
         assert_eq!(of(&space), [9, 9, 9]);
-        for senseless in [(0, 0), (2, 2), (0, 1 << 16)] {
-            assert!(!space.handle(NOW, B, senseless, 0));
+        for (number, of) in [(0, 0), (2, 2), (0, 1 << 16)] {
+            assert!(!space.handle(NOW, B, PeerWorker { number, of }, 0));
         }
         assert_eq!(of(&space), [9, 9, 9]);
     }
@@ -288,11 +289,11 @@ mod tests {
     fn a_silent_node_has_no_space_and_is_not_reported_as_full() {
         let mut space = PeerDiskSpace::default();
         let nodes = BTreeSet::from([B, NodeNumber(2)]);
-        assert!(space.handle(NOW, B, (0, 1), 1000));
+        assert!(space.handle(NOW, B, PeerWorker::ONLY, 1000));
         space.handle_tick(NOW, &nodes);
         assert!(space.all_have(1000), "the other has not spoken yet");
         let later = NOW + SILENT_AFTER;
-        assert!(space.handle(later, B, (0, 1), 1000));
+        assert!(space.handle(later, B, PeerWorker::ONLY, 1000));
         space.handle_tick(later, &nodes);
         let of = |space: &PeerDiskSpace| [1, 2].map(|node| space.of(NodeNumber(node), GroupId(1)));
         assert_eq!((of(&space), space.all_have(1)), ([1000, 0], false));

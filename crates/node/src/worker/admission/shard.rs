@@ -205,6 +205,7 @@ mod tests {
     use ringfort_types::Monotonic;
 
     use super::*;
+    use crate::limits::PeerWorker;
     use crate::worker::admission::Memory;
 
     const MIB: u64 = 1 << 20;
@@ -235,9 +236,9 @@ mod tests {
             disk.peers.handle_tick(now, &OTHERS.into());
         }
         assert_eq!(judge(&disk), (true, false));
-        assert!(disk.peers.handle(LATER, OTHERS[0], (0, 1), MIB));
+        assert!(disk.peers.handle(LATER, OTHERS[0], PeerWorker::ONLY, MIB));
         assert_eq!(judge(&disk), (true, true), "the quorum needs a full disk");
-        assert!(disk.peers.handle(LATER, OTHERS[1], (0, 1), 200 * MIB));
+        assert!(disk.peers.handle(LATER, OTHERS[1], PeerWorker::ONLY, 200 * MIB));
         assert_eq!(judge(&disk), (false, false));
         disk.growth_max = MIB;
         assert_eq!(judge(&disk), (true, true));
@@ -248,7 +249,12 @@ mod tests {
         for is_memory in [false, true] {
             let mut disk = DiskAdmission::default();
             let peers = if is_memory { &mut disk.memory.peers } else { &mut disk.peers };
-            assert!(OTHERS.iter().all(|other| peers.handle(LATER, *other, (0, 1), 200 * MIB)));
+            assert!(OTHERS.iter().all(|other| peers.handle(
+                LATER,
+                *other,
+                PeerWorker::ONLY,
+                200 * MIB
+            )));
             disk.admit(150 * MIB);
             assert_eq!(judge(&disk), (true, false));
         }
@@ -266,7 +272,7 @@ mod tests {
         assert_eq!(judge(&with(true)), (true, true));
         let mut on_disk = with(false);
         assert_eq!(judge(&on_disk), (true, false));
-        assert!(on_disk.memory.peers.handle(LATER, OTHERS[0], (0, 1), MIB));
+        assert!(on_disk.memory.peers.handle(LATER, OTHERS[0], PeerWorker::ONLY, MIB));
         assert_eq!(judge(&on_disk), (true, true), "another node has its data in memory");
     }
 }

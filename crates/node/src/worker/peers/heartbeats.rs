@@ -9,7 +9,7 @@ use ringfort_proto::peer::{self, Channel};
 use ringfort_types::{BootId, GroupId, Monotonic, NodeNumber, ReplicaId, Term};
 
 use crate::heartbeats::{Heartbeats, Led};
-use crate::limits::{WORKERS_MAX, is_worker};
+use crate::limits::{PeerWorker, WORKERS_MAX};
 use crate::outbox::Outbox;
 use crate::worker::admission::DiskAdmission;
 use crate::worker::replicas::placement::Placement;
@@ -119,7 +119,7 @@ impl Coalescing<'_> {
         heartbeat: &peer::CoalescedHeartbeat,
     ) {
         let boot = boot_of(&heartbeat.boot_id);
-        let Some(boot) = boot.filter(|_| is_worker(heartbeat.worker, WORKERS_MAX.into())) else {
+        let Some(boot) = boot.filter(|_| heartbeat.worker < WORKERS_MAX.into()) else {
             self.stats.frames_malformed += 1;
             return;
         };
@@ -175,7 +175,8 @@ impl Coalescing<'_> {
         from: NodeNumber,
         ack: &peer::CoalescedHeartbeatAck,
     ) {
-        if !is_worker(ack.by, ack.of) {
+        let by = PeerWorker { number: ack.by, of: ack.of };
+        if !by.is_valid() {
             self.stats.frames_malformed += 1;
             return;
         }
@@ -183,7 +184,7 @@ impl Coalescing<'_> {
         if ack.unknown_set {
             return to_node.handle_unknown_set(ack.by);
         }
-        let by = (ack.by, ack.of);
+
         let Some((sent, set)) = to_node.acknowledged(now, ack.round, ack.set_version, by) else {
             return;
         };

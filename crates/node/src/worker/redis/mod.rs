@@ -259,7 +259,7 @@ impl Worker {
                 }
                 Event::ProgramLacksRoom(database, growth) => {
                     let shortage = room::shortage(&mut self.gate(now, group), growth);
-                    self.redis.long.handle_shortage(now, database, (shortage, growth));
+                    self.redis.long.handle_shortage(now, database, shortage, growth);
                 }
                 Event::ProgramIsRefused(database, limit) => {
                     let refusal = self.gate(now, group).refuse(Kind::Write, limit);

@@ -68,6 +68,13 @@ pub(super) enum Shortage {
     Lasting(String),
 }
 
+/// The effects of programs, as admission charges them.
+#[derive(Clone, Copy)]
+pub(super) struct Size {
+    pub(super) bytes: usize,
+    pub(super) effects: usize,
+}
+
 /// The room of one shard during one round. The default is that of requests that only read.
 #[derive(Default)]
 pub(super) struct Room<'a> {
@@ -97,13 +104,13 @@ impl<'a> Room<'a> {
     }
 
     /// What admission charges for effects of this size and number.
-    pub(super) fn growth_of(&self, (bytes, effects): (usize, usize)) -> u64 {
+    pub(super) fn growth_of(&self, Size { bytes, effects }: Size) -> u64 {
         let all = self.copies * (growth(bytes as u64) - growth(0) + effects as u64 * growth(0));
         all.saturating_sub(self.excluded)
     }
 
     /// The first effects of the round, of this size and number, are deletions and need no room.
-    pub(super) fn exclude(&mut self, size: (usize, usize)) {
+    pub(super) fn exclude(&mut self, size: Size) {
         self.excluded += self.growth_of(size);
     }
 
@@ -113,7 +120,8 @@ impl<'a> Room<'a> {
 
     /// The limit that a program meets, after its quotas have given this verdict.
     pub(super) fn judge_program(&self, quota: Verdict, program: &Growth) -> Option<Limit> {
-        let bytes = (program.effects > 0).then(|| self.growth_of((program.bytes, program.effects)));
+        let bytes = (program.effects > 0)
+            .then(|| self.growth_of(Size { bytes: program.bytes, effects: program.effects }));
         self.judge(Demand::Growth { quota, bytes })
     }
 
@@ -140,7 +148,7 @@ impl<'a> Room<'a> {
     ) -> Staging {
         let Some((Shard { disk, .. }, _)) = self.shard else { return Staging::Admitted };
         let (rest, reply_bytes) = (&outcome.growth, outcome.reply_bytes() as u64);
-        let all = self.growth_of((rest.bytes, rest.effects))
+        let all = self.growth_of(Size { bytes: rest.bytes, effects: rest.effects })
             + growth(reply_bytes)
             + (self.copies - 1) * staged;
         let (next, lacks) = (all.min(growth(piece_bytes as u64)), self.lacks(all));
@@ -196,7 +204,7 @@ impl<'a> Room<'a> {
 
     /// The error is the growth for which a node has no room.
     fn admit_effects(&mut self, program: &Growth, limit: Option<&Limit>) -> Result<(), u64> {
-        let growth = self.growth_of((program.bytes, program.effects));
+        let growth = self.growth_of(Size { bytes: program.bytes, effects: program.effects });
         let Some((shard, exemptions)) = &mut self.shard else { return Ok(()) };
         let Some(limit) = limit else {
             exemptions.growths.remove(&shard.group);

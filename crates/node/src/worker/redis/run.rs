@@ -20,7 +20,7 @@ use super::bounds::SMALL_ANSWER_BYTES;
 use super::long::{LongPrograms, owner_of};
 use super::progress::FETCHES_MAX;
 use super::queue::{Pause, Waiting};
-use super::room::Room;
+use super::room::{Room, Size};
 use super::sweep::{OWED_PAGES_MAX, sweep};
 use crate::guard::NodeGuard;
 use crate::worker::WorkerConfig;
@@ -110,10 +110,10 @@ impl<'a> Runner<'a> {
     }
 
     /// The size of the effects and the remembered answers, and the number of the effects.
-    pub(super) fn size(&self) -> (usize, usize) {
+    pub(super) fn size(&self) -> Size {
         let (bytes, effects) = self.programs.size();
         let answers = self.round.answers.iter().map(|remembered| remembered.answer.len());
-        (bytes + answers.sum::<usize>(), effects)
+        Size { bytes: bytes + answers.sum::<usize>(), effects }
     }
 
     /// Lets the sweeper work, before any request runs. Returns the number of pages that it deletes.

@@ -4,6 +4,7 @@ use ringfort_request::Code;
 use ringfort_types::{Monotonic, NodeNumber, ReplicaId};
 
 use super::*;
+use crate::limits::PeerWorker;
 use crate::worker::admission::memory::FullMemory;
 use crate::worker::admission::{DiskAdmission, MemoryShare};
 
@@ -35,7 +36,12 @@ fn check(table: &[(&[State], Demand, Option<Limit>)]) {
                 FilesLost => disk.lost_files.handle_own(NodeNumber(0)),
                 DiskFull => disk.growth_max = 100,
                 PeersFull => {
-                    assert!(peers.iter().all(|it| disk.peers.handle(later, *it, (0, 1), 100)));
+                    assert!(peers.iter().all(|it| disk.peers.handle(
+                        later,
+                        *it,
+                        PeerWorker::ONLY,
+                        100
+                    )));
                 }
                 PeersSilent => {
                     disk.peers.handle_tick(Monotonic(0), &peers.into());

@@ -158,9 +158,12 @@ impl LongPrograms {
         &mut self,
         now: Monotonic,
         database: u32,
-        shortage: (Shortage, u64),
+        shortage: Shortage,
+        growth: u64,
     ) {
-        self.programs.entry(database).and_modify(|program| program.handle_shortage(now, shortage));
+        self.programs
+            .entry(database)
+            .and_modify(|program| program.handle_shortage(now, shortage, growth));
     }
 
     /// Returns whether a turn may have work to do.
@@ -201,7 +204,7 @@ impl LongPrograms {
         if !outcome.reply.is_empty() {
             // No retry finds this answer, because the round that confirms it may fail.
             let pieces = std::mem::take(&mut outcome.reply);
-            self.replies.hold(now, (group, id, id), RedisAnswer::default(), pieces);
+            self.replies.hold(now, group, id, id, RedisAnswer::default(), pieces);
         }
         std::mem::take(&mut outcome.answer)
     }

@@ -227,7 +227,7 @@ impl Program {
     }
 
     /// Decides what follows a lack of room for this growth.
-    pub(super) fn handle_shortage(&mut self, now: Monotonic, (shortage, growth): (Shortage, u64)) {
+    pub(super) fn handle_shortage(&mut self, now: Monotonic, shortage: Shortage, growth: u64) {
         let full =
             |detail: &str| Phase::Failing(format!("OOM command not allowed: {detail}").into());
         self.phase = match (&self.phase, shortage) {
@@ -385,7 +385,9 @@ impl Program {
             true => round.answers.push(receipt(&self.request, &answer)),
             false => parts.replies.hold(
                 parts.now,
-                (self.group, self.id, self.request.session),
+                self.group,
+                self.id,
+                self.request.session,
                 answer,
                 reply.into(),
             ),

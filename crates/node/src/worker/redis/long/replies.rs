@@ -95,7 +95,9 @@ impl Replies {
     pub(super) fn hold(
         &mut self,
         now: Monotonic,
-        (group, id, request): (GroupId, u64, u64),
+        group: GroupId,
+        id: u64,
+        request: u64,
         answer: RedisAnswer,
         pieces: VecDeque<Bytes>,
     ) {

@@ -13,6 +13,7 @@ use ringfort_request::{Context, Operation, Principal, RequestResult, Trace};
 use ringfort_types::{GroupId, Key, Monotonic, NamespaceId, NodeNumber, Version};
 
 use super::admission::room_for;
+use super::leadership::transfers::Transfers;
 use super::leadership::transfers::transfers;
 use super::replicas::table::{Quiet, Slot};
 use super::requests::command::Command;
@@ -20,7 +21,6 @@ use super::requests::waiter::Waiter;
 use super::{Replicas, Stores, Worker};
 use crate::guard::NodeGuard;
 use crate::spills::Spills;
-use crate::worker::leadership::transfers::Transfers;
 
 /// Time limit of a proposal to the catalog.
 const PROPOSAL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);

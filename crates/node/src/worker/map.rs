@@ -8,8 +8,7 @@ use ringfort_raft::{Reads, Settings};
 use ringfort_request::redis::Events;
 use ringfort_types::{Epoch, GroupId, Monotonic, NodeNumber, ShardId};
 
-use super::Worker;
-use super::config::LEADERLESS_TIMEOUTS;
+use super::{LEADERLESS_TIMEOUTS, Worker};
 
 impl Worker {
     /// Returns a node, and an epoch by which it routed requests, that this node's member has to know ([`crate::Member::handle_epoch`]).

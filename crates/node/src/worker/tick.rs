@@ -2,16 +2,12 @@
 
 use ringfort_types::{GroupId, Monotonic};
 
-use super::Worker;
 use super::leadership::transfers::{Transfers, transfers};
 use super::maintenance::stream_space::StreamSpace;
-use super::replicas::stores::stores;
 use super::replicas::table::Quiet;
-use super::requests::answers::answers;
 use super::status::is_led;
+use super::{Answers, Stores, Worker, answers, stores};
 use crate::guard::NodeGuard;
-use crate::worker::replicas::stores::Stores;
-use crate::worker::requests::answers::Answers;
 
 impl Worker {
     /// Advances the time. The host calls it about every 20 ms.

@@ -10,16 +10,12 @@ use ringfort_request::{GetResult, Operation, Refusal, RequestResult, Response, S
 use ringfort_types::{GroupId, Key, Monotonic};
 
 use super::replicas::spilling;
-use super::replicas::stores::stores;
-use super::requests::answers::answers;
 use super::requests::table::Wanted;
 use super::requests::waiter::Waiter;
-use super::{Worker, WorkerError};
+use super::{Answers, Stores, Worker, WorkerError, answers, stores};
 use crate::handle::Handle;
 use crate::pending::{Kind, result_of};
 use crate::spills::Spills;
-use crate::worker::replicas::stores::Stores;
-use crate::worker::requests::answers::Answers;
 use crate::{clocks, downtime};
 
 impl Worker {

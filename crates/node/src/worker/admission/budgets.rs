@@ -10,9 +10,7 @@ use super::disk::{DiskAdmission, under_way};
 use super::memory_budget::{MemoryReport, MemoryShare};
 use crate::eviction::EvictionState;
 use crate::worker::maintenance::eviction::Policy;
-use crate::worker::maintenance::flush::Flushes;
-use crate::worker::redis::Rounds;
-use crate::worker::{Replicas, WorkerConfig};
+use crate::worker::{Flushes, Replicas, Rounds, WorkerConfig};
 
 /// At most this fraction of the disk is reserved for a snapshot that arrives beside the old files of its store.
 const COPY_SHARE: u64 = 16;

@@ -17,8 +17,8 @@ use super::shard::{Queued, Shard};
 use super::shared_reserve::Draw;
 use crate::guard::NodeGuard;
 use crate::pending::Kind;
+use crate::worker::Replicas;
 use crate::worker::quotas::Verdict;
-use crate::worker::replicas::table::Replicas;
 use crate::worker::requests::command::Command;
 
 /// When a command may enter its replica's queue.

@@ -18,10 +18,9 @@ use super::peer_budgets::PeerDiskSpace;
 use crate::guard::NodeGuard;
 use crate::limits::PeerWorker;
 use crate::outbox::Outbox;
-use crate::worker::WorkerConfig;
 use crate::worker::maintenance::eviction::Eviction;
 use crate::worker::maintenance::stream_space::StreamSpace;
-use crate::worker::replicas::table::Replicas;
+use crate::worker::{Replicas, WorkerConfig};
 
 /// How often this worker announces its free space to other nodes. It does so at once when the space runs out or comes back.
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);

@@ -10,9 +10,7 @@ use super::shard::{Queued, Shard, prospect_of};
 use crate::pending::Kind;
 use crate::worker::maintenance::eviction::{Prospect, nodes_of};
 use crate::worker::quotas::QuotaState;
-use crate::worker::replicas::placement::Placement;
-use crate::worker::replicas::table::Replicas;
-use crate::worker::{WorkerConfig, WorkerStats};
+use crate::worker::{Placement, Replicas, WorkerConfig, WorkerStats};
 
 /// Admission for one group at one moment. It changes the budgets, the quotas and the counters, and only reads the replicas.
 pub(in crate::worker) struct Gate<'a> {

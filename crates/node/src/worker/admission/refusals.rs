@@ -11,9 +11,9 @@ use super::disk::{DiskAdmission, Full};
 use super::memory::FullMemory;
 use super::shard::{Shard, prospect_of};
 use crate::pending::Kind;
+use crate::worker::Replicas;
 use crate::worker::maintenance::eviction::Prospect;
 use crate::worker::maintenance::stream_space::{StreamSpace, space_of};
-use crate::worker::replicas::table::Replicas;
 
 const REMEDY: &str = "free space there, or delete keys; deletes and reads still work";
 /// The remedy if no majority of the logs takes entries.

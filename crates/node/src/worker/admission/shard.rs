@@ -7,9 +7,8 @@ use ringfort_types::{GroupId, NodeNumber, ReplicaId};
 
 use super::disk::{DiskAdmission, Full};
 use super::memory::FullMemory;
-use crate::worker::WorkerConfig;
 use crate::worker::maintenance::eviction::{Prospect, nodes_of};
-use crate::worker::replicas::table::Replicas;
+use crate::worker::{Replicas, WorkerConfig};
 
 /// Why a shard's tables have too many unmerged files. The remaining flushes are then left to deletes, which may be what makes a compaction
 /// fit on the disk.

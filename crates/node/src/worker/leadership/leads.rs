@@ -16,10 +16,8 @@ use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId, ShardId, Term};
 
 use crate::forward::Forwarder;
 use crate::outbox::Outbox;
-use crate::worker::WorkerConfig;
-use crate::worker::peers::forwarding::Forwarding;
-use crate::worker::replicas::placement::Placement;
 use crate::worker::replicas::table::{OpenReplica, Replicas};
+use crate::worker::{Forwarding, Placement, WorkerConfig};
 
 /// How often this worker announces the shards that it leads. Changes are announced at once. Repeating reaches nodes that missed an
 /// announcement or have restarted.

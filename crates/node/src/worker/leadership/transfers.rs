@@ -4,11 +4,7 @@ use ringfort_retry::Routes;
 use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId};
 
 use super::leads::Leaders;
-use crate::worker::WorkerConfig;
-use crate::worker::admission::DiskAdmission;
-use crate::worker::redis::Rounds;
-use crate::worker::replicas::placement::Placement;
-use crate::worker::replicas::table::Replicas;
+use crate::worker::{DiskAdmission, Placement, Replicas, Rounds, WorkerConfig};
 
 pub(in crate::worker) struct Transfers<'a> {
     pub(in crate::worker) config: &'a WorkerConfig,

@@ -13,7 +13,7 @@ use ringfort_types::{GroupId, Index, Monotonic, NodeNumber, ReplicaId};
 
 use super::spread::{CALM_FOR, HEARD_WITHIN};
 use super::transfers::Transfers;
-use crate::worker::replicas::table::Replicas;
+use crate::worker::Replicas;
 
 /// Time between two looks.
 const LOOK_EVERY: Duration = Duration::from_millis(250);

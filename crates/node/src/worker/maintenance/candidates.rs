@@ -7,8 +7,7 @@ use ringfort_replica::{Evictable, EvictionPlace, MachineError};
 use ringfort_types::{GroupId, Monotonic};
 
 use crate::eviction::{Candidate, Candidates, KEY_OVERHEAD_BYTES};
-use crate::worker::Stores;
-use crate::worker::replicas::table::Replicas;
+use crate::worker::{Replicas, Stores};
 
 /// The most keys of one search. It limits how long the worker is busy.
 const KEYS_MAX: usize = 4096;

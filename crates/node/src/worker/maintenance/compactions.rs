@@ -5,8 +5,7 @@ use ringfort_types::{GroupId, Monotonic};
 use super::flush::Flushes;
 use crate::pace::{Pace, Restraint};
 use crate::reclaim::{Garbage, RewriteBudget, is_worth_writing};
-use crate::worker::Replicas;
-use crate::worker::admission::DiskAdmission;
+use crate::worker::{DiskAdmission, Replicas};
 
 /// While the disk is short of room, a store is written again once this fraction of its size was removed.
 const RECLAIM_SHARE: u64 = 16;

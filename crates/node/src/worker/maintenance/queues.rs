@@ -8,9 +8,7 @@ use std::time::Duration;
 use ringfort_replica::QueueFigures;
 use ringfort_types::{GroupId, Monotonic};
 
-use crate::worker::Stores;
-use crate::worker::replicas::table::Replicas;
-use crate::worker::requests::fetch::Fetches;
+use crate::worker::{Fetches, Replicas, Stores};
 
 /// A tick begins no further step after this much work, which is counted in reads of small records.
 const TICK_WORK: u64 = 128;

@@ -11,9 +11,7 @@ use ringfort_types::{BootId, GroupId, Monotonic, NodeNumber, ReplicaId, Term};
 use crate::heartbeats::{Heartbeats, Led};
 use crate::limits::{PeerWorker, WORKERS_MAX};
 use crate::outbox::Outbox;
-use crate::worker::admission::DiskAdmission;
-use crate::worker::replicas::placement::Placement;
-use crate::worker::{Replicas, WorkerConfig, WorkerStats};
+use crate::worker::{DiskAdmission, Placement, Replicas, WorkerConfig, WorkerStats};
 
 /// The parts of a worker that coalesced heartbeats use.
 pub(in crate::worker) struct Coalescing<'a> {

@@ -21,7 +21,7 @@ use ringfort_replica::{Replica, Ticket};
 use ringfort_types::{GroupId, Monotonic, NodeNumber, ReplicaId, Term};
 
 use crate::outbox::Outbox;
-use crate::worker::replicas::table::Replicas;
+use crate::worker::Replicas;
 
 /// An answer is late after this time and one and a half round trips to its zone. Only ticks notice that.
 const PATIENCE: Duration = Duration::from_millis(10);

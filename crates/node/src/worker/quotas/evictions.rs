@@ -14,7 +14,7 @@ use super::account::Account;
 use super::ledger::Ledger;
 use super::reports::REPEAT_MAX;
 use super::turn::Turn;
-use crate::worker::replicas::table::Replicas;
+use crate::worker::Replicas;
 
 /// How often the hands of a nearly full cache renew their offers while nothing has to be evicted.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);

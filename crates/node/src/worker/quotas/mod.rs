@@ -29,10 +29,8 @@ use ringfort_request::quota::{Quotas, QuotasStatus, QuotasVersion};
 use ringfort_request::{Decision, Operation, TxnStep, UsageFigures, UsageReport};
 use ringfort_types::{GroupId, Monotonic, NodeNumber, ShardId};
 
-use super::WorkerConfig;
-use super::admission::DiskAdmission;
-use super::replicas::table::Replicas;
 use super::requests::waiter::Waiter;
+use super::{DiskAdmission, Replicas, WorkerConfig};
 use crate::outbox::Outbox;
 use crate::pending::Pending;
 use account::Account;

@@ -4,7 +4,7 @@ use ringfort_engine::StorageEngine;
 use ringfort_replica::{MachineError, Replica};
 use ringfort_types::{GroupId, Monotonic, ShardId};
 
-use crate::worker::replicas::table::Replicas;
+use crate::worker::Replicas;
 
 pub(super) struct Turn<'a> {
     pub(super) now: Monotonic,

@@ -5,7 +5,7 @@ use ringfort_request::{Cause, Code, Refusal, RequestResult, Stage, Stages};
 use super::queue::Waiting;
 use super::rounds::Proposed;
 use crate::guard::NodeGuard;
-use crate::worker::requests::answers::Answers;
+use crate::worker::Answers;
 
 impl Answers<'_> {
     /// Answers the requests of a round whose entry has been applied, or has failed.

@@ -38,11 +38,10 @@ use ringfort_request::redis::RedisRequest;
 use ringfort_request::{Context, RequestResult};
 use ringfort_types::{GroupId, Monotonic, ShardId};
 
-use super::Worker;
 use super::requests::waiter::Waiter;
+use super::{Gate, Worker, gate};
 use crate::guard::NodeGuard;
 use crate::pending::Kind;
-use crate::worker::admission::{Gate, gate};
 use bounds::{LONG_WORK, TURN_WORK};
 use event::Event;
 pub use long::LongProgram;

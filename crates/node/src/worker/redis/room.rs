@@ -14,10 +14,9 @@ use ringfort_types::GroupId;
 
 use super::reply_pace::ReplyPace;
 use crate::pending::Kind;
-use crate::worker::WorkerConfig;
 use crate::worker::admission::{Demand, DiskAdmission, Full, Gate, Limit, Shard, growth, judge};
 use crate::worker::quotas::Verdict;
-use crate::worker::replicas::table::Replicas;
+use crate::worker::{Replicas, WorkerConfig};
 
 /// By how much exempt programs may let the data of a full node grow, over all its workers. It is a quarter of the smallest reserve.
 const EXEMPT_BYTES_MAX: u64 = 8 << 20;

@@ -9,7 +9,7 @@ use ringfort_request::redis::keys::{self, CollectionHead, Kind};
 use ringfort_request::redis::{Obstacle, Store};
 use ringfort_types::{GroupId, Monotonic, ShardTime, Version};
 
-use crate::worker::replicas::table::Replicas;
+use crate::worker::Replicas;
 
 /// The work that one poll spends on consumer groups.
 const WORK_MAX: Duration = Duration::from_millis(2);

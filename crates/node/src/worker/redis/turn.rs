@@ -19,9 +19,8 @@ use crate::guard::NodeGuard;
 use crate::pending::{Kind, Pending};
 use crate::worker::admission::{Demand, DiskAdmission, Shard, judge};
 use crate::worker::quotas::Ledger;
-use crate::worker::replicas::table::Replicas;
 use crate::worker::requests::waiter::Waiter;
-use crate::worker::{RoundStats, WorkerConfig};
+use crate::worker::{Replicas, RoundStats, WorkerConfig};
 
 pub(super) struct Turn<'a> {
     pub(super) group: GroupId,

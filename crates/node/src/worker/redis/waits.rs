@@ -17,7 +17,7 @@ use ringfort_request::{Cause, Refusal, RequestResult};
 use ringfort_types::{GroupId, Monotonic, Version};
 
 use super::sight::{Lookout, Sight};
-use crate::worker::replicas::table::Replicas;
+use crate::worker::Replicas;
 use crate::worker::requests::waiter::Waiter;
 
 /// The most memory that the waits of a worker may take.

@@ -12,9 +12,7 @@ use ringfort_types::{FeatureLevel, GroupId, Monotonic, NodeNumber, ReplicaId, Sh
 use crate::downtime::Unreported;
 use crate::guard::NodeGuard;
 use crate::outbox::Outbox;
-use crate::worker::requests::stale::StaleReads;
-use crate::worker::submissions::Submissions;
-use crate::worker::{Replicas, WorkerConfig, WorkerStats, describe};
+use crate::worker::{Replicas, StaleReads, Submissions, WorkerConfig, WorkerStats, describe};
 
 /// The shards of one outage elect their leaders within about this time, and share a message.
 const REPORT_AFTER: Duration = Duration::from_secs(1);

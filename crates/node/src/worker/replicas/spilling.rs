@@ -8,8 +8,7 @@ use ringfort_types::{GroupId, Monotonic};
 
 use super::table::OpenReplica;
 use crate::spills::{Reader, SpillEvent, Spills};
-use crate::worker::admission::DiskAdmission;
-use crate::worker::{Replicas, WorkerConfig, WorkerStats, name_of};
+use crate::worker::{DiskAdmission, Replicas, WorkerConfig, WorkerStats, name_of};
 
 /// A peer may be this many bytes behind, or twice the size of its store. A peer that is further behind is better served by a new snapshot.
 const SPILL_BYTES_MIN: u64 = 1 << 30;

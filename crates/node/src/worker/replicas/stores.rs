@@ -15,15 +15,11 @@ use super::closed::{Reason, closed};
 use super::placement::Placement;
 use super::table::{OpenReplica, Slot};
 use crate::outbox::Outbox;
-use crate::worker::admission::DiskAdmission;
 use crate::worker::maintenance::flush::{Flushes, Record};
-use crate::worker::redis::Rounds;
-use crate::worker::requests::answers::{Answers, answers};
-use crate::worker::requests::table::RequestTable;
 use crate::worker::submissions::{Submissions, Writes};
 use crate::worker::{
-    ClosedGroup, RESTORE, Replicas, WorkerConfig, WorkerStats, describe, has_others, name_of,
-    reason_of,
+    Answers, ClosedGroup, DiskAdmission, RESTORE, Replicas, RequestTable, Rounds, WorkerConfig,
+    WorkerStats, answers, describe, has_others, name_of, reason_of,
 };
 
 /// The parts of a worker that change when a replica begins, is flushed or ends. A replica that ends has its waiting requests answered at

@@ -24,9 +24,7 @@ use super::waiter::Waiter;
 use crate::outbox::Outbox;
 use crate::pending::{Kind, Waiting};
 use crate::worker::peers::replies;
-use crate::worker::redis::Rounds;
-use crate::worker::submissions::Submissions;
-use crate::worker::{WorkerConfig, WorkerStats};
+use crate::worker::{Rounds, Submissions, WorkerConfig, WorkerStats};
 
 /// The parts of a worker that an answer passes on its way. No replica changes.
 pub(in crate::worker) struct Answers<'a> {

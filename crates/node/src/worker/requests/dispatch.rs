@@ -16,9 +16,8 @@ use super::waiter::Waiter;
 use crate::guard::NodeGuard;
 use crate::handle::Handle;
 use crate::pending::Kind;
-use crate::worker::Worker;
 use crate::worker::admission::{Admitted, Gate, Queued, gate, unqueued};
-use crate::worker::replicas::stores::{Stores, stores};
+use crate::worker::{Stores, Worker, stores};
 
 impl Worker {
     /// Handles a client's request. Returns the result if it is known at once. Otherwise calls `waiter`, and the result comes later with

@@ -26,10 +26,8 @@ use super::waiter::Waiter;
 use crate::forward::Forwarder;
 use crate::pending::Kind;
 use crate::worker::admission::refused;
-use crate::worker::leadership::leads::Leaders;
-use crate::worker::peers::forwarding::Forwarding;
 use crate::worker::quotas::QuotaState;
-use crate::worker::{Replicas, WorkerConfig, WorkerStats};
+use crate::worker::{Forwarding, Leaders, Replicas, WorkerConfig, WorkerStats};
 
 /// With this many reads under way, puts without a condition wait too. Only the requests that wait here limit the reads.
 const BLIND_READS_MAX: u64 = 1024;

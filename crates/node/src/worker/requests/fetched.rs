@@ -7,8 +7,7 @@ use ringfort_types::Monotonic;
 use super::fetch::Waiting;
 use super::routing::{Routing, routing};
 use super::waiter::Waiter;
-use crate::worker::Worker;
-use crate::worker::replicas::stores::{Stores, stores};
+use crate::worker::{Stores, Worker, stores};
 
 /// A request is executed after it was fetched this many times even if not all it reads is in memory, because the cache may be too small.
 const FETCHES_MAX: u32 = 8;

@@ -19,10 +19,7 @@ use super::routing::Routing;
 use super::waiter::Waiter;
 use crate::forward::Forwarder;
 use crate::pace::Pace;
-use crate::worker::Stores;
-use crate::worker::leadership::leads::Leaders;
-use crate::worker::maintenance::retention::Retention;
-use crate::worker::peers::forwarding::Forwarding;
+use crate::worker::{Forwarding, Leaders, Retention, Stores};
 
 /// The most reads that wait on one worker.
 const WAITING_MAX: usize = 1 << 17;

@@ -21,8 +21,7 @@ use super::stale::StaleReads;
 use crate::forward::Forwarder;
 use crate::guard::NodeGuard;
 use crate::listing::{Ahead, Fetch, Listing};
-use crate::worker::peers::forwarding::Forwarding;
-use crate::worker::{Replicas, Stores, WorkerConfig};
+use crate::worker::{Forwarding, Replicas, Stores, WorkerConfig};
 
 /// Shards in which all listings together read ahead. More would push each other's records out of the cache.
 pub(super) const AHEAD_SHARDS_MAX: usize = 128;

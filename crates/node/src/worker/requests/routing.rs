@@ -8,9 +8,7 @@ use ringfort_types::{GroupId, Key, ReplicaId, ShardId, Term};
 
 use crate::forward::Forwarder;
 use crate::guard::NodeGuard;
-use crate::worker::leadership::leads::Leaders;
-use crate::worker::peers::forwarding::Forwarding;
-use crate::worker::{Replicas, WorkerConfig};
+use crate::worker::{Forwarding, Leaders, Replicas, WorkerConfig};
 
 /// Where a request for a shard is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,9 +15,9 @@ use ringfort_replica::{
 use ringfort_request::redis::{Obstacle, RedisRequest, keys};
 use ringfort_types::{GroupId, Monotonic, ShardTime, Term};
 
+use crate::worker::Replicas;
 use crate::worker::redis::progress::FETCHES_MAX;
 use crate::worker::redis::queue::Pause;
-use crate::worker::replicas::table::Replicas;
 
 /// Each snapshot of a database costs its writes a little, so further listings wait.
 const PER_DATABASE_MAX: usize = 4;

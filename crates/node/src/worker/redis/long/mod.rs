@@ -25,7 +25,7 @@ use ringfort_types::{GroupId, Monotonic, Term};
 
 use super::bounds::ABANDONED_AFTER;
 use super::room::Shortage;
-use crate::worker::replicas::table::Replicas;
+use crate::worker::Replicas;
 use listings::{Listings, Memory};
 pub(super) use program::owner_of;
 use program::{Need, Phase, Program, inline_bytes_max};

@@ -10,7 +10,7 @@ use ringfort_request::redis::RedisRequest;
 use ringfort_types::{Monotonic, ShardTime};
 
 use super::{LongPrograms, owner_of};
-use crate::worker::replicas::table::Replicas;
+use crate::worker::Replicas;
 
 /// A long Redis program that holds its database.
 #[derive(Clone, Debug)]

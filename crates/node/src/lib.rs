@@ -166,7 +166,6 @@ pub mod report;
 mod resend;
 mod snapshot_rate;
 mod spills;
-mod view;
 mod worker;
 
 pub use catch_up::{CatchUp, PeerReports};

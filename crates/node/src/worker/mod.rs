@@ -133,7 +133,7 @@ pub struct Worker {
     pub(crate) pace: Pace,
     submissions: Submissions,
     pub(crate) flushes: Flushes,
-    pub(crate) retention: Retention,
+    retention: Retention,
     surveys: Surveys,
     snapshot_rate: SnapshotRateLimiter,
     spills: Spills,

@@ -46,7 +46,7 @@ pub(in crate::worker) struct Surveys {
 }
 
 /// The streams of the shards that a worker leads.
-pub(crate) fn led(replicas: &Replicas, now: Monotonic) -> LedQueues {
+pub(in crate::worker) fn led(replicas: &Replicas, now: Monotonic) -> LedQueues {
     let mut all = LedQueues::default();
     for (_, replica) in replicas.open_shards().filter(|(_, replica)| replica.leads()) {
         match replica.queue_figures(now) {

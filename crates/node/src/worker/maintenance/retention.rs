@@ -22,7 +22,7 @@ const SQUEEZED_BYTES_MIN: u64 = 1 << 20;
 const MEMORY_SHARE: u64 = 8;
 
 #[derive(Debug, Default)]
-pub(crate) struct Retention {
+pub(in crate::worker) struct Retention {
     due: Monotonic,
     /// How often the budget is halved, and when that was last decided.
     halvings: u32,
@@ -31,7 +31,7 @@ pub(crate) struct Retention {
     asked: BTreeMap<GroupId, (u64, Monotonic)>,
     fetches: BTreeMap<GroupId, u8>,
     /// The number of trims that this worker has asked for.
-    pub(crate) trims: u64,
+    pub(in crate::worker) trims: u64,
     /// The size that each history may reach, whatever the sizes of the other histories.
     pub(in crate::worker) share_bytes: u64,
     /// The size to which the largest histories would be cut if a node lacked room now.

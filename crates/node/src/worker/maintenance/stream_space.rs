@@ -34,7 +34,7 @@ impl std::iter::Sum for StreamSpace {
 }
 
 /// The space of all replicas of a worker.
-pub(crate) fn space_of(replicas: &Replicas) -> StreamSpace {
+pub(in crate::worker) fn space_of(replicas: &Replicas) -> StreamSpace {
     let shards = replicas.groups().iter().filter(|group| **group != GroupId::CATALOG);
     let open = shards.filter_map(|group| replicas.replica(*group));
     open.map(|it| StreamSpace { stream_bytes: it.stream_bytes(), data_bytes: it.size().bytes })

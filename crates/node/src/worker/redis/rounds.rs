@@ -250,7 +250,11 @@ impl Rounds {
         self.clock_id = u64::try_from(cluster.0 % u128::from(u64::MAX)).unwrap_or(0);
     }
 
-    pub(crate) fn long_programs(&self, now: Monotonic, replicas: &Replicas) -> Vec<LongProgram> {
+    pub(in crate::worker) fn long_programs(
+        &self,
+        now: Monotonic,
+        replicas: &Replicas,
+    ) -> Vec<LongProgram> {
         self.long.describe(now, replicas)
     }
 

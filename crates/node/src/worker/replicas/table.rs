@@ -223,7 +223,7 @@ impl Replicas {
     }
 
     /// As [`Replicas::get`], without the cost of a refusal.
-    pub(crate) fn replica(&self, group: GroupId) -> Option<&Replica> {
+    pub(in crate::worker) fn replica(&self, group: GroupId) -> Option<&Replica> {
         match self.slot(group)? {
             Slot::Open(open) => Some(&open.replica),
             _ => None,
@@ -326,7 +326,7 @@ impl Replicas {
     }
 
     /// The open replicas of shards, in order.
-    pub(crate) fn open_shards(&self) -> impl Iterator<Item = (ShardId, &Replica)> {
+    pub(in crate::worker) fn open_shards(&self) -> impl Iterator<Item = (ShardId, &Replica)> {
         self.own.iter().filter_map(|group| Some((group.shard()?, self.replica(*group)?)))
     }
 

@@ -48,8 +48,7 @@ impl Worker {
         // Members that hold no shard are nodes as well.
         let members = map.members().map(|member| member.number);
         self.placement.nodes.extend(members.filter(|number| *number != self.config.node));
-        let done = self.stores().handle_placement(GroupId::CATALOG, map.catalog(), is_first);
-        self.stores().report_placed(GroupId::CATALOG, done, true);
+        self.stores().place(GroupId::CATALOG, map.catalog(), is_first, true);
     }
 
     /// Handles the groups whose placement has changed since an earlier map.
@@ -58,8 +57,7 @@ impl Worker {
         self.forwarder.due = true;
         for ((group, new), (_, old)) in map.groups().zip(earlier.groups()) {
             if !new.is_copy_of(old) {
-                let done = self.stores().handle_placement(group, new, false);
-                self.stores().report_placed(group, done, true);
+                self.stores().place(group, new, false, true);
             }
         }
         // A removed node is expected until its last replica is replaced.
@@ -82,8 +80,7 @@ impl Worker {
         let is_first = !std::mem::replace(&mut self.placement.is_known, true);
         for (shard, placement) in (0..).map(ShardId).zip(shards) {
             let group = GroupId::of_shard(shard);
-            let done = self.stores().handle_placement(group, placement, is_first);
-            self.stores().report_placed(group, done, true);
+            self.stores().place(group, placement, is_first, true);
         }
     }
 

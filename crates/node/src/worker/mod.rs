@@ -3,7 +3,16 @@
 //! The host passes in requests, frames and completions, then calls [`Worker::poll`] once per turn. All commands enqueued for a shard become
 //! one log entry, and all entries of the turn become one submission to the log. Committed entries are applied, and their requests answered.
 //!
-//! The state is divided into parts, each with a file of its own. The methods of `Worker` in a file work on that file's part first.
+//! The state is divided into parts, and `Worker` only connects them. No part imports `Worker`. A method of a part takes the other parts that
+//! it needs as parameters. Where several methods need the same parts, a *view* borrows those parts, and its fields show which may change:
+//!
+//! | view | purpose |
+//! | --- | --- |
+//! | [`Answers`] | delivers answers to their waiters |
+//! | [`Stores`] | creates, flushes, closes and removes replicas |
+//! | [`Gate`], [`Budgets`] | admit writes, and take the host's measurements |
+//!
+//! A method such as [`Worker::stores`] lends a view. A macro such as `stores!` does the same, and leaves the other parts free for the call.
 //!
 //! | folder | content |
 //! | --- | --- |
@@ -16,7 +25,7 @@
 //! | [`peers`] | frames, heartbeats, term checks and requests between nodes |
 //! | [`maintenance`] | flushes, compactions, eviction, retention and surveys |
 //!
-//! [`turn`] and [`tick`] order the work of these parts, and [`submissions`] passes their writes to the log.
+//! [`turn`], [`tick`] and [`map`] order the work of these parts, and [`submissions`] passes their writes to the log.
 
 use std::collections::VecDeque;
 

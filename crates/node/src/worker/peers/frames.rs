@@ -1,5 +1,5 @@
-//! Frames from other nodes, which carry Raft messages, heartbeats, announcements, requests and answers; and changes of the connections to
-//! other nodes.
+//! Frames from other nodes, which carry Raft messages, heartbeats, announcements, requests and answers; changes of the connections to
+//! other nodes; and the steps that concern them when this node is slow or stops.
 
 use ringfort_cluster::SlowNodes;
 use ringfort_proto::peer::{self, Channel, Frame};

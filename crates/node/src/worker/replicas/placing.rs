@@ -8,7 +8,7 @@ use super::table::Slot;
 use crate::worker::{ClosedGroup, LifecycleError, RESTORE_LOG, Stores, name_of, reason_of};
 
 /// A replica that was created.
-pub(in crate::worker) struct Made {
+struct Made {
     replica: ReplicaId,
     /// An earlier replica of the group was here.
     replaces_other: bool,
@@ -22,21 +22,22 @@ impl Stores<'_> {
         }
         if let Some(map) = self.placement.map.clone() {
             for (group, placement) in map.groups() {
-                let done = self.handle_placement(group, placement, false);
-                self.report_placed(group, done, false);
+                self.place(group, placement, false, false);
             }
         }
     }
 
-    /// Reports the replica that was created, or why none could be. With `news` false, a reason that was reported before is not repeated.
-    pub(in crate::worker) fn report_placed(
+    /// Follows the newest placement of a group, and reports the replica that was created, or why none could be. With `news` false, a
+    /// reason that was reported before is not repeated.
+    pub(in crate::worker) fn place(
         &mut self,
         group: GroupId,
-        done: Result<Option<Made>, LifecycleError>,
+        placement: &ShardPlacement,
+        is_first: bool,
         news: bool,
     ) {
         let name = name_of(group);
-        match done {
+        match self.handle_placement(group, placement, is_first) {
             // That a node receives a shard is no news. That it lost one was.
             Ok(Some(made)) if made.replaces_other => {
                 let made = made.replica;
@@ -50,7 +51,7 @@ impl Stores<'_> {
 
     /// Handles the newest placement of a group. `is_first` means that none was known since the start. Returns the replica that is created,
     /// if any.
-    pub(in crate::worker) fn handle_placement(
+    fn handle_placement(
         &mut self,
         group: GroupId,
         placement: &ShardPlacement,

@@ -80,7 +80,7 @@ pub(in crate::worker) struct OpenReplica {
 
 /// All replicas of a worker.
 pub(crate) struct Replicas {
-    pub(crate) engine: Box<dyn StorageEngine>,
+    pub(in crate::worker) engine: Box<dyn StorageEngine>,
     pub(in crate::worker) settings: ReplicaSettings,
     /// The saved clocks of the shards.
     pub(in crate::worker) clocks: Clocks,

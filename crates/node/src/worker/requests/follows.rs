@@ -19,6 +19,7 @@ use super::routing::Routing;
 use super::waiter::Waiter;
 use crate::forward::Forwarder;
 use crate::pace::Pace;
+use crate::worker::replicas::table::OpenReplica;
 use crate::worker::{Forwarding, Leaders, Retention, Stores};
 
 /// The most reads that wait on one worker.
@@ -123,10 +124,8 @@ impl Following<'_> {
         let follows = &mut *self.follows;
         if result.is_none() {
             if follows.len >= WAITING_MAX {
-                return Some(Err(Refusal::new(
-                    Code::Overloaded,
-                    "too many reads wait on this worker",
-                )));
+                let detail = "too many reads wait on this worker";
+                return Some(Err(Refusal::new(Code::Overloaded, detail)));
             }
             follows.len += 1;
             follows.quiet.remove(&group);
@@ -154,13 +153,7 @@ impl Following<'_> {
 
     /// Of the consumers of a group, only the one that has waited longest is tried. Its claim has the next one tried.
     fn try_group(&mut self, now: Monotonic, group: GroupId, is_survey: bool) {
-        let any_news = self
-            .stores
-            .replicas
-            .get(group)
-            .ok()
-            .filter(|open| open.replica.serves())
-            .map(|open| open.replica.any_news());
+        let any_news = self.serving(group).map(|open| open.replica.any_news());
         if !is_survey && any_news.is_some() && self.follows.quiet.get(&group) == any_news.as_ref() {
             return;
         }
@@ -169,13 +162,7 @@ impl Following<'_> {
         let mut tried = BTreeSet::new();
         let (mut results, mut bytes) = (Vec::new(), 0);
         let ended = waiting.extract_if(.., |(read, _)| {
-            let news = self
-                .stores
-                .replicas
-                .get(group)
-                .ok()
-                .filter(|open| open.replica.serves())
-                .map(|open| open.replica.news(&read.what));
+            let news = self.serving(group).map(|open| open.replica.news(&read.what));
             let is_idle = read.seen.is_some() && news.is_some() && now < read.waits_until;
             // A lease may have ended.
             let has_news = read.seen != news || is_survey && read.consumers().is_some();
@@ -206,12 +193,7 @@ impl Following<'_> {
             self.follows.waiting.insert(group, waiting);
         }
         for ((_, waiter), result) in ended.into_iter().zip(results) {
-            match (
-                waiter,
-                group.shard().filter(|shard| {
-                    !self.stores.replicas.of_shard(*shard).is_ok_and(|open| open.replica.serves())
-                }),
-            ) {
+            match (waiter, group.shard().filter(|_| self.serving(group).is_none())) {
                 (Waiter::Peer { node, id, .. }, Some(shard)) => {
                     let Stores { config, replicas, .. } = &self.stores;
                     let (forwarder, leaders) = (self.forwarder, self.leaders);
@@ -221,6 +203,10 @@ impl Following<'_> {
                 (waiter, _) => self.stores.answers().answer(waiter, result),
             }
         }
+    }
+
+    fn serving(&self, group: GroupId) -> Option<&OpenReplica> {
+        self.stores.replicas.get(group).ok().filter(|open| open.replica.serves())
     }
 
     fn try_read(
@@ -252,10 +238,9 @@ impl Following<'_> {
                     match &mut **shard {
                         ShardAnswer::Backup(page) => page.restraint = self.pace.restraint(now).0,
                         ShardAnswer::Mirror(state) => {
-                            let retention = self.retention;
-                            state.history_share_bytes = retention.share_bytes;
+                            state.history_share_bytes = self.retention.share_bytes;
                             state.history_safe_bytes =
-                                state.history_safe_bytes.min(retention.halved_bytes_max);
+                                state.history_safe_bytes.min(self.retention.halved_bytes_max);
                         }
                         _ => {}
                     }

@@ -193,13 +193,8 @@ impl LargeWrites {
         let bytes = value_bytes(command.operations);
         let all = Queued { requests: 0, bytes: gate.replicas.load().bytes + self.bytes + bytes };
         gate.admit_arrival(command.kind, all)?;
-        let verdict = gate.quotas.judge(
-            gate.now,
-            gate.replicas,
-            command.group,
-            command.operations,
-            command.step,
-        );
+        let &Command { group, operations, step, .. } = command;
+        let verdict = gate.quotas.judge(gate.now, gate.replicas, group, operations, step);
         let quota = if let Some(Verdict::Wait(id)) = verdict { Some(id) } else { None };
         if let Some(id) = quota
             && self.by_quota.get(&id).is_some_and(|it| it.exceeds_share(QUOTA_SHARE, gate.config))
@@ -209,11 +204,11 @@ impl LargeWrites {
         gate.stats.writes_put_off += 1;
         self.push(Waiting {
             context: command.context.clone(),
-            group: command.group,
+            group,
             identity: command.identity.clone(),
             atomic: command.atomic,
-            operations: command.operations.to_vec(),
-            step: command.step.cloned(),
+            operations: operations.to_vec(),
+            step: step.cloned(),
             kind: command.kind,
             waiter: waiter(),
             bytes,
@@ -233,11 +228,8 @@ impl LargeWrites {
         let rest = self.take(
             |waiting| matches!(waiting.waiter, Waiter::Part { gathering, .. } if gathering == batch),
         );
-        refuse_waiting(
-            answers,
-            rest,
-            &Refusal::new(code, "another operation of the batch was refused"),
-        );
+        let refusal = Refusal::new(code, "another operation of the batch was refused");
+        refuse_waiting(answers, rest, &refusal);
     }
 
     /// Refuses waiting commands whose deadline has passed.

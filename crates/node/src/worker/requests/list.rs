@@ -31,17 +31,11 @@ impl Worker {
         let stale = list.consistency == Consistency::Stale;
         let is_here = |shard: &ShardId| {
             let bound = |replica: &Replica| replica.staleness_of_range(now, &range_of(&list));
-            routing!(self).place_of(*shard) == Place::Here
-                || (stale
-                    && routing!(self).serves_stale(*shard)
-                    && self.stale.is_recent(
-                        now,
-                        &mut self.replicas,
-                        context,
-                        *shard,
-                        list.max_staleness,
-                        bound,
-                    ))
+            let (routing, limit) = (routing!(self), list.max_staleness);
+            routing.place_of(*shard) == Place::Here
+                || stale
+                    && routing.serves_stale(*shard)
+                    && self.stale.is_recent(now, &mut self.replicas, context, *shard, limit, bound)
         };
         let (here, elsewhere): (Vec<_>, Vec<_>) = shards.into_iter().partition(is_here);
         if elsewhere.is_empty() {
@@ -193,9 +187,7 @@ impl Worker {
                     self.listings.queue.push_back(asked);
                     self.listings.due = true;
                 }
-                Err(ListError::Elsewhere(shard)) => {
-                    self.list_elsewhere(now, asked, shard);
-                }
+                Err(ListError::Elsewhere(shard)) => self.list_elsewhere(now, asked, shard),
                 Err(error) => {
                     let refusal = error.into_refusal(&mut self.stores());
                     self.answers().respond(ticket, Err(refusal));

@@ -22,11 +22,11 @@ fn step_until(node: &mut SimNode, holds: impl Fn(RoundStats) -> bool) {
     panic!("the program does not get that far: {:?}", node.look().stats().rounds);
 }
 
-#[test]
-fn a_long_program_names_the_node_whose_log_is_full() {
+/// Starts a node, and a long program that has staged its first piece.
+fn staging_program() -> (SimNode, Request) {
     let mut options = options(CreatedGroups::None);
     options.limits.redis_programs.piece_bytes = 100;
-    let node = &mut SimNode::start(SimDisk::new(113), options, Monotonic(1)).unwrap();
+    let mut node = SimNode::start(SimDisk::new(113), options, Monotonic(1)).unwrap();
     node.settle().unwrap();
     let pairs = (0..50).flat_map(|key| [Bytes::from(format!("key-{key}")), vec![7; 200].into()]);
     let arguments = Vec::from_iter([Bytes::from("MSET")].into_iter().chain(pairs));
@@ -42,18 +42,44 @@ fn a_long_program_names_the_node_whose_log_is_full() {
     };
     let (now, request) = (node.now, Request::Redis(keys::shard_of(0, SHARDS), request.into()));
     assert_eq!(node.worker().request(now, &context(now), request.clone(), numbered(1)), None);
-    step_until(node, |stats| stats.pieces > 0);
-    node.worker().budgets().handle_headroom(Headroom::Exhausted);
-    step_until(node, |stats| stats.long_failures == 1);
-    node.worker().budgets().handle_headroom(Headroom::Ample);
-    node.settle().unwrap();
+    step_until(&mut node, |stats| stats.pieces > 0);
+    (node, request)
+}
 
-    // The connection repeats its request, and gets the remembered answer.
+/// Repeats the request of a program that has failed, as its connection does, and returns the remembered reply.
+fn reply_to(node: &mut SimNode, request: Request) -> String {
+    node.settle().unwrap();
+    let now = node.now;
     assert_eq!(node.worker().request(now, &context(now), request, numbered(2)), None);
     node.settle().unwrap();
     let Some((2, Ok(Response::Shard(answer)))) = node.answers.pop() else { panic!("no answer") };
     let ShardAnswer::Redis(answer) = *answer else { panic!("another answer") };
-    let reply = String::from_utf8_lossy(&answer.replies);
-    assert!(reply.starts_with("-OOM command not allowed: the log of node 0 is full"), "{reply}");
     assert!(node.look().shards().iter().all(|shard| shard.size.keys == 0));
+    String::from_utf8_lossy(&answer.replies).into_owned()
+}
+
+#[test]
+fn a_long_program_names_the_node_whose_log_is_full() {
+    let (mut node, request) = staging_program();
+    node.worker().budgets().handle_headroom(Headroom::Exhausted);
+    step_until(&mut node, |stats| stats.long_failures == 1);
+    node.worker().budgets().handle_headroom(Headroom::Ample);
+    let reply = reply_to(&mut node, request);
+    assert!(reply.starts_with("-OOM command not allowed: the log of node 0 is full"), "{reply}");
+}
+
+#[test]
+fn a_long_program_on_a_node_with_lost_files_gets_loading() {
+    let (mut node, request) = staging_program();
+    node.worker().budgets().handle_lost_files();
+    step_until(&mut node, |stats| stats.long_failures == 1);
+    node.settle().unwrap();
+
+    // A node with lost files refuses the repeated request too. The simulated files still exist, so a restart shows the remembered reply.
+    let (now, mut disk) = (node.now, node.into_disk());
+    disk.process_crash();
+    let mut node = SimNode::start(disk, options(CreatedGroups::All), now).unwrap();
+    let reply = reply_to(&mut node, request);
+    assert!(reply.starts_with("-LOADING "), "{reply}");
+    assert!(reply.contains("were deleted or moved"), "{reply}");
 }

@@ -17,12 +17,13 @@ const CRATES: [&str; 5] = [
 ];
 
 /// Folders whose files may still import each other, and why. An entry goes when its cycle is gone.
-const ALLOWED: [(&str, &str); 1] = [(
-    "crates/node/src/worker/",
-    "the parts of the worker that do not own their state yet are methods of `Worker`",
-)];
+const ALLOWED: [(&str, &str); 0] = [];
 
 pub(super) fn check(files: &[TextFile]) -> Vec<Finding> {
+    check_except(files, &ALLOWED)
+}
+
+fn check_except(files: &[TextFile], allowed: &[(&str, &str)]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut needed = BTreeSet::new();
     for src in CRATES {
@@ -30,13 +31,13 @@ pub(super) fn check(files: &[TextFile]) -> Vec<Finding> {
         for ring in rings(&imports) {
             let is_allowed =
                 |(folder, _): &&(&str, &str)| ring.iter().all(|file| file.starts_with(folder));
-            match ALLOWED.iter().find(is_allowed) {
+            match allowed.iter().find(is_allowed) {
                 Some((folder, _)) => drop(needed.insert(*folder)),
                 None => findings.push(finding(&ring, &imports, src)),
             }
         }
     }
-    let unneeded = ALLOWED.iter().filter(|(folder, _)| !needed.contains(folder));
+    let unneeded = allowed.iter().filter(|(folder, _)| !needed.contains(folder));
     findings.extend(unneeded.map(|(folder, _)| {
         let what = "has no import cycle any more: remove it from the list in tidy's cycles.rs";
         Finding::new(folder, 0, what)
@@ -124,13 +125,15 @@ fn shortest_cycle<'a>(ring: &BTreeSet<&'a str>, imports: &'a Imports) -> Vec<&'a
 mod tests {
     use super::*;
 
+    const ALLOWED: [(&str, &str); 1] = [("crates/node/src/worker/", "an example")];
+
     fn found(files: &[(&str, &str)]) -> Vec<String> {
         let file = |(path, text): &(&str, &str)| TextFile {
             path: format!("crates/{path}.rs"),
             text: (*text).to_owned(),
         };
         let files: Vec<_> = files.iter().map(file).collect();
-        check(&files).iter().map(ToString::to_string).collect()
+        check_except(&files, &ALLOWED).iter().map(ToString::to_string).collect()
     }
 
     /// The cycle that is allowed.

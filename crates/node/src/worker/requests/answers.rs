@@ -65,6 +65,7 @@ impl Answers<'_> {
     }
 
     /// Delivers an answer to its waiter.
+    #[inline]
     pub(in crate::worker) fn answer(&mut self, waiter: Waiter, result: RequestResult) {
         self.answer_after(self.requests.pending.stages_so_far(), waiter, result);
     }
@@ -161,6 +162,7 @@ impl Answers<'_> {
     }
 
     /// Answers a waiting read.
+    #[inline]
     pub(in crate::worker) fn respond(&mut self, ticket: Ticket, result: RequestResult) {
         if let Some(waiting) = self.requests.pending.take(ticket) {
             let is_page = matches!(result, Ok(Response::Page(_)));
@@ -171,6 +173,7 @@ impl Answers<'_> {
     }
 
     /// Answers a request of another node that has no waiter.
+    #[inline]
     pub(in crate::worker) fn reply(
         &mut self,
         to: NodeNumber,

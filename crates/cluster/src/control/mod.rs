@@ -41,7 +41,7 @@
 //! | 3. Compute which nodes should hold each group | `placement/src/rebalance/target.rs` | `target_placement` |
 //! | 4. Add learners, promote them, remove voters, one step at a time | `cluster/src/control/reconciler/action.rs`, `placement/src/step.rs` | `next_action`, `next_step` |
 //! | 5. Begin a move only if the replica fits on the receiver, or else let another node stand in. Stop the move before the receiver is full | `cluster/src/control/reconciler/receivers.rs`, `placement/src/room.rs` | `Receivers::fit`, `next_step_with_room` |
-//! | 6. Delete the replica that the group has removed | `node/src/worker/replicas/removal.rs` | `Worker::handle_removed` |
+//! | 6. Delete the replica that the group has removed | `node/src/worker/replicas/removal.rs` | `Stores::handle_removed` |
 //!
 //! # Invariants
 //!

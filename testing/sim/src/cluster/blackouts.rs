@@ -346,7 +346,7 @@ mod tests {
         without: Option<NodeGuard>,
     ) -> u64 {
         let mut scene = Scene::with(FIRST_SEED, nodes, |run| {
-            run.options.mutant = without.map(Mutant::WithoutNode)
+            run.options.mutant = without.map(Mutant::WithoutNode);
         });
         let leader = scene.leader;
         scene.call(leader, "SET awake 1 PX 60000");

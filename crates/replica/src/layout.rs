@@ -35,10 +35,10 @@
 //! Numbers in keys are big endian, so that their byte order is the numeric order. Numbers in values
 //! are little endian.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ringfort_engine::ValueHead;
 use ringfort_request::{Operation, TxnId};
-use ringfort_types::{NamespaceId, SessionId, ShardTime, Version};
+use ringfort_types::{NamespaceId, SessionId, ShardId, ShardTime, Term, Version};
 
 /// The key of the meta record.
 pub(crate) const META: &[u8] = &[0];
@@ -292,10 +292,24 @@ pub(crate) fn parse_forget_key(key: &[u8]) -> Option<(ShardTime, &[u8])> {
 
 /// The key of a transaction's lock or commit.
 pub(crate) fn txn_key(kind: u8, id: TxnId) -> Bytes {
-    let mut out = BytesMut::with_capacity(1 + crate::txn_command::ID_BYTES);
+    let mut out = BytesMut::with_capacity(1 + TXN_ID_BYTES);
     out.put_u8(kind);
-    crate::txn_command::put_id(&mut out, id);
+    put_txn_id(&mut out, id);
     out.freeze()
+}
+
+/// The length of the id of a transaction, in a key and in an entry.
+pub(crate) const TXN_ID_BYTES: usize = 20;
+
+pub(crate) fn put_txn_id(out: &mut BytesMut, id: TxnId) {
+    out.put_u32(id.home.0);
+    out.put_u64(id.term.0);
+    out.put_u64(id.number);
+}
+
+pub(crate) fn read_txn_id(rest: &mut impl Buf) -> Option<TxnId> {
+    let (home, term) = (ShardId(rest.try_get_u32().ok()?), Term(rest.try_get_u64().ok()?));
+    Some(TxnId { home, term, number: rest.try_get_u64().ok()? })
 }
 
 /// The key of a record of the history.

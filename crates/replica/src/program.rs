@@ -9,13 +9,22 @@
 //!
 //! The database is locked while its program is running or committed. A record is deleted with its last piece.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
 use ringfort_types::ShardTime;
 
 use crate::quota_command::CountedRange;
 use crate::round_command::{self, Round};
+
+/// The long programs of a shard.
+#[derive(Debug, Default)]
+pub(crate) struct Programs {
+    pub(crate) by_id: BTreeMap<u64, ProgramRecord>,
+    pub(crate) spared: SparedHistory,
+    /// A recovery collects the data keys that rounds and pieces set here. It is not a part of the state.
+    pub(crate) written: Option<BTreeSet<Bytes>>,
+}
 
 /// One command of a long program. A step that does not fit the program's phase has no effect.
 #[derive(Clone, PartialEq, Eq, prost::Message)]

@@ -12,16 +12,15 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ringfort_request::{Decision, TxnId, TxnStep};
-use ringfort_types::{ShardId, Term};
+use ringfort_types::ShardId;
 
+use crate::layout::{TXN_ID_BYTES, put_txn_id, read_txn_id};
 use crate::varint::{put_bytes, put_varint, read_bytes, read_count, read_varint};
-
-pub(crate) const ID_BYTES: usize = 20;
 
 pub(crate) fn put(out: &mut BytesMut, step: &TxnStep) {
     let mut begin = |kind, id: &TxnId| {
         out.put_u8(kind);
-        put_id(out, *id);
+        put_txn_id(out, *id);
     };
     match step {
         TxnStep::Prepare { id, .. } => begin(1, id),
@@ -40,7 +39,7 @@ pub(crate) fn put(out: &mut BytesMut, step: &TxnStep) {
         TxnStep::Forget(ids) => {
             out.put_u8(5);
             put_varint(out, ids.len() as u64);
-            ids.iter().for_each(|id| put_id(out, *id));
+            ids.iter().for_each(|id| put_txn_id(out, *id));
         }
         TxnStep::Run | TxnStep::Read => unreachable!("the worker executes this step itself"),
     }
@@ -48,34 +47,25 @@ pub(crate) fn put(out: &mut BytesMut, step: &TxnStep) {
 
 pub(crate) fn read(rest: &mut Bytes) -> Option<TxnStep> {
     Some(match rest.try_get_u8().ok()? {
-        1 => TxnStep::Prepare { id: read_id(rest)?, waits: false },
+        1 => TxnStep::Prepare { id: read_txn_id(rest)?, waits: false },
         2 => {
-            let (id, fingerprint) = (read_id(rest)?, rest.try_get_u128_le().ok()?);
+            let (id, fingerprint) = (read_txn_id(rest)?, rest.try_get_u128_le().ok()?);
             let locks = (rest.try_get_u8().ok()? != 0, read_locks(rest)?);
             let (locks, others) = (locks.0.then_some(locks.1), read_bytes(rest)?);
             TxnStep::Decide(Decision { id, fingerprint, locks, others, read_bytes: 0 })
         }
         3 => TxnStep::Resolve {
-            id: read_id(rest)?,
+            id: read_txn_id(rest)?,
             commit: Some(read_varint(rest)?).filter(|number| *number > 0),
         },
-        4 => TxnStep::Inquire(read_id(rest)?),
+        4 => TxnStep::Inquire(read_txn_id(rest)?),
         5 => TxnStep::Forget(
-            (0..read_count(rest, ID_BYTES)?).map(|_| read_id(rest)).collect::<Option<_>>()?,
+            (0..read_count(rest, TXN_ID_BYTES)?)
+                .map(|_| read_txn_id(rest))
+                .collect::<Option<_>>()?,
         ),
         _ => return None,
     })
-}
-
-pub(crate) fn put_id(out: &mut BytesMut, id: TxnId) {
-    out.put_u32(id.home.0);
-    out.put_u64(id.term.0);
-    out.put_u64(id.number);
-}
-
-pub(crate) fn read_id(rest: &mut impl Buf) -> Option<TxnId> {
-    let (home, term) = (ShardId(rest.try_get_u32().ok()?), Term(rest.try_get_u64().ok()?));
-    Some(TxnId { home, term, number: rest.try_get_u64().ok()? })
 }
 
 pub(crate) fn put_locks(out: &mut BytesMut, locks: &[(ShardId, u64)]) {

@@ -9,7 +9,7 @@ use ringfort_types::limits::{LOCK_ID_BYTES, LOCK_ID_PREFIX};
 use ringfort_types::request::Condition;
 use ringfort_types::{FeatureLevel, ShardTime, Version};
 
-use super::operate::OldValue;
+use super::old_value::OldValue;
 use super::{EntryContext, Machine, MachineError};
 use crate::layout::{self, DATA_PREFIX_BYTES};
 

@@ -11,16 +11,16 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ringfort_engine::{EngineError, StorageEngine, StoreSize, WriteBatch, WriteOperation};
+use ringfort_engine::{StorageEngine, StoreSize, WriteBatch, WriteOperation};
 use ringfort_raft::Configuration;
 use ringfort_request::redis::Events;
-use ringfort_request::{Done, MirrorShard, RestoreState, ShardAnswer, StoredRecord, TxnId};
+use ringfort_request::{MirrorShard, RestoreState, StoredRecord, TxnId};
 use ringfort_types::{
-    Applied, Entry, FeatureLevel, GroupId, Key, Monotonic, ShardId, ShardTime, Term, Version,
+    Applied, Entry, FeatureLevel, GroupId, Monotonic, ShardId, ShardTime, Term, Version,
 };
 
 use crate::batches;
-use crate::command::{Command, DecodeError, PayloadReader};
+use crate::command::{Command, PayloadReader};
 use crate::database_sizes::DatabaseSizes;
 use crate::key_snapshots::KeySnapshots;
 use crate::layout;
@@ -28,15 +28,18 @@ use crate::locks::Locks;
 use crate::meta::Meta;
 use crate::orphans::Orphans;
 use crate::outages::Outages;
+use crate::program::Programs;
 use crate::recording::Recording;
 use crate::removals::Removals;
 use crate::staged::StagedWrites;
 use crate::usage::Usage;
 pub use due::ExpiredKeys;
+pub use error::MachineError;
 pub(crate) use history::TRIM_MAX;
 pub(crate) use mirror::decode_page;
 pub(crate) use operate::READ_BYTES_MAX;
 pub use recovery::{NewHistory, RoleChange};
+pub use reply::{Answer, Reply, Unsuitable};
 pub use sessions::Recalled;
 
 mod client_locks;
@@ -44,117 +47,26 @@ mod counter;
 mod database_sizes;
 mod downtime;
 mod due;
+mod error;
 mod events;
 mod history;
 mod identity;
 mod large_answers;
 mod messages;
 mod mirror;
+mod old_value;
 mod operate;
 mod programs;
 mod quotas;
 mod records;
 mod recount;
 mod recovery;
+mod reply;
 mod restore;
 mod rounds;
 mod sessions;
 mod stream_recount;
 mod transactions;
-
-/// The result of a command.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reply {
-    /// The result of a single operation.
-    Done(Done),
-    /// The results of all operations of an atomic batch.
-    All(Vec<Done>),
-    /// The answer to a step of a restore, a mirror or a transaction. Such steps have no identity, so it is never remembered.
-    Shard(Box<ShardAnswer>),
-    /// Listed keys were removed.
-    RangeDeleted {
-        /// How many of the listed keys existed.
-        keys: u64,
-        /// The last listed key, if the shard may have more keys in the range.
-        next_after: Option<Key>,
-    },
-    /// A condition did not hold, and nothing changed.
-    PreconditionFailed {
-        /// The current version; 0 if the key does not exist.
-        current: Version,
-        /// For an atomic batch: the position of the failed operation, from 0.
-        operation: Option<usize>,
-    },
-    /// The key does not suit the operation, and nothing changed.
-    Unsuitable {
-        /// Why the key does not suit the operation.
-        why: Unsuitable,
-        /// The current version; 0 if the key does not exist.
-        current: Version,
-        /// For an atomic batch: the position of the failed operation, from 0.
-        operation: Option<usize>,
-    },
-    /// The operations of this entry would read more than an entry may, and nothing changed.
-    TooLarge,
-    /// A transaction has locked a key, and nothing changed.
-    Locked {
-        /// For a step of another transaction: the position of the operation.
-        operation: Option<usize>,
-    },
-    /// A restore has closed a key, and nothing changed.
-    Restoring,
-    /// The shard does not belong to a primary cluster, and nothing changed. Holds the address of the primary, or an empty string.
-    NotPrimary(Box<str>),
-    /// The shard has too many locks, or too many commands that wait for one.
-    TooManyLocks,
-    /// A decision came too late, or an inquiry found its attempt running or committed. Nothing changed.
-    Undecided,
-    /// The identity belongs to another request.
-    Mismatch,
-    /// The session, or the answer to this write, is no longer remembered.
-    SessionExpired,
-    /// The session has too many open writes.
-    SessionFull,
-    /// A command of the leader itself was applied.
-    Expired,
-}
-
-impl Reply {
-    /// Whether an ordinary client waits for this reply. The other replies belong to background work, or to the steps between shards.
-    #[must_use]
-    pub fn is_foreground(&self) -> bool {
-        !matches!(self, Self::RangeDeleted { .. } | Self::Shard(_) | Self::Expired)
-    }
-}
-
-impl From<ShardAnswer> for Reply {
-    fn from(answer: ShardAnswer) -> Self {
-        Self::Shard(Box::new(answer))
-    }
-}
-
-/// Why a key does not suit an operation. The numbers are stored in remembered answers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unsuitable {
-    /// The key does not exist.
-    Absent = 1,
-    /// The key's value is not a number.
-    NotANumber = 2,
-    /// The sum does not fit into 64 bits.
-    Overflow = 3,
-    /// The sum is outside the bounds.
-    OutOfBounds = 4,
-    /// The stream has too many groups for another one.
-    TooManyGroups = 5,
-}
-
-/// The answer to one command.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
-    pub reply: Reply,
-    /// The command was executed before; this is its remembered answer.
-    pub replayed: bool,
-}
 
 /// The output of applying entries.
 #[derive(Debug, Default)]
@@ -174,35 +86,6 @@ pub struct Removed {
     pub evicted_keys: u64,
     /// Redis keys that were removed because their deadline had passed.
     pub expired_redis_keys: u64,
-}
-
-/// Why an entry could not be applied. The state is that of the last batch. The replica must stop,
-/// because other replicas may have applied the entry.
-#[derive(Debug, thiserror::Error)]
-pub enum MachineError {
-    /// The payload of the entry cannot be read.
-    #[error("entry {index} cannot be applied")]
-    Entry {
-        /// The index of the entry.
-        index: ringfort_types::Index,
-        /// What is wrong with the payload.
-        #[source]
-        source: DecodeError,
-    },
-    /// The engine failed.
-    #[error("the storage engine failed")]
-    Engine(#[from] EngineError),
-    /// The store contains malformed data.
-    #[error("the store contains a malformed {0}")]
-    Malformed(&'static str),
-    /// The content of a snapshot does not match its description.
-    #[error("the snapshot of entry {index} contains {holds}")]
-    Snapshot {
-        /// The index that the description names.
-        index: ringfort_types::Index,
-        /// What the snapshot contains instead.
-        holds: &'static str,
-    },
 }
 
 /// The state machine of a shard. Its state is in the store of the group.
@@ -230,7 +113,7 @@ pub struct Machine {
     due_floor: Bytes,
     removed: Removed,
     pub(crate) locks: Locks,
-    pub(crate) programs: programs::Programs,
+    pub(crate) programs: Programs,
     /// Bytes that the last call of [`Machine::apply`] has written besides those of its payloads.
     pub(crate) rewritten_bytes: usize,
     /// The attempts that this shard has committed, each with its locks in other shards, until those have ended.
@@ -331,7 +214,7 @@ impl Machine {
             due_floor: Bytes::from_static(layout::EXPIRY_ALL.0),
             removed: Removed::default(),
             locks: Locks::default(),
-            programs: programs::Programs::default(),
+            programs: Programs::default(),
             rewritten_bytes: 0,
             commits: BTreeMap::new(),
             prepared_since: None,

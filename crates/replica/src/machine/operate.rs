@@ -4,11 +4,12 @@ use bytes::Bytes;
 
 use ringfort_engine::StorageEngine;
 use ringfort_request::redis::keys::may_have_pages;
-use ringfort_request::{ChangeKind, Done, Found, Step};
+use ringfort_request::{ChangeKind, Done, Step};
 use ringfort_types::limits::VERSION_MAX;
 use ringfort_types::{FeatureLevel, Key, ShardTime, Version};
 
 use super::client_locks::is_client_lock;
+use super::old_value::OldValue;
 use super::{EntryContext, Machine, MachineError, Reply, Unsuitable, counter};
 use crate::batches;
 use crate::command::{Action, CommandOperation, Listed, MessageAction, Operations};
@@ -403,26 +404,6 @@ impl Rejection {
             Self::Unsuitable(why, current) => Reply::Unsuitable { why, current, operation },
             Self::TooLarge => Reply::TooLarge,
         }
-    }
-}
-
-/// The value before an operation.
-#[derive(Debug)]
-pub(super) struct OldValue {
-    pub(super) head: Head,
-    pub(super) value_len: usize,
-    /// The bytes of the value, if they were requested.
-    pub(super) value: Bytes,
-}
-
-impl OldValue {
-    pub(super) fn parts(&self) -> (usize, &[u8]) {
-        (self.value_len, &self.value)
-    }
-
-    fn found(self, now: ShardTime) -> Found {
-        let ttl_ms = self.head.due.map(|due| due.millis_since(now));
-        Found { version: self.head.version, value: self.value, ttl_ms }
     }
 }
 

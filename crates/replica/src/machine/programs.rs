@@ -6,8 +6,6 @@
 //! - A flush removes every key of the database before the first piece is applied.
 //! - The answer is remembered by the same command that ends the lock.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::{Buf, Bytes};
 use prost::Message;
 use ringfort_engine::{Range, ScanControl, StorageEngine};
@@ -20,18 +18,10 @@ use crate::command::{CountedRange, Piece, ProgramAction, ProgramStep, Remembered
 use crate::database_sizes::range_of_names;
 use crate::layout::{self, PROGRAM};
 use crate::locks::database_range;
-use crate::program::{ProgramPhase, ProgramRecord, SparedHistory};
+use crate::program::{ProgramPhase, ProgramRecord};
 use crate::{batches, round_command};
 
 const MALFORMED: MachineError = MachineError::Malformed("record of a long Redis program");
-
-#[derive(Debug, Default)]
-pub(crate) struct Programs {
-    pub(crate) by_id: BTreeMap<u64, ProgramRecord>,
-    pub(crate) spared: SparedHistory,
-    /// A recovery collects the data keys that rounds and pieces set here. It is not a part of the state.
-    pub(super) written: Option<BTreeSet<Bytes>>,
-}
 
 impl Machine {
     pub(super) fn load_programs(&mut self, engine: &dyn StorageEngine) -> Result<(), MachineError> {

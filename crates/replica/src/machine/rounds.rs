@@ -7,7 +7,7 @@ use ringfort_request::redis::keys::may_have_pages;
 use ringfort_request::redis::{Effect, Events, Patch};
 use ringfort_types::ShardTime;
 
-use super::operate::OldValue;
+use super::old_value::OldValue;
 use super::{EntryContext, Machine, MachineError, Reply};
 use crate::command::Round;
 use crate::layout::{DATA_PREFIX_BYTES, Head};

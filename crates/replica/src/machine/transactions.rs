@@ -8,7 +8,8 @@ use ringfort_request::{
 };
 use ringfort_types::Version;
 
-use super::operate::{OldValue, deadline};
+use super::old_value::OldValue;
+use super::operate::deadline;
 use super::{EntryContext, Machine, MachineError, Reply};
 use crate::command::{Action, CommandOperation, MessageAction};
 use crate::layout::{self, COMMIT, DATA_PREFIX_BYTES, Head, LOCK};
@@ -23,7 +24,7 @@ impl Machine {
     ) -> Result<(), MachineError> {
         let mut load = |key: &[u8], value: &[u8]| {
             let (id, mut value) =
-                (txn_command::read_id(&mut &key[1..])?, Bytes::copy_from_slice(value));
+                (layout::read_txn_id(&mut &key[1..])?, Bytes::copy_from_slice(value));
             if key[0] == LOCK {
                 self.locks.insert(id, Lock::decode(value)?, None);
             } else {

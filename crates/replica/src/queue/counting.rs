@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::tree::{Key, Tree};
+use super::page::{Key, Tree};
 use super::{Queue, SEARCH_MAX};
 use crate::delays::DelayCount;
 use crate::layout;

@@ -3,7 +3,7 @@
 use ringfort_request::{GroupCursor, GroupListing, GroupPage, JobState, MESSAGES_MAX, Message};
 
 use super::Queue;
-use super::tree::Key;
+use super::page::Key;
 use crate::machine::MachineError;
 use crate::messages::Parked;
 

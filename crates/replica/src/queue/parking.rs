@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::Message;
 use ringfort_request::{ChangeKind, JobFailure};
 
-use super::tree::Key;
+use super::page::Key;
 use super::{OVERHEAD_BYTES, Queue};
 use crate::layout;
 use crate::machine::MachineError;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use proptest::prelude::*;
+use ringfort_engine::ValueHead;
 use ringfort_request::{
     Ack, Change, Claim, Claimed, Consume, ConsumeStep, Extend, GroupInfo, GroupPage, GroupSettings,
     JobState, Matched, MessageIds, Receipt, Release, SettleDead, StreamAnswer, StreamDeleted,

@@ -106,7 +106,8 @@ impl DatabaseSizes {
     /// Adds the keys up to the first `uncounted` one.
     pub(crate) fn advance(
         &mut self,
-        (database, level): (u32, FeatureLevel),
+        database: u32,
+        level: FeatureLevel,
         keys: Vec<Presence>,
         uncounted: Option<Bytes>,
     ) {

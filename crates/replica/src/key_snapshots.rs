@@ -78,7 +78,8 @@ impl KeySnapshots {
     /// No transaction may hold a write lock in the range, because its writes would get versions from before the snapshot.
     pub(crate) fn open(
         &self,
-        (prefix, rest): (Bytes, Range<Bytes>),
+        prefix: Bytes,
+        rest: Range<Bytes>,
         revision: Version,
         time: ShardTime,
     ) -> KeySnapshot {
@@ -93,12 +94,13 @@ impl KeySnapshots {
     #[inline]
     pub(crate) fn displace(
         &mut self,
-        (engine, group): (&dyn StorageEngine, GroupId),
+        engine: &dyn StorageEngine,
+        group: GroupId,
         batch: &[WriteOperation],
     ) -> Result<(), EngineError> {
         for weak in std::mem::take(self.0.get_mut()) {
             let Some(state) = weak.upgrade() else { continue };
-            if lock(&state).displace((engine, group), batch)? {
+            if lock(&state).displace(engine, group, batch)? {
                 self.0.get_mut().push(weak);
             }
         }
@@ -116,7 +118,8 @@ impl State {
     /// Returns false if the batch writes an old version, which the walk would take for a key of the snapshot.
     fn displace(
         &mut self,
-        (engine, group): (&dyn StorageEngine, GroupId),
+        engine: &dyn StorageEngine,
+        group: GroupId,
         batch: &[WriteOperation],
     ) -> Result<bool, EngineError> {
         for operation in batch {

@@ -125,12 +125,12 @@ impl Usage {
         if !self.is_empty() {
             let key = &data_key[DATA_PREFIX_BYTES..];
             let tally = |value: Option<_>| value.map_or_default(|it| Tally::of_key(key, it));
-            self.note((key, data_key), tally(old), tally(new.map(|new| (new.len(), new))));
+            self.note(key, data_key, tally(old), tally(new.map(|new| (new.len(), new))));
         }
     }
 
     /// Counts the change of a key or a stream, which has this name and this key in the store.
-    pub(crate) fn note(&mut self, (name, store_key): (&[u8], &[u8]), old: Tally, new: Tally) {
+    pub(crate) fn note(&mut self, name: &[u8], store_key: &[u8], old: Tally, new: Tally) {
         if old != new
             && let Some(position) = self.definitions.position_of(name)
             && let UsageRecord { tally, uncounted } = &self.counters[position].record

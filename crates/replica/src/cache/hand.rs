@@ -67,7 +67,8 @@ impl Hand {
     /// Looks at a key, which has this hash. A hurried step considers every key.
     pub(crate) fn visit(
         &mut self,
-        (data_key, hash): (&[u8], u64),
+        data_key: &[u8],
+        hash: u64,
         last_use: LastUse,
         bytes: u64,
         is_hurried: bool,
@@ -121,7 +122,7 @@ mod tests {
         for (key, bytes) in (0_u64..).zip(sizes) {
             let (name, last_use) =
                 (key.to_be_bytes(), LastUse { time: Monotonic(0), version: Version(key) });
-            hand.visit((&name, xxhash_rust::xxh3::xxh3_64(&name)), last_use, *bytes, is_hurried);
+            hand.visit(&name, xxhash_rust::xxh3::xxh3_64(&name), last_use, *bytes, is_hurried);
         }
         hand.end_step(None);
         std::iter::from_fn(|| hand.pop()).map(|it| it.last_use.version.0).collect()

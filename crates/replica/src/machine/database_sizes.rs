@@ -47,7 +47,7 @@ impl Machine {
             let found = self.keys_within(engine, start, end)?;
             let keys = found.iter().map(presence).collect::<Result<_, _>>()?;
             let uncounted = (*end < rest.end).then(|| Bytes::copy_from_slice(end));
-            self.database_sizes.advance((database, self.level), keys, uncounted);
+            self.database_sizes.advance(database, self.level, keys, uncounted);
         }
         Ok(())
     }

@@ -50,7 +50,8 @@ impl Machine {
         engine: &dyn StorageEngine,
         now: ShardTime,
         key: &Bytes,
-        (due, downtime_ms): (ShardTime, u64),
+        due: ShardTime,
+        downtime_ms: u64,
     ) -> Result<bool, MachineError> {
         if downtime_ms == 0 || ages_in_downtime(key) {
             return Ok(false);

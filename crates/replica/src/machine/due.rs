@@ -134,7 +134,8 @@ impl Machine {
         &self,
         engine: &dyn StorageEngine,
     ) -> Result<Option<ShardTime>, MachineError> {
-        let Some(key) = first_key(engine, self.group, layout::FORGET_ALL)? else {
+        let (start, end) = layout::FORGET_ALL;
+        let Some(key) = first_key(engine, self.group, Range::new(start, Some(end)))? else {
             return Ok(None);
         };
         let parsed = layout::parse_forget_key(&key).map(|(due, _)| due);
@@ -162,10 +163,10 @@ impl Machine {
 fn first_key(
     engine: &dyn StorageEngine,
     group: GroupId,
-    (start, end): (&[u8], &[u8]),
+    range: Range<'_>,
 ) -> Result<Option<Bytes>, EngineError> {
     let mut first = None;
-    engine.scan(group, Range::new(start, Some(end)), &mut |key, _| {
+    engine.scan(group, range, &mut |key, _| {
         first = Some(Bytes::copy_from_slice(key));
         ScanControl::Stop
     })?;

@@ -132,7 +132,7 @@ impl Machine {
                 .ok_or(MachineError::Malformed("forget key"))?;
             let record_key = forget_key.slice_ref(record_key);
             self.staged.delete(forget_key.clone());
-            if self.postpone(engine, now, &record_key, (time, downtime_ms))? {
+            if self.postpone(engine, now, &record_key, time, downtime_ms)? {
                 continue;
             }
             if let Some((id, name)) = layout::parse_message_key(&record_key) {

@@ -141,7 +141,7 @@ impl Machine {
             Queue::change(&mut Staged { machine: self, engine }, context, name, counted)?;
         self.delay_counts.set(name, delays);
         if !self.usage.is_empty() {
-            self.usage.note((name, &layout::stream_key(name)), old, new);
+            self.usage.note(name, &layout::stream_key(name), old, new);
         }
         Ok(result)
     }

@@ -402,7 +402,7 @@ impl Machine {
         self.usage.save(&mut self.staged);
         self.database_sizes.save(&mut self.staged);
         let mut operations = self.staged.take();
-        self.key_snapshots.displace((&*engine, self.group), &operations)?;
+        self.key_snapshots.displace(engine, self.group, &operations)?;
         operations.push(WriteOperation::Put {
             key: Bytes::from_static(layout::META),
             head: self.meta.encode(),

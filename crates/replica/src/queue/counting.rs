@@ -202,7 +202,8 @@ impl Queue<'_> {
     pub(super) fn adjust_count(
         &mut self,
         group: Option<usize>,
-        (id, parked): (u64, &Parked),
+        id: u64,
+        parked: &Parked,
         change: i64,
     ) -> Result<(), MachineError> {
         let Some(mut count) = self.delays.take() else { return Ok(()) };

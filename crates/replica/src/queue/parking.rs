@@ -37,7 +37,7 @@ impl Queue<'_> {
             pages.include(trees.skipped, (id, id))?;
         }
         self.count_parked(group, parked, 1);
-        self.adjust_count(group, (id, parked), 1)?;
+        self.adjust_count(group, id, parked, 1)?;
         self.records.await_time(parked.waits_until().unwrap_or_default());
         let (key, name) = (self.parked_key(group, id), self.group_name(group));
         self.stream.error_bytes += parked.error_bytes();
@@ -67,7 +67,7 @@ impl Queue<'_> {
         let (mut pages, trees) = self.trees(group);
         pages.remove(trees.schedule, parked.place(id))?;
         self.count_parked(group, &parked, -1);
-        self.adjust_count(group, (id, &parked), -1)?;
+        self.adjust_count(group, id, &parked, -1)?;
         let key = self.parked_key(group, id);
         let stored_bytes = key.len() as u64 + parked.error_bytes();
         self.stream.error_bytes = self.stream.error_bytes.saturating_sub(parked.error_bytes());

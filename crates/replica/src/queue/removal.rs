@@ -1,5 +1,7 @@
 //! Removes messages, groups and streams: by expiry, retention, trimming and deletes.
 
+use std::ops::RangeInclusive;
+
 use bytes::Bytes;
 use ringfort_request::{ChangeKind, MESSAGES_MAX, Trim, Trimmed};
 
@@ -158,7 +160,7 @@ impl Queue<'_> {
         }
         if !self.delete_message(id)? {
             // The message may have expired before the stream was a queue.
-            self.add_hole((id, id))?;
+            self.add_hole(id..=id)?;
         }
         self.all_groups()?.try_for_each(|group| self.forget_cancellation(group, id).map(drop))?;
         Ok(true)
@@ -215,11 +217,12 @@ impl Queue<'_> {
         self.records.count_removed(stored_bytes + OVERHEAD_BYTES, stored_bytes);
         self.records.delete(key);
         self.remove_parked(None, id)?;
-        self.add_hole((id, id)).map(|()| true)
+        self.add_hole(id..=id).map(|()| true)
     }
 
     /// Records that a range of ids has no messages.
-    pub(super) fn add_hole(&mut self, (first, last): (u64, u64)) -> Result<(), MachineError> {
+    pub(super) fn add_hole(&mut self, ids: RangeInclusive<u64>) -> Result<(), MachineError> {
+        let (first, last) = ids.into_inner();
         if !self.stream.is_queue || first > last || last < self.stream.first {
             return Ok(());
         }

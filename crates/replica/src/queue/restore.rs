@@ -44,7 +44,7 @@ impl Queue<'_> {
                 {
                     self.stream.mirrored = Some(u64::from_le_bytes(generation));
                 }
-                self.add_hole((self.stream.last + 1, id))?;
+                self.add_hole(self.stream.last + 1..=id)?;
                 self.stream.last = self.stream.last.max(id);
                 self.note(kind, id, None, &Bytes::new);
             }
@@ -102,9 +102,9 @@ impl Queue<'_> {
             if self.stream.count == 0 && !self.stream.is_queue { id } else { first.min(id) };
         self.stream.last = last.max(id);
         if id < first {
-            self.add_hole((id + 1, first - 1))?;
+            self.add_hole(id + 1..=first - 1)?;
         }
-        self.add_hole((last + 1, id - 1))?;
+        self.add_hole(last + 1..=id - 1)?;
         let (mut pages, trees) = self.trees(None);
         pages.exclude(trees.holes, id)?;
         pages.exclude(trees.skipped, id)?;

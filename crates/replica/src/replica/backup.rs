@@ -69,7 +69,7 @@ impl Replica {
             && room(read, &page) > 0
             && let Some(cursor) = page.cursor.clone()
         {
-            let is_read = self.copy_items(engine, now, (read, &cursor), attempt, &mut page)?;
+            let is_read = self.copy_items(engine, now, read, &cursor, attempt, &mut page)?;
             if !is_read && page.cursor == read.cursor {
                 return Ok(Attempted::Later);
             }
@@ -163,7 +163,8 @@ impl Replica {
         &self,
         engine: &mut dyn StorageEngine,
         now: Monotonic,
-        (read, cursor): (&BackupRead, &Bytes),
+        read: &BackupRead,
+        cursor: &Bytes,
         attempt: &mut Attempt,
         page: &mut BackupPage,
     ) -> Result<bool, MachineError> {

@@ -124,9 +124,7 @@ impl Replica {
             if needs_keys && *rows_left > 0 {
                 let is_hurried =
                     cache.hand.is_late && demand.pressure >= Pressure::High && demand.bytes > 0;
-                if let Some(rows) =
-                    self.move_hand((engine, now), (&prefix, &mut cache), is_hurried)?
-                {
+                if let Some(rows) = self.move_hand(engine, now, &prefix, &mut cache, is_hurried)? {
                     *rows_left = rows_left.saturating_sub(rows + 1);
                     continue;
                 }
@@ -141,7 +139,7 @@ impl Replica {
             {
                 break needs_keys;
             }
-            let freed = self.propose_eviction(now, (&prefix, &mut cache), demand);
+            let freed = self.propose_eviction(now, &prefix, &mut cache, demand);
             demand.bytes = demand.bytes.saturating_sub(freed);
         };
         let bytes = (key_bytes / RIPE_SHARE).max(cache.hand.ripe().1);
@@ -172,8 +170,10 @@ impl Replica {
     /// Lets the hand pass some keys, and returns their number. `None` means that the lap has ended, or that the disk is being read.
     fn move_hand(
         &self,
-        (engine, now): (&mut dyn StorageEngine, Monotonic),
-        (prefix, cache): (&[u8], &mut Cache),
+        engine: &mut dyn StorageEngine,
+        now: Monotonic,
+        prefix: &[u8],
+        cache: &mut Cache,
         is_hurried: bool,
     ) -> Result<Option<usize>, MachineError> {
         let Some(start) = cache.hand.next.clone() else { return Ok(None) };
@@ -188,7 +188,7 @@ impl Replica {
             rows += 1;
             next = self.end_of_spared(&data_key[DATA_PREFIX_BYTES..]);
             if next.is_none() && !self.machine.locks.holds(data_key) {
-                result = self.visit((engine, now), cache, (data_key, head), is_hurried);
+                result = self.visit(engine, now, cache, data_key, head, is_hurried);
             }
             if rows == STEP_ROWS || result.is_err() {
                 next.get_or_insert_with(|| layout::after(data_key));
@@ -214,9 +214,11 @@ impl Replica {
 
     fn visit(
         &self,
-        (engine, now): (&dyn StorageEngine, Monotonic),
+        engine: &dyn StorageEngine,
+        now: Monotonic,
         cache: &mut Cache,
-        (data_key, stored): (&[u8], ValueHead),
+        data_key: &[u8],
+        stored: ValueHead,
         is_hurried: bool,
     ) -> Result<(), MachineError> {
         let (Head { version, .. }, len) =
@@ -228,7 +230,7 @@ impl Replica {
         };
         let hash = xxh3_64_with_seed(key, self.seed);
         let time = cache.reads.time_of(hash).max(self.timeline.time_of(version, now));
-        cache.hand.visit((data_key, hash), LastUse { time, version }, bytes, is_hurried);
+        cache.hand.visit(data_key, hash, LastUse { time, version }, bytes, is_hurried);
         Ok(())
     }
 
@@ -236,7 +238,8 @@ impl Replica {
     fn propose_eviction(
         &mut self,
         now: Monotonic,
-        (prefix, cache): (&Bytes, &mut Cache),
+        prefix: &Bytes,
+        cache: &mut Cache,
         demand: Demand,
     ) -> u64 {
         let (mut victims, mut freed, mut payload_bytes) = (Vec::new(), 0, 0);

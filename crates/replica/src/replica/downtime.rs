@@ -218,7 +218,7 @@ impl Replica {
             testimony.add(now, self.id, self.time.witness.reading(now));
         }
         let verdict =
-            testimony.verdict(now, (configuration, &self.machine.outages), self.clock.now(now));
+            testimony.verdict(now, configuration, &self.machine.outages, self.clock.now(now));
         let mut silent = configuration.members();
         silent.retain(|id| *id != self.id && configuration.is_voter(*id) && !testimony.has(*id));
         self.ask(&silent);

@@ -93,7 +93,7 @@ impl Replica {
         if let Some(own) =
             own.filter(|_| page.copied.is_some() && page.through == page.end && read.bytes_max > 0)
         {
-            let is_read = self.add_items(engine, now, (read, &own), attempt, &mut page)?;
+            let is_read = self.add_items(engine, now, read, &own, attempt, &mut page)?;
             if !is_read && page.changes.is_empty() {
                 return Ok(Attempted::Later);
             }
@@ -202,7 +202,8 @@ impl Replica {
         &self,
         engine: &mut dyn StorageEngine,
         now: Monotonic,
-        (read, own): (&HistoryRead, &Selector),
+        read: &HistoryRead,
+        own: &Selector,
         attempt: &mut Attempt,
         page: &mut HistoryPage,
     ) -> Result<bool, MachineError> {

@@ -129,12 +129,12 @@ impl<'a> RedisReader<'a> {
     /// A transaction may have changed such a key, or a key of the shard has expired only by this replica's clock.
     pub fn snapshot(&self, prefix: Bytes) -> Result<KeySnapshot, Obstacle> {
         let (start, end) = read::bounds(&query(prefix.clone(), None, 1));
-        self.check_range((start.clone(), end.clone()))?;
+        self.check_range(&start, &end)?;
         if !self.reading.is_round && self.replica.awaits_stamp(self.now) {
             return Err(Obstacle::Expiry);
         }
         let snapshots = &self.replica.machine.key_snapshots;
-        Ok(snapshots.open((prefix, start..end), self.replica.revision(), self.now))
+        Ok(snapshots.open(prefix, start..end, self.replica.revision(), self.now))
     }
 
     /// Continues a snapshot that is not lost, with at most `limit` keys. `None`: all keys have been read.
@@ -280,8 +280,8 @@ impl<'a> RedisReader<'a> {
     }
 
     /// Meets an obstacle if a transaction may have changed a range of data keys.
-    fn check_range(&self, (start, end): (Bytes, Bytes)) -> Result<(), Obstacle> {
-        let mut locks = self.replica.machine.locks.within(&start, &end);
+    fn check_range(&self, start: &[u8], end: &[u8]) -> Result<(), Obstacle> {
+        let mut locks = self.replica.machine.locks.within(start, end);
         let is_in_doubt = self.reading.sees_locks && locks.any(|it| it.is_in_doubt(self.now));
         if is_in_doubt { Err(Obstacle::Lock) } else { Ok(()) }
     }
@@ -303,7 +303,8 @@ impl<'a> RedisReader<'a> {
         let page = self.checked(read::list(self.engine, replica.group, &query, times))?;
         let resume_after = page.behind.as_ref().map(Key::to_bytes);
         let end = resume_after.as_deref().map(layout::after);
-        self.check_range(read::bounds(&ListQuery { end, ..query }))?;
+        let (start, end) = read::bounds(&ListQuery { end, ..query });
+        self.check_range(&start, &end)?;
         self.is_expired(page.first_due.filter(|_| !shows_expired))?;
         let keys = page.items.iter().map(|item| item.key.to_bytes()).collect();
         Ok(Listing { keys, resume_after })
@@ -416,7 +417,8 @@ impl Store for RedisReader<'_> {
         let Some(counted) = sizes.counted(database, self.replica.levels.active).cloned() else {
             return Ok(DatabaseSize::default());
         };
-        self.check_range(range_of_names(database))?;
+        let (start, end) = range_of_names(database);
+        self.check_range(&start, &end)?;
         self.without_expired(database, counted)
     }
 

@@ -50,7 +50,8 @@ impl Testimony {
     pub(super) fn verdict(
         &self,
         now: Monotonic,
-        (configuration, outages): (&Configuration, &Outages),
+        configuration: &Configuration,
+        outages: &Outages,
         least: ShardTime,
     ) -> Option<Verdict> {
         let time_of = |voter: ReplicaId| {
@@ -93,7 +94,7 @@ mod tests {
             let reading = ClockReading { term: Term(term), time, led_until: ShardTime(0) };
             testimony.add(now, ReplicaId(voter), (term > 0).then_some(reading));
         }
-        let verdict = testimony.verdict(now, (&configuration, &outages), ShardTime(5000))?;
+        let verdict = testimony.verdict(now, &configuration, &outages, ShardTime(5000))?;
         Some(verdict.confirmed.0 / 1000)
     }
 

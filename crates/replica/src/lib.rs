@@ -102,7 +102,7 @@ pub use read::{ListPage, ListQuery, ReadResult, first_keys};
 pub use replica::{
     Attempt, Attempted, BlockingReads, CLOCK_TOLERANCE, CacheProgress, ClockChange, ClockMark,
     ClockReading, CommandMemory, Confirmation, Demand, Evictable, EvictionPlace, HeldLock,
-    LargestPuts, Milestones, Offer, Pressure, ProbeOutcome, Reading, RedisReader, Replica,
+    LargestPuts, LogSize, Milestones, Offer, Pressure, ProbeOutcome, Reading, RedisReader, Replica,
     RoundWait, SnapshotPage, Submitted, SurveyStep,
 };
 pub use retry::encode_reply;

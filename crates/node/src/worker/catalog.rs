@@ -42,8 +42,8 @@ impl Replicas {
     /// The state of the catalog's replica; `None` if it is closed or not here.
     pub(crate) fn catalog_state(&self) -> Option<CatalogState> {
         let open = self.get(GroupId::CATALOG).ok()?;
-        let leads = open.replica.has_applied_to_current_term();
-        let is_alone = open.replica.configuration().is_alone(open.replica.id());
+        let leads = open.replica.raft().has_applied_to_current_term();
+        let is_alone = open.replica.raft().configuration().is_alone(open.replica.id());
         Some(CatalogState { leads, is_alone, revision: open.replica.revision() })
     }
 
@@ -108,11 +108,11 @@ impl Replicas {
         match self.slot(group)? {
             Slot::Open(open) => {
                 let replica = &open.replica;
-                let learners = replica.configuration().learners();
+                let learners = replica.raft().configuration().learners();
                 let lost = |learner: &Learner| spills.lost.get(&(group, learner.id));
                 let leading = replica.leads().then(|| LeaderState {
-                    term: replica.leader().term,
-                    configuration: replica.committed_configuration().1.clone(),
+                    term: replica.raft().leader().term,
+                    configuration: replica.raft().committed_configuration().1.clone(),
                     progress: GroupProgress {
                         lost_spill: learners.iter().find_map(lost).map(|why| (node, *why)),
                         ..progress_of(replica)
@@ -182,7 +182,7 @@ impl Worker {
     pub fn change_members(&mut self, change: &MembershipChange) -> Result<(), ChangeError> {
         let group = change.group;
         let Ok(open) = self.replicas.get(group) else { return Ok(()) };
-        let (_, committed) = open.replica.committed_configuration();
+        let (_, committed) = open.replica.raft().committed_configuration();
         let is_expected = *committed == change.configuration
             || !self.config.guards.has(NodeGuard::ChangeIsConditional);
         if !is_expected || !open.replica.leads() {
@@ -214,7 +214,7 @@ impl Worker {
 fn progress_of(replica: &Replica) -> GroupProgress {
     let bytes = replica.size().bytes;
     let room_bytes = room_for(replica.size(), replica.retry_bytes() + replica.history_bytes());
-    if replica.configuration().learners().is_empty() {
+    if replica.raft().configuration().learners().is_empty() {
         return GroupProgress { bytes, room_bytes, ..GroupProgress::default() };
     }
     let raft = replica.status().raft;

@@ -68,9 +68,9 @@ pub struct Reach {
 /// cannot reach is soon deposed.
 pub(super) fn is_led(replica: &Replica) -> bool {
     if replica.leads() {
-        replica.has_applied_to_current_term()
+        replica.raft().has_applied_to_current_term()
     } else {
-        replica.leader().leader.is_some()
+        replica.raft().leader().leader.is_some()
     }
 }
 
@@ -106,7 +106,7 @@ impl<'a> WorkerView<'a> {
         let mut holdings = Holdings::default();
         for group in self.0.replicas.groups().iter().filter(|group| group.shard().is_some()) {
             let in_log = match self.0.replicas.slot(*group) {
-                Some(Slot::Open(open)) => open.replica.log_bytes(),
+                Some(Slot::Open(open)) => open.replica.log_size().total(),
                 Some(Slot::Closed(_)) => 0,
                 Some(Slot::Creating { .. } | Slot::Removing { .. }) | None => continue,
             };
@@ -137,8 +137,8 @@ impl<'a> WorkerView<'a> {
     pub fn is_replayed(&self, now: Monotonic) -> bool {
         self.0.replicas.slots().filter_map(|(_, slot)| slot).all(|slot| match slot {
             Slot::Open(open) => {
-                let alone = open.replica.configuration().is_alone(open.replica.id());
-                !alone || open.replica.can_read_now(now)
+                let alone = open.replica.raft().configuration().is_alone(open.replica.id());
+                !alone || open.replica.raft().can_read_now(now)
             }
             _ => true,
         })
@@ -150,7 +150,7 @@ impl<'a> WorkerView<'a> {
         let mut reach = Reach { whole: self.0.leaders.all_led, ..Reach::default() };
         for group in self.0.replicas.groups().iter().filter(|group| group.shard().is_some()) {
             let Ok(open) = self.0.replicas.get(*group) else { continue };
-            let configuration = open.replica.configuration();
+            let configuration = open.replica.raft().configuration();
             let voters =
                 configuration.members().into_iter().filter(|id| configuration.is_voter(*id));
             // A leader serves once a majority has an entry of its term, which a full log does not take.
@@ -162,7 +162,7 @@ impl<'a> WorkerView<'a> {
             let has_majority = able.len() > unable.len();
             let holds_up_leader = self.0.disk.is_exhausted() && !has_majority && {
                 let applied = self.0.replicas.engine.applied(*group);
-                applied.is_ok_and(|applied| applied.term < open.replica.leader().term)
+                applied.is_ok_and(|applied| applied.term < open.replica.raft().leader().term)
             };
             match is_led(&open.replica) && !holds_up_leader {
                 true => reach.led += 1,
@@ -222,14 +222,14 @@ impl<'a> WorkerView<'a> {
     /// The newest configuration of a group that its replica here knows, committed or not; `None` if the group is not open.
     #[must_use]
     pub fn configuration(&self, group: GroupId) -> Option<&'a Configuration> {
-        self.0.replicas.get(group).ok().map(|open| open.replica.configuration())
+        self.0.replicas.get(group).ok().map(|open| open.replica.raft().configuration())
     }
 
     /// The newest committed configuration of a group that its replica here knows, with its index; `None` if the group is not open.
     /// Decisions about members may rest on it.
     #[must_use]
     pub fn committed_configuration(&self, group: GroupId) -> Option<(Index, &'a Configuration)> {
-        self.0.replicas.get(group).ok().map(|open| open.replica.committed_configuration())
+        self.0.replicas.get(group).ok().map(|open| open.replica.raft().committed_configuration())
     }
 
     /// Whether the host should measure the disk before the regular time.

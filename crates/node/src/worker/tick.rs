@@ -84,7 +84,7 @@ impl Worker {
     fn tick_group(&mut self, now: Monotonic, group: GroupId) -> bool {
         let Ok(open) = self.replicas.get(group) else { return true };
         // Overwrites make the log much longer than the data.
-        if self.disk.memory.is_long(open.replica.replay_bytes()) {
+        if self.disk.memory.is_long(open.replica.log_size().replay_bytes()) {
             self.flushes.checkpoints.want([group]);
         }
         if open.replica.has_transactions() && open.replica.serves() {
@@ -101,11 +101,11 @@ impl Worker {
         let last_durable = self.submissions.last_durable;
         let ticked = self.replicas.update(group, |open, engine| {
             open.replica.handle_log_progress(last_durable);
-            let was_quiesced = open.replica.is_quiesced();
+            let was_quiesced = open.replica.raft().is_quiesced();
             let result = open.replica.handle_tick(engine, now);
-            self.heartbeats.has_new_group |= open.replica.is_quiesced() && !was_quiesced;
+            self.heartbeats.has_new_group |= open.replica.raft().is_quiesced() && !was_quiesced;
             let mark = open.replica.clock_mark().map(|mark| (open.replica.id(), mark));
-            let healed = open.healing && !open.replica.has_lost_entries();
+            let healed = open.healing && !open.replica.raft().has_lost_entries();
             open.healing &= !healed;
             let lacked_space = open.replica.poll_snapshot_lacked_space();
             (result, mark, healed, open.replica.has_queued(), lacked_space)

@@ -101,7 +101,7 @@ impl Worker {
         loop {
             let polled = self.replicas.update(group, |open, engine| {
                 let polled = open.replica.poll(engine, now, &mut out);
-                polled.map(|()| open.replica.has_more_to_apply())
+                polled.map(|()| open.replica.raft().has_more_to_apply())
             });
             match polled {
                 Ok(Ok(true)) => {}
@@ -246,14 +246,14 @@ impl Worker {
                 self.redis.unswept.insert(group);
             }
             self.redis.counting.note(group, &open.replica);
-            if open.replica.wants_term_check() {
+            if open.replica.raft().wants_term_check() {
                 self.term_checks.want(group);
             }
             has_quotas |= !open.replica.quotas().list.is_empty();
             let is_held = matches!(polled, Ok(true)) && !open.held;
             open.held |= is_held;
             joins_backlog = open.join_backlog_if_behind();
-            (polled, is_held, open.replica.leader())
+            (polled, is_held, open.replica.raft().leader())
         });
         let Ok((polled, is_held, hint)) = polled else { return };
         if is_held {
@@ -333,7 +333,7 @@ impl Worker {
                 let open = replicas.get(chunk.group);
                 // A rate that an operator has set holds for as long as the spill has room.
                 let outgrown = open.is_ok_and(|open| {
-                    open.replica.is_catch_up_log_half_full()
+                    open.replica.raft().is_catch_up_log_half_full()
                         && (!is_rate_set || spilling::is_tight(spills, chunk.group, open, room))
                 });
                 chunk.group == GroupId::CATALOG || chunk.is_continuation && outgrown

@@ -11,6 +11,7 @@ use ringfort_types::{Index, Monotonic, NamespaceId};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Replica;
+use super::leadership::Leadership;
 use super::quotas::may_read;
 use crate::cache::{Hand, LastUse, RIPE_SHARE, Reads};
 use crate::command::{CacheEviction, QuotaStep, Victim};
@@ -96,7 +97,7 @@ impl Replica {
     #[must_use]
     pub fn evicting_bytes(&self, prefix: &[u8]) -> u64 {
         let proposed = self.led_quotas.caches.get(prefix).map(|cache| cache.proposed);
-        proposed.filter(|(index, _)| *index > self.applied()).map_or(0, |(_, bytes)| bytes)
+        proposed.filter(|(index, _)| *index > self.raft.applied()).map_or(0, |(_, bytes)| bytes)
     }
 
     /// Moves the hand of the cache at this position of [`Self::quotas`], and proposes an eviction if one is due. The records that the
@@ -118,7 +119,7 @@ impl Replica {
         let needs_keys = loop {
             cache.hand.is_late |= demand.pressure == Pressure::Stuck;
             let ((ripe, ripe_bytes), is_applied) =
-                (cache.hand.ripe(), cache.proposed.0 <= self.applied());
+                (cache.hand.ripe(), cache.proposed.0 <= self.raft.applied());
             let needs_keys =
                 ripe_bytes < demand.bytes.max(1) && ripe < VICTIMS_MAX && cache.rests_until <= now;
             if needs_keys && *rows_left > 0 {
@@ -145,7 +146,7 @@ impl Replica {
         let bytes = (key_bytes / RIPE_SHARE).max(cache.hand.ripe().1);
         let offer = Offer { cutoff: cache.hand.cutoff.map(|it| it.time), bytes };
         let offer = (cache.rests_until <= now).then_some(offer);
-        let is_busy = needs_keys || cache.proposed.0 > self.applied();
+        let is_busy = needs_keys || cache.proposed.0 > self.raft.applied();
         self.led_quotas.caches.insert(prefix, cache);
         Ok(CacheProgress { offer, wanted_bytes: demand.bytes, is_busy })
     }
@@ -156,7 +157,7 @@ impl Replica {
             (self.quotas().list.get(position)?, &self.quota_counters()[position].record);
         let is_held = self.locked_databases().keys().any(|it| quota.overlaps(&keys::tag(*it)));
         let has_keys = record.uncounted.is_none() && record.tally.keys > 0;
-        (quota.evicts() && has_keys && !is_held && self.serves() && self.machine.is_primary())
+        (quota.evicts() && has_keys && !is_held && self.raft.serves() && self.machine.is_primary())
             .then(|| (quota.prefix.clone(), record.tally.key_bytes))
     }
 

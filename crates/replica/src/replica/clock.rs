@@ -37,6 +37,7 @@ use ringfort_raft::Position;
 use ringfort_types::{Entry, FeatureLevel, HardState, Monotonic, ShardTime, Term};
 
 use super::Replica;
+use super::leadership::Leadership;
 use crate::command::PayloadReader;
 
 /// The state of a replica's clock, and the end of the log that it refers to. Marks are comparable
@@ -100,7 +101,8 @@ impl Replica {
         let is_wanted = self.machine.awaits_time() || self.machine.next_forget().is_some();
         let index = self.raft.durable();
         // Under load, the end of the log is never durable. The only voter does not need that.
-        let is_possible = index == self.raft.last().index || self.leads() && self.is_only_voter();
+        let is_possible =
+            index == self.raft.last().index || self.raft.leads() && self.raft.is_only_voter();
         if !is_wanted || !is_possible {
             return None;
         }
@@ -119,7 +121,7 @@ impl Replica {
         // A leader's clock runs evenly through its term, so it does not matter how far the log has gone on.
         let has_led = restored.term == upto.term
             && restored.vote == Some(self.raft.id())
-            && self.is_only_voter();
+            && self.raft.is_only_voter();
         let ends_there = || {
             self.raft.term_at(upto.index) == Some(upto.term)
                 && self
@@ -140,13 +142,9 @@ impl Replica {
         self.time.witness.handle_old(self.raft.leader().term, self.machine.time());
     }
 
-    pub(super) fn is_only_voter(&self) -> bool {
-        self.raft.configuration().is_alone(self.raft.id())
-    }
-
     /// Follows the time stamps that were added to the log since the last call.
     pub(super) fn follow_stamps(&mut self) {
-        if self.leads() {
+        if self.raft.leads() {
             self.clock.led = self.raft.leader().term;
             return;
         }

@@ -13,7 +13,9 @@ use ringfort_request::{ConsumeStep, Operation, TxnStep};
 use ringfort_types::Key;
 use ringfort_types::limits::{IDEMPOTENCY_BYTES_DEFAULT, REQUEST_BYTES_MAX};
 
-use super::{Replica, Submitted};
+use super::Replica;
+use super::leadership::Leadership;
+use super::submitted::Submitted;
 use crate::command::CommandIdentity;
 use crate::messages::ANSWER_BYTES;
 
@@ -180,7 +182,7 @@ impl Replica {
     pub fn lacks_memory_for_answers(&self, bytes_max: u64) -> bool {
         !self.machine.large_answers.is_empty()
             && self.machine.session_bytes() > bytes_max.max(IDEMPOTENCY_BYTES_DEFAULT as u64)
-            && self.leads()
+            && self.raft.leads()
     }
 
     /// The bytes that count towards the limit for idempotency keys.

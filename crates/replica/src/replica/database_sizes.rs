@@ -4,6 +4,7 @@ use ringfort_engine::{Range, StorageEngine};
 use ringfort_types::Monotonic;
 
 use super::Replica;
+use super::leadership::Leadership;
 use super::quotas::may_read;
 use crate::command::QuotaStep;
 use crate::machine::MachineError;
@@ -16,7 +17,7 @@ impl Replica {
     pub fn has_to_count_database(&self, keys_max: usize) -> bool {
         self.machine.database_sizes.wanted().is_some()
             && self.machine.size().keys > keys_max as u64
-            && self.serves()
+            && self.raft.serves()
     }
 
     /// Proposes the next range, and takes its records from `rows_left`. Returns false if the disk or an earlier step has to finish first.
@@ -29,7 +30,7 @@ impl Replica {
         rows_left: &mut usize,
     ) -> Result<bool, MachineError> {
         let (sizes, group) = (&self.machine.database_sizes, self.group);
-        let is_free = self.applied() >= self.led_quotas.last_step && *rows_left > 0;
+        let is_free = self.raft.applied() >= self.led_quotas.last_step && *rows_left > 0;
         let wanted = sizes.wanted().filter(|_| is_free);
         let Some(rest) = wanted.and_then(|it| sizes.uncounted(it, self.levels.active)) else {
             return Ok(false);

@@ -23,10 +23,12 @@ use ringfort_raft::ProposeError;
 use ringfort_request::{Condition, Operation};
 use ringfort_types::Monotonic;
 
+use super::Replica;
+use super::command_memory::CommandMemory;
+use super::leadership::Leadership;
 use super::pending_deadlines::PendingDeadlines;
 use super::rounds::concern_redis;
 use super::submitted::{Submitted, Waiting};
-use super::{CommandMemory, Replica};
 use crate::interface::Ticket;
 use crate::machine::MachineError;
 
@@ -72,7 +74,7 @@ impl DeferredCommands {
 impl Replica {
     /// Whether this replica is leader, but has not applied everything from earlier terms.
     fn is_new_leader(&self) -> bool {
-        self.leads() && !self.raft.has_applied_to_current_term()
+        self.raft.leads() && !self.raft.has_applied_to_current_term()
     }
 
     /// Whether the deadline of a put may have passed before the put is applied.

@@ -16,6 +16,7 @@ use ringfort_raft::Position;
 use ringfort_types::{FeatureLevel, Index, Monotonic, ReplicaId, ShardTime, Term};
 
 use super::Replica;
+use super::leadership::Leadership;
 use super::testimony::{AGREEMENT_MS, Testimony, Verdict};
 use super::witness::{ClockReading, Witness};
 use crate::command;
@@ -86,13 +87,13 @@ impl Replica {
     /// Handles a question or an answer of another replica.
     pub fn handle_clock_message(&mut self, now: Monotonic, message: ClockMessage) {
         let (now, ClockMessage { from, to, term, body }) = (self.advance(now), message);
-        if to != self.id {
+        if to != self.raft.id() {
             return;
         }
         match body {
             ClockBody::Question if self.time.witness.awaits_saved() => {}
             // The follower would take the downtime for time with a leader, and could be elected without the entry that says otherwise.
-            ClockBody::Question if self.leads() && self.has_unapplied_downtime() => {}
+            ClockBody::Question if self.raft.leads() && self.has_unapplied_downtime() => {}
             ClockBody::Question => {
                 let body = ClockBody::Answer(self.time.witness.reading(now));
                 self.time.outbox.push(ClockMessage { from: to, to: from, term, body });
@@ -112,7 +113,7 @@ impl Replica {
 
     /// Whether this replica is a new leader that has not counted yet.
     pub(super) fn is_counting(&self) -> bool {
-        self.leads()
+        self.raft.leads()
             && self.time.served != self.raft.leader().term
             && self.time.confirmation.is_some()
     }
@@ -156,7 +157,7 @@ impl Replica {
     fn ask(&mut self, replicas: &[ReplicaId]) {
         if self.now >= self.time.next_question && self.levels.active >= FeatureLevel::DOWNTIME {
             self.time.next_question = self.now + ASK_EVERY;
-            let (from, term, body) = (self.id, self.raft.leader().term, ClockBody::Question);
+            let (from, term, body) = (self.raft.id(), self.raft.leader().term, ClockBody::Question);
             self.time.outbox.extend(replicas.iter().map(|&to| ClockMessage {
                 from,
                 to,
@@ -215,12 +216,14 @@ impl Replica {
         let (now, configuration) = (self.now, self.raft.configuration());
         let testimony = &mut self.time.count.as_mut()?.testimony;
         if !self.time.witness.awaits_saved() {
-            testimony.add(now, self.id, self.time.witness.reading(now));
+            testimony.add(now, self.raft.id(), self.time.witness.reading(now));
         }
         let verdict =
             testimony.verdict(now, configuration, &self.machine.outages, self.clock.now(now));
         let mut silent = configuration.members();
-        silent.retain(|id| *id != self.id && configuration.is_voter(*id) && !testimony.has(*id));
+        silent.retain(|id| {
+            *id != self.raft.id() && configuration.is_voter(*id) && !testimony.has(*id)
+        });
         self.ask(&silent);
         match self.time.confirmation? {
             Confirmation::Majority => verdict,
@@ -252,7 +255,7 @@ impl Replica {
             self.machine.next_due().is_some_and(|due| due <= self.machine.expiry_time(time));
         // The clock of a single voter may be ahead by less than an outage, too.
         let spares_locks =
-            has_asked && self.is_only_voter() && self.machine.may_have_client_locks();
+            has_asked && self.raft.is_only_voter() && self.machine.may_have_client_locks();
         let needs_entry = is_outage || is_due || spares_locks;
         let Some(led_until) = self.led_until(verdict).filter(|_| needs_entry) else {
             self.time.outage_end = self.machine.outages.last_end();

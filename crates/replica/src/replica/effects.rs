@@ -5,7 +5,9 @@ use ringfort_log::GroupWrite;
 use ringfort_raft::{Effects, Persist, Role};
 use ringfort_types::Entry;
 
-use super::{Milestones, Replica};
+use super::Replica;
+use super::leadership::Leadership;
+use super::milestones::Milestones;
 use crate::batches;
 use crate::interface::Output;
 use crate::machine::{Answer, MachineError};
@@ -88,7 +90,7 @@ impl Replica {
             entries.clear();
         }
         self.log_size.append(&entries, &self.raft);
-        if !self.leads() {
+        if !self.raft.leads() {
             // The leader's clients wait for each of these entries.
             out.commands =
                 out.commands.saturating_add(u32::try_from(entries.len()).unwrap_or(u32::MAX));

@@ -10,6 +10,7 @@ use ringfort_request::redis::keys::{self, CollectionHead};
 use ringfort_types::{Monotonic, ShardTime};
 
 use super::Replica;
+use super::leadership::Leadership;
 use crate::layout::{self, DATA_PREFIX_BYTES, Head};
 use crate::machine::{MachineError, Removed};
 
@@ -198,7 +199,7 @@ impl Replica {
     /// Evicts all keys up to and including a place, beginning with the next tick. Does nothing if this replica is not the leader.
     pub fn evict(&mut self, last: EvictionPlace) {
         // Without deadlines there may be no tick until much later.
-        if self.leads() && self.has_deadlines() {
+        if self.raft.leads() && self.has_deadlines() {
             self.expiry.evict(last);
         }
     }

@@ -35,8 +35,10 @@ use ringfort_request::Operation;
 use ringfort_request::redis::keys;
 use ringfort_types::{Index, Monotonic, NamespaceId, ShardTime, Version};
 
+use super::Replica;
+use super::eviction::EvictionPlace;
+use super::leadership::Leadership;
 use super::pending_deadlines::PendingDeadlines;
-use super::{EvictionPlace, Replica};
 use crate::layout::DATA_PREFIX_BYTES;
 use crate::machine::{ExpiredKeys, MachineError};
 use crate::read;
@@ -159,7 +161,7 @@ impl Replica {
         let asked = self.shard_time_at(now, since);
         let is_over =
             self.machine.time() >= asked || self.machine.next_due().is_none_or(|due| due > asked);
-        if !self.leads() || is_over {
+        if !self.raft.leads() || is_over {
             return false;
         }
         // Anything in the queue is proposed with a time stamp.

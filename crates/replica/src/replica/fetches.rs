@@ -18,12 +18,6 @@ impl Replica {
         self.expiry.handle_fetched();
     }
 
-    /// Whether committed entries wait for the engine: for a read, or for room in its buffers.
-    #[must_use]
-    pub fn awaits_engine(&self) -> bool {
-        self.raft.holds_applying()
-    }
-
     /// Whether a command is a put that can be proposed without a look at its key or at remembered idempotency keys.
     #[must_use]
     pub fn is_blind_put(

@@ -9,9 +9,10 @@ use ringfort_request::{Followed, HistoryPage, Response, Selector, ShardRequest};
 use ringfort_types::{Monotonic, NamespaceId};
 
 use super::Replica;
+use super::reads::ProbeOutcome;
+use crate::layout;
 use crate::machine::MachineError;
 use crate::read::ListQuery;
-use crate::{ProbeOutcome, layout};
 
 /// A read that has been fetched for this long waits for the disk, because the cache may be too small for it.
 const FETCH_TIME_MAX: Duration = Duration::from_millis(500);

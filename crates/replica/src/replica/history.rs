@@ -10,6 +10,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Replica;
 use super::follow::{Attempt, Attempted, FETCH_KEYS, query_of};
+use super::leadership::Leadership;
 use crate::machine::{MachineError, TRIM_MAX};
 use crate::meta::Trimmed;
 use crate::read::ListQuery;
@@ -319,7 +320,9 @@ impl Replica {
         let outages = &self.machine.outages;
         let is_old = extent.bytes() > 0
             && outages.postponed(extent.trimmed.oldest).advanced_by(age_max + age_max / 8) <= time;
-        if !self.serves() || self.has_unapplied_downtime() || !is_old && extent.bytes() <= bytes_max
+        if !self.raft.serves()
+            || self.has_unapplied_downtime()
+            || !is_old && extent.bytes() <= bytes_max
         {
             return Ok(false);
         }

@@ -14,9 +14,11 @@ use ringfort_engine::StorageEngine;
 use ringfort_request::{Decision, Operation, TxnId, TxnStep};
 use ringfort_types::{Key, Monotonic, NamespaceId, ShardId};
 
+use super::Replica;
+use super::command_memory::CommandMemory;
+use super::leadership::Leadership;
 use super::rounds::concern_redis;
 use super::submitted::{Submitted, Waiting};
-use super::{CommandMemory, Replica};
 use crate::interface::Ticket;
 use crate::layout::{self, DATA_PREFIX_BYTES};
 use crate::machine::{MachineError, Reply};
@@ -290,7 +292,7 @@ impl Replica {
 
     /// Begins an attempt that this shard decides. `None`: this replica does not lead it.
     pub fn begin_attempt(&mut self) -> Option<TxnId> {
-        let home = self.group.shard().filter(|_| self.serves())?;
+        let home = self.group.shard().filter(|_| self.raft.serves())?;
         self.locking.attempts += 1;
         // After a recovery from a lost majority, a term can occur again.
         let number = xxhash_rust::xxh3::xxh3_64(&self.seed.to_le_bytes())

@@ -16,9 +16,9 @@ use ringfort_types::{Entry, Index};
 
 use super::Replica;
 
-/// Bytes of entries since the base.
+/// The size of the entries since the base.
 #[derive(Debug, Default)]
-pub(super) struct LogSize {
+pub struct LogSize {
     applied: u64,
     /// Bytes that applied entries have written besides their payloads, since the last flush has ended.
     rewritten: u64,
@@ -37,12 +37,22 @@ impl LogSize {
         Self { applied: bytes_of(done), rewritten: 0, pending: bytes_of(pending), last }
     }
 
-    pub(super) fn total(&self) -> u64 {
+    /// Bytes of all entries since the base.
+    #[must_use]
+    pub fn total(&self) -> u64 {
         self.applied + self.pending
     }
 
-    pub(super) fn applied(&self) -> u64 {
+    /// Bytes of applied entries since the base. A flush that begins now makes them unnecessary.
+    #[must_use]
+    pub fn applied(&self) -> u64 {
         self.applied
+    }
+
+    /// About the bytes that a start would write to replay the applied entries.
+    #[must_use]
+    pub fn replay_bytes(&self) -> u64 {
+        self.applied + self.rewritten
     }
 
     /// Entries are written to the log, which then contains all entries of the group.
@@ -81,31 +91,13 @@ impl Replica {
         self.raft.set_applies_durable(only);
     }
 
-    /// Bytes of all entries since the base.
-    #[must_use]
-    pub fn log_bytes(&self) -> u64 {
-        self.log_size.total()
-    }
-
-    /// Bytes of applied entries since the base. A flush that begins now makes them unnecessary.
-    #[must_use]
-    pub fn applied_log_bytes(&self) -> u64 {
-        self.log_size.applied()
-    }
-
-    /// About the bytes that a start would write to replay the applied entries.
-    #[must_use]
-    pub fn replay_bytes(&self) -> u64 {
-        self.log_size.applied + self.log_size.rewritten
-    }
-
     /// Counts payloads of applied entries that the replica was opened without.
     pub fn handle_replayed(&mut self, payload_bytes: u64) {
         self.log_size.applied += payload_bytes;
     }
 
     /// The record of a new base is durable in the log. `log_bytes_dropped` is the value of
-    /// [`Replica::applied_log_bytes`] when the flush began.
+    /// [`LogSize::applied`] when the flush began.
     pub fn handle_compacted(&mut self, base: Base, log_bytes_dropped: u64) {
         self.base = base;
         self.log_size.compact(log_bytes_dropped);

@@ -19,12 +19,10 @@ use bytes::Bytes;
 use ringfort_engine::{StorageEngine, StoreSize};
 use ringfort_log::Base;
 use ringfort_raft::{
-    Change, ChangeError, Config, Configuration, Group, InitialState, LeaderHint, Message,
-    PersistId, Position, Priority, ProposeError, Role,
+    Change, ChangeError, Config, Group, InitialState, Message, PersistId, Position, Priority,
+    ProposeError,
 };
-use ringfort_types::{
-    Applied, FeatureLevel, GroupId, Index, Key, Levels, Monotonic, ReplicaId, Version,
-};
+use ringfort_types::{Applied, FeatureLevel, GroupId, Key, Levels, Monotonic, ReplicaId, Version};
 
 use crate::cache::Timeline;
 use crate::command::PayloadBuilder;
@@ -41,9 +39,10 @@ use expiry::ExpiryState;
 pub use follow::{Attempt, Attempted};
 use holds::Holds;
 use idempotency::PendingIdempotencyKeys;
+use leadership::Leadership;
 pub use locking::HeldLock;
 use locking::Locking;
-use log_size::LogSize;
+pub use log_size::LogSize;
 pub use milestones::Milestones;
 pub use reads::ProbeOutcome;
 use reads::Reads;
@@ -73,6 +72,7 @@ mod follow;
 mod history;
 mod holds;
 mod idempotency;
+mod leadership;
 mod locking;
 mod log_size;
 mod messages;
@@ -125,7 +125,6 @@ struct Queued {
 #[derive(Debug)]
 pub struct Replica {
     group: GroupId,
-    id: ReplicaId,
     raft: Group,
     machine: Machine,
     levels: Levels,
@@ -213,7 +212,7 @@ impl Replica {
         };
         let mut replica = Self {
             group: config.group,
-            id: config.replica,
+
             raft: Group::new(raft_config, restored, now),
             clock: ShardClock::new(machine.time(), now),
             time: downtime::Timekeeping::default(),
@@ -263,72 +262,35 @@ impl Replica {
         Ok(replica)
     }
 
+    /// The Raft group. Only the methods of the replica change the group.
+    #[inline]
+    #[must_use]
+    pub fn raft(&self) -> &Group {
+        &self.raft
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn log_size(&self) -> &LogSize {
+        &self.log_size
+    }
+
     /// The replica's id.
     #[must_use]
     pub fn id(&self) -> ReplicaId {
-        self.id
+        self.raft.id()
     }
 
     /// Whether this replica is the leader of its group.
     #[must_use]
     pub fn leads(&self) -> bool {
-        self.raft.role() == Role::Leader
-    }
-
-    /// Whether this replica is the leader and has applied everything from earlier terms. See
-    /// [`ringfort_raft::Group::has_applied_to_current_term`].
-    #[must_use]
-    pub fn has_applied_to_current_term(&self) -> bool {
-        self.raft.has_applied_to_current_term()
+        self.raft.leads()
     }
 
     /// Whether this replica accepts requests: it is the leader and is not transferring leadership.
     #[must_use]
     pub fn serves(&self) -> bool {
-        self.leads() && !self.raft.is_transferring()
-    }
-
-    /// The leader of the group, if known.
-    #[must_use]
-    pub fn leader(&self) -> LeaderHint {
-        self.raft.leader()
-    }
-
-    /// The current configuration: the newest one in the log, committed or not.
-    #[must_use]
-    pub fn configuration(&self) -> &Configuration {
-        self.raft.configuration()
-    }
-
-    /// The newest committed configuration and its index. See [`Group::committed_configuration`].
-    #[must_use]
-    pub fn committed_configuration(&self) -> (Index, &Configuration) {
-        self.raft.committed_configuration()
-    }
-
-    /// See [`Group::is_catch_up_log_half_full`].
-    #[must_use]
-    pub fn is_catch_up_log_half_full(&self) -> bool {
-        self.raft.is_catch_up_log_half_full()
-    }
-
-    /// The last durable index of its log. No state beyond it may become durable.
-    #[must_use]
-    pub fn durable(&self) -> Index {
-        self.raft.durable()
-    }
-
-    /// Whether it lost entries that it may have acknowledged. It does not vote until a leader has
-    /// sent them again.
-    #[must_use]
-    pub fn has_lost_entries(&self) -> bool {
-        self.raft.has_lost_entries()
-    }
-
-    /// The last applied index.
-    #[must_use]
-    pub fn applied(&self) -> Index {
-        self.raft.applied()
+        self.raft.serves()
     }
 
     /// The point at which the replica's log begins.
@@ -341,12 +303,6 @@ impl Replica {
     #[must_use]
     pub fn revision(&self) -> Version {
         self.machine.revision()
-    }
-
-    /// Whether linearizable reads can be answered from the applied state now.
-    #[must_use]
-    pub fn can_read_now(&self, now: Monotonic) -> bool {
-        self.raft.can_read_now(now)
     }
 
     /// Number of keys, and bytes of keys and values.
@@ -503,22 +459,9 @@ impl Replica {
             || self.is_counting()
     }
 
-    /// Whether the last poll left committed entries unapplied to keep the turn short. Another poll
-    /// must follow.
-    #[must_use]
-    pub fn has_more_to_apply(&self) -> bool {
-        self.raft.has_more_to_apply()
-    }
-
     /// Sets whether polls apply nothing, because the replica waits for its turn among those with many entries to apply.
     pub fn set_backlogged(&mut self, is_backlogged: bool) {
         self.raft.set_backlogged(is_backlogged);
-    }
-
-    /// See [`Replica::set_backlogged`].
-    #[must_use]
-    pub fn is_backlogged(&self) -> bool {
-        self.raft.is_backlogged()
     }
 
     /// Proposes the queued commands, applies committed entries, and adds writes, messages and
@@ -559,7 +502,7 @@ impl Replica {
         out: &mut Output,
     ) -> Result<bool, MachineError> {
         let now = self.advance(now);
-        if !self.serves() || self.raft.configuration().is_alone(self.id) {
+        if !self.raft.serves() || self.raft.is_only_voter() {
             return self.poll(engine, now, out).map(|()| false);
         }
         self.poll_proposed(engine, out)?;

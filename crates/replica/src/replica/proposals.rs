@@ -7,8 +7,10 @@ use ringfort_types::{Applied, Monotonic, NamespaceId};
 
 use super::command_memory::{self, CommandMemory};
 use super::expiry::ExpiryState;
+use super::milestones::Milestones;
 use super::rounds::concern_redis;
-use super::{Milestones, Proposal, Replica, Submitted};
+use super::submitted::Submitted;
+use super::{Proposal, Replica};
 use crate::command::CommandIdentity;
 use crate::interface::{Output, Ticket};
 use crate::machine::{Answer, MachineError, READ_BYTES_MAX};

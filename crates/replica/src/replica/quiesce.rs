@@ -14,23 +14,12 @@ use ringfort_raft::{Body, Message};
 use ringfort_types::{Monotonic, ReplicaId, Term};
 
 use super::Replica;
+use super::leadership::Leadership;
 
 impl Replica {
-    /// Whether the group is quiesced.
-    #[must_use]
-    pub fn is_quiesced(&self) -> bool {
-        self.raft.is_quiesced()
-    }
-
     /// See [`ringfort_raft::Group::set_absent`].
     pub fn set_absent(&mut self, is_absent: impl Fn(ReplicaId) -> bool) -> bool {
         self.raft.set_absent(is_absent)
-    }
-
-    /// Whether this leader quiesces without a member.
-    #[must_use]
-    pub fn is_absent(&self, member: ReplicaId) -> bool {
-        self.raft.is_absent(member)
     }
 
     /// Whether this replica needs no ticks: its group is quiesced, and it is not a leader with keys,
@@ -46,7 +35,7 @@ impl Replica {
         let rests = self.queue.is_empty() && self.deferred.is_empty() && self.refused.is_empty();
         self.raft.is_quiesced()
             && rests
-            && !(self.leads() && due)
+            && !(self.raft.leads() && due)
             && !self.raft.expects_early_election()
     }
 
@@ -78,11 +67,12 @@ impl Replica {
     /// of this leader is a witness itself.
     #[must_use]
     pub fn has_led_until(&self, now: Monotonic, member: ReplicaId) -> Monotonic {
-        let is_witnessed = self.checks_terms() && self.can_read_with(member, self.leader().term);
-        if is_witnessed || self.can_read_now(now) {
+        let is_witnessed =
+            self.raft.checks_terms() && self.raft.can_read_with(member, self.raft.leader().term);
+        if is_witnessed || self.raft.can_read_now(now) {
             return Monotonic(u64::MAX);
         }
-        let led = self.raft.last_leadership().filter(|_| self.checks_terms());
+        let led = self.raft.last_leadership().filter(|_| self.raft.checks_terms());
         led.map_or(Monotonic(0), |(_, until)| until)
     }
 
@@ -109,7 +99,7 @@ impl Replica {
     /// Wakes a follower that has heard neither from its group nor from its leader's node.
     pub(super) fn wake_if_isolated(&mut self, now: Monotonic) {
         if self.raft.is_quiesced()
-            && !self.leads()
+            && !self.raft.leads()
             && now.since(self.heard) >= self.raft.leader_silence_max()
         {
             self.handle_wake(now);

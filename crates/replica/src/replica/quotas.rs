@@ -10,6 +10,7 @@ use ringfort_types::{Index, Monotonic};
 
 use super::Replica;
 use super::caches::Cache;
+use super::leadership::Leadership;
 use crate::command::{CountedRange, QuotaStep};
 use crate::layout;
 use crate::machine::MachineError;
@@ -74,7 +75,7 @@ impl Replica {
     ///
     /// A leader also adapts the tables in which it notes the reads of caches. They get at most `table_bits` for each key.
     pub fn take_usage(&mut self, table_bits: u64, mut visit: impl FnMut(usize, &Quota, &Counter)) {
-        let (leads, revision) = (self.leads(), self.revision());
+        let (leads, revision) = (self.raft.leads(), self.revision());
         let (usage, caches) = (&mut self.machine.usage, &mut self.led_quotas.caches);
         if usage.has_cache {
             self.timeline.note(revision, self.now);
@@ -111,7 +112,8 @@ impl Replica {
         wanted: &Quotas,
         rows_left: &mut usize,
     ) -> Result<bool, MachineError> {
-        if self.applied() < self.led_quotas.last_step || !self.serves() || *rows_left == 0 {
+        if self.raft.applied() < self.led_quotas.last_step || !self.raft.serves() || *rows_left == 0
+        {
             return Ok(false);
         }
         let (logged, mut step) = (&self.machine.usage.definitions, QuotaStep::default());

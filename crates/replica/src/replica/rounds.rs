@@ -18,6 +18,7 @@ use ringfort_request::{Operation, ShardStep};
 use ringfort_types::{Index, Monotonic, NamespaceId, SessionId, ShardTime};
 
 use super::Replica;
+use super::leadership::Leadership;
 use crate::command::Round;
 use crate::interface::Ticket;
 use crate::layout;
@@ -73,7 +74,7 @@ impl Replica {
     /// Whether a round may run now. It then has to be [queued](Self::enqueue_round) before any other command.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        self.serves()
+        self.raft.serves()
             && self.raft.has_applied_to_current_term()
             && !self.rounds.is_queued
             && self.raft.applied() >= self.rounds.last
@@ -105,7 +106,9 @@ impl Replica {
     #[must_use]
     pub fn has_to_sweep(&self) -> bool {
         let orphans = &self.machine.orphans;
-        (orphans.count() > 0 || orphans.walk.is_some()) && self.leads() && self.machine.is_primary()
+        (orphans.count() > 0 || orphans.walk.is_some())
+            && self.raft.leads()
+            && self.machine.is_primary()
     }
 
     /// Whether the sweeper has work and may do it. During a restore, a page may arrive before its key.

@@ -214,18 +214,6 @@ impl Replica {
         }
     }
 
-    /// Whether another leader would have to repeat a long snapshot.
-    #[must_use]
-    pub fn is_feeding_peer(&self) -> bool {
-        self.raft.is_feeding_peer()
-    }
-
-    /// Whether a peer still needs the entries that this replica has spilled.
-    #[must_use]
-    pub fn needs_spilled(&self) -> bool {
-        self.raft.needs_spilled()
-    }
-
     /// Handles the loss of the spilled entries. Returns the peers whose snapshots begin again.
     pub fn handle_spill_lost(&mut self, now: Monotonic) -> Vec<ReplicaId> {
         let now = self.advance(now);

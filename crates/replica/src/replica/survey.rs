@@ -18,6 +18,7 @@ use ringfort_types::{Key, Monotonic, Term};
 
 use super::Replica;
 use super::follow::query_of;
+use super::leadership::Leadership;
 use crate::fetch::{Fetcher, Preview, fetch_list};
 use crate::figures::QueueFigures;
 use crate::machine::MachineError;
@@ -69,15 +70,15 @@ impl Replica {
     /// Whether a pass is under way or due.
     #[must_use]
     pub fn wants_survey(&self, now: Monotonic) -> bool {
-        let is_due =
-            now >= self.survey.due || self.led_term().is_some() && self.trusted_pass().is_none();
+        let is_due = now >= self.survey.due
+            || self.raft.led_term().is_some() && self.trusted_pass().is_none();
         self.survey.running.is_some() || is_due && !self.is_survey_current()
     }
 
     /// The figures of the shard's streams, and how old they may be. `None`: this replica does not lead, or has not surveyed its streams yet.
     #[must_use]
     pub fn queue_figures(&self, now: Monotonic) -> Option<(QueueFigures, Duration)> {
-        self.led_term()?;
+        self.raft.led_term()?;
         let Some(pass) = self.trusted_pass() else {
             return self.is_survey_current().then(Default::default);
         };
@@ -109,7 +110,7 @@ impl Replica {
             Box::new(Pass {
                 began: now,
                 changes: self.stream_changes(),
-                led: self.led_term(),
+                led: self.raft.led_term(),
                 ..Pass::default()
             })
         });
@@ -153,14 +154,12 @@ impl Replica {
         Context::of(self.clock.now(now), self.levels.active, &self.machine.intake.mirror)
     }
 
-    fn led_term(&self) -> Option<Term> {
-        (self.leads() && self.has_applied_to_current_term()).then(|| self.raft.last().term)
-    }
-
     /// The latest pass, if a leader may show it.
     fn trusted_pass(&self) -> Option<&Pass> {
         let latest = self.survey.latest.as_deref();
-        latest.filter(|pass| pass.led == self.led_term() || pass.changes == self.stream_changes())
+        latest.filter(|pass| {
+            pass.led == self.raft.led_term() || pass.changes == self.stream_changes()
+        })
     }
 
     /// Whether another pass would find the same figures.

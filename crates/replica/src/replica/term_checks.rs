@@ -12,33 +12,9 @@ impl Replica {
         self.raft.allow_term_checks();
     }
 
-    /// Whether the leader's reads are confirmed by term checks.
-    #[must_use]
-    pub fn checks_terms(&self) -> bool {
-        self.raft.checks_terms()
-    }
-
-    /// Whether a read waits for a check that has not begun. Such a read needs no poll.
-    #[must_use]
-    pub fn wants_term_check(&self) -> bool {
-        self.raft.wants_term_check()
-    }
-
     /// See [`ringfort_raft::Group::begin_term_check`].
     pub fn begin_term_check(&mut self) -> Option<Round> {
         self.raft.begin_term_check()
-    }
-
-    /// See [`ringfort_raft::Group::awaited_term_check`].
-    #[must_use]
-    pub fn awaited_term_check(&self) -> Option<Round> {
-        self.raft.awaited_term_check()
-    }
-
-    /// Whether a voter has confirmed this check or a later one.
-    #[must_use]
-    pub fn has_confirmed(&self, voter: ReplicaId, check: Round) -> bool {
-        self.raft.has_confirmed(voter, check)
     }
 
     /// Handles a voter's confirmation of a check, and adds the reads that can be served now to `ready`. Returns whether the replica has
@@ -61,17 +37,5 @@ impl Replica {
         let now = self.advance(now);
         self.handle_wake(now);
         self.raft.confirm_by_heartbeats(now);
-    }
-
-    /// See [`ringfort_raft::Group::witnessed_term`].
-    #[must_use]
-    pub fn witnessed_term(&self) -> Option<Term> {
-        self.raft.witnessed_term()
-    }
-
-    /// See [`ringfort_raft::Group::can_read_with`].
-    #[must_use]
-    pub fn can_read_with(&self, witness: ReplicaId, term: Term) -> bool {
-        self.raft.can_read_with(witness, term)
     }
 }

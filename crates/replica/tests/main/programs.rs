@@ -256,7 +256,7 @@ fn a_poll_applies_one_patch_of_a_large_value_and_counts_that_value() {
     host.take(out);
     for polls in 1..=4 {
         host.replica.poll(&mut host.engine, host.now, &mut Output::default()).unwrap();
-        assert_eq!(host.replica.replay_bytes() / LEN as u64, polls);
+        assert_eq!(host.replica.log_size().replay_bytes() / LEN as u64, polls);
     }
 }
 
@@ -271,5 +271,5 @@ fn a_poll_applies_no_more_small_patches_than_were_fetched() {
     host.replica.poll(&mut host.engine, host.now, &mut out).unwrap();
     host.take(out);
     host.replica.poll(&mut host.engine, host.now, &mut Output::default()).unwrap();
-    assert!((100 << 10..256 << 10).contains(&host.replica.replay_bytes()));
+    assert!((100 << 10..256 << 10).contains(&host.replica.log_size().replay_bytes()));
 }

@@ -271,7 +271,7 @@ fn a_restart_replays_to_the_same_state() {
     let hash = host.replica.state_hash(&host.engine).unwrap();
     let host = host.restart(Duration::from_secs(1));
     assert_eq!(host.replica.state_hash(&host.engine).unwrap(), hash);
-    assert!(host.replica.can_read_now(Monotonic(0)));
+    assert!(host.replica.raft().can_read_now(Monotonic(0)));
 }
 
 #[test]
@@ -757,5 +757,5 @@ fn a_replica_stops_before_an_entry_of_a_newer_level() {
     );
     let said = source.to_string();
     assert!(said.contains("feature level 8") && said.contains("levels up to 7"), "{said}");
-    assert!(host.replica.applied() < newer);
+    assert!(host.replica.raft().applied() < newer);
 }

@@ -185,7 +185,7 @@ fn closed_to(replica: &Replica, now: Monotonic, operations: &[Operation]) -> Opt
         return None;
     }
     // A client takes this refusal as proof that no earlier attempt was executed. A former leader cannot know that.
-    let not_primary = replica.not_primary().filter(|_| replica.can_read_now(now));
+    let not_primary = replica.not_primary().filter(|_| replica.raft().can_read_now(now));
     not_primary
         .map(MirrorShard::refusal)
         .or_else(|| replica.is_restoring(operations).then(|| Refusal::of(Cause::Restoring)))

@@ -57,7 +57,8 @@ impl Gate<'_> {
         let (Some(leader), shard) = (leader, self.shard()) else { return false };
         let prospect = shard.full_for(growth).and_then(|full| prospect_of(&shard, full, growth));
         let (waits, eviction) = (prospect == Some(Prospect::Room), &mut self.disk.eviction);
-        if waits && eviction.note_waiting(self.now, nodes_of(leader.configuration()), growth) {
+        if waits && eviction.note_waiting(self.now, nodes_of(leader.raft().configuration()), growth)
+        {
             self.disk.announce_soon();
         }
         waits

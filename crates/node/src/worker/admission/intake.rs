@@ -2,7 +2,6 @@
 
 use ringfort_log::Headroom;
 use ringfort_raft::{Body, Message, ReportedLoss};
-use ringfort_replica::Replica;
 use ringfort_replica::command::CommandOperation;
 use ringfort_types::GroupId;
 
@@ -33,7 +32,7 @@ impl Gate<'_> {
                     && !self
                         .replicas
                         .replica(self.group)
-                        .map(Replica::configuration)
+                        .map(|it| it.raft().configuration())
                         .is_some_and(takes))
     }
 
@@ -45,7 +44,7 @@ impl Gate<'_> {
             return false;
         };
         let Ok(open) = self.replicas.get(self.group) else { return false };
-        let members = open.replica.configuration().members();
+        let members = open.replica.raft().configuration().members();
         let is_full = self.disk.is_exhausted()
             || members.iter().any(|member| self.disk.rooms.has_full_log(member.node()));
         is_full && self.group != GroupId::CATALOG && previous > open.replica.status().raft.last

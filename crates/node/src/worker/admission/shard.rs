@@ -87,7 +87,7 @@ impl<'a> Shard<'a> {
         replica: Option<&'a Replica>,
     ) -> Self {
         let (configuration, queued_max) =
-            (replica.map(Replica::configuration), Queued::max(config));
+            (replica.map(|it| it.raft().configuration()), Queued::max(config));
         Self { node: config.node, group, configuration, disk, backlog: None, queued_max }
     }
 

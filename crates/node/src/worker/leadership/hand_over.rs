@@ -37,7 +37,7 @@ impl Transfers<'_> {
         changes: &[Change],
     ) -> Option<ReplicaId> {
         let replica = &self.replicas.get(group).ok()?.replica;
-        let next = replica.configuration().begin(changes, Guards::default()).ok()?.leave();
+        let next = replica.raft().configuration().begin(changes, Guards::default()).ok()?.leave();
         if next.is_voter(replica.id()) {
             return None;
         }

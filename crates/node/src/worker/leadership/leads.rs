@@ -86,9 +86,9 @@ impl Leaders {
     ) -> ShardLead {
         if let Ok(open) = replicas.of_shard(shard) {
             // The empty store of a joining replica does not show the size of the shard.
-            let knows = !open.replica.configuration().is_blank();
+            let knows = !open.replica.raft().configuration().is_blank();
             let size = knows.then(|| open.replica.size());
-            return ShardLead { shard, hint: open.replica.leader(), size };
+            return ShardLead { shard, hint: open.replica.raft().leader(), size };
         }
         match self.announced.get(&shard).filter(|latest| latest.is_valid(now)) {
             Some(Announcement { leader, term, size, .. }) => {
@@ -125,7 +125,7 @@ impl Leaders {
             let led = peer::LedGroup {
                 group: group.0,
                 from: open.replica.id().0,
-                term: open.replica.leader().term.0,
+                term: open.replica.raft().leader().term.0,
                 keys: Some(size.keys),
                 bytes: Some(size.bytes),
             };
@@ -171,6 +171,6 @@ fn informed_nodes(placement: &Placement, shard: ShardId, open: &OpenReplica) -> 
     let placed = placement.map().map_or(&[][..], |map| map.replicas(shard));
     let is_damaged =
         |id: ReplicaId| placed.iter().any(|replica| replica.id == id && replica.quarantined);
-    let members = open.replica.configuration().members().into_iter();
+    let members = open.replica.raft().configuration().members().into_iter();
     members.filter(|member| !is_damaged(*member)).map(ReplicaId::node).collect()
 }

@@ -71,10 +71,10 @@ impl Transfers<'_> {
             if left == 0 || !open.replica.leads() || shedding.begun.contains_key(&group) {
                 continue;
             }
-            if !is_full && !nodes.is_urgent && open.replica.is_feeding_peer() {
+            if !is_full && !nodes.is_urgent && open.replica.raft().is_feeding_peer() {
                 continue;
             }
-            let voters = open.replica.configuration().voters().iter().copied();
+            let voters = open.replica.raft().configuration().voters().iter().copied();
             let able = voters
                 .filter(|voter| self.is_successor(voter.node(), group, is_full))
                 .filter(|voter| self.follows(group, *voter));

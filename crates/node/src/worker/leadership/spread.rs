@@ -75,7 +75,7 @@ impl Transfers<'_> {
         let transfers = self.own_transfers(&known);
         let is_pinned = |group| {
             self.redis.pins(group)
-                || self.replicas.get(group).is_ok_and(|open| open.replica.is_feeding_peer())
+                || self.replicas.get(group).is_ok_and(|open| open.replica.raft().is_feeding_peer())
         };
         if transfers.is_empty() {
             spread.settled = Some(known);

@@ -78,12 +78,12 @@ impl Transfers<'_> {
         let (mut received, mut awaited) = (BTreeMap::new(), BTreeSet::new());
         for group in self.replicas.groups().to_vec() {
             let Ok(open) = self.replicas.get_mut(group) else { continue };
-            let voters = open.replica.configuration().voters();
+            let voters = open.replica.raft().configuration().voters();
             let has_better = voters.iter().any(|voter| map.leader_rank(voter.node()) < own);
             match open.replica.leads() {
                 true => awaited.extend(voters.iter().map(|voter| voter.node())),
                 false => {
-                    if let Some(leader) = open.replica.leader().leader {
+                    if let Some(leader) = open.replica.raft().leader().leader {
                         awaited.insert(leader.node());
                         zones.begun.remove(&group);
                     }
@@ -141,7 +141,8 @@ impl Transfers<'_> {
         if zones.begun.contains_key(&group) {
             return None;
         }
-        let open = self.replicas.get(group).ok().filter(|open| !open.replica.is_feeding_peer())?;
+        let open =
+            self.replicas.get(group).ok().filter(|open| !open.replica.raft().is_feeding_peer())?;
         let raft = open.replica.status().raft;
         let (_, commit) = *zones.commits.entry(group).or_insert((now, raft.commit));
         let desired = map.group(group)?.desired();

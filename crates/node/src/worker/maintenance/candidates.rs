@@ -47,7 +47,8 @@ impl Stores<'_> {
         let can_evict = |group: &GroupId| {
             let replica = self.replicas.get(*group).ok().map(|open| &open.replica);
             group.shard().is_some()
-                && replica.is_some_and(|of| of.has_deadlines() && of.leader().leader.is_some())
+                && replica
+                    .is_some_and(|of| of.has_deadlines() && of.raft().leader().leader.is_some())
         };
         let groups: Vec<_> = self.replicas.groups().iter().copied().filter(can_evict).collect();
         // On disk, each further page would take another search.

@@ -185,7 +185,7 @@ impl Replicas {
         outbox: &mut Outbox,
     ) {
         let Ok(open) = self.get_mut(group) else { return };
-        match open.replica.leader().leader.map(ReplicaId::node) {
+        match open.replica.raft().leader().leader.map(ReplicaId::node) {
             Some(leader) if leader != own => {
                 let request =
                     peer::Eviction { group: group.0, last: last.to_bytes(), spared: last.spared };
@@ -209,7 +209,7 @@ impl Replicas {
             return false;
         };
         let Ok(open) = self.get_mut(group) else { return true };
-        if nodes_of(open.replica.configuration()).any(|node| node == from) {
+        if nodes_of(open.replica.raft().configuration()).any(|node| node == from) {
             last.spared.clone_from(&request.spared);
             open.replica.evict(last);
         }

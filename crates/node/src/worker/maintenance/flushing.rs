@@ -34,9 +34,9 @@ impl Stores<'_> {
             };
             let replica = &mut open.replica;
             // The flush would free no log, or a snapshot is about to free more.
-            let is_needless =
-                open.installing.is_some() || replica.applied() == replica.base().applied.index;
-            let waits = !is_needless && replica.applied() > replica.durable();
+            let is_needless = open.installing.is_some()
+                || replica.raft().applied() == replica.base().applied.index;
+            let waits = !is_needless && replica.raft().applied() > replica.raft().durable();
             replica.set_applies_durable(waits);
             if waits {
                 // The flush starts in a later turn: there is one when this store's log becomes durable. Other stores would wait for the
@@ -44,13 +44,13 @@ impl Stores<'_> {
                 return self.flushes.checkpoints.put_back(group);
             }
             open.flushed_bytes = replica.size().bytes;
-            let goes_on = replica.has_more_to_apply();
+            let goes_on = replica.raft().has_more_to_apply();
             if is_needless {
                 self.flushes.checkpoints.finish(group);
             } else {
                 let generation = next_generation(open.last_generation);
                 open.last_generation = generation;
-                open.flushing = Some((generation, replica.applied_log_bytes()));
+                open.flushing = Some((generation, replica.log_size().applied()));
                 if let Err(error) = engine.flush(group, generation) {
                     self.flush_failed(now, group, &error);
                 }
@@ -90,7 +90,10 @@ impl Stores<'_> {
             self.replicas.engine.remove_generation(group, generation);
             return self.flushes.checkpoints.finish(group);
         }
-        assert!(applied.index <= open.replica.durable(), "a store is flushed ahead of its log");
+        assert!(
+            applied.index <= open.replica.raft().durable(),
+            "a store is flushed ahead of its log"
+        );
         let write = GroupWrite::Compact { group, base };
         self.submit_record(write, Record::Compacted(group, base), out);
     }

@@ -150,7 +150,7 @@ impl Worker {
         self.term_checks.handle_disconnected(node);
         for group in self.replicas.groups().to_vec() {
             let Ok(open) = self.replicas.get_mut(group) else { continue };
-            let members = open.replica.configuration().members();
+            let members = open.replica.raft().configuration().members();
             for member in members.into_iter().filter(|member| member.node() == node) {
                 self.replicas.notify(group, |it| it.handle_disconnected(now, member));
             }

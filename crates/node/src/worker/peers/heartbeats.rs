@@ -66,12 +66,12 @@ impl Coalescing<'_> {
         for group in self.replicas.groups() {
             let Ok(open) = self.replicas.get(*group) else { continue };
             let replica = &open.replica;
-            if !replica.is_quiesced() || !replica.leads() {
+            if !replica.raft().is_quiesced() || !replica.leads() {
                 continue;
             }
-            let (leader, term) = (replica.id(), replica.leader().term);
-            for member in replica.configuration().members() {
-                if member != leader && !replica.is_absent(member) {
+            let (leader, term) = (replica.id(), replica.raft().leader().term);
+            for member in replica.raft().configuration().members() {
+                if member != leader && !replica.raft().is_absent(member) {
                     let until = replica.has_led_until(now, member);
                     let (set, led_until) = sets.entry(member.node()).or_insert((Vec::new(), until));
                     set.push(Led { group: *group, leader, term, member });

@@ -57,7 +57,8 @@ impl Worker {
                 let mut wire = forward.into_wire(&self.shard_keys);
                 if may_read_at_once(request)
                     && let Some(replica) = self.replicas.replica(GroupId::of_shard(*shard))
-                    && let Some(term) = replica.witnessed_term().filter(|_| replica.checks_terms())
+                    && let Some(term) =
+                        replica.raft().witnessed_term().filter(|_| replica.raft().checks_terms())
                 {
                     (wire.witness, wire.witness_term) = (replica.id().0, term.0);
                 }

@@ -75,8 +75,9 @@ impl TermChecks {
         group: GroupId,
         replica: &Replica,
     ) -> bool {
-        let proves = |it: Witness| it.group == group && replica.can_read_with(it.replica, it.term);
-        replica.can_read_now(now) || self.witness.is_some_and(proves)
+        let proves =
+            |it: Witness| it.group == group && replica.raft().can_read_with(it.replica, it.term);
+        replica.raft().can_read_now(now) || self.witness.is_some_and(proves)
     }
 
     /// Makes a node the last choice, because its connection has broken.
@@ -94,7 +95,7 @@ impl TermChecks {
         while let Some(group) = self.wanted.pop() {
             let Ok(open) = replicas.get_mut(group) else { continue };
             let replica = &mut open.replica;
-            if !replica.wants_term_check() {
+            if !replica.raft().wants_term_check() {
                 continue;
             }
             let Some(check) = replica.begin_term_check() else { continue };
@@ -123,8 +124,9 @@ impl TermChecks {
             let (term, check) = (Term(answer.term), Round(answer.round));
             let Ok(open) = replicas.get_mut(group) else { continue };
             let replica = &mut open.replica;
-            let is_awaited = replica.awaited_term_check().is_some_and(|oldest| oldest <= check);
-            if !is_awaited || voter.node() != from || term != replica.leader().term {
+            let is_awaited =
+                replica.raft().awaited_term_check().is_some_and(|oldest| oldest <= check);
+            if !is_awaited || voter.node() != from || term != replica.raft().leader().term {
                 continue;
             }
             self.late.remove(&from);
@@ -157,7 +159,7 @@ impl TermChecks {
             let Ok(open) = replicas.get_mut(*group) else { continue };
             let replica = &mut open.replica;
             awaited.asked = now;
-            if now.since(awaited.since) >= wake_after && replica.is_quiesced() {
+            if now.since(awaited.since) >= wake_after && replica.raft().is_quiesced() {
                 replica.confirm_by_heartbeats(now);
                 replicas.mark_dirty(*group);
             } else if let Some(check) = replica.begin_term_check() {
@@ -180,7 +182,7 @@ impl TermChecks {
         groups.retain(|group, awaited| {
             let Ok(open) = replicas.get(*group) else { return false };
             let replica = &open.replica;
-            let Some(check) = replica.awaited_term_check() else { return false };
+            let Some(check) = replica.raft().awaited_term_check() else { return false };
             if awaited.check != check {
                 *awaited = Awaited { check, since: now, asked: now };
             }
@@ -189,7 +191,7 @@ impl TermChecks {
                 let rank = self.rank(voter, distances);
                 let patience = PATIENCE + rank.distance.min(patience_max) * 3 / 2;
                 if Some(rank) <= last_needed
-                    && !replica.has_confirmed(voter, check)
+                    && !replica.raft().has_confirmed(voter, check)
                     && now.since(awaited.asked) >= patience.min(patience_max)
                 {
                     late.push(voter.node());
@@ -208,7 +210,9 @@ impl TermChecks {
     }
 
     fn last_needed(&self, replica: &Replica, distances: &Distances) -> Option<Rank> {
-        last_needed(replica.configuration(), replica.id(), |voter| self.rank(voter, distances))
+        last_needed(replica.raft().configuration(), replica.id(), |voter| {
+            self.rank(voter, distances)
+        })
     }
 }
 
@@ -232,14 +236,14 @@ fn last_needed<R: Ord + Copy>(
 
 /// The voters of both halves of a leader's configuration, without the leader.
 fn other_voters(replica: &Replica) -> impl Iterator<Item = ReplicaId> {
-    let (voters, leader) = (replica.configuration().voters(), replica.id());
-    let outgoing = replica.configuration().outgoing().iter();
+    let (voters, leader) = (replica.raft().configuration().voters(), replica.id());
+    let outgoing = replica.raft().configuration().outgoing().iter();
     let leaving = outgoing.filter(move |voter| !voters.contains(voter));
     voters.iter().chain(leaving).copied().filter(move |voter| *voter != leader)
 }
 
 fn ask(outbox: &mut Outbox, (group, leader): (GroupId, &Replica), voter: ReplicaId, check: Round) {
-    let (group, term, round) = (group.0, leader.leader().term.0, check.0);
+    let (group, term, round) = (group.0, leader.raft().leader().term.0, check.0);
     let check = TermCheck { group, voter: voter.0, term, round, confirms: false };
     outbox.frame(voter.node(), Channel::Consensus).term_checks.push(check);
 }
@@ -254,7 +258,7 @@ pub(in crate::worker) fn answer(
     for check in &mut checks {
         // An earlier replica of this node may have voted in a term that its successor does not know.
         let voter = replicas.replica(GroupId(check.group)).filter(|it| it.id().0 == check.voter);
-        let term = voter.and_then(Replica::witnessed_term);
+        let term = voter.and_then(|it| it.raft().witnessed_term());
         check.confirms = term.is_some_and(|term| term <= Term(check.term));
     }
     outbox.frame(from, Channel::Consensus).term_answers.append(&mut checks);

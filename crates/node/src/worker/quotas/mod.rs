@@ -106,7 +106,7 @@ impl QuotaState {
         let verdict = applies.then(|| self.ledger.judge(now, operations, stored))?;
         // The usage may already include an earlier attempt of this write, which a new leader has not applied yet.
         Some(match (verdict, self.ledger.judged.first()) {
-            (Verdict::Refuse(_), Some(charge)) if !replica.has_applied_to_current_term() => {
+            (Verdict::Refuse(_), Some(charge)) if !replica.raft().has_applied_to_current_term() => {
                 Verdict::Wait(self.ledger.accounts[charge.position].id)
             }
             (verdict, _) => verdict,
@@ -154,8 +154,11 @@ impl QuotaState {
         };
         let Self { ledger, reports, evictions, led, behind, table_bits, .. } = self;
         let replica = &mut open.replica;
-        let (leads, version, index) =
-            (replica.has_applied_to_current_term(), replica.quotas().version, replica.applied().0);
+        let (leads, version, index) = (
+            replica.raft().has_applied_to_current_term(),
+            replica.quotas().version,
+            replica.raft().applied().0,
+        );
         let has_new_definitions = reports.handle_applied(shard, version);
         if !leads {
             led.remove(&shard);

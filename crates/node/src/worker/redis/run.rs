@@ -75,7 +75,8 @@ impl<'a> Runner<'a> {
         is_round: bool,
     ) -> Self {
         leader.events = replica.keyspace_events();
-        let round = Round { term: replica.leader().term, time: moment.time, ..Round::default() };
+        let round =
+            Round { term: replica.raft().leader().term, time: moment.time, ..Round::default() };
         let (mut programs, sessions) = (ringfort_redis::Round::new(moment), BTreeSet::new());
         programs.patched_bytes_max = engine.fetch_bytes_max() / 2;
         Self {

@@ -111,7 +111,7 @@ fn reader(
     if open.replica.not_primary().is_some() {
         return Err(Sight::Closed);
     }
-    if !open.replica.has_applied_to_current_term() {
+    if !open.replica.raft().has_applied_to_current_term() {
         return Err(Sight::Unknown);
     }
     let reading =

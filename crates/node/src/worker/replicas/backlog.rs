@@ -36,7 +36,7 @@ impl Worker {
         self.poll_group(group, holds, out);
         // The engine marks the group when it is ready, and that poll returns the group to the queue.
         if let Ok(open) = self.replicas.get_mut(group)
-            && open.replica.awaits_engine()
+            && open.replica.raft().holds_applying()
         {
             open.replica.set_backlogged(true);
         }
@@ -47,7 +47,8 @@ impl OpenReplica {
     /// Marks a replica that has entries left after a poll, because no other event may follow that would have them applied. Returns whether
     /// the caller has to add the group to the queue.
     pub(in crate::worker) fn join_backlog_if_behind(&mut self) -> bool {
-        let is_behind = self.replica.has_more_to_apply() || self.replica.is_backlogged();
+        let is_behind =
+            self.replica.raft().has_more_to_apply() || self.replica.raft().is_backlogged();
         let joins = is_behind && !self.in_backlog;
         if joins {
             self.replica.set_backlogged(true);

@@ -19,7 +19,7 @@
 //!   holds. The replica does not exist before its creation is durable, so it cannot forget anything that it has said or promised. The
 //!   catalog names an id until it learns that the replica is here, and never an id that it has seen removed.
 //! - *A replica is removed only on proof* that the group has removed it: the catalog has seen a committed configuration without the id
-//!   ([`Replica::committed_configuration`]; one that is not committed may be rolled back). A record that names a later learner of this node
+//!   ([`ringfort_raft::Group::committed_configuration`]; one that is not committed may be rolled back). A record that names a later learner of this node
 //!   without the replica that is here is such a proof. Otherwise the worker asks the group's other replicas ([`removal`](crate::worker::replicas::removal)).
 //! - *A quarantined replica is the exception.* It is replaced in place although the configuration still names it, because a node can have
 //!   only one replica of a group. Until the next start it is silent, whether or not its files exist. The group has lost its vote, and the
@@ -147,7 +147,7 @@ impl Stores<'_> {
                 return Err(LifecycleError::UnderWay(*replica));
             }
             Some(Slot::Open(open)) if open.replica.id() == replica => {
-                if !is_removed && open.replica.configuration().is_alone(replica) {
+                if !is_removed && open.replica.raft().configuration().is_alone(replica) {
                     return Err(LifecycleError::OnlyCopy(replica));
                 }
                 true

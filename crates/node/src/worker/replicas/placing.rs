@@ -64,7 +64,8 @@ impl Stores<'_> {
         let node = self.config.node;
         let mut here = placement.replicas().iter().filter(|replica| replica.id.node() == node);
         if let Ok(open) = self.replicas.get(group) {
-            let (held, is_blank) = (open.replica.id(), open.replica.configuration().is_blank());
+            let (held, is_blank) =
+                (open.replica.id(), open.replica.raft().configuration().is_blank());
             let voter = here.clone().filter(|replica| replica.is_voter()).map(|replica| replica.id);
             // A damaged log can bring an earlier replica back. Ids rise, so a later voter was here.
             if voter.max().is_some_and(|voter| voter > held || voter == held && is_blank) {

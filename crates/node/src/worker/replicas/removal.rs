@@ -64,7 +64,7 @@ impl Stores<'_> {
         let (group, replica) = (GroupId(removed.group), ReplicaId(removed.replica));
         if removed.configuration.is_empty() {
             let Ok(open) = self.replicas.get(group) else { return };
-            let (_, configuration) = open.replica.committed_configuration();
+            let (_, configuration) = open.replica.raft().committed_configuration();
             if proves_removal(configuration, replica) {
                 let configuration = configuration.encode();
                 let proof = RemovedReplica { configuration, ..removed.clone() };

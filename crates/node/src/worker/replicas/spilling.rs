@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use ringfort_cluster::control::SpillObstacle;
-use ringfort_replica::{Output, Replica, SpillRequest};
+use ringfort_replica::{Output, SpillRequest};
 use ringfort_types::{GroupId, Monotonic};
 
 use super::table::OpenReplica;
@@ -86,7 +86,7 @@ impl Spilling<'_> {
     /// Deletes the spills that no peer needs any more, and those whose room the clients need.
     pub(in crate::worker) fn tick_spills(&mut self) {
         let replica = |group| self.replicas.get(group).ok().map(|open| &open.replica);
-        let is_needed = |group| replica(group).is_some_and(Replica::needs_spilled);
+        let is_needed = |group| replica(group).is_some_and(|it| it.raft().needs_spilled());
         for group in Vec::from_iter(self.spills.groups().filter(|group| !is_needed(*group))) {
             self.spills.remove(group);
         }

@@ -82,7 +82,7 @@ impl Stores<'_> {
         if let Some(open) = self.end_replica(group) {
             let (replica, generation) =
                 (open.replica.id(), Generation(open.replica.base().generation));
-            let quarantined = has_others(open.replica.configuration(), replica);
+            let quarantined = has_others(open.replica.raft().configuration(), replica);
             let closed = ClosedGroup { replica, reason, quarantined, in_log: true, generation };
             self.replicas.set(group, Slot::Closed(closed));
             // The map may already name a successor.
@@ -98,7 +98,8 @@ impl Stores<'_> {
             (MachineError::Malformed(_), Ok(open)) if open.replica.base().generation > 0 => {
                 let file =
                     self.replicas.engine.file(group, Generation(open.replica.base().generation));
-                let quarantined = has_others(open.replica.configuration(), open.replica.id());
+                let quarantined =
+                    has_others(open.replica.raft().configuration(), open.replica.id());
                 reason_of(quarantined, &format!("{file}: {what}"), RESTORE)
             }
             _ => what.into(),

@@ -189,7 +189,7 @@ impl Replicas {
         if self.settings.levels.active >= FeatureLevel::TERM_CHECKS {
             replica.allow_term_checks();
         }
-        let healing = replica.has_lost_entries();
+        let healing = replica.raft().has_lost_entries();
         let stored = self.engine.size(group).map_or(0, |size| size.bytes);
         let open = OpenReplica {
             flushed_bytes: replica.size().bytes,

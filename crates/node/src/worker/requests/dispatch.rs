@@ -230,7 +230,7 @@ impl Worker {
                     self.requests.pending.insert(now, context.deadline, Kind::Read, waiter());
                 open.replica.enqueue_read(now, ticket);
                 self.requests.reads.insert(ticket, (group, wanted));
-                match open.replica.wants_term_check() {
+                match open.replica.raft().wants_term_check() {
                     true => self.term_checks.want(group),
                     false => self.replicas.mark_dirty(group),
                 }

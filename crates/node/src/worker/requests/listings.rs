@@ -214,7 +214,9 @@ impl Lister<'_> {
                 return Err(ListError::Refused(Refusal::new(Code::Unavailable, detail)));
             }
             // A leader cannot tell the age of a lock either.
-            if stale && (replica.leader().leader.is_none() || replica.staleness(now).is_some()) {
+            if stale
+                && (replica.raft().leader().leader.is_none() || replica.staleness(now).is_some())
+            {
                 let detail = "no bound can be given for how old a listing would be";
                 return Err(ListError::Refused(Refusal::new(Code::Unavailable, detail)));
             }

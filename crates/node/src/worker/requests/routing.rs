@@ -96,7 +96,7 @@ impl Routing<'_> {
     /// The leader of a shard as this node's replica knows it; `None` while this node transfers leadership.
     pub(in crate::worker) fn hint(&self, shard: ShardId) -> Option<(ReplicaId, Term)> {
         let replica = &self.replicas.of_shard(shard).ok()?.replica;
-        let hint = replica.leader();
+        let hint = replica.raft().leader();
         if replica.leads() && !replica.serves() {
             return None;
         }

@@ -190,7 +190,7 @@ impl StaleReads {
         }
         let is_ready = |read: &mut Waiting| !replica.is_too_old_for(now, read.since, read.limit);
         let ready = Vec::from_iter(waiting.extract_if(.., is_ready));
-        let is_checked = replica.leads() && replica.checks_terms();
+        let is_checked = replica.leads() && replica.raft().checks_terms();
         for Waiting { ticket, key, since, .. } in ready {
             // The age counts from the read's arrival, and whoever judges it adds the time since then.
             let waited = if is_checked { now.since(since) } else { Duration::ZERO };
@@ -236,7 +236,7 @@ pub(in crate::worker) fn milliseconds(bound: Duration) -> u64 {
 }
 
 fn renewed_above(replica: &Replica) -> Duration {
-    if replica.is_quiesced() { BOUND_RENEW_QUIESCED } else { BOUND_RENEW }
+    if replica.raft().is_quiesced() { BOUND_RENEW_QUIESCED } else { BOUND_RENEW }
 }
 
 fn no_bound() -> Refusal {

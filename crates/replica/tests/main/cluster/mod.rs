@@ -113,7 +113,7 @@ impl Cluster {
     fn leader(&self) -> Option<ReplicaId> {
         let running = self.nodes.values().filter_map(|node| node.replica.as_ref());
         let leaders = running.filter(|replica| replica.leads());
-        leaders.max_by_key(|replica| replica.leader().term).map(Replica::id)
+        leaders.max_by_key(|replica| replica.raft().leader().term).map(Replica::id)
     }
 
     // --- inputs ---
@@ -306,7 +306,7 @@ impl Cluster {
     /// Checks that replicas with the same applied index have the same state.
     fn note_applied(&mut self, id: ReplicaId) {
         let Some(replica) = &self.nodes[&id].replica else { return };
-        let applied = replica.applied();
+        let applied = replica.raft().applied();
         if self.applied.insert(id, applied) == Some(applied) {
             return;
         }
@@ -328,7 +328,7 @@ impl Cluster {
         }
         let leader = self.elect();
         let last = self.write(leader);
-        let members = self.replica(leader).configuration().members();
+        let members = self.replica(leader).raft().configuration().members();
         self.until("every member has applied the last write", |cluster| {
             members.iter().all(|id| cluster.holds(*id, last))
         });
@@ -344,17 +344,17 @@ impl Cluster {
             }
         }
         self.until("every time to live ends", |cluster| {
-            let applied = cluster.replica(leader).applied();
+            let applied = cluster.replica(leader).raft().applied();
             let ends = |asked: &Asked| matches!(asked, Asked::Write(Some(_)));
             let ending = || cluster.asked.iter().filter(|(_, (_, asked))| ends(asked));
             members.iter().all(|id| {
-                cluster.replica(*id).applied() == applied
+                cluster.replica(*id).raft().applied() == applied
                     && ending().all(|(ticket, _)| !cluster.holds(*id, *ticket))
             })
         });
-        let (index, hash) = (self.replica(leader).applied(), self.nodes[&leader].hash());
+        let (index, hash) = (self.replica(leader).raft().applied(), self.nodes[&leader].hash());
         for id in members {
-            assert_eq!((self.replica(id).applied(), self.nodes[&id].hash()), (index, hash));
+            assert_eq!((self.replica(id).raft().applied(), self.nodes[&id].hash()), (index, hash));
             let (node, status) = (&self.nodes[&id], self.replica(id).status());
             assert_eq!(status.log_bytes, node.durable_log_bytes(), "{}: of {id}", self.context);
         }

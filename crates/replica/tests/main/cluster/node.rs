@@ -151,9 +151,9 @@ impl Node {
     pub(crate) fn flush(&mut self) {
         let Some(replica) = &mut self.replica else { return };
         let compactions = |pending: &Pending| matches!(pending.then, Then::Compacted(..));
-        let applied = replica.applied();
+        let applied = replica.raft().applied();
         if self.installing.is_none()
-            && (applied > replica.durable()
+            && (applied > replica.raft().durable()
                 || applied <= replica.status().base.applied.index
                 || self.pending.iter().any(compactions))
         {
@@ -167,7 +167,7 @@ impl Node {
         let (write, then) = match self.installing.take() {
             Some(snapshot) => (replica.record_install(base), Then::Installed(snapshot, base)),
             None => {
-                let bytes = replica.applied_log_bytes();
+                let bytes = replica.log_size().applied();
                 (GroupWrite::Compact { group: GROUP, base }, Then::Compacted(base, bytes))
             }
         };

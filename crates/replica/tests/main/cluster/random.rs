@@ -29,7 +29,7 @@ fn seeds() -> std::ops::Range<u64> {
 /// Takes the next step to replace a member.
 fn replace(cluster: &mut Cluster, counts: &mut Counts) {
     let Some(leader) = cluster.leader() else { return };
-    let configuration = cluster.replica(leader).configuration().clone();
+    let configuration = cluster.replica(leader).raft().configuration().clone();
     let change = match configuration.learners().first() {
         Some(learner) => Change::Promote(learner.id),
         None => {

@@ -107,7 +107,7 @@ fn change(cluster: &mut Cluster, change: Change) {
         Change::Remove(id) => !configuration.contains(id),
     };
     cluster.until("the change is done", |cluster| {
-        let configuration = cluster.replica(leader).configuration();
+        let configuration = cluster.replica(leader).raft().configuration();
         !configuration.is_joint() && expected(configuration)
     });
     cluster.settle();
@@ -115,17 +115,17 @@ fn change(cluster: &mut Cluster, change: Change) {
 
 /// Restarts every member with the configuration from its store only.
 fn restart_from_stores(cluster: &mut Cluster, members: &[ReplicaId]) {
-    let expected = cluster.replica(members[0]).configuration().clone();
+    let expected = cluster.replica(members[0]).raft().configuration().clone();
     for id in members {
         cluster.node(*id).flush();
         cluster.settle();
         let base = cluster.replica(*id).status().base.applied.index;
-        assert_eq!(base, cluster.replica(*id).applied(), "the log has no entries");
+        assert_eq!(base, cluster.replica(*id).raft().applied(), "the log has no entries");
         cluster.crash(*id);
     }
     for id in members {
         cluster.start(*id);
-        assert_eq!(*cluster.replica(*id).configuration(), expected, "of {id}");
+        assert_eq!(*cluster.replica(*id).raft().configuration(), expected, "of {id}");
     }
 }
 
@@ -143,7 +143,8 @@ fn a_member_is_replaced_step_by_step_and_every_step_survives_a_restart() {
     cluster.add(new, Configuration::default());
     change(&mut cluster, Change::AddLearner(Learner { id: new, replaces: Some(out) }));
     let there = |cluster: &Cluster, id| {
-        cluster.replica(id).applied() == cluster.replica(cluster.leader().unwrap()).applied()
+        cluster.replica(id).raft().applied()
+            == cluster.replica(cluster.leader().unwrap()).raft().applied()
     };
     // The snapshot is in the store and must be flushed.
     for _ in 0..100 {
@@ -157,7 +158,7 @@ fn a_member_is_replaced_step_by_step_and_every_step_survives_a_restart() {
     change(&mut cluster, Change::Promote(new));
     restart_from_stores(&mut cluster, &stay);
     let leader = cluster.elect();
-    assert!(!cluster.replica(leader).configuration().contains(out));
+    assert!(!cluster.replica(leader).raft().configuration().contains(out));
     // The replaced member returns, and nothing listens to it.
     cluster.start(out);
     cluster.check_end();
@@ -212,7 +213,7 @@ fn a_read_checks_the_lease_with_the_current_time() {
     let leader = cluster.elect();
     cluster.pass(Duration::from_millis(100));
     cluster.settle();
-    assert!(cluster.replica(leader).can_read_now(cluster.now));
+    assert!(cluster.replica(leader).raft().can_read_now(cluster.now));
     cluster.cut_off.insert(leader);
     cluster.now = cluster.now + Duration::from_secs(3);
     let read = cluster.read(leader);
@@ -254,7 +255,7 @@ fn a_new_leader_continues_from_time_stamps_that_it_has_not_applied() {
     assert!(time(&cluster, other) > time(&cluster, old) + 8_000);
     let now = cluster.now;
     cluster.node(other).replica.as_mut().unwrap().transfer(now, old).unwrap();
-    while !cluster.replica(old).has_applied_to_current_term() {
+    while !cluster.replica(old).raft().has_applied_to_current_term() {
         step(&mut cluster);
     }
     let ticket = cluster.ask(old, Asked::Write(None));

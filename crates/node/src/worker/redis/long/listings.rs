@@ -91,7 +91,8 @@ impl Listings {
         (replica, is_round): (&Replica, bool),
     ) -> Option<Result<Result<Outcome, Error>, Pause>> {
         let owner = owner_of(request);
-        let job = self.jobs.get_mut(&owner).filter(|job| job.term == replica.leader().term)?;
+        let job =
+            self.jobs.get_mut(&owner).filter(|job| job.term == replica.raft().leader().term)?;
         job.asked = now;
         match job.phase {
             Phase::Waiting(_) => None,
@@ -211,7 +212,8 @@ impl Job {
     }
 
     fn is_over(&self, now: Monotonic, replicas: &Replicas) -> bool {
-        let leads = |replica: &Replica| replica.leads() && replica.leader().term == self.term;
+        let leads =
+            |replica: &Replica| replica.leads() && replica.raft().leader().term == self.term;
         now.since(self.asked) >= UNASKED_MAX
             || !replicas.get(self.group).is_ok_and(|open| leads(&open.replica))
             || matches!(&self.phase, Phase::Running(walk) if walk.snapshot.is_lost())

@@ -153,7 +153,7 @@ impl Program {
     pub(super) fn is_over(&self, replica: &Replica) -> bool {
         let record = replica.programs().get(&self.id);
         !replica.leads()
-            || replica.leader().term != self.term
+            || replica.raft().leader().term != self.term
             || match self.phase {
                 Phase::Running { .. } | Phase::Staging { .. } => {
                     record.is_none_or(|it| it.phase() != ProgramPhase::Running)

@@ -22,7 +22,7 @@ pub(in crate::worker::redis) fn poll(turn: &mut Turn<'_>) -> bool {
         && turn
             .replicas
             .get(group)
-            .is_ok_and(|it| it.replica.serves() && it.replica.has_applied_to_current_term());
+            .is_ok_and(|it| it.replica.serves() && it.replica.raft().has_applied_to_current_term());
     if may_propose {
         work(turn);
     }

@@ -100,10 +100,10 @@ pub use orphans::Orphans;
 pub use program::{ProgramPhase, ProgramRecord};
 pub use read::{ListPage, ListQuery, ReadResult, first_keys};
 pub use replica::{
-    Attempt, Attempted, BlockingReads, CLOCK_TOLERANCE, CacheProgress, ClockChange, ClockMark,
-    ClockReading, CommandMemory, Confirmation, Demand, Evictable, EvictionPlace, HeldLock,
-    LargestPuts, LogSize, Milestones, Offer, Pressure, ProbeOutcome, Reading, RedisReader, Replica,
-    RoundWait, SnapshotPage, Submitted, SurveyStep,
+    AppliedState, Attempt, Attempted, BlockingReads, CLOCK_TOLERANCE, CacheProgress, ClockChange,
+    ClockMark, ClockReading, CommandMemory, Confirmation, Demand, Evictable, EvictionPlace,
+    Freshness, HeldLock, LargestPuts, LogSize, Milestones, Offer, Pressure, ProbeOutcome, Reading,
+    RedisReader, Replica, RoundWait, SnapshotPage, Submitted, SurveyStep,
 };
 pub use retry::encode_reply;
 pub use usage::{Counter, Tally, UsageRecord};

@@ -44,13 +44,13 @@ impl Replicas {
         let open = self.get(GroupId::CATALOG).ok()?;
         let leads = open.replica.raft().has_applied_to_current_term();
         let is_alone = open.replica.raft().configuration().is_alone(open.replica.id());
-        Some(CatalogState { leads, is_alone, revision: open.replica.revision() })
+        Some(CatalogState { leads, is_alone, revision: open.replica.state().revision() })
     }
 
     /// Whether the catalog's replica has applied everything that was committed before a time. If that is not known, it finds out.
     pub(crate) fn confirm_catalog(&mut self, now: Monotonic, since: Monotonic) -> bool {
         let Ok(open) = self.get_mut(GroupId::CATALOG) else { return false };
-        let is_current = open.replica.is_current(now, since);
+        let is_current = open.replica.freshness().is_current(now, since);
         if !is_current && open.replica.probe(now) == ProbeOutcome::Sent {
             self.mark_dirty(GroupId::CATALOG);
         }
@@ -80,7 +80,7 @@ impl Replicas {
         };
         let mut items = Vec::new();
         loop {
-            let listed = open.replica.list(self.engine.as_ref(), now, &query)?;
+            let listed = open.replica.state().list(self.engine.as_ref(), now, &query)?;
             items.extend(listed.items);
             if !listed.is_cut {
                 break;
@@ -212,8 +212,11 @@ impl Worker {
 
 /// How far the learners of a group are that this replica leads.
 fn progress_of(replica: &Replica) -> GroupProgress {
-    let bytes = replica.size().bytes;
-    let room_bytes = room_for(replica.size(), replica.retry_bytes() + replica.history_bytes());
+    let bytes = replica.state().size().bytes;
+    let room_bytes = room_for(
+        replica.state().size(),
+        replica.state().retry_bytes() + replica.state().history_bytes(),
+    );
     if replica.raft().configuration().learners().is_empty() {
         return GroupProgress { bytes, room_bytes, ..GroupProgress::default() };
     }

@@ -178,7 +178,9 @@ impl<'a> WorkerView<'a> {
     #[must_use]
     pub fn applied_state(&self, group: GroupId) -> Option<(Applied, u128)> {
         match self.0.replicas.slot(group)? {
-            Slot::Open(open) => open.replica.applied_state(self.0.replicas.engine.as_ref()).ok(),
+            Slot::Open(open) => {
+                open.replica.state().position_and_hash(self.0.replicas.engine.as_ref()).ok()
+            }
             _ => None,
         }
     }
@@ -278,15 +280,19 @@ impl<'a> WorkerView<'a> {
         let open =
             self.0.replicas.groups().iter().filter_map(|group| self.0.replicas.get(*group).ok());
         let data = |open: &OpenReplica| {
-            let size = open.replica.size();
-            size.bytes - open.replica.unswept_bytes() + size.keys * KEY_OVERHEAD_BYTES
+            let size = open.replica.state().size();
+            size.bytes - open.replica.state().unswept_bytes() + size.keys * KEY_OVERHEAD_BYTES
         };
 
         EvictionSurvey {
             data: open.clone().map(data).sum(),
-            evictable: open.clone().filter(|open| open.replica.has_deadlines()).map(data).sum(),
+            evictable: open
+                .clone()
+                .filter(|open| open.replica.state().has_deadlines())
+                .map(data)
+                .sum(),
             wanted: self.0.disk.eviction.wanted(now),
-            unswept: open.map(|open| open.replica.unswept_bytes()).sum(),
+            unswept: open.map(|open| open.replica.state().unswept_bytes()).sum(),
             is_writing: !self.0.flushes.checkpoints.is_idle()
                 || self.0.replicas.engine.is_compacting(),
         }
@@ -298,7 +304,7 @@ impl<'a> WorkerView<'a> {
         let shards = self.0.replicas.open_shards().filter(|(_, replica)| replica.leads());
         shards
             .flat_map(|(shard, replica)| {
-                replica.locks(now, std::time::Duration::ZERO).map(move |lock| (shard, lock))
+                replica.state().locks(now, std::time::Duration::ZERO).map(move |lock| (shard, lock))
             })
             .collect()
     }
@@ -315,7 +321,7 @@ impl<'a> WorkerView<'a> {
         self.0
             .replicas
             .open_shards()
-            .flat_map(|(_, replica)| replica.programs().values().cloned())
+            .flat_map(|(_, replica)| replica.state().programs().values().cloned())
             .collect()
     }
 
@@ -329,7 +335,7 @@ impl<'a> WorkerView<'a> {
     #[must_use]
     pub fn recount(&self, shard: ShardId) -> Option<Vec<(Tally, Tally)>> {
         let replica = self.0.replicas.replica(GroupId::of_shard(shard))?;
-        replica.recount(self.0.replicas.engine.as_ref()).ok()
+        replica.state().recount(self.0.replicas.engine.as_ref()).ok()
     }
 
     /// For each stream of an open replica, what a read shows and the result of a recount. Reads all streams.
@@ -346,7 +352,7 @@ impl<'a> WorkerView<'a> {
     /// The range that a restore has closed in one of its replicas.
     #[must_use]
     pub fn restoring(&self) -> Option<bytes::Bytes> {
-        self.0.replicas.open_shards().find_map(|(_, replica)| replica.restoring().cloned())
+        self.0.replicas.open_shards().find_map(|(_, replica)| replica.state().restoring().cloned())
     }
 
     /// Whether this worker leads the first shard of a cluster that has ever been a mirror, or has had a mirror.
@@ -355,19 +361,19 @@ impl<'a> WorkerView<'a> {
         self.0
             .replicas
             .replica(GroupId::of_shard(ShardId(0)))
-            .is_some_and(|first| first.leads() && first.knows_mirror())
+            .is_some_and(|first| first.leads() && first.state().knows_mirror())
     }
 
     /// Whether one of its replicas has ever had a part in a mirror. `None`: it has no replica.
     #[must_use]
     pub fn knows_mirror(&self) -> Option<bool> {
-        self.0.replicas.open_shards().map(|(_, replica)| replica.knows_mirror()).max()
+        self.0.replicas.open_shards().map(|(_, replica)| replica.state().knows_mirror()).max()
     }
 
     /// The total size of the history in this worker's open replicas, in bytes.
     #[must_use]
     pub fn history_bytes(&self) -> u64 {
-        self.0.replicas.open_shards().map(|(_, replica)| replica.history_bytes()).sum()
+        self.0.replicas.open_shards().map(|(_, replica)| replica.state().history_bytes()).sum()
     }
 
     /// The streams and consumer groups of the shards that it leads.
@@ -391,7 +397,7 @@ impl<'a> WorkerView<'a> {
     /// Whether one of its replicas has a lock, or the record of a commit.
     #[must_use]
     pub fn has_transactions(&self) -> bool {
-        self.0.replicas.open_shards().any(|(_, replica)| replica.has_transactions())
+        self.0.replicas.open_shards().any(|(_, replica)| replica.state().has_transactions())
     }
 
     /// Keys that were evicted from shards while this worker led them.
@@ -415,7 +421,7 @@ impl<'a> WorkerView<'a> {
                 leads: open.replica.leads(),
                 closed: None,
                 quarantined: None,
-                size: open.replica.size(),
+                size: open.replica.state().size(),
                 stored,
                 status: Some(open.replica.status()),
             },

@@ -87,7 +87,7 @@ impl Worker {
         if self.disk.memory.is_long(open.replica.log_size().replay_bytes()) {
             self.flushes.checkpoints.want([group]);
         }
-        if open.replica.has_transactions() && open.replica.serves() {
+        if open.replica.state().has_transactions() && open.replica.serves() {
             self.transactions.unresolved.extend(group.shard());
         }
         let is_led = group == GroupId::CATALOG || is_led(&open.replica);

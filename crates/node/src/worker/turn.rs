@@ -233,13 +233,13 @@ impl Worker {
                 false => open.replica.poll(engine, now, out).map(|()| false),
             };
             let removed = open.replica.take_removed();
-            open.garbage.count(removed.bytes, open.replica.size().bytes);
+            open.garbage.count(removed.bytes, open.replica.state().size().bytes);
             self.disk.eviction.keys_evicted += removed.evicted_keys;
             self.stats.rounds.expired += removed.expired_redis_keys;
             if open.replica.lacks_memory_for_answers(self.config.retry_bytes_max) {
                 self.redis.short_of_answers.entry(group).or_insert(now);
             }
-            if !open.replica.programs().is_empty() && open.replica.leads() {
+            if !open.replica.state().programs().is_empty() && open.replica.leads() {
                 self.redis.handle_programs(group);
             }
             if open.replica.has_to_sweep() {
@@ -249,7 +249,7 @@ impl Worker {
             if open.replica.raft().wants_term_check() {
                 self.term_checks.want(group);
             }
-            has_quotas |= !open.replica.quotas().list.is_empty();
+            has_quotas |= !open.replica.state().quotas().list.is_empty();
             let is_held = matches!(polled, Ok(true)) && !open.held;
             open.held |= is_held;
             joins_backlog = open.join_backlog_if_behind();

@@ -15,6 +15,7 @@ use ringfort_types::{Monotonic, NamespaceId};
 use super::Replica;
 use super::follow::{Attempt, Attempted, FETCH_KEYS};
 use super::history::SLACK;
+use super::state::AppliedState;
 use crate::fetch::Fetcher;
 use crate::layout::{self, DATA, DATA_PREFIX_BYTES, Head, IDEMPOTENCY, MESSAGE, PARKED, STREAM};
 use crate::machine::MachineError;
@@ -38,11 +39,11 @@ impl Replica {
         read: &BackupRead,
         attempt: &mut Attempt,
     ) -> Result<Attempted<BackupPage>, MachineError> {
-        let clock_ms = self.clock.now(now).0;
+        let clock_ms = self.state.clock.now(now).0;
         let mut page =
             BackupPage { cursor: read.cursor.clone(), clock_ms, ..BackupPage::default() };
         if read.listed.is_none() {
-            match self.has_seen(engine, now, read, attempt)? {
+            match self.state.has_seen(engine, now, read, attempt)? {
                 Some(true) => {}
                 Some(false) => {
                     return Ok(Attempted::Answer(BackupPage {
@@ -60,7 +61,7 @@ impl Replica {
             changes.retain(|change| read.has_answers || change.kind() != ChangeKind::Answer);
             changes.iter_mut().for_each(|change| change.previous = None);
             page = BackupPage { changes, through, end, is_gone, fingerprint, ..page };
-        } else if self.machine.has_lock_in_claim() {
+        } else if self.state.machine.has_lock_in_claim() {
             return Ok(Attempted::Later);
         }
         // Items are of the present state, so no change may follow them that is older.
@@ -69,7 +70,7 @@ impl Replica {
             && room(read, &page) > 0
             && let Some(cursor) = page.cursor.clone()
         {
-            let is_read = self.copy_items(engine, now, read, &cursor, attempt, &mut page)?;
+            let is_read = self.state.copy_items(engine, now, read, &cursor, attempt, &mut page)?;
             if !is_read && page.cursor == read.cursor {
                 return Ok(Attempted::Later);
             }
@@ -86,6 +87,85 @@ impl Replica {
         Ok(Attempted::Answer(page))
     }
 
+    /// `None`: the shard does not record yet, or changes have to be fetched.
+    fn changes_for_backup(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        now: Monotonic,
+        read: &BackupRead,
+        attempt: &mut Attempt,
+    ) -> Result<Option<HistoryPage>, MachineError> {
+        let history = HistoryRead {
+            selectors: vec![Selector::BACKUP],
+            bytes_max: read.bytes_max.clamp(1, BYTES_MAX),
+            ..HistoryRead::default()
+        };
+        if let Some(keep) = attempt.keep.take() {
+            attempt.needs_poll |=
+                self.keep_recording(now, &history, keep.min(Duration::from_millis(read.keep_ms)));
+        }
+        let (extent, recording) = (self.state.machine.history(), &self.state.machine.recording);
+        let mut page = HistoryPage::at_end(extent.newest());
+        let Some(after) = read.after else {
+            let lasts =
+                recording.lasts(&Selector::BACKUP, self.state.clock.now(now).advanced_by(SLACK));
+            return Ok(lasts.then_some(page));
+        };
+        let kept =
+            recording.since(&Selector::BACKUP).map(|since| since.max(extent.trimmed.through));
+        if !kept.is_some_and(|first| (first..=extent.end).contains(&after)) {
+            return Ok(Some(HistoryPage { is_gone: true, ..page }));
+        }
+        if let Some(collected) = attempt.collected.take() {
+            page = HistoryPage { end: page.end, ..*collected };
+        } else if let Some(start) = self.state.fingerprint_at(engine, now, after, attempt)? {
+            (page.through, page.fingerprint) = (after, start);
+        } else {
+            return Ok(None);
+        }
+        let is_read = self.state.add_changes(engine, now, &history, attempt, &mut page)?;
+        // Each page costs a round trip. With only the few changes that a small cache holds, a distant reader would never catch up.
+        let bytes: usize = page.changes.iter().map(Change::bytes).sum();
+        let is_slow = now.since(attempt.asked) >= attempt.fetch_time() / 2;
+        // The messages of channels cost reads too, although the page leaves them out.
+        let has_advanced = page.through.saturating_sub(after) >= FETCH_KEYS as u64;
+        if is_read || bytes >= COLLECTED_BYTES_MAX || is_slow && has_advanced {
+            return Ok(Some(page));
+        }
+        attempt.collected = Some(Box::new(page));
+        Ok(None)
+    }
+}
+
+/// How many more bytes a page takes.
+fn room(read: &BackupRead, page: &BackupPage) -> u64 {
+    let taken: usize = page.changes.iter().map(Change::bytes).sum();
+    read.bytes_max.clamp(1, BYTES_MAX).saturating_sub(taken as u64)
+}
+
+/// The records of a kind that may have a prefix. Messages are not sorted by name.
+fn range_of(kind: u8, prefix: &[u8]) -> (Bytes, Bytes) {
+    let start = match kind {
+        DATA => layout::data_key(NamespaceId::default(), prefix),
+        STREAM => layout::stream_key(prefix),
+        _ => Bytes::copy_from_slice(&[kind]),
+    };
+    let end = ringfort_request::end_of_prefix(&start).unwrap_or_default();
+    (start, end)
+}
+
+/// The key or the stream of a record.
+fn name_of(key: &[u8]) -> Option<&[u8]> {
+    match *key.first()? {
+        DATA => key.get(DATA_PREFIX_BYTES..),
+        STREAM => key.get(1..),
+        IDEMPOTENCY => Some(key),
+        PARKED => layout::parse_parked_key(key).map(|(.., name)| name),
+        _ => layout::parse_message_key(key).map(|(_, name)| name),
+    }
+}
+
+impl AppliedState {
     /// Whether the history contains everything that the reader has seen. `None`: a record has to be fetched.
     ///
     /// A position that was trimmed cannot be checked. If the reader needs the changes after it, they are gone in any case.
@@ -108,54 +188,6 @@ impl Replica {
             }
         }
         Ok(Some(read.after.is_none_or(|after| after <= extent.end)))
-    }
-
-    /// `None`: the shard does not record yet, or changes have to be fetched.
-    fn changes_for_backup(
-        &mut self,
-        engine: &mut dyn StorageEngine,
-        now: Monotonic,
-        read: &BackupRead,
-        attempt: &mut Attempt,
-    ) -> Result<Option<HistoryPage>, MachineError> {
-        let history = HistoryRead {
-            selectors: vec![Selector::BACKUP],
-            bytes_max: read.bytes_max.clamp(1, BYTES_MAX),
-            ..HistoryRead::default()
-        };
-        if let Some(keep) = attempt.keep.take() {
-            attempt.needs_poll |=
-                self.keep_recording(now, &history, keep.min(Duration::from_millis(read.keep_ms)));
-        }
-        let (extent, recording) = (self.machine.history(), &self.machine.recording);
-        let mut page = HistoryPage::at_end(extent.newest());
-        let Some(after) = read.after else {
-            let lasts = recording.lasts(&Selector::BACKUP, self.clock.now(now).advanced_by(SLACK));
-            return Ok(lasts.then_some(page));
-        };
-        let kept =
-            recording.since(&Selector::BACKUP).map(|since| since.max(extent.trimmed.through));
-        if !kept.is_some_and(|first| (first..=extent.end).contains(&after)) {
-            return Ok(Some(HistoryPage { is_gone: true, ..page }));
-        }
-        if let Some(collected) = attempt.collected.take() {
-            page = HistoryPage { end: page.end, ..*collected };
-        } else if let Some(start) = self.fingerprint_at(engine, now, after, attempt)? {
-            (page.through, page.fingerprint) = (after, start);
-        } else {
-            return Ok(None);
-        }
-        let is_read = self.add_changes(engine, now, &history, attempt, &mut page)?;
-        // Each page costs a round trip. With only the few changes that a small cache holds, a distant reader would never catch up.
-        let bytes: usize = page.changes.iter().map(Change::bytes).sum();
-        let is_slow = now.since(attempt.asked) >= attempt.fetch_time() / 2;
-        // The messages of channels cost reads too, although the page leaves them out.
-        let has_advanced = page.through.saturating_sub(after) >= FETCH_KEYS as u64;
-        if is_read || bytes >= COLLECTED_BYTES_MAX || is_slow && has_advanced {
-            return Ok(Some(page));
-        }
-        attempt.collected = Some(Box::new(page));
-        Ok(None)
     }
 
     /// Adds the next items of one kind. Returns false if they have to be fetched.
@@ -297,33 +329,5 @@ impl Replica {
             changes.push(item(ChangeKind::Stream, 0));
         }
         Ok(())
-    }
-}
-
-/// How many more bytes a page takes.
-fn room(read: &BackupRead, page: &BackupPage) -> u64 {
-    let taken: usize = page.changes.iter().map(Change::bytes).sum();
-    read.bytes_max.clamp(1, BYTES_MAX).saturating_sub(taken as u64)
-}
-
-/// The records of a kind that may have a prefix. Messages are not sorted by name.
-fn range_of(kind: u8, prefix: &[u8]) -> (Bytes, Bytes) {
-    let start = match kind {
-        DATA => layout::data_key(NamespaceId::default(), prefix),
-        STREAM => layout::stream_key(prefix),
-        _ => Bytes::copy_from_slice(&[kind]),
-    };
-    let end = ringfort_request::end_of_prefix(&start).unwrap_or_default();
-    (start, end)
-}
-
-/// The key or the stream of a record.
-fn name_of(key: &[u8]) -> Option<&[u8]> {
-    match *key.first()? {
-        DATA => key.get(DATA_PREFIX_BYTES..),
-        STREAM => key.get(1..),
-        IDEMPOTENCY => Some(key),
-        PARKED => layout::parse_parked_key(key).map(|(.., name)| name),
-        _ => layout::parse_message_key(key).map(|(_, name)| name),
     }
 }

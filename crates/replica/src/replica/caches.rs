@@ -11,8 +11,9 @@ use ringfort_types::{Index, Monotonic, NamespaceId};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Replica;
+use super::counters::may_read;
 use super::leadership::Leadership;
-use super::quotas::may_read;
+use super::state::AppliedState;
 use crate::cache::{Hand, LastUse, RIPE_SHARE, Reads};
 use crate::command::{CacheEviction, QuotaStep, Victim};
 use crate::layout::{self, DATA_PREFIX_BYTES, Head};
@@ -100,7 +101,7 @@ impl Replica {
         proposed.filter(|(index, _)| *index > self.raft.applied()).map_or(0, |(_, bytes)| bytes)
     }
 
-    /// Moves the hand of the cache at this position of [`Self::quotas`], and proposes an eviction if one is due. The records that the
+    /// Moves the hand of the cache at this position of [`AppliedState::quotas`], and proposes an eviction if one is due. The records that the
     /// hand passes are taken from `rows_left`.
     ///
     /// # Errors
@@ -153,12 +154,19 @@ impl Replica {
 
     /// The prefix of a cache and the bytes of its keys, if the shard could evict some of those keys now.
     fn evictable_part(&self, position: usize) -> Option<(Bytes, u64)> {
-        let (quota, record) =
-            (self.quotas().list.get(position)?, &self.quota_counters()[position].record);
-        let is_held = self.locked_databases().keys().any(|it| quota.overlaps(&keys::tag(*it)));
+        let (quota, record) = (
+            self.state.quotas().list.get(position)?,
+            &self.state.quota_counters()[position].record,
+        );
+        let is_held =
+            self.state.locked_databases().keys().any(|it| quota.overlaps(&keys::tag(*it)));
         let has_keys = record.uncounted.is_none() && record.tally.keys > 0;
-        (quota.evicts() && has_keys && !is_held && self.raft.serves() && self.machine.is_primary())
-            .then(|| (quota.prefix.clone(), record.tally.key_bytes))
+        (quota.evicts()
+            && has_keys
+            && !is_held
+            && self.raft.serves()
+            && self.state.machine.is_primary())
+        .then(|| (quota.prefix.clone(), record.tally.key_bytes))
     }
 
     /// Evictions take turns with [Redis programs](super::rounds).
@@ -187,8 +195,8 @@ impl Replica {
         let (engine, mut rows, mut next, mut result) = (&*engine, 0, None, Ok(()));
         let scanned = engine.scan_heads(self.group, range, STEP_ROWS, &mut |data_key, head| {
             rows += 1;
-            next = self.end_of_spared(&data_key[DATA_PREFIX_BYTES..]);
-            if next.is_none() && !self.machine.locks.holds(data_key) {
+            next = self.state.end_of_spared(&data_key[DATA_PREFIX_BYTES..]);
+            if next.is_none() && !self.state.machine.locks.holds(data_key) {
                 result = self.visit(engine, now, cache, data_key, head, is_hurried);
             }
             if rows == STEP_ROWS || result.is_err() {
@@ -204,15 +212,6 @@ impl Replica {
         result.map(|()| Some(rows + scanned.skipped))
     }
 
-    /// If a key is among the pages and scripts of a Redis database, or in the range of a restore, returns the end of those keys.
-    fn end_of_spared(&self, key: &[u8]) -> Option<Bytes> {
-        let prefix = match keys::split(key) {
-            Some((_, [keys::INTERNAL, name @ ..])) => &key[..key.len() - name.len()],
-            _ => self.restoring().filter(|closed| key.starts_with(closed))?,
-        };
-        Some(layout::data_end_of_prefix(NamespaceId::default(), prefix))
-    }
-
     fn visit(
         &self,
         engine: &dyn StorageEngine,
@@ -226,7 +225,9 @@ impl Replica {
             Head::of_stored(stored).ok_or(MachineError::Malformed("value"))?;
         let key = &data_key[DATA_PREFIX_BYTES..];
         let bytes = match keys::may_have_pages(key, len) {
-            true => self.machine.tally_of(engine, &Bytes::copy_from_slice(data_key))?.key_bytes,
+            true => {
+                self.state.machine.tally_of(engine, &Bytes::copy_from_slice(data_key))?.key_bytes
+            }
             false => plain_usage(key.len(), len),
         };
         let hash = xxh3_64_with_seed(key, self.seed);
@@ -266,5 +267,16 @@ impl Replica {
             cache.proposed = (index.unwrap_or_default(), freed);
         }
         freed
+    }
+}
+
+impl AppliedState {
+    /// If a key is among the pages and scripts of a Redis database, or in the range of a restore, returns the end of those keys.
+    fn end_of_spared(&self, key: &[u8]) -> Option<Bytes> {
+        let prefix = match keys::split(key) {
+            Some((_, [keys::INTERNAL, name @ ..])) => &key[..key.len() - name.len()],
+            _ => self.restoring().filter(|closed| key.starts_with(closed))?,
+        };
+        Some(layout::data_end_of_prefix(NamespaceId::default(), prefix))
     }
 }

@@ -89,16 +89,11 @@ impl ShardClock {
 }
 
 impl Replica {
-    /// The shard's time now.
-    #[must_use]
-    pub fn shard_time(&self, now: Monotonic) -> ShardTime {
-        self.clock.now(now)
-    }
-
     /// A mark to save, if the log has grown since the last one. Returned only while keys or queues have
     /// deadlines or answers are remembered, and when the log up to the mark is durable.
     pub fn clock_mark(&mut self) -> Option<ClockMark> {
-        let is_wanted = self.machine.awaits_time() || self.machine.next_forget().is_some();
+        let is_wanted =
+            self.state.machine.awaits_time() || self.state.machine.next_forget().is_some();
         let index = self.raft.durable();
         // Under load, the end of the log is never durable. The only voter does not need that.
         let is_possible =
@@ -107,7 +102,7 @@ impl Replica {
             return None;
         }
         let upto = Position { term: self.raft.term_at(index)?, index };
-        let ShardClock { stamp, since, .. } = self.clock;
+        let ShardClock { stamp, since, .. } = self.state.clock;
         (std::mem::replace(&mut self.marked, upto) != upto).then_some(ClockMark {
             upto,
             stamp,
@@ -130,26 +125,26 @@ impl Replica {
                     .iter()
                     .all(|entry| header_of(entry).is_none())
         };
-        let is_later = stamp.advanced_by(self.now.since(since)) >= self.clock.now(self.now);
+        let is_later = stamp.advanced_by(self.now.since(since)) >= self.state.clock.now(self.now);
         if is_later && (has_led || ends_there()) {
-            (self.clock.stamp, self.clock.since) = (stamp, since);
+            (self.state.clock.stamp, self.state.clock.since) = (stamp, since);
         }
     }
 
     /// Starts the clock again from the applied state, which a snapshot has replaced.
     pub(super) fn reset_clock(&mut self) {
-        self.clock = ShardClock::new(self.machine.time(), self.now);
-        self.time.witness.handle_old(self.raft.leader().term, self.machine.time());
+        self.state.clock = ShardClock::new(self.state.machine.time(), self.now);
+        self.time.witness.handle_old(self.raft.leader().term, self.state.machine.time());
     }
 
     /// Follows the time stamps that were added to the log since the last call.
     pub(super) fn follow_stamps(&mut self) {
         if self.raft.leads() {
-            self.clock.led = self.raft.leader().term;
+            self.state.clock.led = self.raft.leader().term;
             return;
         }
         let last = self.raft.last();
-        let ShardClock { upto, newest, led, .. } = self.clock;
+        let ShardClock { upto, newest, led, .. } = self.state.clock;
         if last == upto {
             return;
         }
@@ -158,7 +153,7 @@ impl Replica {
         let continues = upto.index > applied && self.raft.term_at(upto.index) == Some(upto.term);
         let (from, known) = match continues {
             true => (upto.index.next(), newest),
-            false => (applied.next(), self.machine.time()),
+            false => (applied.next(), self.state.machine.time()),
         };
         let mut newest = known;
         let mut came = None;
@@ -173,10 +168,10 @@ impl Replica {
                 came = Some(Position { term: entry.term, index: entry.index });
             }
         }
-        (self.clock.upto, self.clock.newest) = (last, newest);
+        (self.state.clock.upto, self.state.clock.newest) = (last, newest);
         let Some(Position { term, index }) = came else { return };
-        self.clock.led = Term(0);
-        (self.clock.stamp, self.clock.since) = (newest, self.now);
+        self.state.clock.led = Term(0);
+        (self.state.clock.stamp, self.state.clock.since) = (newest, self.now);
         let is_of_leader = self.raft.followed_leader().is_some() && term == self.raft.leader().term;
         match is_of_leader && index > self.raft.commit() {
             true => self.time.witness.handle_current(self.now, term, newest),

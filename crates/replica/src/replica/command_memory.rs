@@ -15,6 +15,7 @@ use ringfort_types::limits::{IDEMPOTENCY_BYTES_DEFAULT, REQUEST_BYTES_MAX};
 
 use super::Replica;
 use super::leadership::Leadership;
+use super::state::AppliedState;
 use super::submitted::Submitted;
 use crate::command::CommandIdentity;
 use crate::messages::ANSWER_BYTES;
@@ -163,43 +164,45 @@ impl Replica {
                 if read_elsewhere == 0 && operations.iter().all(has_small_answer) {
                     limit = limit.saturating_add(SESSION_RESERVE_BYTES);
                 }
-                let used = self.machine.session_bytes() + self.pending_retry_bytes();
-                used <= limit || self.machine.freed_bytes(engine, write) >= Some(used - limit)
+                let used = self.state.machine.session_bytes() + self.pending_retry_bytes();
+                used <= limit || self.state.machine.freed_bytes(engine, write) >= Some(used - limit)
             }
         }
-    }
-
-    /// Whether there is memory for the answers of another round of Redis programs. They leave half of the reserve to other sessions.
-    #[must_use]
-    pub fn can_remember_round(&self, bytes_max: u64) -> bool {
-        let limit = bytes_max.max(IDEMPOTENCY_BYTES_DEFAULT as u64);
-        self.machine.session_bytes() <= limit.saturating_add(SESSION_RESERVE_BYTES / 2)
     }
 
     /// Whether this replica leads, and answers for Redis connections may keep other clients from getting large answers.
     #[inline]
     #[must_use]
     pub fn lacks_memory_for_answers(&self, bytes_max: u64) -> bool {
-        !self.machine.large_answers.is_empty()
-            && self.machine.session_bytes() > bytes_max.max(IDEMPOTENCY_BYTES_DEFAULT as u64)
+        !self.state.machine.large_answers.is_empty()
+            && self.state.machine.session_bytes() > bytes_max.max(IDEMPOTENCY_BYTES_DEFAULT as u64)
             && self.raft.leads()
     }
 
     /// The bytes that count towards the limit for idempotency keys.
     #[must_use]
     pub fn idempotency_bytes(&self) -> u64 {
-        self.retry_bytes_reserved() - self.machine.session_bytes()
+        self.retry_bytes_reserved() - self.state.machine.session_bytes()
     }
 
     /// Bytes of remembered answers and sessions, including those of pending commands.
     #[must_use]
     pub fn retry_bytes_reserved(&self) -> u64 {
-        self.retry_bytes() + self.pending_retry_bytes()
+        self.state.retry_bytes() + self.pending_retry_bytes()
     }
 
     fn pending_retry_bytes(&self) -> u64 {
         let proposed = self.proposed.iter().map(|proposed| proposed.remembered);
         let waiting = self.deferred.remembered() + self.locking.remembered();
         self.queued.memory.remembered + waiting + proposed.sum::<u64>()
+    }
+}
+
+impl AppliedState {
+    /// Whether there is memory for the answers of another round of Redis programs. They leave half of the reserve to other sessions.
+    #[must_use]
+    pub fn can_remember_round(&self, bytes_max: u64) -> bool {
+        let limit = bytes_max.max(IDEMPOTENCY_BYTES_DEFAULT as u64);
+        self.machine.session_bytes() <= limit.saturating_add(SESSION_RESERVE_BYTES / 2)
     }
 }

@@ -3,29 +3,33 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringfort_raft::Group;
 use ringfort_request::{CutRead, ShardFigures, ShardRole, ShardState, UNDECIDED_KEYS_MAX};
 use ringfort_types::Monotonic;
 
-use super::Replica;
 use super::follow::{Attempt, Attempted};
+use super::holds::Holds;
+use super::state::AppliedState;
 use crate::layout::DATA_PREFIX_BYTES;
 
-impl Replica {
+impl AppliedState {
     /// Reads the shard's state for a cut. The caller has confirmed that this replica leads.
     pub(super) fn read_for_cut(
-        &mut self,
+        &self,
+        raft: &mut Group,
+        holds: &mut Holds,
         now: Monotonic,
         read: &CutRead,
         attempt: &mut Attempt,
     ) -> Attempted<ShardState> {
         // The end of a hold may commit more, so the index is taken before.
-        let index = self.raft.commit();
+        let index = raft.commit();
         let mut state = ShardState {
             index: index.0,
             position: self.machine.history().end,
             time_ms: self.machine.time().0,
             fingerprint: self.machine.history().fingerprint,
-            wait_us: u64::try_from(self.wait_for_cut(now).as_micros()).ok(),
+            wait_us: u64::try_from(self.wait_for_cut(holds, now).as_micros()).ok(),
             half_applied: self.committed_programs().next().map(|it| it.owner.database),
             ..ShardState::default()
         };
@@ -34,11 +38,11 @@ impl Replica {
             let waits = !read.resolved.is_empty() && locked().any(|id| read.resolved.contains(&id));
             return if waits { Attempted::Later } else { Attempted::Answer(state) };
         };
-        let until = self.holds.set(now, read.holder, attempt.asked + hold);
-        self.raft.hold_commit(now, until);
-        attempt.needs_poll |= self.raft.commit() != index;
+        let until = holds.set(now, read.holder, attempt.asked + hold);
+        raft.hold_commit(now, until);
+        attempt.needs_poll |= raft.commit() != index;
         if !hold.is_zero() {
-            if self.raft.applied() != index {
+            if raft.applied() != index {
                 return Attempted::Later;
             }
             state.figures = self.figures_for_cut(now);
@@ -50,10 +54,10 @@ impl Replica {
     }
 
     /// A fenced shard has no writes that a hold could delay, and a switchover waits for its final cut.
-    fn wait_for_cut(&mut self, now: Monotonic) -> Duration {
+    fn wait_for_cut(&self, holds: &mut Holds, now: Monotonic) -> Duration {
         match self.machine.intake.mirror.role() {
             ShardRole::Fenced => Duration::ZERO,
-            _ => self.holds.wait(now),
+            _ => holds.wait(now),
         }
     }
 

@@ -4,8 +4,8 @@ use ringfort_engine::{Range, StorageEngine};
 use ringfort_types::Monotonic;
 
 use super::Replica;
+use super::counters::may_read;
 use super::leadership::Leadership;
-use super::quotas::may_read;
 use crate::command::QuotaStep;
 use crate::machine::MachineError;
 use crate::usage::COUNT_ROWS;
@@ -15,8 +15,8 @@ impl Replica {
     #[inline]
     #[must_use]
     pub fn has_to_count_database(&self, keys_max: usize) -> bool {
-        self.machine.database_sizes.wanted().is_some()
-            && self.machine.size().keys > keys_max as u64
+        self.state.machine.database_sizes.wanted().is_some()
+            && self.state.machine.size().keys > keys_max as u64
             && self.raft.serves()
     }
 
@@ -29,7 +29,7 @@ impl Replica {
         (engine, now): (&mut dyn StorageEngine, Monotonic),
         rows_left: &mut usize,
     ) -> Result<bool, MachineError> {
-        let (sizes, group) = (&self.machine.database_sizes, self.group);
+        let (sizes, group) = (&self.state.machine.database_sizes, self.group);
         let is_free = self.raft.applied() >= self.led_quotas.last_step && *rows_left > 0;
         let wanted = sizes.wanted().filter(|_| is_free);
         let Some(rest) = wanted.and_then(|it| sizes.uncounted(it, self.levels.active)) else {
@@ -41,7 +41,7 @@ impl Replica {
         }) {
             return Ok(false);
         }
-        let database = Some(self.shorten(engine, rest, rows_left)?);
+        let database = Some(self.state.shorten(engine, rest, rows_left)?);
         let step = QuotaStep { database, ..QuotaStep::default() };
         self.led_quotas.last_step = self.propose_quota_step(now, &step).unwrap_or_default();
         Ok(true)

@@ -79,7 +79,7 @@ impl Replica {
 
     /// Whether the deadline of a put may have passed before the put is applied.
     fn has_expired_pending_put(&self, now: Monotonic) -> bool {
-        self.expiry.deadlines.earliest().is_some_and(|due| due <= self.clock.now(now))
+        self.expiry.deadlines.earliest().is_some_and(|due| due <= self.state.clock.now(now))
     }
 
     /// Whether a new command has to wait.

@@ -120,7 +120,7 @@ impl Replica {
 
     /// Whether the clock may include downtime that the applied state does not know as such.
     pub(super) fn has_unapplied_downtime(&self) -> bool {
-        self.is_counting() || self.time.outage_end > self.machine.outages.last_end()
+        self.is_counting() || self.time.outage_end > self.state.machine.outages.last_end()
     }
 
     /// Continues the count of a leader, or keeps the witness of a follower current. Returns whether a count has ended.
@@ -174,11 +174,11 @@ impl Replica {
         let first = match self.time.count.as_ref().map(|it| it.first).filter(|it| it.term == term) {
             Some(first) => first,
             None if self.levels.active < FeatureLevel::DOWNTIME => {
-                self.begin_serving(self.clock.now(now));
+                self.begin_serving(self.state.clock.now(now));
                 return true;
             }
             None => {
-                let is_applied = self.time.outage_end <= self.machine.outages.last_end();
+                let is_applied = self.time.outage_end <= self.state.machine.outages.last_end();
                 if let Some(own) = own.filter(|it| is_applied && !self.is_outage(it)) {
                     self.begin_serving(own.confirmed);
                     return true;
@@ -207,7 +207,7 @@ impl Replica {
     fn own_verdict(&self) -> Option<Verdict> {
         let reading =
             self.time.witness.reading(self.now).filter(|_| self.time.witness.is_current())?;
-        let confirmed = reading.time.max(self.clock.now(self.now));
+        let confirmed = reading.time.max(self.state.clock.now(self.now));
         Some(Verdict { confirmed, highest: confirmed, led_until: Some(reading.led_until) })
     }
 
@@ -218,8 +218,12 @@ impl Replica {
         if !self.time.witness.awaits_saved() {
             testimony.add(now, self.raft.id(), self.time.witness.reading(now));
         }
-        let verdict =
-            testimony.verdict(now, configuration, &self.machine.outages, self.clock.now(now));
+        let verdict = testimony.verdict(
+            now,
+            configuration,
+            &self.state.machine.outages,
+            self.state.clock.now(now),
+        );
         let mut silent = configuration.members();
         silent.retain(|id| {
             *id != self.raft.id() && configuration.is_voter(*id) && !testimony.has(*id)
@@ -233,7 +237,7 @@ impl Replica {
 
     /// The last time at which the shard is known to have had a leader. `None`: no voter has a reading, so no downtime is counted.
     fn led_until(&self, verdict: &Verdict) -> Option<ShardTime> {
-        Some(verdict.led_until?.max(self.machine.time()))
+        Some(verdict.led_until?.max(self.state.machine.time()))
     }
 
     fn is_outage(&self, verdict: &Verdict) -> bool {
@@ -251,14 +255,17 @@ impl Replica {
         out: &mut Output,
     ) -> Option<Index> {
         let (time, is_outage) = (verdict.confirmed, self.is_outage(verdict));
-        let is_due =
-            self.machine.next_due().is_some_and(|due| due <= self.machine.expiry_time(time));
+        let is_due = self
+            .state
+            .machine
+            .next_due()
+            .is_some_and(|due| due <= self.state.machine.expiry_time(time));
         // The clock of a single voter may be ahead by less than an outage, too.
         let spares_locks =
-            has_asked && self.raft.is_only_voter() && self.machine.may_have_client_locks();
+            has_asked && self.raft.is_only_voter() && self.state.machine.may_have_client_locks();
         let needs_entry = is_outage || is_due || spares_locks;
         let Some(led_until) = self.led_until(verdict).filter(|_| needs_entry) else {
-            self.time.outage_end = self.machine.outages.last_end();
+            self.time.outage_end = self.state.machine.outages.last_end();
             return Some(first);
         };
         let retires_clocks = has_asked && is_outage;
@@ -280,7 +287,7 @@ impl Replica {
 
     fn begin_serving(&mut self, time: ShardTime) {
         let term = self.raft.leader().term;
-        self.clock.advance_to(time, self.now);
+        self.state.clock.advance_to(time, self.now);
         self.time.witness.handle_current(self.now, term, time);
         self.time.served = term;
     }

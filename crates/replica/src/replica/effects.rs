@@ -69,7 +69,7 @@ impl Replica {
             }
             let applied = self.apply(engine, batches::first(apply), out)?;
             apply = &apply[applied..];
-            has_rewritten = self.machine.rewritten_bytes > 0;
+            has_rewritten = self.state.machine.rewritten_bytes > 0;
         }
         self.reads.confirm_all(reads.into_iter(), self.raft.applied(), &mut out.reads);
         self.fail_reads(&reads_lost, out);
@@ -106,13 +106,13 @@ impl Replica {
         out: &mut Output,
     ) -> Result<usize, MachineError> {
         let mut applying = std::mem::take(&mut out.apply);
-        self.machine.prepared_since = self.prepared_since();
-        let applied = self.machine.apply(engine, entries, &mut applying)?;
+        self.state.machine.prepared_since = self.freshness().prepared_since(self.now);
+        let applied = self.state.machine.apply(engine, entries, &mut applying)?;
         self.count_removed(self.raft.has_applied_to_current_term());
         out.applied_bytes +=
-            self.log_size.apply(&entries[..applied], self.machine.rewritten_bytes as u64);
+            self.log_size.apply(&entries[..applied], self.state.machine.rewritten_bytes as u64);
         debug_assert!(
-            self.clock.now(self.now) >= self.machine.time(),
+            self.state.clock.now(self.now) >= self.state.machine.time(),
             "stamps come before they are applied"
         );
         let (mut answers, is_shard) = (applying.answers.drain(..), self.group.shard().is_some());

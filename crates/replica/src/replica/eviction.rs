@@ -11,6 +11,7 @@ use ringfort_types::{Monotonic, ShardTime};
 
 use super::Replica;
 use super::leadership::Leadership;
+use super::state::AppliedState;
 use crate::layout::{self, DATA_PREFIX_BYTES, Head};
 use crate::machine::{MachineError, Removed};
 
@@ -80,12 +81,6 @@ pub(super) struct LockedDeadlines {
 }
 
 impl Replica {
-    /// Whether some key may have a deadline, and can be evicted.
-    #[must_use]
-    pub fn has_deadlines(&self) -> bool {
-        self.machine.next_due().is_some() && self.machine.is_primary()
-    }
-
     /// Whether [`Self::evictable`] would not wait for the disk. Otherwise the engine begins to read.
     pub fn fetch_evictable(
         &self,
@@ -94,7 +89,7 @@ impl Replica {
         count_max: usize,
     ) -> bool {
         let (after, count_max) = self.page_of_deadlines(after, count_max);
-        self.machine.fetch_deadlines(engine, after.as_deref(), count_max)
+        self.state.machine.fetch_deadlines(engine, after.as_deref(), count_max)
     }
 
     /// The record after which a search begins, and the number of records that it reads.
@@ -103,16 +98,12 @@ impl Replica {
         after: Option<&EvictionPlace>,
         count: usize,
     ) -> (Option<Bytes>, usize) {
-        let (locks, known) = (self.database_locks(), &self.locked_deadlines);
+        let (locks, known) = (self.state.database_locks(), &self.locked_deadlines);
         let passed = known.last.clone().filter(|_| known.locks == locks);
         (
             after.map(EvictionPlace::to_bytes).or(passed),
             if locks.is_empty() { count } else { count.max(LOCKED_PAGE_KEYS) },
         )
-    }
-
-    fn database_locks(&self) -> Vec<(u32, u64)> {
-        self.locked_databases().iter().map(|(database, lock)| (*database, lock.time_ms)).collect()
     }
 
     /// The first keys with a deadline in the applied state, or those after a place, without those of locked databases. `count_max` is not zero.
@@ -125,7 +116,7 @@ impl Replica {
         after: Option<&EvictionPlace>,
         count_max: usize,
     ) -> Result<Evictable, MachineError> {
-        let spared = Vec::from_iter(self.locked_databases().keys().copied());
+        let spared = Vec::from_iter(self.state.locked_databases().keys().copied());
         let parse = |record: &[u8]| {
             let place = EvictionPlace::parse(record)
                 .map(|it| EvictionPlace { spared: spared.clone(), ..it });
@@ -135,11 +126,16 @@ impl Replica {
             (self.page_of_deadlines(after, count_max), self.page_of_deadlines(None, 0));
         let (after, end) = (after.as_deref(), layout::EXPIRY_ALL.1);
         let mut places = Vec::new();
-        let cut =
-            self.machine.scan_deadlines(engine, after, end, count_max, &mut |record, _| {
+        let cut = self.state.machine.scan_deadlines(
+            engine,
+            after,
+            end,
+            count_max,
+            &mut |record, _| {
                 places.push(parse(record));
                 if places.len() < count_max { ScanControl::Continue } else { ScanControl::Stop }
-            })?;
+            },
+        )?;
         let mut places = places.into_iter().collect::<Result<Vec<_>, _>>()?;
         let behind = match places.len() == count_max {
             true => places.last().cloned(),
@@ -151,9 +147,44 @@ impl Replica {
         if has_locked && places.is_empty() && after == passed.as_deref() {
             // After the last deadline, the search begins again, because other databases may have got earlier deadlines.
             let last = behind.as_ref().map(EvictionPlace::to_bytes);
-            self.locked_deadlines = LockedDeadlines { locks: self.database_locks(), last };
+            self.locked_deadlines = LockedDeadlines { locks: self.state.database_locks(), last };
         }
         Ok(Evictable { places, behind, has_locked })
+    }
+
+    /// Evicts all keys up to and including a place, beginning with the next tick. Does nothing if this replica is not the leader.
+    pub fn evict(&mut self, last: EvictionPlace) {
+        // Without deadlines there may be no tick until much later.
+        if self.raft.leads() && self.state.has_deadlines() {
+            self.expiry.evict(last);
+        }
+    }
+
+    /// Takes what was removed since the last call. Evicted and expired keys count only on the leader, so that the replicas together count each once.
+    pub fn take_removed(&mut self) -> Removed {
+        std::mem::take(&mut self.removed)
+    }
+
+    /// Counts what the entries that were just applied have removed. `are_own`: this replica proposed them.
+    pub(super) fn count_removed(&mut self, are_own: bool) {
+        let Removed { bytes, evicted_keys, expired_redis_keys } = self.state.machine.take_removed();
+        self.removed.bytes += bytes;
+        if are_own {
+            self.removed.evicted_keys += evicted_keys;
+            self.removed.expired_redis_keys += expired_redis_keys;
+        }
+    }
+}
+
+impl AppliedState {
+    /// Whether some key may have a deadline, and can be evicted.
+    #[must_use]
+    pub fn has_deadlines(&self) -> bool {
+        self.machine.next_due().is_some() && self.machine.is_primary()
+    }
+
+    fn database_locks(&self) -> Vec<(u32, u64)> {
+        self.locked_databases().iter().map(|(database, lock)| (*database, lock.time_ms)).collect()
     }
 
     /// Milliseconds until a key expires; negative if it has. Unlike deadlines, they can be compared between shards.
@@ -194,28 +225,5 @@ impl Replica {
             bytes += head.pages.map_or(0, |pages| pages.bytes.min(self.size().bytes));
         }
         Ok(bytes)
-    }
-
-    /// Evicts all keys up to and including a place, beginning with the next tick. Does nothing if this replica is not the leader.
-    pub fn evict(&mut self, last: EvictionPlace) {
-        // Without deadlines there may be no tick until much later.
-        if self.raft.leads() && self.has_deadlines() {
-            self.expiry.evict(last);
-        }
-    }
-
-    /// Takes what was removed since the last call. Evicted and expired keys count only on the leader, so that the replicas together count each once.
-    pub fn take_removed(&mut self) -> Removed {
-        std::mem::take(&mut self.removed)
-    }
-
-    /// Counts what the entries that were just applied have removed. `are_own`: this replica proposed them.
-    pub(super) fn count_removed(&mut self, are_own: bool) {
-        let Removed { bytes, evicted_keys, expired_redis_keys } = self.machine.take_removed();
-        self.removed.bytes += bytes;
-        if are_own {
-            self.removed.evicted_keys += evicted_keys;
-            self.removed.expired_redis_keys += expired_redis_keys;
-        }
     }
 }

@@ -140,27 +140,14 @@ impl Replica {
         self.tickets.push_back(None);
     }
 
-    /// Whether a deadline had passed when a request arrived at `since`.
-    #[must_use]
-    pub fn was_expired(&self, now: Monotonic, since: Monotonic, due: ShardTime) -> bool {
-        due <= self.shard_time_at(now, since)
-    }
-
-    /// The shard's time at `since`, calculated from the current clock.
-    pub(super) fn shard_time_at(&self, now: Monotonic, since: Monotonic) -> ShardTime {
-        // The clock may have been set since then, and does not know earlier times.
-        let passed = u64::try_from(now.since(since).as_millis()).unwrap_or(u64::MAX);
-        ShardTime(self.clock.now(now).0.saturating_sub(passed))
-    }
-
     /// Makes sure that a time stamp of at least `since`, when a request arrived, is applied, so
     /// that keys expired by then are invisible. Returns whether that is still pending. The request
     /// then asks again when the entry is applied. Does nothing if this replica is not leader.
     pub fn ensure_expired(&mut self, now: Monotonic, since: Monotonic) -> bool {
         let now = self.advance(now);
-        let asked = self.shard_time_at(now, since);
-        let is_over =
-            self.machine.time() >= asked || self.machine.next_due().is_none_or(|due| due > asked);
+        let asked = self.state.shard_time_at(now, since);
+        let is_over = self.state.machine.time() >= asked
+            || self.state.machine.next_due().is_none_or(|due| due > asked);
         if !self.raft.leads() || is_over {
             return false;
         }
@@ -183,18 +170,20 @@ impl Replica {
         }
         let is_idle = self.expiry.pending.is_empty();
         let stamp_due = is_idle && now.since(self.stamped) >= STAMP_INTERVAL;
-        if stamp_due && self.machine.next_due().is_some() {
+        if stamp_due && self.state.machine.next_due().is_some() {
             // The next tick finds it if the engine has to read it from the disk first.
             if !self.fetch_due(engine, None, 1) {
                 return Ok(());
             }
-            self.machine.find_next_due(engine)?;
+            self.state.machine.find_next_due(engine)?;
         }
         // A round that began again would never get past the keys of a locked database.
-        let begins = is_idle && (self.expiry.round.is_none() || self.locked_databases().is_empty());
+        let begins =
+            is_idle && (self.expiry.round.is_none() || self.state.locked_databases().is_empty());
         self.run_expiry(engine, now, begins)?;
-        let stamp = stamp_due && self.machine.awaits_time();
-        let forget = self.machine.next_forget().is_some_and(|due| due <= self.clock.now(now));
+        let stamp = stamp_due && self.state.machine.awaits_time();
+        let forget =
+            self.state.machine.next_forget().is_some_and(|due| due <= self.state.clock.now(now));
         if is_idle && !self.expiry.queued && (stamp || forget) {
             self.enqueue_expire(&[]);
             self.expiry.queued = true;
@@ -222,16 +211,17 @@ impl Replica {
         now: Monotonic,
         begins: bool,
     ) -> Result<(), MachineError> {
-        let at = self.machine.expiry_time(self.clock.now(now));
+        let at = self.state.machine.expiry_time(self.state.clock.now(now));
         self.expiry.skipped = 0;
         let evict = self.expiry.evict.take_if(|_| begins);
-        if begins && (evict.is_some() || self.machine.next_due().is_some_and(|due| due <= at)) {
+        if begins && (evict.is_some() || self.state.machine.next_due().is_some_and(|due| due <= at))
+        {
             // A round that waits for the disk begins again.
             let evict = evict.max(self.expiry.round.take().and_then(|round| round.evict));
             // After the end of a lock, the node chooses again, among the keys of that database too.
             let evict = evict.filter(|last| {
                 last.due > at
-                    && last.spared.iter().all(|it| self.locked_databases().contains_key(it))
+                    && last.spared.iter().all(|it| self.state.locked_databases().contains_key(it))
             });
             self.expiry.round = Some(ExpiryRound { at, evict, after: None });
         }
@@ -262,10 +252,10 @@ impl Replica {
         let ExpiryRound { at, evict, after } = round;
         let after = after.as_deref();
         let ExpiredKeys { mut keys, behind } = match &evict {
-            None => self.machine.expired_keys(engine, after, at, keys_max, bytes_max)?,
+            None => self.state.machine.expired_keys(engine, after, at, keys_max, bytes_max)?,
             Some(last) => {
                 let end = [&*last.record, &[0]].concat();
-                self.machine.keys_before(engine, after, &end, keys_max, bytes_max)?
+                self.state.machine.keys_before(engine, after, &end, keys_max, bytes_max)?
             }
         };
         self.expires_full += u64::from(keys.len() == keys_max);
@@ -274,9 +264,9 @@ impl Replica {
         let is_redis = |(key, _): &(Bytes, Version)| keys::is_name(&key[DATA_PREFIX_BYTES..]);
         let evicts_redis = evict.is_some() && keys.iter().any(is_redis);
         self.expiry.round = behind.map(|behind| ExpiryRound { at, evict, after: Some(behind) });
-        keys.retain(|(data_key, _)| !self.machine.locks.holds(data_key));
+        keys.retain(|(data_key, _)| !self.state.machine.locks.holds(data_key));
         self.expiry.skipped +=
-            u32::from(keys.is_empty() && (spares || !self.locked_databases().is_empty()));
+            u32::from(keys.is_empty() && (spares || !self.state.locked_databases().is_empty()));
         if !keys.is_empty() {
             self.rounds.is_queued |= evicts_redis;
             self.enqueue_expire(&keys);
@@ -292,7 +282,7 @@ impl Replica {
         after: Option<&[u8]>,
         count_max: usize,
     ) -> bool {
-        if self.machine.fetch_deadlines(engine, after, count_max) {
+        if self.state.machine.fetch_deadlines(engine, after, count_max) {
             self.expiry.fetches = 0;
             return true;
         }
@@ -306,8 +296,8 @@ impl Replica {
         now: Monotonic,
         operations: &[Operation],
     ) -> Result<(), MachineError> {
-        let shard_now = self.clock.now(now);
-        if self.machine.next_due().is_none_or(|due| due > shard_now) {
+        let shard_now = self.state.clock.now(now);
+        if self.state.machine.next_due().is_none_or(|due| due > shard_now) {
             return Ok(());
         }
         let mut due = Vec::new();

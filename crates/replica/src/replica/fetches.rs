@@ -1,11 +1,8 @@
 //! Entries that wait until the engine has read from the disk what they need.
 
 use ringfort_engine::StorageEngine;
-use ringfort_request::{Condition, Operation};
-use ringfort_types::Monotonic;
 
 use super::Replica;
-use crate::command::CommandIdentity;
 use crate::fetch;
 
 /// Number of times that entries are fetched. Afterwards they are applied even if not all they read is in memory.
@@ -16,20 +13,6 @@ impl Replica {
     pub fn handle_fetched(&mut self) {
         self.has_fetched = true;
         self.expiry.handle_fetched();
-    }
-
-    /// Whether a command is a put that can be proposed without a look at its key or at remembered idempotency keys.
-    #[must_use]
-    pub fn is_blind_put(
-        &self,
-        now: Monotonic,
-        identity: &CommandIdentity,
-        operations: &[Operation],
-    ) -> bool {
-        matches!(operations, [Operation::Put { condition: Condition::Always, .. }])
-            && !matches!(identity, CommandIdentity::Key { .. })
-            // An expired key is removed first.
-            && self.machine.next_due().is_none_or(|due| due > self.clock.now(now))
     }
 
     /// Holds back committed entries until the engine has in memory what they read.
@@ -43,8 +26,13 @@ impl Replica {
         }
         // The cache may be too small for all of it. Then applying waits for the disk.
         let begun = engine.reads_begun();
-        let fetched =
-            fetch::fetch_entries(engine, self.group, &entries, self.levels.known, &self.machine);
+        let fetched = fetch::fetch_entries(
+            engine,
+            self.group,
+            &entries,
+            self.levels.known,
+            &self.state.machine,
+        );
         self.fetches += u32::from(engine.reads_begun() > begun);
         let ready = fetched || self.fetches > FETCHES_MAX;
         if ready {

@@ -10,6 +10,7 @@ use ringfort_types::{Monotonic, NamespaceId};
 
 use super::Replica;
 use super::reads::ProbeOutcome;
+use super::state::AppliedState;
 use crate::layout;
 use crate::machine::MachineError;
 use crate::read::ListQuery;
@@ -44,7 +45,7 @@ pub struct Attempt {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Attempted<A = Response> {
     Answer(A),
-    /// There is nothing new until [`Replica::news`] changes, or a lease ends.
+    /// There is nothing new until [`AppliedState::news`] changes, or a lease ends.
     Unchanged,
     /// The read waits for the disk, a lock, an entry, or the confirmation of the leadership.
     Later,
@@ -89,17 +90,17 @@ impl Replica {
         what: &mut Followed,
         attempt: &mut Attempt,
     ) -> Result<Attempted, MachineError> {
-        if !self.is_current(now, attempt.asked) {
+        if !self.freshness().is_current(now, attempt.asked) {
             attempt.needs_poll |= self.confirm_leadership(now);
             return Ok(Attempted::Later);
         }
         let attempted = match what {
-            Followed::History(_) | Followed::Stream(_) if !self.machine.is_primary() => {
-                Attempted::NotPrimary(self.machine.intake.mirror.primary.as_str().into())
+            Followed::History(_) | Followed::Stream(_) if !self.state.machine.is_primary() => {
+                Attempted::NotPrimary(self.state.machine.intake.mirror.primary.as_str().into())
             }
             // The worker keeps these waits itself. To end one early is harmless.
             Followed::Redis(wait) => respond(Attempted::Answer(RedisWoken::default()), wait),
-            Followed::Mirror(read) => respond(self.read_for_mirror(now, *read), read),
+            Followed::Mirror(read) => respond(self.state.read_for_mirror(now, *read), read),
             Followed::History(read) => {
                 respond(self.read_history(engine, now, read, attempt)?, read)
             }
@@ -107,21 +108,44 @@ impl Replica {
                 respond(self.read_for_backup(engine, now, read, attempt)?, read)
             }
             Followed::Restore(read) => {
-                respond(Attempted::Answer(self.machine.restore_state()), read)
+                respond(Attempted::Answer(self.state.machine.restore_state()), read)
             }
-            Followed::Cut(read) => respond(self.read_for_cut(now, read, attempt), read),
-            Followed::Stream(read) => respond(self.read_stream(engine, now, read, attempt)?, read),
+            Followed::Cut(read) => respond(
+                self.state.read_for_cut(&mut self.raft, &mut self.holds, now, read, attempt),
+                read,
+            ),
+            Followed::Stream(read) => respond(
+                self.state.read_stream(engine, now, self.levels.active, read, attempt)?,
+                read,
+            ),
         };
         attempt.fetching = attempt.fetching.filter(|_| attempted == Attempted::Later);
         Ok(attempted)
     }
 
-    /// Asks a majority whether this replica still leads, so that it becomes [current](Self::is_current). Returns whether a probe was sent.
+    /// Asks a majority whether this replica still leads, so that it becomes [current](crate::Freshness::is_current). Returns whether a probe was sent.
     pub fn confirm_leadership(&mut self, now: Monotonic) -> bool {
         // While a slow disk delays the entries of the last answer, further probes would only keep the worker busy.
         !self.reads.awaits_apply() && self.probe(now) == ProbeOutcome::Sent
     }
+}
 
+/// The listing of the names of a selector.
+pub(super) fn query_of(namespace: NamespaceId, selector: &Selector) -> ListQuery {
+    ListQuery {
+        namespace,
+        prefix: selector.prefix.clone(),
+        start: Bytes::new(),
+        end: selector.is_exact.then(|| layout::after(&selector.prefix)),
+        after: None,
+        reverse: false,
+        limit: 256,
+        records_max: 1024,
+        key_bytes_max: 64 << 10,
+    }
+}
+
+impl AppliedState {
     /// A number that changes when a read may have something new.
     #[must_use]
     pub fn news(&self, what: &Followed) -> u64 {
@@ -162,20 +186,5 @@ impl Replica {
             }
         }
         false
-    }
-}
-
-/// The listing of the names of a selector.
-pub(super) fn query_of(namespace: NamespaceId, selector: &Selector) -> ListQuery {
-    ListQuery {
-        namespace,
-        prefix: selector.prefix.clone(),
-        start: Bytes::new(),
-        end: selector.is_exact.then(|| layout::after(&selector.prefix)),
-        after: None,
-        reverse: false,
-        limit: 256,
-        records_max: 1024,
-        key_bytes_max: 64 << 10,
     }
 }

@@ -114,7 +114,7 @@ impl Replica {
                 known.ok().and_then(|identity| scopes(&identity, operations).next())
             }
             CommandIdentity::Session(write) => {
-                return self.machine.has_answer(engine, write) == Some(true);
+                return self.state.machine.has_answer(engine, write) == Some(true);
             }
         };
         scope

@@ -7,12 +7,10 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use bytes::Bytes;
 use ringfort_engine::StorageEngine;
 use ringfort_request::{Decision, Operation, TxnId, TxnStep};
-use ringfort_types::{Key, Monotonic, NamespaceId, ShardId};
+use ringfort_types::{Key, Monotonic};
 
 use super::Replica;
 use super::command_memory::CommandMemory;
@@ -20,10 +18,8 @@ use super::leadership::Leadership;
 use super::rounds::concern_redis;
 use super::submitted::{Submitted, Waiting};
 use crate::interface::Ticket;
-use crate::layout::{self, DATA_PREFIX_BYTES};
 use crate::machine::{MachineError, Reply};
-use crate::program::ProgramPhase;
-use crate::read::{self, ListQuery};
+use crate::{layout, read};
 
 /// Further prepares are refused when a shard has this many locks, or this many bytes in them.
 const LOCKS_MAX: usize = 4096;
@@ -31,17 +27,6 @@ const LOCK_BYTES_MAX: usize = 32 << 20;
 /// Further commands cannot wait for locks when this many commands, or this many bytes, are already waiting.
 const WAITING_MAX: usize = 1024;
 const WAITING_BYTES_MAX: usize = 16 << 20;
-
-/// A lock, for operators and for those who end it.
-#[derive(Clone, Debug)]
-pub struct HeldLock {
-    /// The attempt of the transaction that holds the lock.
-    pub id: TxnId,
-    /// The time since the attempt was prepared.
-    pub age: Duration,
-    /// The locked keys.
-    pub keys: Vec<Bytes>,
-}
 
 /// A command that waits for a lock.
 #[derive(Debug)]
@@ -166,7 +151,7 @@ impl Replica {
     ) -> Result<(), MachineError> {
         if command.step.is_none()
             && self.locking.is_idle()
-            && self.machine.locks.is_empty()
+            && self.state.machine.locks.is_empty()
             && !self.programs.has_claims()
         {
             return self.queue_command(engine, now, command);
@@ -195,7 +180,7 @@ impl Replica {
         now: Monotonic,
         command: Submitted<'_>,
     ) -> Result<(), MachineError> {
-        let locks = &self.machine.locks;
+        let locks = &self.state.machine.locks;
         let reply = match command.step {
             Some(TxnStep::Decide(decision)) if !self.locking.running.remove(&decision.id) => {
                 Reply::Undecided
@@ -234,13 +219,13 @@ impl Replica {
             for key in operation.keys() {
                 let pending = self.locking.pending.get(key).map(|(_, is_write)| *is_write);
                 let applied =
-                    self.machine.locks.of_key(&layout::data_key(namespace, key.as_bytes()));
+                    self.state.machine.locks.of_key(&layout::data_key(namespace, key.as_bytes()));
                 let is_locked = match pending.max(applied.map(|lock| lock.is_write)) {
                     _ if self.locking.waiting_keys.contains(key) => true,
                     None => false,
                     // A key that is locked cannot be removed when its time is over.
                     Some(false) if !operation.is_write() => {
-                        read::due(engine, self.group, namespace, key, self.clock.now(now))?
+                        read::due(engine, self.group, namespace, key, self.state.clock.now(now))?
                             .is_some()
                     }
                     Some(_) => true,
@@ -262,7 +247,7 @@ impl Replica {
     /// Whether commands wait, and a lock may have ended since they were tried.
     pub(super) fn has_unlocked(&self) -> bool {
         !self.locking.waiting.is_empty()
-            && self.locking.tried_at != Some(self.machine.locks.ended())
+            && self.locking.tried_at != Some(self.state.machine.locks.ended())
     }
 
     /// Queues the commands whose locks have ended.
@@ -274,7 +259,7 @@ impl Replica {
         if !self.has_unlocked() {
             return Ok(());
         }
-        self.locking.tried_at = Some(self.machine.locks.ended());
+        self.locking.tried_at = Some(self.state.machine.locks.ended());
         for blocked in self.locking.take_waiting() {
             match self.first_locked(engine, now, blocked.command.submitted())? {
                 Some(position) => self.locking.wait(Blocked { position, ..blocked }),
@@ -305,94 +290,5 @@ impl Replica {
     /// Gives an attempt up, unless its decision is queued already.
     pub fn end_attempt(&mut self, id: TxnId) {
         self.locking.running.remove(&id);
-    }
-
-    /// Whether a transaction or a long program has a lock in the shard.
-    #[must_use]
-    pub fn has_locks(&self) -> bool {
-        !self.machine.locks.is_empty()
-    }
-
-    /// Whether the shard has locks of transactions, or commits whose locks may not have ended.
-    #[must_use]
-    pub fn has_transactions(&self) -> bool {
-        !self.machine.locks.all().is_empty() || !self.machine.commits.is_empty()
-    }
-
-    /// The attempts that this shard has committed, each with its locks in other shards.
-    pub fn commits(&self) -> impl Iterator<Item = (TxnId, &[(ShardId, u64)])> {
-        self.machine.commits.iter().map(|(id, locks)| (*id, &locks[..]))
-    }
-
-    /// The locks that have at least this age.
-    pub fn locks(&self, now: Monotonic, age_min: Duration) -> impl Iterator<Item = HeldLock> {
-        let now = self.clock.now(now);
-        self.machine.locks.all().iter().filter_map(move |(id, lock)| {
-            let age = Some(Duration::from_millis(now.millis_since(lock.stamp)))
-                .filter(|age| *age >= age_min)?;
-            let keys = lock.keys.iter().map(|key| key.data_key.slice(DATA_PREFIX_BYTES..));
-            Some(HeldLock { id: *id, age, keys: keys.collect() })
-        })
-    }
-
-    /// Whether a linearizable listing that was requested at `asked` has to wait for a lock. One that was taken later does not matter.
-    #[must_use]
-    pub fn is_range_locked(&self, now: Monotonic, asked: Monotonic, query: &ListQuery) -> bool {
-        let ((start, end), then) = (read::bounds(query), self.shard_time_at(now, asked));
-        let mut locks = self.machine.locks.within(&start, &end);
-        // The keys of a locked database do not expire, and any of them may be the overdue key.
-        let has_overdue = self.machine.next_due().is_some_and(|due| due <= then);
-        let mut programs = self.machine.locks.programs_within(&start, &end);
-        programs.any(|it| has_overdue || it.phase() == ProgramPhase::Committed)
-            || locks
-                .any(|lock| lock.is_overdue(then) || (lock.is_write && lock.since < Some(asked)))
-    }
-
-    /// The largest possible age of what a stale read shows of a key. A locked key may be outdated since its prepare.
-    #[must_use]
-    pub fn staleness_of(&self, now: Monotonic, key: &Key) -> Option<Duration> {
-        self.staleness_within(now, || {
-            let key = layout::data_key(NamespaceId::default(), key.as_bytes());
-            (key.clone(), layout::after(&key))
-        })
-    }
-
-    /// The staleness of this replica's state for the key range of a listing.
-    #[must_use]
-    pub fn staleness_of_range(&self, now: Monotonic, query: &ListQuery) -> Option<Duration> {
-        self.staleness_within(now, || read::bounds(query))
-    }
-
-    fn staleness_within(
-        &self,
-        now: Monotonic,
-        bounds: impl FnOnce() -> (Bytes, Bytes),
-    ) -> Option<Duration> {
-        let bound = self.staleness(now)?;
-        if self.machine.locks.is_empty() {
-            return Some(bound);
-        }
-        let (start, end) = bounds();
-        // An overdue key of a locked database is shown as it was when the lock began.
-        let time = self.clock.now(now);
-        let programs = self.machine.locks.programs_within(&start, &end);
-        let frozen = programs.filter(|_| self.machine.next_due().is_some_and(|due| due <= time));
-        let bound = bound
-            + Duration::from_millis(
-                frozen.map(|it| time.0.saturating_sub(it.time_ms)).max().unwrap_or(0),
-            );
-        let locks = self.machine.locks.within(&start, &end);
-        let mut in_doubt = locks.filter(|lock| lock.is_in_doubt(self.clock.now(now)));
-        in_doubt.try_fold(bound, |bound, lock| Some(bound.max(now.since(lock.since?))))
-    }
-
-    /// A time at which no transaction had committed whose prepare is applied next.
-    pub(super) fn prepared_since(&self) -> Option<Monotonic> {
-        // A leader applies its own prepare before it votes.
-        if self.raft.has_applied_to_current_term() {
-            return Some(self.now);
-        }
-        let age = u64::try_from(self.staleness(self.now)?.as_nanos()).ok()?;
-        self.now.0.checked_sub(age).map(Monotonic)
     }
 }

@@ -5,10 +5,10 @@ use ringfort_request::{
     JobState, MARKS_STREAM, MESSAGES_MAX, Message, MessagesRead, Operation, Selector, StreamAnswer,
     StreamInfo, StreamPart, StreamRead,
 };
-use ringfort_types::Monotonic;
+use ringfort_types::{FeatureLevel, Monotonic};
 
-use super::Replica;
 use super::follow::{Attempt, Attempted, query_of};
+use super::state::AppliedState;
 use crate::fetch::{Fetcher, Preview};
 use crate::machine::MachineError;
 use crate::messages::{ANSWER_BYTES, MessageHead};
@@ -19,11 +19,12 @@ const SPARE_IDS: usize = 64;
 /// One attempt begins no further step of a count after this much work, which is counted in reads of small records.
 const INFO_WORK: u64 = 64;
 
-impl Replica {
+impl AppliedState {
     pub(super) fn read_stream(
         &mut self,
         engine: &mut dyn StorageEngine,
         now: Monotonic,
+        level: FeatureLevel,
         read: &StreamRead,
         attempt: &mut Attempt,
     ) -> Result<Attempted<StreamAnswer>, MachineError> {
@@ -60,14 +61,16 @@ impl Replica {
         };
         let found = match read.part {
             Some(StreamPart::After(after)) => {
-                self.read_messages(engine, now, read, after, attempt)?.map(|answer| {
+                self.read_messages(engine, now, level, read, after, attempt)?.map(|answer| {
                     // A reader can be ahead of a stream only if the stream was deleted or restored.
                     let has_news = answer.through > after || after > answer.stream.last_id;
                     (StreamAnswer::from(answer), has_news)
                 })
             }
-            None => self.read_info(engine, now, read, attempt)?.map(|info| (info.into(), false)),
-            _ => self.with_queue(engine, now, read, attempt, look)?,
+            None => {
+                self.read_info(engine, now, level, read, attempt)?.map(|info| (info.into(), false))
+            }
+            _ => self.with_queue(engine, now, level, read, attempt, look)?,
         };
         Ok(match found {
             None => Attempted::Later,
@@ -85,13 +88,15 @@ impl Replica {
         &mut self,
         engine: &mut dyn StorageEngine,
         now: Monotonic,
+        level: FeatureLevel,
         read: &StreamRead,
         attempt: &mut Attempt,
     ) -> Result<Option<StreamInfo>, MachineError> {
         let mut work = 0;
         while work < INFO_WORK {
             let known = self.machine.delay_counts.get(&read.name);
-            let step = self.with_queue(engine, now, read, attempt, |it| it.info_step(known))?;
+            let step =
+                self.with_queue(engine, now, level, read, attempt, |it| it.info_step(known))?;
             let Some(step) = step else { return Ok(None) };
             self.machine.delay_counts.set(&read.name, step.count);
             if step.info.is_some() {
@@ -108,6 +113,7 @@ impl Replica {
         &self,
         engine: &mut dyn StorageEngine,
         now: Monotonic,
+        level: FeatureLevel,
         read: &StreamRead,
         after: u64,
         attempt: &mut Attempt,
@@ -121,7 +127,8 @@ impl Replica {
             }
             Ok((queue.state(), keys))
         };
-        let Some((stream, keys)) = self.with_queue(engine, now, read, attempt, find_keys)? else {
+        let Some((stream, keys)) = self.with_queue(engine, now, level, read, attempt, find_keys)?
+        else {
             return Ok(None);
         };
         let mut answer = MessagesRead { stream, ..MessagesRead::default() };
@@ -160,12 +167,13 @@ impl Replica {
         &self,
         engine: &mut dyn StorageEngine,
         now: Monotonic,
+        level: FeatureLevel,
         read: &StreamRead,
         attempt: &mut Attempt,
         look: impl Fn(&mut Queue<'_>) -> Result<T, MachineError>,
     ) -> Result<Option<T>, MachineError> {
         // The node that sent the read has seen its level, also if this node's copy of the catalog is outdated.
-        let level = read.level().into_iter().fold(self.levels.active, Ord::max);
+        let level = read.level().into_iter().fold(level, Ord::max);
         let context = Context::of(self.clock.now(now), level, &self.machine.intake.mirror);
         let mut may_block = false;
         loop {

@@ -5,10 +5,10 @@ use std::time::Duration;
 use ringfort_request::{MirrorAnswer, MirrorRead, MirrorShard, ShardRole};
 use ringfort_types::{Monotonic, ShardTime};
 
-use super::Replica;
 use super::follow::Attempted;
+use super::state::AppliedState;
 
-impl Replica {
+impl AppliedState {
     /// The shard's mirror state, or `None` if the shard belongs to a primary cluster.
     #[inline]
     #[must_use]

@@ -16,13 +16,13 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use ringfort_engine::{StorageEngine, StoreSize};
+use ringfort_engine::StorageEngine;
 use ringfort_log::Base;
 use ringfort_raft::{
     Change, ChangeError, Config, Group, InitialState, Message, PersistId, Position, Priority,
     ProposeError,
 };
-use ringfort_types::{Applied, FeatureLevel, GroupId, Key, Levels, Monotonic, ReplicaId, Version};
+use ringfort_types::{Applied, FeatureLevel, GroupId, Key, Levels, Monotonic, ReplicaId};
 
 use crate::cache::Timeline;
 use crate::command::PayloadBuilder;
@@ -37,10 +37,11 @@ pub use downtime::Confirmation;
 pub use eviction::{Evictable, EvictionPlace};
 use expiry::ExpiryState;
 pub use follow::{Attempt, Attempted};
+pub use freshness::Freshness;
+pub use held_locks::HeldLock;
 use holds::Holds;
 use idempotency::PendingIdempotencyKeys;
 use leadership::Leadership;
-pub use locking::HeldLock;
 use locking::Locking;
 pub use log_size::LogSize;
 pub use milestones::Milestones;
@@ -50,6 +51,7 @@ pub use redis_reader::{BlockingReads, Reading, RedisReader, SnapshotPage};
 use rounds::RoundOrder;
 pub use rounds::RoundWait;
 use snapshots::Snapshots;
+pub use state::AppliedState;
 pub use submitted::Submitted;
 use survey::Survey;
 pub use survey::SurveyStep;
@@ -59,6 +61,7 @@ mod backup;
 mod caches;
 mod clock;
 mod command_memory;
+mod counters;
 mod cut;
 mod database_sizes;
 mod deferred;
@@ -69,6 +72,8 @@ mod expiry;
 mod fetches;
 mod floor;
 mod follow;
+mod freshness;
+mod held_locks;
 mod history;
 mod holds;
 mod idempotency;
@@ -86,6 +91,7 @@ mod quiesce;
 mod quotas;
 mod reads;
 mod redis_reader;
+mod redis_state;
 mod restore;
 mod rounds;
 mod snapshots;
@@ -126,9 +132,8 @@ struct Queued {
 pub struct Replica {
     group: GroupId,
     raft: Group,
-    machine: Machine,
+    state: AppliedState,
     levels: Levels,
-    clock: ShardClock,
     time: downtime::Timekeeping,
     /// The log position of the newest [`ClockMark`].
     marked: Position,
@@ -214,10 +219,13 @@ impl Replica {
             group: config.group,
 
             raft: Group::new(raft_config, restored, now),
-            clock: ShardClock::new(machine.time(), now),
+            state: AppliedState {
+                group: config.group,
+                clock: ShardClock::new(machine.time(), now),
+                machine,
+            },
             time: downtime::Timekeeping::default(),
             marked: Position::default(),
-            machine,
             levels: config.levels,
             base: config.base,
             log_size,
@@ -271,6 +279,18 @@ impl Replica {
 
     #[inline]
     #[must_use]
+    pub fn state(&self) -> &AppliedState {
+        &self.state
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn freshness(&self) -> Freshness<'_> {
+        Freshness { raft: &self.raft, reads: &self.reads, state: &self.state }
+    }
+
+    #[inline]
+    #[must_use]
     pub fn log_size(&self) -> &LogSize {
         &self.log_size
     }
@@ -299,24 +319,6 @@ impl Replica {
         self.base
     }
 
-    /// The current revision of the shard.
-    #[must_use]
-    pub fn revision(&self) -> Version {
-        self.machine.revision()
-    }
-
-    /// Number of keys, and bytes of keys and values.
-    #[must_use]
-    pub fn size(&self) -> StoreSize {
-        self.machine.size()
-    }
-
-    /// Bytes of remembered answers and sessions.
-    #[must_use]
-    pub fn retry_bytes(&self) -> u64 {
-        self.machine.retry_bytes()
-    }
-
     /// The current status.
     #[must_use]
     pub fn status(&self) -> ReplicaStatus {
@@ -324,7 +326,7 @@ impl Replica {
             raft: self.raft.status(),
             log_bytes: self.log_size.total(),
             base: self.base,
-            retry_bytes: self.machine.retry_bytes(),
+            retry_bytes: self.state.machine.retry_bytes(),
             expires_full: self.expires_full,
         }
     }

@@ -3,14 +3,14 @@
 use ringfort_engine::StorageEngine;
 use ringfort_request::Operation;
 
-use super::Replica;
+use super::state::AppliedState;
 use crate::command::{Action, CommandOperation};
 use crate::layout::{self, Head};
 
 /// The most bytes of values that a small overwrite stores.
 const OVERWRITE_BYTES_MAX: usize = 4 << 10;
 
-impl Replica {
+impl AppliedState {
     /// Whether operations are small, and only read, delete or replace what the applied state has. An increment of an existing counter
     /// qualifies although it may add a digit, because a counter has at most 20 characters.
     #[must_use]

@@ -9,11 +9,11 @@ use ringfort_request::redis::keys;
 use ringfort_types::{FeatureLevel, Index, Key, Monotonic, NamespaceId};
 
 use super::Replica;
-use super::quotas::may_read;
+use super::counters::may_read;
 use crate::command::{CountedRange, ProgramAction, ProgramStep};
 use crate::database_sizes::range_of_names;
 use crate::machine::MachineError;
-use crate::program::{ProgramPhase, ProgramRecord};
+use crate::program::ProgramRecord;
 use crate::usage::COUNT_ROWS;
 
 /// The part of a leader's programs that the applied state does not show yet.
@@ -36,26 +36,6 @@ impl OwnPrograms {
 }
 
 impl Replica {
-    /// The long programs in the applied state, by their ids.
-    #[inline]
-    #[must_use]
-    pub fn programs(&self) -> &BTreeMap<u64, ProgramRecord> {
-        &self.machine.programs.by_id
-    }
-
-    /// The long programs that hold a lock in the applied state, by their databases.
-    #[inline]
-    #[must_use]
-    pub fn locked_databases(&self) -> &BTreeMap<u32, ProgramRecord> {
-        self.machine.locks.databases()
-    }
-
-    /// Whether the applied state allows a program to lock a database.
-    #[must_use]
-    pub fn can_lock(&self, database: u32) -> bool {
-        self.machine.can_lock(database)
-    }
-
     /// Makes commands on exactly these databases wait as if they were locked, so that transactions cannot starve a program. Returns
     /// whether the replica has to be polled.
     pub fn claim_databases(&mut self, databases: BTreeSet<u32>) -> bool {
@@ -79,7 +59,7 @@ impl Replica {
         self.programs.steps.retain(|(index, _)| *index > applied);
         self.programs.steps.extend(proposal.map(|it| (it.position.index, step.id)));
         if let (Some(ProgramAction::Flush(range)), Some(record), Some(_)) =
-            (&step.action, self.machine.programs.by_id.get(&step.id), proposal)
+            (&step.action, self.state.machine.programs.by_id.get(&step.id), proposal)
         {
             self.programs.flushed.insert(record.owner.database, range.end.clone());
         }
@@ -92,14 +72,6 @@ impl Replica {
         self.levels.active >= FeatureLevel::FLUSHES
     }
 
-    /// The usage that a flush frees in the quota with a prefix. If the quota reaches beyond the database, that is unknown, and counts as 0.
-    #[must_use]
-    pub fn flushed_usage(&self, database: u32, prefix: &[u8]) -> u64 {
-        let is_within = prefix.starts_with(&keys::key(database, b""));
-        let position = self.quotas().position_of_prefix(prefix).filter(|_| is_within);
-        position.map_or(0, |position| self.quota_counters()[position].record.tally.key_bytes)
-    }
-
     /// The step that removes at most `keys_max` further keys for a program. `None`: no step is left to propose, or the disk reads first.
     ///
     /// # Errors
@@ -110,7 +82,8 @@ impl Replica {
         id: u64,
         keys_max: usize,
     ) -> Result<Option<ProgramAction>, MachineError> {
-        let Some(ProgramRecord { owner, unflushed: Some(applied), .. }) = self.programs().get(&id)
+        let Some(ProgramRecord { owner, unflushed: Some(applied), .. }) =
+            self.state.programs().get(&id)
         else {
             return Ok(None);
         };
@@ -124,7 +97,7 @@ impl Replica {
             return Ok(None);
         }
         let rest = CountedRange { start, end, prefix: Bytes::new() };
-        let range = self.shorten(engine, rest, &mut keys_max.clamp(1, COUNT_ROWS))?;
+        let range = self.state.shorten(engine, rest, &mut keys_max.clamp(1, COUNT_ROWS))?;
         Ok(Some(ProgramAction::Flush(range)))
     }
 
@@ -138,30 +111,12 @@ impl Replica {
             .count()
     }
 
-    /// The part of the history that long programs have added lately, in bytes. Mirrors and backups need time to read that part.
-    #[must_use]
-    pub fn spared_history_bytes(&self, now: Monotonic) -> u64 {
-        let uptime = self.machine.outages.uptime(self.clock.now(now));
-        let flushed: u64 = self.committed_programs().map(|it| it.flushed_history_bytes).sum();
-        (self.machine.programs.spared.bytes(uptime) + flushed).min(self.history_bytes())
-    }
-
-    /// The bytes that committed programs are still going to add to the history.
-    #[must_use]
-    pub fn promised_bytes(&self) -> u64 {
-        self.committed_programs().filter(|_| self.is_recording()).map(|it| it.bytes).sum()
-    }
-
-    pub(super) fn committed_programs(&self) -> impl Iterator<Item = &ProgramRecord> {
-        self.locked_databases().values().filter(|it| it.phase() == ProgramPhase::Committed)
-    }
-
     /// Whether an operation has to wait for a long program.
     pub(super) fn awaits_program(&self, operation: &Operation) -> bool {
         let is_held = |key: &Key| {
             keys::split(key.as_bytes()).is_some_and(|(database, _)| {
                 self.programs.claimed.contains(&database)
-                    || self.locked_databases().contains_key(&database)
+                    || self.state.locked_databases().contains_key(&database)
             })
         };
         operation.namespace() == NamespaceId::default() && operation.keys().iter().any(is_held)

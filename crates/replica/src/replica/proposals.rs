@@ -171,7 +171,7 @@ impl Replica {
         let trims_history = std::mem::take(&mut self.queued.trims_history);
         let prepared = self.locking.take_queued();
         // The clock follows the log, so this is not lower than any time stamp in it.
-        let stamp = self.clock.now(now);
+        let stamp = self.state.clock.now(now);
         let clients = self.tickets.iter().rev().take(commands).flatten().count();
         self.new_commands += u32::try_from(clients).unwrap_or(u32::MAX);
         let payload = self.queue.finish(stamp, self.levels.active);

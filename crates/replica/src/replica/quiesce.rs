@@ -27,9 +27,9 @@ impl Replica {
     /// between nodes covers it, and after its connection to the leader has broken.
     #[must_use]
     pub fn needs_no_ticks(&self) -> bool {
-        let due = self.machine.awaits_time()
-            || self.machine.next_forget().is_some()
-            || self.has_transactions()
+        let due = self.state.machine.awaits_time()
+            || self.state.machine.next_forget().is_some()
+            || self.state.has_transactions()
             || self.is_counting()
             || !self.locking.is_idle();
         let rests = self.queue.is_empty() && self.deferred.is_empty() && self.refused.is_empty();

@@ -56,7 +56,7 @@ pub(super) struct Reads {
     /// The index in the answer to a probe, if it is not applied yet, and when the probe was sent.
     answered: Option<(Index, Monotonic)>,
     /// Everything acknowledged before this time is applied here.
-    fresh: Option<Monotonic>,
+    pub(super) fresh: Option<Monotonic>,
     /// When the latest read arrived that may wait for a probe.
     arrived: Monotonic,
     /// When the last periodic probe was sent, and the applied index at that time.
@@ -160,7 +160,7 @@ impl Replica {
         self.reads.next()
     }
 
-    /// Handles the arrival of a read that waits until the replica is [current](Self::is_current) for `now`. The probes so far are older
+    /// Handles the arrival of a read that waits until the replica is [current](crate::Freshness::is_current) for `now`. The probes so far are older
     /// than the read, even if the clock has shown the same time for them.
     pub fn handle_read_arrival(&mut self, now: Monotonic) {
         self.advance(now);
@@ -173,44 +173,8 @@ impl Replica {
         }
     }
 
-    /// Whether a stale read that arrived at `since` has to wait until the replica is [current](Self::is_current). Without a lease, even
-    /// a leader's state can be too old for a low limit, and no other replica would do better.
-    #[must_use]
-    pub fn is_too_old_for(
-        &self,
-        now: Monotonic,
-        since: Monotonic,
-        limit: Option<Duration>,
-    ) -> bool {
-        let is_too_old = |limit: Duration| {
-            let left = limit.saturating_sub(limit / 10);
-            now.since(since) < limit && self.staleness(now).is_none_or(|bound| bound > left)
-        };
-        !self.raft.wakes_for_reads()
-            && limit.is_some_and(is_too_old)
-            && !self.is_current(now, since)
-    }
-
-    /// The largest possible age of the applied state. `None` if it is not known since the start.
-    #[must_use]
-    pub fn staleness(&self, now: Monotonic) -> Option<Duration> {
-        if self.raft.can_read_now(now) {
-            return Some(Duration::ZERO);
-        }
-        // A former leader knows that no other replica committed anything during its lease.
-        let led = self.raft.last_leadership().filter(|(index, _)| *index <= self.raft.applied());
-        self.reads.fresh.max(led.map(|(_, until)| until)).map(|fresh| now.since(fresh))
-    }
-
-    /// Whether the applied state contains everything that was acknowledged before `since`. That
-    /// follows from the lease, or from a probe sent after that time.
-    #[must_use]
-    pub fn is_current(&self, now: Monotonic, since: Monotonic) -> bool {
-        self.raft.can_read_now(now) || self.reads.fresh.is_some_and(|fresh| fresh >= since)
-    }
-
-    /// Sends a probe to the leader. Its answer updates [`Replica::staleness`] and
-    /// [`Replica::is_current`].
+    /// Sends a probe to the leader. Its answer updates [`Freshness::staleness`](crate::Freshness::staleness) and
+    /// [`Freshness::is_current`](crate::Freshness::is_current).
     pub fn probe(&mut self, now: Monotonic) -> ProbeOutcome {
         let now = self.advance(now);
         if self.reads.awaits_probe(now, !self.raft.wakes_for_reads()) {
@@ -231,7 +195,7 @@ impl Replica {
     pub(super) fn send_probes(&mut self, now: Monotonic) {
         let applied = self.raft.applied();
         let wanted = |index| index < applied || self.reads.fresh.is_none();
-        let every = if self.machine.is_primary() { PROBE_EVERY } else { MIRROR_PROBE_EVERY };
+        let every = if self.state.machine.is_primary() { PROBE_EVERY } else { MIRROR_PROBE_EVERY };
         let is_due = |(at, index)| wanted(index) && now.since(at) >= every;
         if !self.raft.is_quiesced()
             && self.raft.followed_leader().is_some()

@@ -8,6 +8,7 @@ use ringfort_request::redis::{DatabaseSize, Expiring, Listing, Obstacle, Store, 
 use ringfort_types::{FeatureLevel, Key, Monotonic, NamespaceId, ShardTime, Version};
 
 use super::Replica;
+use super::state::AppliedState;
 use crate::database_sizes::{Presence, SizeRecord, database_of, range_of_names};
 use crate::fetch::fetch_list;
 use crate::key_snapshots::{KeySnapshot, SnapshotKey};
@@ -56,6 +57,7 @@ pub struct SnapshotPage {
 /// Implements [`Store`] for one moment of a replica.
 pub struct RedisReader<'a> {
     replica: &'a Replica,
+    state: &'a AppliedState,
     engine: &'a mut dyn StorageEngine,
     now: ShardTime,
     /// See [`Self::show_expired`].
@@ -84,8 +86,9 @@ impl<'a> RedisReader<'a> {
     ) -> Self {
         Self {
             replica,
+            state: &replica.state,
             engine,
-            now: replica.shard_time(now),
+            now: replica.state.shard_time(now),
             sees_expired: false,
             read_at: now,
             reading,
@@ -113,10 +116,10 @@ impl<'a> RedisReader<'a> {
     /// # Errors
     /// The engine reads from the disk first, or has failed.
     pub fn reply_piece(&mut self, id: u64, number: u32) -> Result<Option<Bytes>, Obstacle> {
-        if self.replica.programs().get(&id).is_none_or(|it| number >= it.reply_pieces) {
+        if self.state.programs().get(&id).is_none_or(|it| number >= it.reply_pieces) {
             return Ok(None);
         }
-        let (group, key) = (self.replica.group, layout::piece_key(id, number));
+        let (group, key) = (self.state.group, layout::piece_key(id, number));
         let is_in_memory = self.engine.fetch(group, &key);
         self.may_read(is_in_memory)?;
         let piece = self.engine.get(group, &key).map(|piece| piece.map(Value::into_bytes));
@@ -130,11 +133,11 @@ impl<'a> RedisReader<'a> {
     pub fn snapshot(&self, prefix: Bytes) -> Result<KeySnapshot, Obstacle> {
         let (start, end) = read::bounds(&query(prefix.clone(), None, 1));
         self.check_range(&start, &end)?;
-        if !self.reading.is_round && self.replica.awaits_stamp(self.now) {
+        if !self.reading.is_round && self.state.awaits_stamp(self.now) {
             return Err(Obstacle::Expiry);
         }
-        let snapshots = &self.replica.machine.key_snapshots;
-        Ok(snapshots.open(prefix, start..end, self.replica.revision(), self.now))
+        let snapshots = &self.state.machine.key_snapshots;
+        Ok(snapshots.open(prefix, start..end, self.state.revision(), self.now))
     }
 
     /// Continues a snapshot that is not lost, with at most `limit` keys. `None`: all keys have been read.
@@ -153,11 +156,11 @@ impl<'a> RedisReader<'a> {
         }
         let start = state.rest.start.slice(layout::DATA_PREFIX_BYTES..);
         let query = ListQuery { start, ..query(snapshot.prefix.clone(), None, limit) };
-        let is_in_memory = fetch_list(self.engine, self.replica.group, &query);
+        let is_in_memory = fetch_list(self.engine, self.state.group, &query);
         self.may_read(is_in_memory)?;
         // Later locks must not keep a key from having expired.
         let times = Times { applied: state.time, now: state.time, locks: &Locks::default() };
-        let page = self.checked(read::list(self.engine, self.replica.group, &query, times))?;
+        let page = self.checked(read::list(self.engine, self.state.group, &query, times))?;
         state.rest.start = match page.behind {
             Some(key) => layout::after(&layout::data_key(query.namespace, key.as_bytes())),
             None => state.rest.end.clone(),
@@ -170,12 +173,11 @@ impl<'a> RedisReader<'a> {
     /// Makes a key the current one, unless it is locked against this use.
     fn select(&mut self, key: &[u8], is_write: bool) -> Result<(), Obstacle> {
         self.set_data_key(key);
-        if self.reading.sees_locks
-            && self.replica.machine.locks.program_of(&self.data_key).is_some()
+        if self.reading.sees_locks && self.state.machine.locks.program_of(&self.data_key).is_some()
         {
             return Err(Obstacle::Lock);
         }
-        match self.replica.machine.locks.of_key(&self.data_key) {
+        match self.state.machine.locks.of_key(&self.data_key) {
             Some(lock) if self.reading.sees_locks && (is_write || lock.is_in_doubt(self.now)) => {
                 Err(Obstacle::Lock)
             }
@@ -207,7 +209,7 @@ impl<'a> RedisReader<'a> {
     fn is_expired(&self, due: Option<ShardTime>) -> Result<bool, Obstacle> {
         match due.filter(|due| *due <= self.now) {
             None => Ok(false),
-            Some(due) if self.reading.is_round || due <= self.replica.machine.time() => Ok(true),
+            Some(due) if self.reading.is_round || due <= self.state.machine.time() => Ok(true),
             Some(_) => Err(Obstacle::Expiry),
         }
     }
@@ -221,7 +223,7 @@ impl<'a> RedisReader<'a> {
 
     /// The head of the current key and the length of its value, even if the key has expired.
     fn head(&mut self) -> Result<Option<(Head, usize)>, Obstacle> {
-        let group = self.replica.group;
+        let group = self.state.group;
         let is_in_memory = self.engine.fetch_head(group, &self.data_key);
         self.may_read(is_in_memory)?;
         let decode = |stored| Head::of_stored(stored).ok_or(MachineError::Malformed("value"));
@@ -235,7 +237,7 @@ impl<'a> RedisReader<'a> {
         database: u32,
         mut counted: SizeRecord,
     ) -> Result<DatabaseSize, Obstacle> {
-        let (machine, group, now) = (&self.replica.machine, self.replica.group, self.now);
+        let (machine, group, now) = (&self.state.machine, self.state.group, self.now);
         let (times, (_, end)) =
             (Times { applied: now, now, locks: &machine.locks }, layout::expiry_range(now));
         let mut next =
@@ -281,7 +283,7 @@ impl<'a> RedisReader<'a> {
 
     /// Meets an obstacle if a transaction may have changed a range of data keys.
     fn check_range(&self, start: &[u8], end: &[u8]) -> Result<(), Obstacle> {
-        let mut locks = self.replica.machine.locks.within(start, end);
+        let mut locks = self.state.machine.locks.within(start, end);
         let is_in_doubt = self.reading.sees_locks && locks.any(|it| it.is_in_doubt(self.now));
         if is_in_doubt { Err(Obstacle::Lock) } else { Ok(()) }
     }
@@ -294,13 +296,13 @@ impl<'a> RedisReader<'a> {
         shows_expired: bool,
     ) -> Result<Listing, Obstacle> {
         let query = query(Bytes::copy_from_slice(prefix), after, limit);
-        let (replica, now) = (self.replica, self.now);
-        let is_in_memory = fetch_list(self.engine, replica.group, &query);
+        let (state, now) = (self.state, self.now);
+        let is_in_memory = fetch_list(self.engine, state.group, &query);
         self.may_read(is_in_memory)?;
-        let applied = if self.reading.is_round { now } else { replica.machine.time() };
+        let applied = if self.reading.is_round { now } else { state.machine.time() };
         let applied = if shows_expired { ShardTime(0) } else { applied };
-        let times = Times { applied, now, locks: &replica.machine.locks };
-        let page = self.checked(read::list(self.engine, replica.group, &query, times))?;
+        let times = Times { applied, now, locks: &state.machine.locks };
+        let page = self.checked(read::list(self.engine, state.group, &query, times))?;
         let resume_after = page.behind.as_ref().map(Key::to_bytes);
         let end = resume_after.as_deref().map(layout::after);
         let (start, end) = read::bounds(&ListQuery { end, ..query });
@@ -311,7 +313,7 @@ impl<'a> RedisReader<'a> {
     }
 
     fn head_and_value(&self) -> Result<Option<(Head, Bytes)>, MachineError> {
-        let Some(stored) = self.engine.get(self.replica.group, &self.data_key)? else {
+        let Some(stored) = self.engine.get(self.state.group, &self.data_key)? else {
             return Ok(None);
         };
         let (head, len) = Head::decode(&stored).ok_or(MachineError::Malformed("value"))?;
@@ -323,12 +325,6 @@ impl<'a> RedisReader<'a> {
 }
 
 impl Replica {
-    /// Whether a key may have expired by `time`, although no applied time stamp says so.
-    #[must_use]
-    pub fn awaits_stamp(&self, time: ShardTime) -> bool {
-        self.machine.time() < time && self.machine.next_due().is_some_and(|due| due <= time)
-    }
-
     /// The feature level of this replica's proposals.
     #[must_use]
     pub fn active_level(&self) -> FeatureLevel {
@@ -353,7 +349,7 @@ fn query(prefix: Bytes, after: Option<&[u8]>, limit: usize) -> ListQuery {
 impl Store for RedisReader<'_> {
     fn get(&mut self, key: &[u8]) -> Result<Option<Stored>, Obstacle> {
         self.select(key, false)?;
-        let is_in_memory = self.engine.fetch(self.replica.group, &self.data_key);
+        let is_in_memory = self.engine.fetch(self.state.group, &self.data_key);
         self.may_read(is_in_memory)?;
         let Some((Head { version, due }, value)) = self.checked(self.head_and_value())? else {
             return Ok(None);
@@ -389,7 +385,7 @@ impl Store for RedisReader<'_> {
 
     fn prefetch(&mut self, key: &[u8]) -> bool {
         self.set_data_key(key);
-        self.engine.fetch(self.replica.group, &self.data_key)
+        self.engine.fetch(self.state.group, &self.data_key)
     }
 
     fn warm(&mut self, prefix: &[u8], names: &[&[u8]]) {
@@ -405,15 +401,15 @@ impl Store for RedisReader<'_> {
         }
         let mut rest = &joined[..];
         let keys = names.iter().map(|name| rest.split_off(..len(name)).unwrap_or_default());
-        self.engine.warm(self.replica.group, &Vec::from_iter(keys));
+        self.engine.warm(self.state.group, &Vec::from_iter(keys));
     }
 
     fn key_count(&self) -> u64 {
-        self.replica.size().keys
+        self.state.size().keys
     }
 
     fn database_size(&mut self, database: u32) -> Result<DatabaseSize, Obstacle> {
-        let sizes = &self.replica.machine.database_sizes;
+        let sizes = &self.state.machine.database_sizes;
         let Some(counted) = sizes.counted(database, self.replica.levels.active).cloned() else {
             return Ok(DatabaseSize::default());
         };
@@ -423,14 +419,14 @@ impl Store for RedisReader<'_> {
     }
 
     fn revision(&self) -> Version {
-        self.replica.revision()
+        self.state.revision()
     }
 
     fn has_existed_since(&mut self, key: &[u8], revision: Version) -> Result<bool, Obstacle> {
         self.select(key, false)?;
         // An expired key may still be in the store.
         let was_written = self.head()?.is_some_and(|(head, _)| head.version > revision);
-        let was_removed = self.replica.machine.removals.has_since(key, revision, self.revision());
+        let was_removed = self.state.machine.removals.has_since(key, revision, self.revision());
         Ok(self.reading.sees_removals && (was_written || was_removed))
     }
 }

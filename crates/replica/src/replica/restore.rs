@@ -4,11 +4,11 @@ use bytes::Bytes;
 use ringfort_request::{Operation, end_of_prefix};
 use ringfort_types::{Key, NamespaceId};
 
-use super::Replica;
+use super::state::AppliedState;
 use crate::layout;
 use crate::read::{self, ListQuery};
 
-impl Replica {
+impl AppliedState {
     /// The prefix of the closed range.
     #[must_use]
     pub fn restoring(&self) -> Option<&Bytes> {

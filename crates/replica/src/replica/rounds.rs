@@ -12,19 +12,15 @@
 //! Rounds and other writes thus take turns, and neither starves. Commands on other keys are deferred only behind a deferred command.
 //! The removal of an expired key needs no turn, because programs regard that key as absent. An eviction does.
 
-use ringfort_engine::StorageEngine;
 use ringfort_request::redis::{Effect, Events, keys};
 use ringfort_request::{Operation, ShardStep};
-use ringfort_types::{Index, Monotonic, NamespaceId, SessionId, ShardTime};
+use ringfort_types::{Index, Monotonic, NamespaceId};
 
 use super::Replica;
 use super::leadership::Leadership;
 use crate::command::Round;
 use crate::interface::Ticket;
-use crate::layout;
-use crate::machine::{MachineError, Recalled};
 use crate::orphans::Orphans;
-use crate::session::Session;
 
 /// What the Redis programs of a shard wait for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -89,26 +85,14 @@ impl Replica {
         before != wait && (self.can_release_deferred(self.now) || self.can_continue_expiry())
     }
 
-    /// A number that rises when a lock ends.
-    #[must_use]
-    pub fn locks_ended(&self) -> u64 {
-        self.machine.locks.ended()
-    }
-
-    /// Whether a restore has closed any key of a database.
-    #[must_use]
-    pub fn is_database_restoring(&self, database: u32) -> bool {
-        self.machine.is_database_restoring(database)
-    }
-
     /// Whether this replica leads a primary shard that may have pages without a key.
     #[inline]
     #[must_use]
     pub fn has_to_sweep(&self) -> bool {
-        let orphans = &self.machine.orphans;
+        let orphans = &self.state.machine.orphans;
         (orphans.count() > 0 || orphans.walk.is_some())
             && self.raft.leads()
-            && self.machine.is_primary()
+            && self.state.machine.is_primary()
     }
 
     /// Whether the sweeper has work and may do it. During a restore, a page may arrive before its key.
@@ -117,54 +101,12 @@ impl Replica {
         let closes_redis = |closed: &bytes::Bytes| {
             closed.starts_with(keys::PREFIX) || keys::PREFIX.starts_with(closed)
         };
-        self.has_to_sweep() && !self.restoring().is_some_and(closes_redis)
+        self.has_to_sweep() && !self.state.restoring().is_some_and(closes_redis)
     }
 
     /// The trees that may be garbage.
     pub fn orphans(&mut self) -> &mut Orphans {
-        &mut self.machine.orphans
-    }
-
-    /// The size of the pages that the sweeper is about to delete.
-    #[must_use]
-    pub fn unswept_bytes(&self) -> u64 {
-        let orphans = &self.machine.orphans;
-        let locked = self.locked_databases().keys().map(|database| orphans.bytes_in(*database));
-        (orphans.bytes() - locked.sum::<u64>()).min(self.size().bytes)
-    }
-
-    /// Whether the history records any key, so that a write may be stored twice.
-    #[must_use]
-    pub fn is_recording(&self) -> bool {
-        !self.machine.recording.is_empty()
-    }
-
-    /// Looks up a request of a Redis connection. `None`: the engine reads from the disk first, which `may_block` rules out.
-    ///
-    /// # Errors
-    /// The engine failed. The replica must stop.
-    pub fn recall(
-        &self,
-        engine: &mut dyn StorageEngine,
-        request: (SessionId, u64),
-        may_block: bool,
-    ) -> Result<Option<Recalled>, MachineError> {
-        self.machine.recall(engine, request, may_block)
-    }
-
-    /// Whether a session of Redis connections has an answer in a record of its own.
-    #[must_use]
-    pub fn remembers_large_answer(&self, engine: &dyn StorageEngine, session: SessionId) -> bool {
-        let stored = engine.get(self.group, &layout::redis_session_key(session));
-        // An error is reported when the request is recalled.
-        let stored = stored.ok().flatten();
-        let session = stored.as_deref().and_then(Session::decode);
-        session.is_some_and(|session| session.requests().any(|request| request.inline.is_none()))
-    }
-
-    /// The sessions and sequence numbers of the large answers that have been remembered at least since a time.
-    pub fn large_answers_since(&self, time: ShardTime) -> impl Iterator<Item = (SessionId, u64)> {
-        self.machine.large_answers.until(time)
+        &mut self.state.machine.orphans
     }
 
     /// Sets the keyspace events of future proposals.

@@ -310,7 +310,7 @@ impl Replica {
         let meta = SnapshotMeta {
             id: SnapshotId(self.snapshots.last_id),
             position: applied.into(),
-            configuration: self.machine.configuration().clone(),
+            configuration: self.state.machine.configuration().clone(),
         };
         Ok(OutgoingSnapshot {
             meta,
@@ -423,9 +423,10 @@ impl Replica {
             return Err(differs("the state of another entry"));
         }
         let initial = snapshot.configuration.clone();
-        self.machine = Machine::open(engine, self.group, initial, self.levels.known, self.seed)?;
+        self.state.machine =
+            Machine::open(engine, self.group, initial, self.levels.known, self.seed)?;
         self.survey = super::Survey::default();
-        if *self.machine.configuration() != snapshot.configuration {
+        if *self.state.machine.configuration() != snapshot.configuration {
             return Err(differs("another configuration"));
         }
         self.reset_clock();

@@ -1,21 +1,73 @@
-//! Reads of a replica's applied state.
+//! The applied state of a replica, and the reads of its keys.
+//!
+//! The other reads are in the modules of their subjects: [`history`](super::history), [`backup`](super::backup),
+//! [`messages`](super::messages) and so on. Whether the state is recent enough for a read is a question of
+//! [`freshness`](super::freshness).
 
 use bytes::Bytes;
-use ringfort_engine::StorageEngine;
-use ringfort_request::{Done, Found, Operation, ShardAnswer, SnapshotResults};
-use ringfort_types::{Applied, Key, Monotonic, NamespaceId, Version};
+use ringfort_engine::{StorageEngine, StoreSize};
+use ringfort_request::{Condition, Done, Found, Operation, ShardAnswer, SnapshotResults};
+use ringfort_types::{Applied, GroupId, Key, Monotonic, NamespaceId, ShardTime, Version};
 
 use super::Replica;
+use super::clock::ShardClock;
+use crate::command::CommandIdentity;
 use crate::layout::{self, Head};
-use crate::machine::{MachineError, Reply};
+use crate::machine::{Machine, MachineError, Reply};
 use crate::read::{self, ListPage, ListQuery, ReadResult, Times};
 
-impl Replica {
-    /// Reads a key from the applied state. The caller must know whether this state may be returned.
-    ///
-    /// # Errors
-    /// The engine failed. The replica must stop.
-    pub fn get(
+/// The state machine of a replica, with the clock that tells which of its keys have expired.
+#[derive(Debug)]
+pub struct AppliedState {
+    pub(super) group: GroupId,
+    pub(super) machine: Machine,
+    pub(super) clock: ShardClock,
+}
+
+impl AppliedState {
+    /// The current revision of the shard.
+    #[inline]
+    #[must_use]
+    pub fn revision(&self) -> Version {
+        self.machine.revision()
+    }
+
+    /// Number of keys, and bytes of keys and values.
+    #[inline]
+    #[must_use]
+    pub fn size(&self) -> StoreSize {
+        self.machine.size()
+    }
+
+    /// Bytes of remembered answers and sessions.
+    #[inline]
+    #[must_use]
+    pub fn retry_bytes(&self) -> u64 {
+        self.machine.retry_bytes()
+    }
+
+    /// The shard's time now.
+    #[inline]
+    #[must_use]
+    pub fn shard_time(&self, now: Monotonic) -> ShardTime {
+        self.clock.now(now)
+    }
+
+    /// Whether a deadline had passed when a request arrived at `since`.
+    #[must_use]
+    pub fn was_expired(&self, now: Monotonic, since: Monotonic, due: ShardTime) -> bool {
+        due <= self.shard_time_at(now, since)
+    }
+
+    /// The shard's time at `since`, calculated from the current clock.
+    pub(super) fn shard_time_at(&self, now: Monotonic, since: Monotonic) -> ShardTime {
+        // The clock may have been set since then, and does not know earlier times.
+        let passed = u64::try_from(now.since(since).as_millis()).unwrap_or(u64::MAX);
+        ShardTime(self.clock.now(now).0.saturating_sub(passed))
+    }
+
+    #[inline]
+    pub(super) fn get(
         &self,
         engine: &dyn StorageEngine,
         now: Monotonic,
@@ -24,11 +76,7 @@ impl Replica {
         if self.is_key_restoring(key) || !self.machine.is_primary() {
             return Ok(ReadResult::Due);
         }
-        let result = read::get(engine, self.group, NamespaceId::default(), key, self.times(now))?;
-        if matches!(result, ReadResult::Found(Some(_))) {
-            self.note_read(key.as_bytes(), now);
-        }
-        Ok(result)
+        read::get(engine, self.group, NamespaceId::default(), key, self.times(now))
     }
 
     /// Reads a key for a stale read. A key that has expired only by this replica's clock still
@@ -45,15 +93,13 @@ impl Replica {
         read::get_applied(engine, self.group, NamespaceId::default(), key, self.times(now))
     }
 
-    /// Executes a [`TxnStep::Read`](ringfort_request::TxnStep::Read). The caller must know that the applied state is current.
-    ///
-    /// # Errors
-    /// The engine failed. The replica must stop.
-    pub fn read_together(
+    /// Reads and checks several keys. `note_read` is called for each key whose value is found.
+    pub(super) fn read_together(
         &self,
         engine: &dyn StorageEngine,
         now: Monotonic,
         operations: &[Operation],
+        note_read: impl Fn(&Key),
     ) -> Result<Reply, MachineError> {
         if let Some(shard) = self.not_primary() {
             return Ok(Reply::NotPrimary(shard.primary.as_str().into()));
@@ -96,21 +142,12 @@ impl Replica {
                 return Ok(Reply::PreconditionFailed { current, operation });
             }
             if found.is_some() {
-                self.note_read(key.as_bytes(), now);
+                note_read(key);
             }
             results.push(if is_get { Done::Read(found) } else { Done::Put(current) });
         }
         let (revision, last_removal) = (self.machine.revision(), removal);
         Ok(ShardAnswer::Snapshot(SnapshotResults { results, revision, last_removal }).into())
-    }
-
-    /// Size of a key's value in the applied state or in a large pending write; 0 if the key does
-    /// not exist or cannot be read.
-    #[must_use]
-    pub fn value_bytes(&self, engine: &dyn StorageEngine, key: &Key) -> usize {
-        let data_key = layout::data_key(NamespaceId::default(), key.as_bytes());
-        let stored = engine.head(self.group, &data_key).ok().flatten().and_then(Head::of_stored);
-        stored.map_or(0, |(_, len)| len).max(self.pending_put_bytes(key))
     }
 
     /// Lists keys from the applied state.
@@ -136,24 +173,71 @@ impl Replica {
     ///
     /// # Errors
     /// The engine failed.
-    pub fn applied_state(
+    pub fn position_and_hash(
         &self,
         engine: &dyn StorageEngine,
     ) -> Result<(Applied, u128), MachineError> {
         Ok((engine.applied(self.group)?, self.machine.state_hash(engine)?))
     }
 
-    /// A hash of the shard's state.
-    ///
-    /// # Errors
-    /// The engine failed.
-    pub fn state_hash(&self, engine: &dyn StorageEngine) -> Result<u128, MachineError> {
-        self.machine.state_hash(engine)
+    /// Whether a command is a put that can be proposed without a look at its key or at remembered idempotency keys.
+    #[must_use]
+    pub fn is_blind_put(
+        &self,
+        now: Monotonic,
+        identity: &CommandIdentity,
+        operations: &[Operation],
+    ) -> bool {
+        matches!(operations, [Operation::Put { condition: Condition::Always, .. }])
+            && !matches!(identity, CommandIdentity::Key { .. })
+            // An expired key is removed first.
+            && self.machine.next_due().is_none_or(|due| due > self.clock.now(now))
+    }
+}
+
+impl Replica {
+    /// Size of a key's value in the applied state or in a large pending write; 0 if the key does
+    /// not exist or cannot be read.
+    #[must_use]
+    pub fn value_bytes(&self, engine: &dyn StorageEngine, key: &Key) -> usize {
+        let data_key = layout::data_key(NamespaceId::default(), key.as_bytes());
+        let stored = engine.head(self.group, &data_key).ok().flatten().and_then(Head::of_stored);
+        stored.map_or(0, |(_, len)| len).max(self.pending_put_bytes(key))
     }
 
     /// Encodes `key` in the form that an Expire command uses.
     #[must_use]
     pub fn expiry_name(key: &Key) -> Bytes {
         layout::data_key(NamespaceId::default(), key.as_bytes())
+    }
+
+    /// Reads a key from the applied state. The caller must know whether this state may be returned.
+    ///
+    /// # Errors
+    /// The engine failed. The replica must stop.
+    pub fn get(
+        &self,
+        engine: &dyn StorageEngine,
+        now: Monotonic,
+        key: &Key,
+    ) -> Result<ReadResult, MachineError> {
+        let result = self.state.get(engine, now, key)?;
+        if matches!(result, ReadResult::Found(Some(_))) {
+            self.note_read(key.as_bytes(), now);
+        }
+        Ok(result)
+    }
+
+    /// Executes a [`TxnStep::Read`](ringfort_request::TxnStep::Read). The caller must know that the applied state is current.
+    ///
+    /// # Errors
+    /// The engine failed. The replica must stop.
+    pub fn read_together(
+        &self,
+        engine: &dyn StorageEngine,
+        now: Monotonic,
+        operations: &[Operation],
+    ) -> Result<Reply, MachineError> {
+        self.state.read_together(engine, now, operations, |key| self.note_read(key.as_bytes(), now))
     }
 }

@@ -19,6 +19,7 @@ use ringfort_types::{Key, Monotonic, Term};
 use super::Replica;
 use super::follow::query_of;
 use super::leadership::Leadership;
+use super::state::AppliedState;
 use crate::fetch::{Fetcher, Preview, fetch_list};
 use crate::figures::QueueFigures;
 use crate::machine::MachineError;
@@ -53,7 +54,7 @@ pub(super) struct Survey {
 #[derive(Debug, Default)]
 struct Pass {
     began: Monotonic,
-    /// The value of [`Replica::stream_changes`] at the beginning.
+    /// The value of [`AppliedState::stream_changes`] at the beginning.
     changes: u64,
     /// The term, if the replica led the shard at the beginning, and had applied the entries of earlier leaders.
     led: Option<Term>,
@@ -86,12 +87,12 @@ impl Replica {
         Some((pass.figures.clone(), age))
     }
 
-    /// The part of [`Replica::size`] that streams take.
+    /// The part of [`AppliedState::size`] that streams take.
     #[must_use]
     pub fn stream_bytes(&self) -> u64 {
-        let size = self.size();
+        let size = self.state.size();
         // This case is exact, also if appends fill the node between two passes. A mirror's size includes its staged changes.
-        if size.keys == 0 && self.machine.is_primary() {
+        if size.keys == 0 && self.state.machine.is_primary() {
             return size.bytes;
         }
         self.survey.latest.as_ref().map_or(0, |pass| pass.stored_bytes.min(size.bytes))
@@ -109,7 +110,7 @@ impl Replica {
         let mut pass = self.survey.running.take().unwrap_or_else(|| {
             Box::new(Pass {
                 began: now,
-                changes: self.stream_changes(),
+                changes: self.state.stream_changes(),
                 led: self.raft.led_term(),
                 ..Pass::default()
             })
@@ -122,7 +123,7 @@ impl Replica {
             if step.work >= STEP_WORK {
                 pass.unread.push(name);
             } else if let Some(info) = self.stream_info(engine, now, &name, &mut step)? {
-                pass.figures.lacks_groups |= !self.machine.is_primary();
+                pass.figures.lacks_groups |= !self.state.machine.is_primary();
                 pass.add(&name, info);
             } else {
                 pass.unread.push(name);
@@ -147,31 +148,31 @@ impl Replica {
         engine: &dyn StorageEngine,
         now: Monotonic,
     ) -> Result<Vec<(StreamInfo, StreamInfo)>, MachineError> {
-        self.machine.recount_streams(engine, self.queue_context(now))
+        self.state.machine.recount_streams(engine, self.queue_context(now))
     }
 
     fn queue_context(&self, now: Monotonic) -> Context {
-        Context::of(self.clock.now(now), self.levels.active, &self.machine.intake.mirror)
+        Context::of(
+            self.state.clock.now(now),
+            self.levels.active,
+            &self.state.machine.intake.mirror,
+        )
     }
 
     /// The latest pass, if a leader may show it.
     fn trusted_pass(&self) -> Option<&Pass> {
         let latest = self.survey.latest.as_deref();
         latest.filter(|pass| {
-            pass.led == self.raft.led_term() || pass.changes == self.stream_changes()
+            pass.led == self.raft.led_term() || pass.changes == self.state.stream_changes()
         })
     }
 
     /// Whether another pass would find the same figures.
     fn is_survey_current(&self) -> bool {
-        let Some(pass) = &self.survey.latest else { return self.size().bytes == 0 };
+        let Some(pass) = &self.survey.latest else { return self.state.size().bytes == 0 };
         let total = &pass.figures.total;
-        pass.changes == self.stream_changes() && total.backlog + total.pending + total.waiting == 0
-    }
-
-    /// A number that rises when a stream or the role of the shard changes.
-    fn stream_changes(&self) -> u64 {
-        self.machine.stream_changes.total + self.machine.intake.mirror.serial
+        pass.changes == self.state.stream_changes()
+            && total.backlog + total.pending + total.waiting == 0
     }
 
     /// Lists the next page of streams, or has it fetched.
@@ -192,8 +193,8 @@ impl Replica {
         if step.waits {
             return Ok(());
         }
-        let (applied, locks) = (self.machine.time(), &self.machine.locks);
-        let times = Times { applied, now: self.clock.now(now), locks };
+        let (applied, locks) = (self.state.machine.time(), &self.state.machine.locks);
+        let times = Times { applied, now: self.state.clock.now(now), locks };
         let page = read::list(engine, self.group, &query, times)?;
         step.work += (page.records / PAGE_STREAMS) as u64;
         let names = page.items.iter().map(|item| Bytes::copy_from_slice(item.key.as_bytes()));
@@ -210,7 +211,7 @@ impl Replica {
         name: &[u8],
         step: &mut SurveyStep,
     ) -> Result<Option<StreamInfo>, MachineError> {
-        let (at, known) = (self.queue_context(now), self.machine.delay_counts.get(name));
+        let (at, known) = (self.queue_context(now), self.state.machine.delay_counts.get(name));
         let mut fetcher = Fetcher::new(engine);
         let mut records = Preview { fetcher: &mut fetcher, group: self.group, may_block: false };
         // No consumer works on a mirror, and its groups would repeat the alerts of the primary.
@@ -229,7 +230,7 @@ impl Replica {
         }
         let InfoStep { info, count, work } = read?;
         step.work += work;
-        self.machine.delay_counts.set(name, count);
+        self.state.machine.delay_counts.set(name, count);
         Ok(info)
     }
 }
@@ -242,5 +243,12 @@ impl Pass {
             self.stored_bytes += info.stream.bytes + (info.stream.count + 1) * record_bytes;
             self.figures.add_stream(name, info);
         }
+    }
+}
+
+impl AppliedState {
+    /// A number that rises when a stream or the role of the shard changes.
+    fn stream_changes(&self) -> u64 {
+        self.machine.stream_changes.total + self.machine.intake.mirror.serial
     }
 }

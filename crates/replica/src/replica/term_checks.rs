@@ -18,7 +18,7 @@ impl Replica {
     }
 
     /// Handles a voter's confirmation of a check, and adds the reads that can be served now to `ready`. Returns whether the replica has
-    /// to be polled, because it has a message to send or may have become [current](Self::is_current).
+    /// to be polled, because it has a message to send or may have become [current](crate::Freshness::is_current).
     pub fn handle_term_confirmed(
         &mut self,
         voter: ReplicaId,

@@ -135,16 +135,16 @@ fn a_leader_proposes_bounded_steps_ahead_and_no_read_sees_a_part_of_the_keys() {
     let query = ListQuery { prefix: "{redis3}/".into(), ..everything() };
     let (replica, engine, now, last) = (&host.replica, &host.engine, host.now, key(KEYS[2]));
     assert_eq!(replica.get(engine, now, &last).unwrap(), ReadResult::Due);
-    assert!(replica.is_range_locked(now, now, &query));
-    assert_eq!(replica.get_applied(engine, now, &last).unwrap(), None);
-    assert_eq!(replica.list(engine, now, &query).unwrap().items, []);
-    assert_eq!(replica.list(engine, now, &everything()).unwrap().items.len(), 2);
+    assert!(replica.state().is_range_locked(now, now, &query));
+    assert_eq!(replica.state().get_applied(engine, now, &last).unwrap(), None);
+    assert_eq!(replica.state().list(engine, now, &query).unwrap().items, []);
+    assert_eq!(replica.state().list(engine, now, &everything()).unwrap().items.len(), 2);
     let mut proposed = 0;
     while let Some(action) = host.replica.next_flush_step(&mut host.engine, ID, 2).unwrap() {
         assert!(host.replica.propose_step(host.now, &step(action)) && proposed < 2);
         proposed += 1;
     }
     (0..proposed).for_each(|_| host.settle());
-    assert_eq!((proposed, host.replica.size().keys), (2, 2));
-    assert_eq!(host.replica.programs()[&ID].steps_left(), 1);
+    assert_eq!((proposed, host.replica.state().size().keys), (2, 2));
+    assert_eq!(host.replica.state().programs()[&ID].steps_left(), 1);
 }

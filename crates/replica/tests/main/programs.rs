@@ -212,7 +212,7 @@ fn a_program_waits_for_transactions_and_other_apis_wait_for_the_program() {
     host.ask(1, None, &[put(A, "old")]);
     host.ask(2, Some(&prepare(1, false)), &[put(B, "aborted")]);
     propose(&mut host, &steps()[..1]);
-    assert!(host.replica.programs().is_empty());
+    assert!(host.replica.state().programs().is_empty());
     host.ask(3, Some(&resolve(1, None)), &[]);
     propose(&mut host, &steps()[..COMMITTED - 1]);
     assert_eq!(host.ask(4, None, &[put(B, "later")]), None);
@@ -238,7 +238,7 @@ fn expiry_passes_the_keys_of_a_locked_database() {
     for (step, keys) in [(0, 3000), (UNLOCKED, 0)] {
         propose(&mut host, &steps()[step..=step]);
         (0..20).for_each(|_| host.pass(second));
-        assert_eq!(host.replica.size().keys, keys);
+        assert_eq!(host.replica.state().size().keys, keys);
     }
 }
 

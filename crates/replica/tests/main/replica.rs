@@ -144,7 +144,7 @@ impl Host {
     fn list(&self) -> Vec<String> {
         let mut all = everything();
         (all.limit, all.key_bytes_max) = (1000, 10_000);
-        names(&self.replica.list(&self.engine, self.now, &all).unwrap())
+        names(&self.replica.state().list(&self.engine, self.now, &all).unwrap())
     }
 
     pub(crate) fn reads(&self, name: &str) -> Option<Bytes> {
@@ -233,7 +233,7 @@ fn pending_answers_count_against_the_retry_memory() {
     let mut host = fresh();
     host.write(0, put("a", &"v".repeat(1000)));
     host.settle();
-    let before = host.replica.retry_bytes();
+    let before = host.replica.state().retry_bytes();
     let operations = [put("b", &"v".repeat(5000)), Operation::Get { key: key("b") }]
         .into_iter()
         .chain([Operation::Get { key: key("a") }])
@@ -252,7 +252,7 @@ fn pending_answers_count_against_the_retry_memory() {
     }
     let claimed = host.replica.retry_bytes_reserved();
     host.settle();
-    let remembered = host.replica.retry_bytes();
+    let remembered = host.replica.state().retry_bytes();
     assert_eq!(host.replica.retry_bytes_reserved(), remembered);
     assert!(remembered > before + 18_000 && remembered <= claimed, "{remembered} of {claimed}");
 }
@@ -268,9 +268,9 @@ fn a_restart_replays_to_the_same_state() {
         host.write(ticket as u64, operation);
         host.settle();
     }
-    let hash = host.replica.state_hash(&host.engine).unwrap();
+    let hash = host.replica.state().position_and_hash(&host.engine).unwrap().1;
     let host = host.restart(Duration::from_secs(1));
-    assert_eq!(host.replica.state_hash(&host.engine).unwrap(), hash);
+    assert_eq!(host.replica.state().position_and_hash(&host.engine).unwrap().1, hash);
     assert!(host.replica.raft().can_read_now(Monotonic(0)));
 }
 
@@ -344,13 +344,13 @@ fn process_restarts_do_not_extend_the_life_of_answers() {
     let identity = idempotent("k");
     host.replica.enqueue(&host.engine, now, Ticket(1), &identity, false, &operation).unwrap();
     host.settle();
-    assert!(host.replica.retry_bytes() > 0);
+    assert!(host.replica.state().retry_bytes() > 0);
     for _ in 0..11 {
         host.pass(Duration::from_millis(20));
         host = host.restart_process(Duration::from_secs(60));
     }
     host.pass(Duration::from_millis(20));
-    assert_eq!(host.replica.retry_bytes(), 0);
+    assert_eq!(host.replica.state().retry_bytes(), 0);
 }
 
 #[test]
@@ -361,9 +361,9 @@ fn the_time_of_a_single_replica_runs_on_if_it_is_killed_between_a_write_and_its_
     host.pass(Duration::from_millis(20));
     host.write(2, put("b", "1"));
     host.settle();
-    let (stamped, down) = (host.replica.shard_time(host.now), Duration::from_secs(5));
+    let (stamped, down) = (host.replica.state().shard_time(host.now), Duration::from_secs(5));
     let host = host.restart_process(down);
-    assert_eq!(host.replica.shard_time(host.now), stamped.advanced_by(down));
+    assert_eq!(host.replica.state().shard_time(host.now), stamped.advanced_by(down));
 }
 
 #[test]
@@ -390,16 +390,16 @@ fn a_clock_mark_is_ignored_after_a_time_stamp_of_a_later_term() {
     let mut host = host.restart(Duration::ZERO);
     host.write(2, put("b", "1"));
     host.settle();
-    let stamped = host.replica.shard_time(host.now);
+    let stamped = host.replica.state().shard_time(host.now);
     let later = |host: Host, clock| {
         let host = Host { clock, ..host };
         host.restart_process(Duration::from_secs(5))
     };
     let host = later(host, Some(mark));
-    assert_eq!(host.replica.shard_time(host.now), stamped);
+    assert_eq!(host.replica.state().shard_time(host.now), stamped);
     let elsewhere = Position { index: host.entries.last().unwrap().index, term: Term(77) };
     let host = later(host, Some(ClockMark { upto: elsewhere, ..mark }));
-    assert_eq!(host.replica.shard_time(host.now), stamped, "the log has no such entry");
+    assert_eq!(host.replica.state().shard_time(host.now), stamped, "the log has no such entry");
 }
 
 #[test]
@@ -457,8 +457,9 @@ fn a_list_is_limited_and_ordered() {
         host.write(1, put(name, "v"));
     }
     host.settle();
-    let list =
-        |query: &ListQuery| names(&host.replica.list(&host.engine, host.now, query).unwrap());
+    let list = |query: &ListQuery| {
+        names(&host.replica.state().list(&host.engine, host.now, query).unwrap())
+    };
     let all = everything();
     assert_eq!(list(&all), ["a", "aa", "ab", "b", "c", "\u{ff}"]);
     assert_eq!(list(&ListQuery { prefix: "a".into(), ..all.clone() }), ["a", "aa", "ab"]);
@@ -473,8 +474,11 @@ fn a_list_is_limited_and_ordered() {
     assert_eq!(list(&ListQuery { limit: 2, ..all.clone() }), ["a", "aa"]);
     assert_eq!(list(&ListQuery { key_bytes_max: 2, ..all.clone() }), ["a", "aa"]);
     let one = ListQuery { limit: 1, after: Some(key("ab")), ..all.clone() };
-    assert_eq!(host.replica.list(&host.engine, host.now, &one).unwrap().behind, Some(key("b")));
-    assert_eq!(host.replica.list(&host.engine, host.now, &all).unwrap().behind, None);
+    assert_eq!(
+        host.replica.state().list(&host.engine, host.now, &one).unwrap().behind,
+        Some(key("b"))
+    );
+    assert_eq!(host.replica.state().list(&host.engine, host.now, &all).unwrap().behind, None);
     assert!(!host.engine.blocks());
 }
 
@@ -488,12 +492,15 @@ fn an_expired_key_is_visible_until_a_time_stamp_after_its_deadline_is_applied() 
     host.settle();
     let (before, asked) = (host.now, host.now + Duration::from_millis(20));
     host.now = host.now + Duration::from_secs(1);
-    let listed = host.replica.list(&host.engine, host.now, &everything()).unwrap();
+    let listed = host.replica.state().list(&host.engine, host.now, &everything()).unwrap();
     assert_eq!(names(&listed), ["a", "b"]);
     assert_eq!(listed.items[0].ttl_ms, Some(0));
     let due = listed.first_due.unwrap();
-    assert!(host.replica.was_expired(host.now, asked, due));
-    assert!(!host.replica.was_expired(host.now, before, due), "it became due after the request");
+    assert!(host.replica.state().was_expired(host.now, asked, due));
+    assert!(
+        !host.replica.state().was_expired(host.now, before, due),
+        "it became due after the request"
+    );
     assert!(!host.replica.ensure_expired(host.now, before));
     assert!(host.replica.ensure_expired(host.now, asked));
     assert_eq!(host.list(), ["a", "b"], "the entry is not proposed");
@@ -503,8 +510,8 @@ fn an_expired_key_is_visible_until_a_time_stamp_after_its_deadline_is_applied() 
     assert!(!host.replica.ensure_expired(host.now, asked));
     assert_eq!(host.list(), ["b"]);
     assert_eq!(read(&host), ReadResult::Found(None));
-    assert_eq!(host.replica.get_applied(&host.engine, host.now, &key("a")).unwrap(), None);
-    assert_eq!(host.replica.size().keys, 2, "it is not removed yet");
+    assert_eq!(host.replica.state().get_applied(&host.engine, host.now, &key("a")).unwrap(), None);
+    assert_eq!(host.replica.state().size().keys, 2, "it is not removed yet");
     let absent = Operation::Put {
         key: key("a"),
         value: Bytes::new(),
@@ -553,7 +560,7 @@ fn a_list_examines_a_limited_number_of_records() {
     let mut query = ListQuery { records_max: 3, ..everything() };
     let mut parts = Vec::new();
     loop {
-        let listed = host.replica.list(&host.engine, host.now, &query).unwrap();
+        let listed = host.replica.state().list(&host.engine, host.now, &query).unwrap();
         parts.push((listed.records, names(&listed).join("")));
         query.after = listed.behind;
         if query.after.is_none() {
@@ -583,10 +590,10 @@ fn expired_keys_are_removed_by_several_limited_entries() {
         host.replica.handle_tick(&mut host.engine, host.now).unwrap();
     }
     assert_eq!(out.writes.len(), 4);
-    assert_eq!(host.replica.size().keys, DUE as u64);
+    assert_eq!(host.replica.state().size().keys, DUE as u64);
     host.take(out);
     host.settle();
-    assert_eq!(host.replica.size().keys, 0, "no further tick was needed");
+    assert_eq!(host.replica.state().size().keys, 0, "no further tick was needed");
     assert_eq!(host.entries.len(), before + 10, "no key is expired twice");
 }
 
@@ -613,7 +620,7 @@ fn eviction_removes_the_earliest_deadlines_and_spares_a_key_that_is_written_agai
     }
     let left = |host: &Host| {
         let exists = |name: &&str| {
-            host.replica.get_applied(&host.engine, host.now, &key(name)).unwrap().is_some()
+            host.replica.state().get_applied(&host.engine, host.now, &key(name)).unwrap().is_some()
         };
         ["a", "b", "c", "d", "forever"].into_iter().filter(exists).collect::<Vec<_>>()
     };
@@ -638,7 +645,7 @@ fn keys_expire_although_other_reads_fill_the_cache() {
         host.pass(Duration::from_secs(1));
         host.replica.handle_fetched();
     }
-    assert_eq!(host.replica.size().keys, 0);
+    assert_eq!(host.replica.state().size().keys, 0);
 }
 
 /// After a start, the whole log is committed. Applied at once, it would be in memory twice.
@@ -653,9 +660,9 @@ fn a_log_is_replayed_in_bounded_batches() {
         host.settle();
     }
     let entries = host.entries.len() as u64;
-    let state = host.replica.state_hash(&host.engine).unwrap();
+    let state = host.replica.state().position_and_hash(&host.engine).unwrap().1;
     let host = host.restart(Duration::ZERO);
-    assert_eq!(host.replica.state_hash(&host.engine).unwrap(), state);
+    assert_eq!(host.replica.state().position_and_hash(&host.engine).unwrap().1, state);
     let batches = &host.engine.batches;
     assert_eq!(batches.iter().map(|(entries, _)| entries).sum::<u64>(), entries + 1);
     for (entries, bytes) in batches {

@@ -74,7 +74,7 @@ fn late_and_repeated_steps_have_no_effect() {
     assert_eq!(ask(&mut host, set(2, None)), (3, false, 0));
     assert_eq!(ask(&mut host, set(0, Some("first"))), (3, false, 0));
     assert_eq!(
-        (host.reads("r/a"), host.reads("outside"), host.replica.revision().0),
+        (host.reads("r/a"), host.reads("outside"), host.replica.state().revision().0),
         (Some("new".into()), None, 1002)
     );
 }

@@ -225,9 +225,9 @@ fn reads_do_not_miss_a_key_that_a_transaction_may_have_written() {
     assert_eq!((read("a"), read("shared")), (ReadResult::Due, ReadResult::Found(None)));
     let together = host.replica.read_together(&host.engine, host.now, &[get("a")]);
     assert!(matches!(together, Ok(Reply::Locked { .. })), "{together:?}");
-    let waits = |asked| host.replica.is_range_locked(host.now, asked, &everything());
+    let waits = |asked| host.replica.state().is_range_locked(host.now, asked, &everything());
     assert_eq!((waits(before), waits(host.now)), (false, true));
-    let age = |name| host.replica.staleness_of(host.now, &key(name)).unwrap();
+    let age = |name| host.replica.freshness().staleness_of(host.now, &key(name)).unwrap();
     assert!(age("a") >= SECOND && age("shared") < SECOND);
 }
 
@@ -238,7 +238,7 @@ fn a_lease_that_a_transaction_has_checked_is_not_seen_to_expire_before_the_decis
     host.ask(2, Some(&prepare(1, false)), &[check("lease", Condition::Exists)]);
     (0..20).for_each(|_| host.pass(SECOND / 10));
     assert_eq!(host.replica.get(&host.engine, host.now, &key("lease")).unwrap(), ReadResult::Due);
-    assert!(host.replica.is_range_locked(host.now, host.now, &everything()));
+    assert!(host.replica.state().is_range_locked(host.now, host.now, &everything()));
     assert_eq!(host.ask(3, None, &[get("lease")]), None);
     host.ask(4, Some(&resolve(1, None)), &[]);
     assert_eq!(host.answer(3), Some(Reply::Done(Done::Read(None))));

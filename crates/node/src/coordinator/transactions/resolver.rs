@@ -179,12 +179,12 @@ impl Resolver {
         }
         self.resting.retain(|_, until| *until > now);
         for (shard, replica) in replicas {
-            for (id, locks) in replica.commits() {
+            for (id, locks) in replica.state().commits() {
                 if self.open.len() < ERRANDS_MAX {
                     self.commit(now, id, locks, requests);
                 }
             }
-            for id in replica.locks(now, INQUIRY_AGE).map(|lock| lock.id) {
+            for id in replica.state().locks(now, INQUIRY_AGE).map(|lock| lock.id) {
                 if self.open.len() < ERRANDS_MAX && self.begin((id, shard), 1) {
                     self.send(
                         now,

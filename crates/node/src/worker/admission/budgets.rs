@@ -68,7 +68,7 @@ impl Budgets<'_> {
     /// Sets the memory that this worker may use until the next call. Returns what was refused since the last one.
     pub fn set_memory(&mut self, share: MemoryShare) -> MemoryReport {
         let promised =
-            self.replicas.open_shards().map(|(_, replica)| replica.promised_bytes()).sum();
+            self.replicas.open_shards().map(|(_, replica)| replica.state().promised_bytes()).sum();
         let promised = if share.memory.holds_data { promised } else { 0 };
         let growth_max = share.growth_max.saturating_sub(promised);
         self.disk.change_memory(|memory| memory.measure(MemoryShare { growth_max, ..share }));

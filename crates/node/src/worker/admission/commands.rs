@@ -111,7 +111,7 @@ impl Gate<'_> {
         let (engine, workers) = (self.replicas.engine.as_ref(), self.config.workers);
         if let Limit::Full(_, growth) = limit
             && self.shard().can_overwrite(growth)
-            && replica.is_small_overwrite(engine, operations)
+            && replica.state().is_small_overwrite(engine, operations)
         {
             let draw =
                 self.disk.reserves.for_overwrite((replica, engine), command, growth, workers);
@@ -136,7 +136,7 @@ pub(in crate::worker) fn growth_of(
     // A prepared value is stored twice: in its lock, and when that ends.
     let copies = 1 + u64::from(matches!(step, Some(TxnStep::Prepare { .. })));
     let of = |operation: &Operation| {
-        let is_recorded = replica.is_some_and(|replica| replica.is_recorded(operation));
+        let is_recorded = replica.is_some_and(|replica| replica.state().is_recorded(operation));
         let value = match operation {
             // A watch can begin on a full node.
             Operation::Append { key, .. } if key.as_bytes() == MARKS_STREAM => return 0,
@@ -185,10 +185,10 @@ fn closed_to(replica: &Replica, now: Monotonic, operations: &[Operation]) -> Opt
         return None;
     }
     // A client takes this refusal as proof that no earlier attempt was executed. A former leader cannot know that.
-    let not_primary = replica.not_primary().filter(|_| replica.raft().can_read_now(now));
+    let not_primary = replica.state().not_primary().filter(|_| replica.raft().can_read_now(now));
     not_primary
         .map(MirrorShard::refusal)
-        .or_else(|| replica.is_restoring(operations).then(|| Refusal::of(Cause::Restoring)))
+        .or_else(|| replica.state().is_restoring(operations).then(|| Refusal::of(Cause::Restoring)))
 }
 
 /// The refusal of a command for whose answer its shard has no memory.

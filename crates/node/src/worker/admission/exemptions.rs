@@ -52,7 +52,7 @@ impl Reserves {
             CommandIdentity::Session(_) | CommandIdentity::None => 0,
         };
         let renewed = match operations {
-            [operation] => replica.renewed_bytes(engine, operation),
+            [operation] => replica.state().renewed_bytes(engine, operation),
             _ => None,
         };
         let mut draw = Draw::new(operations, growth + remembered + read_elsewhere(command));

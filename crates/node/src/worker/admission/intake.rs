@@ -61,7 +61,9 @@ impl Gate<'_> {
         let Self { group, replicas, .. } = *self;
         let is_overwrite = |operation: &CommandOperation| {
             let engine = replicas.engine.as_ref();
-            replicas.get(group).is_ok_and(|open| open.replica.is_overwritten_by(engine, operation))
+            replicas
+                .get(group)
+                .is_ok_and(|open| open.replica.state().is_overwritten_by(engine, operation))
         };
         group == GroupId::CATALOG || self.disk.memory.accept(message, is_overwrite)
     }

@@ -87,7 +87,7 @@ impl Leaders {
         if let Ok(open) = replicas.of_shard(shard) {
             // The empty store of a joining replica does not show the size of the shard.
             let knows = !open.replica.raft().configuration().is_blank();
-            let size = knows.then(|| open.replica.size());
+            let size = knows.then(|| open.replica.state().size());
             return ShardLead { shard, hint: open.replica.raft().leader(), size };
         }
         match self.announced.get(&shard).filter(|latest| latest.is_valid(now)) {
@@ -121,7 +121,7 @@ impl Leaders {
         for group in replicas.groups() {
             let Ok(open) = replicas.get(*group) else { continue };
             let Some(shard) = group.shard().filter(|_| open.replica.leads()) else { continue };
-            let size = open.replica.size();
+            let size = open.replica.state().size();
             let led = peer::LedGroup {
                 group: group.0,
                 from: open.replica.id().0,

@@ -47,8 +47,9 @@ impl Stores<'_> {
         let can_evict = |group: &GroupId| {
             let replica = self.replicas.get(*group).ok().map(|open| &open.replica);
             group.shard().is_some()
-                && replica
-                    .is_some_and(|of| of.has_deadlines() && of.raft().leader().leader.is_some())
+                && replica.is_some_and(|of| {
+                    of.state().has_deadlines() && of.raft().leader().leader.is_some()
+                })
         };
         let groups: Vec<_> = self.replicas.groups().iter().copied().filter(can_evict).collect();
         // On disk, each further page would take another search.
@@ -147,7 +148,7 @@ impl Merge<'_> {
     fn note_first(&mut self, group: GroupId) {
         let first = self.pages.get(&group).and_then(|(page, _)| page.front());
         if let (Some(first), Ok(open)) = (first, self.replicas.get(group)) {
-            self.firsts.push(Reverse((open.replica.ms_left(self.now, first), group)));
+            self.firsts.push(Reverse((open.replica.state().ms_left(self.now, first), group)));
         }
     }
 
@@ -159,10 +160,14 @@ impl Merge<'_> {
         may_block: bool,
     ) -> Result<Option<u64>, Failure> {
         let Ok((open, engine)) = self.replicas.with_engine(group) else { return Ok(None) };
-        if engine.blocks() && !may_block && !open.replica.fetch_evictable_bytes(engine, place) {
+        if engine.blocks()
+            && !may_block
+            && !open.replica.state().fetch_evictable_bytes(engine, place)
+        {
             return Ok(None);
         }
-        let bytes = open.replica.evictable_bytes(engine, place).map_err(|error| (group, error))?;
+        let bytes =
+            open.replica.state().evictable_bytes(engine, place).map_err(|error| (group, error))?;
         Ok(Some(bytes + KEY_OVERHEAD_BYTES))
     }
 }

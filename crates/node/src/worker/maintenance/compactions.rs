@@ -49,7 +49,7 @@ impl Flushes {
             if retries {
                 engine.retry_compaction(group);
             }
-            let live = open.replica.size().bytes;
+            let live = open.replica.state().size().bytes;
             let is_due = match engine.blocks() {
                 true => open.garbage.look(live, is_full),
                 // Each flush writes the whole store. On a full disk, `flush_shrunk` does more.
@@ -66,7 +66,7 @@ impl Flushes {
         let Ok((open, engine)) = replicas.with_engine(group) else { return };
         if open.flushing.is_none() {
             open.garbage = Garbage::default();
-            open.garbage.count(0, open.replica.size().bytes);
+            open.garbage.count(0, open.replica.state().size().bytes);
             engine.reclaim(group);
             self.checkpoints.want([group]);
         }
@@ -77,7 +77,7 @@ impl Flushes {
         let share = if is_urgent { RECLAIM_SHARE_URGENT } else { RECLAIM_SHARE };
         for group in replicas.groups().to_vec() {
             let Ok(open) = replicas.get(group) else { continue };
-            if open.garbage.removed() > open.replica.size().bytes / share {
+            if open.garbage.removed() > open.replica.state().size().bytes / share {
                 self.write_again(replicas, group);
             }
         }

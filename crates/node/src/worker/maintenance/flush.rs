@@ -38,7 +38,8 @@ impl Flushes {
     pub(in crate::worker) fn want_shrunk(&mut self, replicas: &Replicas) {
         let has_shrunk = |group: &GroupId| {
             replicas.get(*group).is_ok_and(|open| {
-                open.replica.size().bytes < open.flushed_bytes - open.flushed_bytes / SHRUNK_SHARE
+                open.replica.state().size().bytes
+                    < open.flushed_bytes - open.flushed_bytes / SHRUNK_SHARE
             })
         };
         self.checkpoints.want(replicas.groups().iter().copied().filter(has_shrunk));

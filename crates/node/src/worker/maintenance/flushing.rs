@@ -43,7 +43,7 @@ impl Stores<'_> {
                 // same log.
                 return self.flushes.checkpoints.put_back(group);
             }
-            open.flushed_bytes = replica.size().bytes;
+            open.flushed_bytes = replica.state().size().bytes;
             let goes_on = replica.raft().has_more_to_apply();
             if is_needless {
                 self.flushes.checkpoints.finish(group);
@@ -81,7 +81,7 @@ impl Stores<'_> {
         let base = Base { applied, generation: generation.0 };
         let flushing = open.flushing.is_some_and(|(flushing, _)| flushing == generation);
         if !flushing {
-            open.flushed_bytes = open.replica.size().bytes;
+            open.flushed_bytes = open.replica.state().size().bytes;
             return self.record_install(group, base, out);
         }
         if open.installing.is_some() {

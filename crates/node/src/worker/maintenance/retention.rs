@@ -45,7 +45,7 @@ impl Retention {
             return;
         }
         let size_of = |group: &GroupId| {
-            Some((stores.replicas.get(*group).ok()?.replica.history_bytes(), *group))
+            Some((stores.replicas.get(*group).ok()?.replica.state().history_bytes(), *group))
                 .filter(|(bytes, _)| *bytes > 0)
         };
         let mut sizes: Vec<_> = stores.replicas.groups().iter().filter_map(size_of).collect();
@@ -54,8 +54,9 @@ impl Retention {
         sizes.sort_unstable();
         self.halved_bytes_max = level(sizes.iter().map(|(bytes, _)| *bytes), squeezed);
         let has_room = self.halvings == 0;
-        let spared =
-            |replica: &Replica| if has_room { replica.spared_history_bytes(now) } else { 0 };
+        let spared = |replica: &Replica| {
+            if has_room { replica.state().spared_history_bytes(now) } else { 0 }
+        };
         for (bytes, group) in &mut sizes {
             *bytes -= stores.replicas.get(*group).map_or(0, |open| spared(&open.replica));
         }
@@ -73,7 +74,7 @@ impl Retention {
             let (asked, age_max) = (&mut self.asked, stores.config.history.age_max);
             let fetches = self.fetches.entry(group).or_default();
             let trimmed = stores.replicas.update(group, |open, engine| {
-                let floor = open.replica.history_floor();
+                let floor = open.replica.state().history_floor();
                 let is_under_way = asked.get(&group).is_some_and(|(before, _)| *before == floor)
                     && !open.replica.is_trim_refused();
                 (!is_under_way).then(|| {

@@ -37,6 +37,9 @@ impl std::iter::Sum for StreamSpace {
 pub(in crate::worker) fn space_of(replicas: &Replicas) -> StreamSpace {
     let shards = replicas.groups().iter().filter(|group| **group != GroupId::CATALOG);
     let open = shards.filter_map(|group| replicas.replica(*group));
-    open.map(|it| StreamSpace { stream_bytes: it.stream_bytes(), data_bytes: it.size().bytes })
-        .sum()
+    open.map(|it| StreamSpace {
+        stream_bytes: it.stream_bytes(),
+        data_bytes: it.state().size().bytes,
+    })
+    .sum()
 }

@@ -160,7 +160,7 @@ fn work(
     let (account, now) = (&ledger.accounts[position], turn.now);
     turn.with_replica(shard, |replica, engine, rows_left| {
         // With other definitions than the shard's, the worker may have an outdated limit.
-        if replica.quotas().version != ledger.definitions.version {
+        if replica.state().quotas().version != ledger.definitions.version {
             task.wanted_bytes = 0;
             return Ok(CacheProgress::default());
         }

@@ -100,9 +100,10 @@ impl QuotaState {
             return None;
         }
         let replica = &replicas.get(group).ok()?.replica;
-        let stored =
-            |operation: &Operation| replica.stored_usage(replicas.engine.as_ref(), operation);
-        let applies = replica.leads() && replica.not_primary().is_none();
+        let stored = |operation: &Operation| {
+            replica.state().stored_usage(replicas.engine.as_ref(), operation)
+        };
+        let applies = replica.leads() && replica.state().not_primary().is_none();
         let verdict = applies.then(|| self.ledger.judge(now, operations, stored))?;
         // The usage may already include an earlier attempt of this write, which a new leader has not applied yet.
         Some(match (verdict, self.ledger.judged.first()) {
@@ -156,7 +157,7 @@ impl QuotaState {
         let replica = &mut open.replica;
         let (leads, version, index) = (
             replica.raft().has_applied_to_current_term(),
-            replica.quotas().version,
+            replica.state().quotas().version,
             replica.raft().applied().0,
         );
         let has_new_definitions = reports.handle_applied(shard, version);

@@ -96,7 +96,7 @@ impl<'a> Room<'a> {
     ) -> Self {
         Self {
             shard: Some((Shard::new(config, disk, (group, Some(replica), engine)), exemptions)),
-            copies: 1 + u64::from(replica.is_recording()),
+            copies: 1 + u64::from(replica.state().is_recording()),
             exempt_bytes_max: EXEMPT_BYTES_MAX / u64::from(config.workers),
             ..Self::default()
         }

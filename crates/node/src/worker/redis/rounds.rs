@@ -136,7 +136,7 @@ impl Rounds {
             own.is_some_and(|own| own.exceeds_share(LOCKED_SHARE, gate.config))
         };
         let mut queued = self.queued;
-        if let Some(lock) = replica.locked_databases().get(&request.database) {
+        if let Some(lock) = replica.state().locked_databases().get(&request.database) {
             if lock.owner == owner_of(request) || is_kill(request) {
                 // These requests end the wait of all others, so they get twice the limits.
                 queued = Queued { requests: queued.requests / 2, bytes: queued.bytes / 2 };
@@ -271,9 +271,9 @@ pub(super) fn abandoned_answers(
     since: Monotonic,
 ) -> impl Iterator<Item = (SessionId, u64)> {
     let age_ms = u64::try_from(ABANDONED_AFTER.as_millis()).unwrap_or(u64::MAX);
-    let time = ShardTime(replica.shard_time(now).0.saturating_sub(age_ms));
+    let time = ShardTime(replica.state().shard_time(now).0.saturating_sub(age_ms));
     (now.since(since) >= ABANDONED_AFTER)
-        .then(|| replica.large_answers_since(time))
+        .then(|| replica.state().large_answers_since(time))
         .into_iter()
         .flatten()
 }

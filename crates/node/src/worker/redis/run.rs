@@ -202,7 +202,7 @@ impl<'a> Runner<'a> {
         if requests.len() > 1
             && !self.has_failed()
             && !self.is_sweeper_behind
-            && self.replica.can_remember_round(self.config.retry_bytes_max)
+            && self.replica.state().can_remember_round(self.config.retry_bytes_max)
         {
             (answers, _) = self.attempt(&mut queue[0], None, room, |round, on, _, admit| {
                 round.run_together(on, &requests, admit)
@@ -236,7 +236,7 @@ impl<'a> Runner<'a> {
             return Some(Ran::Paused(Pause::Round));
         }
         let identity = (SessionId(request.session), request.sequence);
-        let answer = match self.replica.recall(self.engine, identity, may_block) {
+        let answer = match self.replica.state().recall(self.engine, identity, may_block) {
             Ok(Some(Recalled::New)) => return None,
             Ok(Some(Recalled::Answered(answer))) => RedisAnswer::decode(answer).ok(),
             Ok(Some(Recalled::Closed)) => None,
@@ -288,8 +288,8 @@ impl<'a> Runner<'a> {
         let shard = keys::shard_of(request.database, shards);
         let databases = (request.database..keys::DATABASES).filter(|database| {
             keys::shard_of(*database, shards) == shard
-                && !replica.locked_databases().contains_key(database)
-                && !replica.is_database_restoring(*database)
+                && !replica.state().locked_databases().contains_key(database)
+                && !replica.state().is_database_restoring(*database)
         });
         let reading = Reading {
             is_round: false,
@@ -379,7 +379,7 @@ impl<'a> Runner<'a> {
             });
             return Some(self.remember(request, long::answer_with(&reply)));
         }
-        let is_locked = self.replica.locked_databases().contains_key(&request.database)
+        let is_locked = self.replica.state().locked_databases().contains_key(&request.database)
             && self.config.guards.has(NodeGuard::ProgramsWaitForLongOnes);
         (is_locked && !request.programs.is_empty()).then_some(Ran::Paused(Pause::Program))
     }
@@ -400,14 +400,16 @@ impl<'a> Runner<'a> {
 
     /// Why the shard does not run the request now, if there is a reason.
     fn check(&mut self, request: &RedisRequest, since: Monotonic) -> Option<Ran> {
-        let refusal = match self.replica.not_primary() {
+        let refusal = match self.replica.state().not_primary() {
             // A mirror's collections are inconsistent while it applies a cut, so it refuses reads too.
-            Some(shard) if !self.is_round || self.replica.is_current(self.now, since) => {
+            Some(shard)
+                if !self.is_round || self.replica.freshness().is_current(self.now, since) =>
+            {
                 shard.refusal()
             }
             // A former leader cannot know that the cluster is still no primary, so the leadership is confirmed first.
             Some(_) => return Some(Ran::Paused(Pause::Tick)),
-            None if self.replica.is_database_restoring(request.database) => {
+            None if self.replica.state().is_database_restoring(request.database) => {
                 Refusal::of(Cause::Restoring)
             }
             None => return None,
@@ -419,7 +421,7 @@ impl<'a> Runner<'a> {
     /// number between two requests.
     fn release(&mut self, request: &RedisRequest) {
         let session = SessionId(request.session);
-        if self.replica.remembers_large_answer(self.engine, session) {
+        if self.replica.state().remembers_large_answer(self.engine, session) {
             self.sessions.insert(request.session);
             let (sequence, answer) = (request.sequence - 1, Bytes::new());
             self.round.answers.push(RememberedAnswer { session, sequence, answer });
@@ -440,8 +442,8 @@ impl<'a> Runner<'a> {
             return (Ran::Paused(self.begin_long(waiting)), 0);
         }
         let request = &*waiting.request;
-        let fits =
-            !request.is_write() || self.replica.can_remember_round(self.config.retry_bytes_max);
+        let fits = !request.is_write()
+            || self.replica.state().can_remember_round(self.config.retry_bytes_max);
         if !fits && waiting.has_large_answer {
             self.release(request);
             return (Ran::Paused(Pause::Tick), 0);
@@ -495,7 +497,7 @@ impl<'a> Runner<'a> {
             is_round: self.is_round || !guards.has(NodeGuard::RedisExpiryIsLogged),
             blocking_reads,
             sees_locks: guards.has(NodeGuard::RoundsWaitForLocks)
-                && !self.replica.locked_databases().contains_key(&request.database),
+                && !self.replica.state().locked_databases().contains_key(&request.database),
             sees_removals: guards.has(NodeGuard::WatchSeesRemovals),
         };
         let mut store = RedisReader::new((self.replica, self.engine), self.now, reading);

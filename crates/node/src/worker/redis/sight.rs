@@ -108,7 +108,7 @@ fn reader(
     shard: GroupId,
 ) -> Result<RedisReader<'_>, Sight> {
     let (open, engine) = replicas.with_engine(shard).map_err(|_| Sight::Unknown)?;
-    if open.replica.not_primary().is_some() {
+    if open.replica.state().not_primary().is_some() {
         return Err(Sight::Closed);
     }
     if !open.replica.raft().has_applied_to_current_term() {

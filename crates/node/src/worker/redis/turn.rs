@@ -44,7 +44,7 @@ impl Turn<'_> {
         let mut needs_poll = false;
         match self.replicas.get(group).map(|open| &open.replica) {
             Ok(replica) if replica.serves() => {
-                queue.handle_locks_ended(replica.locks_ended());
+                queue.handle_locks_ended(replica.state().locks_ended());
                 let engine = &self.replicas.engine;
                 let ended = engine.reads_begun().saturating_sub(engine.reads_under_way());
                 queue.resume(|pause| matches!(pause, Pause::Fetches(last) if last <= ended));
@@ -75,7 +75,7 @@ impl Turn<'_> {
             }
         }
         if let Ok(open) = self.replicas.get_mut(group) {
-            if open.replica.not_primary().is_some() && queue.has_paused() {
+            if open.replica.state().not_primary().is_some() && queue.has_paused() {
                 needs_poll |= open.replica.confirm_leadership(now);
             }
             let mut wait = queue.wait(now, open.replica.is_settled());
@@ -99,7 +99,7 @@ impl Turn<'_> {
             (self.rounds.work, self.config.guards.has(NodeGuard::RedisReadsAreConfirmed));
         while let Some(since) = queue.reads.front().map(|waiting| waiting.since) {
             let Ok(open) = self.replicas.get_mut(group) else { break };
-            if needs_lease && !open.replica.is_current(now, since) {
+            if needs_lease && !open.replica.freshness().is_current(now, since) {
                 return open.replica.confirm_leadership(now);
             }
             if self.rounds.work - before >= TURN_WORK {
@@ -212,7 +212,7 @@ impl Turn<'_> {
             && self.config.guards.has(NodeGuard::PagesAreSwept);
         let mut orphans = sweeps.then(|| std::mem::take(open.replica.orphans()));
         let (replica, rounds) = (&open.replica, &mut *self.rounds);
-        let time = replica.shard_time(now);
+        let time = replica.state().shard_time(now);
         let moment = Moment { time, unix_ms: self.unix_ms.unwrap_or(time.0) };
         let mut room = match is_round {
             true => {

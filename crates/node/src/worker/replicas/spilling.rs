@@ -136,7 +136,7 @@ pub(in crate::worker) fn is_tight(
 }
 
 fn unread_bytes_max(open: &OpenReplica) -> u64 {
-    SPILL_BYTES_MIN.max(open.replica.size().bytes.saturating_mul(2))
+    SPILL_BYTES_MIN.max(open.replica.state().size().bytes.saturating_mul(2))
 }
 
 /// One busy shard often causes all spills of a node, so its worker may use the shares of half of all workers.

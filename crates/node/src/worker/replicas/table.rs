@@ -192,10 +192,12 @@ impl Replicas {
         let healing = replica.raft().has_lost_entries();
         let stored = self.engine.size(group).map_or(0, |size| size.bytes);
         let open = OpenReplica {
-            flushed_bytes: replica.size().bytes,
+            flushed_bytes: replica.state().size().bytes,
             garbage: Garbage::estimate(
-                stored.saturating_sub(replica.retry_bytes() + replica.history_bytes()),
-                replica.size(),
+                stored.saturating_sub(
+                    replica.state().retry_bytes() + replica.state().history_bytes(),
+                ),
+                replica.state().size(),
             ),
             replica,
             last_generation: generation,

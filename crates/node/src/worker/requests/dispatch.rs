@@ -57,7 +57,7 @@ impl Worker {
                         context,
                         shard,
                         get.max_staleness,
-                        |replica| replica.staleness_of(now, &get.key),
+                        |replica| replica.freshness().staleness_of(now, &get.key),
                     ) =>
             {
                 self.stale.get(now, &mut stores!(self), context, shard, &get, waiter)

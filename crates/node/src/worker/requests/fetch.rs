@@ -175,7 +175,7 @@ impl Prefetch<'_> {
                 && self
                     .replicas
                     .get(*group)
-                    .is_ok_and(|open| open.replica.is_blind_put(now, identity, operations))
+                    .is_ok_and(|open| open.replica.state().is_blind_put(now, identity, operations))
                 && !self.quotas.ledger.needs_stored_size(&operations[0])
         };
         let has_room = self.replicas.engine.reads_under_way() < BLIND_READS_MAX;

@@ -153,7 +153,7 @@ impl Following<'_> {
 
     /// Of the consumers of a group, only the one that has waited longest is tried. Its claim has the next one tried.
     fn try_group(&mut self, now: Monotonic, group: GroupId, is_survey: bool) {
-        let any_news = self.serving(group).map(|open| open.replica.any_news());
+        let any_news = self.serving(group).map(|open| open.replica.state().any_news());
         if !is_survey && any_news.is_some() && self.follows.quiet.get(&group) == any_news.as_ref() {
             return;
         }
@@ -162,7 +162,7 @@ impl Following<'_> {
         let mut tried = BTreeSet::new();
         let (mut results, mut bytes) = (Vec::new(), 0);
         let ended = waiting.extract_if(.., |(read, _)| {
-            let news = self.serving(group).map(|open| open.replica.news(&read.what));
+            let news = self.serving(group).map(|open| open.replica.state().news(&read.what));
             let is_idle = read.seen.is_some() && news.is_some() && now < read.waits_until;
             // A lease may have ended.
             let has_news = read.seen != news || is_survey && read.consumers().is_some();
@@ -220,7 +220,7 @@ impl Following<'_> {
             let replica = Some(&mut open.replica).filter(|replica| replica.serves())?;
             Some((
                 replica.follow(engine, now, &mut read.what, &mut read.attempt),
-                replica.news(&read.what),
+                replica.state().news(&read.what),
             ))
         });
         let (attempted, news) = match tried {

@@ -30,7 +30,8 @@ impl Worker {
     ) -> Option<RequestResult> {
         let stale = list.consistency == Consistency::Stale;
         let is_here = |shard: &ShardId| {
-            let bound = |replica: &Replica| replica.staleness_of_range(now, &range_of(&list));
+            let bound =
+                |replica: &Replica| replica.freshness().staleness_of_range(now, &range_of(&list));
             let (routing, limit) = (routing!(self), list.max_staleness);
             routing.place_of(*shard) == Place::Here
                 || stale

@@ -149,9 +149,11 @@ impl Lister<'_> {
             let query = query_of(&list, part);
             let replicas = replicas.borrow();
             let replica = &replicas.of_shard(shard).map_err(ListError::Refused)?.replica;
-            let listed =
-                replica.list(replicas.engine.as_ref(), now, &query).map_err(broken(shard))?;
-            let was_expired = |due| !stale && replica.was_expired(now, asked, due);
+            let listed = replica
+                .state()
+                .list(replicas.engine.as_ref(), now, &query)
+                .map_err(broken(shard))?;
+            let was_expired = |due| !stale && replica.state().was_expired(now, asked, due);
             if listed.first_due.is_some_and(was_expired) { Err(ListError::Due) } else { Ok(listed) }
         };
         let complete = |shard, item: Item| -> Result<Option<Item>, ListError> {
@@ -174,33 +176,40 @@ impl Lister<'_> {
         let stale = listing.list().consistency == Consistency::Stale;
         let (range, waits) =
             (range_of(listing.list()), self.config.guards.has(NodeGuard::ListingsWaitForLocks));
-        let is_locked =
-            |replica: &Replica| waits && replica.is_range_locked(now, listing.asked(), &range);
+        let is_locked = |replica: &Replica| {
+            waits && replica.state().is_range_locked(now, listing.asked(), &range)
+        };
         for shard in listing.shards() {
             let replica = match self.replicas.of_shard(shard) {
                 Ok(open) => &open.replica,
                 Err(_) if self.is_elsewhere(shard) => return Err(ListError::Elsewhere(shard)),
                 Err(refusal) => return Err(ListError::Refused(refusal)),
             };
-            if replica.is_range_restoring(&range) {
+            if replica.state().is_range_restoring(&range) {
                 return Err(ListError::Refused(Refusal::of(Cause::Restoring)));
             }
             if stale {
                 self.stale.lag(now, replica).map_err(ListError::Refused)?;
-            } else if let Some(shard) = replica.not_primary() {
+            } else if let Some(shard) = replica.state().not_primary() {
                 return Err(ListError::Refused(shard.refusal()));
             }
-            if stale && replica.is_too_old_for(now, listing.asked(), listing.list().max_staleness) {
+            if stale
+                && replica.freshness().is_too_old_for(
+                    now,
+                    listing.asked(),
+                    listing.list().max_staleness,
+                )
+            {
                 ready = Err(ListError::NotYet);
                 continue;
             }
             let readable = match stale {
-                true => replica.staleness_of_range(now, &range).is_some(),
+                true => replica.freshness().staleness_of_range(now, &range).is_some(),
                 // Only a leader can stamp the log.
                 false => {
-                    replica.is_current(now, listing.asked())
+                    replica.freshness().is_current(now, listing.asked())
                         && (replica.leads() || !listing.stamps())
-                        && !(replica.has_locks() && is_locked(replica))
+                        && !(replica.state().has_locks() && is_locked(replica))
                 }
             };
             if readable {
@@ -215,7 +224,8 @@ impl Lister<'_> {
             }
             // A leader cannot tell the age of a lock either.
             if stale
-                && (replica.raft().leader().leader.is_none() || replica.staleness(now).is_some())
+                && (replica.raft().leader().leader.is_none()
+                    || replica.freshness().staleness(now).is_some())
             {
                 let detail = "no bound can be given for how old a listing would be";
                 return Err(ListError::Refused(Refusal::new(Code::Unavailable, detail)));
@@ -260,7 +270,7 @@ impl Lister<'_> {
     pub(super) fn probe_for(&mut self, now: Monotonic, listing: &Listing) {
         for group in listing.shards().map(GroupId::of_shard) {
             if let Ok(open) = self.replicas.get_mut(group)
-                && !open.replica.is_current(now, listing.asked())
+                && !open.replica.freshness().is_current(now, listing.asked())
                 && open.replica.probe(now) != ProbeOutcome::Waiting
             {
                 self.replicas.mark_dirty(group);
@@ -273,7 +283,10 @@ impl Lister<'_> {
         let range = range_of(listing.list());
         let of = |shard| {
             let replica = &self.replicas.of_shard(shard).ok()?.replica;
-            replica.staleness_of_range(now, &range).max(self.stale.lag(now, replica).ok())
+            replica
+                .freshness()
+                .staleness_of_range(now, &range)
+                .max(self.stale.lag(now, replica).ok())
         };
         listing.shards().filter_map(of).max().unwrap_or_default()
     }
@@ -304,7 +317,7 @@ fn present_item(
     key: Key,
 ) -> Result<Option<Item>, ListError> {
     let open = replicas.of_shard(shard).map_err(ListError::Refused)?;
-    let found = open.replica.get_applied(replicas.engine.as_ref(), now, &key);
+    let found = open.replica.state().get_applied(replicas.engine.as_ref(), now, &key);
     let found = found.map_err(|error| ListError::Broken(shard, error))?;
     Ok(found.map(|Found { version, value, ttl_ms }| Item { key, version, value, ttl_ms }))
 }

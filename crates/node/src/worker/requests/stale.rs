@@ -62,11 +62,12 @@ impl StaleReads {
         // The reading was rounded down.
         let unix_ms =
             || self.wall_clock.map(|(at, unix_ms)| unix_ms + 1 + milliseconds(now.since(at)));
-        match replica.not_primary() {
+        match replica.state().not_primary() {
             None => Ok(Duration::ZERO),
-            Some(_) => {
-                replica.lag(now, unix_ms()).ok_or_else(|| Refusal::new(Code::Unavailable, NO_COPY))
-            }
+            Some(_) => replica
+                .state()
+                .lag(now, unix_ms())
+                .ok_or_else(|| Refusal::new(Code::Unavailable, NO_COPY)),
         }
     }
 }
@@ -98,7 +99,7 @@ impl StaleReads {
         // In a mirror, another replica may know a lower bound on the lag.
         let lag = self.lag(now, &open.replica).unwrap_or_default();
         let is_recent = bound(&open.replica).is_some_and(|bound| bound.max(lag) <= left);
-        if open.replica.staleness(now).is_none_or(|own| own > limit / 2)
+        if open.replica.freshness().staleness(now).is_none_or(|own| own > limit / 2)
             && open.replica.probe(now) != ProbeOutcome::Waiting
         {
             replicas.mark_dirty(group);
@@ -121,11 +122,11 @@ impl StaleReads {
             Ok(open) => open,
             Err(refusal) => return Some(Err(refusal)),
         };
-        let is_too_old = open.replica.is_too_old_for(now, now, limit);
+        let is_too_old = open.replica.freshness().is_too_old_for(now, now, limit);
         if is_too_old {
             open.replica.handle_read_arrival(now);
         }
-        let bound = open.replica.staleness(now).filter(|_| !is_too_old);
+        let bound = open.replica.freshness().staleness(now).filter(|_| !is_too_old);
         let mut probed = ProbeOutcome::Waiting;
         if bound.is_none_or(|bound| bound > renewed_above(&open.replica)) {
             probed = open.replica.probe(now);
@@ -158,13 +159,15 @@ impl StaleReads {
         waited: Duration,
     ) -> Result<GetResult, Refusal> {
         let open = stores.replicas.get(group)?;
-        if open.replica.is_key_restoring(key) {
+        if open.replica.state().is_key_restoring(key) {
             return Err(Refusal::of(Cause::Restoring));
         }
-        let Some(bound) = open.replica.staleness_of(now, key) else { return Err(no_bound()) };
+        let Some(bound) = open.replica.freshness().staleness_of(now, key) else {
+            return Err(no_bound());
+        };
         let bound = bound.saturating_sub(waited).max(self.lag(now, &open.replica)?);
         open.replica.note_read(key.as_bytes(), now);
-        match open.replica.get_applied(stores.replicas.engine.as_ref(), now, key) {
+        match open.replica.state().get_applied(stores.replicas.engine.as_ref(), now, key) {
             Ok(found) => Ok(GetResult { found, staleness_ms: Some(milliseconds(bound)) }),
             Err(error) => Err(stores.close(group, &error)),
         }
@@ -185,10 +188,11 @@ impl StaleReads {
     ) {
         let Some(waiting) = self.waiting.get_mut(&group) else { return };
         let Some(replica) = stores.replicas.replica(group) else { return };
-        if replica.staleness(now).is_none() {
+        if replica.freshness().staleness(now).is_none() {
             return;
         }
-        let is_ready = |read: &mut Waiting| !replica.is_too_old_for(now, read.since, read.limit);
+        let is_ready =
+            |read: &mut Waiting| !replica.freshness().is_too_old_for(now, read.since, read.limit);
         let ready = Vec::from_iter(waiting.extract_if(.., is_ready));
         let is_checked = replica.leads() && replica.raft().checks_terms();
         for Waiting { ticket, key, since, .. } in ready {
@@ -247,7 +251,11 @@ fn no_bound() -> Refusal {
 pub(in crate::worker) fn renew_bound(replicas: &mut Replicas, now: Monotonic, shard: ShardId) {
     let group = GroupId::of_shard(shard);
     if let Ok(open) = replicas.get_mut(group)
-        && open.replica.staleness(now).is_some_and(|bound| bound > renewed_above(&open.replica))
+        && open
+            .replica
+            .freshness()
+            .staleness(now)
+            .is_some_and(|bound| bound > renewed_above(&open.replica))
         && open.replica.probe(now) != ProbeOutcome::Waiting
     {
         replicas.mark_dirty(group);

@@ -55,7 +55,7 @@ impl Inbox {
             txn.operations.iter().find(|each| gate.config.shard_of(each.key()) == txn.shard);
         let is_remembered =
             gate.replicas.of_shard(txn.shard).ok().zip(first).is_some_and(|(open, first)| {
-                open.replica.not_primary().is_some()
+                open.replica.state().not_primary().is_some()
                     || open.replica.remembers(
                         gate.replicas.engine.as_ref(),
                         identity,

@@ -311,7 +311,7 @@ impl Cluster {
             return;
         }
         // During the installation of a snapshot, the store is ahead of the replica.
-        let (stored, hash) = replica.applied_state(&self.nodes[&id].engine).unwrap();
+        let (stored, hash) = replica.state().position_and_hash(&self.nodes[&id].engine).unwrap();
         let Applied { index, .. } = stored;
         let known = *self.hashes.entry(index).or_insert(hash);
         assert_eq!(known, hash, "{}: replica {id} has another state at {index}", self.context);

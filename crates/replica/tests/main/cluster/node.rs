@@ -212,7 +212,7 @@ impl Node {
     }
 
     pub(crate) fn hash(&self) -> u128 {
-        self.replica.as_ref().unwrap().state_hash(&self.engine).unwrap()
+        self.replica.as_ref().unwrap().state().position_and_hash(&self.engine).unwrap().1
     }
 }
 

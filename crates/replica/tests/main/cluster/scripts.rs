@@ -251,7 +251,7 @@ fn a_new_leader_continues_from_time_stamps_that_it_has_not_applied() {
     cluster.crash(old);
     cluster.start(old);
     let other = cluster.elect();
-    let time = |cluster: &Cluster, id| cluster.replica(id).shard_time(cluster.now).0;
+    let time = |cluster: &Cluster, id| cluster.replica(id).state().shard_time(cluster.now).0;
     assert!(time(&cluster, other) > time(&cluster, old) + 8_000);
     let now = cluster.now;
     cluster.node(other).replica.as_mut().unwrap().transfer(now, old).unwrap();

@@ -98,7 +98,7 @@ impl Listings {
             Phase::Waiting(_) => None,
             Phase::Running(_) => Some(Err(Pause::Program)),
             // Otherwise a key that the listing has taken for expired could return under the next leader.
-            Phase::Done(_, time) if !is_round && replica.awaits_stamp(time) => {
+            Phase::Done(_, time) if !is_round && replica.state().awaits_stamp(time) => {
                 Some(Err(Pause::Round))
             }
             Phase::Done(..) => match self.jobs.remove(&owner)?.phase {

@@ -104,7 +104,8 @@ impl LongPrograms {
         database: u32,
     ) -> impl Iterator<Item = ProgramOwner> + use<> {
         let own = self.programs.get(&database).map(|program| owner_of(&program.request));
-        own.into_iter().chain(replica.locked_databases().get(&database).map(|lock| lock.owner))
+        own.into_iter()
+            .chain(replica.state().locked_databases().get(&database).map(|lock| lock.owner))
     }
 
     /// Begins a run with an id in a term, for a request that has not been executed. Returns false if the database has another program.

@@ -151,7 +151,7 @@ impl Program {
 
     /// Whether the program has ended, or can no longer succeed because of an election, a new role or a restore.
     pub(super) fn is_over(&self, replica: &Replica) -> bool {
-        let record = replica.programs().get(&self.id);
+        let record = replica.state().programs().get(&self.id);
         !replica.leads()
             || replica.raft().leader().term != self.term
             || match self.phase {
@@ -164,15 +164,15 @@ impl Program {
                         && !record.is_some_and(ProgramRecord::holds_lock)
                 }
                 _ => {
-                    replica.not_primary().is_some()
-                        || replica.is_database_restoring(self.request.database)
+                    replica.state().not_primary().is_some()
+                        || replica.state().is_database_restoring(self.request.database)
                 }
             }
     }
 
     /// Does a bounded amount of work, which may leave a [step](Self::step). Returns whether there was any.
     pub(super) fn poll(&mut self, parts: &mut Parts<'_>) -> bool {
-        let record = parts.replica.programs().get(&self.id);
+        let record = parts.replica.state().programs().get(&self.id);
         let (under_way, database) = (parts.replica.steps_under_way(self.id), self.request.database);
         let is_stalled = parts.now.since(self.progressed) >= STALL_MAX;
         let next = match (&self.phase, record) {
@@ -193,7 +193,9 @@ impl Program {
             {
                 None
             }
-            (Phase::Locking, None) if under_way == 0 && parts.replica.can_lock(database) => {
+            (Phase::Locking, None)
+                if under_way == 0 && parts.replica.state().can_lock(database) =>
+            {
                 self.propose(ProgramAction::Lock(owner_of(&self.request)));
                 None
             }
@@ -259,7 +261,7 @@ impl Program {
     fn start(&self, parts: &mut Parts<'_>, record: &ProgramRecord) -> Phase {
         parts.stats.long_runs += 1;
         let time = ShardTime(record.time_ms);
-        let age_ms = parts.replica.shard_time(parts.now).millis_since(time);
+        let age_ms = parts.replica.state().shard_time(parts.now).millis_since(time);
         let moment = Moment {
             time,
             unix_ms: parts.unix_ms.map_or(time.0, |now| now.saturating_sub(age_ms)),
@@ -308,7 +310,8 @@ impl Program {
 
     fn handle_outcome(&mut self, parts: &mut Parts<'_>, mut outcome: Outcome) -> Phase {
         for growth in outcome.growth.quotas.iter_mut().filter(|_| outcome.flushes) {
-            growth.old_bytes += parts.replica.flushed_usage(self.request.database, &growth.prefix);
+            growth.old_bytes +=
+                parts.replica.state().flushed_usage(self.request.database, &growth.prefix);
         }
         let quota = parts.ledger.judge_program(parts.now, &outcome.growth.quotas, true);
         // Each piece asks for its own room.

@@ -57,8 +57,8 @@ impl LongPrograms {
     ) -> Vec<LongProgram> {
         let mut all = Vec::new();
         for open in self.groups.keys().filter_map(|group| replicas.get(*group).ok()) {
-            let time = open.replica.shard_time(now);
-            all.extend(open.replica.locked_databases().iter().map(|(database, lock)| {
+            let time = open.replica.state().shard_time(now);
+            all.extend(open.replica.state().locked_databases().iter().map(|(database, lock)| {
                 let request = self.programs.get(database).map(|program| &program.request);
                 LongProgram {
                     database: *database,

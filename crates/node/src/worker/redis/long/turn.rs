@@ -65,14 +65,18 @@ fn retire(turn: &mut Turn<'_>) {
         rounds.queues.entry(group).or_default().resume(|pause| pause == Pause::Program);
     }
     let long = &mut rounds.long;
-    let locked =
-        BTreeSet::from_iter(replica.iter().flat_map(|it| it.locked_databases().keys().copied()));
+    let locked = BTreeSet::from_iter(
+        replica.iter().flat_map(|it| it.state().locked_databases().keys().copied()),
+    );
     let shard = long.groups.entry(group).or_default();
     shard.locked.difference(&locked).for_each(|database| rounds.waits.handle_unlocked(*database));
     shard.locked = locked;
-    long.replies
-        .retain_stored(group, |id| replica.is_some_and(|it| it.programs().contains_key(&id)));
-    if replica.is_none_or(|it| it.programs().is_empty()) && long.of_group(group).next().is_none() {
+    long.replies.retain_stored(group, |id| {
+        replica.is_some_and(|it| it.state().programs().contains_key(&id))
+    });
+    if replica.is_none_or(|it| it.state().programs().is_empty())
+        && long.of_group(group).next().is_none()
+    {
         long.groups.remove(&group);
     }
 }
@@ -125,7 +129,7 @@ fn propose(
     for program in long.programs.values_mut().filter(|it| it.group == group) {
         program.step.take_if(|step| propose(replica, step));
     }
-    for (id, record) in replica.programs().clone() {
+    for (id, record) in replica.state().programs().clone() {
         let own = long.programs.get(&record.owner.database);
         let is_own = own.is_some_and(|it| it.id == id && !matches!(it.phase, Phase::Waiting(_)));
         let is_needless = match record.phase() {

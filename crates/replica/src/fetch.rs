@@ -10,7 +10,7 @@ use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine, Value};
 use ringfort_request::redis::Effect;
 use ringfort_request::{Change, ChangeKind, MirrorAction, MirrorShard, MirrorStep, Operation};
-use ringfort_types::{Entry, FeatureLevel, GroupId, Key, NamespaceId, ShardTime};
+use ringfort_types::{Entry, GroupId, Key, NamespaceId, ShardTime};
 
 use crate::command::{
     Action, Command, CommandIdentity, CountedRange, MessageAction, PayloadReader, ProgramAction,
@@ -328,10 +328,10 @@ pub(crate) fn fetch_entries(
     engine: &mut dyn StorageEngine,
     group: GroupId,
     entries: &[Entry],
-    known: FeatureLevel,
     machine: &Machine,
 ) -> bool {
-    let (next_forget, mirror) = (machine.next_forget(), &machine.intake.mirror);
+    let (next_forget, known, mirror) =
+        (machine.next_forget(), machine.known, &machine.intake.mirror);
     let (mut fetcher, mut newest) = (Fetcher::new(engine), None);
     for entry in entries {
         if fetcher.rewritten_bytes >= batches::REWRITTEN_BYTES {

@@ -93,7 +93,7 @@ pub struct Removed {
 pub struct Machine {
     group: GroupId,
     /// The newest feature level that this executable knows.
-    known: FeatureLevel,
+    pub(crate) known: FeatureLevel,
     meta: Meta,
     /// The group's configuration at the applied position.
     configuration: Configuration,

@@ -44,10 +44,10 @@ impl Replica {
         engine: &mut dyn StorageEngine,
         out: &mut Output,
     ) -> Result<bool, MachineError> {
-        self.fetch_for_apply(engine);
-        if std::mem::take(&mut self.has_fetched) {
-            self.retry_chunks(out);
-            self.continue_staging(engine);
+        self.fetches.fetch_for_apply(engine, &mut self.raft, &self.state);
+        if std::mem::take(&mut self.fetches.has_finished) {
+            self.snapshots.retry_chunks(out);
+            self.snapshots.continue_staging(engine, &mut self.raft);
         }
         let Effects { persist, messages, snapshots, apply, reads, reads_lost, role } =
             self.raft.poll_effects();
@@ -57,7 +57,7 @@ impl Replica {
         }
         out.messages.extend(messages.into_iter().map(|message| (self.group, message)));
         for effect in snapshots {
-            self.execute_snapshot(engine, effect, out);
+            self.snapshots.execute(engine, &mut self.raft, effect, out);
         }
         let (mut apply, mut has_rewritten) = (&apply[..], false);
         while !apply.is_empty() {
@@ -85,7 +85,7 @@ impl Replica {
 
     fn persist(&mut self, persist: Persist, out: &mut Output) {
         let Persist { id, hard_state, mut entries } = persist;
-        if self.snapshots.is_recording() {
+        if self.snapshots.recording {
             // The record of the installed snapshot removes these entries from the log on disk.
             entries.clear();
         }

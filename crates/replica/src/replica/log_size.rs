@@ -83,6 +83,10 @@ impl LogSize {
         self.applied = self.applied.saturating_sub(dropped);
         self.rewritten = 0;
     }
+
+    pub(super) fn add_replayed(&mut self, payload_bytes: u64) {
+        self.applied += payload_bytes;
+    }
 }
 
 impl Replica {
@@ -93,7 +97,7 @@ impl Replica {
 
     /// Counts payloads of applied entries that the replica was opened without.
     pub fn handle_replayed(&mut self, payload_bytes: u64) {
-        self.log_size.applied += payload_bytes;
+        self.log_size.add_replayed(payload_bytes);
     }
 
     /// The record of a new base is durable in the log. `log_bytes_dropped` is the value of

@@ -36,6 +36,7 @@ use deferred::DeferredCommands;
 pub use downtime::Confirmation;
 pub use eviction::{Evictable, EvictionPlace};
 use expiry::ExpiryState;
+use fetches::Fetches;
 pub use follow::{Attempt, Attempted};
 pub use freshness::Freshness;
 pub use held_locks::HeldLock;
@@ -183,10 +184,7 @@ pub struct Replica {
     promised: Monotonic,
     /// When the last message of the group, or heartbeat of its leader's node, arrived.
     heard: Monotonic,
-    /// Number of finished fetches since entries were last applied.
-    fetches: u32,
-    /// Something was fetched since the last poll.
-    has_fetched: bool,
+    fetches: Fetches,
 }
 
 impl Replica {
@@ -247,7 +245,7 @@ impl Replica {
             new_commands: 0,
             reads: Reads::default(),
             holds: Holds::default(),
-            snapshots: Snapshots::new(config.seed),
+            snapshots: Snapshots::new(config.group, config.seed),
             survey: Survey::default(),
             refused: Vec::new(),
             refusing: None,
@@ -260,8 +258,7 @@ impl Replica {
             seed: config.seed,
             promised: Monotonic(0),
             heard: now,
-            fetches: 0,
-            has_fetched: false,
+            fetches: Fetches::default(),
         };
         replica.follow_stamps();
         if let Some(mark) = &config.clock {

@@ -18,11 +18,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_engine::{EngineError, SnapshotId as EngineSnapshot, Staging, StorageEngine};
 use ringfort_log::{Base, GroupWrite};
-use ringfort_raft::{Position, SnapshotEffect, SnapshotId, SnapshotMeta};
-use ringfort_types::{Entry, Index, Monotonic, ReplicaId};
+use ringfort_raft::{Group, Position, SnapshotEffect, SnapshotId, SnapshotMeta};
+use ringfort_types::{Entry, GroupId, Index, Monotonic, ReplicaId};
 
 use super::Replica;
 use super::log_size::LogSize;
+use super::survey::Survey;
 use crate::interface::{ChunkRequest, Install, Output, SpillRequest};
 use crate::machine::{Machine, MachineError};
 
@@ -34,6 +35,7 @@ const ROUND_TRIPS_PER_CHUNK: u32 = 3;
 /// Outgoing and incoming snapshots of a replica.
 #[derive(Debug)]
 pub(super) struct Snapshots {
+    group: GroupId,
     /// The last snapshot id: a random number of this start, followed by a counter.
     last_id: u64,
     outgoing: BTreeMap<ReplicaId, OutgoingSnapshot>,
@@ -43,9 +45,9 @@ pub(super) struct Snapshots {
     fetching: BTreeSet<ReplicaId>,
     incoming: Option<IncomingSnapshot>,
     /// The log record of an installed snapshot was submitted, but is not durable yet.
-    recording: bool,
+    pub(super) recording: bool,
     /// The engine could not store a part of an incoming snapshot, and the host has not learned that yet.
-    lacked_space: bool,
+    pub(super) lacked_space: bool,
 }
 
 /// A snapshot that is being sent to a peer.
@@ -102,11 +104,12 @@ struct IncomingSnapshot {
 }
 
 impl Snapshots {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(super) fn new(group: GroupId, seed: u64) -> Self {
         let last_id = seed << 32;
         let (outgoing, wanted) = (BTreeMap::new(), BTreeMap::new());
         let fetching = BTreeSet::new();
         Self {
+            group,
             last_id,
             outgoing,
             wanted,
@@ -117,8 +120,208 @@ impl Snapshots {
         }
     }
 
-    pub(super) fn is_recording(&self) -> bool {
-        self.recording
+    pub(super) fn execute(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        raft: &mut Group,
+        effect: SnapshotEffect,
+        out: &mut Output,
+    ) {
+        match effect {
+            SnapshotEffect::Read { to, snapshot, offset, bytes_max } => {
+                let wanted = ChunkRead { snapshot, offset, bytes_max };
+                if self.wanted.insert(to, wanted).is_none() {
+                    let is_continuation = snapshot.is_some();
+                    out.chunks.push(ChunkRequest { group: self.group, to, is_continuation });
+                }
+            }
+            SnapshotEffect::Release { to } => self.release(engine, to),
+            SnapshotEffect::Stage { snapshot, offset, data } => {
+                self.stage(engine, raft, &snapshot, offset, data);
+            }
+            SnapshotEffect::Install { snapshot } => self.install(engine, raft, snapshot, out),
+            SnapshotEffect::Discard => {
+                self.incoming = None;
+                engine.discard_staged(self.group);
+            }
+            SnapshotEffect::Spill { previous, entries } => {
+                out.spills.push((self.group, SpillRequest::Append { previous, entries }));
+            }
+            SnapshotEffect::ReadSpilled { to, after } => {
+                out.spills.push((self.group, SpillRequest::Read { to, after }));
+            }
+        }
+    }
+
+    /// Requests the chunks again that waited for the disk.
+    pub(super) fn retry_chunks(&mut self, out: &mut Output) {
+        for to in std::mem::take(&mut self.fetching) {
+            if self.wanted.contains_key(&to) {
+                out.chunks.push(ChunkRequest { group: self.group, to, is_continuation: true });
+            }
+        }
+    }
+
+    /// See [`Replica::send_chunk`](crate::Replica::send_chunk).
+    pub(super) fn send_chunk(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        raft: &mut Group,
+        machine: &Machine,
+        now: Monotonic,
+        to: ReplicaId,
+        round_trip: Duration,
+    ) -> usize {
+        let Some(wanted) = self.wanted.remove(&to) else { return 0 };
+        if let Some(outgoing) = self.outgoing.get_mut(&to) {
+            outgoing.adapt(now, wanted.offset, round_trip);
+        }
+        match self.read_chunk(engine, machine, to, wanted) {
+            Ok(ChunkResult::Waits) => {
+                self.wanted.insert(to, wanted);
+                self.fetching.insert(to);
+                0
+            }
+            Ok(ChunkResult::Read(meta, chunk, last)) => {
+                let bytes = chunk.len();
+                if let Some(outgoing) = self.outgoing.get_mut(&to) {
+                    outgoing.sent_at.get_or_insert(now);
+                }
+                raft.handle_snapshot_chunk(now, to, meta, wanted.offset, chunk, last);
+                bytes
+            }
+            Ok(ChunkResult::Gone) | Err(_) => {
+                self.release(engine, to);
+                raft.handle_snapshot_failed(now, to);
+                0
+            }
+        }
+    }
+
+    fn read_chunk(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        machine: &Machine,
+        to: ReplicaId,
+        wanted: ChunkRead,
+    ) -> Result<ChunkResult, EngineError> {
+        let ChunkRead { snapshot, offset, bytes_max } = wanted;
+        let is_new = |outgoing: &OutgoingSnapshot| outgoing.sent.1.is_empty();
+        if snapshot.is_none() && !self.outgoing.get(&to).is_some_and(is_new) {
+            self.release(engine, to);
+            let outgoing = self.begin_outgoing(engine, machine)?;
+            self.outgoing.insert(to, outgoing);
+        }
+        let outgoing = self.outgoing.get_mut(&to);
+        match outgoing.filter(|outgoing| snapshot.is_none_or(|id| id == outgoing.meta.id)) {
+            Some(outgoing) => {
+                let bytes_max = bytes_max.saturating_mul(1 << outgoing.doublings);
+                outgoing.chunk(engine, offset, bytes_max)
+            }
+            None => Ok(ChunkResult::Gone),
+        }
+    }
+
+    fn begin_outgoing(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        machine: &Machine,
+    ) -> Result<OutgoingSnapshot, EngineError> {
+        let (snapshot, applied) = engine.snapshot(self.group)?;
+        self.last_id += 1;
+        let meta = SnapshotMeta {
+            id: SnapshotId(self.last_id),
+            position: applied.into(),
+            configuration: machine.configuration().clone(),
+        };
+        Ok(OutgoingSnapshot {
+            meta,
+            engine: snapshot,
+            sent: (0, Bytes::new()),
+            next: Next::Unread,
+            sent_at: None,
+            doublings: 0,
+        })
+    }
+
+    fn release(&mut self, engine: &mut dyn StorageEngine, to: ReplicaId) {
+        self.wanted.remove(&to);
+        if let Some(outgoing) = self.outgoing.remove(&to) {
+            engine.release_snapshot(outgoing.engine);
+        }
+    }
+
+    pub(super) fn release_all(&mut self, engine: &mut dyn StorageEngine) {
+        self.wanted.clear();
+        self.fetching.clear();
+        for (_, outgoing) in std::mem::take(&mut self.outgoing) {
+            engine.release_snapshot(outgoing.engine);
+        }
+    }
+
+    fn stage(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        raft: &mut Group,
+        snapshot: &SnapshotMeta,
+        offset: u64,
+        data: Bytes,
+    ) {
+        let id = snapshot.id;
+        if offset == 0 {
+            let (parts, waits) = (Vec::new(), false);
+            self.incoming = Some(IncomingSnapshot { id, parts, bytes: 0, waits });
+        }
+        let incoming = self.incoming.as_mut();
+        match incoming.filter(|incoming| incoming.id == id && incoming.bytes == offset) {
+            Some(incoming) => {
+                incoming.bytes += data.len() as u64;
+                if engine.blocks() {
+                    engine.stage(self.group, data, offset == 0);
+                    incoming.waits = true;
+                    self.continue_staging(engine, raft);
+                } else {
+                    incoming.parts.push(data);
+                    raft.handle_staged(id);
+                }
+            }
+            None => raft.handle_staging_failed(id),
+        }
+    }
+
+    /// Acknowledges the last part once the engine can take the next one.
+    pub(super) fn continue_staging(&mut self, engine: &dyn StorageEngine, raft: &mut Group) {
+        let incoming = self.incoming.as_mut();
+        let Some(incoming) = incoming.filter(|incoming| incoming.waits) else { return };
+        let id = incoming.id;
+        match engine.staging(self.group) {
+            Staging::Busy => {}
+            Staging::Ready => {
+                incoming.waits = false;
+                raft.handle_staged(id);
+            }
+            Staging::Failed => {
+                self.lacked_space = true;
+                self.incoming = None;
+                raft.handle_staging_failed(id);
+            }
+        }
+    }
+
+    fn install(
+        &mut self,
+        engine: &dyn StorageEngine,
+        raft: &mut Group,
+        snapshot: SnapshotMeta,
+        out: &mut Output,
+    ) {
+        match self.incoming.take().filter(|incoming| incoming.id == snapshot.id) {
+            Some(incoming) => {
+                let stream = (!engine.blocks()).then_some(incoming.parts);
+                out.installs.push(Install { group: self.group, snapshot, stream });
+            }
+            None => raft.handle_staging_failed(snapshot.id),
+        }
     }
 }
 
@@ -182,38 +385,6 @@ impl OutgoingSnapshot {
 }
 
 impl Replica {
-    pub(super) fn execute_snapshot(
-        &mut self,
-        engine: &mut dyn StorageEngine,
-        effect: SnapshotEffect,
-        out: &mut Output,
-    ) {
-        match effect {
-            SnapshotEffect::Read { to, snapshot, offset, bytes_max } => {
-                let wanted = ChunkRead { snapshot, offset, bytes_max };
-                if self.snapshots.wanted.insert(to, wanted).is_none() {
-                    let is_continuation = snapshot.is_some();
-                    out.chunks.push(ChunkRequest { group: self.group, to, is_continuation });
-                }
-            }
-            SnapshotEffect::Release { to } => self.release(engine, to),
-            SnapshotEffect::Stage { snapshot, offset, data } => {
-                self.stage(engine, &snapshot, offset, data);
-            }
-            SnapshotEffect::Install { snapshot } => self.install(engine, snapshot, out),
-            SnapshotEffect::Discard => {
-                self.snapshots.incoming = None;
-                engine.discard_staged(self.group);
-            }
-            SnapshotEffect::Spill { previous, entries } => {
-                out.spills.push((self.group, SpillRequest::Append { previous, entries }));
-            }
-            SnapshotEffect::ReadSpilled { to, after } => {
-                out.spills.push((self.group, SpillRequest::Read { to, after }));
-            }
-        }
-    }
-
     /// Handles the loss of the spilled entries. Returns the peers whose snapshots begin again.
     pub fn handle_spill_lost(&mut self, now: Monotonic) -> Vec<ReplicaId> {
         let now = self.advance(now);
@@ -230,170 +401,6 @@ impl Replica {
     ) {
         let now = self.advance(now);
         self.raft.handle_spilled(now, to, after, spilled);
-    }
-
-    /// Requests the chunks again that waited for the disk.
-    pub(super) fn retry_chunks(&mut self, out: &mut Output) {
-        for to in std::mem::take(&mut self.snapshots.fetching) {
-            if self.snapshots.wanted.contains_key(&to) {
-                out.chunks.push(ChunkRequest { group: self.group, to, is_continuation: true });
-            }
-        }
-    }
-
-    /// Reads a chunk that [`Output::chunks`] requested; the next poll sends it. Returns its length,
-    /// or 0 if it is no longer needed, waits for the disk, or cannot be read. `round_trip` is the
-    /// time to the peer and back; zero if it is near or not known.
-    pub fn send_chunk(
-        &mut self,
-        engine: &mut dyn StorageEngine,
-        now: Monotonic,
-        to: ReplicaId,
-        round_trip: Duration,
-    ) -> usize {
-        let now = self.advance(now);
-        let Some(wanted) = self.snapshots.wanted.remove(&to) else { return 0 };
-        if let Some(outgoing) = self.snapshots.outgoing.get_mut(&to) {
-            outgoing.adapt(now, wanted.offset, round_trip);
-        }
-        match self.read_chunk(engine, to, wanted) {
-            Ok(ChunkResult::Waits) => {
-                self.snapshots.wanted.insert(to, wanted);
-                self.snapshots.fetching.insert(to);
-                0
-            }
-            Ok(ChunkResult::Read(meta, chunk, last)) => {
-                let bytes = chunk.len();
-                if let Some(outgoing) = self.snapshots.outgoing.get_mut(&to) {
-                    outgoing.sent_at.get_or_insert(now);
-                }
-                self.raft.handle_snapshot_chunk(now, to, meta, wanted.offset, chunk, last);
-                bytes
-            }
-            Ok(ChunkResult::Gone) | Err(_) => {
-                self.release(engine, to);
-                self.raft.handle_snapshot_failed(now, to);
-                0
-            }
-        }
-    }
-
-    fn read_chunk(
-        &mut self,
-        engine: &mut dyn StorageEngine,
-        to: ReplicaId,
-        wanted: ChunkRead,
-    ) -> Result<ChunkResult, EngineError> {
-        let ChunkRead { snapshot, offset, bytes_max } = wanted;
-        let is_new = |outgoing: &OutgoingSnapshot| outgoing.sent.1.is_empty();
-        if snapshot.is_none() && !self.snapshots.outgoing.get(&to).is_some_and(is_new) {
-            self.release(engine, to);
-            let outgoing = self.begin_outgoing(engine)?;
-            self.snapshots.outgoing.insert(to, outgoing);
-        }
-        let outgoing = self.snapshots.outgoing.get_mut(&to);
-        match outgoing.filter(|outgoing| snapshot.is_none_or(|id| id == outgoing.meta.id)) {
-            Some(outgoing) => {
-                let bytes_max = bytes_max.saturating_mul(1 << outgoing.doublings);
-                outgoing.chunk(engine, offset, bytes_max)
-            }
-            None => Ok(ChunkResult::Gone),
-        }
-    }
-
-    fn begin_outgoing(
-        &mut self,
-        engine: &mut dyn StorageEngine,
-    ) -> Result<OutgoingSnapshot, EngineError> {
-        let (snapshot, applied) = engine.snapshot(self.group)?;
-        self.snapshots.last_id += 1;
-        let meta = SnapshotMeta {
-            id: SnapshotId(self.snapshots.last_id),
-            position: applied.into(),
-            configuration: self.state.machine.configuration().clone(),
-        };
-        Ok(OutgoingSnapshot {
-            meta,
-            engine: snapshot,
-            sent: (0, Bytes::new()),
-            next: Next::Unread,
-            sent_at: None,
-            doublings: 0,
-        })
-    }
-
-    fn release(&mut self, engine: &mut dyn StorageEngine, to: ReplicaId) {
-        self.snapshots.wanted.remove(&to);
-        if let Some(outgoing) = self.snapshots.outgoing.remove(&to) {
-            engine.release_snapshot(outgoing.engine);
-        }
-    }
-
-    /// Releases all outgoing snapshots, because the replica stops or is no longer leader.
-    pub fn release_snapshots(&mut self, engine: &mut dyn StorageEngine) {
-        self.snapshots.wanted.clear();
-        self.snapshots.fetching.clear();
-        for (_, outgoing) in std::mem::take(&mut self.snapshots.outgoing) {
-            engine.release_snapshot(outgoing.engine);
-        }
-    }
-
-    fn stage(
-        &mut self,
-        engine: &mut dyn StorageEngine,
-        snapshot: &SnapshotMeta,
-        offset: u64,
-        data: Bytes,
-    ) {
-        let id = snapshot.id;
-        if offset == 0 {
-            let (parts, waits) = (Vec::new(), false);
-            self.snapshots.incoming = Some(IncomingSnapshot { id, parts, bytes: 0, waits });
-        }
-        let incoming = self.snapshots.incoming.as_mut();
-        match incoming.filter(|incoming| incoming.id == id && incoming.bytes == offset) {
-            Some(incoming) => {
-                incoming.bytes += data.len() as u64;
-                if engine.blocks() {
-                    engine.stage(self.group, data, offset == 0);
-                    incoming.waits = true;
-                    self.continue_staging(engine);
-                } else {
-                    incoming.parts.push(data);
-                    self.raft.handle_staged(id);
-                }
-            }
-            None => self.raft.handle_staging_failed(id),
-        }
-    }
-
-    /// Acknowledges the last part once the engine can take the next one.
-    pub(super) fn continue_staging(&mut self, engine: &dyn StorageEngine) {
-        let incoming = self.snapshots.incoming.as_mut();
-        let Some(incoming) = incoming.filter(|incoming| incoming.waits) else { return };
-        let id = incoming.id;
-        match engine.staging(self.group) {
-            Staging::Busy => {}
-            Staging::Ready => {
-                incoming.waits = false;
-                self.raft.handle_staged(id);
-            }
-            Staging::Failed => {
-                self.snapshots.lacked_space = true;
-                self.snapshots.incoming = None;
-                self.raft.handle_staging_failed(id);
-            }
-        }
-    }
-
-    fn install(&mut self, engine: &dyn StorageEngine, snapshot: SnapshotMeta, out: &mut Output) {
-        match self.snapshots.incoming.take().filter(|incoming| incoming.id == snapshot.id) {
-            Some(incoming) => {
-                let stream = (!engine.blocks()).then_some(incoming.parts);
-                out.installs.push(Install { group: self.group, snapshot, stream });
-            }
-            None => self.raft.handle_staging_failed(snapshot.id),
-        }
     }
 
     /// Whether the engine had no space for an incoming snapshot since the last call.
@@ -425,7 +432,7 @@ impl Replica {
         let initial = snapshot.configuration.clone();
         self.state.machine =
             Machine::open(engine, self.group, initial, self.levels.known, self.seed)?;
-        self.survey = super::Survey::default();
+        self.survey = Survey::default();
         if *self.state.machine.configuration() != snapshot.configuration {
             return Err(differs("another configuration"));
         }
@@ -452,5 +459,24 @@ impl Replica {
         self.raft.handle_installed(id);
         // The clock may have followed time stamps of the removed entries.
         self.reset_clock();
+    }
+
+    /// Reads a chunk that [`Output::chunks`] requested; the next poll sends it. Returns its length,
+    /// or 0 if it is no longer needed, waits for the disk, or cannot be read. `round_trip` is the
+    /// time to the peer and back; zero if it is near or not known.
+    pub fn send_chunk(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        now: Monotonic,
+        to: ReplicaId,
+        round_trip: Duration,
+    ) -> usize {
+        let now = self.advance(now);
+        self.snapshots.send_chunk(engine, &mut self.raft, &self.state.machine, now, to, round_trip)
+    }
+
+    /// Releases all outgoing snapshots, because the replica stops or is no longer leader.
+    pub fn release_snapshots(&mut self, engine: &mut dyn StorageEngine) {
+        self.snapshots.release_all(engine);
     }
 }

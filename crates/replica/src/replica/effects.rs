@@ -72,7 +72,7 @@ impl Replica {
             has_rewritten = self.state.machine.rewritten_bytes > 0;
         }
         self.reads.confirm_all(reads.into_iter(), self.raft.applied(), &mut out.reads);
-        self.fail_reads(&reads_lost, out);
+        self.reads.fail(&reads_lost, out);
         if let Some((role, term)) = role {
             out.roles.push((self.group, role, term));
             if role != Role::Leader {

@@ -46,6 +46,7 @@ use leadership::Leadership;
 use locking::Locking;
 pub use log_size::LogSize;
 pub use milestones::Milestones;
+use quiesce::Quiescence;
 pub use reads::ProbeOutcome;
 use reads::Reads;
 pub use redis_reader::{BlockingReads, Reading, RedisReader, SnapshotPage};
@@ -180,10 +181,7 @@ pub struct Replica {
     now: Monotonic,
     /// Random number that clients do not know.
     seed: u64,
-    /// End of the lease that this node granted to the leader's node while the group was quiesced.
-    promised: Monotonic,
-    /// When the last message of the group, or heartbeat of its leader's node, arrived.
-    heard: Monotonic,
+    quiescence: Quiescence,
     fetches: Fetches,
 }
 
@@ -256,8 +254,7 @@ impl Replica {
             stamped: now,
             now,
             seed: config.seed,
-            promised: Monotonic(0),
-            heard: now,
+            quiescence: Quiescence::new(now),
             fetches: Fetches::default(),
         };
         replica.follow_stamps();
@@ -346,10 +343,7 @@ impl Replica {
     /// Handles a message of another replica.
     pub fn handle_message(&mut self, now: Monotonic, message: Message) {
         let now = self.advance(now);
-        self.heard = now;
-        if !quiesce::may_be_late(&message) {
-            self.handle_wake(now);
-        }
+        self.quiescence.handle_message(&mut self.raft, now, &message);
         let (from, commit) = (message.from.node(), self.raft.commit());
         self.raft.handle_message(now, message);
         if self.raft.commit() > commit {
@@ -427,9 +421,14 @@ impl Replica {
         now: Monotonic,
     ) -> Result<(), MachineError> {
         let now = self.advance(now);
-        self.wake_if_isolated(now);
+        self.quiescence.wake_if_isolated(&mut self.raft, now);
         self.raft.handle_tick(now);
-        self.send_probes(now);
+        self.reads.send_probes(
+            &mut self.raft,
+            &self.quiescence,
+            now,
+            self.state.machine.is_primary(),
+        );
         self.locking.expire(now);
         self.tick_expiry(engine, now)
     }

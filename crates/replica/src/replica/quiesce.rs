@@ -10,11 +10,54 @@
 
 use std::time::Duration;
 
-use ringfort_raft::{Body, Message};
+use ringfort_raft::{Body, Group, Message};
 use ringfort_types::{Monotonic, ReplicaId, Term};
 
 use super::Replica;
 use super::leadership::Leadership;
+
+/// What a follower knows about its leader while no messages of the group arrive.
+#[derive(Debug)]
+pub(super) struct Quiescence {
+    /// End of the lease that this node granted to the leader's node while the group was quiesced.
+    promised: Monotonic,
+    /// When the last message of the group, or heartbeat of its leader's node, arrived.
+    heard: Monotonic,
+}
+
+impl Quiescence {
+    pub(super) fn new(now: Monotonic) -> Self {
+        Self { promised: Monotonic(0), heard: now }
+    }
+
+    /// Wakes the group before the group gets a message.
+    pub(super) fn handle_message(&mut self, raft: &mut Group, now: Monotonic, message: &Message) {
+        self.heard = now;
+        if !may_be_late(message) {
+            self.wake(raft, now);
+        }
+    }
+
+    /// A heartbeat of the leader's node has covered the group.
+    pub(super) fn handle_heartbeat(&mut self, now: Monotonic, lease: Duration) {
+        self.heard = now;
+        self.promised = self.promised.max(now + lease);
+    }
+
+    /// Wakes a follower that has heard neither from its group nor from its leader's node.
+    pub(super) fn wake_if_isolated(&self, raft: &mut Group, now: Monotonic) {
+        if raft.is_quiesced() && !raft.leads() && now.since(self.heard) >= raft.leader_silence_max()
+        {
+            self.wake(raft, now);
+        }
+    }
+
+    pub(super) fn wake(&self, raft: &mut Group, now: Monotonic) {
+        if raft.is_quiesced() {
+            raft.handle_wake(now, self.promised);
+        }
+    }
+}
 
 impl Replica {
     /// See [`ringfort_raft::Group::set_absent`].
@@ -53,8 +96,7 @@ impl Replica {
         let now = self.advance(now);
         let follows = self.raft.handle_coalesced_heartbeat(now, leader, term, lease);
         if follows {
-            self.heard = now;
-            self.promised = self.promised.max(now + lease);
+            self.quiescence.handle_heartbeat(now, lease);
             if self.raft.is_quiesced() {
                 // A quiesced replica has applied everything that is committed.
                 self.reads.refresh(sent_after);
@@ -96,28 +138,16 @@ impl Replica {
         self.raft.handle_disconnected(now, member);
     }
 
-    /// Wakes a follower that has heard neither from its group nor from its leader's node.
-    pub(super) fn wake_if_isolated(&mut self, now: Monotonic) {
-        if self.raft.is_quiesced()
-            && !self.raft.leads()
-            && now.since(self.heard) >= self.raft.leader_silence_max()
-        {
-            self.handle_wake(now);
-        }
-    }
-
     /// Wakes a quiesced group, because there is something to do or one of its nodes may have
     /// failed.
     pub fn handle_wake(&mut self, now: Monotonic) {
         let now = self.advance(now);
-        if self.raft.is_quiesced() {
-            self.raft.handle_wake(now, self.promised);
-        }
+        self.quiescence.wake(&mut self.raft, now);
     }
 }
 
 /// Whether a message may have been sent before the group quiesced. Such a message does not wake it.
-pub(super) fn may_be_late(message: &Message) -> bool {
+fn may_be_late(message: &Message) -> bool {
     matches!(
         message.body,
         Body::Quiesce { .. } | Body::AppendAck { .. } | Body::HeartbeatAck { .. }

@@ -12,15 +12,16 @@
 //! fail. For a quiesced group, heartbeats between nodes replace probes.
 //!
 //! A linearizable read that waits for a probe uses times only to tell which of the two came first,
-//! so a clock that has stopped does no harm. [`Replica::handle_read_arrival`] decides a tie.
+//! so a clock that has stopped does no harm. [`Reads::handle_arrival`] decides a tie.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use ringfort_raft::{ReadId, ReadReady};
+use ringfort_raft::{Group, ProposeError, ReadId, ReadReady};
 use ringfort_types::{Index, Monotonic};
 
 use super::Replica;
+use super::quiesce::Quiescence;
 use crate::interface::{Output, Ticket};
 
 /// A probe without an answer after this time may be lost, and another one can be sent. A late answer
@@ -64,11 +65,6 @@ pub(super) struct Reads {
 }
 
 impl Reads {
-    fn next(&mut self) -> ReadId {
-        self.last += 1;
-        ReadId(self.last)
-    }
-
     fn take(&mut self, id: ReadId) -> Option<Ticket> {
         let position = self.waiting.iter().position(|(read, _)| *read == id)?;
         self.waiting.remove(position).map(|(_, ticket)| ticket)
@@ -136,6 +132,88 @@ impl Reads {
     pub(super) fn refresh(&mut self, before: Option<Monotonic>) {
         self.fresh = self.fresh.max(before);
     }
+
+    pub(super) fn enqueue(
+        &mut self,
+        raft: &mut Group,
+        quiescence: &Quiescence,
+        now: Monotonic,
+        ticket: Ticket,
+    ) -> Result<(), ProposeError> {
+        let id = self.begin(raft, quiescence, now)?;
+        self.waiting.push_back((id, ticket));
+        Ok(())
+    }
+
+    fn begin(
+        &mut self,
+        raft: &mut Group,
+        quiescence: &Quiescence,
+        now: Monotonic,
+    ) -> Result<ReadId, ProposeError> {
+        if raft.wakes_for_reads() {
+            quiescence.wake(raft, now);
+        }
+        self.last += 1;
+        let id = ReadId(self.last);
+        raft.read(now, id).map(|()| id)
+    }
+
+    /// See [`Replica::handle_read_arrival`](crate::Replica::handle_read_arrival).
+    pub(super) fn handle_arrival(&mut self, now: Monotonic) {
+        let before = Monotonic(now.0.saturating_sub(1));
+        self.arrived = self.arrived.max(now);
+        let probes = self.probes.iter_mut().map(|(_, sent)| sent);
+        let answered = self.answered.iter_mut().map(|(_, sent)| sent);
+        for sent in probes.chain(answered).chain(&mut self.fresh) {
+            *sent = before.min(*sent);
+        }
+    }
+
+    pub(super) fn probe(
+        &mut self,
+        raft: &mut Group,
+        quiescence: &Quiescence,
+        now: Monotonic,
+    ) -> ProbeOutcome {
+        if self.awaits_probe(now, !raft.wakes_for_reads()) {
+            return ProbeOutcome::Waiting;
+        }
+        let Ok(id) = self.begin(raft, quiescence, now) else { return ProbeOutcome::NoLeader };
+        if self.probes.len() == PROBES_MAX {
+            self.probes.remove(0);
+        }
+        self.probes.push((id, now));
+        ProbeOutcome::Sent
+    }
+
+    /// Sends periodic probes from a follower while entries arrive.
+    pub(super) fn send_probes(
+        &mut self,
+        raft: &mut Group,
+        quiescence: &Quiescence,
+        now: Monotonic,
+        is_primary: bool,
+    ) {
+        let applied = raft.applied();
+        let wanted = |index| index < applied || self.fresh.is_none();
+        let every = if is_primary { PROBE_EVERY } else { MIRROR_PROBE_EVERY };
+        let is_due = |(at, index)| wanted(index) && now.since(at) >= every;
+        if !raft.is_quiesced()
+            && raft.followed_leader().is_some()
+            && self.kept.is_none_or(is_due)
+            && self.probe(raft, quiescence, now) == ProbeOutcome::Sent
+        {
+            self.kept = Some((now, applied));
+        }
+    }
+
+    pub(super) fn fail(&mut self, lost: &[ReadId], out: &mut Output) {
+        for id in lost {
+            self.probes.retain(|(probe, _)| probe != id);
+            out.lost.extend(self.take(*id));
+        }
+    }
 }
 
 impl Replica {
@@ -146,70 +224,22 @@ impl Replica {
         // Use the current time, not that of the last call: the process may have been paused, and
         // the lease may have expired.
         let now = self.advance(now);
-        let id = self.begin_read(now);
-        match self.raft.read(now, id) {
-            Ok(()) => self.reads.waiting.push_back((id, ticket)),
-            Err(error) => self.refused.push((ticket, error)),
+        if let Err(error) = self.reads.enqueue(&mut self.raft, &self.quiescence, now, ticket) {
+            self.refused.push((ticket, error));
         }
-    }
-
-    fn begin_read(&mut self, now: Monotonic) -> ReadId {
-        if self.raft.wakes_for_reads() {
-            self.handle_wake(now);
-        }
-        self.reads.next()
     }
 
     /// Handles the arrival of a read that waits until the replica is [current](crate::Freshness::is_current) for `now`. The probes so far are older
     /// than the read, even if the clock has shown the same time for them.
     pub fn handle_read_arrival(&mut self, now: Monotonic) {
         self.advance(now);
-        let (reads, before) = (&mut self.reads, Monotonic(now.0.saturating_sub(1)));
-        reads.arrived = reads.arrived.max(now);
-        let probes = reads.probes.iter_mut().map(|(_, sent)| sent);
-        let answered = reads.answered.iter_mut().map(|(_, sent)| sent);
-        for sent in probes.chain(answered).chain(&mut reads.fresh) {
-            *sent = before.min(*sent);
-        }
+        self.reads.handle_arrival(now);
     }
 
     /// Sends a probe to the leader. Its answer updates [`Freshness::staleness`](crate::Freshness::staleness) and
     /// [`Freshness::is_current`](crate::Freshness::is_current).
     pub fn probe(&mut self, now: Monotonic) -> ProbeOutcome {
         let now = self.advance(now);
-        if self.reads.awaits_probe(now, !self.raft.wakes_for_reads()) {
-            return ProbeOutcome::Waiting;
-        }
-        let id = self.begin_read(now);
-        if self.raft.read(now, id).is_err() {
-            return ProbeOutcome::NoLeader;
-        }
-        if self.reads.probes.len() == PROBES_MAX {
-            self.reads.probes.remove(0);
-        }
-        self.reads.probes.push((id, now));
-        ProbeOutcome::Sent
-    }
-
-    /// Sends periodic probes from a follower while entries arrive.
-    pub(super) fn send_probes(&mut self, now: Monotonic) {
-        let applied = self.raft.applied();
-        let wanted = |index| index < applied || self.reads.fresh.is_none();
-        let every = if self.state.machine.is_primary() { PROBE_EVERY } else { MIRROR_PROBE_EVERY };
-        let is_due = |(at, index)| wanted(index) && now.since(at) >= every;
-        if !self.raft.is_quiesced()
-            && self.raft.followed_leader().is_some()
-            && self.reads.kept.is_none_or(is_due)
-            && self.probe(now) == ProbeOutcome::Sent
-        {
-            self.reads.kept = Some((now, applied));
-        }
-    }
-
-    pub(super) fn fail_reads(&mut self, lost: &[ReadId], out: &mut Output) {
-        for id in lost {
-            self.reads.probes.retain(|(probe, _)| probe != id);
-            out.lost.extend(self.reads.take(*id));
-        }
+        self.reads.probe(&mut self.raft, &self.quiescence, now)
     }
 }

@@ -33,12 +33,13 @@
 //! Time that no mark covers, such as that of a power loss, is added when a new leader counts the
 //! [downtime](super::downtime).
 
-use ringfort_raft::Position;
+use ringfort_raft::{Group, Position};
 use ringfort_types::{Entry, FeatureLevel, HardState, Monotonic, ShardTime, Term};
 
-use super::Replica;
 use super::leadership::Leadership;
+use super::witness::Witness;
 use crate::command::PayloadReader;
+use crate::machine::Machine;
 
 /// The state of a replica's clock, and the end of the log that it refers to. Marks are comparable
 /// until the machine is rebooted.
@@ -66,12 +67,17 @@ pub(super) struct ShardClock {
     /// The last term in which this replica was leader, while the clock continues from its own time
     /// stamps.
     led: Term,
+    /// The log position of the newest [`ClockMark`].
+    marked: Position,
+    /// The time stamp of the last entry with downtime that was in the log.
+    pub(super) outage_end: ShardTime,
 }
 
 impl ShardClock {
     /// A clock that starts at the newest applied time stamp.
     pub(super) fn new(stamp: ShardTime, now: Monotonic) -> Self {
-        Self { upto: Position::default(), newest: stamp, stamp, since: now, led: Term(0) }
+        let (upto, marked, outage_end) = Default::default();
+        Self { upto, newest: stamp, stamp, since: now, led: Term(0), marked, outage_end }
     }
 
     /// The shard's time now. The time that an entry needed to arrive counts as not passed, so the
@@ -86,23 +92,18 @@ impl ShardClock {
             (self.stamp, self.since) = (time, now);
         }
     }
-}
 
-impl Replica {
-    /// A mark to save, if the log has grown since the last one. Returned only while keys or queues have
-    /// deadlines or answers are remembered, and when the log up to the mark is durable.
-    pub fn clock_mark(&mut self) -> Option<ClockMark> {
-        let is_wanted =
-            self.state.machine.awaits_time() || self.state.machine.next_forget().is_some();
-        let index = self.raft.durable();
+    /// See [`Replica::clock_mark`](crate::Replica::clock_mark).
+    pub(super) fn mark(&mut self, raft: &Group, machine: &Machine) -> Option<ClockMark> {
+        let is_wanted = machine.awaits_time() || machine.next_forget().is_some();
+        let index = raft.durable();
         // Under load, the end of the log is never durable. The only voter does not need that.
-        let is_possible =
-            index == self.raft.last().index || self.raft.leads() && self.raft.is_only_voter();
+        let is_possible = index == raft.last().index || raft.leads() && raft.is_only_voter();
         if !is_wanted || !is_possible {
             return None;
         }
-        let upto = Position { term: self.raft.term_at(index)?, index };
-        let ShardClock { stamp, since, .. } = self.state.clock;
+        let upto = Position { term: raft.term_at(index)?, index };
+        let Self { stamp, since, .. } = *self;
         (std::mem::replace(&mut self.marked, upto) != upto).then_some(ClockMark {
             upto,
             stamp,
@@ -111,71 +112,91 @@ impl Replica {
     }
 
     /// Continues from the clock of an earlier process, if the log has no later time stamp of another clock.
-    pub(super) fn resume_clock(&mut self, mark: &ClockMark, restored: &HardState) {
+    pub(super) fn resume(
+        &mut self,
+        raft: &Group,
+        now: Monotonic,
+        mark: &ClockMark,
+        restored: &HardState,
+    ) {
         let ClockMark { upto, stamp, since } = *mark;
         // A leader's clock runs evenly through its term, so it does not matter how far the log has gone on.
-        let has_led = restored.term == upto.term
-            && restored.vote == Some(self.raft.id())
-            && self.raft.is_only_voter();
+        let has_led =
+            restored.term == upto.term && restored.vote == Some(raft.id()) && raft.is_only_voter();
         let ends_there = || {
-            self.raft.term_at(upto.index) == Some(upto.term)
-                && self
-                    .raft
+            raft.term_at(upto.index) == Some(upto.term)
+                && raft
                     .entries_from(upto.index.next())
                     .iter()
                     .all(|entry| header_of(entry).is_none())
         };
-        let is_later = stamp.advanced_by(self.now.since(since)) >= self.state.clock.now(self.now);
+        let is_later = stamp.advanced_by(now.since(since)) >= self.now(now);
         if is_later && (has_led || ends_there()) {
-            (self.state.clock.stamp, self.state.clock.since) = (stamp, since);
+            (self.stamp, self.since) = (stamp, since);
         }
     }
 
     /// Starts the clock again from the applied state, which a snapshot has replaced.
-    pub(super) fn reset_clock(&mut self) {
-        self.state.clock = ShardClock::new(self.state.machine.time(), self.now);
-        self.time.witness.handle_old(self.raft.leader().term, self.state.machine.time());
+    pub(super) fn reset(
+        &mut self,
+        raft: &Group,
+        machine: &Machine,
+        witness: &mut Witness,
+        now: Monotonic,
+    ) {
+        *self = Self {
+            marked: self.marked,
+            outage_end: self.outage_end,
+            ..Self::new(machine.time(), now)
+        };
+        witness.handle_old(raft.leader().term, machine.time());
     }
 
     /// Follows the time stamps that were added to the log since the last call.
-    pub(super) fn follow_stamps(&mut self) {
-        if self.raft.leads() {
-            self.state.clock.led = self.raft.leader().term;
+    pub(super) fn follow_stamps(
+        &mut self,
+        raft: &Group,
+        machine: &Machine,
+        witness: &mut Witness,
+        now: Monotonic,
+    ) {
+        if raft.leads() {
+            self.led = raft.leader().term;
             return;
         }
-        let last = self.raft.last();
-        let ShardClock { upto, newest, led, .. } = self.state.clock;
+        let last = raft.last();
+        let Self { upto, newest, led, .. } = *self;
         if last == upto {
             return;
         }
         // If examined entries were replaced, start again from the applied state.
-        let applied = self.raft.applied();
-        let continues = upto.index > applied && self.raft.term_at(upto.index) == Some(upto.term);
+        let applied = raft.applied();
+        let continues = upto.index > applied && raft.term_at(upto.index) == Some(upto.term);
         let (from, known) = match continues {
             true => (upto.index.next(), newest),
-            false => (applied.next(), self.state.machine.time()),
+            false => (applied.next(), machine.time()),
         };
         let mut newest = known;
         let mut came = None;
-        for entry in self.raft.entries_from(from) {
+        for entry in raft.entries_from(from) {
             let Some(PayloadReader { stamp, downtime, .. }) = header_of(&entry) else { continue };
             newest = newest.max(stamp);
             if downtime.is_some() {
-                self.time.outage_end = stamp;
+                self.outage_end = stamp;
             }
             // The clock continues from this replica's own time stamps.
             if entry.term != led {
                 came = Some(Position { term: entry.term, index: entry.index });
             }
         }
-        (self.state.clock.upto, self.state.clock.newest) = (last, newest);
+        (self.upto, self.newest) = (last, newest);
         let Some(Position { term, index }) = came else { return };
-        self.state.clock.led = Term(0);
-        (self.state.clock.stamp, self.state.clock.since) = (newest, self.now);
-        let is_of_leader = self.raft.followed_leader().is_some() && term == self.raft.leader().term;
-        match is_of_leader && index > self.raft.commit() {
-            true => self.time.witness.handle_current(self.now, term, newest),
-            false => self.time.witness.handle_old(term, newest),
+        self.led = Term(0);
+        (self.stamp, self.since) = (newest, now);
+        let is_of_leader = raft.followed_leader().is_some() && term == raft.leader().term;
+        match is_of_leader && index > raft.commit() {
+            true => witness.handle_current(now, term, newest),
+            false => witness.handle_old(term, newest),
         }
     }
 }

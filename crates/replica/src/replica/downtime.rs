@@ -12,15 +12,18 @@
 
 use std::time::Duration;
 
-use ringfort_raft::Position;
-use ringfort_types::{FeatureLevel, Index, Monotonic, ReplicaId, ShardTime, Term};
+use ringfort_raft::{Group, Position};
+use ringfort_types::{FeatureLevel, GroupId, Index, Monotonic, ReplicaId, ShardTime, Term};
 
 use super::Replica;
+use super::clock::{ClockMark, ShardClock};
 use super::leadership::Leadership;
+use super::state::AppliedState;
 use super::testimony::{AGREEMENT_MS, Testimony, Verdict};
 use super::witness::{ClockReading, Witness};
 use crate::command;
 use crate::interface::{ClockBody, ClockMessage, CountedDowntime, Output};
+use crate::machine::Machine;
 use crate::outages::Downtime;
 
 /// A shorter time without a leader is an election, and not an outage.
@@ -45,8 +48,7 @@ pub(super) struct Timekeeping {
     count: Option<Count>,
     /// The last term in which this replica has begun to serve.
     served: Term,
-    /// The time stamp of the last entry with downtime that was in the log.
-    pub(super) outage_end: ShardTime,
+
     /// No question is sent before this time.
     next_question: Monotonic,
     outbox: Vec<ClockMessage>,
@@ -60,40 +62,52 @@ struct Count {
     testimony: Testimony,
 }
 
-impl Replica {
-    /// Makes this replica count downtime. The host calls it before the first poll, and from then on carries [`Output::clock_messages`].
-    /// `has_saved` promises a call of [`Replica::handle_saved_clock`].
-    pub fn count_downtime(&mut self, confirmation: Confirmation, has_saved: bool) {
-        self.time.confirmation = Some(confirmation);
-        self.time.witness = Witness::new(has_saved);
-        if has_saved {
-            // Readings are saved only at this level. After a power loss, the node's copy of the catalog may be older.
-            self.raise_level(FeatureLevel::DOWNTIME);
-        }
+impl Timekeeping {
+    pub(super) fn begin(&mut self, confirmation: Confirmation, has_saved: bool) {
+        (self.confirmation, self.witness) = (Some(confirmation), Witness::new(has_saved));
     }
 
-    /// Takes the reading that an earlier process has saved, plus the time since. It is ignored once a leader has shown its clock.
-    pub fn handle_saved_clock(&mut self, now: Monotonic, reading: ClockReading) {
-        let now = self.advance(now);
-        self.time.witness.handle_saved(now, reading);
+    /// Whether this replica is a new leader that has not counted yet.
+    pub(super) fn is_counting(&self, raft: &Group) -> bool {
+        raft.leads() && self.served != raft.leader().term && self.confirmation.is_some()
     }
 
-    /// The reading to save for the next process. `None` until a leader has shown its clock to this process.
-    #[must_use]
-    pub fn clock_reading(&self, now: Monotonic) -> Option<ClockReading> {
-        self.time.witness.reading(now).filter(|_| self.time.witness.has_heard())
+    /// Whether the clock may include downtime that the applied state does not know as such.
+    pub(super) fn has_unapplied_downtime(
+        &self,
+        raft: &Group,
+        clock: &ShardClock,
+        machine: &Machine,
+    ) -> bool {
+        self.is_counting(raft) || clock.outage_end > machine.outages.last_end()
     }
+}
 
-    /// Handles a question or an answer of another replica.
-    pub fn handle_clock_message(&mut self, now: Monotonic, message: ClockMessage) {
-        let (now, ClockMessage { from, to, term, body }) = (self.advance(now), message);
+/// The parts of a replica that a count changes, at one moment.
+pub(super) struct Timekeeper<'a> {
+    pub(super) group: GroupId,
+    pub(super) now: Monotonic,
+    pub(super) level: FeatureLevel,
+    pub(super) machine: &'a Machine,
+    pub(super) raft: &'a mut Group,
+    pub(super) clock: &'a mut ShardClock,
+    pub(super) time: &'a mut Timekeeping,
+    /// When the leader last proposed a time stamp.
+    pub(super) stamped: &'a mut Monotonic,
+}
+
+impl Timekeeper<'_> {
+    pub(super) fn handle_message(&mut self, message: ClockMessage) {
+        let (now, ClockMessage { from, to, term, body }) = (self.now, message);
         if to != self.raft.id() {
             return;
         }
         match body {
             ClockBody::Question if self.time.witness.awaits_saved() => {}
             // The follower would take the downtime for time with a leader, and could be elected without the entry that says otherwise.
-            ClockBody::Question if self.raft.leads() && self.has_unapplied_downtime() => {}
+            ClockBody::Question
+                if self.raft.leads()
+                    && self.time.has_unapplied_downtime(self.raft, self.clock, self.machine) => {}
             ClockBody::Question => {
                 let body = ClockBody::Answer(self.time.witness.reading(now));
                 self.time.outbox.push(ClockMessage { from: to, to: from, term, body });
@@ -111,18 +125,6 @@ impl Replica {
         }
     }
 
-    /// Whether this replica is a new leader that has not counted yet.
-    pub(super) fn is_counting(&self) -> bool {
-        self.raft.leads()
-            && self.time.served != self.raft.leader().term
-            && self.time.confirmation.is_some()
-    }
-
-    /// Whether the clock may include downtime that the applied state does not know as such.
-    pub(super) fn has_unapplied_downtime(&self) -> bool {
-        self.is_counting() || self.time.outage_end > self.state.machine.outages.last_end()
-    }
-
     /// Continues the count of a leader, or keeps the witness of a follower current. Returns whether a count has ended.
     pub(super) fn keep_time(&mut self, out: &mut Output) -> bool {
         if self.time.confirmation.is_none() {
@@ -131,12 +133,11 @@ impl Replica {
         // A new leader has counted once it has shown its clock. Below the level, no follower asks for that clock.
         let hint = self.raft.leader();
         let is_led = hint.leader.is_some()
-            && (self.time.witness.follows(hint.term)
-                || self.levels.active < FeatureLevel::DOWNTIME)
-            && !self.has_unapplied_downtime();
+            && (self.time.witness.follows(hint.term) || self.level < FeatureLevel::DOWNTIME)
+            && !self.time.has_unapplied_downtime(self.raft, self.clock, self.machine);
         self.time.witness.set_led(self.now, is_led);
-        let has_ended = self.is_counting() && self.count(out);
-        if !self.is_counting() {
+        let has_ended = self.time.is_counting(self.raft) && self.count(out);
+        if !self.time.is_counting(self.raft) {
             self.time.count = None;
         }
         if let Some(leader) = self.leader_to_ask() {
@@ -155,7 +156,7 @@ impl Replica {
     }
 
     fn ask(&mut self, replicas: &[ReplicaId]) {
-        if self.now >= self.time.next_question && self.levels.active >= FeatureLevel::DOWNTIME {
+        if self.now >= self.time.next_question && self.level >= FeatureLevel::DOWNTIME {
             self.time.next_question = self.now + ASK_EVERY;
             let (from, term, body) = (self.raft.id(), self.raft.leader().term, ClockBody::Question);
             self.time.outbox.extend(replicas.iter().map(|&to| ClockMessage {
@@ -173,12 +174,12 @@ impl Replica {
         let own = self.own_verdict();
         let first = match self.time.count.as_ref().map(|it| it.first).filter(|it| it.term == term) {
             Some(first) => first,
-            None if self.levels.active < FeatureLevel::DOWNTIME => {
-                self.begin_serving(self.state.clock.now(now));
+            None if self.level < FeatureLevel::DOWNTIME => {
+                self.begin_serving(self.clock.now(now));
                 return true;
             }
             None => {
-                let is_applied = self.time.outage_end <= self.state.machine.outages.last_end();
+                let is_applied = self.clock.outage_end <= self.machine.outages.last_end();
                 if let Some(own) = own.filter(|it| is_applied && !self.is_outage(it)) {
                     self.begin_serving(own.confirmed);
                     return true;
@@ -207,7 +208,7 @@ impl Replica {
     fn own_verdict(&self) -> Option<Verdict> {
         let reading =
             self.time.witness.reading(self.now).filter(|_| self.time.witness.is_current())?;
-        let confirmed = reading.time.max(self.state.clock.now(self.now));
+        let confirmed = reading.time.max(self.clock.now(self.now));
         Some(Verdict { confirmed, highest: confirmed, led_until: Some(reading.led_until) })
     }
 
@@ -218,12 +219,8 @@ impl Replica {
         if !self.time.witness.awaits_saved() {
             testimony.add(now, self.raft.id(), self.time.witness.reading(now));
         }
-        let verdict = testimony.verdict(
-            now,
-            configuration,
-            &self.state.machine.outages,
-            self.state.clock.now(now),
-        );
+        let verdict =
+            testimony.verdict(now, configuration, &self.machine.outages, self.clock.now(now));
         let mut silent = configuration.members();
         silent.retain(|id| {
             *id != self.raft.id() && configuration.is_voter(*id) && !testimony.has(*id)
@@ -237,7 +234,7 @@ impl Replica {
 
     /// The last time at which the shard is known to have had a leader. `None`: no voter has a reading, so no downtime is counted.
     fn led_until(&self, verdict: &Verdict) -> Option<ShardTime> {
-        Some(verdict.led_until?.max(self.state.machine.time()))
+        Some(verdict.led_until?.max(self.machine.time()))
     }
 
     fn is_outage(&self, verdict: &Verdict) -> bool {
@@ -255,24 +252,21 @@ impl Replica {
         out: &mut Output,
     ) -> Option<Index> {
         let (time, is_outage) = (verdict.confirmed, self.is_outage(verdict));
-        let is_due = self
-            .state
-            .machine
-            .next_due()
-            .is_some_and(|due| due <= self.state.machine.expiry_time(time));
+        let is_due =
+            self.machine.next_due().is_some_and(|due| due <= self.machine.expiry_time(time));
         // The clock of a single voter may be ahead by less than an outage, too.
         let spares_locks =
-            has_asked && self.raft.is_only_voter() && self.state.machine.may_have_client_locks();
+            has_asked && self.raft.is_only_voter() && self.machine.may_have_client_locks();
         let needs_entry = is_outage || is_due || spares_locks;
         let Some(led_until) = self.led_until(verdict).filter(|_| needs_entry) else {
-            self.time.outage_end = self.state.machine.outages.last_end();
+            self.clock.outage_end = self.machine.outages.last_end();
             return Some(first);
         };
         let retires_clocks = has_asked && is_outage;
         let downtime = Downtime { ms: time.millis_since(led_until), retires_clocks, spares_locks };
-        let payload = command::downtime_payload(time, self.levels.active, downtime);
+        let payload = command::downtime_payload(time, self.level, downtime);
         let position = self.raft.propose(self.now, payload).ok()?;
-        (self.time.outage_end, self.stamped) = (time, self.now);
+        (self.clock.outage_end, *self.stamped) = (time, self.now);
         if is_outage {
             let disputed_ms =
                 Some(verdict.highest.millis_since(time)).filter(|ms| *ms > AGREEMENT_MS);
@@ -287,8 +281,63 @@ impl Replica {
 
     fn begin_serving(&mut self, time: ShardTime) {
         let term = self.raft.leader().term;
-        self.state.clock.advance_to(time, self.now);
+        self.clock.advance_to(time, self.now);
         self.time.witness.handle_current(self.now, term, time);
         self.time.served = term;
+    }
+}
+
+impl Replica {
+    /// Makes this replica count downtime. The host calls it before the first poll, and from then on carries [`Output::clock_messages`].
+    /// `has_saved` promises a call of [`Replica::handle_saved_clock`].
+    pub fn count_downtime(&mut self, confirmation: Confirmation, has_saved: bool) {
+        self.time.begin(confirmation, has_saved);
+        if has_saved {
+            // Readings are saved only at this level. After a power loss, the node's copy of the catalog may be older.
+            self.raise_level(FeatureLevel::DOWNTIME);
+        }
+    }
+
+    /// Takes the reading that an earlier process has saved, plus the time since. It is ignored once a leader has shown its clock.
+    pub fn handle_saved_clock(&mut self, now: Monotonic, reading: ClockReading) {
+        let now = self.advance(now);
+        self.time.witness.handle_saved(now, reading);
+    }
+
+    /// The reading to save for the next process. `None` until a leader has shown its clock to this process.
+    #[must_use]
+    pub fn clock_reading(&self, now: Monotonic) -> Option<ClockReading> {
+        self.time.witness.reading(now).filter(|_| self.time.witness.has_heard())
+    }
+
+    /// Handles a question or an answer of another replica.
+    pub fn handle_clock_message(&mut self, now: Monotonic, message: ClockMessage) {
+        self.advance(now);
+        self.timekeeper().handle_message(message);
+    }
+
+    /// A mark to save, if the log has grown since the last one. Returned only while keys or queues have
+    /// deadlines or answers are remembered, and when the log up to the mark is durable.
+    pub fn clock_mark(&mut self) -> Option<ClockMark> {
+        self.state.clock.mark(&self.raft, &self.state.machine)
+    }
+
+    #[inline]
+    pub(super) fn timekeeper(&mut self) -> Timekeeper<'_> {
+        Timekeeper {
+            group: self.group,
+            now: self.now,
+            level: self.levels.active,
+            machine: &self.state.machine,
+            raft: &mut self.raft,
+            clock: &mut self.state.clock,
+            time: &mut self.time,
+            stamped: &mut self.stamped,
+        }
+    }
+
+    pub(super) fn follow_stamps(&mut self) {
+        let AppliedState { clock, machine, .. } = &mut self.state;
+        clock.follow_stamps(&self.raft, machine, &mut self.time.witness, self.now);
     }
 }

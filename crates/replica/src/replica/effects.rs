@@ -25,8 +25,8 @@ impl Replica {
         }
         // A chunk that was read or staged causes further messages, which are sent in the same turn.
         // So does the end of a count of downtime.
-        self.keep_time(out);
-        while self.execute_effects(engine, out)? | self.keep_time(out) {}
+        self.timekeeper().keep_time(out);
+        while self.execute_effects(engine, out)? | self.timekeeper().keep_time(out) {}
         out.refused.append(&mut self.refused);
         for (ticket, reply) in self.locking.answers.drain(..) {
             out.answers.push((

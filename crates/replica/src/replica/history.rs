@@ -168,7 +168,7 @@ impl Replica {
         let is_old = extent.bytes() > 0
             && outages.postponed(extent.trimmed.oldest).advanced_by(age_max + age_max / 8) <= time;
         if !self.raft.serves()
-            || self.has_unapplied_downtime()
+            || self.time.has_unapplied_downtime(&self.raft, &self.state.clock, &self.state.machine)
             || !is_old && extent.bytes() <= bytes_max
         {
             return Ok(false);

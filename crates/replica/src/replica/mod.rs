@@ -19,8 +19,7 @@ use bytes::Bytes;
 use ringfort_engine::StorageEngine;
 use ringfort_log::Base;
 use ringfort_raft::{
-    Change, ChangeError, Config, Group, InitialState, Message, PersistId, Position, Priority,
-    ProposeError,
+    Change, ChangeError, Config, Group, InitialState, Message, PersistId, Priority, ProposeError,
 };
 use ringfort_types::{Applied, FeatureLevel, GroupId, Key, Levels, Monotonic, ReplicaId};
 
@@ -34,6 +33,7 @@ use clock::ShardClock;
 pub use command_memory::{CommandMemory, LargestPuts};
 use deferred::DeferredCommands;
 pub use downtime::Confirmation;
+use downtime::Timekeeping;
 pub use eviction::{Evictable, EvictionPlace};
 use expiry::ExpiryState;
 use fetches::Fetches;
@@ -136,9 +136,8 @@ pub struct Replica {
     raft: Group,
     state: AppliedState,
     levels: Levels,
-    time: downtime::Timekeeping,
-    /// The log position of the newest [`ClockMark`].
-    marked: Position,
+    time: Timekeeping,
+
     base: Base,
     log_size: LogSize,
     payload_bytes_target: usize,
@@ -220,8 +219,8 @@ impl Replica {
                 clock: ShardClock::new(machine.time(), now),
                 machine,
             },
-            time: downtime::Timekeeping::default(),
-            marked: Position::default(),
+            time: Timekeeping::default(),
+
             levels: config.levels,
             base: config.base,
             log_size,
@@ -259,7 +258,7 @@ impl Replica {
         };
         replica.follow_stamps();
         if let Some(mark) = &config.clock {
-            replica.resume_clock(mark, &config.hard_state);
+            replica.state.clock.resume(&replica.raft, now, mark, &config.hard_state);
         }
         Ok(replica)
     }
@@ -454,7 +453,7 @@ impl Replica {
             || !self.refused.is_empty()
             || !self.locking.answers.is_empty()
             || self.raft.has_effects()
-            || self.is_counting()
+            || self.time.is_counting(&self.raft)
     }
 
     /// Sets whether polls apply nothing, because the replica waits for its turn among those with many entries to apply.

@@ -179,7 +179,8 @@ impl Replica {
         // Later payloads of this turn may have operations of the same batch on the same key, which
         // must not overtake refused ones.
         // The time stamp of a leader that has not counted the downtime would hide that time from all replicas.
-        let too_early = self.is_counting().then_some(ProposeError::TooMuchUncommitted);
+        let too_early =
+            self.time.is_counting(&self.raft).then_some(ProposeError::TooMuchUncommitted);
         let refused = self.refusing.or(too_early).map_or(Ok(()), Err);
         match refused.and_then(|()| self.raft.propose(now, payload)) {
             Ok(position) => {

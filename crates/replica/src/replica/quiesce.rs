@@ -73,7 +73,7 @@ impl Replica {
         let due = self.state.machine.awaits_time()
             || self.state.machine.next_forget().is_some()
             || self.state.has_transactions()
-            || self.is_counting()
+            || self.time.is_counting(&self.raft)
             || !self.locking.is_idle();
         let rests = self.queue.is_empty() && self.deferred.is_empty() && self.refused.is_empty();
         self.raft.is_quiesced()

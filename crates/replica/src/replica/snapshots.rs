@@ -23,6 +23,7 @@ use ringfort_types::{Entry, GroupId, Index, Monotonic, ReplicaId};
 
 use super::Replica;
 use super::log_size::LogSize;
+use super::state::AppliedState;
 use super::survey::Survey;
 use crate::interface::{ChunkRequest, Install, Output, SpillRequest};
 use crate::machine::{Machine, MachineError};
@@ -478,5 +479,10 @@ impl Replica {
     /// Releases all outgoing snapshots, because the replica stops or is no longer leader.
     pub fn release_snapshots(&mut self, engine: &mut dyn StorageEngine) {
         self.snapshots.release_all(engine);
+    }
+
+    fn reset_clock(&mut self) {
+        let AppliedState { clock, machine, .. } = &mut self.state;
+        clock.reset(&self.raft, machine, &mut self.time.witness, self.now);
     }
 }

@@ -80,62 +80,29 @@ pub(super) struct LockedDeadlines {
     last: Option<Bytes>,
 }
 
-impl Replica {
-    /// Whether [`Self::evictable`] would not wait for the disk. Otherwise the engine begins to read.
-    pub fn fetch_evictable(
-        &self,
-        engine: &mut dyn StorageEngine,
-        after: Option<&EvictionPlace>,
-        count_max: usize,
-    ) -> bool {
-        let (after, count_max) = self.page_of_deadlines(after, count_max);
-        self.state.machine.fetch_deadlines(engine, after.as_deref(), count_max)
-    }
-
-    /// The record after which a search begins, and the number of records that it reads.
-    fn page_of_deadlines(
-        &self,
-        after: Option<&EvictionPlace>,
-        count: usize,
-    ) -> (Option<Bytes>, usize) {
-        let (locks, known) = (self.state.database_locks(), &self.locked_deadlines);
-        let passed = known.last.clone().filter(|_| known.locks == locks);
-        (
-            after.map(EvictionPlace::to_bytes).or(passed),
-            if locks.is_empty() { count } else { count.max(LOCKED_PAGE_KEYS) },
-        )
-    }
-
-    /// The first keys with a deadline in the applied state, or those after a place, without those of locked databases. `count_max` is not zero.
-    ///
-    /// # Errors
-    /// The engine failed. The replica must stop.
-    pub fn evictable(
+impl LockedDeadlines {
+    pub(super) fn evictable(
         &mut self,
         engine: &dyn StorageEngine,
+        state: &mut AppliedState,
         after: Option<&EvictionPlace>,
         count_max: usize,
     ) -> Result<Evictable, MachineError> {
-        let spared = Vec::from_iter(self.state.locked_databases().keys().copied());
+        let spared = Vec::from_iter(state.locked_databases().keys().copied());
         let parse = |record: &[u8]| {
             let place = EvictionPlace::parse(record)
                 .map(|it| EvictionPlace { spared: spared.clone(), ..it });
             place.ok_or(MachineError::Malformed("expiry record"))
         };
         let ((after, count_max), (passed, _)) =
-            (self.page_of_deadlines(after, count_max), self.page_of_deadlines(None, 0));
+            (self.page(state, after, count_max), self.page(state, None, 0));
         let (after, end) = (after.as_deref(), layout::EXPIRY_ALL.1);
         let mut places = Vec::new();
-        let cut = self.state.machine.scan_deadlines(
-            engine,
-            after,
-            end,
-            count_max,
-            &mut |record, _| {
+        let cut =
+            state.machine.scan_deadlines(engine, after, end, count_max, &mut |record, _| {
                 places.push(parse(record));
                 if places.len() < count_max { ScanControl::Continue } else { ScanControl::Stop }
-            },
-        )?;
+            })?;
         let mut places = places.into_iter().collect::<Result<Vec<_>, _>>()?;
         let behind = match places.len() == count_max {
             true => places.last().cloned(),
@@ -147,11 +114,28 @@ impl Replica {
         if has_locked && places.is_empty() && after == passed.as_deref() {
             // After the last deadline, the search begins again, because other databases may have got earlier deadlines.
             let last = behind.as_ref().map(EvictionPlace::to_bytes);
-            self.locked_deadlines = LockedDeadlines { locks: self.state.database_locks(), last };
+            *self = Self { locks: state.database_locks(), last };
         }
         Ok(Evictable { places, behind, has_locked })
     }
 
+    /// The record after which a search begins, and the number of records that it reads.
+    pub(super) fn page(
+        &self,
+        state: &AppliedState,
+        after: Option<&EvictionPlace>,
+        count: usize,
+    ) -> (Option<Bytes>, usize) {
+        let locks = state.database_locks();
+        let passed = self.last.clone().filter(|_| self.locks == locks);
+        (
+            after.map(EvictionPlace::to_bytes).or(passed),
+            if locks.is_empty() { count } else { count.max(LOCKED_PAGE_KEYS) },
+        )
+    }
+}
+
+impl Replica {
     /// Evicts all keys up to and including a place, beginning with the next tick. Does nothing if this replica is not the leader.
     pub fn evict(&mut self, last: EvictionPlace) {
         // Without deadlines there may be no tick until much later.
@@ -173,6 +157,30 @@ impl Replica {
             self.removed.evicted_keys += evicted_keys;
             self.removed.expired_redis_keys += expired_redis_keys;
         }
+    }
+
+    /// Whether [`Self::evictable`] would not wait for the disk. Otherwise the engine begins to read.
+    pub fn fetch_evictable(
+        &self,
+        engine: &mut dyn StorageEngine,
+        after: Option<&EvictionPlace>,
+        count_max: usize,
+    ) -> bool {
+        let (after, count_max) = self.locked_deadlines.page(&self.state, after, count_max);
+        self.state.machine.fetch_deadlines(engine, after.as_deref(), count_max)
+    }
+
+    /// The first keys with a deadline in the applied state, or those after a place, without those of locked databases. `count_max` is not zero.
+    ///
+    /// # Errors
+    /// The engine failed. The replica must stop.
+    pub fn evictable(
+        &mut self,
+        engine: &dyn StorageEngine,
+        after: Option<&EvictionPlace>,
+        count_max: usize,
+    ) -> Result<Evictable, MachineError> {
+        self.locked_deadlines.evictable(engine, &mut self.state, after, count_max)
     }
 }
 

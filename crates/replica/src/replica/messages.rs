@@ -12,7 +12,7 @@ use super::state::AppliedState;
 use crate::fetch::{Fetcher, Preview};
 use crate::machine::MachineError;
 use crate::messages::{ANSWER_BYTES, MessageHead};
-use crate::queue::{Context, Queue};
+use crate::queue::Queue;
 
 /// How many more ids than its limit a read examines, because some messages may have expired.
 const SPARE_IDS: usize = 64;
@@ -174,7 +174,7 @@ impl AppliedState {
     ) -> Result<Option<T>, MachineError> {
         // The node that sent the read has seen its level, also if this node's copy of the catalog is outdated.
         let level = read.level().into_iter().fold(level, Ord::max);
-        let context = Context::of(self.clock.now(now), level, &self.machine.intake.mirror);
+        let context = self.queue_context(now, level);
         let mut may_block = false;
         loop {
             let mut fetcher = Fetcher::new(engine);

@@ -34,6 +34,7 @@ pub use command_memory::{CommandMemory, LargestPuts};
 use deferred::DeferredCommands;
 pub use downtime::Confirmation;
 use downtime::Timekeeping;
+use eviction::LockedDeadlines;
 pub use eviction::{Evictable, EvictionPlace};
 use expiry::ExpiryState;
 use fetches::Fetches;
@@ -137,7 +138,6 @@ pub struct Replica {
     state: AppliedState,
     levels: Levels,
     time: Timekeeping,
-
     base: Base,
     log_size: LogSize,
     payload_bytes_target: usize,
@@ -174,7 +174,7 @@ pub struct Replica {
     /// Whether Raft has refused the last trim of the history.
     is_trim_refused: bool,
     expiry: ExpiryState,
-    locked_deadlines: eviction::LockedDeadlines,
+    locked_deadlines: LockedDeadlines,
     removed: Removed,
     stamped: Monotonic,
     now: Monotonic,
@@ -212,7 +212,6 @@ impl Replica {
         };
         let mut replica = Self {
             group: config.group,
-
             raft: Group::new(raft_config, restored, now),
             state: AppliedState {
                 group: config.group,
@@ -220,7 +219,6 @@ impl Replica {
                 machine,
             },
             time: Timekeeping::default(),
-
             levels: config.levels,
             base: config.base,
             log_size,
@@ -248,7 +246,7 @@ impl Replica {
             refusing: None,
             is_trim_refused: false,
             expiry: ExpiryState::default(),
-            locked_deadlines: eviction::LockedDeadlines::default(),
+            locked_deadlines: LockedDeadlines::default(),
             removed: Removed::default(),
             stamped: now,
             now,

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringfort_engine::StorageEngine;
 use ringfort_request::{MARKS_STREAM, Operation, Selector, StreamInfo};
-use ringfort_types::{Key, Monotonic, Term};
+use ringfort_types::{FeatureLevel, Key, Monotonic, Term};
 
 use super::Replica;
 use super::follow::query_of;
@@ -67,35 +67,121 @@ struct Pass {
     stored_bytes: u64,
 }
 
+/// `led` is always the term in which the replica [leads](super::leadership::Leadership::led_term).
+impl Survey {
+    pub(super) fn is_wanted(
+        &self,
+        state: &AppliedState,
+        led: Option<Term>,
+        now: Monotonic,
+    ) -> bool {
+        let is_due = now >= self.due || led.is_some() && self.trusted_pass(state, led).is_none();
+        self.running.is_some() || is_due && !self.is_current(state)
+    }
+
+    pub(super) fn figures(
+        &self,
+        state: &AppliedState,
+        led: Option<Term>,
+        now: Monotonic,
+    ) -> Option<(QueueFigures, Duration)> {
+        led?;
+        let Some(pass) = self.trusted_pass(state, led) else {
+            return self.is_current(state).then(Default::default);
+        };
+        let age = if self.is_current(state) { Duration::ZERO } else { now.since(pass.began) };
+        Some((pass.figures.clone(), age))
+    }
+
+    pub(super) fn stream_bytes(&self, state: &AppliedState) -> u64 {
+        let size = state.size();
+        // This case is exact, also if appends fill the node between two passes. A mirror's size includes its staged changes.
+        if size.keys == 0 && state.machine.is_primary() {
+            return size.bytes;
+        }
+        self.latest.as_ref().map_or(0, |pass| pass.stored_bytes.min(size.bytes))
+    }
+
+    pub(super) fn step(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        state: &mut AppliedState,
+        led: Option<Term>,
+        level: FeatureLevel,
+        now: Monotonic,
+    ) -> Result<SurveyStep, MachineError> {
+        let mut pass = self.running.take().unwrap_or_else(|| {
+            Box::new(Pass { began: now, changes: state.stream_changes(), led, ..Pass::default() })
+        });
+        let mut step = SurveyStep { work: 1, waits: false };
+        if pass.unread.is_empty() {
+            state.list_streams(engine, now, &mut pass, &mut step)?;
+        }
+        for name in std::mem::take(&mut pass.unread) {
+            if step.work >= STEP_WORK {
+                pass.unread.push(name);
+            } else if let Some(info) = state.stream_info(engine, now, level, &name, &mut step)? {
+                pass.figures.lacks_groups |= !state.machine.is_primary();
+                pass.add(&name, info);
+            } else {
+                pass.unread.push(name);
+            }
+        }
+        pass.figures.shorten();
+        if pass.is_listed && pass.unread.is_empty() {
+            let due = now + PAUSE_MIN.max(now.since(pass.began));
+            *self = Self { latest: Some(pass), running: None, due };
+        } else {
+            self.running = Some(pass);
+        }
+        Ok(step)
+    }
+
+    /// The latest pass, if a leader may show it.
+    fn trusted_pass(&self, state: &AppliedState, led: Option<Term>) -> Option<&Pass> {
+        let latest = self.latest.as_deref();
+        latest.filter(|pass| pass.led == led || pass.changes == state.stream_changes())
+    }
+
+    /// Whether another pass would find the same figures.
+    fn is_current(&self, state: &AppliedState) -> bool {
+        let Some(pass) = &self.latest else { return state.size().bytes == 0 };
+        let total = &pass.figures.total;
+        pass.changes == state.stream_changes() && total.backlog + total.pending + total.waiting == 0
+    }
+}
+
 impl Replica {
+    /// For each stream, what a read shows and what a recount of its records finds. Reads all streams, so it is only for tests and simulations.
+    ///
+    /// # Errors
+    /// The engine failed.
+    pub fn recount_streams(
+        &self,
+        engine: &dyn StorageEngine,
+        now: Monotonic,
+    ) -> Result<Vec<(StreamInfo, StreamInfo)>, MachineError> {
+        self.state
+            .machine
+            .recount_streams(engine, self.state.queue_context(now, self.levels.active))
+    }
+
     /// Whether a pass is under way or due.
     #[must_use]
     pub fn wants_survey(&self, now: Monotonic) -> bool {
-        let is_due = now >= self.survey.due
-            || self.raft.led_term().is_some() && self.trusted_pass().is_none();
-        self.survey.running.is_some() || is_due && !self.is_survey_current()
+        self.survey.is_wanted(&self.state, self.raft.led_term(), now)
     }
 
     /// The figures of the shard's streams, and how old they may be. `None`: this replica does not lead, or has not surveyed its streams yet.
     #[must_use]
     pub fn queue_figures(&self, now: Monotonic) -> Option<(QueueFigures, Duration)> {
-        self.raft.led_term()?;
-        let Some(pass) = self.trusted_pass() else {
-            return self.is_survey_current().then(Default::default);
-        };
-        let age = if self.is_survey_current() { Duration::ZERO } else { now.since(pass.began) };
-        Some((pass.figures.clone(), age))
+        self.survey.figures(&self.state, self.raft.led_term(), now)
     }
 
     /// The part of [`AppliedState::size`] that streams take.
     #[must_use]
     pub fn stream_bytes(&self) -> u64 {
-        let size = self.state.size();
-        // This case is exact, also if appends fill the node between two passes. A mirror's size includes its staged changes.
-        if size.keys == 0 && self.state.machine.is_primary() {
-            return size.bytes;
-        }
-        self.survey.latest.as_ref().map_or(0, |pass| pass.stored_bytes.min(size.bytes))
+        self.survey.stream_bytes(&self.state)
     }
 
     /// Begins or continues a pass.
@@ -107,72 +193,29 @@ impl Replica {
         engine: &mut dyn StorageEngine,
         now: Monotonic,
     ) -> Result<SurveyStep, MachineError> {
-        let mut pass = self.survey.running.take().unwrap_or_else(|| {
-            Box::new(Pass {
-                began: now,
-                changes: self.state.stream_changes(),
-                led: self.raft.led_term(),
-                ..Pass::default()
-            })
-        });
-        let mut step = SurveyStep { work: 1, waits: false };
-        if pass.unread.is_empty() {
-            self.list_streams(engine, now, &mut pass, &mut step)?;
+        self.survey.step(engine, &mut self.state, self.raft.led_term(), self.levels.active, now)
+    }
+}
+
+impl Pass {
+    fn add(&mut self, name: &Bytes, info: StreamInfo) {
+        // The stream may have been deleted since it was listed.
+        if info.stream.generation > 0 {
+            let record_bytes = name.len() as u64 + OVERHEAD_BYTES;
+            self.stored_bytes += info.stream.bytes + (info.stream.count + 1) * record_bytes;
+            self.figures.add_stream(name, info);
         }
-        for name in std::mem::take(&mut pass.unread) {
-            if step.work >= STEP_WORK {
-                pass.unread.push(name);
-            } else if let Some(info) = self.stream_info(engine, now, &name, &mut step)? {
-                pass.figures.lacks_groups |= !self.state.machine.is_primary();
-                pass.add(&name, info);
-            } else {
-                pass.unread.push(name);
-            }
-        }
-        pass.figures.shorten();
-        if pass.is_listed && pass.unread.is_empty() {
-            let due = now + PAUSE_MIN.max(now.since(pass.began));
-            self.survey = Survey { latest: Some(pass), running: None, due };
-        } else {
-            self.survey.running = Some(pass);
-        }
-        Ok(step)
+    }
+}
+
+impl AppliedState {
+    /// A number that rises when a stream or the role of the shard changes.
+    fn stream_changes(&self) -> u64 {
+        self.machine.stream_changes.total + self.machine.intake.mirror.serial
     }
 
-    /// For each stream, what a read shows and what a recount of its records finds. Reads all streams, so it is only for tests and simulations.
-    ///
-    /// # Errors
-    /// The engine failed.
-    pub fn recount_streams(
-        &self,
-        engine: &dyn StorageEngine,
-        now: Monotonic,
-    ) -> Result<Vec<(StreamInfo, StreamInfo)>, MachineError> {
-        self.state.machine.recount_streams(engine, self.queue_context(now))
-    }
-
-    fn queue_context(&self, now: Monotonic) -> Context {
-        Context::of(
-            self.state.clock.now(now),
-            self.levels.active,
-            &self.state.machine.intake.mirror,
-        )
-    }
-
-    /// The latest pass, if a leader may show it.
-    fn trusted_pass(&self) -> Option<&Pass> {
-        let latest = self.survey.latest.as_deref();
-        latest.filter(|pass| {
-            pass.led == self.raft.led_term() || pass.changes == self.state.stream_changes()
-        })
-    }
-
-    /// Whether another pass would find the same figures.
-    fn is_survey_current(&self) -> bool {
-        let Some(pass) = &self.survey.latest else { return self.state.size().bytes == 0 };
-        let total = &pass.figures.total;
-        pass.changes == self.state.stream_changes()
-            && total.backlog + total.pending + total.waiting == 0
+    pub(super) fn queue_context(&self, now: Monotonic, level: FeatureLevel) -> Context {
+        Context::of(self.clock.now(now), level, &self.machine.intake.mirror)
     }
 
     /// Lists the next page of streams, or has it fetched.
@@ -193,8 +236,8 @@ impl Replica {
         if step.waits {
             return Ok(());
         }
-        let (applied, locks) = (self.state.machine.time(), &self.state.machine.locks);
-        let times = Times { applied, now: self.state.clock.now(now), locks };
+        let (applied, locks) = (self.machine.time(), &self.machine.locks);
+        let times = Times { applied, now: self.clock.now(now), locks };
         let page = read::list(engine, self.group, &query, times)?;
         step.work += (page.records / PAGE_STREAMS) as u64;
         let names = page.items.iter().map(|item| Bytes::copy_from_slice(item.key.as_bytes()));
@@ -208,10 +251,11 @@ impl Replica {
         &mut self,
         engine: &mut dyn StorageEngine,
         now: Monotonic,
+        level: FeatureLevel,
         name: &[u8],
         step: &mut SurveyStep,
     ) -> Result<Option<StreamInfo>, MachineError> {
-        let (at, known) = (self.queue_context(now), self.state.machine.delay_counts.get(name));
+        let (at, known) = (self.queue_context(now, level), self.machine.delay_counts.get(name));
         let mut fetcher = Fetcher::new(engine);
         let mut records = Preview { fetcher: &mut fetcher, group: self.group, may_block: false };
         // No consumer works on a mirror, and its groups would repeat the alerts of the primary.
@@ -230,25 +274,7 @@ impl Replica {
         }
         let InfoStep { info, count, work } = read?;
         step.work += work;
-        self.state.machine.delay_counts.set(name, count);
+        self.machine.delay_counts.set(name, count);
         Ok(info)
-    }
-}
-
-impl Pass {
-    fn add(&mut self, name: &Bytes, info: StreamInfo) {
-        // The stream may have been deleted since it was listed.
-        if info.stream.generation > 0 {
-            let record_bytes = name.len() as u64 + OVERHEAD_BYTES;
-            self.stored_bytes += info.stream.bytes + (info.stream.count + 1) * record_bytes;
-            self.figures.add_stream(name, info);
-        }
-    }
-}
-
-impl AppliedState {
-    /// A number that rises when a stream or the role of the shard changes.
-    fn stream_changes(&self) -> u64 {
-        self.machine.stream_changes.total + self.machine.intake.mirror.serial
     }
 }

@@ -14,7 +14,7 @@
 //! | step | file | function |
 //! | --- | --- | --- |
 //! | 1. Ask each shard for its changes and its next items, and then for a cut | `backup/src/copier.rs` | `Copier::reach_cut` |
-//! | 2. Pass a call to the shard's leader, which reads its store | `server/src/services/backups/calls.rs`, `replica/src/replica/backup.rs` | `answer`, `Replica::read_for_backup` |
+//! | 2. Pass a call to the shard's leader, which reads its store | `server/src/services/backups/calls.rs`, `replica/src/replica/backup.rs` | `answer`, `AppliedState::read_for_backup` |
 //! | 3. To restore: verify the files, close the range, and send batches | `backup/src/restore/mod.rs` | `prepare`, `Prepared::run` |
 //! | 4. Apply a batch, and refuse the requests of clients for the closed range | `replica/src/machine/restore.rs` | `Machine::restore_step` |
 //!

@@ -19,7 +19,7 @@
 //! | 1. Measure the free space, and decide how many bytes to evict | `server/src/shell/worker/measurements.rs`, `node/src/coordinator/eviction.rs`, `node/src/eviction.rs` | `for_eviction`, `Passes::handle_measurement`, `Evictor::need` |
 //! | 2. Find the earliest deadlines among the keys of all workers | `node/src/worker/maintenance/candidates.rs`, `node/src/eviction.rs` | `Stores::eviction_candidates`, `Evictor::choose` |
 //! | 3. Tell each leader the last key to evict | `node/src/worker/maintenance/eviction.rs` | `Replicas::evict` |
-//! | 4. Propose the commands that expiry uses | `replica/src/replica/expiry.rs` | `Replica::continue_expiry` |
+//! | 4. Propose the commands that expiry uses | `replica/src/replica/expiry.rs` | `ExpiryTurn::continue_round` |
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -16,7 +16,7 @@
 //!
 //! | step | file | function |
 //! | --- | --- | --- |
-//! | 1. Note when a proposal is durable and committed, and the attempts of a forwarded request | `replica/src/replica/milestones.rs`, `node/src/worker/peers/forwarding.rs` | `Replica::note_milestones`, `Forwarding::stages` |
+//! | 1. Note when a proposal is durable and committed, and the attempts of a forwarded request | `replica/src/replica/proposals/mod.rs`, `node/src/worker/peers/forwarding.rs` | `Proposals::note_milestones`, `Forwarding::stages` |
 //! | 2. When the request ends, log it, remember it for diagnostics, and queue it for export | `api/src/recording.rs` | `Recording::finish` |
 //! | 3. Build the request's spans and export them, on a thread of their own | `otlp/src/exporter.rs` | `Thread::export` |
 

@@ -27,7 +27,7 @@
 //!   stamps in its log, applied or not. This holds for every leader. A restarted process continues
 //!   from the saved clock, unless the machine was rebooted or the log has a newer time stamp
 //!   ([`ClockMark`]). A new leader adds only the downtime that a majority confirms ([`Replica::count_downtime`]).
-//!   Only an eviction ([`Replica::evict`], [`Replica::work_on_cache`]) removes a key before its deadline.
+//!   Only an eviction ([`Replica::evict`], [`UpkeepTurn::work_on_cache`]) removes a key before its deadline.
 //! - **Expired keys stay invisible.** Once a time stamp at or after a key's deadline is applied, no
 //!   read returns the key. For commands it exists until an entry removes it; the leader therefore puts
 //!   that removal in front of every command that touches an expired key. A command waits while the
@@ -101,9 +101,10 @@ pub use program::{ProgramPhase, ProgramRecord};
 pub use read::{ListPage, ListQuery, ReadResult, first_keys};
 pub use replica::{
     AppliedState, Attempt, Attempted, BlockingReads, CLOCK_TOLERANCE, CacheProgress, ClockChange,
-    ClockMark, ClockReading, CommandMemory, Confirmation, Demand, Evictable, EvictionPlace,
-    Freshness, HeldLock, LargestPuts, LogSize, Milestones, Offer, Pressure, ProbeOutcome, Reading,
-    RedisReader, Replica, RoundWait, SnapshotPage, Submitted, SurveyStep,
+    ClockMark, ClockReading, CommandMemory, Confirmation, Demand, Estimates, Evictable,
+    EvictionPlace, Freshness, HeldLock, LargestPuts, LogSize, Milestones, Offer, Pressure,
+    ProbeOutcome, Proposals, Reading, RedisReader, Replica, RoundWait, SnapshotPage, Submitted,
+    SurveyStep, UpkeepTurn,
 };
 pub use retry::encode_reply;
 pub use usage::{Counter, Tally, UsageRecord};

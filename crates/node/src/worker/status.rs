@@ -125,7 +125,7 @@ impl<'a> WorkerView<'a> {
         let short_bytes = self.0.config.retry_bytes_max / 8 * 7;
         let is_short = |group: &&GroupId| {
             self.0.replicas.get(**group).is_ok_and(|open| {
-                open.replica.leads() && open.replica.idempotency_bytes() >= short_bytes
+                open.replica.leads() && open.replica.estimates().idempotency_bytes() >= short_bytes
             })
         };
         self.0.replicas.groups().iter().filter(is_short).filter_map(|group| group.shard()).collect()

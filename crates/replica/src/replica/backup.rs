@@ -12,9 +12,9 @@ use ringfort_request::{
 };
 use ringfort_types::{Monotonic, NamespaceId};
 
-use super::Replica;
 use super::follow::{Attempt, Attempted, FETCH_KEYS};
 use super::history::SLACK;
+use super::proposals::Proposals;
 use super::state::AppliedState;
 use crate::fetch::Fetcher;
 use crate::layout::{self, DATA, DATA_PREFIX_BYTES, Head, IDEMPOTENCY, MESSAGE, PARKED, STREAM};
@@ -30,112 +30,6 @@ const BYTES_MAX: u64 = 1 << 20;
 const COLLECTED_BYTES_MAX: usize = 256 << 10;
 /// The kinds of records that are copied, in this order.
 const KINDS: [u8; 5] = [DATA, MESSAGE, PARKED, STREAM, IDEMPOTENCY];
-
-impl Replica {
-    pub(super) fn read_for_backup(
-        &mut self,
-        engine: &mut dyn StorageEngine,
-        now: Monotonic,
-        read: &BackupRead,
-        attempt: &mut Attempt,
-    ) -> Result<Attempted<BackupPage>, MachineError> {
-        let clock_ms = self.state.clock.now(now).0;
-        let mut page =
-            BackupPage { cursor: read.cursor.clone(), clock_ms, ..BackupPage::default() };
-        if read.listed.is_none() {
-            match self.state.has_seen(engine, now, read, attempt)? {
-                Some(true) => {}
-                Some(false) => {
-                    return Ok(Attempted::Answer(BackupPage {
-                        is_gone: true,
-                        is_forked: true,
-                        ..page
-                    }));
-                }
-                None => return Ok(Attempted::Later),
-            }
-            let Some(history) = self.changes_for_backup(engine, now, read, attempt)? else {
-                return Ok(Attempted::Later);
-            };
-            let HistoryPage { mut changes, through, end, is_gone, fingerprint, .. } = history;
-            changes.retain(|change| read.has_answers || change.kind() != ChangeKind::Answer);
-            changes.iter_mut().for_each(|change| change.previous = None);
-            page = BackupPage { changes, through, end, is_gone, fingerprint, ..page };
-        } else if self.state.machine.has_lock_in_claim() {
-            return Ok(Attempted::Later);
-        }
-        // Items are of the present state, so no change may follow them that is older.
-        while page.through == page.end
-            && !page.is_gone
-            && room(read, &page) > 0
-            && let Some(cursor) = page.cursor.clone()
-        {
-            let is_read = self.state.copy_items(engine, now, read, &cursor, attempt, &mut page)?;
-            if !is_read && page.cursor == read.cursor {
-                return Ok(Attempted::Later);
-            }
-            let has_next_kind =
-                page.cursor.as_ref().is_some_and(|next| next.len() == 1 && *next != cursor);
-            if !has_next_kind {
-                break;
-            }
-        }
-        let bytes = page.changes.iter().map(Change::bytes).sum::<usize>() as u64;
-        if read.room_bytes.is_some_and(|room| bytes > room) {
-            page = BackupPage { withheld_bytes: Some(bytes), ..BackupPage::default() };
-        }
-        Ok(Attempted::Answer(page))
-    }
-
-    /// `None`: the shard does not record yet, or changes have to be fetched.
-    fn changes_for_backup(
-        &mut self,
-        engine: &mut dyn StorageEngine,
-        now: Monotonic,
-        read: &BackupRead,
-        attempt: &mut Attempt,
-    ) -> Result<Option<HistoryPage>, MachineError> {
-        let history = HistoryRead {
-            selectors: vec![Selector::BACKUP],
-            bytes_max: read.bytes_max.clamp(1, BYTES_MAX),
-            ..HistoryRead::default()
-        };
-        if let Some(keep) = attempt.keep.take() {
-            attempt.needs_poll |=
-                self.keep_recording(now, &history, keep.min(Duration::from_millis(read.keep_ms)));
-        }
-        let (extent, recording) = (self.state.machine.history(), &self.state.machine.recording);
-        let mut page = HistoryPage::at_end(extent.newest());
-        let Some(after) = read.after else {
-            let lasts =
-                recording.lasts(&Selector::BACKUP, self.state.clock.now(now).advanced_by(SLACK));
-            return Ok(lasts.then_some(page));
-        };
-        let kept =
-            recording.since(&Selector::BACKUP).map(|since| since.max(extent.trimmed.through));
-        if !kept.is_some_and(|first| (first..=extent.end).contains(&after)) {
-            return Ok(Some(HistoryPage { is_gone: true, ..page }));
-        }
-        if let Some(collected) = attempt.collected.take() {
-            page = HistoryPage { end: page.end, ..*collected };
-        } else if let Some(start) = self.state.fingerprint_at(engine, now, after, attempt)? {
-            (page.through, page.fingerprint) = (after, start);
-        } else {
-            return Ok(None);
-        }
-        let is_read = self.state.add_changes(engine, now, &history, attempt, &mut page)?;
-        // Each page costs a round trip. With only the few changes that a small cache holds, a distant reader would never catch up.
-        let bytes: usize = page.changes.iter().map(Change::bytes).sum();
-        let is_slow = now.since(attempt.asked) >= attempt.fetch_time() / 2;
-        // The messages of channels cost reads too, although the page leaves them out.
-        let has_advanced = page.through.saturating_sub(after) >= FETCH_KEYS as u64;
-        if is_read || bytes >= COLLECTED_BYTES_MAX || is_slow && has_advanced {
-            return Ok(Some(page));
-        }
-        attempt.collected = Some(Box::new(page));
-        Ok(None)
-    }
-}
 
 /// How many more bytes a page takes.
 fn room(read: &BackupRead, page: &BackupPage) -> u64 {
@@ -166,6 +60,116 @@ fn name_of(key: &[u8]) -> Option<&[u8]> {
 }
 
 impl AppliedState {
+    pub(super) fn read_for_backup(
+        &self,
+        engine: &mut dyn StorageEngine,
+        proposals: &mut Proposals,
+        now: Monotonic,
+        read: &BackupRead,
+        attempt: &mut Attempt,
+    ) -> Result<Attempted<BackupPage>, MachineError> {
+        let clock_ms = self.clock.now(now).0;
+        let mut page =
+            BackupPage { cursor: read.cursor.clone(), clock_ms, ..BackupPage::default() };
+        if read.listed.is_none() {
+            match self.has_seen(engine, now, read, attempt)? {
+                Some(true) => {}
+                Some(false) => {
+                    return Ok(Attempted::Answer(BackupPage {
+                        is_gone: true,
+                        is_forked: true,
+                        ..page
+                    }));
+                }
+                None => return Ok(Attempted::Later),
+            }
+            let Some(history) = self.changes_for_backup(engine, proposals, now, read, attempt)?
+            else {
+                return Ok(Attempted::Later);
+            };
+            let HistoryPage { mut changes, through, end, is_gone, fingerprint, .. } = history;
+            changes.retain(|change| read.has_answers || change.kind() != ChangeKind::Answer);
+            changes.iter_mut().for_each(|change| change.previous = None);
+            page = BackupPage { changes, through, end, is_gone, fingerprint, ..page };
+        } else if self.machine.has_lock_in_claim() {
+            return Ok(Attempted::Later);
+        }
+        // Items are of the present state, so no change may follow them that is older.
+        while page.through == page.end
+            && !page.is_gone
+            && room(read, &page) > 0
+            && let Some(cursor) = page.cursor.clone()
+        {
+            let is_read = self.copy_items(engine, now, read, &cursor, attempt, &mut page)?;
+            if !is_read && page.cursor == read.cursor {
+                return Ok(Attempted::Later);
+            }
+            let has_next_kind =
+                page.cursor.as_ref().is_some_and(|next| next.len() == 1 && *next != cursor);
+            if !has_next_kind {
+                break;
+            }
+        }
+        let bytes = page.changes.iter().map(Change::bytes).sum::<usize>() as u64;
+        if read.room_bytes.is_some_and(|room| bytes > room) {
+            page = BackupPage { withheld_bytes: Some(bytes), ..BackupPage::default() };
+        }
+        Ok(Attempted::Answer(page))
+    }
+
+    /// `None`: the shard does not record yet, or changes have to be fetched.
+    fn changes_for_backup(
+        &self,
+        engine: &mut dyn StorageEngine,
+        proposals: &mut Proposals,
+        now: Monotonic,
+        read: &BackupRead,
+        attempt: &mut Attempt,
+    ) -> Result<Option<HistoryPage>, MachineError> {
+        let history = HistoryRead {
+            selectors: vec![Selector::BACKUP],
+            bytes_max: read.bytes_max.clamp(1, BYTES_MAX),
+            ..HistoryRead::default()
+        };
+        if let Some(keep) = attempt.keep.take() {
+            attempt.needs_poll |= proposals.keep_recording(
+                self,
+                now,
+                &history,
+                keep.min(Duration::from_millis(read.keep_ms)),
+            );
+        }
+        let (extent, recording) = (self.machine.history(), &self.machine.recording);
+        let mut page = HistoryPage::at_end(extent.newest());
+        let Some(after) = read.after else {
+            let lasts = recording.lasts(&Selector::BACKUP, self.clock.now(now).advanced_by(SLACK));
+            return Ok(lasts.then_some(page));
+        };
+        let kept =
+            recording.since(&Selector::BACKUP).map(|since| since.max(extent.trimmed.through));
+        if !kept.is_some_and(|first| (first..=extent.end).contains(&after)) {
+            return Ok(Some(HistoryPage { is_gone: true, ..page }));
+        }
+        if let Some(collected) = attempt.collected.take() {
+            page = HistoryPage { end: page.end, ..*collected };
+        } else if let Some(start) = self.fingerprint_at(engine, now, after, attempt)? {
+            (page.through, page.fingerprint) = (after, start);
+        } else {
+            return Ok(None);
+        }
+        let is_read = self.add_changes(engine, now, &history, attempt, &mut page)?;
+        // Each page costs a round trip. With only the few changes that a small cache holds, a distant reader would never catch up.
+        let bytes: usize = page.changes.iter().map(Change::bytes).sum();
+        let is_slow = now.since(attempt.asked) >= attempt.fetch_time() / 2;
+        // The messages of channels cost reads too, although the page leaves them out.
+        let has_advanced = page.through.saturating_sub(after) >= FETCH_KEYS as u64;
+        if is_read || bytes >= COLLECTED_BYTES_MAX || is_slow && has_advanced {
+            return Ok(Some(page));
+        }
+        attempt.collected = Some(Box::new(page));
+        Ok(None)
+    }
+
     /// Whether the history contains everything that the reader has seen. `None`: a record has to be fetched.
     ///
     /// A position that was trimmed cannot be checked. If the reader needs the changes after it, they are gone in any case.

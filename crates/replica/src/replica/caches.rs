@@ -1,20 +1,20 @@
 //! What a leader does for caches: it notes reads, moves the [hand](crate::cache), and proposes evictions. The worker decides the amount.
 
-use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_engine::{Range, ScanControl, StorageEngine, ValueHead};
-use ringfort_request::quota::{is_exempt, plain_usage};
+use ringfort_request::quota::plain_usage;
 use ringfort_request::redis::keys;
-use ringfort_types::{Index, Monotonic, NamespaceId};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use ringfort_types::{Monotonic, NamespaceId};
 
 use super::Replica;
+use super::cache_use::Cache;
 use super::counters::may_read;
 use super::leadership::Leadership;
 use super::state::AppliedState;
-use crate::cache::{Hand, LastUse, RIPE_SHARE, Reads};
+use super::upkeep::UpkeepTurn;
+use crate::cache::{LastUse, RIPE_SHARE};
 use crate::command::{CacheEviction, QuotaStep, Victim};
 use crate::layout::{self, DATA_PREFIX_BYTES, Head};
 use crate::machine::MachineError;
@@ -25,17 +25,6 @@ const STEP_ROWS: usize = 512;
 const VICTIMS_MAX: usize = 2048;
 /// The pause after a lap that has met only keys that cannot be evicted.
 const REST: Duration = Duration::from_millis(100);
-
-/// One cache in one shard.
-#[derive(Debug, Default)]
-pub(super) struct Cache {
-    pub(super) reads: Reads,
-    hand: Hand,
-    fetches: u32,
-    rests_until: Monotonic,
-    /// The entry of the last eviction, and the bytes that the eviction frees.
-    proposed: (Index, u64),
-}
 
 /// How badly a cache needs room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,28 +68,18 @@ pub struct CacheProgress {
     pub is_busy: bool,
 }
 
-impl Replica {
-    /// Notes that a client has read a key.
-    #[inline]
-    pub fn note_read(&self, key: &[u8], now: Monotonic) {
-        let caches = &self.led_quotas.caches;
-        if !caches.is_empty()
-            && let Some((prefix, cache)) =
-                caches.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back()
-            && key.starts_with(prefix)
-            && !is_exempt(key)
-        {
-            cache.reads.note(xxh3_64_with_seed(key, self.seed), now);
-        }
+impl AppliedState {
+    /// If a key is among the pages and scripts of a Redis database, or in the range of a restore, returns the end of those keys.
+    fn end_of_spared(&self, key: &[u8]) -> Option<Bytes> {
+        let prefix = match keys::split(key) {
+            Some((_, [keys::INTERNAL, name @ ..])) => &key[..key.len() - name.len()],
+            _ => self.restoring().filter(|closed| key.starts_with(closed))?,
+        };
+        Some(layout::data_end_of_prefix(NamespaceId::default(), prefix))
     }
+}
 
-    /// The bytes that a proposed eviction is going to free in a cache.
-    #[must_use]
-    pub fn evicting_bytes(&self, prefix: &[u8]) -> u64 {
-        let proposed = self.led_quotas.caches.get(prefix).map(|cache| cache.proposed);
-        proposed.filter(|(index, _)| *index > self.raft.applied()).map_or(0, |(_, bytes)| bytes)
-    }
-
+impl UpkeepTurn<'_> {
     /// Moves the hand of the cache at this position of [`AppliedState::quotas`], and proposes an eviction if one is due. The records that the
     /// hand passes are taken from `rows_left`.
     ///
@@ -108,7 +87,8 @@ impl Replica {
     /// The engine failed. The replica must stop.
     pub fn work_on_cache(
         &mut self,
-        (engine, now): (&mut dyn StorageEngine, Monotonic),
+        engine: &mut dyn StorageEngine,
+        now: Monotonic,
         position: usize,
         mut demand: Demand,
         rows_left: &mut usize,
@@ -116,7 +96,7 @@ impl Replica {
         let Some((prefix, key_bytes)) = self.evictable_part(position) else {
             return Ok(CacheProgress::default());
         };
-        let mut cache = self.led_quotas.caches.remove(&prefix).unwrap_or_default();
+        let mut cache = self.upkeep.caches.led.remove(&prefix).unwrap_or_default();
         let needs_keys = loop {
             cache.hand.is_late |= demand.pressure == Pressure::Stuck;
             let ((ripe, ripe_bytes), is_applied) =
@@ -148,7 +128,7 @@ impl Replica {
         let offer = Offer { cutoff: cache.hand.cutoff.map(|it| it.time), bytes };
         let offer = (cache.rests_until <= now).then_some(offer);
         let is_busy = needs_keys || cache.proposed.0 > self.raft.applied();
-        self.led_quotas.caches.insert(prefix, cache);
+        self.upkeep.caches.led.insert(prefix, cache);
         Ok(CacheProgress { offer, wanted_bytes: demand.bytes, is_busy })
     }
 
@@ -171,9 +151,11 @@ impl Replica {
 
     /// Evictions take turns with [Redis programs](super::rounds).
     fn may_evict_now(&self, pressure: Pressure) -> bool {
-        !self.rounds.wait.for_writes
-            && !self.is_refusing()
-            && (pressure > Pressure::Low || !self.queue.is_empty() || !self.is_settled())
+        !self.proposals.rounds.wait.for_writes
+            && !self.proposals.is_refusing()
+            && (pressure > Pressure::Low
+                || !self.proposals.is_queue_empty()
+                || !self.proposals.is_settled(self.raft))
     }
 
     /// Lets the hand pass some keys, and returns their number. `None` means that the lap has ended, or that the disk is being read.
@@ -188,22 +170,24 @@ impl Replica {
         let Some(start) = cache.hand.next.clone() else { return Ok(None) };
         let end = layout::data_end_of_prefix(NamespaceId::default(), prefix);
         let range = Range::new(&start, Some(&end));
-        if !may_read(engine, &mut cache.fetches, |it| it.fetch_range(self.group, range, STEP_ROWS))
-        {
+        if !may_read(engine, &mut cache.fetches, |it| {
+            it.fetch_range(self.state.group, range, STEP_ROWS)
+        }) {
             return Ok(None);
         }
         let (engine, mut rows, mut next, mut result) = (&*engine, 0, None, Ok(()));
-        let scanned = engine.scan_heads(self.group, range, STEP_ROWS, &mut |data_key, head| {
-            rows += 1;
-            next = self.state.end_of_spared(&data_key[DATA_PREFIX_BYTES..]);
-            if next.is_none() && !self.state.machine.locks.holds(data_key) {
-                result = self.visit(engine, now, cache, data_key, head, is_hurried);
-            }
-            if rows == STEP_ROWS || result.is_err() {
-                next.get_or_insert_with(|| layout::after(data_key));
-            }
-            if next.is_some() { ScanControl::Stop } else { ScanControl::Continue }
-        })?;
+        let scanned =
+            engine.scan_heads(self.state.group, range, STEP_ROWS, &mut |data_key, head| {
+                rows += 1;
+                next = self.state.end_of_spared(&data_key[DATA_PREFIX_BYTES..]);
+                if next.is_none() && !self.state.machine.locks.holds(data_key) {
+                    result = self.visit(engine, now, cache, data_key, head, is_hurried);
+                }
+                if rows == STEP_ROWS || result.is_err() {
+                    next.get_or_insert_with(|| layout::after(data_key));
+                }
+                if next.is_some() { ScanControl::Stop } else { ScanControl::Continue }
+            })?;
         let next = next.or_else(|| scanned.cut_after.as_deref().map(layout::after));
         cache.hand.end_step(next.filter(|next| *next < end));
         if cache.hand.next.is_none() && !cache.hand.has_met_key {
@@ -230,8 +214,8 @@ impl Replica {
             }
             false => plain_usage(key.len(), len),
         };
-        let hash = xxh3_64_with_seed(key, self.seed);
-        let time = cache.reads.time_of(hash).max(self.timeline.time_of(version, now));
+        let hash = self.upkeep.caches.hash(key);
+        let time = cache.reads.time_of(hash).max(self.upkeep.caches.timeline.time_of(version, now));
         cache.hand.visit(data_key, hash, LastUse { time, version }, bytes, is_hurried);
         Ok(())
     }
@@ -249,12 +233,12 @@ impl Replica {
         let is_forced = demand.pressure == Pressure::Stuck;
         while freed < demand.bytes
             && victims.len() < VICTIMS_MAX
-            && payload_bytes <= self.payload_bytes_target / 2
+            && payload_bytes <= self.proposals.payload_bytes_target / 2
             && let Some(candidate) = cache.hand.pop()
         {
             let (key, last_use) = (&candidate.data_key[DATA_PREFIX_BYTES..], candidate.last_use);
-            if cache.reads.time_of(xxh3_64_with_seed(key, self.seed)) <= last_use.time {
-                self.rounds.is_queued |= keys::is_name(key);
+            if cache.reads.time_of(self.upkeep.caches.hash(key)) <= last_use.time {
+                self.proposals.rounds.is_queued |= keys::is_name(key);
                 (freed, payload_bytes) = (freed + candidate.bytes, payload_bytes + key.len());
                 let version_max = if is_forced { u64::MAX } else { last_use.version.0 };
                 victims.push(Victim { data_key: candidate.data_key, version_max });
@@ -270,13 +254,17 @@ impl Replica {
     }
 }
 
-impl AppliedState {
-    /// If a key is among the pages and scripts of a Redis database, or in the range of a restore, returns the end of those keys.
-    fn end_of_spared(&self, key: &[u8]) -> Option<Bytes> {
-        let prefix = match keys::split(key) {
-            Some((_, [keys::INTERNAL, name @ ..])) => &key[..key.len() - name.len()],
-            _ => self.restoring().filter(|closed| key.starts_with(closed))?,
-        };
-        Some(layout::data_end_of_prefix(NamespaceId::default(), prefix))
+impl Replica {
+    /// Notes that a client has read a key.
+    #[inline]
+    pub fn note_read(&self, key: &[u8], now: Monotonic) {
+        self.upkeep.caches.note_read(key, now);
+    }
+
+    /// The bytes that a proposed eviction is going to free in a cache.
+    #[must_use]
+    pub fn evicting_bytes(&self, prefix: &[u8]) -> u64 {
+        let proposed = self.upkeep.caches.led.get(prefix).map(|cache| cache.proposed);
+        proposed.filter(|(index, _)| *index > self.raft.applied()).map_or(0, |(_, bytes)| bytes)
     }
 }

@@ -8,24 +8,12 @@
 
 use std::collections::BTreeMap;
 
-use ringfort_engine::StorageEngine;
-use ringfort_request::{ConsumeStep, Operation, TxnStep};
+use ringfort_request::Operation;
 use ringfort_types::Key;
-use ringfort_types::limits::{IDEMPOTENCY_BYTES_DEFAULT, REQUEST_BYTES_MAX};
+use ringfort_types::limits::IDEMPOTENCY_BYTES_DEFAULT;
 
 use super::Replica;
 use super::leadership::Leadership;
-use super::state::AppliedState;
-use super::submitted::Submitted;
-use crate::command::CommandIdentity;
-use crate::messages::ANSWER_BYTES;
-
-/// Approximate bytes of a remembered answer, without its scope and the values read.
-const RECORD_BYTES: usize = 256;
-
-/// Additional memory of sessions for answers without values. The largest answer leaves some of it.
-const SESSION_RESERVE_BYTES: u64 = 32 << 20;
-const _: () = assert!(SESSION_RESERVE_BYTES > REQUEST_BYTES_MAX as u64);
 
 /// Smaller pending values are ignored: a batch of gets can read only as many of them as fit into
 /// requests.
@@ -66,12 +54,8 @@ impl<'a> LargestPuts<'a> {
 }
 
 /// A change of the time to live reads the value too, because the engine stores both together.
-fn reads_whole_value(operation: &Operation) -> bool {
+pub(super) fn reads_whole_value(operation: &Operation) -> bool {
     matches!(operation, Operation::Get { .. } | Operation::Expire { .. })
-}
-
-fn has_small_answer(operation: &Operation) -> bool {
-    !matches!(operation, Operation::Get { .. })
 }
 
 /// The large values that operations write, with their keys.
@@ -83,93 +67,6 @@ pub(super) fn large_puts(operations: &[Operation]) -> impl Iterator<Item = (Key,
 }
 
 impl Replica {
-    /// The largest value that pending commands write to a key; 0 if it is not large.
-    pub(super) fn pending_put_bytes(&self, key: &Key) -> usize {
-        let proposed = self.proposed.iter().flat_map(|proposed| &proposed.large_puts);
-        let puts = self.queued.large_puts.iter().chain(proposed);
-        puts.filter(|(put, _)| put == key).map(|(_, bytes)| *bytes).max().unwrap_or(0)
-    }
-
-    /// Estimates the memory that a command needs.
-    #[must_use]
-    pub fn command_memory(
-        &self,
-        engine: &dyn StorageEngine,
-        identity: &CommandIdentity,
-        operations: &[Operation],
-    ) -> CommandMemory {
-        let is_remembered = *identity != CommandIdentity::None;
-        let mut memory = CommandMemory::default();
-        if let [Operation::Consume { consume, .. }] = operations
-            && matches!(consume.step, Some(ConsumeStep::Claim(_) | ConsumeStep::ClaimExisting(_)))
-        {
-            memory.read = ANSWER_BYTES;
-        }
-        let reads = operations.iter().any(reads_whole_value);
-        if !is_remembered && !reads {
-            return memory;
-        }
-        let mut puts = LargestPuts::default();
-        for operation in operations {
-            let read = match reads {
-                true => puts.read_bytes(operation, |key| self.value_bytes(engine, key)),
-                false => 0,
-            };
-            memory.read += read;
-            if is_remembered {
-                let scope = 2 * operation.key().as_bytes().len();
-                let answer = if operation.is_write() { 0 } else { read };
-                memory.remembered += (RECORD_BYTES + scope + answer) as u64;
-            }
-        }
-        memory
-    }
-
-    /// The memory that a command needs, including the values that other shards have read for its remembered answer.
-    pub(super) fn memory_of(
-        &self,
-        engine: &dyn StorageEngine,
-        command: Submitted<'_>,
-    ) -> CommandMemory {
-        let mut memory = self.command_memory(engine, command.identity, command.operations);
-        if *command.identity != CommandIdentity::None {
-            memory.remembered += command.step.map_or(0, TxnStep::read_elsewhere) as u64;
-        }
-        memory
-    }
-
-    /// Whether there is memory for the answer to a command, with the values that were `read_elsewhere`. `bytes_max` is the limit for
-    /// idempotency keys.
-    ///
-    /// Clients send all writes in sessions. Sessions therefore have memory of their own, which takes an answer of any size while it is
-    /// not full, and a reserve that answers with values cannot use up.
-    #[must_use]
-    pub fn can_remember(
-        &self,
-        engine: &dyn StorageEngine,
-        identity: &CommandIdentity,
-        operations: &[Operation],
-        read_elsewhere: usize,
-        bytes_max: u64,
-    ) -> bool {
-        match identity {
-            CommandIdentity::None => true,
-            CommandIdentity::Key { .. } => {
-                let used = self.idempotency_bytes();
-                let own = self.command_memory(engine, identity, operations).remembered;
-                used + own + read_elsewhere as u64 <= bytes_max
-            }
-            CommandIdentity::Session(write) => {
-                let mut limit = bytes_max.max(IDEMPOTENCY_BYTES_DEFAULT as u64);
-                if read_elsewhere == 0 && operations.iter().all(has_small_answer) {
-                    limit = limit.saturating_add(SESSION_RESERVE_BYTES);
-                }
-                let used = self.state.machine.session_bytes() + self.pending_retry_bytes();
-                used <= limit || self.state.machine.freed_bytes(engine, write) >= Some(used - limit)
-            }
-        }
-    }
-
     /// Whether this replica leads, and answers for Redis connections may keep other clients from getting large answers.
     #[inline]
     #[must_use]
@@ -177,32 +74,5 @@ impl Replica {
         !self.state.machine.large_answers.is_empty()
             && self.state.machine.session_bytes() > bytes_max.max(IDEMPOTENCY_BYTES_DEFAULT as u64)
             && self.raft.leads()
-    }
-
-    /// The bytes that count towards the limit for idempotency keys.
-    #[must_use]
-    pub fn idempotency_bytes(&self) -> u64 {
-        self.retry_bytes_reserved() - self.state.machine.session_bytes()
-    }
-
-    /// Bytes of remembered answers and sessions, including those of pending commands.
-    #[must_use]
-    pub fn retry_bytes_reserved(&self) -> u64 {
-        self.state.retry_bytes() + self.pending_retry_bytes()
-    }
-
-    fn pending_retry_bytes(&self) -> u64 {
-        let proposed = self.proposed.iter().map(|proposed| proposed.remembered);
-        let waiting = self.deferred.remembered() + self.locking.remembered();
-        self.queued.memory.remembered + waiting + proposed.sum::<u64>()
-    }
-}
-
-impl AppliedState {
-    /// Whether there is memory for the answers of another round of Redis programs. They leave half of the reserve to other sessions.
-    #[must_use]
-    pub fn can_remember_round(&self, bytes_max: u64) -> bool {
-        let limit = bytes_max.max(IDEMPOTENCY_BYTES_DEFAULT as u64);
-        self.machine.session_bytes() <= limit.saturating_add(SESSION_RESERVE_BYTES / 2)
     }
 }

@@ -18,24 +18,16 @@
 //!
 //! Commands keep their order: all wait while one does.
 
-use ringfort_engine::StorageEngine;
-use ringfort_raft::ProposeError;
-use ringfort_request::{Condition, Operation};
-use ringfort_types::Monotonic;
-
 use super::Replica;
 use super::command_memory::CommandMemory;
-use super::leadership::Leadership;
 use super::pending_deadlines::PendingDeadlines;
-use super::rounds::concern_redis;
 use super::submitted::{Submitted, Waiting};
 use crate::interface::Ticket;
-use crate::machine::MachineError;
 
 /// Deferred commands in order of arrival.
 #[derive(Debug, Default)]
 pub(super) struct DeferredCommands {
-    commands: Vec<Waiting>,
+    pub(super) commands: Vec<Waiting>,
     /// Approximate memory of the commands, and of the values that they will read.
     bytes: usize,
     /// Bytes of the answers that will be remembered.
@@ -72,59 +64,9 @@ impl DeferredCommands {
 }
 
 impl Replica {
-    /// Whether this replica is leader, but has not applied everything from earlier terms.
-    fn is_new_leader(&self) -> bool {
-        self.raft.leads() && !self.raft.has_applied_to_current_term()
-    }
-
-    /// Whether the deadline of a put may have passed before the put is applied.
-    fn has_expired_pending_put(&self, now: Monotonic) -> bool {
-        self.expiry.deadlines.earliest().is_some_and(|due| due <= self.state.clock.now(now))
-    }
-
-    /// Whether a new command has to wait.
-    pub(super) fn has_to_defer(&self, now: Monotonic, operations: &[Operation]) -> bool {
-        let is_blind = |operation: &Operation| {
-            matches!(operation, Operation::Put { condition: Condition::Always, .. })
-        };
-        !self.deferred.is_empty()
-            || self.is_new_leader()
-            || (self.rounds.wait.for_writes && concern_redis(operations))
-            || (self.has_expired_pending_put(now) && !operations.iter().all(is_blind))
-    }
-
-    /// Whether commands wait that no longer have to.
-    pub(super) fn can_release_deferred(&self, now: Monotonic) -> bool {
-        (!self.deferred.is_empty() || self.has_unlocked())
-            && !self.is_new_leader()
-            && !self.rounds.wait.for_writes
-            && !self.has_expired_pending_put(now)
-    }
-
     /// Makes commands ignore the deadlines of pending puts. That is a fault, which a simulation has to detect.
     #[doc(hidden)]
     pub fn forget_pending_deadlines(&mut self) {
-        self.expiry.deadlines = PendingDeadlines::default();
-    }
-
-    /// Queues the commands that wait for locks, and then the deferred ones, if they no longer have to wait.
-    pub(super) fn release_deferred(
-        &mut self,
-        engine: &dyn StorageEngine,
-        now: Monotonic,
-    ) -> Result<(), MachineError> {
-        if !self.can_release_deferred(now) {
-            return Ok(());
-        }
-        self.release_unlocked(engine, now)?;
-        for command in std::mem::take(&mut self.deferred).commands {
-            self.queue_unless_locked(engine, now, command.submitted())?;
-        }
-        Ok(())
-    }
-
-    /// Refuses the deferred commands. They had no effect and never will.
-    pub(super) fn refuse_deferred(&mut self, error: ProposeError) {
-        self.refused.extend(self.deferred.take_tickets().map(|ticket| (ticket, error)));
+        self.proposals.deadlines = PendingDeadlines::default();
     }
 }

@@ -327,12 +327,12 @@ impl Replica {
         Timekeeper {
             group: self.group,
             now: self.now,
-            level: self.levels.active,
+            level: self.proposals.level,
             machine: &self.state.machine,
             raft: &mut self.raft,
             clock: &mut self.state.clock,
             time: &mut self.time,
-            stamped: &mut self.stamped,
+            stamped: &mut self.proposals.stamped,
         }
     }
 

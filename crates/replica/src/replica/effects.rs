@@ -3,14 +3,16 @@
 use ringfort_engine::StorageEngine;
 use ringfort_log::GroupWrite;
 use ringfort_raft::{Effects, Persist, Role};
-use ringfort_types::Entry;
+use ringfort_request::Operation;
+use ringfort_types::{Entry, Monotonic};
 
 use super::Replica;
 use super::leadership::Leadership;
-use super::milestones::Milestones;
+use super::submitted::Submitted;
 use crate::batches;
-use crate::interface::Output;
-use crate::machine::{Answer, MachineError};
+use crate::command::CommandIdentity;
+use crate::interface::{Output, Ticket};
+use crate::machine::MachineError;
 
 impl Replica {
     pub(super) fn poll_proposed(
@@ -18,23 +20,12 @@ impl Replica {
         engine: &mut dyn StorageEngine,
         out: &mut Output,
     ) -> Result<(), MachineError> {
-        out.commands += std::mem::take(&mut self.new_commands);
-        if let Some(error) = self.refusing.take_if(|_| self.queue.is_empty()) {
-            // They may follow a refused operation of their batch on the same key.
-            self.refuse_deferred(error);
-        }
+        self.proposals.begin_poll(out);
         // A chunk that was read or staged causes further messages, which are sent in the same turn.
         // So does the end of a count of downtime.
         self.timekeeper().keep_time(out);
         while self.execute_effects(engine, out)? | self.timekeeper().keep_time(out) {}
-        out.refused.append(&mut self.refused);
-        for (ticket, reply) in self.locking.answers.drain(..) {
-            out.answers.push((
-                ticket,
-                Answer { reply, replayed: false },
-                Milestones::new(self.now),
-            ));
-        }
+        self.proposals.end_poll(self.now, out);
         Ok(())
     }
 
@@ -76,8 +67,7 @@ impl Replica {
         if let Some((role, term)) = role {
             out.roles.push((self.group, role, term));
             if role != Role::Leader {
-                self.step_down(out);
-                self.release_snapshots(engine);
+                self.step_down(engine, out);
             }
         }
         Ok(has_snapshots)
@@ -120,7 +110,7 @@ impl Replica {
             self.raft.handle_applied(position.index);
             self.expiry.handle_applied(position.index);
             let mut answers = answers.by_ref().take(count);
-            self.answer(position, &mut answers, out);
+            self.proposals.answer(position, &mut answers, out);
             // No client waits here for the answers to another leader's entry.
             for answer in answers {
                 out.has_followed_write |= is_shard && answer.reply.is_foreground();
@@ -129,5 +119,51 @@ impl Replica {
         drop(answers);
         out.apply = applying;
         Ok(applied)
+    }
+
+    /// Queues operations with one identity for the next entry. If they touch expired keys, those
+    /// are removed first. The caller has checked that this replica is the leader.
+    ///
+    /// # Errors
+    /// The engine failed. The replica must stop.
+    pub fn enqueue(
+        &mut self,
+        engine: &dyn StorageEngine,
+        now: Monotonic,
+        ticket: Ticket,
+        identity: &CommandIdentity,
+        atomic: bool,
+        operations: &[Operation],
+    ) -> Result<(), MachineError> {
+        let (step, until) = (None, Monotonic(u64::MAX));
+        self.submit(engine, now, Submitted { ticket, identity, atomic, operations, step, until })
+    }
+
+    /// As [`Replica::enqueue`], for any command.
+    ///
+    /// # Errors
+    /// The engine failed. The replica must stop.
+    pub fn submit(
+        &mut self,
+        engine: &dyn StorageEngine,
+        now: Monotonic,
+        command: Submitted<'_>,
+    ) -> Result<(), MachineError> {
+        let now = self.advance(now);
+        self.proposer().submit(engine, now, command)
+    }
+
+    /// Removes all pending requests and returns them: the replica stops.
+    pub fn abandon(&mut self) -> Vec<Ticket> {
+        self.proposals.abandon(self.reads.give_up())
+    }
+
+    /// This replica is no longer leader.
+    fn step_down(&mut self, engine: &mut dyn StorageEngine, out: &mut Output) {
+        self.expiry.step_down();
+        self.upkeep.step_down();
+        out.lost.extend(self.reads.give_up());
+        self.proposals.step_down(self.raft.leader(), out);
+        self.snapshots.release_all(engine);
     }
 }

@@ -31,17 +31,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_engine::StorageEngine;
-use ringfort_request::Operation;
+use ringfort_raft::Group;
 use ringfort_request::redis::keys;
-use ringfort_types::{Index, Monotonic, NamespaceId, ShardTime, Version};
+use ringfort_types::{Index, Monotonic, ShardTime, Version};
 
 use super::Replica;
 use super::eviction::EvictionPlace;
 use super::leadership::Leadership;
-use super::pending_deadlines::PendingDeadlines;
+use super::proposals::Proposals;
+use super::rounds::RoundWait;
+use super::state::AppliedState;
 use crate::layout::DATA_PREFIX_BYTES;
 use crate::machine::{ExpiredKeys, MachineError};
-use crate::read;
 
 /// How often a leader writes a time stamp while keys or queues have deadlines. A start without a
 /// [`ClockMark`](super::ClockMark), for example after a power loss, may lose this much of the
@@ -75,7 +76,10 @@ pub(super) struct ExpiryState {
     refused: bool,
     /// How many batches since the last tick have had only locked keys.
     skipped: u32,
-    pub(super) deadlines: PendingDeadlines,
+    /// The most keys of one Expire command.
+    keys_max: usize,
+    /// How many Expire commands have had that many keys, in all terms.
+    pub(super) full_commands: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -93,11 +97,21 @@ impl ExpiryState {
     /// slow disk or a distant follower, and low enough to leave space for the commands of clients.
     const PENDING_MAX: usize = 4;
 
-    /// Whether the next Expire command of the round may be queued.
-    fn can_continue(&self) -> bool {
+    pub(super) fn new(keys_max: usize) -> Self {
+        Self { keys_max, ..Self::default() }
+    }
+
+    pub(super) fn step_down(&mut self) {
+        *self = Self { full_commands: self.full_commands, ..Self::new(self.keys_max) };
+    }
+
+    /// Whether the next Expire command of the round may be queued. An eviction takes turns with [Redis programs](super::rounds).
+    #[inline]
+    pub(super) fn can_continue(&self, wait: RoundWait) -> bool {
         let may =
             !self.queued && !self.refused && !self.waits && self.pending.len() < Self::PENDING_MAX;
-        may && self.skipped < SKIPPED_MAX && self.round.is_some()
+        let has_turn = |round: &ExpiryRound| round.evict.is_none() || !wait.for_writes;
+        may && self.skipped < SKIPPED_MAX && self.round.as_ref().is_some_and(has_turn)
     }
 
     /// Extends the next round to a key.
@@ -108,7 +122,7 @@ impl ExpiryState {
     /// The queue was proposed.
     pub(super) fn handle_proposed(&mut self, index: Index, stamp: ShardTime) {
         self.last_stamp = stamp;
-        self.deadlines.handle_proposed(index, stamp);
+
         if std::mem::take(&mut self.queued) {
             self.pending.push_back(index);
         }
@@ -116,7 +130,6 @@ impl ExpiryState {
 
     /// The queue was refused.
     pub(super) fn handle_refused(&mut self) {
-        self.deadlines.handle_refused();
         if std::mem::take(&mut self.queued) {
             (self.refused, self.round) = (true, None);
         }
@@ -128,23 +141,21 @@ impl ExpiryState {
     }
 
     pub(super) fn handle_applied(&mut self, index: Index) {
-        self.deadlines.handle_applied(index);
         while self.pending.pop_front_if(|proposed| *proposed <= index).is_some() {}
     }
 }
 
-impl Replica {
-    /// Queues the removal of keys that still have the given versions.
-    pub fn enqueue_expire(&mut self, due: &[(Bytes, Version)]) {
-        self.queue.expire(due);
-        self.tickets.push_back(None);
-    }
+/// The parts of a replica that expiry needs. It queues commands, and changes only the machine's hints about the next deadlines.
+pub(super) struct ExpiryTurn<'a> {
+    pub(super) raft: &'a Group,
+    pub(super) state: &'a mut AppliedState,
+    pub(super) proposals: &'a mut Proposals,
+    pub(super) expiry: &'a mut ExpiryState,
+}
 
-    /// Makes sure that a time stamp of at least `since`, when a request arrived, is applied, so
-    /// that keys expired by then are invisible. Returns whether that is still pending. The request
-    /// then asks again when the entry is applied. Does nothing if this replica is not leader.
-    pub fn ensure_expired(&mut self, now: Monotonic, since: Monotonic) -> bool {
-        let now = self.advance(now);
+impl ExpiryTurn<'_> {
+    /// See [`Replica::ensure_expired`](crate::Replica::ensure_expired).
+    pub(super) fn ensure_expired(&mut self, now: Monotonic, since: Monotonic) -> bool {
         let asked = self.state.shard_time_at(now, since);
         let is_over = self.state.machine.time() >= asked
             || self.state.machine.next_due().is_none_or(|due| due > asked);
@@ -152,14 +163,14 @@ impl Replica {
             return false;
         }
         // Anything in the queue is proposed with a time stamp.
-        if self.queue.is_empty() && self.expiry.last_stamp < asked && !self.expiry.refused {
-            self.enqueue_expire(&[]);
-            self.expiry.queued = true;
+        if self.proposals.is_queue_empty() && self.expiry.last_stamp < asked && !self.expiry.refused
+        {
+            self.queue_removal(&[]);
         }
         true
     }
 
-    pub(super) fn tick_expiry(
+    pub(super) fn handle_tick(
         &mut self,
         engine: &mut dyn StorageEngine,
         now: Monotonic,
@@ -169,7 +180,7 @@ impl Replica {
             return Ok(());
         }
         let is_idle = self.expiry.pending.is_empty();
-        let stamp_due = is_idle && now.since(self.stamped) >= STAMP_INTERVAL;
+        let stamp_due = is_idle && now.since(self.proposals.stamped) >= STAMP_INTERVAL;
         if stamp_due && self.state.machine.next_due().is_some() {
             // The next tick finds it if the engine has to read it from the disk first.
             if !self.fetch_due(engine, None, 1) {
@@ -180,32 +191,26 @@ impl Replica {
         // A round that began again would never get past the keys of a locked database.
         let begins =
             is_idle && (self.expiry.round.is_none() || self.state.locked_databases().is_empty());
-        self.run_expiry(engine, now, begins)?;
+        self.run(engine, now, begins)?;
         let stamp = stamp_due && self.state.machine.awaits_time();
         let forget =
             self.state.machine.next_forget().is_some_and(|due| due <= self.state.clock.now(now));
         if is_idle && !self.expiry.queued && (stamp || forget) {
-            self.enqueue_expire(&[]);
-            self.expiry.queued = true;
+            self.queue_removal(&[]);
         }
         Ok(())
     }
 
-    /// Gives expiry a turn before a database is locked. Otherwise long programs that follow each other would keep expired keys for ever.
-    ///
-    /// # Errors
-    /// The engine failed. The replica must stop.
-    pub fn expire_before_lock(
+    pub(super) fn run_before_lock(
         &mut self,
         engine: &mut dyn StorageEngine,
         now: Monotonic,
     ) -> Result<(), MachineError> {
-        let now = self.advance(now);
-        self.run_expiry(engine, now, self.expiry.round.is_none())
+        self.run(engine, now, self.expiry.round.is_none())
     }
 
     /// Continues the round of expiry, or `begins` a round if a key is due.
-    fn run_expiry(
+    fn run(
         &mut self,
         engine: &mut dyn StorageEngine,
         now: Monotonic,
@@ -225,26 +230,20 @@ impl Replica {
             });
             self.expiry.round = Some(ExpiryRound { at, evict, after: None });
         }
-        self.continue_expiry(engine)
-    }
-
-    /// Whether the next Expire command may be queued. An eviction takes turns with [Redis programs](super::rounds).
-    pub(super) fn can_continue_expiry(&self) -> bool {
-        let evicts = self.expiry.round.as_ref().is_some_and(|round| round.evict.is_some());
-        self.expiry.can_continue() && !(evicts && self.rounds.wait.for_writes)
+        self.continue_round(engine)
     }
 
     /// Queues the next Expire command of a round, if that is possible now.
-    pub(super) fn continue_expiry(
+    pub(super) fn continue_round(
         &mut self,
         engine: &mut dyn StorageEngine,
     ) -> Result<(), MachineError> {
-        if !self.can_continue_expiry() {
+        if !self.expiry.can_continue(self.proposals.rounds.wait) {
             return Ok(());
         }
         let Some(round) = self.expiry.round.take() else { return Ok(()) };
-        let bytes_max = self.payload_bytes_target / 2;
-        let keys_max = self.expire_keys_max;
+        let bytes_max = self.proposals.payload_bytes_target / 2;
+        let keys_max = self.expiry.keys_max;
         if !self.fetch_due(engine, round.after.as_deref(), keys_max) {
             self.expiry.round = Some(round);
             return Ok(());
@@ -258,7 +257,7 @@ impl Replica {
                 self.state.machine.keys_before(engine, after, &end, keys_max, bytes_max)?
             }
         };
-        self.expires_full += u64::from(keys.len() == keys_max);
+        self.expiry.full_commands += u64::from(keys.len() == keys_max);
         keys.retain(|(data_key, _)| evict.as_ref().is_none_or(|last| !last.spares(data_key)));
         let spares = evict.as_ref().is_some_and(|last| !last.spared.is_empty());
         let is_redis = |(key, _): &(Bytes, Version)| keys::is_name(&key[DATA_PREFIX_BYTES..]);
@@ -268,9 +267,8 @@ impl Replica {
         self.expiry.skipped +=
             u32::from(keys.is_empty() && (spares || !self.state.locked_databases().is_empty()));
         if !keys.is_empty() {
-            self.rounds.is_queued |= evicts_redis;
-            self.enqueue_expire(&keys);
-            self.expiry.queued = true;
+            self.proposals.rounds.is_queued |= evicts_redis;
+            self.queue_removal(&keys);
         }
         Ok(())
     }
@@ -290,27 +288,32 @@ impl Replica {
         !self.expiry.waits
     }
 
-    pub(super) fn expire_touched(
+    /// Queues the removal of keys that still have the given versions. Without keys, the command only writes a time stamp.
+    fn queue_removal(&mut self, due: &[(Bytes, Version)]) {
+        self.proposals.own_command().expire(due);
+        self.expiry.queued = true;
+    }
+}
+
+impl Replica {
+    /// Makes sure that a time stamp of at least `since`, when a request arrived, is applied, so
+    /// that keys expired by then are invisible. Returns whether that is still pending. The request
+    /// then asks again when the entry is applied. Does nothing if this replica is not leader.
+    pub fn ensure_expired(&mut self, now: Monotonic, since: Monotonic) -> bool {
+        let now = self.advance(now);
+        self.expiry().ensure_expired(now, since)
+    }
+
+    /// Gives expiry a turn before a database is locked. Otherwise long programs that follow each other would keep expired keys for ever.
+    ///
+    /// # Errors
+    /// The engine failed. The replica must stop.
+    pub fn expire_before_lock(
         &mut self,
-        engine: &dyn StorageEngine,
+        engine: &mut dyn StorageEngine,
         now: Monotonic,
-        operations: &[Operation],
     ) -> Result<(), MachineError> {
-        let shard_now = self.state.clock.now(now);
-        if self.state.machine.next_due().is_none_or(|due| due > shard_now) {
-            return Ok(());
-        }
-        let mut due = Vec::new();
-        for operation in
-            operations.iter().filter(|operation| operation.namespace() == NamespaceId::default())
-        {
-            let found =
-                read::due(engine, self.group, NamespaceId::default(), operation.key(), shard_now)?;
-            due.extend(found);
-        }
-        if !due.is_empty() {
-            self.enqueue_expire(&due);
-        }
-        Ok(())
+        let now = self.advance(now);
+        self.expiry().run_before_lock(engine, now)
     }
 }

@@ -102,11 +102,19 @@ impl Replica {
             Followed::Redis(wait) => respond(Attempted::Answer(RedisWoken::default()), wait),
             Followed::Mirror(read) => respond(self.state.read_for_mirror(now, *read), read),
             Followed::History(read) => {
-                respond(self.read_history(engine, now, read, attempt)?, read)
+                if let Some(keep) = attempt.keep.take() {
+                    attempt.needs_poll |=
+                        self.proposals.keep_recording(&self.state, now, read, keep);
+                }
+                respond(
+                    self.state.read_history(engine, self.freshness(), now, read, attempt)?,
+                    read,
+                )
             }
-            Followed::Backup(read) => {
-                respond(self.read_for_backup(engine, now, read, attempt)?, read)
-            }
+            Followed::Backup(read) => respond(
+                self.state.read_for_backup(engine, &mut self.proposals, now, read, attempt)?,
+                read,
+            ),
             Followed::Restore(read) => {
                 respond(Attempted::Answer(self.state.machine.restore_state()), read)
             }
@@ -115,7 +123,7 @@ impl Replica {
                 read,
             ),
             Followed::Stream(read) => respond(
-                self.state.read_stream(engine, now, self.levels.active, read, attempt)?,
+                self.state.read_stream(engine, now, self.proposals.level, read, attempt)?,
                 read,
             ),
         };

@@ -8,10 +8,12 @@ use ringfort_request::{Change, ChangeKind, HistoryPage, HistoryRead, Operation, 
 use ringfort_types::{Key, Monotonic, NamespaceId, ShardTime};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::Replica;
 use super::follow::{Attempt, Attempted, FETCH_KEYS, query_of};
+use super::freshness::Freshness;
 use super::leadership::Leadership;
+use super::proposals::Proposals;
 use super::state::AppliedState;
+use super::upkeep::UpkeepTurn;
 use crate::machine::{MachineError, TRIM_MAX};
 use crate::meta::Trimmed;
 use crate::read::ListQuery;
@@ -37,60 +39,53 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-impl Replica {
+impl AppliedState {
     pub(super) fn read_history(
-        &mut self,
+        &self,
         engine: &mut dyn StorageEngine,
+        freshness: Freshness<'_>,
         now: Monotonic,
         read: &mut HistoryRead,
         attempt: &mut Attempt,
     ) -> Result<Attempted<HistoryPage>, MachineError> {
-        if let Some(keep) = attempt.keep.take() {
-            attempt.needs_poll |= self.keep_recording(now, read, keep);
-        }
-        let extent = self.state.machine.history();
+        let extent = self.machine.history();
         let mut page =
             HistoryPage { copied: read.copied.clone(), ..HistoryPage::at_end(extent.newest()) };
         let own = read.selectors.first().filter(|_| !read.is_feed).cloned();
-        let since = own.as_ref().map_or(Some(0), |own| self.state.machine.recording.since(own));
+        let since = own.as_ref().map_or(Some(0), |own| self.machine.recording.since(own));
         // A transaction that was acknowledged before the read belongs to the state.
-        let is_locked =
-            |own: &Selector| self.state.is_range_locked(now, attempt.asked, &names_of(own));
+        let is_locked = |own: &Selector| self.is_range_locked(now, attempt.asked, &names_of(own));
         let has_keys = read.copied.as_ref().is_none_or(|copied| !copied.is_empty());
         let after = read.after.filter(|_| has_keys);
         // On an idle shard, a selector stays beyond its time until the next entry.
-        let lapses = |own| {
-            !self.state.machine.recording.lasts(own, self.state.clock.now(now).advanced_by(SLACK))
-        };
+        let lapses =
+            |own| !self.machine.recording.lasts(own, self.clock.now(now).advanced_by(SLACK));
         if after.is_none() && own.as_ref().is_some_and(lapses)
             || (after.is_none() || read.copied.is_some()) && own.as_ref().is_some_and(is_locked)
         {
             return Ok(Attempted::Later);
         }
-        let is_closed =
-            own.as_ref().is_some_and(|own| self.state.is_range_restoring(&names_of(own)));
+        let is_closed = own.as_ref().is_some_and(|own| self.is_range_restoring(&names_of(own)));
         if after.is_none() && is_closed {
             return Ok(Attempted::Restoring);
         }
         if let Some(after) = after {
             // A change of the shard's role ends all tokens: the changes in between are those of another cluster.
-            let first = extent.trimmed.through.max(self.state.machine.intake.mirror.opened_at);
+            let first = extent.trimmed.through.max(self.machine.intake.mirror.opened_at);
             let gone = HistoryPage { is_gone: true, age_ms: u64::MAX, ..page.clone() };
             if is_closed
                 || !since.is_some_and(|since| (since.max(first)..=extent.end).contains(&after))
             {
                 return Ok(Attempted::Answer(gone));
             }
-            let Some(start) = self.state.fingerprint_at(engine, now, after, attempt)? else {
+            let Some(start) = self.fingerprint_at(engine, now, after, attempt)? else {
                 return Ok(Attempted::Later);
             };
             if ![0, start].contains(&read.fingerprint) {
                 return Ok(Attempted::Answer(gone));
             }
             (page.through, page.fingerprint, page.start_fingerprint) = (after, start, start);
-            if !self.state.add_changes(engine, now, read, attempt, &mut page)?
-                && page.through == after
-            {
+            if !self.add_changes(engine, now, read, attempt, &mut page)? && page.through == after {
                 return Ok(Attempted::Later);
             }
             if page.is_gone {
@@ -100,7 +95,7 @@ impl Replica {
         if let Some(own) =
             own.filter(|_| page.copied.is_some() && page.through == page.end && read.bytes_max > 0)
         {
-            let is_read = self.state.add_items(engine, now, read, &own, attempt, &mut page)?;
+            let is_read = self.add_items(engine, now, read, &own, attempt, &mut page)?;
             if !is_read && page.changes.is_empty() {
                 return Ok(Attempted::Later);
             }
@@ -112,101 +107,12 @@ impl Replica {
         page.waited_ms = millis(now.since(attempt.asked));
         // The age of a lock from before a restart is unknown: the shard's time may have stood still.
         let age_of = |selector| {
-            self.freshness().staleness_of_range(now, &names_of(selector)).map_or(u64::MAX, millis)
+            freshness.staleness_of_range(now, &names_of(selector)).map_or(u64::MAX, millis)
         };
         page.age_ms = read.selectors.iter().map(age_of).max().unwrap_or(0);
         Ok(Attempted::Answer(page))
     }
 
-    /// Queues a command unless the selectors of a read are recorded for at least this time. Returns whether it did.
-    pub(super) fn keep_recording(
-        &mut self,
-        now: Monotonic,
-        read: &HistoryRead,
-        keep: Duration,
-    ) -> bool {
-        let lacks = self.state.machine.recording.lacks(
-            &read.selectors,
-            read.is_feed,
-            self.state.clock.now(now).advanced_by(keep + SLACK),
-        );
-        let lacks = lacks || self.state.machine.history().fingerprint == 0;
-        if lacks {
-            let selectors = read.selectors.iter().map(Selector::shortened).collect();
-            self.queue.record(&Record {
-                salt: xxh3_64_with_seed(&now.0.to_le_bytes(), self.seed),
-                selectors,
-                is_feed: read.is_feed,
-                keep_ms: millis(keep + keep / 4 + 2 * SLACK),
-            });
-            self.tickets.push_back(None);
-        }
-        lacks
-    }
-
-    /// Whether the last [trim](Self::trim_history) has not entered the log, for example because too much was uncommitted.
-    #[must_use]
-    pub fn is_trim_refused(&self) -> bool {
-        self.is_trim_refused
-    }
-
-    /// Queues the removal of the oldest records if the history is too large, or an eighth too old. Returns whether it did. `fetches` counts
-    /// the attempts that needed the disk.
-    ///
-    /// # Errors
-    /// The engine failed. The replica must stop.
-    pub fn trim_history(
-        &mut self,
-        engine: &mut dyn StorageEngine,
-        now: Monotonic,
-        bytes_max: u64,
-        age_max: Duration,
-        fetches: &mut u8,
-    ) -> Result<bool, MachineError> {
-        let (extent, time) = (self.state.machine.history(), self.state.clock.now(now));
-        let outages = &self.state.machine.outages;
-        let is_old = extent.bytes() > 0
-            && outages.postponed(extent.trimmed.oldest).advanced_by(age_max + age_max / 8) <= time;
-        if !self.raft.serves()
-            || self.time.has_unapplied_downtime(&self.raft, &self.state.clock, &self.state.machine)
-            || !is_old && extent.bytes() <= bytes_max
-        {
-            return Ok(false);
-        }
-        let (start, end) =
-            (layout::history_key(extent.trimmed.through + 1), layout::history_key(u64::MAX));
-        let range = Range::new(&start, Some(&end));
-        if *fetches < FETCHES_MAX && !engine.fetch_range(self.group, range, TRIM_MAX) {
-            *fetches += 1;
-            return Ok(false);
-        }
-        *fetches = 0;
-        let (mut trimmed, mut is_malformed) = (extent.trimmed, false);
-        engine.scan_heads(self.group, range, TRIM_MAX, &mut |_, head| {
-            let Some((stamp, total)) = history::decode_head(&mut head.bytes()) else {
-                is_malformed = true;
-                return ScanControl::Stop;
-            };
-            trimmed.oldest = stamp;
-            let is_kept = outages.postponed(stamp).advanced_by(age_max) > time
-                && extent.total.saturating_sub(trimmed.bytes) <= bytes_max - bytes_max / 8;
-            if is_kept || trimmed.through - extent.trimmed.through == TRIM_MAX as u64 {
-                return ScanControl::Stop;
-            }
-            trimmed = Trimmed { through: trimmed.through + 1, bytes: total, oldest: stamp };
-            ScanControl::Continue
-        })?;
-        if is_malformed {
-            return Err(MachineError::Malformed("history"));
-        }
-        self.queue.trim(trimmed);
-        (self.queued.trims_history, self.is_trim_refused) = (true, false);
-        self.tickets.push_back(None);
-        Ok(true)
-    }
-}
-
-impl AppliedState {
     /// The fingerprint of the history up to `position`, which is not before the trimmed part's end. `None`: a record has to be fetched.
     pub(super) fn fingerprint_at(
         &self,
@@ -365,5 +271,88 @@ impl AppliedState {
     #[must_use]
     pub fn history_floor(&self) -> u64 {
         self.machine.history().trimmed.through
+    }
+}
+
+impl UpkeepTurn<'_> {
+    /// Queues the removal of the oldest records if the history is too large, or an eighth too old. Returns whether it did. `fetches` counts
+    /// the attempts that needed the disk.
+    ///
+    /// # Errors
+    /// The engine failed. The replica must stop.
+    pub fn trim_history(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        now: Monotonic,
+        bytes_max: u64,
+        age_max: Duration,
+        fetches: &mut u8,
+    ) -> Result<bool, MachineError> {
+        let (extent, time) = (self.state.machine.history(), self.state.clock.now(now));
+        let outages = &self.state.machine.outages;
+        let is_old = extent.bytes() > 0
+            && outages.postponed(extent.trimmed.oldest).advanced_by(age_max + age_max / 8) <= time;
+        if !self.raft.serves()
+            || self.time.has_unapplied_downtime(self.raft, &self.state.clock, &self.state.machine)
+            || !is_old && extent.bytes() <= bytes_max
+        {
+            return Ok(false);
+        }
+        let (start, end) =
+            (layout::history_key(extent.trimmed.through + 1), layout::history_key(u64::MAX));
+        let range = Range::new(&start, Some(&end));
+        if *fetches < FETCHES_MAX && !engine.fetch_range(self.state.group, range, TRIM_MAX) {
+            *fetches += 1;
+            return Ok(false);
+        }
+        *fetches = 0;
+        let (mut trimmed, mut is_malformed) = (extent.trimmed, false);
+        engine.scan_heads(self.state.group, range, TRIM_MAX, &mut |_, head| {
+            let Some((stamp, total)) = history::decode_head(&mut head.bytes()) else {
+                is_malformed = true;
+                return ScanControl::Stop;
+            };
+            trimmed.oldest = stamp;
+            let is_kept = outages.postponed(stamp).advanced_by(age_max) > time
+                && extent.total.saturating_sub(trimmed.bytes) <= bytes_max - bytes_max / 8;
+            if is_kept || trimmed.through - extent.trimmed.through == TRIM_MAX as u64 {
+                return ScanControl::Stop;
+            }
+            trimmed = Trimmed { through: trimmed.through + 1, bytes: total, oldest: stamp };
+            ScanControl::Continue
+        })?;
+        if is_malformed {
+            return Err(MachineError::Malformed("history"));
+        }
+        self.proposals.queue_trim(trimmed);
+        Ok(true)
+    }
+}
+
+impl Proposals {
+    /// Queues a command unless the selectors of a read are recorded for at least this time. Returns whether it did.
+    pub(super) fn keep_recording(
+        &mut self,
+        state: &AppliedState,
+        now: Monotonic,
+        read: &HistoryRead,
+        keep: Duration,
+    ) -> bool {
+        let lacks = state.machine.recording.lacks(
+            &read.selectors,
+            read.is_feed,
+            state.clock.now(now).advanced_by(keep + SLACK),
+        );
+        let lacks = lacks || state.machine.history().fingerprint == 0;
+        if lacks {
+            let selectors = read.selectors.iter().map(Selector::shortened).collect();
+            self.own_command().record(&Record {
+                salt: xxh3_64_with_seed(&now.0.to_le_bytes(), state.seed),
+                selectors,
+                is_feed: read.is_feed,
+                keep_ms: millis(keep + keep / 4 + 2 * SLACK),
+            });
+        }
+        lacks
     }
 }

@@ -9,15 +9,18 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_engine::StorageEngine;
+use ringfort_request::redis::keys;
 use ringfort_request::{Decision, Operation, TxnId, TxnStep};
-use ringfort_types::{Key, Monotonic};
+use ringfort_types::{Key, Monotonic, NamespaceId, ShardId, Term};
 
 use super::Replica;
 use super::command_memory::CommandMemory;
 use super::leadership::Leadership;
-use super::rounds::concern_redis;
+use super::rounds::{RoundWait, concern_redis};
+use super::state::AppliedState;
 use super::submitted::{Submitted, Waiting};
 use crate::interface::Ticket;
+use crate::locks::Locks;
 use crate::machine::{MachineError, Reply};
 use crate::{layout, read};
 
@@ -30,11 +33,11 @@ const WAITING_BYTES_MAX: usize = 16 << 20;
 
 /// A command that waits for a lock.
 #[derive(Debug)]
-struct Blocked {
-    command: Waiting,
+pub(super) struct Blocked {
+    pub(super) command: Waiting,
     /// The position, within the command, of the operation that waits.
-    position: usize,
-    memory: CommandMemory,
+    pub(super) position: usize,
+    pub(super) memory: CommandMemory,
 }
 
 #[derive(Debug, Default)]
@@ -53,6 +56,8 @@ pub(super) struct Locking {
     tried_at: Option<u64>,
     running: BTreeSet<TxnId>,
     attempts: u64,
+    /// The databases that long programs are about to lock.
+    pub(super) claimed: BTreeSet<u32>,
     /// Answers to commands that were not queued.
     pub(super) answers: Vec<(Ticket, Reply)>,
 }
@@ -112,7 +117,7 @@ impl Locking {
         std::mem::take(&mut self.waiting)
     }
 
-    fn wait(&mut self, blocked: Blocked) {
+    pub(super) fn wait(&mut self, blocked: Blocked) {
         let submitted = blocked.command.submitted();
         self.waiting_keys.extend(submitted.operations.iter().flat_map(Operation::keys).cloned());
         self.waiting_bytes += submitted.bytes() + blocked.memory.read;
@@ -138,69 +143,64 @@ impl Locking {
             }
         }
     }
-}
 
-impl Replica {
-    /// Queues a command, makes it wait for a lock, or answers it.
+    /// Whether no lock exists, is pending or is claimed, so that a command needs no further check.
     #[inline]
-    pub(super) fn queue_unless_locked(
-        &mut self,
-        engine: &dyn StorageEngine,
-        now: Monotonic,
-        command: Submitted<'_>,
-    ) -> Result<(), MachineError> {
-        if command.step.is_none()
-            && self.locking.is_idle()
-            && self.state.machine.locks.is_empty()
-            && !self.programs.has_claims()
-        {
-            return self.queue_command(engine, now, command);
-        }
-        let Some(position) = self.first_locked(engine, now, command)? else {
-            return self.queue_unlocked(engine, now, command);
-        };
-        // The commands of a locked database leave half of the space to other commands.
-        let share = 1 + usize::from(command.operations.iter().any(|it| self.awaits_program(it)));
-        if matches!(command.step, Some(TxnStep::Prepare { waits: false, .. })) {
-            self.locking.refuse(command, position);
-        } else if self.locking.waiting.len() >= WAITING_MAX / share
-            || self.locking.bytes() >= WAITING_BYTES_MAX / share
-        {
-            self.locking.answers.push((command.ticket, Reply::TooManyLocks));
-        } else {
-            let memory = self.memory_of(engine, command);
-            self.locking.wait(Blocked { command: command.to_waiting(), position, memory });
-        }
-        Ok(())
+    pub(super) fn is_unused(&self, locks: &Locks) -> bool {
+        self.is_idle() && locks.is_empty() && self.claimed.is_empty()
     }
 
-    fn queue_unlocked(
+    /// Whether a command or a long program waits for a lock.
+    pub(super) fn is_awaited(&self) -> bool {
+        !self.waiting.is_empty() || !self.claimed.is_empty()
+    }
+
+    /// Whether a command may wait for the lock of the operation at `position`. Otherwise the command is answered.
+    pub(super) fn may_wait(
         &mut self,
-        engine: &dyn StorageEngine,
-        now: Monotonic,
+        state: &AppliedState,
         command: Submitted<'_>,
-    ) -> Result<(), MachineError> {
-        let locks = &self.state.machine.locks;
+        position: usize,
+    ) -> bool {
+        // The commands of a locked database leave half of the space to other commands.
+        let share =
+            1 + usize::from(command.operations.iter().any(|it| self.awaits_program(state, it)));
+        if matches!(command.step, Some(TxnStep::Prepare { waits: false, .. })) {
+            self.refuse(command, position);
+        } else if self.waiting.len() >= WAITING_MAX / share
+            || self.bytes() >= WAITING_BYTES_MAX / share
+        {
+            self.answers.push((command.ticket, Reply::TooManyLocks));
+        } else {
+            return true;
+        }
+        false
+    }
+
+    /// Whether a command that meets no lock may be queued. Otherwise the command is answered.
+    pub(super) fn may_queue(&mut self, locks: &Locks, command: Submitted<'_>) -> bool {
         let reply = match command.step {
-            Some(TxnStep::Decide(decision)) if !self.locking.running.remove(&decision.id) => {
+            Some(TxnStep::Decide(decision)) if !self.running.remove(&decision.id) => {
                 Reply::Undecided
             }
-            Some(TxnStep::Inquire(id)) if self.locking.running.contains(id) => Reply::Undecided,
+            Some(TxnStep::Inquire(id)) if self.running.contains(id) => Reply::Undecided,
             Some(TxnStep::Prepare { .. })
                 if locks.all().len() >= LOCKS_MAX || locks.bytes() >= LOCK_BYTES_MAX =>
             {
                 Reply::TooManyLocks
             }
-            _ => return self.queue_command(engine, now, command),
+            _ => return true,
         };
-        self.locking.answers.push((command.ticket, reply));
-        Ok(())
+        self.answers.push((command.ticket, reply));
+        false
     }
 
     /// The position of the first operation that has to wait for a lock, or for a command that waits.
-    fn first_locked(
+    pub(super) fn first_locked(
         &self,
         engine: &dyn StorageEngine,
+        state: &AppliedState,
+        wait: RoundWait,
         now: Monotonic,
         command: Submitted<'_>,
     ) -> Result<Option<usize>, MachineError> {
@@ -208,24 +208,24 @@ impl Replica {
             return Ok(None);
         }
         let is_prepare = matches!(command.step, Some(TxnStep::Prepare { .. }));
-        if is_prepare && self.rounds.wait.for_locks && concern_redis(command.operations) {
+        if is_prepare && wait.for_locks && concern_redis(command.operations) {
             return Ok(Some(0));
         }
         for (position, operation) in command.operations.iter().enumerate() {
-            if self.awaits_program(operation) {
+            if self.awaits_program(state, operation) {
                 return Ok(Some(position));
             }
             let namespace = operation.namespace();
             for key in operation.keys() {
-                let pending = self.locking.pending.get(key).map(|(_, is_write)| *is_write);
+                let pending = self.pending.get(key).map(|(_, is_write)| *is_write);
                 let applied =
-                    self.state.machine.locks.of_key(&layout::data_key(namespace, key.as_bytes()));
+                    state.machine.locks.of_key(&layout::data_key(namespace, key.as_bytes()));
                 let is_locked = match pending.max(applied.map(|lock| lock.is_write)) {
-                    _ if self.locking.waiting_keys.contains(key) => true,
+                    _ if self.waiting_keys.contains(key) => true,
                     None => false,
                     // A key that is locked cannot be removed when its time is over.
                     Some(false) if !operation.is_write() => {
-                        read::due(engine, self.group, namespace, key, self.state.clock.now(now))?
+                        read::due(engine, state.group, namespace, key, state.clock.now(now))?
                             .is_some()
                     }
                     Some(_) => true,
@@ -238,57 +238,68 @@ impl Replica {
         Ok(None)
     }
 
-    /// Whether a command or a Redis program waits for a lock.
-    #[must_use]
-    pub fn awaits_lock(&self) -> bool {
-        !self.locking.waiting.is_empty() || self.rounds.wait.for_locks || self.programs.has_claims()
+    /// Whether an operation has to wait for a long program.
+    fn awaits_program(&self, state: &AppliedState, operation: &Operation) -> bool {
+        let is_held = |key: &Key| {
+            keys::split(key.as_bytes()).is_some_and(|(database, _)| {
+                self.claimed.contains(&database) || state.locked_databases().contains_key(&database)
+            })
+        };
+        operation.namespace() == NamespaceId::default() && operation.keys().iter().any(is_held)
     }
 
     /// Whether commands wait, and a lock may have ended since they were tried.
-    pub(super) fn has_unlocked(&self) -> bool {
-        !self.locking.waiting.is_empty()
-            && self.locking.tried_at != Some(self.state.machine.locks.ended())
+    pub(super) fn has_unlocked(&self, locks: &Locks) -> bool {
+        !self.waiting.is_empty() && self.tried_at != Some(locks.ended())
     }
 
-    /// Queues the commands whose locks have ended.
-    pub(super) fn release_unlocked(
-        &mut self,
-        engine: &dyn StorageEngine,
-        now: Monotonic,
-    ) -> Result<(), MachineError> {
-        if !self.has_unlocked() {
-            return Ok(());
+    /// Takes the waiting commands, if they are worth another try.
+    pub(super) fn take_to_retry(&mut self, locks: &Locks) -> Vec<Blocked> {
+        if !self.has_unlocked(locks) {
+            return Vec::new();
         }
-        self.locking.tried_at = Some(self.state.machine.locks.ended());
-        for blocked in self.locking.take_waiting() {
-            match self.first_locked(engine, now, blocked.command.submitted())? {
-                Some(position) => self.locking.wait(Blocked { position, ..blocked }),
-                None => self.queue_unlocked(engine, now, blocked.command.submitted())?,
-            }
+        self.tried_at = Some(locks.ended());
+        self.take_waiting()
+    }
+
+    pub(super) fn claim(&mut self, databases: BTreeSet<u32>) -> bool {
+        let has_changed = self.claimed != databases;
+        if has_changed {
+            self.claimed = databases;
+            self.try_again();
         }
-        Ok(())
+        has_changed
     }
 
-    /// The part of its [load](Self::load) that waits for locks.
-    #[must_use]
-    pub fn blocked_bytes(&self) -> usize {
-        self.locking.bytes()
+    pub(super) fn begin_attempt(&mut self, home: ShardId, term: Term, seed: u64) -> TxnId {
+        self.attempts += 1;
+        // After a recovery from a lost majority, a term can occur again.
+        let number = xxhash_rust::xxh3::xxh3_64(&seed.to_le_bytes()).wrapping_add(self.attempts);
+        let id = TxnId { home, term, number };
+        self.running.insert(id);
+        id
     }
 
+    pub(super) fn end_attempt(&mut self, id: TxnId) {
+        self.running.remove(&id);
+    }
+}
+
+impl Replica {
     /// Begins an attempt that this shard decides. `None`: this replica does not lead it.
     pub fn begin_attempt(&mut self) -> Option<TxnId> {
         let home = self.group.shard().filter(|_| self.raft.serves())?;
-        self.locking.attempts += 1;
-        // After a recovery from a lost majority, a term can occur again.
-        let number = xxhash_rust::xxh3::xxh3_64(&self.seed.to_le_bytes())
-            .wrapping_add(self.locking.attempts);
-        let id = TxnId { home, term: self.raft.leader().term, number };
-        self.locking.running.insert(id);
-        Some(id)
+        Some(self.proposals.locking.begin_attempt(home, self.raft.leader().term, self.state.seed))
     }
 
     /// Gives an attempt up, unless its decision is queued already.
     pub fn end_attempt(&mut self, id: TxnId) {
-        self.locking.running.remove(&id);
+        self.proposals.locking.end_attempt(id);
+    }
+
+    /// Makes commands on exactly these databases wait as if they were locked, so that transactions cannot starve a program. Returns
+    /// whether the replica has to be polled.
+    pub fn claim_databases(&mut self, databases: BTreeSet<u32>) -> bool {
+        self.proposals.locking.claim(databases)
     }
 }

@@ -3,8 +3,6 @@
 use ringfort_request::{Stage, Stages};
 use ringfort_types::{Monotonic, NodeNumber};
 
-use super::Replica;
-
 /// The times at which one proposal reached each stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Milestones {
@@ -33,20 +31,12 @@ impl Milestones {
         (stages.acknowledged_by, stages.is_sync_unfinished) = (acknowledged_by, synced.is_none());
         stages
     }
-}
 
-impl Replica {
-    /// Marks the proposals that an input has made durable or committed. `from`: the input was a message of this node.
-    pub(super) fn note_milestones(&mut self, now: Monotonic, from: Option<NodeNumber>) {
-        let (durable, commit) = (self.raft.durable(), self.raft.commit());
-        let reached = self.proposed.iter_mut();
-        for proposal in reached.take_while(|of| of.position.index <= durable.max(commit)) {
-            if proposal.position.index <= durable {
-                proposal.milestones.synced.get_or_insert(now);
-            }
-            if proposal.position.index <= commit {
-                proposal.milestones.committed.get_or_insert((now, from));
-            }
-        }
+    pub(super) fn handle_synced(&mut self, now: Monotonic) {
+        self.synced.get_or_insert(now);
+    }
+
+    pub(super) fn handle_committed(&mut self, now: Monotonic, from: Option<NodeNumber>) {
+        self.committed.get_or_insert((now, from));
     }
 }

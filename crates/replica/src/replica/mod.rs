@@ -13,54 +13,51 @@
 //! - Answers are returned in the order of the log.
 //! - A replica that fails to apply an entry applies no further ones and sends no more messages.
 
-use std::collections::VecDeque;
-
-use bytes::Bytes;
 use ringfort_engine::StorageEngine;
 use ringfort_log::Base;
 use ringfort_raft::{
-    Change, ChangeError, Config, Group, InitialState, Message, PersistId, Priority, ProposeError,
+    Change, ChangeError, Config, Group, InitialState, Message, PersistId, Priority,
 };
-use ringfort_types::{Applied, FeatureLevel, GroupId, Key, Levels, Monotonic, ReplicaId};
+use ringfort_types::{FeatureLevel, GroupId, Monotonic, ReplicaId};
 
-use crate::cache::Timeline;
-use crate::command::PayloadBuilder;
-use crate::interface::{Load, Output, ReplicaConfig, ReplicaStatus, Ticket};
+use crate::interface::{Output, ReplicaConfig, ReplicaStatus};
 use crate::machine::{Machine, MachineError, Removed};
 pub use caches::{CacheProgress, Demand, Offer, Pressure};
 pub use clock::ClockMark;
 use clock::ShardClock;
 pub use command_memory::{CommandMemory, LargestPuts};
-use deferred::DeferredCommands;
 pub use downtime::Confirmation;
 use downtime::Timekeeping;
 use eviction::LockedDeadlines;
 pub use eviction::{Evictable, EvictionPlace};
-use expiry::ExpiryState;
+use expiry::{ExpiryState, ExpiryTurn};
 use fetches::Fetches;
 pub use follow::{Attempt, Attempted};
 pub use freshness::Freshness;
 pub use held_locks::HeldLock;
 use holds::Holds;
-use idempotency::PendingIdempotencyKeys;
 use leadership::Leadership;
-use locking::Locking;
 pub use log_size::LogSize;
 pub use milestones::Milestones;
+pub use proposals::Proposals;
+pub use proposals::estimates::Estimates;
+use proposals::proposer::Proposer;
 use quiesce::Quiescence;
 pub use reads::ProbeOutcome;
 use reads::Reads;
 pub use redis_reader::{BlockingReads, Reading, RedisReader, SnapshotPage};
-use rounds::RoundOrder;
 pub use rounds::RoundWait;
 use snapshots::Snapshots;
 pub use state::AppliedState;
 pub use submitted::Submitted;
 use survey::Survey;
 pub use survey::SurveyStep;
+use upkeep::Upkeep;
+pub use upkeep::UpkeepTurn;
 pub use witness::{CLOCK_TOLERANCE, ClockChange, ClockReading};
 
 mod backup;
+mod cache_use;
 mod caches;
 mod clock;
 mod command_memory;
@@ -103,85 +100,31 @@ mod submitted;
 mod survey;
 mod term_checks;
 mod testimony;
+mod upkeep;
 mod witness;
-
-#[derive(Debug)]
-struct Proposal {
-    position: Applied,
-    milestones: Milestones,
-    bytes: usize,
-    /// Number of its commands, whose tickets are in [`Replica::tickets`].
-    commands: usize,
-    /// Bytes of the answers that will be remembered.
-    remembered: u64,
-    large_puts: Vec<(Key, usize)>,
-    /// The keys under which its answers will be remembered.
-    keyed: Vec<Bytes>,
-    /// The keys that the proposal locks.
-    prepared: Vec<Key>,
-}
-
-/// What the commands in the queue need, and what they write.
-#[derive(Debug, Default)]
-struct Queued {
-    memory: CommandMemory,
-    large_puts: Vec<(Key, usize)>,
-    keyed: Vec<Bytes>,
-    trims_history: bool,
-}
 
 /// A replica of a shard.
 #[derive(Debug)]
 pub struct Replica {
     group: GroupId,
+    /// The latest time that the replica has seen.
+    now: Monotonic,
     raft: Group,
     state: AppliedState,
-    levels: Levels,
-    time: Timekeeping,
-    base: Base,
-    log_size: LogSize,
-    payload_bytes_target: usize,
-    expire_keys_max: usize,
-    expires_full: u64,
-    queue: PayloadBuilder,
-    /// Commands that wait until the store shows which of their keys have expired.
-    deferred: DeferredCommands,
-    locking: Locking,
-    rounds: RoundOrder,
-    programs: programs::OwnPrograms,
-    led_quotas: quotas::LedQuotas,
-    /// Followers keep the timeline too, so that a new leader knows the ages of keys.
-    timeline: Timeline,
-    queued: Queued,
-    keyed: PendingIdempotencyKeys,
-    /// Tickets of all proposed commands, followed by those of the queued ones. `None` for the
-    /// replica's own commands.
-    tickets: VecDeque<Option<Ticket>>,
-    proposed: VecDeque<Proposal>,
-    /// Bytes of proposals that are not applied, and of the values that they will read.
-    proposed_bytes: usize,
-    /// Client commands proposed since the last turn.
-    new_commands: u32,
+    proposals: Proposals,
     reads: Reads,
+    upkeep: Upkeep,
+    expiry: ExpiryState,
+    time: Timekeeping,
+    quiescence: Quiescence,
     holds: Holds,
     snapshots: Snapshots,
+    fetches: Fetches,
     survey: Survey,
-    /// Requests that were refused between two polls.
-    refused: Vec<(Ticket, ProposeError)>,
-    /// Set if a payload of this turn was refused. All later ones are refused too, until the queue
-    /// is empty.
-    refusing: Option<ProposeError>,
-    /// Whether Raft has refused the last trim of the history.
-    is_trim_refused: bool,
-    expiry: ExpiryState,
     locked_deadlines: LockedDeadlines,
     removed: Removed,
-    stamped: Monotonic,
-    now: Monotonic,
-    /// Random number that clients do not know.
-    seed: u64,
-    quiescence: Quiescence,
-    fetches: Fetches,
+    base: Base,
+    log_size: LogSize,
 }
 
 impl Replica {
@@ -210,49 +153,27 @@ impl Replica {
             entries,
             lost: config.lost,
         };
+        let (group, seed, clock) =
+            (config.group, config.seed, ShardClock::new(machine.time(), now));
         let mut replica = Self {
-            group: config.group,
+            group,
+            now,
             raft: Group::new(raft_config, restored, now),
-            state: AppliedState {
-                group: config.group,
-                clock: ShardClock::new(machine.time(), now),
-                machine,
-            },
-            time: Timekeeping::default(),
-            levels: config.levels,
-            base: config.base,
-            log_size,
-            payload_bytes_target: config.payload_bytes_target,
-            expire_keys_max: config.expire_keys_max,
-            expires_full: 0,
-            queue: PayloadBuilder::new(),
-            deferred: DeferredCommands::default(),
-            locking: Locking::default(),
-            rounds: RoundOrder::default(),
-            programs: programs::OwnPrograms::default(),
-            led_quotas: quotas::LedQuotas::default(),
-            timeline: Timeline::default(),
-            queued: Queued::default(),
-            keyed: PendingIdempotencyKeys::default(),
-            tickets: VecDeque::new(),
-            proposed: VecDeque::new(),
-            proposed_bytes: 0,
-            new_commands: 0,
+            state: AppliedState { group, machine, clock, seed },
+            proposals: Proposals::new(config.levels.active, config.payload_bytes_target, now),
             reads: Reads::default(),
+            upkeep: Upkeep::new(seed),
+            expiry: ExpiryState::new(config.expire_keys_max),
+            time: Timekeeping::default(),
+            quiescence: Quiescence::new(now),
             holds: Holds::default(),
-            snapshots: Snapshots::new(config.group, config.seed),
+            snapshots: Snapshots::new(group, seed),
+            fetches: Fetches::default(),
             survey: Survey::default(),
-            refused: Vec::new(),
-            refusing: None,
-            is_trim_refused: false,
-            expiry: ExpiryState::default(),
             locked_deadlines: LockedDeadlines::default(),
             removed: Removed::default(),
-            stamped: now,
-            now,
-            seed: config.seed,
-            quiescence: Quiescence::new(now),
-            fetches: Fetches::default(),
+            base: config.base,
+            log_size,
         };
         replica.follow_stamps();
         if let Some(mark) = &config.clock {
@@ -278,6 +199,24 @@ impl Replica {
     #[must_use]
     pub fn freshness(&self) -> Freshness<'_> {
         Freshness { raft: &self.raft, reads: &self.reads, state: &self.state }
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn proposals(&self) -> &Proposals {
+        &self.proposals
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn estimates(&self) -> Estimates<'_> {
+        Estimates { state: &self.state, proposals: &self.proposals }
+    }
+
+    #[inline]
+    pub fn upkeep(&mut self) -> UpkeepTurn<'_> {
+        let Self { upkeep, raft, proposals, expiry, now, state, time, .. } = self;
+        UpkeepTurn { upkeep, raft, proposals, expiry, now, state, time }
     }
 
     #[inline]
@@ -318,21 +257,8 @@ impl Replica {
             log_bytes: self.log_size.total(),
             base: self.base,
             retry_bytes: self.state.machine.retry_bytes(),
-            expires_full: self.expires_full,
+            expires_full: self.expiry.full_commands,
         }
-    }
-
-    /// The requests in progress here, including those that no client waits for any more.
-    #[must_use]
-    pub fn load(&self) -> Load {
-        let (queued, queued_bytes) = match self.queue.is_empty() {
-            true => (0, 0),
-            false => (self.queue.commands(), self.queue.len() + self.queued.memory.read),
-        };
-        let proposed = self.tickets.len() - queued;
-        let bytes =
-            queued_bytes + self.proposed_bytes + self.deferred.bytes() + self.locking.bytes();
-        Load { queued: queued + self.deferred.len(), proposed, bytes }
     }
 
     // --- inputs ---
@@ -344,7 +270,7 @@ impl Replica {
         let (from, commit) = (message.from.node(), self.raft.commit());
         self.raft.handle_message(now, message);
         if self.raft.commit() > commit {
-            self.note_milestones(now, Some(from));
+            self.proposals.note_milestones(&self.raft, now, Some(from));
         }
         self.follow_stamps();
     }
@@ -383,17 +309,8 @@ impl Replica {
     ) -> Result<(), ringfort_raft::TransferError> {
         let now = self.advance(now);
         // After the transfer begins, nothing can be proposed.
-        self.propose(now);
+        self.proposer().propose(now);
         self.raft.transfer(now, to)
-    }
-
-    /// Sets the cluster's active feature level for future proposals. A lower level comes from an
-    /// outdated copy of the catalog and is ignored.
-    pub fn raise_level(&mut self, active: FeatureLevel) {
-        self.levels.active = self.levels.active.max(active);
-        if floor::may_lead(self.group, self.levels.active) {
-            self.raft.allow_leading();
-        }
     }
 
     /// Takes the timeouts and the lease of these settings.
@@ -420,20 +337,16 @@ impl Replica {
         let now = self.advance(now);
         self.quiescence.wake_if_isolated(&mut self.raft, now);
         self.raft.handle_tick(now);
-        self.reads.send_probes(
-            &mut self.raft,
-            &self.quiescence,
-            now,
-            self.state.machine.is_primary(),
-        );
-        self.locking.expire(now);
-        self.tick_expiry(engine, now)
+        let is_primary = self.state.machine.is_primary();
+        self.reads.send_probes(&mut self.raft, &self.quiescence, now, is_primary);
+        self.proposals.locking.expire(now);
+        self.expiry().handle_tick(engine, now)
     }
 
     /// The writes of this persist and of all earlier ones are durable.
     pub fn handle_persisted(&mut self, now: Monotonic, id: PersistId) {
         self.raft.handle_persisted(id);
-        self.note_milestones(now, None);
+        self.proposals.note_milestones(&self.raft, now, None);
     }
 
     /// Returns the latest time seen so far, so that time never goes back.
@@ -447,11 +360,7 @@ impl Replica {
     /// Whether [`Replica::poll`] may have something to do.
     #[must_use]
     pub fn has_queued(&self) -> bool {
-        !self.queue.is_empty()
-            || !self.refused.is_empty()
-            || !self.locking.answers.is_empty()
-            || self.raft.has_effects()
-            || self.time.is_counting(&self.raft)
+        self.proposals.needs_poll() || self.raft.has_effects() || self.time.is_counting(&self.raft)
     }
 
     /// Sets whether polls apply nothing, because the replica waits for its turn among those with many entries to apply.
@@ -472,13 +381,13 @@ impl Replica {
     ) -> Result<(), MachineError> {
         let now = self.advance(now);
         loop {
-            self.release_deferred(engine, now)?;
-            self.continue_expiry(engine)?;
-            self.propose(now);
+            self.proposer().release_deferred(engine, now)?;
+            self.expiry().continue_round(engine)?;
+            self.proposer().propose(now);
             self.poll_proposed(engine, out)?;
             // The poll may have applied what deferred commands wait for, or made space for more
             // Expire commands.
-            if !self.can_release_deferred(now) && !self.can_continue_expiry() {
+            if !self.can_queue_more() {
                 return Ok(());
             }
         }
@@ -501,12 +410,37 @@ impl Replica {
             return self.poll(engine, now, out).map(|()| false);
         }
         self.poll_proposed(engine, out)?;
-        self.release_deferred(engine, now)?;
-        self.continue_expiry(engine)?;
-        if !self.locking.answers.is_empty() {
+        self.proposer().release_deferred(engine, now)?;
+        self.expiry().continue_round(engine)?;
+        if !self.proposals.locking.answers.is_empty() {
             self.poll_proposed(engine, out)?;
         }
-        Ok(!self.queue.is_empty())
+        Ok(!self.proposals.is_queue_empty())
+    }
+
+    /// Sets the cluster's active feature level for future proposals. A lower level comes from an
+    /// outdated copy of the catalog and is ignored.
+    pub fn raise_level(&mut self, active: FeatureLevel) {
+        self.proposer().raise_level(active);
+    }
+
+    /// Whether waiting commands or the next Expire command could be queued now.
+    #[inline]
+    fn can_queue_more(&self) -> bool {
+        self.proposals.can_release_deferred(&self.raft, &self.state, self.now)
+            || self.expiry.can_continue(self.proposals.rounds.wait)
+    }
+
+    #[inline]
+    fn proposer(&mut self) -> Proposer<'_> {
+        let Self { raft, proposals, expiry, state, time, upkeep, .. } = self;
+        Proposer { raft, proposals, expiry, state, time, caches: &upkeep.caches }
+    }
+
+    #[inline]
+    fn expiry(&mut self) -> ExpiryTurn<'_> {
+        let Self { raft, state, proposals, expiry, .. } = self;
+        ExpiryTurn { raft, state, proposals, expiry }
     }
 }
 

@@ -74,10 +74,10 @@ impl Replica {
             || self.state.machine.next_forget().is_some()
             || self.state.has_transactions()
             || self.time.is_counting(&self.raft)
-            || !self.locking.is_idle();
-        let rests = self.queue.is_empty() && self.deferred.is_empty() && self.refused.is_empty();
+            || !self.proposals.locking.is_idle();
+
         self.raft.is_quiesced()
-            && rests
+            && self.proposals.rests()
             && !(self.raft.leads() && due)
             && !self.raft.expects_early_election()
     }

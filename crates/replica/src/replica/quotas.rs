@@ -1,29 +1,16 @@
 //! What a leader does for quotas: it logs their definitions, and chooses the ranges in which existing data is counted.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
 use ringfort_engine::{Range, StorageEngine};
 use ringfort_request::quota::{Quota, Quotas};
 use ringfort_types::{Index, Monotonic};
 
 use super::Replica;
-use super::caches::Cache;
 use super::counters::may_read;
 use super::leadership::Leadership;
+use super::upkeep::UpkeepTurn;
 use crate::command::QuotaStep;
 use crate::machine::MachineError;
 use crate::usage::{COUNT_ROWS, Counter};
-
-/// The work of one term as leader.
-#[derive(Debug, Default)]
-pub(super) struct LedQuotas {
-    /// The entry of the last definitions or counts.
-    pub(super) last_step: Index,
-    pub(super) fetches: u32,
-    /// The caches by their prefixes.
-    pub(super) caches: BTreeMap<Bytes, Cache>,
-}
 
 impl Replica {
     /// Makes the next call of [`Self::take_usage`] visit all quotas.
@@ -36,9 +23,9 @@ impl Replica {
     /// A leader also adapts the tables in which it notes the reads of caches. They get at most `table_bits` for each key.
     pub fn take_usage(&mut self, table_bits: u64, mut visit: impl FnMut(usize, &Quota, &Counter)) {
         let (leads, revision) = (self.raft.leads(), self.state.revision());
-        let (usage, caches) = (&mut self.state.machine.usage, &mut self.led_quotas.caches);
+        let (usage, caches) = (&mut self.state.machine.usage, &mut self.upkeep.caches.led);
         if usage.has_cache {
-            self.timeline.note(revision, self.now);
+            self.upkeep.caches.timeline.note(revision, self.now);
         }
         usage.take_changed(|position, quota, counter| {
             if leads && quota.is_cache {
@@ -48,7 +35,9 @@ impl Replica {
             visit(position, quota, counter);
         });
     }
+}
 
+impl UpkeepTurn<'_> {
     /// Proposes newer definitions, or the next ranges to count, and takes the records that it reads from `rows_left`.
     /// Returns whether the shard has logged these definitions and has counted everything.
     ///
@@ -56,16 +45,16 @@ impl Replica {
     /// The engine failed. The replica must stop.
     pub fn advance_quotas(
         &mut self,
-        (engine, now): (&mut dyn StorageEngine, Monotonic),
+        engine: &mut dyn StorageEngine,
+        now: Monotonic,
         wanted: &Quotas,
         rows_left: &mut usize,
     ) -> Result<bool, MachineError> {
-        if self.raft.applied() < self.led_quotas.last_step || !self.raft.serves() || *rows_left == 0
-        {
+        if self.raft.applied() < self.upkeep.last_step || !self.raft.serves() || *rows_left == 0 {
             return Ok(false);
         }
         let (logged, mut step) = (&self.state.machine.usage.definitions, QuotaStep::default());
-        self.led_quotas.caches.retain(|prefix, _| {
+        self.upkeep.caches.led.retain(|prefix, _| {
             logged.position_of_prefix(prefix).is_some_and(|it| logged.list[it].is_cache)
         });
         // A cluster without quotas logs nothing.
@@ -73,12 +62,12 @@ impl Replica {
             *rows_left = rows_left.saturating_sub(wanted.list.len());
             step.definitions = Some(wanted.clone());
         } else {
-            let (group, ranges) = (self.group, self.state.uncounted_ranges());
+            let (group, ranges) = (self.state.group, self.state.uncounted_ranges());
             let fetch = |engine: &mut dyn StorageEngine| {
                 let ranges = ranges.iter().map(|it| Range::new(&it.start, Some(&it.end)));
                 ranges.filter(|range| !engine.fetch_range(group, *range, COUNT_ROWS)).count() == 0
             };
-            if ranges.is_empty() || !may_read(engine, &mut self.led_quotas.fetches, fetch) {
+            if ranges.is_empty() || !may_read(engine, &mut self.upkeep.fetches, fetch) {
                 return Ok(ranges.is_empty());
             }
             for range in ranges {
@@ -87,22 +76,13 @@ impl Replica {
                 }
             }
         }
-        self.led_quotas.last_step = self.propose_quota_step(now, &step).unwrap_or_default();
+        self.upkeep.last_step = self.propose_quota_step(now, &step).unwrap_or_default();
         Ok(false)
     }
 
     /// Proposes a step together with the queued commands. Returns the index of the entry, unless Raft has refused the entry.
     pub(super) fn propose_quota_step(&mut self, now: Monotonic, step: &QuotaStep) -> Option<Index> {
-        let now = self.advance(now);
-        self.queue.quota_step(step);
-        self.tickets.push_back(None);
-        self.propose(now);
-        self.proposed.back().filter(|_| self.refusing.is_none()).map(|it| it.position.index)
-    }
-
-    /// Whether Raft has refused a proposal since the last poll.
-    #[must_use]
-    pub fn is_refusing(&self) -> bool {
-        self.refusing.is_some()
+        self.proposals.own_command().quota_step(step);
+        self.propose(now)
     }
 }

@@ -225,7 +225,7 @@ impl Replica {
         // the lease may have expired.
         let now = self.advance(now);
         if let Err(error) = self.reads.enqueue(&mut self.raft, &self.quiescence, now, ticket) {
-            self.refused.push((ticket, error));
+            self.proposals.refuse(ticket, error);
         }
     }
 

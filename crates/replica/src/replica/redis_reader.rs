@@ -8,6 +8,7 @@ use ringfort_request::redis::{DatabaseSize, Expiring, Listing, Obstacle, Store, 
 use ringfort_types::{FeatureLevel, Key, Monotonic, NamespaceId, ShardTime, Version};
 
 use super::Replica;
+use super::cache_use::Caches;
 use super::state::AppliedState;
 use crate::database_sizes::{Presence, SizeRecord, database_of, range_of_names};
 use crate::fetch::fetch_list;
@@ -56,8 +57,9 @@ pub struct SnapshotPage {
 
 /// Implements [`Store`] for one moment of a replica.
 pub struct RedisReader<'a> {
-    replica: &'a Replica,
     state: &'a AppliedState,
+    caches: &'a Caches,
+    level: FeatureLevel,
     engine: &'a mut dyn StorageEngine,
     now: ShardTime,
     /// See [`Self::show_expired`].
@@ -78,17 +80,20 @@ pub struct RedisReader<'a> {
 }
 
 impl<'a> RedisReader<'a> {
-    /// The caller must know that the applied state is current, or propose a round.
-    pub fn new(
-        (replica, engine): (&'a Replica, &'a mut dyn StorageEngine),
+    pub(super) fn new(
+        state: &'a AppliedState,
+        caches: &'a Caches,
+        level: FeatureLevel,
+        engine: &'a mut dyn StorageEngine,
         now: Monotonic,
         reading: Reading,
     ) -> Self {
         Self {
-            replica,
-            state: &replica.state,
+            state,
+            caches,
+            level,
             engine,
-            now: replica.state.shard_time(now),
+            now: state.shard_time(now),
             sees_expired: false,
             read_at: now,
             reading,
@@ -324,14 +329,6 @@ impl<'a> RedisReader<'a> {
     }
 }
 
-impl Replica {
-    /// The feature level of this replica's proposals.
-    #[must_use]
-    pub fn active_level(&self) -> FeatureLevel {
-        self.levels.active
-    }
-}
-
 fn query(prefix: Bytes, after: Option<&[u8]>, limit: usize) -> ListQuery {
     ListQuery {
         namespace: NamespaceId::default(),
@@ -354,14 +351,14 @@ impl Store for RedisReader<'_> {
         let Some((Head { version, due }, value)) = self.checked(self.head_and_value())? else {
             return Ok(None);
         };
-        self.replica.note_read(key, self.read_at);
+        self.caches.note_read(key, self.read_at);
         Ok((self.sees_expired || !self.is_expired(due)?).then_some(Stored { version, due, value }))
     }
 
     fn replaces(&mut self, key: &[u8]) -> Result<Option<usize>, Obstacle> {
         self.select(key, true)?;
         let Some((head, len)) = self.head()? else { return Ok(None) };
-        self.replica.note_read(key, self.read_at);
+        self.caches.note_read(key, self.read_at);
         Ok((!self.is_expired(head.due)?).then_some(len))
     }
 
@@ -410,7 +407,7 @@ impl Store for RedisReader<'_> {
 
     fn database_size(&mut self, database: u32) -> Result<DatabaseSize, Obstacle> {
         let sizes = &self.state.machine.database_sizes;
-        let Some(counted) = sizes.counted(database, self.replica.levels.active).cloned() else {
+        let Some(counted) = sizes.counted(database, self.level).cloned() else {
             return Ok(DatabaseSize::default());
         };
         let (start, end) = range_of_names(database);
@@ -428,5 +425,25 @@ impl Store for RedisReader<'_> {
         let was_written = self.head()?.is_some_and(|(head, _)| head.version > revision);
         let was_removed = self.state.machine.removals.has_since(key, revision, self.revision());
         Ok(self.reading.sees_removals && (was_written || was_removed))
+    }
+}
+
+impl Replica {
+    /// The applied state for Redis programs. The caller must know that the state is current, or propose a round.
+    #[inline]
+    pub fn redis_reader<'a>(
+        &'a self,
+        engine: &'a mut dyn StorageEngine,
+        now: Monotonic,
+        reading: Reading,
+    ) -> RedisReader<'a> {
+        RedisReader::new(
+            &self.state,
+            &self.upkeep.caches,
+            self.proposals.level,
+            engine,
+            now,
+            reading,
+        )
     }
 }

@@ -12,7 +12,7 @@
 //! Rounds and other writes thus take turns, and neither starves. Commands on other keys are deferred only behind a deferred command.
 //! The removal of an expired key needs no turn, because programs regard that key as absent. An eviction does.
 
-use ringfort_request::redis::{Effect, Events, keys};
+use ringfort_request::redis::{Events, keys};
 use ringfort_request::{Operation, ShardStep};
 use ringfort_types::{Index, Monotonic, NamespaceId};
 
@@ -52,6 +52,11 @@ impl RoundOrder {
     pub(super) fn step_down(&mut self) {
         (self.wait, self.last) = (RoundWait::default(), Index::default());
     }
+
+    /// Whether every such command is applied.
+    pub(super) fn is_applied(&self, applied: Index) -> bool {
+        !self.is_queued && applied >= self.last
+    }
 }
 
 /// Whether operations name a Redis key, or may close or load one.
@@ -67,24 +72,6 @@ pub(super) fn concern_redis(operations: &[Operation]) -> bool {
 }
 
 impl Replica {
-    /// Whether a round may run now. It then has to be [queued](Self::enqueue_round) before any other command.
-    #[must_use]
-    pub fn is_settled(&self) -> bool {
-        self.raft.serves()
-            && self.raft.has_applied_to_current_term()
-            && !self.rounds.is_queued
-            && self.raft.applied() >= self.rounds.last
-    }
-
-    /// Says what programs wait for. Returns whether commands may have been released, so that the replica has to be polled.
-    pub fn set_round_wait(&mut self, wait: RoundWait) -> bool {
-        let before = std::mem::replace(&mut self.rounds.wait, wait);
-        if before.for_locks && !wait.for_locks {
-            self.locking.try_again();
-        }
-        before != wait && (self.can_release_deferred(self.now) || self.can_continue_expiry())
-    }
-
     /// Whether this replica leads a primary shard that may have pages without a key.
     #[inline]
     #[must_use]
@@ -109,31 +96,30 @@ impl Replica {
         &mut self.state.machine.orphans
     }
 
-    /// Sets the keyspace events of future proposals.
-    pub fn set_keyspace_events(&mut self, events: Events) {
-        self.queue.events = events;
+    /// Whether a round may run now. It then has to be [queued](Self::enqueue_round) before any other command.
+    #[must_use]
+    pub fn is_settled(&self) -> bool {
+        self.proposals.is_settled(&self.raft)
     }
 
-    #[must_use]
-    pub fn keyspace_events(&self) -> Events {
-        self.queue.events
+    /// Says what programs wait for. Returns whether commands may have been released, so that the replica has to be polled.
+    pub fn set_round_wait(&mut self, wait: RoundWait) -> bool {
+        let before = std::mem::replace(&mut self.proposals.rounds.wait, wait);
+        if before.for_locks && !wait.for_locks {
+            self.proposals.locking.try_again();
+        }
+        before != wait && (self.can_queue_more())
+    }
+
+    /// Sets the keyspace events of future proposals.
+    pub fn set_keyspace_events(&mut self, events: Events) {
+        self.proposals.set_keyspace_events(events);
     }
 
     /// Queues the effects of a round.
     pub fn enqueue_round(&mut self, now: Monotonic, ticket: Ticket, round: &Round) {
         let now = self.advance(now);
-        for effect in &round.effects {
-            if let Effect::Put { due: Some(due), .. } | Effect::Patch { due: Some(due), .. } =
-                effect
-            {
-                self.expiry.deadlines.handle_queued_deadline(*due);
-            }
-        }
-        let remembered = round.answers.iter().map(|answer| answer.answer.len() as u64);
-        self.queued.memory.remembered += remembered.sum::<u64>();
-        self.rounds.is_queued = true;
-        self.queue.round(round);
-        self.tickets.push_back(Some(ticket));
-        self.propose_if_large(now);
+        self.proposals.queue_round(ticket, round);
+        self.proposer().propose_if_large(now);
     }
 }

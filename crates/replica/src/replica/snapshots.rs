@@ -430,9 +430,8 @@ impl Replica {
         if snapshot.position != engine.applied(self.group)?.into() {
             return Err(differs("the state of another entry"));
         }
-        let initial = snapshot.configuration.clone();
-        self.state.machine =
-            Machine::open(engine, self.group, initial, self.levels.known, self.seed)?;
+        let (initial, known) = (snapshot.configuration.clone(), self.state.machine.known);
+        self.state.machine = Machine::open(engine, self.group, initial, known, self.state.seed)?;
         self.survey = Survey::default();
         if *self.state.machine.configuration() != snapshot.configuration {
             return Err(differs("another configuration"));

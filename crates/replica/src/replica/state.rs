@@ -22,6 +22,8 @@ pub struct AppliedState {
     pub(super) group: GroupId,
     pub(super) machine: Machine,
     pub(super) clock: ShardClock,
+    /// Random number that clients do not know.
+    pub(super) seed: u64,
 }
 
 impl AppliedState {
@@ -196,15 +198,6 @@ impl AppliedState {
 }
 
 impl Replica {
-    /// Size of a key's value in the applied state or in a large pending write; 0 if the key does
-    /// not exist or cannot be read.
-    #[must_use]
-    pub fn value_bytes(&self, engine: &dyn StorageEngine, key: &Key) -> usize {
-        let data_key = layout::data_key(NamespaceId::default(), key.as_bytes());
-        let stored = engine.head(self.group, &data_key).ok().flatten().and_then(Head::of_stored);
-        stored.map_or(0, |(_, len)| len).max(self.pending_put_bytes(key))
-    }
-
     /// Encodes `key` in the form that an Expire command uses.
     #[must_use]
     pub fn expiry_name(key: &Key) -> Bytes {

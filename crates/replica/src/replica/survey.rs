@@ -163,7 +163,7 @@ impl Replica {
     ) -> Result<Vec<(StreamInfo, StreamInfo)>, MachineError> {
         self.state
             .machine
-            .recount_streams(engine, self.state.queue_context(now, self.levels.active))
+            .recount_streams(engine, self.state.queue_context(now, self.proposals.level))
     }
 
     /// Whether a pass is under way or due.
@@ -193,7 +193,7 @@ impl Replica {
         engine: &mut dyn StorageEngine,
         now: Monotonic,
     ) -> Result<SurveyStep, MachineError> {
-        self.survey.step(engine, &mut self.state, self.raft.led_term(), self.levels.active, now)
+        self.survey.step(engine, &mut self.state, self.raft.led_term(), self.proposals.level, now)
     }
 }
 

@@ -129,7 +129,7 @@ fn a_leader_proposes_bounded_steps_ahead_and_no_read_sees_a_part_of_the_keys() {
     let mut host = fresh();
     (0..).zip(KEYS).for_each(|(ticket, name)| drop(host.ask(ticket, None, &[put(name, "old")])));
     for step in &steps()[..2] {
-        assert!(host.replica.propose_step(host.now, step));
+        assert!(host.replica.upkeep().propose_step(host.now, step));
         host.settle();
     }
     let query = ListQuery { prefix: "{redis3}/".into(), ..everything() };
@@ -140,8 +140,9 @@ fn a_leader_proposes_bounded_steps_ahead_and_no_read_sees_a_part_of_the_keys() {
     assert_eq!(replica.state().list(engine, now, &query).unwrap().items, []);
     assert_eq!(replica.state().list(engine, now, &everything()).unwrap().items.len(), 2);
     let mut proposed = 0;
-    while let Some(action) = host.replica.next_flush_step(&mut host.engine, ID, 2).unwrap() {
-        assert!(host.replica.propose_step(host.now, &step(action)) && proposed < 2);
+    while let Some(action) = host.replica.upkeep().next_flush_step(&mut host.engine, ID, 2).unwrap()
+    {
+        assert!(host.replica.upkeep().propose_step(host.now, &step(action)) && proposed < 2);
         proposed += 1;
     }
     (0..proposed).for_each(|_| host.settle());

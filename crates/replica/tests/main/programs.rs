@@ -116,7 +116,7 @@ fn claim() -> Operation {
 }
 
 fn propose(host: &mut Host, steps: &[ProgramStep]) {
-    steps.iter().for_each(|step| assert!(host.replica.propose_step(host.now, step)));
+    steps.iter().for_each(|step| assert!(host.replica.upkeep().propose_step(host.now, step)));
     // A poll applies only one piece.
     steps.iter().for_each(|_| host.settle());
 }
@@ -250,7 +250,7 @@ fn a_poll_applies_one_patch_of_a_large_value_and_counts_that_value() {
     for version in 1..=4 {
         host.replica.enqueue_round(host.now, Ticket(version), &round(vec![patch(version, LEN)]));
         // A step ends its entry.
-        host.replica.propose_step(host.now, &steps()[COMMITTED]);
+        host.replica.upkeep().propose_step(host.now, &steps()[COMMITTED]);
     }
     host.replica.poll(&mut host.engine, host.now, &mut out).unwrap();
     host.take(out);
@@ -266,7 +266,7 @@ fn a_poll_applies_no_more_small_patches_than_were_fetched() {
     assert_eq!(host.ask(0, None, &[put(A, "old")]), Some(done_put(1)));
     for version in 1..=300 {
         host.replica.enqueue_round(host.now, Ticket(version), &round(vec![patch(version, 1500)]));
-        host.replica.propose_step(host.now, &steps()[COMMITTED]);
+        host.replica.upkeep().propose_step(host.now, &steps()[COMMITTED]);
     }
     host.replica.poll(&mut host.engine, host.now, &mut out).unwrap();
     host.take(out);

@@ -176,7 +176,12 @@ fn an_eviction_spares_foreign_internal_locked_and_rewritten_keys() {
 fn a_forced_eviction_takes_a_rewritten_key_but_spares_a_key_that_was_read() {
     let (mut host, names) = (fresh(), Vec::from_iter((10..70).map(|it| format!("c/{it}"))));
     let (quotas, mut rows) = (define(0, 1, &[cache("c/")]).definitions.unwrap(), usize::MAX);
-    while !host.replica.advance_quotas((&mut host.engine, host.now), &quotas, &mut rows).unwrap() {
+    while !host
+        .replica
+        .upkeep()
+        .advance_quotas(&mut host.engine, host.now, &quotas, &mut rows)
+        .unwrap()
+    {
         host.settle();
     }
     (0..).zip(&names).for_each(|(ticket, name)| host.write(ticket, put(name, "1")));
@@ -184,7 +189,10 @@ fn a_forced_eviction_takes_a_rewritten_key_but_spares_a_key_that_was_read() {
     host.replica.take_usage(192, |_, _, _| {});
     let mut demand = |host: &mut Host, bytes, pressure| {
         let demand = Demand { bytes, pressure, ends_with_lap: false };
-        host.replica.work_on_cache((&mut host.engine, host.now), 0, demand, &mut rows).unwrap();
+        host.replica
+            .upkeep()
+            .work_on_cache(&mut host.engine, host.now, 0, demand, &mut rows)
+            .unwrap();
         host.pass(Duration::from_secs(1));
     };
     // The hand chooses the oldest keys before they are used again.

@@ -244,16 +244,19 @@ fn pending_answers_count_against_the_retry_memory() {
             key: Bytes::from(format!("key-{number}")),
             position: 0,
         };
-        let claim = host.replica.command_memory(&host.engine, &identity, &operations);
+        let claim = host.replica.estimates().command_memory(&host.engine, &identity, &operations);
         assert!(claim.read == 6000 && claim.remembered > 6000, "{claim:?}");
         let (ticket, engine) = (Ticket(number), &host.engine);
         host.replica.enqueue(engine, host.now, ticket, &identity, true, &operations).unwrap();
-        assert_eq!(host.replica.retry_bytes_reserved(), before + number * claim.remembered);
+        assert_eq!(
+            host.replica.estimates().retry_bytes_reserved(),
+            before + number * claim.remembered
+        );
     }
-    let claimed = host.replica.retry_bytes_reserved();
+    let claimed = host.replica.estimates().retry_bytes_reserved();
     host.settle();
     let remembered = host.replica.state().retry_bytes();
-    assert_eq!(host.replica.retry_bytes_reserved(), remembered);
+    assert_eq!(host.replica.estimates().retry_bytes_reserved(), remembered);
     assert!(remembered > before + 18_000 && remembered <= claimed, "{remembered} of {claimed}");
 }
 
@@ -686,11 +689,11 @@ fn large_reads_limit_the_entries_of_a_batch() {
     for count in 1..=10 {
         let (ticket, none) = (Ticket(count as u64), CommandIdentity::None);
         host.replica.enqueue(&host.engine, host.now, ticket, &none, true, &reads).unwrap();
-        assert!(host.replica.load().bytes >= 2 * large * count);
+        assert!(host.replica.proposals().load().bytes >= 2 * large * count);
     }
     host.settle();
     assert_eq!(host.answers.len(), 11);
-    assert_eq!(host.replica.load().bytes, 0);
+    assert_eq!(host.replica.proposals().load().bytes, 0);
     host.engine.batches.clear();
     for ticket in 11..=40 {
         host.write(ticket, get("large"));
@@ -707,7 +710,9 @@ fn large_reads_limit_the_entries_of_a_batch() {
 fn the_estimate_for_a_get_includes_large_pending_values() {
     let mut host = fresh();
     let (large, reads) = (1 << 20, [get("large"), get("large"), get("large")]);
-    let claimed = |host: &Host| host.replica.command_memory(&host.engine, &idempotent("k"), &reads);
+    let claimed = |host: &Host| {
+        host.replica.estimates().command_memory(&host.engine, &idempotent("k"), &reads)
+    };
     assert_eq!(claimed(&host).read, 0);
     host.write(0, put("large", &"x".repeat(large)));
     assert_eq!(claimed(&host).read, 3 * large, "queued");

@@ -199,7 +199,7 @@ fn commands_that_wait_count_with_what_they_will_read_and_are_bounded() {
     let waiting =
         (10..100).take_while(|ticket| host.ask(*ticket, None, &[get("a")]).is_none()).count();
     assert_eq!((waiting, host.answer(26)), (16, Some(Reply::TooManyLocks)));
-    assert_eq!(host.replica.load().bytes, host.replica.blocked_bytes());
+    assert_eq!(host.replica.proposals().load().bytes, host.replica.proposals().blocked_bytes());
 }
 
 #[test]

@@ -56,7 +56,7 @@ impl Gate<'_> {
         }
         let replica = &replicas.get(group).map_err(|refusal| unqueued(kind, refusal))?.replica;
         // A repeated write gets its first answer even if a limit is reached, because it adds nothing.
-        let is_repeated = || replica.remembers(engine, identity, operations);
+        let is_repeated = || replica.estimates().remembers(engine, identity, operations);
         if let Some(refusal) = closed_to(replica, now, operations).filter(|_| !is_repeated()) {
             return Err(unqueued(kind, refusal));
         }
@@ -79,7 +79,8 @@ impl Gate<'_> {
         let elsewhere =
             step.filter(|_| *identity != CommandIdentity::None).map_or(0, TxnStep::read_elsewhere);
         let retry_max = self.config.retry_bytes_max;
-        let retry_full = !replica.can_remember(engine, identity, operations, elsewhere, retry_max);
+        let retry_full =
+            !replica.estimates().can_remember(engine, identity, operations, elsewhere, retry_max);
         let (mut overwrite, mut answer) = (None, None);
         if (limit.is_some() || retry_full) && !is_repeated() {
             overwrite = limit.map(|limit| self.exempt(command, replica, limit)).transpose()?;
@@ -155,7 +156,7 @@ pub(in crate::worker) fn growth_of(
             }
             // An engine on disk stores the value again, with its new deadline. So do the history and a lock.
             Operation::Expire { key, .. } if engine.blocks() || is_recorded || copies > 1 => {
-                replica.map_or(0, |replica| replica.value_bytes(engine, key))
+                replica.map_or(0, |replica| replica.estimates().value_bytes(engine, key))
             }
             Operation::Expire { .. } => 0,
             Operation::Consume { consume, .. } if consume.error_bytes() > 0 => {

@@ -46,7 +46,7 @@ impl Reserves {
         let &Command { identity, operations, .. } = command;
         let remembered = match identity {
             CommandIdentity::Key { .. } => {
-                replica.command_memory(engine, identity, operations).remembered
+                replica.estimates().command_memory(engine, identity, operations).remembered
             }
             // The next write of a session frees the answer.
             CommandIdentity::Session(_) | CommandIdentity::None => 0,
@@ -77,12 +77,13 @@ impl Reserves {
         if !matches!(identity, CommandIdentity::Key { .. }) {
             return None;
         }
-        let remembered = replica.command_memory(engine, identity, operations).remembered;
+        let remembered =
+            replica.estimates().command_memory(engine, identity, operations).remembered;
         let draw = Draw::new(operations, remembered + read_elsewhere(command));
         let whole = bytes_max / ANSWERS_SHARE;
         let size = if atomic || is_delete(operations) { whole } else { whole / 2 };
         // Earlier leaders may have drawn from the reserve too.
-        let used_min = replica.idempotency_bytes().saturating_sub(bytes_max);
+        let used_min = replica.estimates().idempotency_bytes().saturating_sub(bytes_max);
         let unused = Reserve::default();
         self.answers.get(&group).unwrap_or(&unused).fits(&draw, size, used_min).then_some(draw)
     }

@@ -76,11 +76,16 @@ impl Retention {
             let trimmed = stores.replicas.update(group, |open, engine| {
                 let floor = open.replica.state().history_floor();
                 let is_under_way = asked.get(&group).is_some_and(|(before, _)| *before == floor)
-                    && !open.replica.is_trim_refused();
+                    && !open.replica.proposals().is_trim_refused();
                 (!is_under_way).then(|| {
                     // A trim goes an eighth below its limit.
                     let bytes_max = bytes_max.saturating_add(spared(&open.replica) * 8 / 7);
-                    (floor, open.replica.trim_history(engine, now, bytes_max, age_max, fetches))
+                    (
+                        floor,
+                        open.replica
+                            .upkeep()
+                            .trim_history(engine, now, bytes_max, age_max, fetches),
+                    )
                 })
             });
             match trimmed.ok().flatten() {

@@ -174,7 +174,7 @@ fn work(
         let bytes = if is_shared { excess.min(task.wanted_bytes) } else { excess };
         let demand =
             Demand { bytes, pressure, ends_with_lap: is_shared && pressure < Pressure::Stuck };
-        let progress = replica.work_on_cache((engine, now), position, demand, rows_left)?;
+        let progress = replica.upkeep().work_on_cache(engine, now, position, demand, rows_left)?;
         let ticks = if progress.wanted_bytes < bytes { 0 } else { task.ticks };
         *task = Task { wanted_bytes: progress.wanted_bytes, ticks };
         Ok(progress)

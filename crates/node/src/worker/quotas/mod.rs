@@ -223,7 +223,7 @@ impl QuotaState {
         behind.retain(|shard| {
             let is_done = !led.contains(shard)
                 || turn.with_replica(*shard, |replica, engine, rows_left| {
-                    replica.advance_quotas((engine, now), &ledger.definitions, rows_left)
+                    replica.upkeep().advance_quotas(engine, now, &ledger.definitions, rows_left)
                 }) == Some(true);
             if is_done {
                 reports.repeat_soon();

@@ -27,9 +27,13 @@ impl Turn<'_> {
     ) -> Option<T> {
         let group = (!self.refusing.contains(&shard)).then(|| GroupId::of_shard(shard))?;
         let worked = self.replicas.update(group, |open, engine| {
-            let proposed = open.replica.load().proposed;
+            let proposed = open.replica.proposals().load().proposed;
             let result = work(&mut open.replica, engine, &mut self.rows_left);
-            (result, open.replica.load().proposed > proposed, open.replica.is_refusing())
+            (
+                result,
+                open.replica.proposals().load().proposed > proposed,
+                open.replica.proposals().is_refusing(),
+            )
         });
         let (result, has_proposed, is_refused) = worked.ok()?;
         self.refusing.extend(is_refused.then_some(shard));

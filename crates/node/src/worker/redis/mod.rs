@@ -170,8 +170,8 @@ impl Worker {
         for group in self.redis.counting.due(&self.replicas) {
             let counted = self.replicas.update(group, |open, engine| {
                 (
-                    open.replica.count_database((engine, now), &mut rows_left),
-                    open.replica.is_refusing(),
+                    open.replica.upkeep().count_database(engine, now, &mut rows_left),
+                    open.replica.proposals().is_refusing(),
                 )
             });
             match counted {

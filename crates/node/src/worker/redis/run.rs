@@ -9,9 +9,7 @@ use prost::Message;
 use ringfort_engine::StorageEngine;
 use ringfort_redis::{Admission, Growth, Leader, Moment, Reply, flush, long, requests_in_series};
 use ringfort_replica::command::{RememberedAnswer, Round};
-use ringfort_replica::{
-    BlockingReads, MachineError, Orphans, Reading, Recalled, RedisReader, Replica,
-};
+use ringfort_replica::{BlockingReads, MachineError, Orphans, Reading, Recalled, Replica};
 use ringfort_request::redis::{Obstacle, PieceRequest, RedisAnswer, RedisRequest, Store, keys};
 use ringfort_request::{Cause, Code, Refusal};
 use ringfort_types::{GroupId, Monotonic, Outcome, SessionId};
@@ -74,7 +72,7 @@ impl<'a> Runner<'a> {
         (now, moment): (Monotonic, Moment),
         is_round: bool,
     ) -> Self {
-        leader.events = replica.keyspace_events();
+        leader.events = replica.proposals().keyspace_events();
         let round =
             Round { term: replica.raft().leader().term, time: moment.time, ..Round::default() };
         let (mut programs, sessions) = (ringfort_redis::Round::new(moment), BTreeSet::new());
@@ -123,7 +121,7 @@ impl<'a> Runner<'a> {
         let reading =
             Reading { is_round: false, blocking_reads, sees_locks: true, sees_removals: true };
         let (begun, before) = (self.engine.reads_begun(), (orphans.count(), orphans.walk.clone()));
-        let mut store = RedisReader::new((self.replica, self.engine), self.now, reading);
+        let mut store = self.replica.redis_reader(self.engine, self.now, reading);
         // An expired key keeps its pages until the key is removed, because the key's deadline is later in a mirror and in its backups.
         store.show_expired();
         let pages = sweep(&mut self.programs, (&mut store, self.leader), orphans);
@@ -265,7 +263,7 @@ impl<'a> Runner<'a> {
         };
         let reading =
             Reading { is_round: false, blocking_reads, sees_locks: true, sees_removals: true };
-        let mut store = RedisReader::new((self.replica, self.engine), self.now, reading);
+        let mut store = self.replica.redis_reader(self.engine, self.now, reading);
         let held = self.long.replies.piece(self.now, id, number);
         let piece = if held.is_some() { Ok(held) } else { store.reply_piece(id, number) };
         self.failure = store.failure;
@@ -297,7 +295,7 @@ impl<'a> Runner<'a> {
             sees_locks: true,
             sees_removals: true,
         };
-        let mut store = RedisReader::new((replica, self.engine), self.now, reading);
+        let mut store = replica.redis_reader(self.engine, self.now, reading);
         let empty = flush::empty_databases(&mut store, request.database, databases);
         self.failure = store.failure;
         Some(match empty {
@@ -350,7 +348,7 @@ impl<'a> Runner<'a> {
                 sees_locks: true,
                 sees_removals: true,
             };
-            let store = RedisReader::new((self.replica, self.engine), self.now, reading);
+            let store = self.replica.redis_reader(self.engine, self.now, reading);
             let snapshot = match store.snapshot(listing.prefix()) {
                 Ok(snapshot) => snapshot,
                 Err(Obstacle::Lock) => return Pause::Lock,
@@ -500,7 +498,7 @@ impl<'a> Runner<'a> {
                 && !self.replica.state().locked_databases().contains_key(&request.database),
             sees_removals: guards.has(NodeGuard::WatchSeesRemovals),
         };
-        let mut store = RedisReader::new((self.replica, self.engine), self.now, reading);
+        let mut store = self.replica.redis_reader(self.engine, self.now, reading);
         (waiting.awaited_quota, waiting.exceeds_quota) = (None, false);
         let admit = &mut |growth: Growth| {
             if growth.is_tentative && !self.ledger.has_room_for(&growth.quotas) {

@@ -116,5 +116,5 @@ fn reader(
     }
     let reading =
         Reading { is_round: true, blocking_reads: None, sees_locks: false, sees_removals: true };
-    Ok(RedisReader::new((&open.replica, engine), now, reading))
+    Ok(open.replica.redis_reader(engine, now, reading))
 }

@@ -221,7 +221,7 @@ impl Turn<'_> {
             false => Room::default(),
         };
         rounds.leader.spare_bytes = room.spare_bytes();
-        if replica.active_level() >= FeatureLevel::REDIS_FIGURES {
+        if replica.proposals().active_level() >= FeatureLevel::REDIS_FIGURES {
             rounds.leader.clock_id = Some(rounds.clock_id);
         }
         let mut runner = Runner::new(

@@ -170,7 +170,7 @@ impl Replicas {
         let Some(Slot::Open(open)) = slot.take_if(|slot| matches!(slot, Slot::Open(_))) else {
             return None;
         };
-        self.load = self.load.moved(open.replica.load(), Load::default());
+        self.load = self.load.moved(open.replica.proposals().load(), Load::default());
         Some(open)
     }
 
@@ -281,9 +281,9 @@ impl Replicas {
     ) -> Result<T, Refusal> {
         let load = self.load;
         let (open, engine) = self.with_engine(group)?;
-        let before = open.replica.load();
+        let before = open.replica.proposals().load();
         let result = change(open, engine);
-        self.load = load.moved(before, open.replica.load());
+        self.load = load.moved(before, open.replica.proposals().load());
         Ok(result)
     }
 

@@ -38,7 +38,8 @@ impl<'a> AnswerLimit<'a> {
         // A key that is absent or cannot be read now counts as empty.
         let bytes = self.puts.read_bytes(operation, |key| {
             let replica = replicas.replica(GroupId::of_shard(config.shard_of(key)));
-            replica.map_or(0, |replica| replica.value_bytes(replicas.engine.as_ref(), key))
+            replica
+                .map_or(0, |replica| replica.estimates().value_bytes(replicas.engine.as_ref(), key))
         });
         let Some(left) = self.left.checked_sub(bytes) else {
             let detail = "the values that the batch reads exceed limits.max_request_bytes";

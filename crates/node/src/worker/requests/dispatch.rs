@@ -332,6 +332,9 @@ impl Worker {
     fn can_wait_for_next_entry(&self, command: &Command<'_>) -> bool {
         matches!(command.step, Some(TxnStep::Resolve { commit: Some(_), .. } | TxnStep::Forget(_)))
             && self.requests.pending.len() > self.config.batching_min
-            && self.replicas.get(command.group).is_ok_and(|open| !open.replica.awaits_lock())
+            && self
+                .replicas
+                .get(command.group)
+                .is_ok_and(|open| !open.replica.proposals().awaits_lock())
     }
 }

@@ -170,7 +170,9 @@ impl LargeWrites {
         distances: &Distances,
     ) -> bool {
         // A write that waits for a lock may wait for a large decision.
-        let moving = |replica: &Replica| replica.load().bytes - replica.blocked_bytes();
+        let moving = |replica: &Replica| {
+            replica.proposals().load().bytes - replica.proposals().blocked_bytes()
+        };
         let load = |group: &GroupId| replicas.get(*group).map_or(0, |open| moving(&open.replica));
         self.groups.retain(|group| load(group) > limits.bulk_write_bytes);
         let under_way: usize = self.groups.iter().map(load).sum();

@@ -246,9 +246,9 @@ impl Lister<'_> {
         for shard in listing.shards().filter(|_| listing.stamps()) {
             let group = GroupId::of_shard(shard);
             let recorded = self.replicas.update(group, |open, _| {
-                let before = open.replica.load().queued;
+                let before = open.replica.proposals().load().queued;
                 let waits = open.replica.ensure_expired(now, listing.asked());
-                (waits, open.replica.load().queued > before)
+                (waits, open.replica.proposals().load().queued > before)
             });
             let (waits, queued) = recorded.map_err(ListError::Refused)?;
             if queued {

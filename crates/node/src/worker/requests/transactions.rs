@@ -56,7 +56,7 @@ impl Inbox {
         let is_remembered =
             gate.replicas.of_shard(txn.shard).ok().zip(first).is_some_and(|(open, first)| {
                 open.replica.state().not_primary().is_some()
-                    || open.replica.remembers(
+                    || open.replica.estimates().remembers(
                         gate.replicas.engine.as_ref(),
                         identity,
                         std::slice::from_ref(first),

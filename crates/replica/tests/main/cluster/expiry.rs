@@ -24,7 +24,11 @@ fn a_key_that_expires_while_its_put_is_pending_is_absent_for_commands() {
         cluster.now = cluster.now + Duration::from_millis(20);
         cluster.write(leader);
         cluster.turn(leader);
-        assert_eq!(cluster.replica(leader).load().proposed, 2, "a plain put does not wait");
+        assert_eq!(
+            cluster.replica(leader).proposals().load().proposed,
+            2,
+            "a plain put does not wait"
+        );
         let (ticket, now) = (cluster.ask(leader, Asked::Write(None)), cluster.now);
         let value = Bytes::from_static(b"new");
         let put = Operation::Put { key: key.clone(), value, ttl: None, condition };

@@ -183,7 +183,7 @@ impl Listings {
         let blocking_reads = (walk.misses >= FETCHES_MAX).then_some(blocking);
         let reading =
             Reading { is_round: true, blocking_reads, sees_locks: false, sees_removals: true };
-        let mut store = RedisReader::new((&open.replica, &mut *engine), now, reading);
+        let mut store = open.replica.redis_reader(&mut *engine, now, reading);
         let mut result = walk.run_slice(&mut store, limits.slice);
         if let Some(error) = store.failure {
             return Err((job.group, error));

@@ -19,7 +19,7 @@ use ringfort_redis::{Error, Leader, Moment};
 use ringfort_replica::command::{
     Piece, ProgramAction, ProgramOwner, ProgramStep, RememberedAnswer, Round,
 };
-use ringfort_replica::{BlockingReads, ProgramPhase, ProgramRecord, Reading, RedisReader, Replica};
+use ringfort_replica::{BlockingReads, ProgramPhase, ProgramRecord, Reading, Replica};
 use ringfort_request::redis::{Obstacle, RedisAnswer, RedisRequest};
 use ringfort_types::{GroupId, Monotonic, SessionId, ShardTime, Term};
 
@@ -266,8 +266,8 @@ impl Program {
             time,
             unix_ms: parts.unix_ms.map_or(time.0, |now| now.saturating_sub(age_ms)),
         };
-        parts.leader.events = parts.replica.keyspace_events();
-        parts.leader.can_flush = parts.replica.can_flush();
+        parts.leader.events = parts.replica.proposals().keyspace_events();
+        parts.leader.can_flush = parts.replica.proposals().can_flush();
         parts.leader.spare_bytes = self.room(parts).spare_bytes();
         Run::new(parts.leader, Arc::clone(&self.request), moment, parts.free_bytes).map_or_else(
             Phase::Failing,
@@ -289,7 +289,7 @@ impl Program {
         });
         let reading =
             Reading { is_round: true, blocking_reads, sees_locks: false, sees_removals: true };
-        let mut store = RedisReader::new((parts.replica, parts.engine), parts.now, reading);
+        let mut store = parts.replica.redis_reader(parts.engine, parts.now, reading);
         if parts.config.guards.has(NodeGuard::LongProgramsStopTime) {
             store.freeze(ShardTime(record.time_ms));
         }

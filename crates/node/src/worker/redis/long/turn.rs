@@ -123,7 +123,7 @@ fn propose(
     let (mut has_proposed, mut is_refused) = (false, false);
     let mut propose = |replica: &mut Replica, step: &ProgramStep| {
         has_proposed = true;
-        is_refused = is_refused || !replica.propose_step(now, step);
+        is_refused = is_refused || !replica.upkeep().propose_step(now, step);
         !is_refused
     };
     for program in long.programs.values_mut().filter(|it| it.group == group) {
@@ -141,7 +141,9 @@ fn propose(
         let action = match replica.steps_under_way(id) {
             0 if is_needless => ProgramAction::Drop(Round::default().to_bytes()),
             steps if steps < FLUSH_STEPS_MAX && record.unflushed.is_some() => {
-                let Some(step) = replica.next_flush_step(engine, id, flush_keys)? else { continue };
+                let Some(step) = replica.upkeep().next_flush_step(engine, id, flush_keys)? else {
+                    continue;
+                };
                 step
             }
             steps if steps < STEPS_MAX.min(record.steps_left() as usize) => {

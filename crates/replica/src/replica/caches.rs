@@ -8,7 +8,6 @@ use ringfort_request::quota::plain_usage;
 use ringfort_request::redis::keys;
 use ringfort_types::{Monotonic, NamespaceId};
 
-use super::Replica;
 use super::cache_use::Cache;
 use super::counters::may_read;
 use super::leadership::Leadership;
@@ -251,20 +250,5 @@ impl UpkeepTurn<'_> {
             cache.proposed = (index.unwrap_or_default(), freed);
         }
         freed
-    }
-}
-
-impl Replica {
-    /// Notes that a client has read a key.
-    #[inline]
-    pub fn note_read(&self, key: &[u8], now: Monotonic) {
-        self.upkeep.caches.note_read(key, now);
-    }
-
-    /// The bytes that a proposed eviction is going to free in a cache.
-    #[must_use]
-    pub fn evicting_bytes(&self, prefix: &[u8]) -> u64 {
-        let proposed = self.upkeep.caches.led.get(prefix).map(|cache| cache.proposed);
-        proposed.filter(|(index, _)| *index > self.raft.applied()).map_or(0, |(_, bytes)| bytes)
     }
 }

@@ -10,10 +10,6 @@ use std::collections::BTreeMap;
 
 use ringfort_request::Operation;
 use ringfort_types::Key;
-use ringfort_types::limits::IDEMPOTENCY_BYTES_DEFAULT;
-
-use super::Replica;
-use super::leadership::Leadership;
 
 /// Smaller pending values are ignored: a batch of gets can read only as many of them as fit into
 /// requests.
@@ -64,15 +60,4 @@ pub(super) fn large_puts(operations: &[Operation]) -> impl Iterator<Item = (Key,
         let bytes = operation.value()?.len();
         (bytes >= LARGE_VALUE_BYTES).then(|| (operation.key().clone(), bytes))
     })
-}
-
-impl Replica {
-    /// Whether this replica leads, and answers for Redis connections may keep other clients from getting large answers.
-    #[inline]
-    #[must_use]
-    pub fn lacks_memory_for_answers(&self, bytes_max: u64) -> bool {
-        !self.state.machine.large_answers.is_empty()
-            && self.state.machine.session_bytes() > bytes_max.max(IDEMPOTENCY_BYTES_DEFAULT as u64)
-            && self.raft.leads()
-    }
 }

@@ -3,24 +3,11 @@
 use ringfort_engine::{Range, StorageEngine};
 use ringfort_types::Monotonic;
 
-use super::Replica;
 use super::counters::may_read;
-use super::leadership::Leadership;
 use super::upkeep::UpkeepTurn;
 use crate::command::QuotaStep;
 use crate::machine::MachineError;
 use crate::usage::COUNT_ROWS;
-
-impl Replica {
-    /// Whether this replica leads a shard with more than `keys_max` keys, in which a Redis database lacks its counter.
-    #[inline]
-    #[must_use]
-    pub fn has_to_count_database(&self, keys_max: usize) -> bool {
-        self.state.machine.database_sizes.wanted().is_some()
-            && self.state.machine.size().keys > keys_max as u64
-            && self.raft.serves()
-    }
-}
 
 impl UpkeepTurn<'_> {
     /// Proposes the next range, and takes its records from `rows_left`. Returns false if the disk or an earlier step has to finish first.

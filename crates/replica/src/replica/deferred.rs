@@ -18,9 +18,7 @@
 //!
 //! Commands keep their order: all wait while one does.
 
-use super::Replica;
 use super::command_memory::CommandMemory;
-use super::pending_deadlines::PendingDeadlines;
 use super::submitted::{Submitted, Waiting};
 use crate::interface::Ticket;
 
@@ -60,13 +58,5 @@ impl DeferredCommands {
     /// Removes all commands and returns their tickets.
     pub(super) fn take_tickets(&mut self) -> impl Iterator<Item = Ticket> + use<> {
         std::mem::take(self).commands.into_iter().map(|command| command.submitted().ticket)
-    }
-}
-
-impl Replica {
-    /// Makes commands ignore the deadlines of pending puts. That is a fault, which a simulation has to detect.
-    #[doc(hidden)]
-    pub fn forget_pending_deadlines(&mut self) {
-        self.proposals.deadlines = PendingDeadlines::default();
     }
 }

@@ -15,12 +15,10 @@ use std::time::Duration;
 use ringfort_raft::{Group, Position};
 use ringfort_types::{FeatureLevel, GroupId, Index, Monotonic, ReplicaId, ShardTime, Term};
 
-use super::Replica;
-use super::clock::{ClockMark, ShardClock};
+use super::clock::ShardClock;
 use super::leadership::Leadership;
-use super::state::AppliedState;
 use super::testimony::{AGREEMENT_MS, Testimony, Verdict};
-use super::witness::{ClockReading, Witness};
+use super::witness::Witness;
 use crate::command;
 use crate::interface::{ClockBody, ClockMessage, CountedDowntime, Output};
 use crate::machine::Machine;
@@ -284,60 +282,5 @@ impl Timekeeper<'_> {
         self.clock.advance_to(time, self.now);
         self.time.witness.handle_current(self.now, term, time);
         self.time.served = term;
-    }
-}
-
-impl Replica {
-    /// Makes this replica count downtime. The host calls it before the first poll, and from then on carries [`Output::clock_messages`].
-    /// `has_saved` promises a call of [`Replica::handle_saved_clock`].
-    pub fn count_downtime(&mut self, confirmation: Confirmation, has_saved: bool) {
-        self.time.begin(confirmation, has_saved);
-        if has_saved {
-            // Readings are saved only at this level. After a power loss, the node's copy of the catalog may be older.
-            self.raise_level(FeatureLevel::DOWNTIME);
-        }
-    }
-
-    /// Takes the reading that an earlier process has saved, plus the time since. It is ignored once a leader has shown its clock.
-    pub fn handle_saved_clock(&mut self, now: Monotonic, reading: ClockReading) {
-        let now = self.advance(now);
-        self.time.witness.handle_saved(now, reading);
-    }
-
-    /// The reading to save for the next process. `None` until a leader has shown its clock to this process.
-    #[must_use]
-    pub fn clock_reading(&self, now: Monotonic) -> Option<ClockReading> {
-        self.time.witness.reading(now).filter(|_| self.time.witness.has_heard())
-    }
-
-    /// Handles a question or an answer of another replica.
-    pub fn handle_clock_message(&mut self, now: Monotonic, message: ClockMessage) {
-        self.advance(now);
-        self.timekeeper().handle_message(message);
-    }
-
-    /// A mark to save, if the log has grown since the last one. Returned only while keys or queues have
-    /// deadlines or answers are remembered, and when the log up to the mark is durable.
-    pub fn clock_mark(&mut self) -> Option<ClockMark> {
-        self.state.clock.mark(&self.raft, &self.state.machine)
-    }
-
-    #[inline]
-    pub(super) fn timekeeper(&mut self) -> Timekeeper<'_> {
-        Timekeeper {
-            group: self.group,
-            now: self.now,
-            level: self.proposals.level,
-            machine: &self.state.machine,
-            raft: &mut self.raft,
-            clock: &mut self.state.clock,
-            time: &mut self.time,
-            stamped: &mut self.proposals.stamped,
-        }
-    }
-
-    pub(super) fn follow_stamps(&mut self) {
-        let AppliedState { clock, machine, .. } = &mut self.state;
-        clock.follow_stamps(&self.raft, machine, &mut self.time.witness, self.now);
     }
 }

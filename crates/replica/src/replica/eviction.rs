@@ -9,11 +9,9 @@ use ringfort_engine::{ScanControl, StorageEngine};
 use ringfort_request::redis::keys::{self, CollectionHead};
 use ringfort_types::{Monotonic, ShardTime};
 
-use super::Replica;
-use super::leadership::Leadership;
 use super::state::AppliedState;
 use crate::layout::{self, DATA_PREFIX_BYTES, Head};
-use crate::machine::{MachineError, Removed};
+use crate::machine::MachineError;
 
 /// While a database is locked, a search reads at least this many deadlines at a time.
 const LOCKED_PAGE_KEYS: usize = 512;
@@ -132,55 +130,6 @@ impl LockedDeadlines {
             after.map(EvictionPlace::to_bytes).or(passed),
             if locks.is_empty() { count } else { count.max(LOCKED_PAGE_KEYS) },
         )
-    }
-}
-
-impl Replica {
-    /// Evicts all keys up to and including a place, beginning with the next tick. Does nothing if this replica is not the leader.
-    pub fn evict(&mut self, last: EvictionPlace) {
-        // Without deadlines there may be no tick until much later.
-        if self.raft.leads() && self.state.has_deadlines() {
-            self.expiry.evict(last);
-        }
-    }
-
-    /// Takes what was removed since the last call. Evicted and expired keys count only on the leader, so that the replicas together count each once.
-    pub fn take_removed(&mut self) -> Removed {
-        std::mem::take(&mut self.removed)
-    }
-
-    /// Counts what the entries that were just applied have removed. `are_own`: this replica proposed them.
-    pub(super) fn count_removed(&mut self, are_own: bool) {
-        let Removed { bytes, evicted_keys, expired_redis_keys } = self.state.machine.take_removed();
-        self.removed.bytes += bytes;
-        if are_own {
-            self.removed.evicted_keys += evicted_keys;
-            self.removed.expired_redis_keys += expired_redis_keys;
-        }
-    }
-
-    /// Whether [`Self::evictable`] would not wait for the disk. Otherwise the engine begins to read.
-    pub fn fetch_evictable(
-        &self,
-        engine: &mut dyn StorageEngine,
-        after: Option<&EvictionPlace>,
-        count_max: usize,
-    ) -> bool {
-        let (after, count_max) = self.locked_deadlines.page(&self.state, after, count_max);
-        self.state.machine.fetch_deadlines(engine, after.as_deref(), count_max)
-    }
-
-    /// The first keys with a deadline in the applied state, or those after a place, without those of locked databases. `count_max` is not zero.
-    ///
-    /// # Errors
-    /// The engine failed. The replica must stop.
-    pub fn evictable(
-        &mut self,
-        engine: &dyn StorageEngine,
-        after: Option<&EvictionPlace>,
-        count_max: usize,
-    ) -> Result<Evictable, MachineError> {
-        self.locked_deadlines.evictable(engine, &mut self.state, after, count_max)
     }
 }
 

@@ -35,7 +35,6 @@ use ringfort_raft::Group;
 use ringfort_request::redis::keys;
 use ringfort_types::{Index, Monotonic, ShardTime, Version};
 
-use super::Replica;
 use super::eviction::EvictionPlace;
 use super::leadership::Leadership;
 use super::proposals::Proposals;
@@ -292,28 +291,5 @@ impl ExpiryTurn<'_> {
     fn queue_removal(&mut self, due: &[(Bytes, Version)]) {
         self.proposals.own_command().expire(due);
         self.expiry.queued = true;
-    }
-}
-
-impl Replica {
-    /// Makes sure that a time stamp of at least `since`, when a request arrived, is applied, so
-    /// that keys expired by then are invisible. Returns whether that is still pending. The request
-    /// then asks again when the entry is applied. Does nothing if this replica is not leader.
-    pub fn ensure_expired(&mut self, now: Monotonic, since: Monotonic) -> bool {
-        let now = self.advance(now);
-        self.expiry().ensure_expired(now, since)
-    }
-
-    /// Gives expiry a turn before a database is locked. Otherwise long programs that follow each other would keep expired keys for ever.
-    ///
-    /// # Errors
-    /// The engine failed. The replica must stop.
-    pub fn expire_before_lock(
-        &mut self,
-        engine: &mut dyn StorageEngine,
-        now: Monotonic,
-    ) -> Result<(), MachineError> {
-        let now = self.advance(now);
-        self.expiry().run_before_lock(engine, now)
     }
 }

@@ -3,7 +3,6 @@
 use ringfort_engine::StorageEngine;
 use ringfort_raft::Group;
 
-use super::Replica;
 use super::state::AppliedState;
 use crate::fetch;
 
@@ -43,13 +42,5 @@ impl Fetches {
             self.count = 0;
         }
         raft.set_holds_applying(!ready);
-    }
-}
-
-impl Replica {
-    /// The engine has read something for this group.
-    pub fn handle_fetched(&mut self) {
-        self.fetches.has_finished = true;
-        self.expiry.handle_fetched();
     }
 }

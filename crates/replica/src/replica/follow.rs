@@ -4,15 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_engine::StorageEngine;
-use ringfort_request::redis::RedisWoken;
-use ringfort_request::{Followed, HistoryPage, Response, Selector, ShardRequest};
+use ringfort_request::{Followed, HistoryPage, Response, Selector};
 use ringfort_types::{Monotonic, NamespaceId};
 
-use super::Replica;
-use super::reads::ProbeOutcome;
 use super::state::AppliedState;
 use crate::layout;
-use crate::machine::MachineError;
 use crate::read::ListQuery;
 
 /// A read that has been fetched for this long waits for the disk, because the cache may be too small for it.
@@ -55,17 +51,6 @@ pub enum Attempted<A = Response> {
     NotPrimary(Box<str>),
 }
 
-/// Turns the answer into a response. The read is passed only so that the compiler checks the type of its answer.
-fn respond<R: ShardRequest>(attempted: Attempted<R::Answer>, _read: &R) -> Attempted {
-    match attempted {
-        Attempted::Answer(answer) => Attempted::Answer(answer.into()),
-        Attempted::Unchanged => Attempted::Unchanged,
-        Attempted::Later => Attempted::Later,
-        Attempted::Restoring => Attempted::Restoring,
-        Attempted::NotPrimary(primary) => Attempted::NotPrimary(primary),
-    }
-}
-
 impl Attempt {
     /// Whether what was fetched may be read now.
     pub(super) fn may_read(&mut self, now: Monotonic, is_in_memory: bool) -> bool {
@@ -75,66 +60,6 @@ impl Attempt {
     /// How long the read is fetched. A read with a short timeout would otherwise end first, however often its client repeats it.
     pub(super) fn fetch_time(&self) -> Duration {
         self.timeout.map_or(FETCH_TIME_MAX, |timeout| FETCH_TIME_MAX.min(timeout / 2))
-    }
-}
-
-impl Replica {
-    /// Tries a read on the leader. It may advance the read's position, and queue a command or a probe.
-    ///
-    /// # Errors
-    /// The engine failed. The replica must stop.
-    pub fn follow(
-        &mut self,
-        engine: &mut dyn StorageEngine,
-        now: Monotonic,
-        what: &mut Followed,
-        attempt: &mut Attempt,
-    ) -> Result<Attempted, MachineError> {
-        if !self.freshness().is_current(now, attempt.asked) {
-            attempt.needs_poll |= self.confirm_leadership(now);
-            return Ok(Attempted::Later);
-        }
-        let attempted = match what {
-            Followed::History(_) | Followed::Stream(_) if !self.state.machine.is_primary() => {
-                Attempted::NotPrimary(self.state.machine.intake.mirror.primary.as_str().into())
-            }
-            // The worker keeps these waits itself. To end one early is harmless.
-            Followed::Redis(wait) => respond(Attempted::Answer(RedisWoken::default()), wait),
-            Followed::Mirror(read) => respond(self.state.read_for_mirror(now, *read), read),
-            Followed::History(read) => {
-                if let Some(keep) = attempt.keep.take() {
-                    attempt.needs_poll |=
-                        self.proposals.keep_recording(&self.state, now, read, keep);
-                }
-                respond(
-                    self.state.read_history(engine, self.freshness(), now, read, attempt)?,
-                    read,
-                )
-            }
-            Followed::Backup(read) => respond(
-                self.state.read_for_backup(engine, &mut self.proposals, now, read, attempt)?,
-                read,
-            ),
-            Followed::Restore(read) => {
-                respond(Attempted::Answer(self.state.machine.restore_state()), read)
-            }
-            Followed::Cut(read) => respond(
-                self.state.read_for_cut(&mut self.raft, &mut self.holds, now, read, attempt),
-                read,
-            ),
-            Followed::Stream(read) => respond(
-                self.state.read_stream(engine, now, self.proposals.level, read, attempt)?,
-                read,
-            ),
-        };
-        attempt.fetching = attempt.fetching.filter(|_| attempted == Attempted::Later);
-        Ok(attempted)
-    }
-
-    /// Asks a majority whether this replica still leads, so that it becomes [current](crate::Freshness::is_current). Returns whether a probe was sent.
-    pub fn confirm_leadership(&mut self, now: Monotonic) -> bool {
-        // While a slow disk delays the entries of the last answer, further probes would only keep the worker busy.
-        !self.reads.awaits_apply() && self.probe(now) == ProbeOutcome::Sent
     }
 }
 

@@ -13,9 +13,7 @@ use ringfort_request::redis::keys;
 use ringfort_request::{Decision, Operation, TxnId, TxnStep};
 use ringfort_types::{Key, Monotonic, NamespaceId, ShardId, Term};
 
-use super::Replica;
 use super::command_memory::CommandMemory;
-use super::leadership::Leadership;
 use super::rounds::{RoundWait, concern_redis};
 use super::state::AppliedState;
 use super::submitted::{Submitted, Waiting};
@@ -282,24 +280,5 @@ impl Locking {
 
     pub(super) fn end_attempt(&mut self, id: TxnId) {
         self.running.remove(&id);
-    }
-}
-
-impl Replica {
-    /// Begins an attempt that this shard decides. `None`: this replica does not lead it.
-    pub fn begin_attempt(&mut self) -> Option<TxnId> {
-        let home = self.group.shard().filter(|_| self.raft.serves())?;
-        Some(self.proposals.locking.begin_attempt(home, self.raft.leader().term, self.state.seed))
-    }
-
-    /// Gives an attempt up, unless its decision is queued already.
-    pub fn end_attempt(&mut self, id: TxnId) {
-        self.proposals.locking.end_attempt(id);
-    }
-
-    /// Makes commands on exactly these databases wait as if they were locked, so that transactions cannot starve a program. Returns
-    /// whether the replica has to be polled.
-    pub fn claim_databases(&mut self, databases: BTreeSet<u32>) -> bool {
-        self.proposals.locking.claim(databases)
     }
 }

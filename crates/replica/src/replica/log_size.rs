@@ -10,11 +10,8 @@
 //! are written to the log. Pending ones may be replaced; they are then counted again, which is
 //! rare.
 
-use ringfort_log::Base;
 use ringfort_raft::Group;
 use ringfort_types::{Entry, Index};
-
-use super::Replica;
 
 /// The size of the entries since the base.
 #[derive(Debug, Default)]
@@ -86,26 +83,6 @@ impl LogSize {
 
     pub(super) fn add_replayed(&mut self, payload_bytes: u64) {
         self.applied += payload_bytes;
-    }
-}
-
-impl Replica {
-    /// See [`Group::set_applies_durable`].
-    pub fn set_applies_durable(&mut self, only: bool) {
-        self.raft.set_applies_durable(only);
-    }
-
-    /// Counts payloads of applied entries that the replica was opened without.
-    pub fn handle_replayed(&mut self, payload_bytes: u64) {
-        self.log_size.add_replayed(payload_bytes);
-    }
-
-    /// The record of a new base is durable in the log. `log_bytes_dropped` is the value of
-    /// [`LogSize::applied`] when the flush began.
-    pub fn handle_compacted(&mut self, base: Base, log_bytes_dropped: u64) {
-        self.base = base;
-        self.log_size.compact(log_bytes_dropped);
-        self.raft.compact(base.applied.index);
     }
 }
 

@@ -15,19 +15,17 @@
 
 use ringfort_engine::StorageEngine;
 use ringfort_log::Base;
-use ringfort_raft::{
-    Change, ChangeError, Config, Group, InitialState, Message, PersistId, Priority,
-};
-use ringfort_types::{FeatureLevel, GroupId, Monotonic, ReplicaId};
+use ringfort_raft::{Config, Group, InitialState};
+use ringfort_types::{GroupId, Monotonic, ReplicaId};
 
-use crate::interface::{Output, ReplicaConfig, ReplicaStatus};
+use crate::interface::{ReplicaConfig, ReplicaStatus};
 use crate::machine::{Machine, MachineError, Removed};
 pub use caches::{CacheProgress, Demand, Offer, Pressure};
 pub use clock::ClockMark;
 use clock::ShardClock;
 pub use command_memory::{CommandMemory, LargestPuts};
 pub use downtime::Confirmation;
-use downtime::Timekeeping;
+use downtime::{Timekeeper, Timekeeping};
 use eviction::LockedDeadlines;
 pub use eviction::{Evictable, EvictionPlace};
 use expiry::{ExpiryState, ExpiryTurn};
@@ -66,7 +64,6 @@ mod cut;
 mod database_sizes;
 mod deferred;
 mod downtime;
-mod effects;
 mod eviction;
 mod expiry;
 mod fetches;
@@ -98,9 +95,9 @@ mod snapshots;
 mod state;
 mod submitted;
 mod survey;
-mod term_checks;
 mod testimony;
 mod upkeep;
+mod wiring;
 mod witness;
 
 /// A replica of a shard.
@@ -261,167 +258,10 @@ impl Replica {
         }
     }
 
-    // --- inputs ---
-
-    /// Handles a message of another replica.
-    pub fn handle_message(&mut self, now: Monotonic, message: Message) {
-        let now = self.advance(now);
-        self.quiescence.handle_message(&mut self.raft, now, &message);
-        let (from, commit) = (message.from.node(), self.raft.commit());
-        self.raft.handle_message(now, message);
-        if self.raft.commit() > commit {
-            self.proposals.note_milestones(&self.raft, now, Some(from));
-        }
-        self.follow_stamps();
-    }
-
-    /// The node's log last made something durable at `at`. See [`Group::handle_log_progress`].
-    pub fn handle_log_progress(&mut self, at: Monotonic) {
-        self.raft.handle_log_progress(at);
-    }
-
-    /// Messages to this replica may have been lost.
-    pub fn handle_unreachable(&mut self, replica: ReplicaId) {
-        self.raft.handle_unreachable(replica);
-    }
-
-    /// Starts a membership change.
-    ///
-    /// # Errors
-    /// See [`Group::propose_change`]. Nothing changed.
-    pub fn propose_change(
-        &mut self,
-        now: Monotonic,
-        changes: &[Change],
-    ) -> Result<(), ChangeError> {
-        let now = self.advance(now);
-        self.raft.propose_change(now, changes).map(|_| ())
-    }
-
-    /// Transfers leadership to another voter.
-    ///
-    /// # Errors
-    /// See [`Group::transfer`]. Nothing changed.
-    pub fn transfer(
-        &mut self,
-        now: Monotonic,
-        to: ReplicaId,
-    ) -> Result<(), ringfort_raft::TransferError> {
-        let now = self.advance(now);
-        // After the transfer begins, nothing can be proposed.
-        self.proposer().propose(now);
-        self.raft.transfer(now, to)
-    }
-
-    /// Takes the timeouts and the lease of these settings.
-    pub fn set_timing(&mut self, now: Monotonic, settings: &ringfort_raft::Settings) {
-        let now = self.advance(now);
-        self.raft.set_timing(now, settings);
-    }
-
-    /// Sets the replica's priority in elections.
-    pub fn set_priority(&mut self, priority: Priority) {
-        self.raft.set_priority(priority);
-    }
-
-    /// Handles the passing of time: removes expired keys, and writes time stamps while keys have
-    /// deadlines or remembered answers expire.
-    ///
-    /// # Errors
-    /// The engine failed. The replica must stop.
-    pub fn handle_tick(
-        &mut self,
-        engine: &mut dyn StorageEngine,
-        now: Monotonic,
-    ) -> Result<(), MachineError> {
-        let now = self.advance(now);
-        self.quiescence.wake_if_isolated(&mut self.raft, now);
-        self.raft.handle_tick(now);
-        let is_primary = self.state.machine.is_primary();
-        self.reads.send_probes(&mut self.raft, &self.quiescence, now, is_primary);
-        self.proposals.locking.expire(now);
-        self.expiry().handle_tick(engine, now)
-    }
-
-    /// The writes of this persist and of all earlier ones are durable.
-    pub fn handle_persisted(&mut self, now: Monotonic, id: PersistId) {
-        self.raft.handle_persisted(id);
-        self.proposals.note_milestones(&self.raft, now, None);
-    }
-
     /// Returns the latest time seen so far, so that time never goes back.
     fn advance(&mut self, now: Monotonic) -> Monotonic {
         self.now = self.now.max(now);
         self.now
-    }
-
-    // --- outputs ---
-
-    /// Whether [`Replica::poll`] may have something to do.
-    #[must_use]
-    pub fn has_queued(&self) -> bool {
-        self.proposals.needs_poll() || self.raft.has_effects() || self.time.is_counting(&self.raft)
-    }
-
-    /// Sets whether polls apply nothing, because the replica waits for its turn among those with many entries to apply.
-    pub fn set_backlogged(&mut self, is_backlogged: bool) {
-        self.raft.set_backlogged(is_backlogged);
-    }
-
-    /// Proposes the queued commands, applies committed entries, and adds writes, messages and
-    /// answers to `out`.
-    ///
-    /// # Errors
-    /// An entry could not be applied. The replica must stop; the content of `out` is valid.
-    pub fn poll(
-        &mut self,
-        engine: &mut dyn StorageEngine,
-        now: Monotonic,
-        out: &mut Output,
-    ) -> Result<(), MachineError> {
-        let now = self.advance(now);
-        loop {
-            self.proposer().release_deferred(engine, now)?;
-            self.expiry().continue_round(engine)?;
-            self.proposer().propose(now);
-            self.poll_proposed(engine, out)?;
-            // The poll may have applied what deferred commands wait for, or made space for more
-            // Expire commands.
-            if !self.can_queue_more() {
-                return Ok(());
-            }
-        }
-    }
-
-    /// Like [`Replica::poll`], but leaves commands in the queue if this replica leads other
-    /// replicas, so that more commands share an entry. Returns whether the queue has commands; the
-    /// caller must then poll again later.
-    ///
-    /// # Errors
-    /// See [`Replica::poll`].
-    pub fn poll_batching(
-        &mut self,
-        engine: &mut dyn StorageEngine,
-        now: Monotonic,
-        out: &mut Output,
-    ) -> Result<bool, MachineError> {
-        let now = self.advance(now);
-        if !self.raft.serves() || self.raft.is_only_voter() {
-            return self.poll(engine, now, out).map(|()| false);
-        }
-        self.poll_proposed(engine, out)?;
-        self.proposer().release_deferred(engine, now)?;
-        self.expiry().continue_round(engine)?;
-        if !self.proposals.locking.answers.is_empty() {
-            self.poll_proposed(engine, out)?;
-        }
-        Ok(!self.proposals.is_queue_empty())
-    }
-
-    /// Sets the cluster's active feature level for future proposals. A lower level comes from an
-    /// outdated copy of the catalog and is ignored.
-    pub fn raise_level(&mut self, active: FeatureLevel) {
-        self.proposer().raise_level(active);
     }
 
     /// Whether waiting commands or the next Expire command could be queued now.
@@ -441,6 +281,25 @@ impl Replica {
     fn expiry(&mut self) -> ExpiryTurn<'_> {
         let Self { raft, state, proposals, expiry, .. } = self;
         ExpiryTurn { raft, state, proposals, expiry }
+    }
+
+    #[inline]
+    fn timekeeper(&mut self) -> Timekeeper<'_> {
+        Timekeeper {
+            group: self.group,
+            now: self.now,
+            level: self.proposals.level,
+            machine: &self.state.machine,
+            raft: &mut self.raft,
+            clock: &mut self.state.clock,
+            time: &mut self.time,
+            stamped: &mut self.proposals.stamped,
+        }
+    }
+
+    fn follow_stamps(&mut self) {
+        let AppliedState { clock, machine, .. } = &mut self.state;
+        clock.follow_stamps(&self.raft, machine, &mut self.time.witness, self.now);
     }
 }
 

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use ringfort_engine::{Range, StorageEngine};
 use ringfort_types::Monotonic;
 
-use super::Replica;
 use super::counters::may_read;
 use super::upkeep::UpkeepTurn;
 use crate::command::{CountedRange, ProgramAction, ProgramStep};
@@ -59,13 +58,5 @@ impl UpkeepTurn<'_> {
         let rest = CountedRange { start, end, prefix: Bytes::new() };
         let range = self.state.shorten(engine, rest, &mut keys_max.clamp(1, COUNT_ROWS))?;
         Ok(Some(ProgramAction::Flush(range)))
-    }
-}
-
-impl Replica {
-    /// The number of a program's steps that are proposed and not applied.
-    #[must_use]
-    pub fn steps_under_way(&self, id: u64) -> usize {
-        self.upkeep.programs.steps_under_way(id, self.raft.applied())
     }
 }

@@ -1,41 +1,15 @@
 //! What a leader does for quotas: it logs their definitions, and chooses the ranges in which existing data is counted.
 
 use ringfort_engine::{Range, StorageEngine};
-use ringfort_request::quota::{Quota, Quotas};
+use ringfort_request::quota::Quotas;
 use ringfort_types::{Index, Monotonic};
 
-use super::Replica;
 use super::counters::may_read;
 use super::leadership::Leadership;
 use super::upkeep::UpkeepTurn;
 use crate::command::QuotaStep;
 use crate::machine::MachineError;
-use crate::usage::{COUNT_ROWS, Counter};
-
-impl Replica {
-    /// Makes the next call of [`Self::take_usage`] visit all quotas.
-    pub fn mark_usage_changed(&mut self) {
-        self.state.machine.usage.mark_all_changed();
-    }
-
-    /// Visits the counters that have changed since the last call, each with its position and its definition.
-    ///
-    /// A leader also adapts the tables in which it notes the reads of caches. They get at most `table_bits` for each key.
-    pub fn take_usage(&mut self, table_bits: u64, mut visit: impl FnMut(usize, &Quota, &Counter)) {
-        let (leads, revision) = (self.raft.leads(), self.state.revision());
-        let (usage, caches) = (&mut self.state.machine.usage, &mut self.upkeep.caches.led);
-        if usage.has_cache {
-            self.upkeep.caches.timeline.note(revision, self.now);
-        }
-        usage.take_changed(|position, quota, counter| {
-            if leads && quota.is_cache {
-                let cache = caches.entry(quota.prefix.clone()).or_default();
-                cache.reads.resize(counter.record.tally.keys.saturating_mul(table_bits) / 64);
-            }
-            visit(position, quota, counter);
-        });
-    }
-}
+use crate::usage::COUNT_ROWS;
 
 impl UpkeepTurn<'_> {
     /// Proposes newer definitions, or the next ranges to count, and takes the records that it reads from `rows_left`.

@@ -20,7 +20,6 @@ use std::time::Duration;
 use ringfort_raft::{Group, ProposeError, ReadId, ReadReady};
 use ringfort_types::{Index, Monotonic};
 
-use super::Replica;
 use super::quiesce::Quiescence;
 use crate::interface::{Output, Ticket};
 
@@ -213,33 +212,5 @@ impl Reads {
             self.probes.retain(|(probe, _)| probe != id);
             out.lost.extend(self.take(*id));
         }
-    }
-}
-
-impl Replica {
-    /// Queues a read until it can be served. It is returned in [`Output::reads`], or in
-    /// [`Output::lost`] or [`Output::refused`] if this replica is not the leader, or by
-    /// [`Replica::handle_term_confirmed`].
-    pub fn enqueue_read(&mut self, now: Monotonic, ticket: Ticket) {
-        // Use the current time, not that of the last call: the process may have been paused, and
-        // the lease may have expired.
-        let now = self.advance(now);
-        if let Err(error) = self.reads.enqueue(&mut self.raft, &self.quiescence, now, ticket) {
-            self.proposals.refuse(ticket, error);
-        }
-    }
-
-    /// Handles the arrival of a read that waits until the replica is [current](crate::Freshness::is_current) for `now`. The probes so far are older
-    /// than the read, even if the clock has shown the same time for them.
-    pub fn handle_read_arrival(&mut self, now: Monotonic) {
-        self.advance(now);
-        self.reads.handle_arrival(now);
-    }
-
-    /// Sends a probe to the leader. Its answer updates [`Freshness::staleness`](crate::Freshness::staleness) and
-    /// [`Freshness::is_current`](crate::Freshness::is_current).
-    pub fn probe(&mut self, now: Monotonic) -> ProbeOutcome {
-        let now = self.advance(now);
-        self.reads.probe(&mut self.raft, &self.quiescence, now)
     }
 }

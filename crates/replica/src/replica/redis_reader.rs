@@ -7,7 +7,6 @@ use ringfort_engine::{Range, ScanControl, StorageEngine, Value};
 use ringfort_request::redis::{DatabaseSize, Expiring, Listing, Obstacle, Store, Stored};
 use ringfort_types::{FeatureLevel, Key, Monotonic, NamespaceId, ShardTime, Version};
 
-use super::Replica;
 use super::cache_use::Caches;
 use super::state::AppliedState;
 use crate::database_sizes::{Presence, SizeRecord, database_of, range_of_names};
@@ -425,25 +424,5 @@ impl Store for RedisReader<'_> {
         let was_written = self.head()?.is_some_and(|(head, _)| head.version > revision);
         let was_removed = self.state.machine.removals.has_since(key, revision, self.revision());
         Ok(self.reading.sees_removals && (was_written || was_removed))
-    }
-}
-
-impl Replica {
-    /// The applied state for Redis programs. The caller must know that the state is current, or propose a round.
-    #[inline]
-    pub fn redis_reader<'a>(
-        &'a self,
-        engine: &'a mut dyn StorageEngine,
-        now: Monotonic,
-        reading: Reading,
-    ) -> RedisReader<'a> {
-        RedisReader::new(
-            &self.state,
-            &self.upkeep.caches,
-            self.proposals.level,
-            engine,
-            now,
-            reading,
-        )
     }
 }

@@ -12,15 +12,9 @@
 //! Rounds and other writes thus take turns, and neither starves. Commands on other keys are deferred only behind a deferred command.
 //! The removal of an expired key needs no turn, because programs regard that key as absent. An eviction does.
 
-use ringfort_request::redis::{Events, keys};
+use ringfort_request::redis::keys;
 use ringfort_request::{Operation, ShardStep};
-use ringfort_types::{Index, Monotonic, NamespaceId};
-
-use super::Replica;
-use super::leadership::Leadership;
-use crate::command::Round;
-use crate::interface::Ticket;
-use crate::orphans::Orphans;
+use ringfort_types::{Index, NamespaceId};
 
 /// What the Redis programs of a shard wait for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -69,57 +63,4 @@ pub(super) fn concern_redis(operations: &[Operation]) -> bool {
                 && operation.namespace() == NamespaceId::default()
         }
     })
-}
-
-impl Replica {
-    /// Whether this replica leads a primary shard that may have pages without a key.
-    #[inline]
-    #[must_use]
-    pub fn has_to_sweep(&self) -> bool {
-        let orphans = &self.state.machine.orphans;
-        (orphans.count() > 0 || orphans.walk.is_some())
-            && self.raft.leads()
-            && self.state.machine.is_primary()
-    }
-
-    /// Whether the sweeper has work and may do it. During a restore, a page may arrive before its key.
-    #[must_use]
-    pub fn may_sweep(&self) -> bool {
-        let closes_redis = |closed: &bytes::Bytes| {
-            closed.starts_with(keys::PREFIX) || keys::PREFIX.starts_with(closed)
-        };
-        self.has_to_sweep() && !self.state.restoring().is_some_and(closes_redis)
-    }
-
-    /// The trees that may be garbage.
-    pub fn orphans(&mut self) -> &mut Orphans {
-        &mut self.state.machine.orphans
-    }
-
-    /// Whether a round may run now. It then has to be [queued](Self::enqueue_round) before any other command.
-    #[must_use]
-    pub fn is_settled(&self) -> bool {
-        self.proposals.is_settled(&self.raft)
-    }
-
-    /// Says what programs wait for. Returns whether commands may have been released, so that the replica has to be polled.
-    pub fn set_round_wait(&mut self, wait: RoundWait) -> bool {
-        let before = std::mem::replace(&mut self.proposals.rounds.wait, wait);
-        if before.for_locks && !wait.for_locks {
-            self.proposals.locking.try_again();
-        }
-        before != wait && (self.can_queue_more())
-    }
-
-    /// Sets the keyspace events of future proposals.
-    pub fn set_keyspace_events(&mut self, events: Events) {
-        self.proposals.set_keyspace_events(events);
-    }
-
-    /// Queues the effects of a round.
-    pub fn enqueue_round(&mut self, now: Monotonic, ticket: Ticket, round: &Round) {
-        let now = self.advance(now);
-        self.proposals.queue_round(ticket, round);
-        self.proposer().propose_if_large(now);
-    }
 }

@@ -17,16 +17,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringfort_engine::{EngineError, SnapshotId as EngineSnapshot, Staging, StorageEngine};
-use ringfort_log::{Base, GroupWrite};
-use ringfort_raft::{Group, Position, SnapshotEffect, SnapshotId, SnapshotMeta};
-use ringfort_types::{Entry, GroupId, Index, Monotonic, ReplicaId};
+use ringfort_raft::{Group, SnapshotEffect, SnapshotId, SnapshotMeta};
+use ringfort_types::{GroupId, Monotonic, ReplicaId};
 
-use super::Replica;
-use super::log_size::LogSize;
-use super::state::AppliedState;
-use super::survey::Survey;
 use crate::interface::{ChunkRequest, Install, Output, SpillRequest};
-use crate::machine::{Machine, MachineError};
+use crate::machine::Machine;
 
 /// A chunk is doubled at most so often: from 256 KiB to 4 MiB.
 const DOUBLINGS_MAX: u32 = 4;
@@ -382,106 +377,5 @@ impl OutgoingSnapshot {
         }
         let part = engine.read_snapshot(self.engine, bytes_max)?;
         Ok(Some(part.map_or(Next::End, Next::Chunk)))
-    }
-}
-
-impl Replica {
-    /// Handles the loss of the spilled entries. Returns the peers whose snapshots begin again.
-    pub fn handle_spill_lost(&mut self, now: Monotonic) -> Vec<ReplicaId> {
-        let now = self.advance(now);
-        self.raft.handle_spill_lost(now)
-    }
-
-    /// Answers a [`SpillRequest::Read`]. `None`: the entries are lost, so the peer gets a snapshot.
-    pub fn handle_spilled(
-        &mut self,
-        now: Monotonic,
-        to: ReplicaId,
-        after: Index,
-        spilled: Option<(Position, Vec<Entry>)>,
-    ) {
-        let now = self.advance(now);
-        self.raft.handle_spilled(now, to, after, spilled);
-    }
-
-    /// Whether the engine had no space for an incoming snapshot since the last call.
-    pub fn poll_snapshot_lacked_space(&mut self) -> bool {
-        std::mem::take(&mut self.snapshots.lacked_space)
-    }
-
-    /// The snapshot was rejected, and the store is unchanged.
-    pub fn handle_install_failed(&mut self, id: SnapshotId) {
-        self.raft.handle_staging_failed(id);
-    }
-
-    /// The store now has the content of a snapshot in memory. Nothing is applied to it until it is
-    /// durable.
-    ///
-    /// # Errors
-    /// The store cannot be read, contains malformed data, or does not match the position and
-    /// configuration of the snapshot. The replica must stop, because its old state is no longer in
-    /// memory. A restart returns to it.
-    pub fn handle_store_replaced(
-        &mut self,
-        engine: &dyn StorageEngine,
-        snapshot: &SnapshotMeta,
-    ) -> Result<(), MachineError> {
-        let differs = |holds| MachineError::Snapshot { index: snapshot.position.index, holds };
-        if snapshot.position != engine.applied(self.group)?.into() {
-            return Err(differs("the state of another entry"));
-        }
-        let (initial, known) = (snapshot.configuration.clone(), self.state.machine.known);
-        self.state.machine = Machine::open(engine, self.group, initial, known, self.state.seed)?;
-        self.survey = Survey::default();
-        if *self.state.machine.configuration() != snapshot.configuration {
-            return Err(differs("another configuration"));
-        }
-        self.reset_clock();
-        Ok(())
-    }
-
-    /// Returns the log record that makes an installed snapshot effective. Its content must already
-    /// be durable as a generation. The record removes all entries from the log, so only hard states
-    /// are written until [`Replica::handle_installed`].
-    pub fn record_install(&mut self, base: Base) -> GroupWrite {
-        self.snapshots.recording = true;
-        GroupWrite::Compact { group: self.group, base }
-    }
-
-    /// The content of a snapshot and the log's record of it are durable.
-    ///
-    /// # Panics
-    /// This snapshot was not being installed. This is a bug.
-    pub fn handle_installed(&mut self, id: SnapshotId, base: Base) {
-        self.snapshots.recording = false;
-        self.base = base;
-        self.log_size = LogSize::new(base.applied.index, base.applied.index, &[]);
-        self.raft.handle_installed(id);
-        // The clock may have followed time stamps of the removed entries.
-        self.reset_clock();
-    }
-
-    /// Reads a chunk that [`Output::chunks`] requested; the next poll sends it. Returns its length,
-    /// or 0 if it is no longer needed, waits for the disk, or cannot be read. `round_trip` is the
-    /// time to the peer and back; zero if it is near or not known.
-    pub fn send_chunk(
-        &mut self,
-        engine: &mut dyn StorageEngine,
-        now: Monotonic,
-        to: ReplicaId,
-        round_trip: Duration,
-    ) -> usize {
-        let now = self.advance(now);
-        self.snapshots.send_chunk(engine, &mut self.raft, &self.state.machine, now, to, round_trip)
-    }
-
-    /// Releases all outgoing snapshots, because the replica stops or is no longer leader.
-    pub fn release_snapshots(&mut self, engine: &mut dyn StorageEngine) {
-        self.snapshots.release_all(engine);
-    }
-
-    fn reset_clock(&mut self) {
-        let AppliedState { clock, machine, .. } = &mut self.state;
-        clock.reset(&self.raft, machine, &mut self.time.witness, self.now);
     }
 }

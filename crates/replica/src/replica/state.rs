@@ -4,12 +4,10 @@
 //! [`messages`](super::messages) and so on. Whether the state is recent enough for a read is a question of
 //! [`freshness`](super::freshness).
 
-use bytes::Bytes;
 use ringfort_engine::{StorageEngine, StoreSize};
 use ringfort_request::{Condition, Done, Found, Operation, ShardAnswer, SnapshotResults};
 use ringfort_types::{Applied, GroupId, Key, Monotonic, NamespaceId, ShardTime, Version};
 
-use super::Replica;
 use super::clock::ShardClock;
 use crate::command::CommandIdentity;
 use crate::layout::{self, Head};
@@ -194,43 +192,5 @@ impl AppliedState {
             && !matches!(identity, CommandIdentity::Key { .. })
             // An expired key is removed first.
             && self.machine.next_due().is_none_or(|due| due > self.clock.now(now))
-    }
-}
-
-impl Replica {
-    /// Encodes `key` in the form that an Expire command uses.
-    #[must_use]
-    pub fn expiry_name(key: &Key) -> Bytes {
-        layout::data_key(NamespaceId::default(), key.as_bytes())
-    }
-
-    /// Reads a key from the applied state. The caller must know whether this state may be returned.
-    ///
-    /// # Errors
-    /// The engine failed. The replica must stop.
-    pub fn get(
-        &self,
-        engine: &dyn StorageEngine,
-        now: Monotonic,
-        key: &Key,
-    ) -> Result<ReadResult, MachineError> {
-        let result = self.state.get(engine, now, key)?;
-        if matches!(result, ReadResult::Found(Some(_))) {
-            self.note_read(key.as_bytes(), now);
-        }
-        Ok(result)
-    }
-
-    /// Executes a [`TxnStep::Read`](ringfort_request::TxnStep::Read). The caller must know that the applied state is current.
-    ///
-    /// # Errors
-    /// The engine failed. The replica must stop.
-    pub fn read_together(
-        &self,
-        engine: &dyn StorageEngine,
-        now: Monotonic,
-        operations: &[Operation],
-    ) -> Result<Reply, MachineError> {
-        self.state.read_together(engine, now, operations, |key| self.note_read(key.as_bytes(), now))
     }
 }

@@ -16,9 +16,7 @@ use ringfort_engine::StorageEngine;
 use ringfort_request::{MARKS_STREAM, Operation, Selector, StreamInfo};
 use ringfort_types::{FeatureLevel, Key, Monotonic, Term};
 
-use super::Replica;
 use super::follow::query_of;
-use super::leadership::Leadership;
 use super::state::AppliedState;
 use crate::fetch::{Fetcher, Preview, fetch_list};
 use crate::figures::QueueFigures;
@@ -148,52 +146,6 @@ impl Survey {
         let Some(pass) = &self.latest else { return state.size().bytes == 0 };
         let total = &pass.figures.total;
         pass.changes == state.stream_changes() && total.backlog + total.pending + total.waiting == 0
-    }
-}
-
-impl Replica {
-    /// For each stream, what a read shows and what a recount of its records finds. Reads all streams, so it is only for tests and simulations.
-    ///
-    /// # Errors
-    /// The engine failed.
-    pub fn recount_streams(
-        &self,
-        engine: &dyn StorageEngine,
-        now: Monotonic,
-    ) -> Result<Vec<(StreamInfo, StreamInfo)>, MachineError> {
-        self.state
-            .machine
-            .recount_streams(engine, self.state.queue_context(now, self.proposals.level))
-    }
-
-    /// Whether a pass is under way or due.
-    #[must_use]
-    pub fn wants_survey(&self, now: Monotonic) -> bool {
-        self.survey.is_wanted(&self.state, self.raft.led_term(), now)
-    }
-
-    /// The figures of the shard's streams, and how old they may be. `None`: this replica does not lead, or has not surveyed its streams yet.
-    #[must_use]
-    pub fn queue_figures(&self, now: Monotonic) -> Option<(QueueFigures, Duration)> {
-        self.survey.figures(&self.state, self.raft.led_term(), now)
-    }
-
-    /// The part of [`AppliedState::size`] that streams take.
-    #[must_use]
-    pub fn stream_bytes(&self) -> u64 {
-        self.survey.stream_bytes(&self.state)
-    }
-
-    /// Begins or continues a pass.
-    ///
-    /// # Errors
-    /// The engine failed. The replica must stop.
-    pub fn survey_streams(
-        &mut self,
-        engine: &mut dyn StorageEngine,
-        now: Monotonic,
-    ) -> Result<SurveyStep, MachineError> {
-        self.survey.step(engine, &mut self.state, self.raft.led_term(), self.proposals.level, now)
     }
 }
 

@@ -1,21 +1,79 @@
-//! Executes the effects of the Raft group: writes, messages, and committed entries.
+//! A poll: proposes the queue, and executes the effects of the Raft group, which are writes, messages, and committed entries.
 
 use ringfort_engine::StorageEngine;
 use ringfort_log::GroupWrite;
 use ringfort_raft::{Effects, Persist, Role};
-use ringfort_request::Operation;
 use ringfort_types::{Entry, Monotonic};
 
-use super::Replica;
-use super::leadership::Leadership;
-use super::submitted::Submitted;
 use crate::batches;
-use crate::command::CommandIdentity;
-use crate::interface::{Output, Ticket};
-use crate::machine::MachineError;
+use crate::interface::Output;
+use crate::machine::{MachineError, Removed};
+use crate::replica::Replica;
+use crate::replica::leadership::Leadership;
 
 impl Replica {
-    pub(super) fn poll_proposed(
+    /// Whether [`Replica::poll`] may have something to do.
+    #[must_use]
+    pub fn has_queued(&self) -> bool {
+        self.proposals.needs_poll() || self.raft.has_effects() || self.time.is_counting(&self.raft)
+    }
+
+    /// Sets whether polls apply nothing, because the replica waits for its turn among those with many entries to apply.
+    pub fn set_backlogged(&mut self, is_backlogged: bool) {
+        self.raft.set_backlogged(is_backlogged);
+    }
+
+    /// Proposes the queued commands, applies committed entries, and adds writes, messages and
+    /// answers to `out`.
+    ///
+    /// # Errors
+    /// An entry could not be applied. The replica must stop; the content of `out` is valid.
+    pub fn poll(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        now: Monotonic,
+        out: &mut Output,
+    ) -> Result<(), MachineError> {
+        let now = self.advance(now);
+        loop {
+            self.proposer().release_deferred(engine, now)?;
+            self.expiry().continue_round(engine)?;
+            self.proposer().propose(now);
+            self.poll_proposed(engine, out)?;
+            // The poll may have applied what deferred commands wait for, or made space for more
+            // Expire commands.
+            if !self.can_queue_more() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Like [`Replica::poll`], but leaves commands in the queue if this replica leads other
+    /// replicas, so that more commands share an entry. Returns whether the queue has commands; the
+    /// caller must then poll again later.
+    ///
+    /// # Errors
+    /// See [`Replica::poll`].
+    pub fn poll_batching(
+        &mut self,
+        engine: &mut dyn StorageEngine,
+        now: Monotonic,
+        out: &mut Output,
+    ) -> Result<bool, MachineError> {
+        let now = self.advance(now);
+        if !self.raft.serves() || self.raft.is_only_voter() {
+            return self.poll(engine, now, out).map(|()| false);
+        }
+        self.poll_proposed(engine, out)?;
+        self.proposer().release_deferred(engine, now)?;
+        self.expiry().continue_round(engine)?;
+        if !self.proposals.locking.answers.is_empty() {
+            self.poll_proposed(engine, out)?;
+        }
+        Ok(!self.proposals.is_queue_empty())
+    }
+
+    fn poll_proposed(
         &mut self,
         engine: &mut dyn StorageEngine,
         out: &mut Output,
@@ -121,43 +179,6 @@ impl Replica {
         Ok(applied)
     }
 
-    /// Queues operations with one identity for the next entry. If they touch expired keys, those
-    /// are removed first. The caller has checked that this replica is the leader.
-    ///
-    /// # Errors
-    /// The engine failed. The replica must stop.
-    pub fn enqueue(
-        &mut self,
-        engine: &dyn StorageEngine,
-        now: Monotonic,
-        ticket: Ticket,
-        identity: &CommandIdentity,
-        atomic: bool,
-        operations: &[Operation],
-    ) -> Result<(), MachineError> {
-        let (step, until) = (None, Monotonic(u64::MAX));
-        self.submit(engine, now, Submitted { ticket, identity, atomic, operations, step, until })
-    }
-
-    /// As [`Replica::enqueue`], for any command.
-    ///
-    /// # Errors
-    /// The engine failed. The replica must stop.
-    pub fn submit(
-        &mut self,
-        engine: &dyn StorageEngine,
-        now: Monotonic,
-        command: Submitted<'_>,
-    ) -> Result<(), MachineError> {
-        let now = self.advance(now);
-        self.proposer().submit(engine, now, command)
-    }
-
-    /// Removes all pending requests and returns them: the replica stops.
-    pub fn abandon(&mut self) -> Vec<Ticket> {
-        self.proposals.abandon(self.reads.give_up())
-    }
-
     /// This replica is no longer leader.
     fn step_down(&mut self, engine: &mut dyn StorageEngine, out: &mut Output) {
         self.expiry.step_down();
@@ -165,5 +186,15 @@ impl Replica {
         out.lost.extend(self.reads.give_up());
         self.proposals.step_down(self.raft.leader(), out);
         self.snapshots.release_all(engine);
+    }
+
+    /// Counts what the entries that were just applied have removed. `are_own`: this replica proposed them.
+    fn count_removed(&mut self, are_own: bool) {
+        let Removed { bytes, evicted_keys, expired_redis_keys } = self.state.machine.take_removed();
+        self.removed.bytes += bytes;
+        if are_own {
+            self.removed.evicted_keys += evicted_keys;
+            self.removed.expired_redis_keys += expired_redis_keys;
+        }
     }
 }

@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::cache::{Hand, Timeline};
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Caches {
     /// The caches by their prefixes. Only a leader has them.
     pub(super) led: BTreeMap<Bytes, Cache>,
@@ -32,7 +32,7 @@ pub(super) struct Cache {
 
 impl Caches {
     pub(super) fn new(seed: u64) -> Self {
-        Self { led: BTreeMap::new(), timeline: Timeline::default(), seed }
+        Self { seed, ..Self::default() }
     }
 
     /// The hash under which the reads of a key are noted.

@@ -76,6 +76,16 @@ impl AppliedState {
         };
         Some(layout::data_end_of_prefix(NamespaceId::default(), prefix))
     }
+
+    /// The prefix of a cache and the bytes of its keys, if the shard could evict some of those keys now.
+    fn evictable_part(&self, position: usize) -> Option<(Bytes, u64)> {
+        let (quota, record) =
+            (self.quotas().list.get(position)?, &self.quota_counters()[position].record);
+        let is_held = self.locked_databases().keys().any(|it| quota.overlaps(&keys::tag(*it)));
+        let has_keys = record.uncounted.is_none() && record.tally.keys > 0;
+        (quota.evicts() && has_keys && !is_held && self.machine.is_primary())
+            .then(|| (quota.prefix.clone(), record.tally.key_bytes))
+    }
 }
 
 impl UpkeepTurn<'_> {
@@ -92,7 +102,8 @@ impl UpkeepTurn<'_> {
         mut demand: Demand,
         rows_left: &mut usize,
     ) -> Result<CacheProgress, MachineError> {
-        let Some((prefix, key_bytes)) = self.evictable_part(position) else {
+        let part = self.state.evictable_part(position).filter(|_| self.raft.serves());
+        let Some((prefix, key_bytes)) = part else {
             return Ok(CacheProgress::default());
         };
         let mut cache = self.upkeep.caches.led.remove(&prefix).unwrap_or_default();
@@ -131,23 +142,6 @@ impl UpkeepTurn<'_> {
         Ok(CacheProgress { offer, wanted_bytes: demand.bytes, is_busy })
     }
 
-    /// The prefix of a cache and the bytes of its keys, if the shard could evict some of those keys now.
-    fn evictable_part(&self, position: usize) -> Option<(Bytes, u64)> {
-        let (quota, record) = (
-            self.state.quotas().list.get(position)?,
-            &self.state.quota_counters()[position].record,
-        );
-        let is_held =
-            self.state.locked_databases().keys().any(|it| quota.overlaps(&keys::tag(*it)));
-        let has_keys = record.uncounted.is_none() && record.tally.keys > 0;
-        (quota.evicts()
-            && has_keys
-            && !is_held
-            && self.raft.serves()
-            && self.state.machine.is_primary())
-        .then(|| (quota.prefix.clone(), record.tally.key_bytes))
-    }
-
     /// Evictions take turns with [Redis programs](super::rounds).
     fn may_evict_now(&self, pressure: Pressure) -> bool {
         !self.proposals.rounds.wait.for_writes
@@ -168,25 +162,22 @@ impl UpkeepTurn<'_> {
     ) -> Result<Option<usize>, MachineError> {
         let Some(start) = cache.hand.next.clone() else { return Ok(None) };
         let end = layout::data_end_of_prefix(NamespaceId::default(), prefix);
-        let range = Range::new(&start, Some(&end));
-        if !may_read(engine, &mut cache.fetches, |it| {
-            it.fetch_range(self.state.group, range, STEP_ROWS)
-        }) {
+        let (group, range) = (self.state.group, Range::new(&start, Some(&end)));
+        if !may_read(engine, &mut cache.fetches, |it| it.fetch_range(group, range, STEP_ROWS)) {
             return Ok(None);
         }
         let (engine, mut rows, mut next, mut result) = (&*engine, 0, None, Ok(()));
-        let scanned =
-            engine.scan_heads(self.state.group, range, STEP_ROWS, &mut |data_key, head| {
-                rows += 1;
-                next = self.state.end_of_spared(&data_key[DATA_PREFIX_BYTES..]);
-                if next.is_none() && !self.state.machine.locks.holds(data_key) {
-                    result = self.visit(engine, now, cache, data_key, head, is_hurried);
-                }
-                if rows == STEP_ROWS || result.is_err() {
-                    next.get_or_insert_with(|| layout::after(data_key));
-                }
-                if next.is_some() { ScanControl::Stop } else { ScanControl::Continue }
-            })?;
+        let scanned = engine.scan_heads(group, range, STEP_ROWS, &mut |data_key, head| {
+            rows += 1;
+            next = self.state.end_of_spared(&data_key[DATA_PREFIX_BYTES..]);
+            if next.is_none() && !self.state.machine.locks.holds(data_key) {
+                result = self.visit(engine, now, cache, data_key, head, is_hurried);
+            }
+            if rows == STEP_ROWS || result.is_err() {
+                next.get_or_insert_with(|| layout::after(data_key));
+            }
+            if next.is_some() { ScanControl::Stop } else { ScanControl::Continue }
+        })?;
         let next = next.or_else(|| scanned.cut_after.as_deref().map(layout::after));
         cache.hand.end_step(next.filter(|next| *next < end));
         if cache.hand.next.is_none() && !cache.hand.has_met_key {

@@ -27,28 +27,12 @@ use crate::interface::Ticket;
 pub(super) struct DeferredCommands {
     pub(super) commands: Vec<Waiting>,
     /// Approximate memory of the commands, and of the values that they will read.
-    bytes: usize,
+    pub(super) bytes: usize,
     /// Bytes of the answers that will be remembered.
-    remembered: u64,
+    pub(super) remembered: u64,
 }
 
 impl DeferredCommands {
-    pub(super) fn len(&self) -> usize {
-        self.commands.len()
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.commands.is_empty()
-    }
-
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    pub(super) fn remembered(&self) -> u64 {
-        self.remembered
-    }
-
     pub(super) fn push(&mut self, command: Submitted<'_>, memory: CommandMemory) {
         self.bytes += command.bytes() + memory.read;
         self.remembered += memory.remembered;

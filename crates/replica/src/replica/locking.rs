@@ -48,8 +48,9 @@ pub(super) struct Locking {
     waiting: Vec<Blocked>,
     waiting_keys: BTreeSet<Key>,
     /// The size of the waiting commands, including the values that they will read.
-    waiting_bytes: usize,
-    remembered: u64,
+    pub(super) waiting_bytes: usize,
+    /// Bytes of the answers that will be remembered for the waiting commands.
+    pub(super) remembered: u64,
     /// The number of ended locks when the waiting commands were last tried. `None`: they have to be tried.
     tried_at: Option<u64>,
     running: BTreeSet<TxnId>,
@@ -61,14 +62,6 @@ pub(super) struct Locking {
 }
 
 impl Locking {
-    pub(super) fn bytes(&self) -> usize {
-        self.waiting_bytes
-    }
-
-    pub(super) fn remembered(&self) -> u64 {
-        self.remembered
-    }
-
     pub(super) fn is_idle(&self) -> bool {
         self.pending.is_empty() && self.waiting.is_empty()
     }
@@ -166,7 +159,7 @@ impl Locking {
         if matches!(command.step, Some(TxnStep::Prepare { waits: false, .. })) {
             self.refuse(command, position);
         } else if self.waiting.len() >= WAITING_MAX / share
-            || self.bytes() >= WAITING_BYTES_MAX / share
+            || self.waiting_bytes >= WAITING_BYTES_MAX / share
         {
             self.answers.push((command.ticket, Reply::TooManyLocks));
         } else {

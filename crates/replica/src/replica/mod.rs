@@ -61,7 +61,6 @@ mod clock;
 mod command_memory;
 mod counters;
 mod cut;
-mod database_sizes;
 mod deferred;
 mod downtime;
 mod eviction;

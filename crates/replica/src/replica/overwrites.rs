@@ -77,7 +77,11 @@ impl AppliedState {
     }
 
     /// The head and the size of a value. A value that cannot be read counts as absent: applying an entry reports that failure.
-    fn stored(&self, engine: &dyn StorageEngine, data_key: &[u8]) -> Option<(Head, usize)> {
+    pub(super) fn stored(
+        &self,
+        engine: &dyn StorageEngine,
+        data_key: &[u8],
+    ) -> Option<(Head, usize)> {
         engine.head(self.group, data_key).ok().flatten().and_then(Head::of_stored)
     }
 }

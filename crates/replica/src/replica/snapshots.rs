@@ -29,7 +29,7 @@ const DOUBLINGS_MAX: u32 = 4;
 const ROUND_TRIPS_PER_CHUNK: u32 = 3;
 
 /// Outgoing and incoming snapshots of a replica.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Snapshots {
     group: GroupId,
     /// The last snapshot id: a random number of this start, followed by a counter.
@@ -101,19 +101,7 @@ struct IncomingSnapshot {
 
 impl Snapshots {
     pub(super) fn new(group: GroupId, seed: u64) -> Self {
-        let last_id = seed << 32;
-        let (outgoing, wanted) = (BTreeMap::new(), BTreeMap::new());
-        let fetching = BTreeSet::new();
-        Self {
-            group,
-            last_id,
-            outgoing,
-            wanted,
-            fetching,
-            incoming: None,
-            recording: false,
-            lacked_space: false,
-        }
+        Self { group, last_id: seed << 32, ..Self::default() }
     }
 
     pub(super) fn execute(

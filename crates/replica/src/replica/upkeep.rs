@@ -1,5 +1,5 @@
-//! The background work that a worker asks of a leader: [quotas](super::quotas), [caches](super::caches), the
-//! [sizes of databases](super::database_sizes), [long programs](super::programs), and trims of the [history](super::history).
+//! The background work that a worker asks of a leader: [quotas and the sizes of databases](super::quotas),
+//! [caches](super::caches), [long programs](super::programs), and trims of the [history](super::history).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,7 +15,7 @@ use super::proposals::proposer::Proposer;
 use super::state::AppliedState;
 
 /// The progress of the background work.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Upkeep {
     pub(super) programs: OwnPrograms,
     pub(super) caches: Caches,
@@ -38,12 +38,7 @@ pub(super) struct OwnPrograms {
 
 impl Upkeep {
     pub(super) fn new(seed: u64) -> Self {
-        Self {
-            programs: OwnPrograms::default(),
-            caches: Caches::new(seed),
-            last_step: Index(0),
-            fetches: 0,
-        }
+        Self { caches: Caches::new(seed), ..Self::default() }
     }
 
     pub(super) fn step_down(&mut self) {

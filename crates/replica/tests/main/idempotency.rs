@@ -7,7 +7,7 @@ use ringfort_request::Operation;
 use ringfort_types::{Entry, FeatureLevel, HardState, Levels, Monotonic, NamespaceId, ShardTime};
 
 use crate::replica::Host;
-use crate::support::{self, done_put, engine, idempotent, put};
+use crate::support::{self, Enqueue, done_put, engine, idempotent, put};
 
 const BARE: &str = "k1";
 const QUOTED: &str = "\"k1\"";

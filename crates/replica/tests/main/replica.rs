@@ -17,7 +17,7 @@ use ringfort_types::{
 };
 
 use crate::counting::Counting;
-use crate::support::{GROUP, delete, done_put, engine, get, idempotent, key, put};
+use crate::support::{Enqueue, GROUP, delete, done_put, engine, get, idempotent, key, put};
 
 pub(crate) struct Host {
     levels: Levels,

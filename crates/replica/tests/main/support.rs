@@ -4,11 +4,14 @@ use bytes::Bytes;
 use ringfort_engine::{MemoryEngine, MemoryOptions, StorageEngine};
 use ringfort_raft::Configuration;
 use ringfort_replica::command::{CommandIdentity, POSITION_SINGLE, PayloadBuilder};
-use ringfort_replica::{Answer, ApplyOutput, Machine, Reply};
+use ringfort_replica::{
+    Answer, ApplyOutput, Machine, MachineError, Replica, Reply, Submitted, Ticket,
+};
 use ringfort_request::{Condition, Done, Operation};
 use ringfort_types::ReplicaId;
 use ringfort_types::{
-    Applied, Entry, FeatureLevel, GroupId, Index, Key, NamespaceId, ShardTime, Term, Version,
+    Applied, Entry, FeatureLevel, GroupId, Index, Key, Monotonic, NamespaceId, ShardTime, Term,
+    Version,
 };
 
 pub(crate) const GROUP: GroupId = GroupId(1);
@@ -127,4 +130,32 @@ pub(crate) fn idempotent(name: &'static str) -> CommandIdentity {
 
 pub(crate) fn done_put(version: u64) -> Reply {
     Reply::Done(Done::Put(Version(version)))
+}
+
+/// Submits operations that are no step of a transaction, and that wait for locks without a limit.
+pub(crate) trait Enqueue {
+    fn enqueue(
+        &mut self,
+        engine: &dyn StorageEngine,
+        now: Monotonic,
+        ticket: Ticket,
+        identity: &CommandIdentity,
+        atomic: bool,
+        operations: &[Operation],
+    ) -> Result<(), MachineError>;
+}
+
+impl Enqueue for Replica {
+    fn enqueue(
+        &mut self,
+        engine: &dyn StorageEngine,
+        now: Monotonic,
+        ticket: Ticket,
+        identity: &CommandIdentity,
+        atomic: bool,
+        operations: &[Operation],
+    ) -> Result<(), MachineError> {
+        let (step, until) = (None, Monotonic(u64::MAX));
+        self.submit(engine, now, Submitted { ticket, identity, atomic, operations, step, until })
+    }
 }

@@ -112,7 +112,7 @@ const RULES: &[(&str, Option<Work>)] = &[
     ("ringfort_replica::command", CALLER),
     ("ringfort_replica::layout", CALLER),
     ("ringfort_replica::replica::proposals", Some(Work::Lead)),
-    ("Replica::enqueue", Some(Work::Lead)),
+    ("Replica>::submit", Some(Work::Lead)),
     ("ringfort_replica::replica", Some(Work::Raft)),
     ("ringfort_replica::", Some(Work::Apply)),
     ("ringfort_node::worker::requests::dispatch", Some(Work::Lead)),
@@ -209,7 +209,7 @@ mod tests {
         let apply = "ringfort_replica::machine::Machine::apply";
         assert_eq!(Work::of(&[read, apply]), Work::Apply);
         let put = "ringfort_replica::command::PayloadBuilder::begin_command";
-        assert_eq!(Work::of(&[put, "ringfort_replica::replica::Replica::enqueue"]), Work::Lead);
+        assert_eq!(Work::of(&[put, "<ringfort_replica::replica::Replica>::submit"]), Work::Lead);
         let varint = "prost::encoding::varint::decode_varint";
         let append = "<ringfort_proto::generated::packages::peer::v1::AppendAck as \
                       prost::message::Message>::merge_field";

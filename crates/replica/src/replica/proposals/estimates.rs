@@ -10,7 +10,7 @@ use ringfort_types::{Key, NamespaceId};
 
 use super::Proposals;
 use crate::command::CommandIdentity;
-use crate::layout::{self, Head};
+use crate::layout;
 use crate::machine::MachineError;
 use crate::messages::ANSWER_BYTES;
 use crate::replica::command_memory::{CommandMemory, LargestPuts, reads_whole_value};
@@ -39,9 +39,10 @@ impl Estimates<'_> {
     #[must_use]
     pub fn value_bytes(&self, engine: &dyn StorageEngine, key: &Key) -> usize {
         let data_key = layout::data_key(NamespaceId::default(), key.as_bytes());
-        let stored =
-            engine.head(self.state.group, &data_key).ok().flatten().and_then(Head::of_stored);
-        stored.map_or(0, |(_, len)| len).max(self.pending_put_bytes(key))
+        self.state
+            .stored(engine, &data_key)
+            .map_or(0, |(_, len)| len)
+            .max(self.pending_put_bytes(key))
     }
 
     /// Estimates the memory that a command needs.
@@ -206,7 +207,7 @@ impl Estimates<'_> {
 
     fn pending_retry_bytes(&self) -> u64 {
         let proposed = self.proposals.proposed.iter().map(|proposed| proposed.remembered);
-        let waiting = self.proposals.deferred.remembered() + self.proposals.locking.remembered();
+        let waiting = self.proposals.deferred.remembered + self.proposals.locking.remembered;
         self.proposals.queued.memory.remembered + waiting + proposed.sum::<u64>()
     }
 }

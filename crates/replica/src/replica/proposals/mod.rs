@@ -32,7 +32,7 @@ pub(super) mod proposer;
 mod submission;
 
 /// The commands that are not answered yet.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Proposals {
     /// The cluster's active feature level, as far as this replica knows.
     pub(super) level: FeatureLevel,
@@ -91,25 +91,7 @@ struct Queued {
 
 impl Proposals {
     pub(super) fn new(level: FeatureLevel, payload_bytes_target: usize, now: Monotonic) -> Self {
-        Self {
-            level,
-            payload_bytes_target,
-            stamped: now,
-            queue: PayloadBuilder::new(),
-            queued: Queued::default(),
-            tickets: VecDeque::new(),
-            proposed: VecDeque::new(),
-            proposed_bytes: 0,
-            new_commands: 0,
-            refused: Vec::new(),
-            refusing: None,
-            is_trim_refused: false,
-            deferred: DeferredCommands::default(),
-            locking: Locking::default(),
-            rounds: RoundOrder::default(),
-            keyed: PendingIdempotencyKeys::default(),
-            deadlines: PendingDeadlines::default(),
-        }
+        Self { level, payload_bytes_target, stamped: now, ..Self::default() }
     }
 
     /// The requests in progress here, including those that no client waits for any more.
@@ -121,14 +103,14 @@ impl Proposals {
         };
         let proposed = self.tickets.len() - queued;
         let bytes =
-            queued_bytes + self.proposed_bytes + self.deferred.bytes() + self.locking.bytes();
-        Load { queued: queued + self.deferred.len(), proposed, bytes }
+            queued_bytes + self.proposed_bytes + self.deferred.bytes + self.locking.waiting_bytes;
+        Load { queued: queued + self.deferred.commands.len(), proposed, bytes }
     }
 
     /// The part of the [load](Self::load) that waits for locks.
     #[must_use]
     pub fn blocked_bytes(&self) -> usize {
-        self.locking.bytes()
+        self.locking.waiting_bytes
     }
 
     /// Whether a command or a Redis program waits for a lock.
@@ -179,7 +161,7 @@ impl Proposals {
 
     /// Whether no request is queued, deferred or refused.
     pub(super) fn rests(&self) -> bool {
-        self.queue.is_empty() && self.deferred.is_empty() && self.refused.is_empty()
+        self.queue.is_empty() && self.deferred.commands.is_empty() && self.refused.is_empty()
     }
 
     /// See [`Replica::is_settled`](crate::Replica::is_settled).

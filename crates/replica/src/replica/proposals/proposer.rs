@@ -98,9 +98,7 @@ impl Proposer<'_> {
                 self.expiry.handle_refused();
                 proposals.deadlines.handle_refused();
                 let queued = proposals.tickets.split_off(proposals.tickets.len() - commands);
-                proposals
-                    .refused
-                    .extend(queued.into_iter().flatten().map(|ticket| (ticket, error)));
+                queued.into_iter().flatten().for_each(|ticket| proposals.refuse(ticket, error));
             }
         }
     }

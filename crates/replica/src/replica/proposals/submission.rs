@@ -74,11 +74,8 @@ impl Proposer<'_> {
         };
         if self.proposals.locking.may_wait(self.state, command, position) {
             let memory = self.estimates().memory_of(engine, command);
-            self.proposals.locking.wait(Blocked {
-                command: command.to_waiting(),
-                position,
-                memory,
-            });
+            let blocked = Blocked { command: command.to_waiting(), position, memory };
+            self.proposals.locking.wait(blocked);
         }
         Ok(())
     }
@@ -162,18 +159,9 @@ impl Proposer<'_> {
         if self.state.machine.next_due().is_none_or(|due| due > shard_now) {
             return Ok(());
         }
-        let mut due = Vec::new();
-        for operation in
-            operations.iter().filter(|operation| operation.namespace() == NamespaceId::default())
-        {
-            let found = read::due(
-                engine,
-                self.state.group,
-                NamespaceId::default(),
-                operation.key(),
-                shard_now,
-            )?;
-            due.extend(found);
+        let (mut due, group, namespace) = (Vec::new(), self.state.group, NamespaceId::default());
+        for operation in operations.iter().filter(|operation| operation.namespace() == namespace) {
+            due.extend(read::due(engine, group, namespace, operation.key(), shard_now)?);
         }
         if !due.is_empty() {
             self.proposals.own_command().expire(&due);
@@ -204,7 +192,7 @@ impl Proposals {
         let is_blind = |operation: &Operation| {
             matches!(operation, Operation::Put { condition: Condition::Always, .. })
         };
-        !self.deferred.is_empty()
+        !self.deferred.commands.is_empty()
             || is_new_leader(raft)
             || (self.rounds.wait.for_writes && concern_redis(operations))
             || (self.has_expired_pending_put(state, now) && !operations.iter().all(is_blind))
@@ -218,7 +206,7 @@ impl Proposals {
         state: &AppliedState,
         now: Monotonic,
     ) -> bool {
-        (!self.deferred.is_empty() || self.locking.has_unlocked(&state.machine.locks))
+        (!self.deferred.commands.is_empty() || self.locking.has_unlocked(&state.machine.locks))
             && !is_new_leader(raft)
             && !self.rounds.wait.for_writes
             && !self.has_expired_pending_put(state, now)

@@ -126,9 +126,8 @@ impl Replica {
         engine: &dyn StorageEngine,
         now: Monotonic,
     ) -> Result<Vec<(StreamInfo, StreamInfo)>, MachineError> {
-        self.state
-            .machine
-            .recount_streams(engine, self.state.queue_context(now, self.proposals.level))
+        let context = self.state.queue_context(now, self.proposals.level);
+        self.state.machine.recount_streams(engine, context)
     }
 
     /// Whether this replica leads a primary shard that may have pages without a key.

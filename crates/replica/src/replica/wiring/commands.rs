@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use ringfort_engine::StorageEngine;
+use ringfort_request::TxnId;
 use ringfort_request::redis::Events;
-use ringfort_request::{Operation, TxnId};
 use ringfort_types::{FeatureLevel, Key, Monotonic, NamespaceId};
 
-use crate::command::{CommandIdentity, Round};
+use crate::command::Round;
 use crate::interface::Ticket;
 use crate::layout;
 use crate::machine::MachineError;
@@ -19,25 +19,8 @@ use crate::replica::rounds::RoundWait;
 use crate::replica::submitted::Submitted;
 
 impl Replica {
-    /// Queues operations with one identity for the next entry. If they touch expired keys, those
-    /// are removed first. The caller has checked that this replica is the leader.
-    ///
-    /// # Errors
-    /// The engine failed. The replica must stop.
-    pub fn enqueue(
-        &mut self,
-        engine: &dyn StorageEngine,
-        now: Monotonic,
-        ticket: Ticket,
-        identity: &CommandIdentity,
-        atomic: bool,
-        operations: &[Operation],
-    ) -> Result<(), MachineError> {
-        let (step, until) = (None, Monotonic(u64::MAX));
-        self.submit(engine, now, Submitted { ticket, identity, atomic, operations, step, until })
-    }
-
-    /// As [`Replica::enqueue`], for any command.
+    /// Queues a command for the next entry. If the command touches expired keys, those are removed first. The caller has checked that
+    /// this replica is the leader.
     ///
     /// # Errors
     /// The engine failed. The replica must stop.
@@ -70,7 +53,7 @@ impl Replica {
         if before.for_locks && !wait.for_locks {
             self.proposals.locking.try_again();
         }
-        before != wait && (self.can_queue_more())
+        before != wait && self.can_queue_more()
     }
 
     /// Sets the keyspace events of future proposals.

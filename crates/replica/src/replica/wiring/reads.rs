@@ -53,14 +53,8 @@ impl Replica {
         now: Monotonic,
         reading: Reading,
     ) -> RedisReader<'a> {
-        RedisReader::new(
-            &self.state,
-            &self.upkeep.caches,
-            self.proposals.level,
-            engine,
-            now,
-            reading,
-        )
+        let Self { state, upkeep, proposals, .. } = self;
+        RedisReader::new(state, &upkeep.caches, proposals.level, engine, now, reading)
     }
 
     /// Notes that a client has read a key.
@@ -128,10 +122,8 @@ impl Replica {
                     attempt.needs_poll |=
                         self.proposals.keep_recording(&self.state, now, read, keep);
                 }
-                respond(
-                    self.state.read_history(engine, self.freshness(), now, read, attempt)?,
-                    read,
-                )
+                let freshness = self.freshness();
+                respond(self.state.read_history(engine, freshness, now, read, attempt)?, read)
             }
             Followed::Backup(read) => respond(
                 self.state.read_for_backup(engine, &mut self.proposals, now, read, attempt)?,

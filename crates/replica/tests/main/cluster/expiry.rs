@@ -10,6 +10,7 @@ use ringfort_request::{Condition, Operation};
 
 use super::node::Node;
 use super::{Asked, Cluster, End, key_of};
+use crate::support::Enqueue;
 
 /// A put has expired before it is applied, and a later entry has a time stamp behind its deadline. Readers will see it as expired, so a
 /// command behind both must not find it.

@@ -26,6 +26,8 @@ use ringfort_types::{Applied, Index, Key, Monotonic, NodeNumber, ReplicaId};
 use crate::support::key;
 use node::{Node, Setup};
 
+use crate::support::Enqueue;
+
 /// How a request ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {

@@ -10,6 +10,7 @@ use ringfort_types::ReplicaId;
 
 use super::node::Node;
 use super::{Asked, Cluster, End, id, key_of};
+use crate::support::Enqueue;
 
 fn short_log() -> Settings {
     Settings { trailing_bytes: 0, snapshot_chunk_bytes: 64, ..Settings::default() }

@@ -12,7 +12,7 @@
 //!
 //! - [`command`]: the replicated commands and their encoding.
 //! - [`Machine`]: applies committed entries to the store.
-//! - [`Replica`]: runs one Raft group over one machine.
+//! - [`Replica`]: runs one Raft group over one machine. Other crates read its parts, such as the [`AppliedState`], through accessors.
 //!
 //! Only this crate knows how a value is stored.
 //!

@@ -1,4 +1,4 @@
-//! What a leader does for caches: it notes reads, moves the [hand](crate::cache), and proposes evictions. The worker decides the amount.
+//! What a leader does for caches: it moves the [hand](crate::cache) and proposes evictions. The worker decides the amount.
 
 use std::time::Duration;
 

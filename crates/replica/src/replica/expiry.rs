@@ -144,7 +144,7 @@ impl ExpiryState {
     }
 }
 
-/// The parts of a replica that expiry needs. It queues commands, and changes only the machine's hints about the next deadlines.
+/// The parts of a replica that expiry needs. Expiry queues commands, and changes only the machine's hints about the next deadlines.
 pub(super) struct ExpiryTurn<'a> {
     pub(super) raft: &'a Group,
     pub(super) state: &'a mut AppliedState,

@@ -253,6 +253,7 @@ impl Locking {
         self.take_waiting()
     }
 
+    /// Claims exactly these databases. Returns whether the claims have changed.
     pub(super) fn claim(&mut self, databases: BTreeSet<u32>) -> bool {
         let has_changed = self.claimed != databases;
         if has_changed {

@@ -5,6 +5,18 @@
 //! Raft returns the entries to persist and the committed entries. Those are applied, and their
 //! answers are returned with the tickets of the requests.
 //!
+//! [`Replica`] is only [`wiring`]. Each part owns its state, and a signature or a borrowed view names the other parts that it uses.
+//!
+//! | part | contains | view |
+//! | --- | --- | --- |
+//! | [`AppliedState`] | the machine and the shard's [`clock`]. It answers all reads of data | |
+//! | [`Proposals`] | the commands from arrival to answer, with [`locking`], [`deferred`] commands and [`rounds`] | [`Proposer`], [`Estimates`] |
+//! | [`Reads`] | reads and probes that wait for confirmation | [`Freshness`] |
+//! | [`Upkeep`] | the progress of [`quotas`], [`caches`] and long [`programs`] | [`UpkeepTurn`] |
+//! | [`ExpiryState`] | the round of [`expiry`] or [`eviction`] | [`ExpiryTurn`] |
+//! | [`Timekeeping`] | the count of [`downtime`] | [`Timekeeper`] |
+//! | [`Snapshots`], [`Quiescence`], [`Holds`], [`Fetches`], [`Survey`], [`LogSize`] | see their modules | |
+//!
 //! Invariants:
 //! - Polling the replica proposes or refuses all queued commands. Only [`Replica::poll_batching`]
 //!   leaves them in the queue.
@@ -178,7 +190,7 @@ impl Replica {
         Ok(replica)
     }
 
-    /// The Raft group. Only the methods of the replica change the group.
+    /// The Raft group. Other crates change the group only through the replica.
     #[inline]
     #[must_use]
     pub fn raft(&self) -> &Group {
@@ -191,6 +203,7 @@ impl Replica {
         &self.state
     }
 
+    /// How old the applied state may be.
     #[inline]
     #[must_use]
     pub fn freshness(&self) -> Freshness<'_> {
@@ -203,12 +216,14 @@ impl Replica {
         &self.proposals
     }
 
+    /// The memory that commands need.
     #[inline]
     #[must_use]
     pub fn estimates(&self) -> Estimates<'_> {
         Estimates { state: &self.state, proposals: &self.proposals }
     }
 
+    /// The background work of a leader.
     #[inline]
     pub fn upkeep(&mut self) -> UpkeepTurn<'_> {
         let Self { upkeep, raft, proposals, expiry, now, state, time, .. } = self;

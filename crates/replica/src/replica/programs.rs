@@ -1,4 +1,5 @@
-//! What a leader does for long Redis programs: it proposes their steps, and holds other commands on their databases back.
+//! What a leader does for long Redis programs: it proposes their steps. [`Locking`](super::locking::Locking) holds other commands on
+//! their databases back.
 
 use bytes::Bytes;
 use ringfort_engine::{Range, StorageEngine};

@@ -1,4 +1,4 @@
-//! Reads that wait for confirmation, and the staleness of the applied state.
+//! Reads that wait for confirmation, and the probes from which the [staleness](super::freshness) of the applied state is known.
 //!
 //! ```text
 //!   probe sent ─────── leader: committed up to i ─────── i applied here ────────── stale read

@@ -65,7 +65,7 @@ struct Pass {
     stored_bytes: u64,
 }
 
-/// `led` is always the term in which the replica [leads](super::leadership::Leadership::led_term).
+/// In these methods, `led` is the [term in which the replica leads](super::leadership::Leadership::led_term).
 impl Survey {
     pub(super) fn is_wanted(
         &self,

@@ -53,7 +53,7 @@ impl OwnPrograms {
     }
 }
 
-/// The parts of a replica that the background work needs. It proposes commands, and only reads the applied state.
+/// The parts of a replica that the background work needs. That work proposes commands, and only reads the applied state.
 pub struct UpkeepTurn<'a> {
     pub(super) upkeep: &'a mut Upkeep,
     pub(super) raft: &'a mut Group,

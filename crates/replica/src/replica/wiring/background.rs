@@ -87,7 +87,7 @@ impl Replica {
         });
     }
 
-    /// Whether a pass is under way or due.
+    /// Whether a pass of the survey of streams is under way or due.
     #[must_use]
     pub fn wants_survey(&self, now: Monotonic) -> bool {
         self.survey.is_wanted(&self.state, self.raft.led_term(), now)
@@ -99,13 +99,13 @@ impl Replica {
         self.survey.figures(&self.state, self.raft.led_term(), now)
     }
 
-    /// The part of [`AppliedState::size`] that streams take.
+    /// The part of [`AppliedState::size`](crate::AppliedState::size) that streams take.
     #[must_use]
     pub fn stream_bytes(&self) -> u64 {
         self.survey.stream_bytes(&self.state)
     }
 
-    /// Begins or continues a pass.
+    /// Begins or continues a pass of the survey.
     ///
     /// # Errors
     /// The engine failed. The replica must stop.

@@ -29,7 +29,7 @@ impl Replica {
     /// Starts a membership change.
     ///
     /// # Errors
-    /// See [`Group::propose_change`]. Nothing changed.
+    /// See [`ringfort_raft::Group::propose_change`]. Nothing changed.
     pub fn propose_change(
         &mut self,
         now: Monotonic,
@@ -42,7 +42,7 @@ impl Replica {
     /// Transfers leadership to another voter.
     ///
     /// # Errors
-    /// See [`Group::transfer`]. Nothing changed.
+    /// See [`ringfort_raft::Group::transfer`]. Nothing changed.
     pub fn transfer(
         &mut self,
         now: Monotonic,

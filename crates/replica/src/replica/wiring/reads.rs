@@ -63,8 +63,8 @@ impl Replica {
         self.upkeep.caches.note_read(key, now);
     }
 
-    /// Queues a read until it can be served. It is returned in [`Output::reads`], or in
-    /// [`Output::lost`] or [`Output::refused`] if this replica is not the leader, or by
+    /// Queues a read until it can be served. It is returned in [`Output::reads`](crate::Output::reads), or in
+    /// [`Output::lost`](crate::Output::lost) or [`Output::refused`](crate::Output::refused) if this replica is not the leader, or by
     /// [`Replica::handle_term_confirmed`].
     pub fn enqueue_read(&mut self, now: Monotonic, ticket: Ticket) {
         // Use the current time, not that of the last call: the process may have been paused, and

@@ -20,7 +20,7 @@ impl Replica {
         self.proposals.note_milestones(&self.raft, now, None);
     }
 
-    /// The node's log last made something durable at `at`. See [`Group::handle_log_progress`].
+    /// The node's log last made something durable at `at`. See [`ringfort_raft::Group::handle_log_progress`].
     pub fn handle_log_progress(&mut self, at: Monotonic) {
         self.raft.handle_log_progress(at);
     }
@@ -31,7 +31,7 @@ impl Replica {
         self.expiry.handle_fetched();
     }
 
-    /// See [`Group::set_applies_durable`].
+    /// See [`ringfort_raft::Group::set_applies_durable`].
     pub fn set_applies_durable(&mut self, only: bool) {
         self.raft.set_applies_durable(only);
     }
@@ -55,7 +55,7 @@ impl Replica {
         self.raft.handle_spill_lost(now)
     }
 
-    /// Answers a [`SpillRequest::Read`]. `None`: the entries are lost, so the peer gets a snapshot.
+    /// Answers a [`SpillRequest::Read`](crate::SpillRequest::Read). `None`: the entries are lost, so the peer gets a snapshot.
     pub fn handle_spilled(
         &mut self,
         now: Monotonic,
@@ -67,7 +67,7 @@ impl Replica {
         self.raft.handle_spilled(now, to, after, spilled);
     }
 
-    /// Reads a chunk that [`Output::chunks`] requested; the next poll sends it. Returns its length,
+    /// Reads a chunk that [`Output::chunks`](crate::Output::chunks) requested; the next poll sends it. Returns its length,
     /// or 0 if it is no longer needed, waits for the disk, or cannot be read. `round_trip` is the
     /// time to the peer and back; zero if it is near or not known.
     pub fn send_chunk(

@@ -57,7 +57,7 @@ impl Replica {
         self.state.clock.mark(&self.raft, &self.state.machine)
     }
 
-    /// Makes this replica count downtime. The host calls it before the first poll, and from then on carries [`Output::clock_messages`].
+    /// Makes this replica count downtime. The host calls it before the first poll, and from then on carries [`Output::clock_messages`](crate::Output::clock_messages).
     /// `has_saved` promises a call of [`Replica::handle_saved_clock`].
     pub fn count_downtime(&mut self, confirmation: Confirmation, has_saved: bool) {
         self.time.begin(confirmation, has_saved);

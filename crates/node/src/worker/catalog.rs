@@ -212,11 +212,8 @@ impl Worker {
 
 /// How far the learners of a group are that this replica leads.
 fn progress_of(replica: &Replica) -> GroupProgress {
-    let bytes = replica.state().size().bytes;
-    let room_bytes = room_for(
-        replica.state().size(),
-        replica.state().retry_bytes() + replica.state().history_bytes(),
-    );
+    let (state, bytes) = (replica.state(), replica.state().size().bytes);
+    let room_bytes = room_for(state.size(), state.retry_bytes() + state.history_bytes());
     if replica.raft().configuration().learners().is_empty() {
         return GroupProgress { bytes, room_bytes, ..GroupProgress::default() };
     }

@@ -80,12 +80,8 @@ impl Retention {
                 (!is_under_way).then(|| {
                     // A trim goes an eighth below its limit.
                     let bytes_max = bytes_max.saturating_add(spared(&open.replica) * 8 / 7);
-                    (
-                        floor,
-                        open.replica
-                            .upkeep()
-                            .trim_history(engine, now, bytes_max, age_max, fetches),
-                    )
+                    let mut upkeep = open.replica.upkeep();
+                    (floor, upkeep.trim_history(engine, now, bytes_max, age_max, fetches))
                 })
             });
             match trimmed.ok().flatten() {

@@ -155,11 +155,8 @@ impl QuotaState {
         };
         let Self { ledger, reports, evictions, led, behind, table_bits, .. } = self;
         let replica = &mut open.replica;
-        let (leads, version, index) = (
-            replica.raft().has_applied_to_current_term(),
-            replica.state().quotas().version,
-            replica.raft().applied().0,
-        );
+        let (raft, version) = (replica.raft(), replica.state().quotas().version);
+        let (leads, index) = (raft.has_applied_to_current_term(), raft.applied().0);
         let has_new_definitions = reports.handle_applied(shard, version);
         if !leads {
             led.remove(&shard);

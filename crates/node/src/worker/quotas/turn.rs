@@ -29,11 +29,8 @@ impl Turn<'_> {
         let worked = self.replicas.update(group, |open, engine| {
             let proposed = open.replica.proposals().load().proposed;
             let result = work(&mut open.replica, engine, &mut self.rows_left);
-            (
-                result,
-                open.replica.proposals().load().proposed > proposed,
-                open.replica.proposals().is_refusing(),
-            )
+            let proposals = open.replica.proposals();
+            (result, proposals.load().proposed > proposed, proposals.is_refusing())
         });
         let (result, has_proposed, is_refused) = worked.ok()?;
         self.refusing.extend(is_refused.then_some(shard));

@@ -193,13 +193,8 @@ impl Lister<'_> {
             } else if let Some(shard) = replica.state().not_primary() {
                 return Err(ListError::Refused(shard.refusal()));
             }
-            if stale
-                && replica.freshness().is_too_old_for(
-                    now,
-                    listing.asked(),
-                    listing.list().max_staleness,
-                )
-            {
+            let (freshness, limit) = (replica.freshness(), listing.list().max_staleness);
+            if stale && freshness.is_too_old_for(now, listing.asked(), limit) {
                 ready = Err(ListError::NotYet);
                 continue;
             }

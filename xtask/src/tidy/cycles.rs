@@ -7,40 +7,47 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::imports::{Imports, imports};
 use super::{Finding, TextFile};
 
-/// The crates without cycles.
-const CRATES: [&str; 5] = [
-    "crates/client/src/",
-    "crates/cluster/src/",
-    "crates/import/src/",
-    "crates/node/src/",
-    "crates/server/src/",
+/// The files below `crates/` that import each other because their code is recursive. An entry goes when its cycle is gone.
+const RECURSIVE: [&[&str]; 3] = [
+    // The table of commands contains `EVAL`, and a script looks commands up in that table.
+    &[
+        "redis/src/commands/mod.rs",
+        "redis/src/commands/scripts.rs",
+        "redis/src/script/calls.rs",
+        "redis/src/script/commands.rs",
+        "redis/src/script/run.rs",
+    ],
+    // A `Db` keeps the open collection of a series, and a collection reads its pages through the `Db`.
+    &[
+        "redis/src/collection/mod.rs",
+        "redis/src/collection/pager.rs",
+        "redis/src/collection/tree.rs",
+        "redis/src/db.rs",
+        "redis/src/db/pages.rs",
+    ],
+    // The shared state lists the open trees, and a tree leaves that list when it closes.
+    &["tables/src/lsm/shared.rs", "tables/src/lsm/tree.rs"],
 ];
 
-/// Folders whose files may still import each other, and why. An entry goes when its cycle is gone.
-const ALLOWED: [(&str, &str); 0] = [];
-
 pub(super) fn check(files: &[TextFile]) -> Vec<Finding> {
-    check_except(files, &ALLOWED)
+    check_except(files, &RECURSIVE)
 }
 
-fn check_except(files: &[TextFile], allowed: &[(&str, &str)]) -> Vec<Finding> {
+fn check_except(files: &[TextFile], recursive: &[&[&str]]) -> Vec<Finding> {
+    let in_crates = |ring: &&[&str]| ring.iter().map(|file| format!("crates/{file}")).collect();
+    let mut allowed: BTreeSet<BTreeSet<String>> = recursive.iter().map(in_crates).collect();
     let mut findings = Vec::new();
-    let mut needed = BTreeSet::new();
-    for src in CRATES {
+    let roots = files.iter().filter_map(|file| file.path.strip_suffix("lib.rs"));
+    for src in roots.filter(|src| src.starts_with("crates/")) {
         let imports = imports(files, src);
         for ring in rings(&imports) {
-            let is_allowed =
-                |(folder, _): &&(&str, &str)| ring.iter().all(|file| file.starts_with(folder));
-            match allowed.iter().find(is_allowed) {
-                Some((folder, _)) => drop(needed.insert(*folder)),
-                None => findings.push(finding(&ring, &imports, src)),
+            if !allowed.remove(&BTreeSet::from_iter(ring.iter().map(ToString::to_string))) {
+                findings.push(finding(&ring, &imports, src));
             }
         }
     }
-    let unneeded = allowed.iter().filter(|(folder, _)| !needed.contains(folder));
-    findings.extend(unneeded.map(|(folder, _)| {
-        let what = "has no import cycle any more: remove it from the list in tidy's cycles.rs";
-        Finding::new(folder, 0, what)
+    findings.extend(allowed.iter().filter_map(BTreeSet::first).map(|file| {
+        Finding::new(file, 0, "its import cycle has changed: correct the list in tidy's cycles.rs")
     }));
     findings
 }
@@ -125,14 +132,14 @@ fn shortest_cycle<'a>(ring: &BTreeSet<&'a str>, imports: &'a Imports) -> Vec<&'a
 mod tests {
     use super::*;
 
-    const ALLOWED: [(&str, &str); 1] = [("crates/node/src/worker/", "an example")];
+    const ALLOWED: [&[&str]; 1] = [&["node/src/worker/list.rs", "node/src/worker/mod.rs"]];
 
     fn found(files: &[(&str, &str)]) -> Vec<String> {
         let file = |(path, text): &(&str, &str)| TextFile {
             path: format!("crates/{path}.rs"),
             text: (*text).to_owned(),
         };
-        let files: Vec<_> = files.iter().map(file).collect();
+        let files: Vec<_> = files.iter().chain([&("node/src/lib", "")]).map(file).collect();
         check_except(&files, &ALLOWED).iter().map(ToString::to_string).collect()
     }
 
@@ -163,11 +170,11 @@ mod tests {
     fn an_allowed_cycle_that_is_gone_leaves_the_list() {
         let found = found(&WORKER[..1]);
         assert_eq!(found.len(), ALLOWED.len());
-        assert!(found[0].contains("has no import cycle any more"), "{found:?}");
+        assert!(found[0].contains("its import cycle has changed"), "{found:?}");
     }
 
     #[test]
-    fn a_cycle_that_leaves_its_folder_is_not_allowed() {
+    fn a_cycle_with_a_further_file_is_not_allowed() {
         let files = [
             (
                 "node/src/worker/mod",

@@ -22,7 +22,7 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    /// Connects to the system's journal.
+    /// Connects to the journal at `path`.
     ///
     /// # Errors
     /// There is no journal.

@@ -4,7 +4,8 @@
 //! one log entry, and all entries of the turn become one submission to the log. Committed entries are applied, and their requests answered.
 //!
 //! The state is divided into parts, and `Worker` only connects them. No part imports `Worker`. A method of a part takes the other parts that
-//! it needs as parameters. Where several methods need the same parts, a *view* borrows those parts, and its fields show which may change:
+//! it needs as parameters. Where several methods need the same parts, a *view* borrows those parts, and its fields show which may change. These are
+//! the main views:
 //!
 //! | view | purpose |
 //! | --- | --- |

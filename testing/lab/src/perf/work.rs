@@ -117,6 +117,8 @@ const RULES: &[(&str, Option<Work>)] = &[
     ("ringfort_replica::", Some(Work::Apply)),
     ("ringfort_node::worker::requests::dispatch", Some(Work::Lead)),
     ("ringfort_node::worker::requests::answers", Some(Work::Lead)),
+    ("ringfort_node::worker::requests::gatherings", Some(Work::Lead)),
+    ("Worker>::poll_response", Some(Work::Lead)),
     ("Worker>::handle_tick", Some(Work::WakeUps)),
     ("ringfort_raft::", Some(Work::Raft)),
     ("ringfort_node::", Some(Work::Raft)),

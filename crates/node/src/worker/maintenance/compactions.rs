@@ -52,7 +52,7 @@ impl Flushes {
             let live = open.replica.state().size().bytes;
             let is_due = match engine.blocks() {
                 true => open.garbage.look(live, is_full),
-                // Each flush writes the whole store. On a full disk, `flush_shrunk` does more.
+                // Each flush writes the whole store. On a full disk, `want_shrunk` does more.
                 false => is_worth_writing(open.flushed_bytes.saturating_sub(live), live),
             };
             if is_due && allowance.take(live, engine.scratch_bytes(group).unwrap_or(live)) {

@@ -7,8 +7,9 @@
 //! A worker writes its two files in turn and syncs them, so a power loss leaves one intact. It saves when a reading or the wall clock has
 //! moved. A step of the wall clock therefore does not look like downtime later. `docs/formats/downtime.md` describes the files.
 //!
-//! Invariant: an entry goes to the log only while no saved reading of its group is [ahead](SavedReadings::hurry_if_ahead) of the shard's
-//! clock. A majority has each committed entry, so no majority can confirm time that had passed before that entry was written.
+//! Invariant: unless saves fail, an entry goes to the log only while no saved reading of its group is
+//! [ahead](SavedReadings::hurry_if_ahead) of the present reading. A majority has each write that its leader acknowledges, so no majority can
+//! confirm time that had passed before that write.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -31,8 +32,10 @@ const AHEAD_MAX: Duration = CLOCK_TOLERANCE.saturating_mul(2);
 /// This much downtime is not counted.
 const MARGIN_MS: u64 = 500;
 const _: () = assert!(MARGIN_MS as u128 > AHEAD_MAX.as_millis());
-/// The least time between two saves for clocks that have moved, because they keep moving on a follower that lags.
+/// The time between two saves for clocks that have moved, unless an entry waits. The clocks keep moving on a follower that lags.
 const PAUSE: Duration = Duration::from_millis(100);
+/// A failed save is repeated this long after it began.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The least time between two recalls of the inherited readings, each of which visits all their groups.
 const RECALL_EVERY: Duration = Duration::from_millis(200);
 /// The longest time between two saves. It bounds how much time before the outage of an idle shard is reported as downtime.
@@ -101,6 +104,8 @@ pub(crate) struct SavedReadings {
     /// Which of the two files exist, and which is written next.
     exists: [bool; 2],
     next_file: usize,
+    /// Which of the two files have a name that is known to be durable.
+    is_name_durable: [bool; 2],
     /// The rest of the save in progress. The first operation has been started if `is_started`.
     operations: VecDeque<DiskOperation>,
     is_started: bool,
@@ -237,7 +242,9 @@ impl SavedReadings {
         self.operations.extend(is_new.then(|| DiskOperation::Create(file.clone())));
         self.operations.push_back(DiskOperation::WriteAt { file: file.clone(), offset: 0, bytes });
         self.operations.push_back(DiskOperation::SyncData(file));
-        self.operations.push_back(DiskOperation::SyncDirectory);
+        if !self.is_name_durable[self.next_file] {
+            self.operations.push_back(DiskOperation::SyncDirectory);
+        }
     }
 
     pub(crate) fn has_request(&self) -> bool {
@@ -256,11 +263,13 @@ impl SavedReadings {
         let operation = self.operations.pop_front();
         if error.is_some() {
             self.operations.clear();
+            self.due = self.last.map_or(self.due, |(at, _)| self.due.min(at + RETRY_AFTER));
             let had_failed = std::mem::replace(&mut self.has_failed, true);
             return error.filter(|_| !had_failed);
         }
         self.exists[self.next_file] |= matches!(operation, Some(DiskOperation::Create(_)));
         if self.operations.is_empty() {
+            self.is_name_durable[self.next_file] = true;
             (self.next_file, self.has_failed) = (1 - self.next_file, false);
             self.durable = std::mem::take(&mut self.in_progress);
         }
@@ -363,6 +372,23 @@ mod tests {
 
         let mut next = SavedReadings::open(&mut disk, 0, Some(8), 8);
         assert!(next.hurry_if_ahead(at(1), NOON_MS + 9000, GROUP, ShardTime(8000)), "inherited");
+    }
+
+    #[test]
+    fn a_save_in_progress_can_be_ahead_and_a_failed_save_holds_nothing_back() {
+        let mut disk = SimDisk::new(1);
+        let mut saved = SavedReadings::open(&mut disk, 0, Some(7), 8);
+        save(&mut disk, &mut saved, (at(10), NOON_MS), 5000);
+        // The wall clock is five seconds behind while the next save begins.
+        let (time, led_until) = (ShardTime(15_000), ShardTime(0));
+        let reading = ClockReading { term: Term(2), time, led_until };
+        saved.save((at(20), NOON_MS + 5000), [(GROUP, reading)].into_iter());
+        assert!(saved.hurry_if_ahead(at(20), NOON_MS + 10_000, GROUP, time));
+
+        let missing = DiskOperation::SyncData(FileName::new("missing"));
+        assert!(saved.handle_disk(disk.execute(&missing).err()).is_some());
+        assert!(!saved.hurry_if_ahead(at(20), NOON_MS + 10_000, GROUP, time));
+        assert!(!saved.is_due(at(20)) && saved.is_due(at(21)));
     }
 
     #[test]

@@ -240,6 +240,12 @@ impl<'a> WorkerView<'a> {
         self.0.disk.wants_measurement(&self.0.replicas)
     }
 
+    /// Whether a submission is left after the host has polled all outputs. Such a submission waits until the shards' clocks are saved.
+    #[must_use]
+    pub fn holds_submission(&self) -> bool {
+        self.0.submissions.next().is_some()
+    }
+
     /// Nodes whose disks count as full, including this one.
     #[must_use]
     pub fn full_nodes(&self) -> Vec<NodeNumber> {

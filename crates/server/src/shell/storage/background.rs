@@ -1,4 +1,5 @@
-//! The background thread: executes disk operations that no request waits for, one after the other.
+//! The background thread: executes disk operations outside the log, one after the other. Writes wait for this thread only while a jump of
+//! the clocks is saved.
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;

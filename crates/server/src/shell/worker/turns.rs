@@ -198,7 +198,10 @@ impl Turns {
         if driver.has_work() {
             host.inbox().wake();
         }
-        host.unsynced.borrow_mut().end_turn();
+        // The frames of a submission that waits keep their permits, so that their senders wait too.
+        if !driver.view().holds_submission() {
+            host.unsynced.borrow_mut().end_turn();
+        }
         if let Some(ready) = self.ready.take() {
             if driver.view().is_replayed(clock::now()) {
                 // The start may have been given up.

@@ -16,7 +16,7 @@
 //!
 //! A command on a Redis key also waits while a [round](super::rounds) has its turn.
 //!
-//! Commands keep their order: all wait while one does.
+//! Commands keep their order: all wait while one does. `proposals/submission.rs` applies these rules.
 
 use super::command_memory::CommandMemory;
 use super::submitted::{Submitted, Waiting};

@@ -47,7 +47,7 @@ impl RoundOrder {
         (self.wait, self.last) = (RoundWait::default(), Index::default());
     }
 
-    /// Whether every such command is applied.
+    /// Whether every command of this leader that changes a Redis key is applied.
     pub(super) fn is_applied(&self, applied: Index) -> bool {
         !self.is_queued && applied >= self.last
     }

@@ -1,5 +1,8 @@
 //! Numbers as Redis reads and writes them.
 
+use core::fmt::NumBuffer;
+use std::borrow::Cow;
+
 use crate::error::{Error, Result};
 
 /// The estimated time of [`add_floats`], in nanoseconds.
@@ -40,14 +43,25 @@ pub fn float(text: &[u8]) -> Result<f64> {
 }
 
 /// The shortest text that is parsed as the same number. It has an exponent only if the number is very large or very small.
+///
+/// A whole number, as most scores are, is written into `digits` and needs no allocation.
 #[must_use]
-pub fn format_float(number: f64) -> String {
-    if number.is_nan() {
-        return "nan".into();
+pub fn format_float(number: f64, digits: &mut NumBuffer<i64>) -> Cow<'_, str> {
+    #[expect(clippy::cast_possible_truncation, reason = "the result is compared with the number")]
+    let whole = number as i64;
+    match whole {
+        0 if number == 0.0 && number.is_sign_negative() => "-0".into(),
+        _ if whole as f64 == number && whole.unsigned_abs() <= 1 << 62 => {
+            whole.format_into(digits).into()
+        }
+        _ if number.is_nan() => "nan".into(),
+        _ if number.is_infinite() => number.to_string().into(),
+        _ => format_fraction(number).into(),
     }
-    if number.is_infinite() || number.fract() == 0.0 && number.abs() <= 2_f64.powi(62) {
-        return format!("{number:.0}");
-    }
+}
+
+/// The text of a finite number that has a fraction, or is too large for an integer.
+fn format_fraction(number: f64) -> String {
     let scientific = format!("{number:e}");
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or_default();
     let exponent: i64 = exponent.parse().unwrap_or_default();
@@ -93,5 +107,29 @@ fn fixed_point(text: &[u8]) -> Option<i128> {
         factor if shift >= 0 => digits.checked_mul(factor?),
         Some(divisor) => Some(digits.checked_add(digits.signum() * divisor / 2)? / divisor),
         None => Some(0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn text(number: f64) -> String {
+        format_float(number, &mut NumBuffer::new()).into()
+    }
+
+    #[test]
+    fn a_whole_number_has_all_its_digits_and_its_sign() {
+        let powers = (0..=62).map(|exponent| 2_f64.powi(exponent));
+        for number in powers.flat_map(|it| [it, it - 1.0, -it, -(it - 1.0)]) {
+            assert_eq!(text(number), format!("{number:.0}"));
+        }
+    }
+
+    #[test]
+    fn other_numbers_have_the_text_of_redis() {
+        let numbers = [0.5, -0.5, 1e-9, 1e19, -1e300, f64::INFINITY, f64::NEG_INFINITY, f64::NAN];
+        let texts = ["0.5", "-0.5", "1e-9", "1e+19", "-1e+300", "inf", "-inf", "nan"];
+        assert_eq!(numbers.map(text), texts);
     }
 }

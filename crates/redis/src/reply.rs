@@ -1,5 +1,6 @@
 //! Replies, and their encoding in RESP2 and RESP3.
 
+use core::fmt::NumBuffer;
 use std::borrow::Cow;
 
 use bytes::Bytes;
@@ -158,9 +159,11 @@ impl Reply {
             Self::Null => out.extend_from_slice(b"$-1\r\n"),
             Self::NullArray => out.extend_from_slice(b"*-1\r\n"),
             Self::Double(number) if is_resp3 => {
-                put_line(out, b',', format_float(*number).as_bytes());
+                put_line(out, b',', format_float(*number, &mut NumBuffer::new()).as_bytes());
             }
-            Self::Double(number) => put_bulk(out, b'$', format_float(*number).as_bytes()),
+            Self::Double(number) => {
+                put_bulk(out, b'$', format_float(*number, &mut NumBuffer::new()).as_bytes());
+            }
             Self::Boolean(value) if is_resp3 => {
                 put_line(out, b'#', if *value { b"t" } else { b"f" });
             }

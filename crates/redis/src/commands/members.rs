@@ -1,5 +1,6 @@
 //! What hashes, sets and sorted sets have in common: their first `len` elements are their fields or members, in the order of their bytes.
 
+use core::fmt::NumBuffer;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
@@ -127,7 +128,9 @@ fn scanned(mut found: Vec<(Bytes, Reply)>, kind: Kind) -> Reply {
     }
     let words = found.into_iter().flat_map(|(member, value)| {
         let value = match value {
-            Reply::Double(score) => Some(Reply::bulk(format_float(score))),
+            Reply::Double(score) => {
+                Some(Reply::bulk(format_float(score, &mut NumBuffer::new()).into_owned()))
+            }
             value => (kind == Kind::Hash).then_some(value),
         };
         [Some(Reply::Bulk(member)), value]

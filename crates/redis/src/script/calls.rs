@@ -1,5 +1,7 @@
 //! The functions of the table `redis` that reach the database.
 
+use core::fmt::NumBuffer;
+
 use bytes::Bytes;
 use mlua::Value;
 
@@ -50,7 +52,9 @@ fn words(db: &mut Db<'_>, arguments: &[Value]) -> Result<Vec<Bytes>> {
             Value::String(text) => Bytes::copy_from_slice(&text.as_bytes()),
             Value::Integer(integer) => integer.to_string().into(),
             // Adding zero turns a negative zero into zero.
-            Value::Number(number) => format_float(number + 0.0).into(),
+            Value::Number(number) => {
+                format_float(number + 0.0, &mut NumBuffer::new()).into_owned().into()
+            }
             _ => return Err(Error::of("ERR Command arguments must be strings or integers")),
         };
         bytes += word.len();

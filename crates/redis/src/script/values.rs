@@ -1,5 +1,7 @@
 //! Conversions between replies and the values of Lua, by the rules of Redis.
 
+use core::fmt::NumBuffer;
+
 use bytes::Bytes;
 use mlua::{IntoLua, Lua, LuaString, Table, Value};
 
@@ -81,7 +83,9 @@ pub(super) fn from_reply(lua: &Lua, reply: &Reply, protocol: Protocol) -> mlua::
         Reply::Null | Reply::NullArray if is_resp3 => Ok(Value::Nil),
         Reply::Null | Reply::NullArray => Ok(Value::Boolean(false)),
         Reply::Double(number) if is_resp3 => tagged(lua, "double", *number),
-        Reply::Double(number) => string(lua, format_float(*number).as_bytes()),
+        Reply::Double(number) => {
+            string(lua, format_float(*number, &mut NumBuffer::new()).as_bytes())
+        }
         Reply::Boolean(value) if is_resp3 => Ok(Value::Boolean(*value)),
         Reply::Boolean(value) => Ok(Value::Integer((*value).into())),
         Reply::Bulk(bytes) | Reply::Verbatim(bytes) | Reply::BigNumber(bytes) => string(lua, bytes),

@@ -1,5 +1,7 @@
 //! Decides whether two replies agree. They may differ only in what Redis leaves unspecified.
 
+use core::fmt::NumBuffer;
+
 use ringfort_redis::number::format_float;
 
 use crate::replies::Value;
@@ -73,7 +75,8 @@ fn shortest(value: &Value) -> Value {
     match value {
         Value::Aggregate(kind, all) => Value::Aggregate(*kind, all.iter().map(shortest).collect()),
         Value::Text(kind, text) if digits(text) >= 16 => {
-            Value::Text(*kind, text.parse().map_or_else(|_| text.clone(), format_float))
+            let shortest = |number| format_float(number, &mut NumBuffer::new()).into();
+            Value::Text(*kind, text.parse().map_or_else(|_| text.clone(), shortest))
         }
         Value::Text(..) => value.clone(),
     }

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from . import (
     cache,
     clients,
+    compare,
     database,
     failover,
     faults,
@@ -21,6 +22,7 @@ from . import (
 
 HELP = {
     "basic": "run Celery without the manual's settings for rolling upgrades",
+    "beside": "the path of another executable, which is measured in the same rounds",
     "elements": "the size of each collection",
     "engines": "the storage engines",
     "entries": "the number of keys that fit into the cache",
@@ -31,6 +33,7 @@ HELP = {
     "kill": "kill the leader while the import follows",
     "kills": "how often a server fails",
     "limit": "the limit of the cache, in MiB",
+    "loads": "the rows of the tables; harness/loads.py describes most of them",
     "megabytes": "the size of the writes of the script",
     "patience": "the seconds after which a load ends, and the steps run on what is loaded",
     "prefork": "run Celery with its default pool, and with tasks of 100 ms",
@@ -47,7 +50,7 @@ parser = ArgumentParser(prog="cargo xtask redis")
 commands = parser.add_subparsers(required=True, metavar="COMMAND")
 
 
-def add(run: Callable[[Namespace], None], **defaults: int | list[str]) -> None:
+def add(run: Callable[[Namespace], None], **defaults: int | str | list[str]) -> None:
     """Adds a command that is named after its function, with an option for each default."""
     command = commands.add_parser(
         run.__name__, help=run.__doc__, formatter_class=ArgumentDefaultsHelpFormatter
@@ -60,7 +63,7 @@ def add(run: Callable[[Namespace], None], **defaults: int | list[str]) -> None:
         elif isinstance(default, bool):
             command.add_argument(flag, action="store_true", help=text)
         else:
-            command.add_argument(flag, type=int, default=default, help=text)
+            command.add_argument(flag, type=type(default), default=default, help=text)
 
 
 QUEUES = list(queues.PROGRAMS)
@@ -77,7 +80,15 @@ add(
     prefork=False,
 )
 add(queues.jobs, queues=QUEUES, rounds=3, seconds=3)
-add(speed.strings, tests=speed.STRINGS, rounds=3, seconds=1, follower=False)
+add(
+    compare.compare,
+    loads=compare.NAMES,
+    engines=cache.ENGINES,
+    rounds=5,
+    seconds=1,
+    follower=False,
+    beside="",
+)
 add(speed.commands, tests=speed.OTHERS, rounds=3, requests=25_000)
 add(large.large, elements=10_000_000)
 add(large.churn, elements=100_000, seconds=600)

@@ -56,7 +56,10 @@ class Process:
 
     def cpu_seconds(self) -> float:
         times = psutil.Process(self.child.pid).cpu_times()
-        return times.user + times.system
+        return times.user + times.system + times.children_user + times.children_system
+
+    def resident_bytes(self) -> int:
+        return int(psutil.Process(self.child.pid).memory_info().rss)
 
 
 def output(command: Sequence[str], variables: Mapping[str, str] | None = None) -> str:

@@ -4,7 +4,7 @@ import json
 import random
 import socket
 import urllib.request
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -104,7 +104,11 @@ def leader(nodes: Sequence[Node]) -> Node:
 
 @contextmanager
 def ringfort(
-    executable: str, count: int = 1, settings: Sequence[str] = (), port: int | None = None
+    executable: str,
+    count: int = 1,
+    settings: Sequence[str] = (),
+    port: int | None = None,
+    variables: Mapping[str, str] | None = None,
 ) -> Iterator[list[Node]]:
     """A new cluster. Each node is a zone of its own, so that a test can place the leaders."""
     peers = [f"{HOST}:{free_port()}" for _ in range(count)]
@@ -116,7 +120,8 @@ def ringfort(
                 f"cluster.seeds={','.join(peers)}",
                 f"cluster.bootstrap_expect={count}",
             ]
-            node = start_node(executable, directory / str(index), peer, [*own, *settings], port)
+            data = directory / str(index)
+            node = start_node(executable, data, peer, [*own, *settings], port, variables)
             stack.callback(node.process.kill)
             nodes.append(node)
         for node in nodes:
@@ -125,7 +130,12 @@ def ringfort(
 
 
 def start_node(
-    executable: str, data: Path, peer: str, settings: Sequence[str], port: int | None = None
+    executable: str,
+    data: Path,
+    peer: str,
+    settings: Sequence[str],
+    port: int | None = None,
+    variables: Mapping[str, str] | None = None,
 ) -> Node:
     """Starts a node whose id is the name of its data directory. The caller has to kill it."""
     http_port, redis_port = free_port(), port or free_port()
@@ -137,13 +147,17 @@ def start_node(
         f"listen.peer={peer}",
     ]
     flags = [f"--set={setting}" for setting in [*own, *settings]]
-    process = Process([executable, "server", *flags], data.with_suffix(".log"))
+    process = Process([executable, "server", *flags], data.with_suffix(".log"), variables)
     return Node(process, redis_port, data, http_port)
 
 
 @contextmanager
 def valkey(
-    *settings: str, port: int | None = None, sentinel: bool = False, program: str = "valkey-server"
+    *settings: str,
+    port: int | None = None,
+    sentinel: bool = False,
+    program: str = "valkey-server",
+    variables: Mapping[str, str] | None = None,
 ) -> Iterator[Server]:
     """A new server, or a Sentinel. Each setting is a line of the configuration file."""
     port = port or free_port()
@@ -154,7 +168,8 @@ def valkey(
         file = directory / "valkey.conf"
         file.write_text("\n".join(lines) + "\n")
         program = "valkey-sentinel" if sentinel else program
-        server = Server(Process([program, str(file)], directory / "log"), port, directory)
+        process = Process([program, str(file)], directory / "log", variables)
+        server = Server(process, port, directory)
         try:
             wait_until("Valkey to answer", lambda: server.answers("PING"))
             yield server

@@ -85,7 +85,8 @@ fn writes_resume_within_half_a_second_after_the_leader_dies() {
 fn a_leader_that_dies_while_its_shard_quiesces_is_replaced_as_quickly() {
     for millis in (2_900..3_300).step_by(20) {
         let mut run = three_nodes(millis);
-        run.mix.latency = 5 * MILLI;
+        // This delay is constant. The simulator would make a few frames with a latency of 5 ms take a quarter of a second.
+        (0..9).for_each(|pair| run.network.slow(pair / 3, pair % 3, 5 * MILLI));
         let (mut run, leader) = started(run);
         run.pass(millis * MILLI);
         run.kill(leader);

@@ -103,7 +103,9 @@ impl Run {
         if page.more {
             let after = items.into_iter().next_back().map(|(key, _, _)| key);
             let request = self.clients.next_page(client, after, self.machines.len());
-            let is_slow = listing.stream.is_some() && !self.healed && self.random.one_in(16);
+            // A pause lets the stream rest, and a script would then miss the failure of a producer.
+            let may_pause = listing.stream.is_some() && !self.healed && !self.clients.script_only;
+            let is_slow = may_pause && self.random.one_in(16);
             let at = self.now + about(&mut self.random, if is_slow { 2 * SECOND } else { MILLI });
             self.queue.push(at, Event::Client { client, wake: Wake::Again(request) });
             return Ok(());

@@ -136,8 +136,9 @@ fn a_move_stops_when_its_receiver_loses_its_room() {
     run.mix.snapshot_bytes_per_second = 1 << 10;
     run.mix.settings.snapshot_chunk_bytes = 1 << 10;
     run.mix.settings.trailing_bytes = 0;
-    (0..3).for_each(|node| run.end_process(node, false));
-    run.until(Run::all_up);
+    // The founders start together for the same reason, and with the new settings.
+    (0..3).for_each(|node| run.power_off(node));
+    (0..3).for_each(|node| run.power_on(node));
     run.until_settled();
     run.clients.script_only = false;
     run.start_clients();

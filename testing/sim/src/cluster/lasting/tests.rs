@@ -215,10 +215,12 @@ fn a_node_whose_network_was_slow_leaves_its_detour_although_the_detour_is_faster
     run.mix.site_delays = [5, 50, 5].map(|millis| millis * MILLI);
     let mut scene = Scene::begin(&mut run, vec![Lasting::SlowNetwork(0, 300 * MILLI)]).unwrap();
     passes(scene.pass(20 * SECOND));
-    assert_eq!(scene.run.network.relay(0, 2), Some(1));
+    // Either end may be the first to find the link slow.
+    let relay = |run: &Run| run.network.relay(0, 2).or(run.network.relay(2, 0));
+    assert_eq!(relay(scene.run), Some(1));
     scene.run.end_faults();
     passes(scene.pass(45 * SECOND));
-    assert_eq!((scene.run.network.relay(0, 2), scene.statuses.healthy_since.len()), (None, 4));
+    assert_eq!((relay(scene.run), scene.statuses.healthy_since.len()), (None, 4));
 }
 
 #[test]

@@ -354,10 +354,11 @@ impl Worker {
         sent
     }
 
-    /// When the next turn is due even without new input, if one is: to propose held commands, or to send the next snapshot chunk.
+    /// When the next turn is due even without new input, if one is: to propose held commands, to run a delayed round, or to send the next snapshot chunk.
     #[must_use]
     pub fn turn_due(&self) -> Option<Monotonic> {
-        [self.batching.until(), self.snapshot_rate.until()].into_iter().flatten().min()
+        let all = [self.batching.until(), self.redis.delayed_until, self.snapshot_rate.until()];
+        all.into_iter().flatten().min()
     }
 
     /// Serves a read whose replica has confirmed that it leads.

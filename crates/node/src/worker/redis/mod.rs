@@ -22,6 +22,7 @@ mod progress;
 mod queue;
 mod reply_pace;
 mod room;
+mod round_delay;
 mod rounds;
 mod run;
 mod sight;
@@ -107,7 +108,7 @@ impl Worker {
 
     /// Runs the requests that can run. Returns whether a replica has to be polled again.
     pub(super) fn poll_redis(&mut self, now: Monotonic) -> bool {
-        (self.redis.due, self.redis.work) = (false, Duration::ZERO);
+        (self.redis.due, self.redis.work, self.redis.delayed_until) = (false, Duration::ZERO, None);
         self.poll_redis_listings(now);
         let mut needs_poll = self.poll_long(now);
         let (queues, first) = (&self.redis.queues, self.redis.first);

@@ -10,12 +10,16 @@ use ringfort_types::Monotonic;
 
 use super::bounds::LONG_WORK;
 use super::progress::Progress;
+use super::round_delay::RoundDelay;
 use crate::worker::requests::waiter::Waiter;
 
 /// The deadline of a round without requests.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(5);
 /// A request is refused this long before its deadline, so that the node which sent it learns that it had no effect.
 const ANSWER_TIME: Duration = Duration::from_millis(50);
+
+/// Requests of this size are about as many as one round takes.
+const FULL_ROUND_BYTES: usize = 256 << 10;
 
 /// Why a request cannot run now. Every tick ends all pauses but [`Pause::Fetches`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,6 +119,7 @@ pub(super) struct Queue {
     pub(super) has_just_run: bool,
     /// Whether long reads have taken the place of a round.
     pub(super) owes_round: bool,
+    pub(super) delay: RoundDelay,
     /// The number of ended locks when requests were last resumed for them.
     locks_ended: u64,
 }
@@ -188,6 +193,12 @@ impl Queue {
         self.sweeps || !self.writes.is_empty()
     }
 
+    /// Until when the next round waits for further requests. The replica is settled.
+    pub(super) fn delayed_until(&mut self, now: Monotonic) -> Option<Monotonic> {
+        let is_full = || self.writes.iter().map(|it| it.bytes).sum::<usize>() >= FULL_ROUND_BYTES;
+        self.delay.poll(now, self.writes.len(), is_full)
+    }
+
     pub(super) fn has_paused(&self) -> bool {
         !self.paused.is_empty()
     }
@@ -197,5 +208,6 @@ impl Queue {
             && !self.needs_round()
             && self.paused.is_empty()
             && self.rests_until <= now
+            && self.delay.is_idle(now)
     }
 }

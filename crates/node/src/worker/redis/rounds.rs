@@ -43,6 +43,8 @@ pub(crate) struct Rounds {
     /// A turn begins with this group, which an earlier turn did not reach.
     pub(super) first: GroupId,
     pub(super) proposed: BTreeMap<u64, Proposed>,
+    /// When the first round that is being delayed has to run.
+    pub(in crate::worker) delayed_until: Option<Monotonic>,
     pub(super) waits: Waits,
     /// The groups that may have pages to sweep. Each tick gives them a round, even without requests.
     pub(in crate::worker) unswept: BTreeSet<GroupId>,
@@ -73,6 +75,7 @@ impl Rounds {
             queues: BTreeMap::new(),
             first: GroupId::CATALOG,
             proposed: BTreeMap::new(),
+            delayed_until: None,
             waits: Waits::default(),
             unswept: BTreeSet::new(),
             short_of_answers: BTreeMap::new(),

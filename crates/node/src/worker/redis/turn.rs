@@ -132,7 +132,12 @@ impl Turn<'_> {
         let is_settled = open.replica.is_settled()
             || !self.config.guards.has(NodeGuard::RoundsWaitForWrites)
                 && self.rounds.proposed.is_empty();
+        let delayed_until = is_settled.then(|| queue.delayed_until(self.now)).flatten();
         if !queue.needs_round() || !is_settled {
+            return false;
+        } else if delayed_until.is_some() {
+            let first = &mut self.rounds.delayed_until;
+            *first = first.or(delayed_until).min(delayed_until);
             return false;
         }
         queue.sweeps = false;
@@ -194,6 +199,7 @@ impl Turn<'_> {
         // A round that only sweeps is followed by the next one at once.
         queue.sweeps = requests.is_empty() && !round.effects.is_empty();
         if queue.has_just_run {
+            queue.delay.handle_proposed(self.now, requests.len());
             self.propose(&round, requests);
         }
         queue.has_just_run

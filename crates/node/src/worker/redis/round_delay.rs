@@ -1,0 +1,93 @@
+//! Decides whether a round waits for the clients that the previous round has answered.
+//!
+//! Most clients send their next request as soon as they have their reply. Without a delay, they form two groups that take turns, and each
+//! request waits for two syncs. With the delay, one round has almost all clients:
+//!
+//! ```text
+//!   without   │ sync of group A │ sync of group B │ sync of group A │
+//!   with      │ sync of A and B │ delay │ sync of A and B │ delay │
+//! ```
+//!
+//! Clients that send at their own pace gain nothing from the delay. So after a delay in which few clients have returned, many rounds follow
+//! without a delay.
+
+use std::time::Duration;
+
+use ringfort_types::Monotonic;
+
+/// No delay follows a round with at most this many requests.
+const FEW_REQUESTS: usize = 4;
+/// A shorter delay would end before a client can return.
+const DELAY_MIN: Duration = Duration::from_micros(150);
+/// A disk that has stalled must not delay the rounds after the stall for long.
+const DELAY_MAX: Duration = Duration::from_millis(10);
+/// After a fruitless delay, some rounds are not delayed. Their number doubles with each further fruitless delay, up to this limit.
+const SKIPPED_MAX: u32 = 64;
+/// A shard keeps what it has learned about its clients for this long after its last round.
+const MEMORY: Duration = Duration::from_millis(50);
+
+/// The delays of one shard's rounds.
+#[derive(Debug, Default)]
+pub(super) struct RoundDelay {
+    /// When the last round was proposed.
+    proposed: Option<Monotonic>,
+    /// The moving average of the time from a round's proposal until it is applied.
+    round_time: Option<Duration>,
+    state: State,
+    /// How many rounds follow the last fruitless delay without a delay of their own, and how many of those are still to come.
+    skipped: u32,
+    skips_left: u32,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+enum State {
+    #[default]
+    Ready,
+    /// A round with this many requests is in the log.
+    InLog(usize),
+    /// The last round has `answered` its requests, and further requests were `queued` at that time.
+    Delaying { until: Monotonic, answered: usize, queued: usize },
+}
+
+impl RoundDelay {
+    pub(super) fn handle_proposed(&mut self, now: Monotonic, requests: usize) {
+        (self.proposed, self.state) = (Some(now), State::InLog(requests));
+    }
+
+    /// Until when a round of the `waiting` requests has to wait. The last round has been applied.
+    pub(super) fn poll(
+        &mut self,
+        now: Monotonic,
+        waiting: usize,
+        is_full: impl FnOnce() -> bool,
+    ) -> Option<Monotonic> {
+        if let State::InLog(answered) = self.state {
+            self.handle_applied(now, answered, waiting);
+        }
+        let State::Delaying { until, answered, queued } = self.state else { return None };
+        if now < until && waiting * 10 < (answered + queued) * 9 && !is_full() {
+            return Some(until);
+        }
+        let is_fruitless = waiting.saturating_sub(queued) * 2 < answered;
+        self.skipped = if is_fruitless { (2 * self.skipped).clamp(1, SKIPPED_MAX) } else { 0 };
+        (self.state, self.skips_left) = (State::Ready, self.skipped);
+        None
+    }
+
+    /// Whether the last round is so old that it says nothing about the next round.
+    pub(super) fn is_idle(&self, now: Monotonic) -> bool {
+        self.proposed.is_none_or(|proposed| now.since(proposed) >= MEMORY)
+    }
+
+    fn handle_applied(&mut self, now: Monotonic, answered: usize, queued: usize) {
+        let took = now.since(self.proposed.unwrap_or(now)).min(2 * DELAY_MAX);
+        let average = self.round_time.map_or(took, |average| (average * 7 + took) / 8);
+        self.round_time = Some(average);
+        let length = average / 2;
+        self.state = match answered > FEW_REQUESTS && length >= DELAY_MIN && self.skips_left == 0 {
+            true => State::Delaying { until: now + length, answered, queued },
+            false => State::Ready,
+        };
+        self.skips_left = self.skips_left.saturating_sub(1);
+    }
+}

@@ -32,7 +32,8 @@ use crate::shell::storage::disk::FileDisk;
 use crate::shell::storage::disk_space::DiskSpace;
 use crate::shell::storage::engine_jobs::EngineJobs;
 use crate::shell::storage::log_events::LogEvents;
-use crate::shell::storage::log_thread::{LogInput, LogThread};
+use crate::shell::storage::log_thread::LogHandle;
+use crate::shell::storage::log_writer::{LogInput, LogWriter};
 use crate::shell::storage::memory::MemoryMonitor;
 use crate::shell::worker::host::{DiskNeeds, Shared};
 use crate::shell::worker::inbox::Inbox;
@@ -47,7 +48,7 @@ pub struct Server {
     phase: watch::Sender<Phase>,
     /// Each worker signals the end of its hand-over, and the end of its connections.
     workers_done: Receiver<()>,
-    log: Sender<LogInput>,
+    log: LogHandle,
     workers: Vec<JoinHandle<()>>,
     log_thread: JoinHandle<()>,
     disk_threads: Vec<JoinHandle<()>>,
@@ -85,7 +86,8 @@ impl Server {
         phase.send_replace(Phase::Opening);
         let Reopened { log, parts, opener, control, info, tables, refusals } =
             reopen_node(options, &mut disk, &mut membership, &phase, &memory)?;
-        let ((to_log, log_inbox), (groups_created, creation_durable)) = (channel(), channel());
+        let ((to_log, log_inbox), (groups_created, creation_durable)) =
+            (LogHandle::new(), channel());
         let (engine_jobs, mut disk_threads) = EngineJobs::start().map_err(no_thread)?;
         let to_background = start_background(&disk, &engine_jobs, &mut disk_threads)?;
         let started = clock::now();
@@ -132,21 +134,22 @@ impl Server {
         let workers = spawner.spawn(parts, control, handoffs)?;
         drop((opened, done, engine_jobs)); // Now the receivers notice if a worker ends early.
         let created = await_openings(&openings, workers.len())?;
-        let log_thread = LogThread {
+        let writer = LogWriter {
             log,
             disk: disk.clone(),
-            inbox: log_inbox,
-            to_self: to_log.clone(),
+            to_self: to_log.inbox.clone(),
             background: to_background,
             published: Arc::clone(&shared.log_stats),
-            listener: LogEvents { shared, groups_created },
+            listener: Box::new(LogEvents { shared, groups_created }),
             log_bytes_min: options.storage.log_bytes,
             flushes_stores: options.storage.engine == EngineKind::Memory,
             segment_bytes: options.storage.segment_bytes,
             headroom: Headroom::default(),
+            holdings: Default::default(),
             figures: LogFigures::default(),
+            pace: Default::default(),
         };
-        let log_thread = log_thread.start().map_err(no_thread)?;
+        let log_thread = to_log.start(writer, log_inbox).map_err(no_thread)?;
         write_creations(created, &to_log, &creation_durable)?;
         note_created_groups(&mut disk, &mut membership.identity)?;
         await_serving(&phase, &workers_done, workers.len())?;
@@ -176,8 +179,7 @@ impl Server {
         for worker in self.workers {
             join(worker);
         }
-        drop(self.log.send(LogInput::Stop));
-        drop(self.log);
+        self.log.send(LogInput::Stop);
         join(self.log_thread);
         for thread in self.disk_threads {
             join(thread);
@@ -232,11 +234,11 @@ fn monitor_certificates(
 /// Writes the creation of new groups to the log, and waits until it is durable.
 fn write_creations(
     created: Vec<GroupWrite>,
-    to_log: &Sender<LogInput>,
+    to_log: &LogHandle,
     durable: &Receiver<()>,
 ) -> Result<(), StartError> {
     if let Some(creation) = creation_submission(created) {
-        drop(to_log.send(LogInput::Submit(creation)));
+        to_log.send(LogInput::Submit(creation));
         // The log thread ends the process if the write fails.
         receive(durable)?;
     }

@@ -12,4 +12,6 @@ pub(crate) mod failed_measurement;
 pub(crate) mod file_watch;
 pub(crate) mod log_events;
 pub(crate) mod log_thread;
+pub(crate) mod log_writer;
 pub(crate) mod memory;
+pub(crate) mod sync_pace;

@@ -7,7 +7,6 @@ use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::mem::ManuallyDrop;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::task::Waker;
 
@@ -41,7 +40,7 @@ use crate::shell::storage::disk_space::DiskSpace;
 use crate::shell::storage::engines::FailedCompactions;
 use crate::shell::storage::failed_measurement::FailedMeasurement;
 use crate::shell::storage::file_watch::FileWatch;
-use crate::shell::storage::log_thread::LogInput;
+use crate::shell::storage::log_thread::LogHandle;
 use crate::shell::storage::memory::MemoryMonitor;
 use crate::shell::worker::budget_shortage::BudgetShortage;
 use crate::shell::worker::idempotency::IdempotencyShortage;
@@ -97,7 +96,7 @@ pub(crate) struct Shared {
     pub(crate) workers: Vec<Inbox<WorkerInput>>,
     /// The number of ticks of each worker, for the watchdogs.
     pub(crate) ticks: Vec<AtomicU64>,
-    pub(crate) log: Sender<LogInput>,
+    pub(crate) log: LogHandle,
     pub(crate) log_stats: Arc<PublishedLogStats>,
     pub(crate) info: NodeInfo,
     pub(crate) found: Findings,
@@ -221,6 +220,8 @@ pub(crate) struct Host {
     pub(crate) streams: Queues,
     /// The tasks that wait for lines of their watches.
     pub(crate) watches: RefCell<BTreeMap<WatchId, Waker>>,
+    /// When a client last began to read.
+    pub(crate) last_read: Cell<Monotonic>,
     /// Whether the node is stopping.
     pub(crate) is_stopping: Cell<bool>,
 }
@@ -247,6 +248,7 @@ impl Host {
             changes: WaitingChanges::default(),
             streams: Queues::default(),
             watches: RefCell::default(),
+            last_read: Cell::default(),
             is_stopping: Cell::default(),
         }
     }
@@ -281,15 +283,18 @@ impl Host {
 
     /// Passes a client's request to this worker.
     pub(crate) fn execute(&self, context: &Context, request: KeyRequest) -> Executing {
-        let is_write = request.is_write();
+        let (now, is_write) = (clock::now(), request.is_write());
+        // A follower of changes waits for writes anyway.
+        if !is_write && !matches!(request, KeyRequest::Follow(_)) {
+            self.last_read.set(now);
+        }
         let mut receiver = None;
         let waiter = &mut || {
             let (waiter, waiting) = Waiter::of_client();
             receiver = Some(waiting);
             waiter
         };
-        let result =
-            self.with_driver(|driver| driver.request(clock::now(), context, request, waiter));
+        let result = self.with_driver(|driver| driver.request(now, context, request, waiter));
         match (result, receiver) {
             (None, Some(receiver)) => Executing::Waiting { receiver, is_write },
             (Some(response), _) => Executing::Done(response),

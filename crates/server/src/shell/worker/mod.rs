@@ -1,5 +1,6 @@
 //! A worker's thread: the host of its driver, and what passes requests, frames and measurements in and results out.
 
+mod alarm;
 pub(crate) mod backend;
 pub(crate) mod budget_shortage;
 pub(crate) mod eviction;

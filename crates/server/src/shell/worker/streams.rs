@@ -33,6 +33,7 @@ impl<'a> NodeStream<'a> {
 
     fn open(&self, context: &Context) -> Result<Open<'a>, Refusal> {
         let (host, scan) = (self.host, self.scan.clone());
+        host.last_read.set(clock::now());
         let id = host.with_driver(|driver| driver.open_scan(clock::now(), context, scan))?;
         let queue = host.streams.open(id);
         Ok(Open { host, id, queue, credit: self.scan.list.bytes_max as u64 })

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use ringfort_cluster::DiskWork;
 use ringfort_listener::clock;
+use ringfort_node::host::Submission;
 use ringfort_node::{Driver, Input, MemberInput, Output, WorkerMessage, WorkerView};
 use ringfort_request::Stage;
 use ringfort_types::Monotonic;
@@ -23,7 +24,8 @@ use crate::shell::cluster::formation::FormationHost;
 use crate::shell::directory::lineage_files::unix_ms;
 use crate::shell::storage::background::Job;
 use crate::shell::storage::engine_jobs::EngineJobs;
-use crate::shell::storage::log_thread::LogInput;
+use crate::shell::storage::log_writer::LogInput;
+use crate::shell::worker::alarm::Alarm;
 use crate::shell::worker::eviction::EvictionLog;
 use crate::shell::worker::host::{Host, WorkerInput};
 use crate::shell::worker::inflight::Waiter;
@@ -38,6 +40,8 @@ const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 /// After a longer turn the thread yields its core: under the batch policy no other thread gets it before the next tick of the
 /// system's clock, and other nodes on the same machine, or the log's thread, would wait for that at each step of a write.
 const LONG_TURN: Duration = Duration::from_micros(500);
+/// For this long after a read, the worker leaves the syncs to the log thread, so that further reads never wait for the disk.
+const READ_MEMORY: Duration = Duration::from_secs(1);
 /// How often free space and the size of the data are measured, unless the worker asks earlier.
 const SPACE_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -53,6 +57,9 @@ pub(crate) struct Turns {
     /// Signalled once when this worker has no leadership left that another node could take over. Present while leadership is
     /// handed over.
     handing_over: Cell<Option<oneshot::Sender<()>>>,
+    /// Whether this turn may keep its last submission in `held`, so that this thread can sync the submission after the turn.
+    may_hold: Cell<bool>,
+    held: Cell<Option<Submission>>,
     evictions: EvictionLog,
     repairs: RepairLog,
 }
@@ -74,30 +81,30 @@ impl Turns {
             formation,
             ready,
             handing_over,
+            may_hold: Cell::default(),
+            held: Cell::default(),
             evictions,
             repairs: RepairLog::default(),
         }
     }
 
     /// Runs turns until the task is dropped.
-    pub(crate) async fn run(self: Rc<Self>) {
+    pub(crate) async fn run(self: Rc<Self>, mut alarm: Alarm) {
         let inbox = self.host.inbox();
         loop {
             let turn_due = self.host.driver().turn_due();
             match turn_due {
                 None => inbox.notified().await,
-                Some(until) => {
-                    let wait = until.since(clock::now());
-                    // The turn finds out by itself which of the two it was.
-                    let _ = tokio::time::timeout(wait, inbox.notified()).await;
-                }
+                // The turn finds out by itself which of the two it was.
+                Some(until) => tokio::select! {
+                    biased;
+                    () = inbox.notified() => {}
+                    () = alarm.wait_until(until) => {}
+                },
             }
             let began = clock::now();
             // The runtime would catch a panic and go on.
-            fatal::guard(|| self.turn());
-            if clock::now().since(began) >= LONG_TURN {
-                std::thread::yield_now();
-            }
+            fatal::guard(|| self.turn(began));
             // Another turn follows one that leaves work, or during which more came in: ticks, connections and links run in between.
             if self.host.driver().has_work() || !inbox.is_empty() {
                 tokio::task::yield_now().await;
@@ -162,7 +169,28 @@ impl Turns {
         }
     }
 
-    fn turn(&self) {
+    /// Runs a turn. If this thread has synced the turn's submission, a second turn answers the requests at once.
+    fn turn(&self, began: Monotonic) {
+        self.may_hold.set(self.may_sync(began));
+        self.poll();
+        self.may_hold.set(false);
+        if self.held.take().is_some_and(|held| self.host.shared.log.sync_or_send(held)) {
+            self.poll();
+        } else if clock::now().since(began) >= LONG_TURN {
+            std::thread::yield_now();
+        }
+    }
+
+    /// Whether only writes would wait if this thread synced the log: no heartbeat, no read, and no other worker.
+    fn may_sync(&self, now: Monotonic) -> bool {
+        let host = &*self.host;
+        host.shared.workers.len() == 1
+            && now.since(host.last_read.get()) >= READ_MEMORY
+            && !host.is_stopping.get()
+            && host.shared.map().members().nth(1).is_none()
+    }
+
+    fn poll(&self) {
         let host = &*self.host;
         // Requests of other workers first: they see everything applied that the turn before took note of.
         let is_request =
@@ -249,8 +277,12 @@ impl Turns {
             }
             Output::Submit(submission) => {
                 host.unsynced.borrow_mut().submitted(&submission);
-                // The log thread ends last; if it has ended, no request waits for an answer any more.
-                drop(host.shared.log.send(LogInput::Submit(submission)));
+                let send = |submission| host.shared.log.send(LogInput::Submit(submission));
+                self.held.take().into_iter().for_each(send);
+                match self.may_hold.get() && !submission.source.is_bulk() {
+                    true => self.held.set(Some(submission)),
+                    false => send(submission),
+                }
             }
             Output::Disk(owner, request) => {
                 let inbox = host.inbox().clone();

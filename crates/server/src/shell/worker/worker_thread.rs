@@ -31,6 +31,7 @@ use crate::shell::start::reopen::WorkerOpener;
 use crate::shell::storage::background::Job;
 use crate::shell::storage::disk::FileDisk;
 use crate::shell::storage::engine_jobs::EngineJobs;
+use crate::shell::worker::alarm::Alarm;
 use crate::shell::worker::backend::NodeBackend;
 use crate::shell::worker::host::{Host, Shared, WorkerInput};
 use crate::shell::worker::inflight::Waiter;
@@ -74,9 +75,10 @@ impl WorkerStart {
     /// Starts the thread.
     pub(crate) fn spawn(self) -> std::io::Result<JoinHandle<()>> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let alarm = Alarm::new(&runtime)?;
         let name = format!("worker-{}", self.number);
         let work = move || {
-            fatal::guard(|| self.work(&runtime));
+            fatal::guard(|| self.work(&runtime, alarm));
             // Look-ups of names may still be running; their results are not needed.
             runtime.shutdown_background();
         };
@@ -84,7 +86,7 @@ impl WorkerStart {
     }
 
     /// Opens the worker, reports that, and serves until the server stops.
-    fn work(mut self, runtime: &tokio::runtime::Runtime) {
+    fn work(mut self, runtime: &tokio::runtime::Runtime, alarm: Alarm) {
         let part = std::mem::take(&mut self.part);
         let (worker, report) = match self.opener.open(&mut self.disk, part) {
             Ok(opened) => (Some(opened.worker), Ok((opened.created, opened.findings))),
@@ -99,7 +101,7 @@ impl WorkerStart {
             let driver = Driver::new(worker, member, cluster, started, Waiter::of_driver);
             let peers = PeerConnections::new(self.own.clone(), &self.shared.map());
             let host = Rc::new(Host::new(self.number, &self.shared, driver, peers));
-            tokio::task::LocalSet::new().block_on(runtime, self.run(host, formation));
+            tokio::task::LocalSet::new().block_on(runtime, self.run(host, formation, alarm));
         }
     }
 
@@ -115,7 +117,7 @@ impl WorkerStart {
         (Some(member), Some(Rc::new(formation)))
     }
 
-    async fn run(self, host: Rc<Host>, formation: Option<Rc<FormationHost>>) {
+    async fn run(self, host: Rc<Host>, formation: Option<Rc<FormationHost>>, alarm: Alarm) {
         let mut phases = self.phases;
         // A sender that is gone means that the start was given up: there is nothing to serve.
         if phases.wait_for(|phase| *phase >= Phase::Electing).await.is_err() {
@@ -146,7 +148,7 @@ impl WorkerStart {
             formation,
             self.done.clone(),
         ));
-        tokio::task::spawn_local(Rc::clone(&turns).run());
+        tokio::task::spawn_local(Rc::clone(&turns).run(alarm));
         tokio::task::spawn_local(Rc::clone(&turns).run_ticks());
         if host.number == 0 {
             tokio::task::spawn_local(redis::pubsub::notes::run(Rc::clone(&host)));

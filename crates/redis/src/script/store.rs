@@ -52,7 +52,7 @@ pub(super) fn get_verified(db: &mut Db<'_>, digest: &Digest) -> Result<Option<By
 /// Stores a script, and drops the caller's oldest scripts beyond the limits. Returns whether anything was written.
 pub(super) fn put(db: &mut Db<'_>, origin: Origin, digest: &Digest, text: &Bytes) -> Result<bool> {
     let ring = Ring::of(db, origin);
-    let place = if ring.is_of_user { name(SHARED, digest) } else { ring.name(digest) };
+    let place = if ring.is_of_user { name(SHARED, digest).into() } else { ring.name(digest) };
     let is_stored = db.get_internal(&place)?.as_ref() == Some(text);
     let is_held =
         if ring.is_of_user { db.get_internal(&ring.name(digest))?.is_some() } else { is_stored };
@@ -93,8 +93,11 @@ struct Ring {
 impl Ring {
     fn of(db: &Db<'_>, origin: Origin) -> Self {
         let is_of_user = !db.user().is_empty();
-        let mut prefix =
-            if is_of_user { name(OF_USER, &source::digest(db.user())) } else { vec![SCRIPTS] };
+        let mut prefix = if is_of_user {
+            name(OF_USER, &source::digest(db.user())).into()
+        } else {
+            vec![SCRIPTS]
+        };
         prefix.push(origin as u8);
         Self { prefix, is_of_user }
     }
@@ -159,6 +162,9 @@ fn places(db: &Db<'_>) -> [u8; 3] {
     if db.user().is_empty() { [load, eval, SHARED] } else { [SHARED, load, eval] }
 }
 
-fn name(place: u8, digest: &Digest) -> Vec<u8> {
-    [&[SCRIPTS, place][..], digest].concat()
+fn name(place: u8, digest: &Digest) -> [u8; 42] {
+    let mut name = [SCRIPTS; 42];
+    name[1] = place;
+    name[2..].copy_from_slice(digest);
+    name
 }

@@ -3,6 +3,14 @@
 /// Doubles represent all whole numbers below this one exactly.
 const EXACT_END: f64 = (1_u64 << 53) as f64;
 
+/// The integer with 64 bits that has the same value. A negative zero has none.
+#[expect(clippy::cast_possible_truncation, reason = "the result is compared with the number")]
+#[inline]
+pub(super) fn whole(number: f64) -> Option<i64> {
+    // The conversion would turn 2^63 into the greatest integer, which is then rounded to 2^63 again.
+    Some(number as i64).filter(|it| *it != i64::MAX && (*it as f64).to_bits() == number.to_bits())
+}
+
 /// The text of a number in `tostring`, `..` and all other conversions. It has at most 21 bytes.
 ///
 /// Lua 5.1 prints 14 digits. Whole numbers keep all their digits here, because scripts build keys from microseconds and ids.
@@ -19,6 +27,11 @@ pub(super) fn text(number: f64) -> String {
 
 /// Formats a number like `%.14g` in C, with the given number of significant digits.
 pub(super) fn with_digits(number: f64, digits: usize) -> String {
+    let fits =
+        |it: &i64| it.unsigned_abs().checked_ilog10().is_none_or(|log| (log as usize) < digits);
+    if let Some(integer) = whole(number).filter(fits) {
+        return integer.to_string();
+    }
     let scientific = format!("{number:.*e}", digits - 1);
     let Some((mantissa, exponent)) = scientific.split_once('e') else {
         return scientific.to_lowercase();

@@ -15,6 +15,7 @@ const RECURSIVE: [&[&str]; 3] = [
         "redis/src/commands/scripts.rs",
         "redis/src/script/calls.rs",
         "redis/src/script/commands.rs",
+        "redis/src/script/globals.rs",
         "redis/src/script/run.rs",
     ],
     // A `Db` keeps the open collection of a series, and a collection reads its pages through the `Db`.

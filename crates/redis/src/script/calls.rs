@@ -1,77 +1,99 @@
-//! The functions of the table `redis` that reach the database.
+//! The native functions of the table `redis`. `prelude.luau` adds the others.
 
 use core::fmt::NumBuffer;
 
 use bytes::Bytes;
-use mlua::Value;
 
-use super::values::VALUE_WORK;
-use super::{failure, meter};
+use super::context::Context;
+use super::failure::{self, Failure};
+use super::hooks::native::Native;
+use super::hooks::stack::{Stack, Value};
+use super::values::{self, VALUE_WORK};
+use super::{meter, numbers, replies, source};
 use crate::command::{self, Command};
 use crate::db::Db;
 use crate::error::{Error, Result};
 use crate::long::paced;
 use crate::number::format_float;
-use crate::reply::{Protocol, Reply};
+use crate::reply::{Protocol, Reply, dispose_reply};
+
+pub(super) const FUNCTIONS: &[(&str, Native)] = &[
+    ("call", call::<true>),
+    ("pcall", call::<false>),
+    ("setresp", set_protocol),
+    ("log", log),
+    ("sha1hex", sha1hex),
+];
 
 /// Libraries pass no more keys in one call, because Redis cannot unpack more values.
 const PREFETCHED_KEYS_MAX: usize = 8000;
 
-/// Runs a command. Its failure becomes an error reply, but a limit or an obstacle stops the script.
-pub(super) fn call(db: &mut Db<'_>, arguments: &[Value], may_write: bool) -> mlua::Result<Reply> {
-    meter::spend(2 * VALUE_WORK + VALUE_WORK * arguments.len())?;
-    let result = meter::with_db(db, |db| {
-        let words = words(db, arguments)?;
-        let command = resolve(&words, may_write)?;
-        // The request does not name the keys that a script computes, and a long program would wait for each key separately.
-        if db.is_long() && command.keys_in(&words).nth(1).is_some() {
-            paced(command.keys_in(&words).take(PREFETCHED_KEYS_MAX))
-                .for_each(|name| _ = db.prefetch(name));
+/// Runs a command. Its failure is raised or returned as an error reply, but a limit or an obstacle stops the script.
+fn call<const RAISES: bool>(
+    stack: &mut Stack<'_>,
+    Context { db, may_write, .. }: &mut Context<'_, '_>,
+) -> failure::Result<()> {
+    meter::spend(2 * VALUE_WORK + VALUE_WORK * stack.argument_count())?;
+    let reply = match meter::with_db(db, |db| run_command(db, stack, *may_write)) {
+        Err(error @ (Error::Limit(_) | Error::Obstacle(_))) => return Err(meter::stop(error)),
+        result => result.unwrap_or_else(Reply::from),
+    };
+    match reply {
+        Reply::Error(text) if RAISES => Err(Failure::Reply(text)),
+        reply => {
+            let pushed = replies::push(stack, &reply, db.protocol());
+            dispose_reply(reply);
+            db.release_all();
+            pushed
         }
-        db.call(command, &words)
-    });
-    match result {
-        Err(error @ (Error::Limit(_) | Error::Obstacle(_))) => Err(meter::stop(error)),
-        result => Ok(result.unwrap_or_else(Reply::from)),
     }
 }
 
-pub(super) fn set_protocol(db: &mut Db<'_>, version: Option<i64>) -> mlua::Result<()> {
-    db.running.script_protocol = Some(match version {
-        Some(2) => Protocol::Resp2,
-        Some(3) => Protocol::Resp3,
-        _ => return Err(failure::reply("ERR RESP version must be 2 or 3.")),
-    });
-    Ok(())
+fn run_command(db: &mut Db<'_>, stack: &Stack<'_>, may_write: bool) -> Result<Reply> {
+    let found =
+        if let Value::String(name) = stack.argument(0) { command::find(name) } else { None };
+    let words = words(db, stack, found)?;
+    let command = check(found, words.len(), may_write)?;
+    // The request does not name the keys that a script computes, and a long program would wait for each key separately.
+    if db.is_long() && command.keys_in(&words).nth(1).is_some() {
+        paced(command.keys_in(&words).take(PREFETCHED_KEYS_MAX))
+            .for_each(|name| _ = db.prefetch(name));
+    }
+    db.call(command, &words)
 }
 
-fn words(db: &mut Db<'_>, arguments: &[Value]) -> Result<Vec<Bytes>> {
-    let mut bytes = 0;
-    let word = |argument: &Value| {
-        let word: Bytes = match argument {
-            Value::String(text) => Bytes::copy_from_slice(&text.as_bytes()),
-            Value::Integer(integer) => integer.to_string().into(),
-            // Adding zero turns a negative zero into zero.
-            Value::Number(number) => {
-                format_float(number + 0.0, &mut NumBuffer::new()).into_owned().into()
-            }
-            _ => return Err(Error::of("ERR Command arguments must be strings or integers")),
+/// Copies the arguments, because a command can keep its words longer than Luau keeps the strings.
+fn words(db: &mut Db<'_>, stack: &Stack<'_>, command: Option<&Command>) -> Result<Vec<Bytes>> {
+    let (mut words, mut bytes) = (Vec::with_capacity(stack.argument_count()), 0);
+    let (bytes_max, digits) = (db.program_bytes_max(), &mut NumBuffer::new());
+    for index in 0..stack.argument_count() {
+        let word = match command.filter(|_| index == 0) {
+            Some(command) => Bytes::from_static(command.name.as_bytes()),
+            None => match stack.argument(index) {
+                Value::String(text) => Bytes::copy_from_slice(text),
+                Value::Integer(integer) => {
+                    Bytes::copy_from_slice(integer.format_into(digits).as_bytes())
+                }
+                // Adding zero turns a negative zero into zero.
+                Value::Number(number) => format_float(number + 0.0, digits).into_owned().into(),
+                _ => return Err(Error::of("ERR Command arguments must be strings or integers")),
+            },
         };
         bytes += word.len();
-        if bytes > db.program_bytes_max() {
+        if bytes > bytes_max {
             db.check_size(bytes)?;
         }
-        db.spend(word.len() as u64 / 2).map(|()| word)
-    };
-    arguments.iter().map(word).collect()
+        db.spend(word.len() as u64 / 2)?;
+        words.push(word);
+    }
+    Ok(words)
 }
 
-fn resolve(words: &[Bytes], may_write: bool) -> Result<&'static Command> {
-    let name =
-        words.first().ok_or(Error::of("ERR Please specify at least one argument for this call"))?;
-    Err(Error::of(match command::find(name) {
+fn check(command: Option<&Command>, words: usize, may_write: bool) -> Result<&Command> {
+    Err(Error::of(match command {
+        None if words == 0 => "ERR Please specify at least one argument for this call",
         None => "ERR Unknown command called from script",
-        Some(command) if !command.accepts(words.len()) => {
+        Some(command) if !command.accepts(words) => {
             "ERR Wrong number of args calling command from script"
         }
         Some(command) if command.has(Command::NOT_IN_SCRIPTS) => {
@@ -82,4 +104,47 @@ fn resolve(words: &[Bytes], may_write: bool) -> Result<&'static Command> {
         }
         Some(command) => return Ok(command),
     }))
+}
+
+fn set_protocol(stack: &mut Stack<'_>, context: &mut Context<'_, '_>) -> failure::Result<()> {
+    let version = match stack.argument(0) {
+        Value::Nil => 0,
+        _ => numbers::whole(values::number_argument(stack, 0, "i64")? + 0.0)
+            .ok_or_else(|| values::bad_argument(stack, 0, "i64", "out of range"))?,
+    };
+    context.db.running.script_protocol = Some(match version {
+        2 => Protocol::Resp2,
+        3 => Protocol::Resp3,
+        _ => return Err(Failure::reply("ERR RESP version must be 2 or 3.")),
+    });
+    Ok(())
+}
+
+fn log(stack: &mut Stack<'_>, context: &mut Context<'_, '_>) -> failure::Result<()> {
+    const LINE_BYTES_MAX: usize = 1024;
+    const LINE_WORK: usize = 20_000;
+    let count = stack.argument_count();
+    meter::spend(LINE_WORK + VALUE_WORK * count)?;
+    if count < 2 {
+        return Err(Failure::reply("ERR server.log() requires two arguments or more."));
+    }
+    let level = stack.argument(0).as_usize().and_then(|it| u8::try_from(it).ok());
+    let level = level.filter(|it| *it <= 3).ok_or(Failure::reply("ERR Invalid log level."))?;
+    let mut line: Vec<u8> = Vec::new();
+    for text in (1..count).filter_map(|index| stack.argument(index).to_bytes()) {
+        line.extend(text.iter().chain(b" ").take(LINE_BYTES_MAX - line.len()));
+    }
+    if let Some(host) = context.db.leader.script_host {
+        (host.log)(level, String::from_utf8_lossy(&line).trim_end());
+    }
+    Ok(())
+}
+
+fn sha1hex(stack: &mut Stack<'_>, _: &mut Context<'_, '_>) -> failure::Result<()> {
+    if matches!(stack.argument(0), Value::Nil) {
+        return Err(Failure::reply("ERR wrong number of arguments"));
+    }
+    let bytes = values::string_argument(stack, 0)?;
+    meter::spend(source::DIGEST_WORK * bytes.len())?;
+    values::push_string(stack, &source::digest(&bytes))
 }

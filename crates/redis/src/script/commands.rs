@@ -1,5 +1,7 @@
 //! `EVAL`, its variants, and `SCRIPT`.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use ringfort_request::redis::Program;
 
@@ -104,7 +106,7 @@ fn inputs(arguments: &[Bytes]) -> Result<Inputs<'_>> {
     inputs.ok_or(Error::of("ERR Number of keys can't be greater than number of args"))
 }
 
-fn compile(db: &mut Db<'_>, text: &[u8]) -> Result<(Digest, Script)> {
+fn compile(db: &mut Db<'_>, text: &[u8]) -> Result<(Digest, Arc<Script>)> {
     db.check_any_key()?;
     if text.len() > source::BYTES_MAX {
         return Err(format!("ERR a script may have at most {} bytes", source::BYTES_MAX).into());
@@ -115,7 +117,7 @@ fn compile(db: &mut Db<'_>, text: &[u8]) -> Result<(Digest, Script)> {
     Ok((digest, cached.map_or_else(|| run::compile(db, digest, text), Ok)?))
 }
 
-fn find(db: &mut Db<'_>, word: &[u8]) -> Result<Script> {
+fn find(db: &mut Db<'_>, word: &[u8]) -> Result<Arc<Script>> {
     db.check_any_key()?;
     let digest = parse_digest(word).ok_or(NO_SCRIPT)?;
     if let Some(script) = db.leader.interpreter.cached(&digest) {

@@ -1,85 +1,44 @@
-//! Errors inside a script: how functions raise them, what `pcall` sees, and what the client gets.
+//! Why a function that is written in Rust has no result for a script.
 
-use mlua::{Lua, Value};
+use std::borrow::Cow;
 
-use super::{meter, values};
+use crate::error::Error;
 
 /// The name of every script in errors.
 pub(super) const CHUNK_NAME: &str = "@user_script";
 
-/// An error reply that is raised. Scripts see a table with the field `err`.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct Raised(String);
+pub(super) type Result<T> = std::result::Result<T, Failure>;
 
-/// Raises an error reply, whose text begins with its code.
-pub(super) fn reply(text: impl Into<String>) -> mlua::Error {
-    mlua::Error::external(Raised(text.into()))
+/// A failure becomes an error of Luau only after the function has returned.
+#[derive(Debug)]
+pub(super) enum Failure {
+    /// The script has to stop. The [meter](super::meter) has the cause.
+    Stopped,
+    /// An error reply, whose text begins with its code. Scripts see a table with the field `err`.
+    Reply(Cow<'static, str>),
+    /// A text that scripts see after the number of the current line, like the errors of Lua's own functions.
+    Message(Cow<'static, str>),
+    /// A text that scripts see as it is.
+    Text(String),
 }
 
-/// Raises a message that begins with the current line, as Lua's own functions do.
-pub(super) fn message(lua: &Lua, text: &str) -> mlua::Error {
-    mlua::Error::RuntimeError(format!("user_script:{}: {text}", line(lua)))
-}
+impl Failure {
+    pub(super) fn reply(text: &'static str) -> Self {
+        Self::Reply(text.into())
+    }
 
-/// Converts a caught error into the value that the script sees, or stops the script if the error is a limit.
-pub(super) fn caught(lua: &Lua, error: Value) -> mlua::Result<Value> {
-    const THROW_WORK: usize = 5_000;
-    meter::spend(THROW_WORK)?;
-    match &error {
-        // `pcall` reveals nothing but these texts about Luau's own limits.
-        Value::String(text) => match &*text.as_bytes() {
-            b"not enough memory" => Err(meter::allocation_failed()),
-            text if text.ends_with(b"stack overflow") => {
-                Err(meter::exceeded("limit of nested calls"))
-            }
-            _ => Ok(error.clone()),
-        },
-        Value::Error(error) => match error.downcast_ref::<Raised>() {
-            Some(Raised(text)) => values::tagged(lua, "err", text.as_str()),
-            None => values::string(lua, describe(error).as_bytes()),
-        },
-        _ => Ok(error),
+    pub(super) fn message(text: impl Into<Cow<'static, str>>) -> Self {
+        Self::Message(text.into())
     }
 }
 
-/// Converts an error that ends the script into a table with the error reply. It runs before the stack is unwound.
-pub(super) fn uncaught(lua: &Lua, error: Value) -> mlua::Result<Value> {
-    let text = match caught(lua, error)? {
-        Value::Table(table) => match table.raw_get::<Value>("err")?.as_string() {
-            Some(text) => values::text_of(text)?,
-            None => "ERR unknown error".into(),
-        },
-        Value::String(text) => format!("ERR {}", values::text_of(&text)?),
-        other => format!("ERR {}", other.to_string()?),
-    };
-    values::tagged(lua, "err", format!("{text} script: on {CHUNK_NAME}:{}.", line(lua)))
-}
-
-/// The text of an error, without a traceback. A lack of memory also stops the script.
-pub(super) fn describe(error: &mlua::Error) -> String {
-    match error {
-        mlua::Error::CallbackError { cause, .. } => describe(cause),
-        mlua::Error::BadArgument { pos, cause, .. } => {
-            format!("bad argument #{pos} ({})", describe(cause))
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Stopped => Self::of("ERR the script was stopped"),
+            Failure::Reply(text) => Self::Failed(text),
+            Failure::Message(text) => format!("ERR {text}").into(),
+            Failure::Text(text) => format!("ERR {text}").into(),
         }
-        mlua::Error::MemoryError(_) | mlua::Error::StackError => {
-            meter::allocation_failed().to_string()
-        }
-        mlua::Error::RuntimeError(text) => text.clone(),
-        mlua::Error::SyntaxError { message, .. } => {
-            format!("Error compiling script (new function): user_script:{message}")
-        }
-        other => other.to_string(),
     }
-}
-
-/// The line of the script that is running. Only a few frames of the libraries can lie above its frame.
-fn line(lua: &Lua) -> usize {
-    let line_at = |level: usize| {
-        lua.inspect_stack(level, |frame| {
-            frame.current_line().filter(|_| frame.source().source.as_deref() == Some(CHUNK_NAME))
-        })?
-    };
-    (1..8).find_map(line_at).unwrap_or_default()
 }

@@ -3,12 +3,17 @@
 //! mlua's interrupt runs only at calls and at the ends of loops. Between two of these, a script can compare or join huge strings thousands
 //! of times. So the meter is asked before every instruction, and before every function of the standard library.
 //!
+//! The submodules have the rest of the `unsafe` code: [`stack`] reads and creates values, and [`native`] connects functions of Rust.
+//!
 //! # Safety
 //!
 //! Luau calls each hook with its running thread, inside a protected call. A hook only uses that thread's current frame, or raises an
 //! error. Errors are C++ exceptions: the hooks have the ABI `C-unwind`, and own nothing with a destructor when they raise an error.
 
 #![allow(unsafe_code)]
+
+pub(super) mod native;
+pub(super) mod stack;
 
 use std::ffi::{c_char, c_int, c_void};
 use std::sync::Once;
@@ -194,7 +199,7 @@ unsafe extern "C-unwind" fn guarded<const KIND: u8, const WRAPPED: u8, const POS
         if KIND == PATTERN && string(2).contains(&b'[') {
             meter::reserve(2 * len(1) * len(2));
         }
-        stop_unless(state, meter::advance(5 * count, worst_case));
+        stop_unless(state, meter::begin(5 * count, worst_case));
         for (arguments, integer) in [(WRAPPED, Integer::Wrapped), (POSITIONS, Integer::Position)] {
             for index in (1..=4).filter(|index| arguments >> (index - 1) & 1 == 1) {
                 narrow(state, index, integer);
@@ -224,9 +229,8 @@ unsafe extern "C-unwind" fn handle_interrupt(state: *mut lua_State, collector_ph
     if long::is_running() {
         // SAFETY: mlua has created the state, and these calls only read and set its counters.
         let lua = unsafe { Lua::get_or_init_from_ptr(state) };
-        if let Err(error) = meter::follow_memory(lua) {
-            meter::stop(error.into());
-        }
+        // A failure stops the meter, so the next step raises the error.
+        drop(meter::follow_memory(lua));
     }
     // The garbage collector survives neither an error nor a pause.
     if collector_phase >= 0 {

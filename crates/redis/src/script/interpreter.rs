@@ -5,20 +5,20 @@ use std::sync::Arc;
 
 use mlua::Function;
 
-use super::failure;
+use super::meter;
 use super::sandbox::Sandbox;
 use super::source::{Digest, Flags};
 use crate::error::Error;
 
 #[derive(Debug, Default)]
 pub(crate) struct Interpreter {
-    pub(super) scripts: BTreeMap<Digest, Script>,
+    pub(super) scripts: BTreeMap<Digest, Arc<Script>>,
     pub(super) bytes: usize,
     pub(super) sandbox: Option<Arc<Sandbox>>,
 }
 
 /// A compiled script.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct Script {
     pub(super) function: Function,
     pub(super) flags: Flags,
@@ -26,13 +26,23 @@ pub(super) struct Script {
 }
 
 impl Interpreter {
-    pub(super) fn cached(&self, digest: &Digest) -> Option<Script> {
+    pub(super) fn cached(&self, digest: &Digest) -> Option<Arc<Script>> {
         self.scripts.get(digest).cloned()
     }
 }
 
+/// An error of the compiler, or of the creation of a sandbox. A lack of memory also stops the script.
 impl From<mlua::Error> for Error {
     fn from(error: mlua::Error) -> Self {
-        format!("ERR {}", failure::describe(&error)).into()
+        match error {
+            mlua::Error::MemoryError(_) | mlua::Error::StackError => {
+                meter::allocation_failed().into()
+            }
+            mlua::Error::RuntimeError(text) => format!("ERR {text}").into(),
+            mlua::Error::SyntaxError { message, .. } => {
+                format!("ERR Error compiling script (new function): user_script:{message}").into()
+            }
+            other => format!("ERR {other}").into(),
+        }
     }
 }

@@ -6,6 +6,7 @@
 mod program;
 mod state;
 
+use super::failure::{Failure, Result};
 use crate::error::Error;
 use crate::program_limits::WORK_MAX;
 use crate::{long, program_limits};
@@ -29,15 +30,22 @@ const USED_BYTES_STEP: usize = 1 << 20;
 /// Like [`advance`], for an instruction or another step whose time is covered by the reserve.
 #[inline]
 pub(super) fn step(work: u64) -> bool {
-    METER.with(|meter| {
-        if let Some(left) =
-            meter.untimed_steps.get().checked_sub(1).filter(|_| !meter.is_stopped.get())
-        {
-            meter.untimed_steps.set(left);
-            meter.work.set(meter.work.get() + work);
-            return true;
+    let is_untimed = METER.with(|meter| {
+        let is_untimed = meter.untimed_steps.get() > 0 && !meter.is_stopped.get();
+        if is_untimed {
+            meter.untimed_steps.update(|steps| steps - 1);
+            meter.work.update(|before| before + work);
         }
-        let fits = advance(work, 0);
+        is_untimed
+    });
+    is_untimed || timed_step(work)
+}
+
+/// Reads the clock, and decides how many further steps may go without it.
+#[inline(never)]
+fn timed_step(work: u64) -> bool {
+    let fits = advance(work, 0);
+    METER.with(|meter| {
         let left = if long::is_running() {
             UNTIMED_WORK_MAX
         } else {
@@ -45,12 +53,18 @@ pub(super) fn step(work: u64) -> bool {
         };
         let steps = left / meter.reserve.get().max(SMALL_STEP_WORK);
         meter.untimed_steps.set(steps.saturating_sub(1).min(UNTIMED_STEPS_MAX));
-        fits
-    })
+    });
+    fits
+}
+
+/// Like [`advance`], but a small amount of work is an ordinary [`step`], which need not read the clock.
+#[inline]
+pub(super) fn begin(work: u64, worst_case: u64) -> bool {
+    // The other half of a step is for a small string, which `add_object` counts.
+    if work.max(worst_case) <= SMALL_STEP_WORK / 2 { step(work) } else { advance(work, worst_case) }
 }
 
 /// Counts `work`, and returns whether the script may take a step that lasts up to `worst_case`. Both are nanoseconds.
-#[inline]
 pub(super) fn advance(work: u64, worst_case: u64) -> bool {
     METER.with(|meter| {
         if meter.is_stopped.get() {
@@ -86,8 +100,9 @@ fn advance_long(work: u64, worst_case: u64) -> bool {
 }
 
 /// Counts work in nanoseconds, and fails if the script has to stop.
-pub(super) fn spend(work: usize) -> mlua::Result<()> {
-    if advance(work as u64, 0) { Ok(()) } else { Err(stopped()) }
+#[inline]
+pub(super) fn spend(work: usize) -> Result<()> {
+    if begin(work as u64, 0) { Ok(()) } else { Err(Failure::Stopped) }
 }
 
 /// Counts the creation of a string or a table.
@@ -101,7 +116,9 @@ pub(super) fn add_object(bytes: usize) {
 pub(super) fn reserve(worst_case: u64) {
     METER.with(|meter| {
         meter.reserve.set(meter.reserve.get().max(worst_case));
-        meter.untimed_steps.set(0);
+        if worst_case > SMALL_STEP_WORK {
+            meter.untimed_steps.set(0);
+        }
     });
 }
 
@@ -121,13 +138,13 @@ pub(super) fn memory_limit(used: usize) -> usize {
     }
 }
 
-/// Notes the memory of a long program's interpreter, and moves its limit along. No hook does that while Rust creates many values.
-pub(super) fn follow_memory(lua: &mlua::Lua) -> mlua::Result<()> {
+/// Notes the memory of a long program's interpreter, and moves its limit along.
+pub(super) fn follow_memory(lua: &mlua::Lua) -> Result<()> {
     if long::is_running() {
         let used = lua.used_memory();
         long::note_script_bytes(used);
         if METER.with(|meter| meter.used_bytes.get().abs_diff(used) >= USED_BYTES_STEP) {
-            lua.set_memory_limit(memory_limit(used))?;
+            lua.set_memory_limit(memory_limit(used)).map_err(|error| stop(error.into()))?;
         }
     }
     Ok(())
@@ -140,17 +157,17 @@ fn limits_step() -> bool {
 }
 
 /// Checks the size of a string or a reply that is being built outside the interpreter.
-pub(super) fn check_buffer(bytes: usize) -> mlua::Result<()> {
+pub(super) fn check_buffer(bytes: usize) -> Result<()> {
     long::note_output_bytes(bytes);
     if bytes > memory_bytes() / 2 { Err(out_of_memory()) } else { Ok(()) }
 }
 
 /// Stops the script, and names the limit.
-pub(super) fn exceeded(limit: &str) -> mlua::Error {
+pub(super) fn exceeded(limit: &str) -> Failure {
     stop(Error::Limit(format!("ERR the script exceeded the {limit}, and changed nothing")))
 }
 
-pub(super) fn out_of_memory() -> mlua::Error {
+pub(super) fn out_of_memory() -> Failure {
     if long::is_running() {
         let (bytes_max, configured) = METER.with(|meter| meter.memory_bytes.get());
         return stop(program_limits::out_of_memory(bytes_max, configured));
@@ -159,7 +176,7 @@ pub(super) fn out_of_memory() -> mlua::Error {
 }
 
 /// Stops a script whose interpreter has been refused memory.
-pub(super) fn allocation_failed() -> mlua::Error {
+pub(super) fn allocation_failed() -> Failure {
     if limits_step() {
         exceeded("memory limit of about 64 MiB for one string or table")
     } else {
@@ -168,15 +185,11 @@ pub(super) fn allocation_failed() -> mlua::Error {
 }
 
 /// Stops the script. The first cause counts.
-pub(super) fn stop(cause: Error) -> mlua::Error {
+pub(super) fn stop(cause: Error) -> Failure {
     if !METER.with(|meter| meter.is_stopped.replace(true)) {
         CAUSE.set(Some(cause));
     }
-    stopped()
-}
-
-fn stopped() -> mlua::Error {
-    mlua::Error::runtime("the script was stopped")
+    Failure::Stopped
 }
 
 #[cfg(test)]
@@ -206,5 +219,21 @@ mod tests {
             NOW.set(NOW.get() + Duration::from_millis(30));
         }
         assert!((150..=200).contains(&NOW.get().as_millis()), "{:?}", NOW.get());
+    }
+
+    #[test]
+    fn small_conversions_go_without_the_clock_but_never_pass_the_limit() {
+        let host = ScriptHost::with_clock(|| {
+            READINGS.set(READINGS.get() + 1);
+            Duration::ZERO
+        });
+        METER.with(|meter| meter.start.set(Some(Start { host, time: Duration::ZERO, work: 0 })));
+        assert!((0..160).all(|_| spend(150).is_ok()) && READINGS.get() == 10);
+        assert!((0..5).all(|_| spend(1_000_000).is_ok()) && READINGS.get() == 15);
+        // These are the largest amounts that one step without the clock can add.
+        while begin(SMALL_STEP_WORK / 2, 0) {
+            assert!(METER.with(|meter| meter.work.get()) <= WORK_MAX);
+            add_object(64 << 10);
+        }
     }
 }

@@ -2,13 +2,16 @@
 //!
 //! # Invariants
 //!
-//! - Everything that two runs can both reach is read-only, so a run leaves nothing behind.
+//! - Everything that two runs can both reach is read-only, and all other state of a run is in its [context]. So a run leaves nothing behind.
 //! - Once the [meter] has stopped a script, every further instruction fails. `pcall` therefore catches no limit and no obstacle.
 //! - Whether a database knows a script depends on its keys, and not on the cache of its leader.
 
 mod calls;
+mod catching;
 mod commands;
+mod context;
 mod failure;
+mod globals;
 mod hooks;
 mod interpreter;
 mod json;
@@ -16,6 +19,7 @@ mod meter;
 mod msgpack;
 mod numbers;
 mod random;
+mod replies;
 mod run;
 mod sandbox;
 mod source;

@@ -1,125 +1,152 @@
 //! The library `cmsgpack`.
 
-use bytes::Buf;
-use mlua::{ExternalResult, Lua, LuaString, Table, Value, Variadic};
-use rmp::{Marker, encode};
+use std::borrow::Cow;
 
+use bytes::Buf;
+use rmp::Marker;
+use rmp::encode::{self, ByteBuf};
+
+use super::context::Context;
+use super::failure::{Failure, Result};
+use super::hooks::native::Native;
+use super::hooks::stack::{Stack, Value};
+use super::meter;
 use super::numbers::Integer;
 use super::values::{self, VALUE_WORK};
-use super::{failure, meter};
+
+pub(super) const FUNCTIONS: &[(&str, Native)] = &[
+    ("pack", pack_all),
+    ("unpack", |stack, _| {
+        Unpacker { rest: &values::string_argument(stack, 0)? }.several(stack, usize::MAX)
+    }),
+    ("unpack_one", |stack, _| unpack_part(stack, None, 1)),
+    ("unpack_limit", |stack, _| unpack_part(stack, Some(1), 2)),
+];
 
 /// As in Redis, deeper tables are packed as nil, so a table may contain itself.
 const PACK_DEPTH_MAX: usize = 16;
 const UNPACK_DEPTH_MAX: usize = 1000;
-/// Luau's stacks end at a million values, and mlua reports that end as a lack of memory.
+/// Luau's stacks end at a million values, and that end would be reported as a lack of memory.
 const RESULTS_MAX: usize = 600_000;
+const TRUNCATED: Failure = Failure::Message(Cow::Borrowed("Missing bytes in input."));
 
-pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
-    let pack_all = |lua: &Lua, all: Variadic<Value>| {
-        if all.is_empty() {
-            return Err(failure::message(lua, "MessagePack pack needs input."));
-        }
-        let mut out = Vec::new();
-        all.iter().try_for_each(|value| pack(value, 0, &mut out))?;
-        values::string(lua, &out)
-    };
-    let unpack_all =
-        |lua: &Lua, data: LuaString| Unpacker { lua, rest: &data.as_bytes() }.several(usize::MAX);
-    let unpack_one = |lua: &Lua, (data, offset)| unpack_limit(lua, (data, 1.0, offset));
-    lua.create_table_from([
-        ("pack", lua.create_function(pack_all)?),
-        ("unpack", lua.create_function(unpack_all)?),
-        ("unpack_one", lua.create_function(unpack_one)?),
-        ("unpack_limit", lua.create_function(unpack_limit)?),
-    ])
+fn pack_all(stack: &mut Stack<'_>, _: &mut Context<'_, '_>) -> Result<()> {
+    /// Most outputs fit into this buffer, which then never grows.
+    const FIRST_BYTES: usize = 256;
+    if stack.argument_count() == 0 {
+        return Err(Failure::message("MessagePack pack needs input."));
+    }
+    let mut out = ByteBuf::with_capacity(FIRST_BYTES);
+    for index in 0..stack.argument_count() {
+        pack(stack, stack.argument(index), 0, &mut out)?;
+    }
+    values::push_string(stack, out.as_slice())
 }
 
 #[expect(
     clippy::cast_possible_truncation,
     reason = "the memory limit bounds lengths, and floats are compared"
 )]
-fn pack(value: &Value, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
-    meter::check_buffer(out.len())?;
+fn pack(stack: &mut Stack<'_>, value: Value<'_>, depth: usize, out: &mut ByteBuf) -> Result<()> {
+    meter::check_buffer(out.as_slice().len())?;
     meter::spend(VALUE_WORK)?;
+    // Writing to a `ByteBuf` cannot fail, so these patterns are irrefutable.
     match value {
-        Value::Boolean(value) => encode::write_bool(out, *value).into_lua_err(),
-        Value::Integer(integer) => encode::write_sint(out, *integer).map(drop).into_lua_err(),
-        Value::Number(number) if f64::from(*number as f32) == *number => {
-            encode::write_f32(out, *number as f32).into_lua_err()
+        Value::Boolean(value) => {
+            let Ok(()) = encode::write_bool(out, value);
         }
-        Value::Number(number) => encode::write_f64(out, *number).into_lua_err(),
-        Value::String(text) => {
-            let bytes = text.as_bytes();
-            meter::check_buffer(out.len() + bytes.len())?;
-            encode::write_str_len(out, bytes.len() as u32).into_lua_err()?;
-            meter::spend(bytes.len()).map(|()| out.extend_from_slice(&bytes))
+        Value::Integer(integer) => {
+            let Ok(_) = encode::write_sint(out, integer);
+        }
+        Value::Number(number) if f64::from(number as f32) == number => {
+            let Ok(()) = encode::write_f32(out, number as f32);
+        }
+        Value::Number(number) => {
+            let Ok(()) = encode::write_f64(out, number);
+        }
+        Value::String(bytes) => {
+            meter::check_buffer(out.as_slice().len() + bytes.len())?;
+            meter::spend(bytes.len())?;
+            let Ok(_) = encode::write_str_len(out, bytes.len() as u32);
+            out.as_mut_vec().extend_from_slice(bytes);
         }
         Value::Table(table) if depth < PACK_DEPTH_MAX => {
-            let (count, highest) = values::shape(table)?;
+            let (count, highest) = values::shape(stack, table)?;
             if highest == Some(count) {
-                encode::write_array_len(out, count as u32).into_lua_err()?;
-                return table.sequence_values().try_for_each(|each| pack(&each?, depth + 1, out));
+                let Ok(_) = encode::write_array_len(out, count as u32);
+                return (1..=count).try_for_each(|index| {
+                    stack.with_element(table, index, |stack, it| pack(stack, it, depth + 1, out))
+                });
             }
-            encode::write_map_len(out, count as u32).into_lua_err()?;
-            table.for_each(|key, value| {
-                [key, value].iter().try_for_each(|it| pack(it, depth + 1, out))
-            })
+            let Ok(_) = encode::write_map_len(out, count as u32);
+            stack.for_each(table, |stack, key, value| {
+                pack(stack, key, depth + 1, out)?;
+                pack(stack, value, depth + 1, out)
+            })?;
         }
-        _ => encode::write_nil(out).into_lua_err(),
+        _ => {
+            let Ok(()) = encode::write_nil(out);
+        }
     }
+    Ok(())
 }
 
-/// Returns the offset of the next value, or -1 at the end, and then up to `limit` values. As in Redis, a call without a limit and an
-/// offset returns only the values, all of them.
-fn unpack_limit(
-    lua: &Lua,
-    (data, limit, offset): (LuaString, f64, Option<f64>),
-) -> mlua::Result<Variadic<Value>> {
-    let [Ok(limit), Ok(offset)] =
-        [limit, offset.unwrap_or_default()].map(|it| usize::try_from(Integer::Position.of(it)))
-    else {
-        return Err(failure::message(
-            lua,
-            "Invalid request to unpack with a negative offset or limit.",
-        ));
+/// Returns the offset of the next value, or -1 at the end, and then as many values as the limit allows. The parameters say which arguments
+/// have the limit, which is otherwise 1, and the offset. As in Redis, a call whose limit and offset are 0 returns only the values, all of them.
+fn unpack_part(
+    stack: &mut Stack<'_>,
+    limit_index: Option<usize>,
+    offset_index: usize,
+) -> Result<()> {
+    let data = values::string_argument(stack, 0)?;
+    let limit =
+        limit_index.map_or(Ok(1.0), |index| values::number_argument(stack, index, "f64"))?;
+    let offset = match stack.argument(offset_index) {
+        Value::Nil => 0.0,
+        _ => values::number_argument(stack, offset_index, "f64")?,
     };
-    let data = data.as_bytes();
-    let rest = data.get(offset..);
+    let [Ok(limit), Ok(offset)] =
+        [limit, offset].map(|it| usize::try_from(Integer::Position.of(it)))
+    else {
+        return Err(Failure::message("Invalid request to unpack with a negative offset or limit."));
+    };
     let rest =
-        rest.ok_or_else(|| failure::message(lua, "Start offset greater than input length."))?;
-    let mut unpacker = Unpacker { lua, rest };
+        data.get(offset..).ok_or(Failure::message("Start offset greater than input length."))?;
+    let mut unpacker = Unpacker { rest };
     if (limit, offset) == (0, 0) {
-        return unpacker.several(usize::MAX);
+        return unpacker.several(stack, usize::MAX);
     }
-    let (mut all, left) = (unpacker.several(limit)?, unpacker.rest.len());
-    all.insert(0, Value::Number(if left == 0 { -1.0 } else { (data.len() - left) as f64 }));
-    Ok(all)
+    unpacker.several(stack, limit)?;
+    let left = unpacker.rest.len();
+    stack.push_number(if left == 0 { -1.0 } else { (data.len() - left) as f64 })?;
+    stack.move_to_front();
+    Ok(())
 }
 
+/// Pushes the values that it reads.
 struct Unpacker<'a> {
-    lua: &'a Lua,
     rest: &'a [u8],
 }
 
 impl<'a> Unpacker<'a> {
-    fn several(&mut self, limit: usize) -> mlua::Result<Variadic<Value>> {
-        let mut all = Variadic::new();
-        while all.len() < limit && !self.rest.is_empty() {
-            if all.len() == RESULTS_MAX {
+    fn several(&mut self, stack: &mut Stack<'_>, limit: usize) -> Result<()> {
+        let mut count = 0;
+        while count < limit && !self.rest.is_empty() {
+            if count == RESULTS_MAX {
                 return Err(meter::exceeded(&format!(
                     "limit of {RESULTS_MAX} results of one cmsgpack.unpack (cmsgpack.unpack_limit reads them in parts)"
                 )));
             }
-            meter::check_buffer(2 * all.len() * size_of::<Value>())?;
-            all.push(self.value(0)?);
+            self.value(stack, 0)?;
+            count += 1;
         }
-        Ok(all)
+        Ok(())
     }
 
-    fn value(&mut self, depth: usize) -> mlua::Result<Value> {
+    fn value(&mut self, stack: &mut Stack<'_>, depth: usize) -> Result<()> {
         meter::spend(VALUE_WORK)?;
         if depth > UNPACK_DEPTH_MAX {
-            return Err(failure::message(self.lua, "Too many nested data structures in input."));
+            return Err(Failure::message("Too many nested data structures in input."));
         }
         let marker = Marker::from_u8(self.take(1)?[0]);
         let len: usize = match marker {
@@ -131,29 +158,31 @@ impl<'a> Unpacker<'a> {
             Marker::Str32 | Marker::Bin32 | Marker::Array32 | Marker::Map32 => {
                 self.take(4)?.get_u32() as usize
             }
-            _ => return self.scalar(marker),
+            _ => return self.scalar(stack, marker),
         };
         if len > self.rest.len() {
-            return Err(self.truncated());
+            return Err(TRUNCATED);
         }
         match marker {
             Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => {
-                values::list(self.lua, (0..len).map(|_| self.value(depth + 1)))
+                values::push_list(stack, 0..len, |stack, _| self.value(stack, depth + 1))
             }
-            Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => values::map(
-                self.lua,
-                (0..len).map(|_| Ok((self.value(depth + 1)?, self.value(depth + 1)?))),
-            ),
-            _ => values::string(self.lua, self.take(len)?),
+            Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => {
+                values::push_map(stack, 0..len, |stack, _| {
+                    self.value(stack, depth + 1)?;
+                    self.value(stack, depth + 1)
+                })
+            }
+            _ => values::push_string(stack, self.take(len)?),
         }
     }
 
-    fn scalar(&mut self, marker: Marker) -> mlua::Result<Value> {
+    fn scalar(&mut self, stack: &mut Stack<'_>, marker: Marker) -> Result<()> {
         // The lowest two bits of an integer's marker give its size.
         let size = 1 << (marker.to_u8() & 3);
-        Ok(Value::Number(match marker {
-            Marker::Null => return Ok(Value::Nil),
-            Marker::True | Marker::False => return Ok(Value::Boolean(marker == Marker::True)),
+        let number = match marker {
+            Marker::Null => return stack.push_nil(),
+            Marker::True | Marker::False => return stack.push_boolean(marker == Marker::True),
             Marker::FixPos(number) => number.into(),
             Marker::FixNeg(number) => number.into(),
             Marker::U8 | Marker::U16 | Marker::U32 | Marker::U64 => {
@@ -164,15 +193,12 @@ impl<'a> Unpacker<'a> {
             }
             Marker::F32 => self.take(4)?.get_f32().into(),
             Marker::F64 => self.take(8)?.get_f64(),
-            _ => return Err(failure::message(self.lua, "Bad data format in input.")),
-        }))
+            _ => return Err(Failure::message("Bad data format in input.")),
+        };
+        stack.push_number(number)
     }
 
-    fn take(&mut self, len: usize) -> mlua::Result<&'a [u8]> {
-        self.rest.split_off(..len).ok_or_else(|| self.truncated())
-    }
-
-    fn truncated(&self) -> mlua::Error {
-        failure::message(self.lua, "Missing bytes in input.")
+    fn take(&mut self, len: usize) -> Result<&'a [u8]> {
+        self.rest.split_off(..len).ok_or(TRUNCATED)
     }
 }

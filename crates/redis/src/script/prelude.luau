@@ -1,9 +1,9 @@
--- Completes the globals of scripts, makes them read-only, and returns the function that launches a script.
+-- Completes the globals of scripts, and makes them read-only.
 -- This file sees Luau's own globals, which no script can reach.
 
 type Callable = (...any) -> ...any
 
-local globals: any, caught: (any) -> any, uncaught: (any) -> any = ...
+local globals: any, caught: (any) -> any = ...
 
 globals._VERSION, globals.pairs, globals.ipairs = "Lua 5.1", pairs, ipairs
 globals.math.huge, globals.math.pi, globals.math.mod = math.huge, math.pi, globals.math.fmod
@@ -126,13 +126,4 @@ for _, value in pairs(globals) do
     if type(value) == "table" and not table.isfrozen(value) then
         table.freeze(value)
     end
-end
-
-return function(script: Callable): any
-    local succeeded: boolean, result: any = xpcall(script, uncaught)
-    if not succeeded and type(result) ~= "table" then
-        -- The handler itself had no memory.
-        caught("not enough memory")
-    end
-    return result
 end

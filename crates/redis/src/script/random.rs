@@ -1,15 +1,14 @@
 //! `math.random` and `math.randomseed`. The generator is `rand48` of POSIX, as in Redis, so a seed gives the same numbers in both.
 
-use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
-
-use mlua::{Lua, Table, Variadic};
-
-use super::failure;
+use super::context::Context;
+use super::failure::{Failure, Result};
+use super::hooks::native::Native;
+use super::hooks::stack::Stack;
 use super::meter;
 use super::numbers::Integer;
-use super::values::VALUE_WORK;
+use super::values::{self, NO_NUMBER, VALUE_WORK};
+
+pub(super) const FUNCTIONS: &[(&str, Native)] = &[("random", random), ("randomseed", seed)];
 
 const MULTIPLIER: u64 = 0x5_DEEC_E66D;
 const INCREMENT: u64 = 0xB;
@@ -17,46 +16,31 @@ const INCREMENT: u64 = 0xB;
 const SEED_TAIL: u64 = 0x330E;
 const STATE_MASK: u64 = (1 << 48) - 1;
 
-/// The state of a sandbox's generator. Clones share it.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Generator(Arc<AtomicU64>);
-
-impl Generator {
-    /// Adds the two functions to the table `math`.
-    pub(super) fn install(lua: &Lua, math: &Table) -> mlua::Result<Self> {
-        let this = Self::default();
-        let (drawing, seeding) = (this.clone(), this.clone());
-        let random = move |lua: &Lua, bounds: Variadic<f64>| drawing.draw(lua, &bounds);
-        let randomseed = move |_: &Lua, seed: f64| {
-            seeding.restart(u64::from(Integer::Wrapped.of(seed).cast_unsigned()) << 16 | SEED_TAIL);
-            meter::spend(VALUE_WORK)
-        };
-        math.raw_set("random", lua.create_function(random)?)?;
-        math.raw_set("randomseed", lua.create_function(randomseed)?)?;
-        Ok(this)
+fn random(stack: &mut Stack<'_>, context: &mut Context<'_, '_>) -> Result<()> {
+    let count = stack.argument_count();
+    meter::spend(VALUE_WORK * (1 + count))?;
+    let (mut lowest, mut highest) = (1, 1);
+    for index in 0..count {
+        let refuse = || Failure::Text(values::mismatch(stack.argument(index), "f64", NO_NUMBER));
+        let bound = stack.argument_as_number(index).ok_or_else(refuse)?;
+        (lowest, highest) = (highest, Integer::Wrapped.of(bound));
     }
-
-    /// Sets all bits of the state.
-    pub(super) fn restart(&self, state: u64) {
-        self.0.store(state & STATE_MASK, Relaxed);
-    }
-
-    fn draw(&self, lua: &Lua, bounds: &[f64]) -> mlua::Result<f64> {
-        meter::spend(VALUE_WORK * (1 + bounds.len()))?;
-        self.restart(self.0.load(Relaxed).wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT));
-        let end = u64::from(i32::MAX.cast_unsigned());
-        let fraction = ((self.0.load(Relaxed) >> 17) % end) as f64 / end as f64;
-        let (lowest, highest) = match *bounds {
-            [] => return Ok(fraction),
-            [highest] => (1.0, highest),
-            [lowest, highest] => (lowest, highest),
-            _ => return Err(failure::message(lua, "wrong number of arguments")),
-        };
-        let [lowest, highest] = [lowest, highest].map(|it| f64::from(Integer::Wrapped.of(it)));
-        if lowest > highest {
-            let text = format!("bad argument #{} to 'random' (interval is empty)", bounds.len());
-            return Err(failure::message(lua, &text));
+    context.random = context.random.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT) & STATE_MASK;
+    let end = u64::from(i32::MAX.cast_unsigned());
+    let fraction = ((context.random >> 17) % end) as f64 / end as f64;
+    let [lowest, highest] = [lowest, highest].map(f64::from);
+    match count {
+        0 => stack.push_number(fraction),
+        3.. => Err(Failure::message("wrong number of arguments")),
+        _ if lowest > highest => {
+            Err(Failure::message(format!("bad argument #{count} to 'random' (interval is empty)")))
         }
-        Ok((fraction * (highest - lowest + 1.0)).floor() + lowest)
+        _ => stack.push_number((fraction * (highest - lowest + 1.0)).floor() + lowest),
     }
+}
+
+fn seed(stack: &mut Stack<'_>, context: &mut Context<'_, '_>) -> Result<()> {
+    let seed = Integer::Wrapped.of(values::number_argument(stack, 0, "f64")?);
+    context.random = u64::from(seed.cast_unsigned()) << 16 | SEED_TAIL;
+    meter::spend(VALUE_WORK)
 }

@@ -1,19 +1,19 @@
-//! Compiles and runs a script for a database. The sandbox and its libraries know no database, so a [`Leader`](crate::Leader) can own them.
+//! Compiles and runs a script for a database.
 
-use std::cell::RefCell;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mlua::{Function, Value, Variadic};
 
+use super::context::Context;
+use super::hooks::native;
+use super::hooks::stack::Value;
 use super::interpreter::{Interpreter, Script};
-use super::sandbox::{Sandbox, replace};
 use super::source::{self, Digest};
-use super::{calls, failure, json, meter, survey, values};
+use super::{globals, meter, replies, survey, values};
 use crate::db::Db;
 use crate::error::{Error, Result};
 use crate::program_limits::WORK_MAX;
-use crate::reply::{Protocol, Reply, dispose_reply};
+use crate::reply::{Protocol, Reply};
 
 /// The cache is emptied when its scripts have this much text. Each script counts at least 1 KiB.
 const CACHE_BYTES_MAX: usize = 2 << 20;
@@ -33,7 +33,7 @@ pub(super) struct Inputs<'a> {
 }
 
 /// Compiles a script, and adds it to the cache.
-pub(super) fn compile(db: &mut Db<'_>, digest: Digest, text: &[u8]) -> Result<Script> {
+pub(super) fn compile(db: &mut Db<'_>, digest: Digest, text: &[u8]) -> Result<Arc<Script>> {
     let (flags, code) = source::parse(text)?;
     meter::measure(db, |db| {
         meter::spend(COMPILE_WORK * code.len())?;
@@ -44,19 +44,19 @@ pub(super) fn compile(db: &mut Db<'_>, digest: Digest, text: &[u8]) -> Result<Sc
         } else if cost.bytes > meter::memory_bytes() as u64 {
             return Err(meter::out_of_memory().into());
         }
-        let (host, this) = (db.leader.script_host, &mut db.leader.interpreter);
+        let this = &mut db.leader.interpreter;
         if this.bytes >= CACHE_BYTES_MAX || this.sandbox.as_ref().is_some_and(|it| !it.shrink()) {
             *this = Interpreter::default();
         }
         let sandbox = match &this.sandbox {
             Some(sandbox) => Arc::clone(sandbox),
-            None => Arc::clone(this.sandbox.insert(Arc::new(Sandbox::new(host)?))),
+            None => Arc::clone(this.sandbox.insert(Arc::new(globals::new_sandbox()?))),
         };
         meter::advance(0, cost.work);
         meter::spend(0)?;
-        let script = Script { function: sandbox.compile(code)?, flags, sandbox };
+        let script = Arc::new(Script { function: sandbox.compile(code)?, flags, sandbox });
         this.bytes += code.len().max(1024);
-        this.scripts.insert(digest, script.clone());
+        this.scripts.insert(digest, Arc::clone(&script));
         Ok(script)
     })
 }
@@ -79,11 +79,11 @@ impl Script {
         db.begin_script();
         db.running.script_protocol = Some(Protocol::Resp2);
         let reply = meter::measure(db, |db| {
-            let reply = self.sandbox.run(db, &self.function, inputs, may_write);
+            let reply = self.call(db, inputs, may_write);
             if !self.sandbox.shrink() {
                 db.leader.interpreter = Interpreter::default();
             }
-            Ok(reply?)
+            reply
         });
         db.running.script_protocol = None;
         if self.flags.allows_oom && is_first_writer {
@@ -91,47 +91,25 @@ impl Script {
         }
         reply
     }
-}
 
-impl Sandbox {
-    fn run(
-        &self,
-        db: &mut Db<'_>,
-        script: &Function,
-        Inputs { keys, arguments }: Inputs<'_>,
-        may_write: bool,
-    ) -> mlua::Result<Reply> {
+    fn call(&self, db: &mut Db<'_>, inputs: Inputs<'_>, may_write: bool) -> Result<Reply> {
+        const GLOBALS: usize = 0;
+        const SCRIPT: usize = 1;
+        const ERROR_HANDLER: usize = 2;
+        let sandbox = &*self.sandbox;
         meter::spend(RUN_WORK)?;
-        self.limit_memory()?;
-        let lua = &self.lua;
-        for (name, words) in [("KEYS", keys), ("ARGV", arguments)] {
-            let list = values::list(lua, words.iter().map(|word| values::string(lua, word)))?;
-            replace(&self.globals, name, list)?;
-        }
-        json::reset(lua);
-        self.generator.restart(db.random().next());
-        let db = &RefCell::new(db);
-        let result: Value = lua.scope(|scope| {
-            for (name, raises) in [("call", true), ("pcall", false)] {
-                let call = scope.create_function(move |lua, arguments: Variadic<Value>| {
-                    let db = &mut db.borrow_mut();
-                    match calls::call(db, &arguments, may_write)? {
-                        Reply::Error(text) if raises => Err(failure::reply(text)),
-                        reply => {
-                            let value = values::from_reply(lua, &reply, db.protocol());
-                            dispose_reply(reply);
-                            db.release_all();
-                            value
-                        }
-                    }
-                })?;
-                replace(&self.redis, name, Value::Function(call))?;
+        sandbox.limit_memory()?;
+        let arguments = (&sandbox.globals, &self.function, &sandbox.error_handler);
+        native::enter(&sandbox.lua, arguments, |stack| {
+            let Value::Table(globals) = stack.argument(GLOBALS) else {
+                unreachable!("the globals are a table")
+            };
+            for words in [inputs.keys, inputs.arguments] {
+                values::push_list(stack, words, |stack, word| values::push_string(stack, word))?;
             }
-            let setresp = scope
-                .create_function(|_, version| calls::set_protocol(&mut db.borrow_mut(), version))?;
-            replace(&self.redis, "setresp", Value::Function(setresp))?;
-            self.launch.call(script)
-        })?;
-        values::to_reply(&result, db.borrow().protocol())
+            stack.replace_fields(globals, [c"KEYS", c"ARGV"])?;
+            let result = stack.call(SCRIPT, ERROR_HANDLER, &mut Context::new(db, may_write))?;
+            replies::of(stack, result, db.protocol())
+        })
     }
 }

@@ -1,59 +1,61 @@
 //! `cjson.decode`.
 
-use mlua::{Lua, Value};
-
+use crate::script::context::Context;
+use crate::script::failure::{Failure, Result};
+use crate::script::hooks::stack::Stack;
+use crate::script::meter;
 use crate::script::values::{self, VALUE_WORK};
-use crate::script::{failure, meter};
 
-pub(super) fn decode(lua: &Lua, text: &[u8]) -> mlua::Result<Value> {
+pub(super) fn decode(stack: &mut Stack<'_>, context: &mut Context<'_, '_>) -> Result<()> {
+    let text = values::string_argument(stack, 0)?;
     meter::spend(4 * text.len())?;
-    let depth_max = super::settings(lua).decode_depth_max;
-    let mut decoder = Decoder { lua, rest: text, len: text.len(), depth_max };
-    let value = decoder.value(0)?;
-    if decoder.rest.trim_ascii().is_empty() { Ok(value) } else { Err(decoder.expected("the end")) }
+    let depth_max = context.json.decode_depth_max;
+    let mut decoder = Decoder { rest: &text, len: text.len(), depth_max };
+    decoder.value(stack, 0)?;
+    if decoder.rest.trim_ascii().is_empty() { Ok(()) } else { Err(decoder.expected("the end")) }
 }
 
+/// Pushes the values that it reads.
 struct Decoder<'a> {
-    lua: &'a Lua,
     rest: &'a [u8],
     len: usize,
     depth_max: usize,
 }
 
 impl Decoder<'_> {
-    fn value(&mut self, depth: usize) -> mlua::Result<Value> {
+    fn value(&mut self, stack: &mut Stack<'_>, depth: usize) -> Result<()> {
         meter::spend(VALUE_WORK)?;
         if self.take(b'"') {
-            return self.string();
+            return self.string(stack);
         }
         for [open, close] in [*b"[]", *b"{}"] {
             if self.take(open) {
-                return self.table(close, depth + 1);
+                return self.table(stack, close, depth + 1);
             }
         }
         let is_part =
             |byte: &&u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'-' | b'.');
         let (word, rest) = self.rest.split_at(self.rest.iter().take_while(is_part).count());
-        let value = match word {
-            b"null" => Value::NULL,
-            b"true" | b"false" => Value::Boolean(word == b"true"),
+        match word {
+            b"null" => stack.push_null()?,
+            b"true" | b"false" => stack.push_boolean(word == b"true")?,
             _ => {
                 let number = str::from_utf8(word).ok().and_then(|word| word.parse().ok());
-                Value::Number(number.ok_or_else(|| self.expected("value"))?)
+                stack.push_number(number.ok_or_else(|| self.expected("value"))?)?;
             }
-        };
+        }
         self.rest = rest;
-        Ok(value)
+        Ok(())
     }
 
-    fn table(&mut self, close: u8, depth: usize) -> mlua::Result<Value> {
+    fn table(&mut self, stack: &mut Stack<'_>, close: u8, depth: usize) -> Result<()> {
         if depth > self.depth_max {
             let at = self.len - self.rest.len();
             let text = format!("Found too many nested data structures ({depth}) at character {at}");
-            return Err(failure::message(self.lua, &text));
+            return Err(Failure::message(text));
         }
-        meter::follow_memory(self.lua)?;
-        let (table, mut count) = (self.lua.create_table()?, 0);
+        stack.push_table(0, 0)?;
+        let mut count = 0;
         while !self.take(close) {
             if count > 0 {
                 self.expect(
@@ -62,28 +64,31 @@ impl Decoder<'_> {
                 )?;
             }
             count += 1;
-            let mut key = Value::Integer(count);
             if close == b'}' {
                 self.expect(b'"', "object key string")?;
-                key = self.string()?;
+                self.string(stack)?;
                 self.expect(b':', "colon")?;
             }
-            table.raw_set(key, self.value(depth)?)?;
+            self.value(stack, depth)?;
+            if close == b'}' { stack.set_entry() } else { stack.set_element(count) }?;
         }
-        Ok(Value::Table(table))
+        Ok(())
     }
 
     /// Reads what follows an opening quote.
-    fn string(&mut self) -> mlua::Result<Value> {
+    fn string(&mut self, stack: &mut Stack<'_>) -> Result<()> {
         let mut text = Vec::new();
         loop {
             let end = memchr::memchr2(b'"', b'\\', self.rest);
             let end = end.ok_or_else(|| self.expected("the end of the string"))?;
-            text.extend_from_slice(&self.rest[..end]);
-            let is_complete = self.rest[end] == b'"';
+            let (part, is_complete) = (&self.rest[..end], self.rest[end] == b'"');
             self.rest = &self.rest[end + 1..];
+            if is_complete && text.is_empty() {
+                return values::push_string(stack, part);
+            }
+            text.extend_from_slice(part);
             if is_complete {
-                return values::string(self.lua, &text);
+                return values::push_string(stack, &text);
             }
             meter::spend(VALUE_WORK / 8)?;
             let character = self.escape().ok_or_else(|| self.expected("escape code"))?;
@@ -115,13 +120,13 @@ impl Decoder<'_> {
         self.rest.strip_prefix(&[byte]).map(|rest| self.rest = rest).is_some()
     }
 
-    fn expect(&mut self, byte: u8, name: &str) -> mlua::Result<()> {
+    fn expect(&mut self, byte: u8, name: &str) -> Result<()> {
         if self.take(byte) { Ok(()) } else { Err(self.expected(name)) }
     }
 
-    fn expected(&self, name: &str) -> mlua::Error {
+    fn expected(&self, name: &str) -> Failure {
         let found = if self.rest.is_empty() { "T_END" } else { "invalid token" };
         let at = self.len - self.rest.len() + 1;
-        failure::message(self.lua, &format!("Expected {name} but found {found} at character {at}"))
+        Failure::message(format!("Expected {name} but found {found} at character {at}"))
     }
 }

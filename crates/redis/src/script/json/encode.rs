@@ -1,49 +1,51 @@
 //! `cjson.encode`.
 
-use mlua::{Lua, Table, Value};
-
-use super::settings::Settings;
+use crate::script::context::{Context, JsonSettings};
+use crate::script::failure::{Failure, Result};
+use crate::script::hooks::stack::{Stack, Table, Value};
+use crate::script::meter;
 use crate::script::numbers::with_digits;
 use crate::script::values::{self, VALUE_WORK};
-use crate::script::{failure, meter};
 
-pub(super) fn encode(lua: &Lua, value: &Value) -> mlua::Result<Vec<u8>> {
-    let mut encoder = Encoder { lua, settings: super::settings(lua), out: Vec::new() };
-    encoder.value(value, 0).map(|()| encoder.out)
+/// Most texts fit into this buffer, which then never grows.
+const FIRST_BYTES: usize = 256;
+
+pub(super) fn encode(stack: &mut Stack<'_>, context: &mut Context<'_, '_>) -> Result<()> {
+    let mut encoder = Encoder { settings: context.json, out: Vec::with_capacity(FIRST_BYTES) };
+    encoder.value(stack, stack.argument(0), 0)?;
+    values::push_string(stack, &encoder.out)
 }
 
-struct Encoder<'a> {
-    lua: &'a Lua,
-    settings: Settings,
+struct Encoder {
+    settings: JsonSettings,
     out: Vec<u8>,
 }
 
-impl Encoder<'_> {
-    fn value(&mut self, value: &Value, depth: usize) -> mlua::Result<()> {
-        match (value, values::number(value)) {
+impl Encoder {
+    fn value(&mut self, stack: &mut Stack<'_>, value: Value<'_>, depth: usize) -> Result<()> {
+        match (value, value.as_number()) {
             (_, Some(number)) if number.is_finite() || self.settings.encodes_invalid_numbers => {
                 self.put(&with_digits(number, self.settings.digits))
             }
-            (_, Some(_)) => Err(self.refuse(value, "must not be NaN or Inf")),
-            (Value::Nil | Value::LightUserData(_), _) => self.put("null"),
-            (Value::Boolean(value), _) => self.put(if *value { "true" } else { "false" }),
-            (Value::String(text), _) => self.string(&text.as_bytes()),
-            (Value::Table(table), _) => self.table(table, depth + 1),
-            _ => Err(self.refuse(value, "type not supported")),
+            (_, Some(_)) => Err(refuse(value, "must not be NaN or Inf")),
+            (Value::Nil | Value::Null, _) => self.put("null"),
+            (Value::Boolean(value), _) => self.put(if value { "true" } else { "false" }),
+            (Value::String(text), _) => self.string(text),
+            (Value::Table(table), _) => self.table(stack, table, depth + 1),
+            _ => Err(refuse(value, "type not supported")),
         }
     }
 
-    fn table(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
+    fn table(&mut self, stack: &mut Stack<'_>, table: Table<'_>, depth: usize) -> Result<()> {
         if depth > self.settings.encode_depth_max {
-            let text = format!("Cannot serialise, excessive nesting ({depth})");
-            return Err(failure::message(self.lua, &text));
+            return Err(Failure::message(format!("Cannot serialise, excessive nesting ({depth})")));
         }
-        match values::shape(table)? {
+        match values::shape(stack, table)? {
             (0, _) => self.put("{}"),
             (count, Some(len)) if len <= (2 * count).max(10) => {
                 for index in 1..=len {
                     self.put(if index == 1 { "[" } else { "," })?;
-                    self.value(&table.raw_get(index)?, depth)?;
+                    stack.with_element(table, index, |stack, it| self.value(stack, it, depth))?;
                 }
                 self.put("]")
             }
@@ -51,32 +53,32 @@ impl Encoder<'_> {
             (_, Some(len))
                 if !self.settings.converts_sparse_arrays && i32::try_from(len).is_ok() =>
             {
-                Err(self.refuse(&Value::Table(table.clone()), "excessively sparse array"))
+                Err(refuse(Value::Table(table), "excessively sparse array"))
             }
-            _ => self.object(table, depth),
+            _ => self.object(stack, table, depth),
         }
     }
 
-    fn object(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
+    fn object(&mut self, stack: &mut Stack<'_>, table: Table<'_>, depth: usize) -> Result<()> {
         let mut separator = "{";
-        table.for_each(|key: Value, value: Value| {
+        stack.for_each(table, |stack, key, value| {
             self.put(std::mem::replace(&mut separator, ","))?;
-            match (&key, values::number(&key)) {
-                (Value::String(text), _) => self.string(&text.as_bytes())?,
-                (_, Some(_)) => {
+            match key {
+                Value::String(text) => self.string(text)?,
+                Value::Integer(_) | Value::Number(_) => {
                     self.out.push(b'"');
-                    self.value(&key, depth)?;
+                    self.value(stack, key, depth)?;
                     self.out.push(b'"');
                 }
-                _ => return Err(self.refuse(&key, "table key must be a number or string")),
+                _ => return Err(refuse(key, "table key must be a number or string")),
             }
             self.out.push(b':');
-            self.value(&value, depth)
+            self.value(stack, value, depth)
         })?;
         self.put("}")
     }
 
-    fn string(&mut self, bytes: &[u8]) -> mlua::Result<()> {
+    fn string(&mut self, bytes: &[u8]) -> Result<()> {
         self.out.push(b'"');
         for chunk in bytes.chunks(4096) {
             meter::spend(3 * chunk.len())?;
@@ -93,13 +95,13 @@ impl Encoder<'_> {
         self.put("\"")
     }
 
-    fn put(&mut self, text: &str) -> mlua::Result<()> {
+    fn put(&mut self, text: &str) -> Result<()> {
         self.out.extend_from_slice(text.as_bytes());
         meter::check_buffer(self.out.len())?;
         meter::spend(VALUE_WORK)
     }
+}
 
-    fn refuse(&self, value: &Value, reason: &str) -> mlua::Error {
-        failure::message(self.lua, &format!("Cannot serialise {}: {reason}", value.type_name()))
-    }
+fn refuse(value: Value<'_>, reason: &str) -> Failure {
+    Failure::message(format!("Cannot serialise {}: {reason}", value.type_name()))
 }

@@ -1,49 +1,49 @@
-//! The settings of `cjson`, which a script can change.
+//! The functions of `cjson` that change its settings for the rest of a run.
 
-use mlua::{Lua, Value};
+use crate::script::context::JSON_DEPTH_MAX;
+use crate::script::failure::{Failure, Result};
+use crate::script::hooks::native::Native;
+use crate::script::hooks::stack::{Stack, Value};
 
-const DEPTH_MAX: usize = 1000;
-
-/// What a script has configured. It lasts for one run.
-#[derive(Clone, Copy)]
-pub(super) struct Settings {
-    pub(super) encode_depth_max: usize,
-    pub(super) decode_depth_max: usize,
-    pub(super) digits: usize,
-    pub(super) encodes_invalid_numbers: bool,
-    /// Whether an array with many holes becomes an object instead of an error.
-    pub(super) converts_sparse_arrays: bool,
-}
-
-pub(super) type Setter = fn(&mut Settings, &Value) -> Option<()>;
-
-pub(super) const SETTERS: [(&str, Setter); 6] = [
-    ("encode_max_depth", |all, it| up_to(it, DEPTH_MAX).map(|it| all.encode_depth_max = it)),
-    ("decode_max_depth", |all, it| up_to(it, DEPTH_MAX).map(|it| all.decode_depth_max = it)),
-    ("encode_number_precision", |all, it| up_to(it, 14).map(|it| all.digits = it)),
-    ("encode_invalid_numbers", |all, it| {
-        it.as_boolean().map(|it| all.encodes_invalid_numbers = it)
+pub(in crate::script) const SETTERS: &[(&str, Native)] = &[
+    ("encode_max_depth", |stack, context| {
+        let depth = setting(stack, "encode_max_depth", |it| up_to(it, JSON_DEPTH_MAX));
+        depth.map(|it| context.json.encode_depth_max = it)
     }),
-    ("encode_sparse_array", |all, it| it.as_boolean().map(|it| all.converts_sparse_arrays = it)),
+    ("decode_max_depth", |stack, context| {
+        let depth = setting(stack, "decode_max_depth", |it| up_to(it, JSON_DEPTH_MAX));
+        depth.map(|it| context.json.decode_depth_max = it)
+    }),
+    ("encode_number_precision", |stack, context| {
+        let digits = setting(stack, "encode_number_precision", |it| up_to(it, 14));
+        digits.map(|it| context.json.digits = it)
+    }),
+    ("encode_invalid_numbers", |stack, context| {
+        let is_on = setting(stack, "encode_invalid_numbers", Value::as_boolean);
+        is_on.map(|it| context.json.encodes_invalid_numbers = it)
+    }),
+    ("encode_sparse_array", |stack, context| {
+        let is_on = setting(stack, "encode_sparse_array", Value::as_boolean);
+        is_on.map(|it| context.json.converts_sparse_arrays = it)
+    }),
     // This hint about memory does not change any result.
-    ("encode_keep_buffer", |_, it| it.as_boolean().map(drop)),
+    ("encode_keep_buffer", |stack, _| {
+        setting(stack, "encode_keep_buffer", Value::as_boolean).map(drop)
+    }),
 ];
 
-/// Forgets the settings of the previous run.
-pub(in crate::script) fn reset(lua: &Lua) {
-    lua.remove_app_data::<Settings>();
+/// Parses the only argument of a setter, and pushes that argument as the setter's result.
+fn setting<'a, T>(
+    stack: &mut Stack<'a>,
+    name: &str,
+    parse: fn(Value<'a>) -> Option<T>,
+) -> Result<T> {
+    let value = parse(stack.argument(0)).filter(|_| matches!(stack.argument(1), Value::Nil));
+    let refuse = || Failure::message(format!("cjson.{name} does not support these arguments"));
+    let value = value.ok_or_else(refuse)?;
+    stack.push_argument(0).map(|()| value)
 }
 
-pub(super) fn settings(lua: &Lua) -> Settings {
-    lua.app_data_ref::<Settings>().as_deref().copied().unwrap_or(Settings {
-        encode_depth_max: DEPTH_MAX,
-        decode_depth_max: DEPTH_MAX,
-        digits: 14,
-        encodes_invalid_numbers: false,
-        converts_sparse_arrays: false,
-    })
-}
-
-fn up_to(value: &Value, limit: usize) -> Option<usize> {
+fn up_to(value: Value<'_>, limit: usize) -> Option<usize> {
     value.as_usize().filter(|number| (1..=limit).contains(number))
 }

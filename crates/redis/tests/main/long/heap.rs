@@ -7,9 +7,9 @@ use std::cell::Cell;
 
 thread_local! {
     /// How often the thread has allocated or freed memory.
-    pub(super) static CALLS: Cell<u64> = const { Cell::new(0) };
+    pub(crate) static CALLS: Cell<u64> = const { Cell::new(0) };
     /// The bytes that the thread has allocated, less the bytes that it has freed.
-    pub(super) static BYTES: Cell<isize> = const { Cell::new(0) };
+    pub(crate) static BYTES: Cell<isize> = const { Cell::new(0) };
 }
 
 struct Counting;

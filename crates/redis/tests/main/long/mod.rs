@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-mod heap;
+pub(crate) mod heap;
 #[cfg(feature = "lua")]
 mod scripts;
 mod sizes;

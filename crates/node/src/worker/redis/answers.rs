@@ -35,7 +35,7 @@ impl Answers<'_> {
     /// Answers a request. `stages` are those of its round.
     pub(super) fn answer_redis(
         &mut self,
-        waiting: Waiting,
+        waiting: Box<Waiting>,
         result: RequestResult,
         stages: Option<Stages>,
     ) {

@@ -8,10 +8,10 @@ use crate::worker::admission::Limit;
 
 /// What the worker has to handle after the programs have run.
 pub(super) enum Event {
-    Finished(Waiting, RequestResult),
-    Refused(Waiting, Limit),
+    Finished(Box<Waiting>, RequestResult),
+    Refused(Box<Waiting>, Limit),
     /// A node has no room for this growth.
-    LacksRoom(Waiting, u64),
+    LacksRoom(Box<Waiting>, u64),
     /// A node has no room for this growth of the long program of this database.
     ProgramLacksRoom(u32, u64),
     /// The long program of this database has to fail.

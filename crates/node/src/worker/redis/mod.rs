@@ -102,7 +102,7 @@ impl Worker {
         rounds.due = true;
         rounds.queued.add(waiting.bytes);
         rounds.by_database.entry(waiting.request.database).or_default().add(waiting.bytes);
-        rounds.queues.entry(group).or_default().push(waiting, pause);
+        rounds.queues.entry(group).or_default().push(Box::new(waiting), pause);
         None
     }
 

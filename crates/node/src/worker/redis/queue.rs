@@ -41,7 +41,7 @@ pub(super) enum Pause {
     Round,
 }
 
-/// A request, and what its earlier runs have shown.
+/// A request, and what its earlier runs have shown. It is boxed while it waits, because it passes through several lists.
 pub(super) struct Waiting {
     pub(super) request: Arc<RedisRequest>,
     pub(super) waiter: Waiter,
@@ -107,10 +107,10 @@ impl Waiting {
 
 #[derive(Default)]
 pub(super) struct Queue {
-    pub(super) reads: VecDeque<Waiting>,
+    pub(super) reads: VecDeque<Box<Waiting>>,
     /// The requests for the next round.
-    pub(super) writes: VecDeque<Waiting>,
-    paused: Vec<(Pause, Waiting)>,
+    pub(super) writes: VecDeque<Box<Waiting>>,
+    paused: Vec<(Pause, Box<Waiting>)>,
     /// Whether the sweeper waits for a round, or abandoned answers do.
     pub(super) sweeps: bool,
     /// No program runs before this time.
@@ -125,7 +125,7 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    pub(super) fn push(&mut self, mut waiting: Waiting, pause: Option<Pause>) {
+    pub(super) fn push(&mut self, mut waiting: Box<Waiting>, pause: Option<Pause>) {
         // A read that has met a lock needs the turn of a round, because new locks are held back only for rounds.
         waiting.has_met_lock |= pause == Some(Pause::Lock);
         waiting.has_met_lock &= pause != Some(Pause::Program);
@@ -152,23 +152,24 @@ impl Queue {
     }
 
     /// Ends pauses, and removes the requests whose time has passed.
-    pub(super) fn handle_tick(&mut self, now: Monotonic) -> Vec<Waiting> {
+    pub(super) fn handle_tick(&mut self, now: Monotonic) -> Vec<Box<Waiting>> {
         let is_late = |waiting: &Waiting| waiting.is_late(now);
-        let goes_on = |(pause, waiting): &mut (Pause, Waiting)| {
+        let goes_on = |(pause, waiting): &mut (Pause, Box<Waiting>)| {
             matches!(pause, Pause::Fetches(_)) && !is_late(waiting)
         };
         let fetching = Vec::from_iter(self.paused.extract_if(.., goes_on));
-        if self.paused.is_empty() && !self.reads.iter().chain(&self.writes).any(is_late) {
+        if self.paused.is_empty() && !self.reads.iter().chain(&self.writes).any(|it| is_late(it)) {
             self.paused = fetching;
             return Vec::new();
         }
-        let (late, others): (Vec<_>, Vec<_>) = self.take_all().into_iter().partition(is_late);
+        let (late, others): (Vec<_>, Vec<_>) =
+            self.take_all().into_iter().partition(|it| is_late(it));
         others.into_iter().for_each(|waiting| self.push(waiting, None));
         self.paused = fetching;
         late
     }
 
-    pub(super) fn take_all(&mut self) -> Vec<Waiting> {
+    pub(super) fn take_all(&mut self) -> Vec<Box<Waiting>> {
         let paused = self.paused.drain(..).map(|(_, waiting)| waiting);
         paused.chain(self.reads.drain(..)).chain(self.writes.drain(..)).collect()
     }

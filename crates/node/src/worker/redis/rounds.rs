@@ -33,7 +33,7 @@ const LOCKED_SHARE: usize = 16;
 /// A round that is in the log.
 pub(super) struct Proposed {
     pub(super) group: GroupId,
-    pub(super) requests: Vec<(Waiting, RedisAnswer)>,
+    pub(super) requests: Vec<(Box<Waiting>, RedisAnswer)>,
     /// The keys for which blocked commands may have to be woken.
     pub(super) keys: Vec<Bytes>,
 }
@@ -225,7 +225,7 @@ impl Rounds {
         replicas: &Replicas,
         disk: &DiskAdmission,
         is_flushing: bool,
-    ) -> Vec<Waiting> {
+    ) -> Vec<Box<Waiting>> {
         self.exemptions.replies.handle_tick(now, is_flushing);
         let late =
             Vec::from_iter(self.queues.values_mut().flat_map(|queue| queue.handle_tick(now)));

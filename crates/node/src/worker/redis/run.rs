@@ -179,14 +179,14 @@ impl<'a> Runner<'a> {
     /// Runs the first requests of a queue as one series if that is possible, and returns their answers.
     pub(super) fn run_together(
         &mut self,
-        queue: &mut VecDeque<Waiting>,
+        queue: &mut VecDeque<Box<Waiting>>,
         room: &mut Room<'_>,
     ) -> Vec<RedisAnswer> {
         // A request that has run before has met an obstacle, or has been part of a series that failed.
         let new = queue.iter().take_while(|waiting| waiting.ran.is_none());
         let count = requests_in_series(new.map(|waiting| &*waiting.request));
         let mut requests = Vec::<Arc<RedisRequest>>::with_capacity(count);
-        for Waiting { request, since, .. } in queue.range(..count) {
+        for Waiting { request, since, .. } in queue.range(..count).map(Box::as_ref) {
             if requests.iter().any(|earlier| earlier.session == request.session)
                 || self.long.owners(self.replica, request.database).next().is_some()
                 || self.recall(request, false).is_some()

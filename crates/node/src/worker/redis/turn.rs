@@ -271,7 +271,7 @@ impl Turn<'_> {
         }
     }
 
-    fn propose(&mut self, round: &Round, requests: Vec<(Waiting, RedisAnswer)>) {
+    fn propose(&mut self, round: &Round, requests: Vec<(Box<Waiting>, RedisAnswer)>) {
         let (group, now) = (self.group, self.now);
         let stats = &mut *self.stats;
         (stats.rounds, stats.requests) = (stats.rounds + 1, stats.requests + requests.len() as u64);

@@ -109,13 +109,13 @@ pub(super) struct Client {
 impl Client {
     pub(super) fn close(&self) {
         self.must_close.set(true);
-        self.signals.wake.notify_one();
+        self.signals.wake.raise();
     }
 
     /// Waits for [`Self::close`]. Only the connection's own task may call this.
     pub(super) async fn until_closed(&self) {
         while !self.must_close.get() {
-            self.signals.wake.notified().await;
+            self.signals.wake.wait().await;
         }
     }
 }

@@ -1,16 +1,15 @@
 //! Passes the requests of Redis connections to the leader of their database, and records them.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ringfort_api::{Observation, OperationKind, RedisDetails, RedisRecorder, Serving};
 use ringfort_listener::clock;
-use ringfort_node::KeyRequest;
 use ringfort_redis::command;
 use ringfort_request::redis::{RedisAnswer, RedisRequest, RedisWait, RedisWoken, keys};
-use ringfort_request::{Context, Follow, Principal, Refusal, ShardRequest, Stages, Trace};
+use ringfort_request::{Context, Follow, Principal, Refusal, RequestResult, ShardRequest, Trace};
 use ringfort_types::random::Random;
 use ringfort_types::{Monotonic, ShardId};
 
@@ -31,8 +30,6 @@ pub(super) struct AttemptTimes {
 pub(super) struct Leaders<S, B> {
     shell: Rc<S>,
     backend: B,
-    /// Of the request that has just returned.
-    stages: Cell<Stages>,
     recorder: RedisRecorder,
     /// The shard of each database.
     shards: Vec<ShardId>,
@@ -45,7 +42,6 @@ impl<S: Shards, B: Serving> Leaders<S, B> {
         Self {
             shell: Rc::clone(shell),
             backend,
-            stages: Cell::default(),
             recorder: RedisRecorder::new(&shell.info().diagnostics, seed),
             shards: (0..keys::DATABASES).map(shard_of).collect(),
             random: RefCell::new(Random::new(seed).fork(1)),
@@ -57,28 +53,30 @@ impl<S: Shards, B: Serving> Leaders<S, B> {
         self.random.borrow_mut().next()
     }
 
-    /// Makes one attempt of a request.
+    /// Makes one attempt of a request. Also returns the time at which the attempt has ended.
     pub(super) async fn send(
         &self,
         login: &Login,
-        request: Arc<RedisRequest>,
+        request: &Arc<RedisRequest>,
         AttemptTimes { arrived, deadline }: AttemptTimes,
-    ) -> Result<RedisAnswer, Refusal> {
+    ) -> (Result<RedisAnswer, Refusal>, Monotonic) {
         let context =
             Context { arrived, deadline, principal: login.principal(), trace: Trace::default() };
-        let result = self.execute(&context, Arc::clone(&request)).await;
-        let (refusal, elapsed) = (result.as_ref().err(), clock::now().since(arrived));
+        let shard = self.shards[request.database as usize];
+        let (addressed, expected) = Arc::clone(request).to_shard(shard);
+        let (result, stages) = self.shell.send(&context, addressed.into()).await;
+        let (result, now) = (expected.answer(self.explained(shard, result)), clock::now());
+        let (refusal, elapsed) = (result.as_ref().err(), now.since(arrived));
         let observation = Observation {
             kind: OperationKind::Redis,
             status: refusal.map_or(200, |refusal| refusal.code.status()),
             outcome: refusal.and_then(|refusal| refusal.outcome),
             elapsed,
         };
-        let details = || details(&request, login, self.shards[request.database as usize]);
-        let stages = self.stages.take();
+        let details = || details(request, login, shard);
         self.recorder.record(&self.backend, (arrived, elapsed), stages, refusal, details);
         self.backend.observe(observation);
-        result
+        (result, now)
     }
 
     /// Lets the read of a blocking command wait at the leader. A wait is not recorded, so it never counts as a slow request.
@@ -90,7 +88,8 @@ impl<S: Shards, B: Serving> Leaders<S, B> {
         let shard = self.shards[read.database as usize];
         let (follow, expected) = read.to_shard(shard);
         let context = context(login.principal(), wait + REQUEST_TIME);
-        expected.answer(self.on_shard(shard, &context, Follow { wait, ..follow }.into()).await)
+        let (result, _) = self.shell.send(&context, Follow { wait, ..follow }.into()).await;
+        expected.answer(self.explained(shard, result))
     }
 
     /// Makes a shard forget an answer.
@@ -105,27 +104,14 @@ impl<S: Shards, B: Serving> Leaders<S, B> {
         &self,
         request: Arc<RedisRequest>,
     ) -> Result<RedisAnswer, Refusal> {
-        self.execute(&context(own_principal(), REQUEST_TIME), request).await
-    }
-
-    async fn execute(
-        &self,
-        context: &Context,
-        request: Arc<RedisRequest>,
-    ) -> Result<RedisAnswer, Refusal> {
         let shard = self.shards[request.database as usize];
-        let ((shard, request), expected) = request.to_shard(shard);
-        expected.answer(self.on_shard(shard, context, KeyRequest::Redis(shard, request)).await)
+        let (addressed, expected) = request.to_shard(shard);
+        let context = context(own_principal(), REQUEST_TIME);
+        let (result, _) = self.shell.send(&context, addressed.into()).await;
+        expected.answer(self.explained(shard, result))
     }
 
-    async fn on_shard(
-        &self,
-        shard: ShardId,
-        context: &Context,
-        request: KeyRequest,
-    ) -> ringfort_request::RequestResult {
-        let (result, stages) = self.shell.send(context, request).await;
-        self.stages.set(stages);
+    fn explained(&self, shard: ShardId, result: RequestResult) -> RequestResult {
         result.map_err(|refusal| self.shell.explained(Some(shard), refusal))
     }
 }

@@ -127,7 +127,7 @@ impl<S: CommandHandles + Shards, B: Serving> Service<S, B> {
             let (authenticator, now) = (self.shell.authenticator(), clock::now());
             for client in self.shell.clients().open.borrow().values() {
                 if client.login.is_outdated(authenticator, now) {
-                    client.signals.wake.notify_one();
+                    client.signals.wake.raise();
                 }
             }
         }

@@ -31,6 +31,7 @@ mod outbox;
 pub(crate) mod pubsub;
 pub(crate) mod scripts;
 mod session;
+mod signal;
 mod slow_log;
 mod socket;
 pub(crate) mod state;

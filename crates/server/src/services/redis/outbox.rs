@@ -26,11 +26,11 @@ pub(super) async fn run(
 ) -> io::Result<()> {
     let (login, authenticator) = (&client.login, shell.authenticator());
     loop {
-        client.signals.mail.notified().await;
+        client.signals.mail.wait().await;
         let mut writer = writer.lock().await;
         while client.has_mailbox.get() {
             if login.is_authenticated() && !login.is_current(authenticator, clock::now()) {
-                client.signals.wake.notify_one();
+                client.signals.wake.raise();
                 sleep(LOGIN_PAUSE).await;
             } else if let Some(piece) = next_piece(shell, client) {
                 writer.write_all(&piece).await?;

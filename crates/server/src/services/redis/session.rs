@@ -1,10 +1,12 @@
 //! The loop of one connection: it polls the connection, sends the output, and does what the connection asks for.
 
 use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use ringfort_api::Serving;
@@ -40,11 +42,14 @@ impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
     /// Serves the client until the connection is to be closed.
     pub(super) async fn run(&self, socket: &mut Socket) -> io::Result<()> {
         let writer = Rc::clone(&socket.writer);
-        let result = tokio::select! {
-            biased;
-            served = self.serve(socket) => served,
-            sent = outbox::run(self.shell, self.client, writer) => sent,
-        };
+        let mut serving = pin!(self.serve(socket));
+        let mut sending = pin!(outbox::run(self.shell, self.client, writer));
+        // Only these two futures change whether the connection has a mailbox.
+        let result = poll_fn(|context| match serving.as_mut().poll(context) {
+            Poll::Pending if self.client.has_mailbox.get() => sending.as_mut().poll(context),
+            served => served,
+        })
+        .await;
         if self.client.has_mailbox.get() {
             self.shell.redis().broker.subscribers().leave(self.client.id);
         }
@@ -165,7 +170,7 @@ impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
     ) -> Duration {
         socket.count(connection.bytes());
         let login = &self.client.login;
-        let mut result = self.leaders.send(login, Arc::clone(&request), times).await;
+        let (mut result, mut now) = self.leaders.send(login, &request, times).await;
         let bytes = result.as_ref().map_or(0, |answer| answer.replies.len());
         // The size of a reply is not known in advance. So a read is repeated when there is memory for its reply.
         if !request.is_write() && !socket.may_keep(bytes) {
@@ -177,8 +182,9 @@ impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
             if socket.may_keep(bytes) {
                 socket.count(connection.bytes() + bytes);
                 let again = AttemptTimes { arrived: clock::now(), ..times };
-                result = Box::pin(self.leaders.send(login, Arc::clone(&request), again)).await;
+                (result, _) = Box::pin(self.leaders.send(login, &request, again)).await;
             }
+            now = clock::now();
         }
         if let Ok(answer) = &result {
             let own = self.client.description.borrow();
@@ -187,7 +193,6 @@ impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
         }
         // The connection reuses the programs if it has their only reference.
         drop(request);
-        let now = clock::now();
         connection.handle_answer(now, &mut self.sessions.borrow_mut(), result);
         now.since(times.arrived)
     }
@@ -252,7 +257,7 @@ impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
             self.shell.redis().broker.subscribers().unsubscribe_all(self.client.id);
             outbox::post(self.shell, self.client, connection.output())?;
             self.refresh_outdated_login(connection).await?;
-            self.client.signals.mail.notify_one();
+            self.client.signals.mail.raise();
             sleep(MEMORY_PAUSE).await;
         }
         Ok(())
@@ -263,7 +268,7 @@ impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
         tokio::select! {
             biased;
             read = socket.read(connection) => return read,
-            () = self.client.signals.wake.notified() => {}
+            () = self.client.signals.wake.wait() => {}
         }
         self.refresh_outdated_login(connection).await
     }

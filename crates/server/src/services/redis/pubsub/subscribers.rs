@@ -12,6 +12,8 @@ use ringfort_redis::{Error, Result, connection, glob};
 use ringfort_request::redis::keys;
 use tokio::sync::Notify;
 
+use crate::services::redis::signal::Signal;
+
 use super::Kind;
 use super::held::Name;
 use super::mailbox::{Content, Letter, Mailbox, Origin, Total};
@@ -29,9 +31,9 @@ static DROPPED: LogThrottle = LogThrottle::new();
 #[derive(Default)]
 pub(crate) struct Signals {
     /// The connection may have to close, or to check its credentials.
-    pub(crate) wake: Notify,
+    pub(crate) wake: Signal,
     /// The connection's mailbox is not empty.
-    pub(crate) mail: Notify,
+    pub(crate) mail: Signal,
 }
 
 #[derive(Default)]
@@ -48,7 +50,7 @@ impl Subscriber {
     fn post(&mut self, content: &Arc<Content>, pattern: Option<Bytes>, total: &mut Total) {
         let (content, protocol) = (Arc::clone(content), self.client.protocol);
         self.mailbox.push(Letter { content, pattern, protocol }, total);
-        self.signals.mail.notify_one();
+        self.signals.mail.raise();
     }
 }
 
@@ -246,7 +248,7 @@ impl Subscribers {
 
     fn release(&mut self, id: u64, round: u64) {
         let Some(own) = self.all.get_mut(&id) else { return };
-        own.signals.mail.notify_one();
+        own.signals.mail.raise();
         let changed = own.mailbox.release(round, &mut self.queued);
         changed.iter().for_each(|name| self.finish_change(id, name));
     }
@@ -410,7 +412,7 @@ impl Subscribers {
         if let Some(suppressed) = DROPPED.due(Instant::now()) {
             tracing::warn!(suppressed, id, "the connection of a Redis subscriber is closed: {why}");
         }
-        self.all.entry(id).and_modify(|one| one.signals.wake.notify_one());
+        self.all.entry(id).and_modify(|one| one.signals.wake.raise());
         self.dropped += 1;
         self.leave(id);
     }

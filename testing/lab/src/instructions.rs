@@ -30,9 +30,20 @@ const CASES: [(&str, &str, u64, u64); 5] = [
     ("http", "get", 64, 40_000),
     ("http", "range", 64, 5000),
 ];
-/// The tests of `valkey-benchmark`, each with the length of its pipelines.
-const REDIS_CASES: [(&str, u64); 5] =
-    [("set", 1), ("incr", 16), ("lpush", 16), ("hset", 16), ("zadd", 16)];
+/// The words of commands for `valkey-benchmark`, each with the length of its pipelines. A read follows the write of its keys.
+const REDIS_CASES: [(&[&str], u64); 9] = [
+    (&["SET", "key:__rand_int__", "xxx"], 1),
+    (&["GET", "key:__rand_int__"], 16),
+    (&["EVALSHA", SCRIPT_DIGEST, "1", "key:__rand_int__"], 16),
+    (&["INCR", "counter:__rand_int__"], 16),
+    (&["LPUSH", "list", "xxx"], 16),
+    (&["HSET", "hash", "element:__rand_int__", "xxx"], 16),
+    (&["ZADD", "scores", "__rand_int__", "element:__rand_int__"], 16),
+    (&["ZSCORE", "scores", "element:__rand_int__"], 16),
+    (&["ZRANGE", "scores", "0", "99", "WITHSCORES"], 1),
+];
+const SCRIPT: &str = "return redis.call('GET', KEYS[1])";
+const SCRIPT_DIGEST: &str = "d3c21d0c2b9ca22f82737626a27bcaf5d288f99f";
 const REDIS_COMMANDS: u64 = 16_000;
 
 /// What all threads have executed outside the kernel.
@@ -95,11 +106,12 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
         Counts::read(&text).map(|counts| counts.print(&name, operations))
     };
     if options.redis {
-        return REDIS_CASES.into_iter().try_for_each(|(test, pipeline)| {
+        redis_load(port, &["SCRIPT", "LOAD", SCRIPT], 16)?;
+        return REDIS_CASES.into_iter().try_for_each(|(words, pipeline)| {
             // The first run creates most keys and members.
-            redis_load(port, test, 16)?;
-            measure(format!("`{test}`, pipelines of {pipeline}"), REDIS_COMMANDS, &|| {
-                redis_load(port, test, pipeline)
+            redis_load(port, words, 16)?;
+            measure(format!("`{}`, pipelines of {pipeline}", words[0]), REDIS_COMMANDS, &|| {
+                redis_load(port, words, pipeline)
             })
         });
     }
@@ -121,10 +133,10 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn redis_load(port: u16, test: &str, pipeline: u64) -> anyhow::Result<()> {
+fn redis_load(port: u16, words: &[&str], pipeline: u64) -> anyhow::Result<()> {
     require("valkey-benchmark")?;
-    let flags = format!("-p {port} -t {test} -P {pipeline} -r {KEYS} -n {REDIS_COMMANDS}");
-    let output = Command::new("valkey-benchmark").args(flags.split(' ')).output()?;
+    let flags = format!("-p {port} -P {pipeline} -r {KEYS} -n {REDIS_COMMANDS}");
+    let output = Command::new("valkey-benchmark").args(flags.split(' ')).args(words).output()?;
     ensure!(
         output.status.success(),
         "valkey-benchmark failed: {}",

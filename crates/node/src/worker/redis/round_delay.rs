@@ -91,3 +91,68 @@ impl RoundDelay {
         self.skips_left = self.skips_left.saturating_sub(1);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SYNC: Duration = Duration::from_millis(1);
+
+    /// A shard whose rounds each take the same time in the log.
+    #[derive(Default)]
+    struct Shard {
+        delay: RoundDelay,
+        now: Monotonic,
+    }
+
+    impl Shard {
+        /// Runs a round while further requests are `queued`, and returns the delay of the next round.
+        fn round(&mut self, took: Duration, requests: usize, queued: usize) -> Option<Duration> {
+            self.delay.handle_proposed(self.now, requests);
+            self.now = self.now + took;
+            self.delay.poll(self.now, queued, || false).map(|until| until.since(self.now))
+        }
+
+        fn waits_with(&mut self, after: Duration, waiting: usize) -> bool {
+            self.now = self.now + after;
+            self.delay.poll(self.now, waiting, || false).is_some()
+        }
+    }
+
+    #[test]
+    fn a_round_waits_for_nine_tenths_of_the_writers_but_at_most_half_a_sync() {
+        let mut shard = Shard::default();
+        assert_eq!(shard.round(SYNC, 25, 25), Some(SYNC / 2));
+        assert!(shard.waits_with(SYNC / 4, 44));
+        assert!(!shard.waits_with(Duration::ZERO, 45));
+        assert_eq!(shard.round(SYNC, 45, 5), Some(SYNC / 2));
+        assert!(!shard.waits_with(SYNC / 2, 30));
+    }
+
+    #[test]
+    fn few_requests_a_fast_disk_and_a_full_round_cause_no_delay() {
+        assert_eq!(Shard::default().round(SYNC, FEW_REQUESTS, 100), None);
+        assert_eq!(Shard::default().round(DELAY_MIN, 25, 25), None);
+        let mut shard = Shard::default();
+        assert!(shard.round(SYNC, 25, 25).is_some());
+        assert_eq!(shard.delay.poll(shard.now, 26, || true), None);
+    }
+
+    #[test]
+    fn a_stall_does_not_cause_a_long_delay() {
+        assert_eq!(Shard::default().round(10_000 * SYNC, 25, 25), Some(DELAY_MAX));
+    }
+
+    #[test]
+    fn clients_at_a_fixed_rate_are_rarely_delayed() {
+        // In each sync, 20 requests arrive.
+        let (mut shard, mut requests, mut delays) = (Shard::default(), 20, 0);
+        for _ in 0..1000 {
+            let delay = shard.round(SYNC, requests, 20);
+            requests = if delay.is_some() { 30 } else { 20 };
+            delays += usize::from(delay.is_some());
+            assert!(!shard.waits_with(delay.unwrap_or_default(), requests));
+        }
+        assert!(delays < 30, "{delays}");
+    }
+}

@@ -1,7 +1,7 @@
 //! The log thread. Submissions that arrive during a sync wait in its inbox, and form the next batch.
 //!
 //! With a fast disk and few cores, waking this thread and finding a core for it take longer than the sync. A worker that has nothing else
-//! to do may then borrow the [`LogWriter`], and sync its own submission (`docs/rfd/0057-the-path-of-a-redis-command.md`).
+//! to do may then borrow the [`LogWriter`], and sync its own submission (`docs/rfd/0058-the-path-of-a-redis-command.md`).
 //!
 //! # Invariants
 //! - Only the thread that has taken the writer out of its slot writes the log.

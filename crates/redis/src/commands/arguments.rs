@@ -1,12 +1,15 @@
 //! Arguments that the commands of several types have in common. The errors have the texts of Redis.
 
-use std::ops::Range;
+use std::ops::{Deref, Range};
 
 use bytes::Bytes;
 
 use crate::db::Db;
 use crate::error::{Error, Result};
 use crate::number::{integer, parse_float, parse_integer};
+
+/// No option has this many bytes.
+const OPTION_BYTES_MAX: usize = 24;
 
 /// A first and a last index. A negative index counts from the end.
 #[derive(Clone, Copy, Debug)]
@@ -80,7 +83,22 @@ pub(super) fn checked_timeout(db: &Db<'_>, ms: i64) -> Result<u64> {
 }
 
 /// An option in lower case. A long word is cut, and is then still longer than every option.
-pub(super) fn lowered(word: &[u8]) -> Vec<u8> {
-    const OPTION_BYTES_MAX: usize = 24;
-    word[..word.len().min(OPTION_BYTES_MAX)].to_ascii_lowercase()
+pub(super) fn lowered(word: &[u8]) -> impl Deref<Target = [u8]> + use<> {
+    let (mut bytes, len) = ([0; OPTION_BYTES_MAX], word.len().min(OPTION_BYTES_MAX));
+    bytes[..len].copy_from_slice(&word[..len]);
+    bytes.make_ascii_lowercase();
+    Lowered { bytes, len }
+}
+
+struct Lowered {
+    bytes: [u8; OPTION_BYTES_MAX],
+    len: usize,
+}
+
+impl Deref for Lowered {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.bytes[..self.len]
+    }
 }

@@ -23,7 +23,9 @@ pub(super) fn memory(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     match (&lowered(&arguments[0])[..], &arguments[1..]) {
         (b"usage", []) => return Err(Error::arity("memory|usage")),
         (b"usage", [_]) => {}
-        (b"usage", [_, option, samples]) if lowered(option) == b"samples" => _ = integer(samples)?,
+        (b"usage", [_, option, samples]) if option.eq_ignore_ascii_case(b"samples") => {
+            _ = integer(samples)?;
+        }
         (b"usage", _) => return Err(Error::SYNTAX),
         _ => return Err(unsupported(&arguments[0], "MEMORY USAGE")),
     }

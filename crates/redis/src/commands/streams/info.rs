@@ -7,7 +7,6 @@ use super::lag::Extent;
 use super::layout::Stream;
 use super::management::named_group;
 use crate::command::Subcommand;
-use crate::commands::arguments::lowered;
 use crate::commands::positions::End;
 use crate::commands::subcommands::{dispatch, misused};
 use crate::db::Db;
@@ -165,8 +164,10 @@ fn map(fields: Vec<Field>) -> Reply {
 fn parse_full(arguments: &[Bytes]) -> Result<u64> {
     const COUNT_DEFAULT: u64 = 10;
     match &arguments[2..] {
-        [full] if lowered(full) == b"full" => Ok(COUNT_DEFAULT),
-        [full, name, count] if lowered(full) == b"full" && lowered(name) == b"count" => {
+        [full] if full.eq_ignore_ascii_case(b"full") => Ok(COUNT_DEFAULT),
+        [full, name, count]
+            if full.eq_ignore_ascii_case(b"full") && name.eq_ignore_ascii_case(b"count") =>
+        {
             let count = u64::try_from(integer(count)?).unwrap_or(COUNT_DEFAULT);
             Ok(if count == 0 { u64::MAX } else { count })
         }

@@ -9,7 +9,6 @@ use super::groups::{ALL_IDS, Group, Holder, Pending, len};
 use super::id::Id;
 use super::layout::Stream;
 use super::reads::parse_count;
-use crate::commands::arguments::lowered;
 use crate::commands::positions::End;
 use crate::db::Db;
 use crate::error::{Error, Result};
@@ -77,7 +76,9 @@ impl<'a> Search<'a> {
     fn parse(words: &'a [Bytes]) -> Result<Self> {
         let (idle_ms_min, words) = match words {
             _ if !(3..=6).contains(&words.len()) => return Err(Error::SYNTAX),
-            [option, ms, rest @ ..] if lowered(option) == b"idle" => (parse_count(ms)?, rest),
+            [option, ms, rest @ ..] if option.eq_ignore_ascii_case(b"idle") => {
+                (parse_count(ms)?, rest)
+            }
             _ => (0, words),
         };
         let [first, last, count, rest @ ..] = words else { return Err(Error::SYNTAX) };

@@ -76,35 +76,31 @@ impl Reply {
     }
 
     /// About the length of the encoding. Strings may share their memory, so a small reply can have a huge encoding.
+    #[inline]
     #[must_use]
     pub fn bytes(&self) -> usize {
         8 + match self {
             Self::Status(text) | Self::Error(text) => text.len(),
             Self::Bulk(value) | Self::Verbatim(value) | Self::BigNumber(value) => value.len(),
             Self::Array(all) | Self::Set(all) | Self::Push(all) | Self::Several(all) => {
-                paced(all).map(Self::bytes).sum()
+                bytes_of_elements(all)
             }
-            Self::Map(all) | Self::Pairs(all) => {
-                paced(all).map(|(first, second)| first.bytes() + second.bytes()).sum()
-            }
+            Self::Map(all) | Self::Pairs(all) => bytes_of_pairs(all),
             Self::Integer(_) | Self::Double(_) => 16,
             Self::Null | Self::NullArray | Self::Boolean(_) => 0,
         }
     }
 
     /// Appends the encoding.
+    #[inline]
     pub fn encode(&self, protocol: Protocol, out: &mut Vec<u8>) {
         self.encode_head(protocol, out);
         match self {
             Self::Array(all) | Self::Set(all) | Self::Push(all) | Self::Several(all) => {
-                all.iter().for_each(|each| each.encode(protocol, out));
+                encode_elements(all, protocol, out);
             }
             Self::Map(all) | Self::Pairs(all) => {
-                for (first, second) in all {
-                    out.extend_from_slice(self.pair_head(protocol));
-                    first.encode(protocol, out);
-                    second.encode(protocol, out);
-                }
+                encode_pairs(all, self.pair_head(protocol), protocol, out);
             }
             _ => {}
         }
@@ -152,6 +148,7 @@ impl Reply {
             Self::Pairs(all) if is_resp3 => put_length(out, b'*', all.len()),
             Self::Map(all) | Self::Pairs(all) => put_length(out, b'*', 2 * all.len()),
             Self::Several(_) => {}
+            Self::Status(text) if text == "OK" => out.extend_from_slice(b"+OK\r\n"),
             Self::Status(text) => put_line(out, b'+', text.as_bytes()),
             Self::Error(text) => put_line(out, b'-', text.as_bytes()),
             Self::Integer(number) => put_number(out, b':', *number < 0, number.unsigned_abs()),
@@ -190,6 +187,31 @@ impl From<Error> for Reply {
     }
 }
 
+// The recursion over aggregates is in these functions, so that the methods can be inlined for all other replies.
+#[inline(never)]
+fn bytes_of_elements(all: &[Reply]) -> usize {
+    paced(all).map(Reply::bytes).sum()
+}
+
+#[inline(never)]
+fn bytes_of_pairs(all: &[(Reply, Reply)]) -> usize {
+    paced(all).map(|(first, second)| first.bytes() + second.bytes()).sum()
+}
+
+#[inline(never)]
+fn encode_elements(all: &[Reply], protocol: Protocol, out: &mut Vec<u8>) {
+    all.iter().for_each(|each| each.encode(protocol, out));
+}
+
+#[inline(never)]
+fn encode_pairs(all: &[(Reply, Reply)], head: &[u8], protocol: Protocol, out: &mut Vec<u8>) {
+    for (first, second) in all {
+        out.extend_from_slice(head);
+        first.encode(protocol, out);
+        second.encode(protocol, out);
+    }
+}
+
 /// A line break within the text would end the reply, and the rest would be taken for the next reply.
 fn put_line(out: &mut Vec<u8>, kind: u8, text: &[u8]) {
     out.push(kind);
@@ -209,20 +231,24 @@ pub(crate) fn put_length(out: &mut Vec<u8>, kind: u8, len: usize) {
     put_number(out, kind, false, len as u64);
 }
 
-pub(crate) fn put_number(out: &mut Vec<u8>, kind: u8, is_negative: bool, mut number: u64) {
+#[inline]
+pub(crate) fn put_number(out: &mut Vec<u8>, kind: u8, is_negative: bool, number: u64) {
+    // Most lengths have one or two digits, and a copy of a constant size needs no call.
+    match (is_negative, u8::try_from(number)) {
+        (false, Ok(ones @ 0..10)) => out.extend_from_slice(&[kind, b'0' + ones, b'\r', b'\n']),
+        (false, Ok(small @ 10..100)) => {
+            out.extend_from_slice(&[kind, b'0' + small / 10, b'0' + small % 10, b'\r', b'\n']);
+        }
+        _ => put_long_number(out, kind, is_negative, number),
+    }
+}
+
+fn put_long_number(out: &mut Vec<u8>, kind: u8, is_negative: bool, number: u64) {
     out.push(kind);
     if is_negative {
         out.push(b'-');
     }
-    let start = out.len();
-    loop {
-        out.push(b'0' + (number % 10) as u8);
-        number /= 10;
-        if number == 0 {
-            break;
-        }
-    }
-    out[start..].reverse();
+    out.extend_from_slice(number.format_into(&mut NumBuffer::new()).as_bytes());
     out.extend_from_slice(b"\r\n");
 }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-pub use crate::commands::{UNSUPPORTED, all, find, first_key, resolve};
+pub use crate::commands::{COUNT, UNSUPPORTED, all, find, first_key, resolve};
 use crate::db::Db;
 use crate::error::Result;
 use crate::number::parse_integer;
@@ -89,26 +89,37 @@ pub struct Command {
     pub movable_keys: Option<MovableKeys>,
     /// If there are any, [`resolve`] also checks the subcommand of a call.
     pub(crate) subcommands: &'static [Subcommand],
-    flags: u8,
+    flags: u16,
+    /// The table of all commands sets this field.
+    pub(crate) index: u16,
 }
 
 impl Command {
     /// The command may change something.
-    pub const WRITES: u8 = 1;
+    pub const WRITES: u16 = 1;
     /// The command removes or moves data. A full node runs a program whose first write is such a command.
-    pub const REMOVES: u8 = 1 << 1;
+    pub const REMOVES: u16 = 1 << 1;
     /// The command may wait for an element.
-    pub const BLOCKS: u8 = 1 << 2;
+    pub const BLOCKS: u16 = 1 << 2;
     /// The command runs a script.
-    pub const IS_SCRIPT: u8 = 1 << 3;
+    pub const IS_SCRIPT: u16 = 1 << 3;
     /// Scripts cannot call the command.
-    pub const NOT_IN_SCRIPTS: u8 = 1 << 4;
+    pub const NOT_IN_SCRIPTS: u16 = 1 << 4;
     /// `MULTI` blocks cannot contain the command.
-    pub const NOT_IN_BLOCKS: u8 = 1 << 5;
+    pub const NOT_IN_BLOCKS: u16 = 1 << 5;
     /// The command needs no `AUTH`.
-    pub const IS_PUBLIC: u8 = 1 << 6;
+    pub const IS_PUBLIC: u16 = 1 << 6;
     /// The command may write, but it looks its key up like a command that only reads.
-    pub const LOOKS_UP: u8 = 1 << 7;
+    pub const LOOKS_UP: u16 = 1 << 7;
+    /// The connection may answer the command itself, or has to prepare it. Every [local](Self::local) command has this flag.
+    pub(crate) const IS_INTERCEPTED: u16 = 1 << 8;
+    /// The command publishes a message, so its connection counts the receivers.
+    pub(crate) const PUBLISHES: u16 = 1 << 9;
+    /// The command can be part of a [series](crate::series). It has one key, always ends by saving its collection, and never removes
+    /// that key.
+    pub(crate) const JOINS_SERIES: u16 = 1 << 10;
+    /// The command must not work in steps, as a leader of version 0.4.0 would let it.
+    pub(crate) const IS_WHOLE: u16 = 1 << 11;
 
     /// A command that only reads, and whose first argument is its key.
     #[must_use]
@@ -121,6 +132,7 @@ impl Command {
             movable_keys: None,
             subcommands: &[],
             flags: 0,
+            index: 0,
         }
     }
 
@@ -146,12 +158,13 @@ impl Command {
             keys: (0, 0, 0),
             movable_keys: None,
             subcommands: &[],
-            flags: Self::NOT_IN_SCRIPTS,
+            flags: Self::NOT_IN_SCRIPTS | Self::IS_INTERCEPTED,
+            index: 0,
         }
     }
 
     #[must_use]
-    pub const fn with(self, flags: u8) -> Self {
+    pub const fn with(self, flags: u16) -> Self {
         Self { flags: self.flags | flags, ..self }
     }
 
@@ -187,18 +200,24 @@ impl Command {
         Self { subcommands, ..self.with_keys(2, 2, 1) }
     }
 
+    /// The position of the command in [`all`], which is below [`COUNT`]. It may differ between versions.
+    #[must_use]
+    pub fn index(&self) -> usize {
+        self.index.into()
+    }
+
     #[must_use]
     pub fn has_keys(&self) -> bool {
         self.keys.0 != 0 || self.movable_keys.is_some()
     }
 
     #[must_use]
-    pub fn flags(&self) -> u8 {
+    pub fn flags(&self) -> u16 {
         self.flags
     }
 
     #[must_use]
-    pub fn has(&self, flag: u8) -> bool {
+    pub fn has(&self, flag: u16) -> bool {
         self.flags & flag != 0
     }
 
@@ -239,6 +258,7 @@ impl Command {
 
 impl Db<'_> {
     /// Runs a command whose number of words has been checked. If the command fails, its writes are undone.
+    #[inline]
     pub fn call(&mut self, command: &Command, words: &[Bytes]) -> Result<Reply> {
         let (Runner::Leader(function), [_, arguments @ ..]) = (command.runner, words) else {
             return Err(format!("ERR '{}' does not run in a database", command.name).into());

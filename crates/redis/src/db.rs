@@ -12,8 +12,8 @@ mod watch;
 use bytes::Bytes;
 use ringfort_request::redis::keys::{self, Kind};
 use ringfort_request::redis::{
-    Activity, Blocked, DatabaseSize, Ending, Events, Listing, Part, Program, RedisRequest,
-    RedisWait, Store, Stored,
+    Activity, Blocked, DatabaseSize, Ending, Events, Listing, Part, RedisRequest, RedisWait, Store,
+    Stored,
 };
 use ringfort_types::ShardTime;
 use ringfort_types::limits::TTL_MS_MAX;
@@ -37,6 +37,8 @@ const LIST_WORK: u64 = 300;
 const WRITE_WORK: u64 = 2_000;
 /// The most keys that one attempt of a program asks the disk for.
 const GUESSES_MAX: u32 = 1024;
+/// So many keys are loaded into the processor's cache together.
+pub(crate) const WARMED_NAMES_MAX: usize = 32;
 /// A longer argument is rarely a key.
 const WARMED_NAME_BYTES_MAX: usize = 256;
 
@@ -46,14 +48,14 @@ pub(crate) struct Running {
     /// Whether the command is a program by itself. Only such a command can block, or work in steps.
     pub(crate) is_alone: bool,
     pub(crate) resume_after: Option<Bytes>,
-    /// See [`Program::counts_deadlines`].
+    /// See [`ringfort_request::redis::ProgramOptions::counts_deadlines`].
     pub(crate) counts_deadlines: bool,
     pub(crate) receivers: u32,
     /// The program's reply to `TIME`, once the program has asked.
     unix_us: Option<u64>,
     /// The work that the patterns of subscribers have taken. The host bounds it.
     match_work: u64,
-    pub(crate) ending: Option<Ending>,
+    pub(crate) ending: Option<Box<Ending>>,
     /// Whether the first command that wrote something removes data.
     pub(crate) removes_first: Option<bool>,
     /// Whether any other kind of command has written something.
@@ -221,13 +223,20 @@ impl Db<'_> {
         name.len() > keys::NAME_BYTES_MAX || self.store.prefetch(&self.key)
     }
 
-    /// Lets the processor load the keys of several programs together. The first argument of a command is mostly its key.
-    pub(crate) fn warm(&mut self, programs: &[Program]) {
-        let first = programs.iter().filter_map(|it| Some(&it.calls.first()?.arguments.get(1)?[..]));
-        let mut names = Vec::from_iter(first.filter(|name| name.len() <= WARMED_NAME_BYTES_MAX));
-        names.dedup();
-        self.select(keys::NAMES, b"");
-        self.store.warm(&self.key, &names);
+    /// Lets the processor load the keys of the first [`WARMED_NAMES_MAX`] names together. For one or two keys, that would gain nothing.
+    pub(crate) fn warm<'n>(&mut self, names: impl Iterator<Item = &'n Bytes>) {
+        let (mut distinct, mut count) = ([&[][..]; WARMED_NAMES_MAX], 0_usize);
+        for name in names.take(WARMED_NAMES_MAX).filter(|it| it.len() <= WARMED_NAME_BYTES_MAX) {
+            let previous = distinct[count.saturating_sub(1)];
+            // Different names mostly differ in their last byte.
+            if name.last() != previous.last() || name != previous {
+                (distinct[count], count) = (name, count + 1);
+            }
+        }
+        if count > 2 {
+            self.select(keys::NAMES, b"");
+            self.store.warm(&self.key, &distinct[..count]);
+        }
     }
 
     /// Publishes a message when the round is applied. Returns the number of subscribers, as the caller's node has counted them. A
@@ -398,14 +407,15 @@ impl Db<'_> {
                 group: None,
             };
             let arguments = changed_words.unwrap_or_default();
-            self.running.ending = Some(Ending::Blocked(Blocked { wait, timeout_ms, arguments }));
+            self.running.ending =
+                Some(Ending::Blocked(Blocked { wait, timeout_ms, arguments }).into());
         }
     }
 
     /// Like [`Self::block`], for the entries of streams that a consumer group has not delivered.
     pub(crate) fn block_group(&mut self, names: &[Bytes], group: &Bytes, timeout_ms: u64) {
         self.block((names, Kind::Stream), timeout_ms, None);
-        if let Some(Ending::Blocked(blocked)) = &mut self.running.ending {
+        if let Some(Ending::Blocked(blocked)) = self.running.ending.as_deref_mut() {
             blocked.wait.group = Some(group.clone());
         }
     }
@@ -430,7 +440,7 @@ impl Db<'_> {
     /// Has the connection send the command again for another step. The connection adds up the steps' integers or arrays.
     pub fn continue_after(&mut self, name: Bytes) {
         self.running.ending =
-            Some(Ending::Part(Part { resume_after: Some(name), ..Part::default() }));
+            Some(Ending::Part(Part { resume_after: Some(name), ..Part::default() }).into());
     }
 }
 

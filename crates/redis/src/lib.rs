@@ -27,6 +27,7 @@ mod commands;
 pub mod connection;
 mod cursors;
 mod db;
+mod draft;
 mod error;
 pub mod flush;
 pub mod glob;

@@ -12,6 +12,8 @@ pub const INLINE_BYTES_MAX: usize = 64 << 10;
 pub const ARGUMENT_BYTES: usize = size_of::<Bytes>();
 /// The longest header of an array or a string.
 const HEADER_BYTES_MAX: usize = 32;
+/// Between commands, a parser keeps the memory for so many words.
+const KEPT_WORDS_MAX: usize = 8;
 
 /// The input breaks the protocol or a limit. The connection cannot continue, because the start of the next command is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -57,58 +59,93 @@ impl Parser {
         self.bulk.map_or(0, |len| len + 2)
     }
 
-    /// Takes the next command from the input: its name, and then its arguments. `None`: more input is needed.
+    /// Takes the next command from the input: its name, and then its arguments. `None`: more input is needed. The caller may
+    /// move the words out of their vector, which the parser uses again.
     ///
     /// # Errors
     /// The input is malformed, or the command is larger than `bytes_max`.
+    #[inline]
     pub fn next(
         &mut self,
         input: &mut BytesMut,
         bytes_max: usize,
-    ) -> Result<Option<Vec<Bytes>>, ProtocolError> {
+    ) -> Result<Option<&mut Vec<Bytes>>, ProtocolError> {
+        let mut cursor = Cursor { input, parsed: 0 };
+        if self.complete(&mut cursor, bytes_max)? {
+            return Ok(Some(&mut self.arguments));
+        }
+        cursor.input.advance(cursor.parsed);
+        Ok(None)
+    }
+
+    /// Frees the words of the last command, and the vector of a command with many words.
+    #[inline]
+    pub fn release(&mut self) {
+        if self.missing == 0 {
+            self.arguments.clear();
+            self.arguments.shrink_to(KEPT_WORDS_MAX);
+        }
+    }
+
+    /// Moves words from the input to the arguments, and returns whether the command is complete.
+    #[inline]
+    fn complete(
+        &mut self,
+        cursor: &mut Cursor<'_>,
+        bytes_max: usize,
+    ) -> Result<bool, ProtocolError> {
         while self.missing == 0 {
-            if input.first() != Some(&b'*') {
-                match inline(input)? {
-                    Some(arguments) if arguments.is_empty() => continue,
-                    arguments => return Ok(arguments),
-                }
+            self.arguments.clear();
+            match cursor.rest().first() {
+                None => return Ok(false),
+                Some(b'*') => {}
+                Some(_) => match cursor.inline()? {
+                    None => return Ok(false),
+                    Some(words) if words.is_empty() => continue,
+                    Some(words) => {
+                        self.arguments = words;
+                        return Ok(true);
+                    }
+                },
             }
-            let Some(count) = header(input, ProtocolError::ArrayLength)? else { return Ok(None) };
+            let Some(count) = cursor.header(ProtocolError::ArrayLength)? else { return Ok(false) };
             // An empty or null array is no command.
             self.missing = usize::try_from(count).unwrap_or(0);
             self.announce(self.missing.saturating_mul(ARGUMENT_BYTES), bytes_max)?;
-            self.arguments = Vec::with_capacity(self.missing.min(64));
+            self.arguments.reserve(self.missing.min(64));
         }
         while self.missing > 0 {
-            let Some(len) = self.bulk_length(input, bytes_max)? else { return Ok(None) };
-            match input.get(len..len + 2) {
-                None => return Ok(None),
-                Some(b"\r\n") => self.arguments.push(input.split_to(len).freeze()),
+            let Some(len) = self.bulk_length(cursor, bytes_max)? else { return Ok(false) };
+            match cursor.rest().get(len..len + 2) {
+                None => return Ok(false),
+                Some(b"\r\n") => self.arguments.push(cursor.word(len)),
                 Some(_) => return Err(ProtocolError::Unterminated),
             }
-            input.advance(2);
             (self.bulk, self.missing) = (None, self.missing - 1);
         }
-        Ok(Some(std::mem::take(self).arguments))
+        self.bytes = 0;
+        Ok(true)
     }
 
+    #[inline]
     fn bulk_length(
         &mut self,
-        input: &mut BytesMut,
+        cursor: &mut Cursor<'_>,
         bytes_max: usize,
     ) -> Result<Option<usize>, ProtocolError> {
-        match (self.bulk, input.first()) {
+        match (self.bulk, cursor.rest().first()) {
             (None, Some(b'$')) => {}
             (None, Some(other)) => return Err(ProtocolError::NoBulk(*other)),
             (known, _) => return Ok(known),
         }
-        let Some(len) = header(input, ProtocolError::BulkLength)? else { return Ok(None) };
+        let Some(len) = cursor.header(ProtocolError::BulkLength)? else { return Ok(None) };
         let len = usize::try_from(len).map_err(|_| ProtocolError::BulkLength)?;
         self.announce(len, bytes_max)?;
         self.bulk = Some(len);
         Ok(self.bulk)
     }
 
+    #[inline]
     fn announce(&mut self, bytes: usize, bytes_max: usize) -> Result<(), ProtocolError> {
         let total = self.bytes.checked_add(bytes).filter(|total| *total <= bytes_max);
         self.bytes = total.ok_or(ProtocolError::TooLarge(bytes_max))?;
@@ -116,37 +153,66 @@ impl Parser {
     }
 }
 
-/// Takes a line such as `*3` or `$5`, and returns its number.
-fn header(input: &mut BytesMut, invalid: ProtocolError) -> Result<Option<i64>, ProtocolError> {
-    // Nearly all headers have one or two digits.
-    let short = match input[..] {
-        [_, ones @ b'0'..=b'9', b'\r', b'\n', ..] => Some((ones - b'0', 4)),
-        [_, tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
-            Some((10 * (tens - b'0') + (ones - b'0'), 5))
-        }
-        _ => None,
-    };
-    if let Some((number, len)) = short {
-        input.advance(len);
-        return Ok(Some(number.into()));
-    }
-    let Some(end) = input.iter().take(HEADER_BYTES_MAX).position(|byte| *byte == b'\n') else {
-        return if input.len() < HEADER_BYTES_MAX { Ok(None) } else { Err(invalid) };
-    };
-    let number = input[1..end].strip_suffix(b"\r").and_then(parse_integer).ok_or(invalid)?;
-    input.advance(end + 1);
-    Ok(Some(number))
+/// A position in the input. Headers stay in the input until the next word is cut off, so each word changes the input only once.
+struct Cursor<'a> {
+    input: &'a mut BytesMut,
+    parsed: usize,
 }
 
-/// Takes a line, and splits it into words.
-fn inline(input: &mut BytesMut) -> Result<Option<Vec<Bytes>>, ProtocolError> {
-    let searched = &input[..input.len().min(INLINE_BYTES_MAX)];
-    let Some(end) = memchr::memchr(b'\n', searched) else {
-        let is_too_long = searched.len() == INLINE_BYTES_MAX;
-        return if is_too_long { Err(ProtocolError::InlineTooLong) } else { Ok(None) };
-    };
-    let line = input.split_to(end + 1);
-    words(&line).map(Some).ok_or(ProtocolError::Quotes)
+impl Cursor<'_> {
+    #[inline]
+    fn rest(&self) -> &[u8] {
+        &self.input[self.parsed..]
+    }
+
+    /// Takes a word and the line break after it.
+    #[inline]
+    fn word(&mut self, len: usize) -> Bytes {
+        let start = std::mem::take(&mut self.parsed);
+        let mut word = self.input.split_to(start + len + 2).freeze();
+        word.advance(start);
+        word.truncate(len);
+        word
+    }
+
+    /// Takes a line such as `*3` or `$5`, and returns its number.
+    #[inline(always)]
+    fn header(&mut self, invalid: ProtocolError) -> Result<Option<i64>, ProtocolError> {
+        // Nearly all headers have one or two digits.
+        let (number, len) = match *self.rest() {
+            [_, ones @ b'0'..=b'9', b'\r', b'\n', ..] => (ones - b'0', 4),
+            [_, tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
+                (10 * (tens - b'0') + (ones - b'0'), 5)
+            }
+            _ => return self.long_header(invalid),
+        };
+        self.parsed += len;
+        Ok(Some(number.into()))
+    }
+
+    #[cold]
+    fn long_header(&mut self, invalid: ProtocolError) -> Result<Option<i64>, ProtocolError> {
+        let rest = self.rest();
+        let Some(end) = rest.iter().take(HEADER_BYTES_MAX).position(|byte| *byte == b'\n') else {
+            return if rest.len() < HEADER_BYTES_MAX { Ok(None) } else { Err(invalid) };
+        };
+        let number = rest[1..end].strip_suffix(b"\r").and_then(parse_integer).ok_or(invalid)?;
+        self.parsed += end + 1;
+        Ok(Some(number))
+    }
+
+    /// Takes a line, and splits it into words.
+    #[cold]
+    fn inline(&mut self) -> Result<Option<Vec<Bytes>>, ProtocolError> {
+        let searched = &self.rest()[..self.rest().len().min(INLINE_BYTES_MAX)];
+        let Some(end) = memchr::memchr(b'\n', searched) else {
+            let is_too_long = searched.len() == INLINE_BYTES_MAX;
+            return if is_too_long { Err(ProtocolError::InlineTooLong) } else { Ok(None) };
+        };
+        let words = words(&searched[..=end]);
+        self.input.advance(std::mem::take(&mut self.parsed) + end + 1);
+        words.map(Some).ok_or(ProtocolError::Quotes)
+    }
 }
 
 /// Splits text at spaces. Double quotes allow escapes such as `\n` and `\x00`, and single quotes only `\'`. `None`: a quote is not closed.

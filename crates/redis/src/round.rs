@@ -5,16 +5,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use ringfort_request::redis::{
-    Activity, Effect, Ending, Obstacle, Part, Program, RedisAnswer, RedisRequest, Shape, Store,
+    Activity, Call, Effect, Ending, Obstacle, Part, Program, ProgramIter, RedisAnswer,
+    RedisRequest, Shape, Store,
 };
 
 use crate::buffer::Buffer;
-use crate::db::{Db, Running};
+use crate::db::{Db, Running, WARMED_NAMES_MAX};
+use crate::draft::Draft;
 use crate::error::{Error, Result};
 use crate::leader::Moment;
 use crate::program_limits::{Mode, WORK_MAX};
 use crate::reply::{Reply, dispose_reply, put_length};
-use crate::{Leader, QuotaGrowth, command, long, quota_growth, series};
+use crate::{Leader, QuotaGrowth, command, commands, long, quota_growth, series};
 
 /// A round takes no further program after this many bytes of effects and replies, or after this much work.
 const BYTES_TARGET: usize = 256 << 10;
@@ -22,8 +24,8 @@ const WORK_TARGET: Duration = Duration::from_millis(5);
 /// A program with this much work appears in `SLOWLOG`. Such a program fills its round, so it is the last of its answer.
 pub const SLOW_WORK: Duration = Duration::from_millis(10);
 const _: () = assert!(SLOW_WORK.as_nanos() >= WORK_TARGET.as_nanos());
-/// The keys of so many programs of a pipeline are loaded together.
-const WARMED_PROGRAMS: usize = 32;
+/// The header of a long string exceeds what [`Reply::bytes`] estimates by at most this much.
+const REPLY_SLACK_BYTES: usize = 8;
 /// Nodes accept no larger wait from each other.
 const WAIT_BYTES_MAX: usize = 30 << 10;
 
@@ -134,90 +136,59 @@ impl Round {
     ) -> std::result::Result<RedisAnswer, Obstacle> {
         let mode = if self.allows_long { Mode::FirstAttempt } else { Mode::Short };
         let mut db = Db::new(store, &mut self.buffer, leader, request, self.moment, mode);
-        let (mut replies, mut answer) = (Vec::new(), RedisAnswer::default());
-        let mut activity = Activity::default();
+        let (mut draft, mut rest) = (Draft::new(request.programs.len()), request.programs.iter());
         // The programs before this position run one by one.
         let mut single_until = if self.allows_series { 0 } else { usize::MAX };
-        while let Some(program) = request.programs.get(answer.lengths.len()) {
-            let position = answer.lengths.len();
-            let programs = &request.programs[position..];
+        while let (upcoming, Some(program)) = (rest.clone(), rest.next()) {
+            let (position, bytes_max) = (draft.lengths.len(), self.answer_bytes_max);
             if position >= single_until
-                && let length @ 1.. = series::length(programs)
+                && let length @ 1.. = series::length(program, &rest)
             {
-                let (series, bytes_max) = (programs[..length].iter(), self.answer_bytes_max);
-                let result = run_series(&mut db, series, &mut replies, bytes_max, admit);
-                let work = Duration::from_nanos(db.work().min(WORK_MAX));
-                self.work += work;
-                match result {
+                let series = upcoming.clone().take(length);
+                match run_series(&mut db, series, &mut draft.replies, bytes_max, admit) {
                     Some(lengths) => {
-                        answer.lengths.extend(lengths);
-                        activity.slow_us = slow_us(work);
+                        rest.by_ref().take(lengths.len() - 1).for_each(drop);
+                        draft.lengths.extend(lengths);
+                        draft.activity.slow_us = slow_us(work_of(&db));
                     }
-                    None => single_until = position + length,
+                    None => (single_until, rest) = (position + length, upcoming),
                 }
-                let reply_bytes = self.reply_bytes + replies.len();
-                if !answer.lengths.is_empty()
-                    && is_full(db.buffer, self.patched_bytes_max, reply_bytes, self.work)
-                {
+                self.work += work_of(&db);
+            } else {
+                if position % WARMED_NAMES_MAX == 0 && (rest.len() > 1 || program.is_block) {
+                    // The first argument of a command is mostly its key.
+                    db.warm(upcoming.calls().filter_map(|it| it.arguments.get(1)));
+                }
+                let start = draft.replies.len();
+                let result =
+                    run_admitted(&mut db, (request, program), &mut draft, bytes_max, admit);
+                let work = work_of(&db);
+                self.work += work;
+                if let Err(error) = result {
+                    db.buffer.undo_program();
+                    draft.replies.truncate(start);
+                    let error = error.or_long(self.allows_long);
+                    let Some(reply) = failure_reply(&mut db, error, position, upcoming)? else {
+                        break;
+                    };
+                    reply.encode(db.protocol(), &mut draft.replies);
+                }
+                db.buffer.keep_program();
+                draft.activity.slow_us = slow_us(work);
+                if draft.ending.is_some() {
                     break;
                 }
-                continue;
+                draft.end_reply(start, rest.len(), BYTES_TARGET);
             }
-            if position % WARMED_PROGRAMS == 0
-                && let [_, _, _, ..] = programs
+            let reply_bytes = self.reply_bytes + draft.replies.len();
+            if !draft.lengths.is_empty()
+                && is_full(db.buffer, self.patched_bytes_max, reply_bytes, self.work)
             {
-                db.warm(&programs[..programs.len().min(WARMED_PROGRAMS)]);
-            }
-            let start = replies.len();
-            let result = run_program(&mut db, program, &mut replies);
-            let result = db.unless_guessed(result).and_then(|ending| {
-                if replies.len() + ending.as_ref().map_or(0, Ending::encoded_len)
-                    > self.answer_bytes_max
-                {
-                    return Err(Obstacle::Answers.into());
-                }
-                let reply_bytes = Some(replies.len() - start)
-                    .filter(|bytes| *bytes > Growth::SMALL_REPLY_BYTES && request.is_write());
-                check_room(&mut db, program, reply_bytes, admit).map(|()| ending)
-            });
-            let work = Duration::from_nanos(db.work().min(WORK_MAX));
-            self.work += work;
-            match result {
-                Ok(ending) => {
-                    add_activity(&mut activity, &db.running.activity);
-                    answer.ending = ending;
-                }
-                Err(error) => {
-                    db.buffer.undo_program();
-                    replies.truncate(start);
-                    match error.or_long(self.allows_long) {
-                        Error::Obstacle(obstacle) if obstacle != Obstacle::Disk || position > 0 => {
-                            if obstacle == Obstacle::Fetch {
-                                prefetch(&mut db, programs);
-                            }
-                            if position == 0 || obstacle == Obstacle::Failure {
-                                return Err(obstacle);
-                            }
-                            break;
-                        }
-                        error => Reply::from(error).encode(db.protocol(), &mut replies),
-                    }
-                }
-            }
-            db.buffer.keep_program();
-            activity.slow_us = slow_us(work);
-            if answer.ending.is_some() {
-                break;
-            }
-            answer.lengths.push(u32::try_from(replies.len() - start).unwrap_or(u32::MAX));
-            let reply_bytes = self.reply_bytes + replies.len();
-            if is_full(db.buffer, self.patched_bytes_max, reply_bytes, self.work) {
                 break;
             }
         }
-        answer.replies = replies.into();
-        answer.activity = (activity != Activity::default()).then_some(activity);
-        self.reply_bytes += answer.encoded_len();
+        let answer = draft.into_answer();
+        self.reply_bytes += answer.bytes();
         Ok(answer)
     }
 
@@ -232,9 +203,9 @@ impl Round {
         let Some(first) = requests.first().map(AsRef::as_ref) else { return Vec::new() };
         let mut db = Db::new(store, &mut self.buffer, leader, first, self.moment, Mode::Short);
         let (programs, mut replies) =
-            (requests.iter().flat_map(|it| &it.as_ref().programs), Vec::new());
+            (requests.iter().flat_map(|it| it.as_ref().programs.iter()), Vec::new());
         let lengths = run_series(&mut db, programs, &mut replies, usize::MAX, admit);
-        let work = Duration::from_nanos(db.work().min(WORK_MAX));
+        let work = work_of(&db);
         self.work += work;
         let (mut lengths, mut replies) = (lengths.into_iter().flatten(), &replies[..]);
         let mut answers = Vec::from_iter(requests.iter().map_while(|request| {
@@ -251,7 +222,7 @@ impl Round {
         if let Some((last, slow_us)) = answers.last_mut().zip(slow_us(work)) {
             last.activity = Some(Activity { slow_us: Some(slow_us), ..Activity::default() });
         }
-        self.reply_bytes += answers.iter().map(Message::encoded_len).sum::<usize>();
+        self.reply_bytes += answers.iter().map(RedisAnswer::bytes).sum::<usize>();
         answers
     }
 
@@ -276,7 +247,7 @@ impl Round {
         let mut db = Db::new(store, &mut self.buffer, leader, &request, self.moment, Mode::Short);
         let result = work(&mut db);
         let result = db.unless_guessed(result);
-        self.work += Duration::from_nanos(db.work().min(WORK_MAX));
+        self.work += work_of(&db);
         match result {
             Ok(_) => self.buffer.keep_program(),
             Err(_) => self.buffer.undo_program(),
@@ -292,13 +263,12 @@ impl Round {
 }
 
 pub(crate) fn slow_us(work: Duration) -> Option<u64> {
-    u64::try_from(work.as_micros()).ok().filter(|_| work >= SLOW_WORK)
+    (work >= SLOW_WORK).then(|| u64::try_from(work.as_micros()).unwrap_or(u64::MAX))
 }
 
-/// Adds the counts of a finished program to those of its request.
-fn add_activity(sum: &mut Activity, program: &Activity) {
-    (sum.hits, sum.misses) = (sum.hits + program.hits, sum.misses + program.misses);
-    sum.flushed_unix_ms = sum.flushed_unix_ms.or(program.flushed_unix_ms);
+/// The estimated time of the last program or series.
+fn work_of(db: &Db<'_>) -> Duration {
+    Duration::from_nanos(db.work().min(WORK_MAX))
 }
 
 fn is_full(buffer: &Buffer, patched_bytes_max: usize, reply_bytes: usize, work: Duration) -> bool {
@@ -313,7 +283,7 @@ fn is_full(buffer: &Buffer, patched_bytes_max: usize, reply_bytes: usize, work: 
 /// Runs and keeps the first programs of a series, and returns the lengths of their replies. `None`: nothing has changed.
 fn run_series<'a>(
     db: &mut Db<'_>,
-    programs: impl Iterator<Item = &'a Program>,
+    programs: impl Iterator<Item = Program<'a>>,
     replies: &mut Vec<u8>,
     answer_bytes_max: usize,
     admit: &mut dyn FnMut(Growth) -> Admission,
@@ -335,12 +305,57 @@ fn run_series<'a>(
     lengths
 }
 
+/// Runs a program, and asks for its admission. After an error, the caller undoes the program and removes its reply.
+fn run_admitted(
+    db: &mut Db<'_>,
+    (request, program): (&RedisRequest, Program<'_>),
+    draft: &mut Draft,
+    answer_bytes_max: usize,
+    admit: &mut dyn FnMut(Growth) -> Admission,
+) -> Result<()> {
+    let start = draft.replies.len();
+    let result = run_program(db, program, &mut draft.replies);
+    let ending = db.unless_guessed(result)?;
+    if draft.replies.len() + ending.as_deref().map_or(0, Ending::encoded_len) > answer_bytes_max {
+        return Err(Obstacle::Answers.into());
+    }
+    let reply_bytes = Some(draft.replies.len() - start)
+        .filter(|bytes| *bytes > Growth::SMALL_REPLY_BYTES && request.is_write());
+    if db.running.removes_first.is_some() || reply_bytes.is_some() {
+        check_room(db, program, reply_bytes, admit)?;
+    }
+    draft.add_activity(&db.running.activity);
+    draft.ending = ending;
+    Ok(())
+}
+
+/// The reply to a program that was undone, which is the first of the `upcoming` programs and has this position in its request. `None`:
+/// the answer ends before the program.
+#[cold]
+fn failure_reply(
+    db: &mut Db<'_>,
+    error: Error,
+    position: usize,
+    upcoming: ProgramIter<'_>,
+) -> std::result::Result<Option<Reply>, Obstacle> {
+    match error {
+        Error::Obstacle(obstacle) if obstacle != Obstacle::Disk || position > 0 => {
+            if obstacle == Obstacle::Fetch {
+                prefetch(db, upcoming);
+            }
+            if position == 0 || obstacle == Obstacle::Failure { Err(obstacle) } else { Ok(None) }
+        }
+        error => Ok(Some(error.into())),
+    }
+}
+
 /// Appends the program's reply, or returns what the program has instead of a reply. After an error, the caller undoes the program.
+#[inline]
 pub(crate) fn run_program(
     db: &mut Db<'_>,
-    program: &Program,
+    program: Program<'_>,
     out: &mut Vec<u8>,
-) -> Result<Option<Ending>> {
+) -> Result<Option<Box<Ending>>> {
     db.running = Running::default();
     (db.running.is_alone, db.running.resume_after) =
         (!program.is_block && !program.is_whole, program.resume_after.clone());
@@ -353,47 +368,71 @@ pub(crate) fn run_program(
         }
     }
     if program.is_block {
-        put_length(out, b'*', program.calls.len());
+        put_length(out, b'*', program.calls().len());
     }
-    for call in &program.calls {
-        if let Some(reply) = &call.reply {
+    for call in program.calls() {
+        if let Some(reply) = call.reply {
             out.extend_from_slice(reply);
-            continue;
-        }
-        db.running.receivers = call.receivers;
-        let result = command::resolve(&call.arguments).and_then(|it| db.call(it, &call.arguments));
-        let (reply, ending) = match (result, db.running.ending.take()) {
-            (Ok(_), Some(Ending::Blocked(it))) if it.wait.encoded_len() > WAIT_BYTES_MAX => (
-                Reply::error("ERR the keys on which a command blocks may have at most 30 KiB"),
-                None,
-            ),
-            // The block is undone in the end, but the disk then reads the pages of many commands at once.
-            (Err(Error::Obstacle(Obstacle::Fetch)), _) if db.guess() => continue,
-            (Ok(reply), ending) => (reply, ending),
-            (Err(Error::Failed(text)), _) => (Reply::Error(text), None),
-            // A script keeps its earlier writes.
-            (Err(Error::Denied(text)), _) if !program.is_block => (Reply::error(text), None),
-            (Err(error), _) => return Err(error),
-        };
-        let bytes = reply.bytes();
-        if let Err(error) =
-            db.check_reply(out.len() - start + bytes).and_then(|()| db.spend(bytes as u64))
-        {
-            dispose_reply(reply);
-            return Err(error);
-        }
-        let is_step = program.resume_after.is_some() && !matches!(reply, Reply::Error(_));
-        match ending.or_else(|| is_step.then(|| Ending::Part(Part::default()))) {
-            Some(Ending::Part(part)) => return Ok(Some(Ending::Part(with_reply(db, part, reply)))),
-            Some(ending) if !program.is_block => return Ok(Some(ending)),
-            _ if db.is_long() => encode_in_pieces(db, reply, out),
-            _ => reply.encode(db.protocol(), out),
+        } else if let Some(ending) = run_call(db, (program, call), out, start)? {
+            return Ok(Some(ending));
         }
     }
     Ok(None)
 }
 
+/// Like [`run_program`], for one call. The reply of its program begins at `start`.
+#[inline]
+fn run_call(
+    db: &mut Db<'_>,
+    (program, call): (Program<'_>, Call<'_>),
+    out: &mut Vec<u8>,
+    start: usize,
+) -> Result<Option<Box<Ending>>> {
+    db.running.receivers = call.notes.receivers;
+    let result = commands::of_call(call).and_then(|it| db.call(it, call.arguments));
+    let mut ending = db.running.ending.take().filter(|_| result.is_ok());
+    let mut reply = match result {
+        Ok(reply) => reply,
+        // The block is undone in the end, but the disk then reads the pages of many commands at once.
+        Err(Error::Obstacle(Obstacle::Fetch)) if db.guess() => return Ok(None),
+        Err(Error::Failed(text)) => Reply::Error(text),
+        // A script keeps its earlier writes.
+        Err(Error::Denied(text)) if !program.is_block => Reply::error(text),
+        Err(error) => return Err(error),
+    };
+    if matches!(ending.as_deref(), Some(Ending::Blocked(it)) if it.wait.encoded_len() > WAIT_BYTES_MAX)
+    {
+        reply = Reply::error("ERR the keys on which a command blocks may have at most 30 KiB");
+        ending = None;
+    }
+    let bytes = reply.bytes();
+    if let Err(error) =
+        db.check_reply(out.len() - start + bytes).and_then(|()| db.spend(bytes as u64))
+    {
+        dispose_reply(reply);
+        return Err(error);
+    }
+    if program.resume_after.is_some() && !matches!(reply, Reply::Error(_)) {
+        ending.get_or_insert_with(|| Ending::Part(Part::default()).into());
+    }
+    match ending.as_deref_mut() {
+        Some(Ending::Part(part)) => add_reply(db, part, reply),
+        Some(_) if !program.is_block => {}
+        _ => {
+            if db.is_long() {
+                encode_in_pieces(db, reply, out);
+            } else {
+                out.reserve(bytes + REPLY_SLACK_BYTES);
+                reply.encode(db.protocol(), out);
+            }
+            return Ok(None);
+        }
+    }
+    Ok(ending)
+}
+
 /// Appends a reply, and moves each complete piece out of the output.
+#[cold]
 fn encode_in_pieces(db: &mut Db<'_>, reply: Reply, out: &mut Vec<u8>) {
     let (protocol, size) = (db.protocol(), db.leader.limits.piece_bytes);
     reply.encode_with(protocol, out, &mut |out| {
@@ -408,7 +447,8 @@ fn encode_in_pieces(db: &mut Db<'_>, reply: Reply, out: &mut Vec<u8>) {
     db.release_all();
 }
 
-fn with_reply(db: &Db<'_>, part: Part, reply: Reply) -> Part {
+#[cold]
+fn add_reply(db: &Db<'_>, part: &mut Part, reply: Reply) {
     let mut elements = Vec::new();
     let (shape, count) = match reply {
         Reply::Integer(count) => (Shape::Integer, count.unsigned_abs()),
@@ -418,7 +458,7 @@ fn with_reply(db: &Db<'_>, part: Part, reply: Reply) -> Part {
         }
         _ => (Shape::Status, 0),
     };
-    Part { shape: shape.into(), count, elements: elements.into(), ..part }
+    (part.shape, part.count, part.elements) = (shape.into(), count, elements.into());
 }
 
 /// `None`: the program has written nothing.
@@ -443,7 +483,7 @@ pub(crate) fn growth_of(db: &mut Db<'_>) -> Result<Option<Growth>> {
 
 fn check_room(
     db: &mut Db<'_>,
-    program: &Program,
+    program: Program<'_>,
     reply_bytes: Option<usize>,
     admit: &mut dyn FnMut(Growth) -> Admission,
 ) -> Result<()> {
@@ -463,7 +503,7 @@ fn check_room(
 
 /// Undoes a refused program, but stores its scripts if the node has room for them. After one `EVAL`, clients send only the digest.
 #[cfg(feature = "lua")]
-fn keep_scripts(db: &mut Db<'_>, program: &Program, admit: &mut dyn FnMut(Growth) -> Admission) {
+fn keep_scripts(db: &mut Db<'_>, program: Program<'_>, admit: &mut dyn FnMut(Growth) -> Admission) {
     db.buffer.undo_program();
     (db.running.removes_first, db.running.adds_pages) = (None, false);
     // After a failure, the client gets `NOSCRIPT`, and sends the script again.
@@ -474,10 +514,11 @@ fn keep_scripts(db: &mut Db<'_>, program: &Program, admit: &mut dyn FnMut(Growth
 }
 
 #[cfg(not(feature = "lua"))]
-fn keep_scripts(_: &mut Db<'_>, _: &Program, _: &mut dyn FnMut(Growth) -> Admission) {}
+fn keep_scripts(_: &mut Db<'_>, _: Program<'_>, _: &mut dyn FnMut(Growth) -> Admission) {}
 
 /// Lets the disk read the keys of all programs at once, instead of one key in each attempt.
-fn prefetch(db: &mut Db<'_>, programs: &[Program]) {
+#[cold]
+fn prefetch<'a>(db: &mut Db<'_>, programs: impl Iterator<Item = Program<'a>>) {
     const KEYS_MAX: usize = 1024;
     let mut begun = 0;
     for name in names_in(programs) {
@@ -489,9 +530,10 @@ fn prefetch(db: &mut Db<'_>, programs: &[Program]) {
 }
 
 /// The keys that the calls of programs name.
-pub(crate) fn names_in(programs: &[Program]) -> impl Iterator<Item = &Bytes> {
-    let calls = programs.iter().flat_map(|program| &program.calls);
-    calls
-        .filter_map(|call| Some(command::find(call.arguments.first()?)?.keys_in(&call.arguments)))
-        .flatten()
+pub(crate) fn names_in<'a>(
+    programs: impl Iterator<Item = Program<'a>>,
+) -> impl Iterator<Item = &'a Bytes> {
+    let keys =
+        |call: Call<'a>| Some(command::find(call.arguments.first()?)?.keys_in(call.arguments));
+    programs.flat_map(Program::calls).filter_map(keys).flatten()
 }

@@ -4,14 +4,13 @@
 //! Such a *series* is only a shortcut. If any of its commands fails or has to wait, the series is undone, and the commands run one by one.
 
 use bytes::Bytes;
-use ringfort_request::redis::{Program, RedisRequest};
+use ringfort_request::redis::{Call, Program, ProgramIter, RedisRequest};
 
 use crate::collection::Series;
-use crate::command::{self, Command};
+use crate::command::Command;
+use crate::commands;
 use crate::db::{Db, Running};
 
-/// These commands have one key, always end by saving its collection, and never remove that key.
-const COMMANDS: [&str; 8] = ["zadd", "zincrby", "hset", "hmset", "sadd", "lpush", "rpush", "xadd"];
 /// A series has at most this many commands, each with arguments of at most this many bytes.
 const COMMANDS_MAX: usize = 64;
 const COMMAND_BYTES_MAX: usize = 2048;
@@ -21,13 +20,14 @@ const WORK_MAX: u64 = 1_000_000;
 const FREED_PAGES_MAX: usize = 64;
 
 /// The number of programs at the beginning that can form a series. 0 means that there is no series.
-pub(crate) fn length(programs: &[Program]) -> usize {
-    let [first, second, ..] = programs else { return 0 };
-    let name = key_of(first);
-    if name.is_none() || name != key_of(second) {
+#[inline]
+pub(crate) fn length(first: Program<'_>, later: &ProgramIter<'_>) -> usize {
+    let Some(name) = key_of(first) else { return 0 };
+    if later.clone().next().and_then(key_of) != Some(name) {
         return 0;
     }
-    let count = programs.iter().take(COMMANDS_MAX).take_while(|it| adds_to(it, name)).count();
+    let programs = std::iter::once(first).chain(later.clone()).take(COMMANDS_MAX);
+    let count = programs.take_while(|it| adds_to(*it, Some(name))).count();
     if count > 1 { count } else { 0 }
 }
 
@@ -60,7 +60,7 @@ pub fn requests_in_series<'a>(requests: impl Iterator<Item = &'a RedisRequest> +
 /// the programs.
 pub(crate) fn run<'a>(
     db: &mut Db<'_>,
-    programs: impl Iterator<Item = &'a Program>,
+    programs: impl Iterator<Item = Program<'a>>,
     out: &mut Vec<u8>,
 ) -> Option<Vec<u32>> {
     db.running = Running::default();
@@ -71,7 +71,8 @@ pub(crate) fn run<'a>(
     db.running.series = Some(Series::default());
     let mut lengths = Vec::with_capacity(COMMANDS_MAX);
     for program in programs {
-        let (reply, start) = (db.call(command_of(program)?, words_of(program)?).ok()?, out.len());
+        let (reply, start) =
+            (db.call(command_of(program)?, call_of(program)?.arguments).ok()?, out.len());
         let freed_pages = db.running.series.as_ref()?.collection.as_ref()?.freed_pages();
         reply.encode(db.protocol(), out);
         lengths.push(u32::try_from(out.len() - start).ok()?);
@@ -88,25 +89,30 @@ pub(crate) fn run<'a>(
     db.unless_guessed(Ok(lengths)).ok()
 }
 
-fn adds_to(program: &Program, name: Option<&Bytes>) -> bool {
+fn adds_to(program: Program<'_>, name: Option<&Bytes>) -> bool {
     key_of(program) == name && command_of(program).is_some()
 }
 
-/// The words of a program that is a plain command.
-fn words_of(program: &Program) -> Option<&[Bytes]> {
-    let is_plain =
-        !program.is_block && program.watched.is_empty() && program.resume_after.is_none();
-    let [call] = &program.calls[..] else { return None };
-    (is_plain && call.reply.is_none()).then_some(&call.arguments[..])
+/// The call of a program that is a plain command. A command that is known to join no series has none, which saves comparing its key.
+#[inline]
+fn call_of(program: Program<'_>) -> Option<Call<'_>> {
+    let call = program.single_call()?;
+    let may_join = commands::known(call).is_none_or(|it| it.has(Command::JOINS_SERIES))
+        && !program.is_block
+        && program.watched.is_empty()
+        && program.resume_after.is_none()
+        && call.reply.is_none();
+    may_join.then_some(call)
 }
 
-fn key_of(program: &Program) -> Option<&Bytes> {
-    words_of(program)?.get(1)
+#[inline]
+fn key_of(program: Program<'_>) -> Option<&Bytes> {
+    call_of(program)?.arguments.get(1)
 }
 
-fn command_of(program: &Program) -> Option<&'static Command> {
-    let words = words_of(program)?;
-    let command = command::find(words.first()?).filter(|it| COMMANDS.contains(&it.name))?;
-    let is_small = words.iter().map(|word| 1 + word.len()).sum::<usize>() <= COMMAND_BYTES_MAX;
-    (is_small && command.accepts(words.len())).then_some(command)
+fn command_of(program: Program<'_>) -> Option<&'static Command> {
+    let call = call_of(program)?;
+    let command = commands::of_call(call).ok().filter(|it| it.has(Command::JOINS_SERIES))?;
+    let bytes = call.arguments.iter().map(|word| 1 + word.len()).sum::<usize>();
+    (bytes <= COMMAND_BYTES_MAX).then_some(command)
 }

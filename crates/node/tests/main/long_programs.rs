@@ -4,7 +4,7 @@ use bytes::Bytes;
 use ringfort_cluster::control::CreatedGroups;
 use ringfort_log::Headroom;
 use ringfort_node::RoundStats;
-use ringfort_request::redis::{Call, Program, RedisRequest, keys};
+use ringfort_request::redis::{Programs, RedisRequest, keys};
 use ringfort_request::{Request, Response, ShardAnswer};
 use ringfort_sim_disk::SimDisk;
 use ringfort_sim_node::{SimNode, numbered};
@@ -30,11 +30,10 @@ fn staging_program() -> (SimNode, Request) {
     node.settle().unwrap();
     let pairs = (0..50).flat_map(|key| [Bytes::from(format!("key-{key}")), vec![7; 200].into()]);
     let arguments = Vec::from_iter([Bytes::from("MSET")].into_iter().chain(pairs));
-    let calls = vec![Call { arguments, ..Call::default() }];
     let request = RedisRequest {
         session: 1,
         sequence: 2,
-        programs: vec![Program { calls, ..Program::default() }],
+        programs: Programs::of_commands([arguments]),
         value_bytes_max: 1 << 20,
         program_bytes_max: 1000,
         may_be_long: true,

@@ -18,7 +18,7 @@ use crate::reply::Reply;
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("dbsize", 1, dbsize).without_keys(),
-    Command::remove("flushdb", -1, flushdb).without_keys(),
+    Command::remove("flushdb", -1, flushdb).without_keys().with(Command::IS_WHOLE),
     Command::read("keys", 2, keys).without_keys(),
     Command::read("randomkey", 1, randomkey).without_keys(),
     Command::read("scan", -2, scan).without_keys(),

@@ -8,8 +8,9 @@ use crate::db::Db;
 use crate::error::{Error, Result};
 use crate::reply::Reply;
 
-const PUBLIC: u8 = Command::IS_PUBLIC;
-const ALONE: u8 = Command::NOT_IN_BLOCKS;
+const PUBLIC: u16 = Command::IS_PUBLIC;
+const ALONE: u16 = Command::NOT_IN_BLOCKS;
+const INTERCEPTED: u16 = Command::IS_INTERCEPTED;
 /// Clients recognise a server without cluster mode by this text.
 const NO_CLUSTER: Error = Error::of("ERR This instance has cluster support disabled");
 
@@ -21,13 +22,15 @@ pub(super) const CONNECTION: &[Command] = &[
     Command::read("cluster", -2, |_, _| Err(NO_CLUSTER)).without_keys(),
     Command::local("command", -1, Host),
     Command::local("config", -2, Host),
-    Command::read("echo", 2, |_, arguments| Ok(Reply::Bulk(arguments[0].clone()))).without_keys(),
-    Command::local("flushall", -1, Connection).with(Command::WRITES | ALONE),
+    Command::read("echo", 2, |_, arguments| Ok(Reply::Bulk(arguments[0].clone())))
+        .without_keys()
+        .with(INTERCEPTED),
+    Command::local("flushall", -1, Connection).with(Command::WRITES | Command::IS_WHOLE | ALONE),
     Command::local("hello", -1, Host).with(PUBLIC | ALONE),
     Command::local("info", -1, Host),
     // Every answered write is on the disks already.
     Command::read("lastsave", 1, |db, _| Ok(Reply::count(db.unix_ms() / 1000))).without_keys(),
-    Command::read("ping", -1, |_, arguments| ping(arguments)).without_keys(),
+    Command::read("ping", -1, |_, arguments| ping(arguments)).without_keys().with(INTERCEPTED),
     Command::local("quit", -1, Connection).with(PUBLIC),
     // These allow and forbid stale reads from replicas, which Ringfort never serves. `valkey-cli --bigkeys` needs the first.
     Command::read("readonly", 1, |_, _| Ok(Reply::OK)).without_keys(),
@@ -46,7 +49,9 @@ pub(super) const TRANSACTIONS: &[Command] = &[
     Command::local("exec", 1, Connection),
     Command::local("multi", 1, Connection),
     Command::local("unwatch", 1, Connection),
-    Command::read("watch", -2, watch).with_keys(1, -1, 1).with(Command::NOT_IN_SCRIPTS),
+    Command::read("watch", -2, watch)
+        .with_keys(1, -1, 1)
+        .with(Command::NOT_IN_SCRIPTS | INTERCEPTED),
 ];
 
 pub(crate) fn ping(arguments: &[Bytes]) -> Result<Reply> {

@@ -23,10 +23,11 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::read("hkeys", 2, |db, it| column(db, &it[0], |(field, _)| field)),
     Command::read("hlen", 2, |db, it| members::len(db, &it[0], Hash)),
     Command::read("hmget", -3, |db, it| members::get_many(db, it, Hash, Reply::optional)),
-    Command::write("hmset", -4, |db, it| hset(db, it, "hmset").map(|_| Reply::OK)),
+    Command::write("hmset", -4, |db, it| hset(db, it, "hmset").map(|_| Reply::OK))
+        .with(Command::JOINS_SERIES),
     Command::read("hrandfield", -2, |db, it| members::random(db, it, Hash)),
     Command::read("hscan", -3, |db, it| members::scan(db, it, Hash)),
-    Command::write("hset", -4, |db, it| hset(db, it, "hset")),
+    Command::write("hset", -4, |db, it| hset(db, it, "hset")).with(Command::JOINS_SERIES),
     Command::write("hsetnx", 4, hsetnx),
     Command::read("hstrlen", 3, hstrlen),
     Command::read("hvals", 2, |db, it| column(db, &it[0], |(_, value)| value)),

@@ -39,7 +39,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .with_counted_keys(1),
     Command::remove("lpop", -2, |db, it| lpop(db, it, Front, "lpop")),
     Command::read("lpos", -3, lpos),
-    Command::write("lpush", -3, |db, it| lpush(db, it, Front)),
+    Command::write("lpush", -3, |db, it| lpush(db, it, Front)).with(Command::JOINS_SERIES),
     Command::write("lpushx", -3, |db, it| lpushx(db, it, Front)),
     Command::read("lrange", 4, lrange),
     Command::remove("lrem", 4, lrem),
@@ -47,7 +47,7 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::remove("ltrim", 4, ltrim),
     Command::remove("rpop", -2, |db, it| lpop(db, it, Back, "rpop")),
     Command::remove("rpoplpush", 3, rpoplpush).with_keys(1, 2, 1),
-    Command::write("rpush", -3, |db, it| lpush(db, it, Back)),
+    Command::write("rpush", -3, |db, it| lpush(db, it, Back)).with(Command::JOINS_SERIES),
     Command::write("rpushx", -3, |db, it| lpushx(db, it, Back)),
 ];
 

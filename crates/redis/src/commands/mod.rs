@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use hashbrown::HashTable;
-use ringfort_request::redis::{self, RedisRequest};
+use ringfort_request::redis::{self, Call, RedisRequest};
 
 use crate::command::Command;
 use crate::error::{Error, Result, shown};
@@ -72,10 +72,34 @@ pub const UNSUPPORTED: [(&str, &str); 6] = [
 
 const NAME_BYTES_MAX: usize = 24;
 
+/// The number of commands.
+pub const COUNT: usize = {
+    let (mut count, mut group) = (0, 0);
+    while group < GROUPS.len() {
+        (count, group) = (count + GROUPS[group].1.len(), group + 1);
+    }
+    count
+};
+
+/// The commands of all groups, each with its position as its index.
+static ALL: [Command; COUNT] = {
+    let (mut all, mut index, mut group) = ([GROUPS[0].1[0]; COUNT], 0, 0);
+    while group < GROUPS.len() {
+        let mut rest = GROUPS[group].1;
+        while let [command, later @ ..] = rest {
+            all[index as usize] = *command;
+            all[index as usize].index = index;
+            (rest, index) = (later, index + 1);
+        }
+        group += 1;
+    }
+    all
+};
+
 /// Clients cannot add names, so the hash needs no secret.
 static BY_NAME: LazyLock<HashTable<&Command>> = LazyLock::new(|| {
     let (mut table, hash) = (HashTable::new(), |it: &&Command| hash_of(it.name.as_bytes()));
-    for (_, command) in all() {
+    for command in &ALL {
         table.insert_unique(hash(&command), command, hash);
     }
     table
@@ -83,13 +107,16 @@ static BY_NAME: LazyLock<HashTable<&Command>> = LazyLock::new(|| {
 
 /// Every command, with its group.
 pub fn all() -> impl Iterator<Item = (&'static str, &'static Command)> {
-    GROUPS.into_iter().flat_map(|(group, all)| all.iter().map(move |command| (group, command)))
+    GROUPS.into_iter().flat_map(|(group, all)| std::iter::repeat_n(group, all.len())).zip(&ALL)
 }
 
 /// The command with a name, in any letter case.
 #[must_use]
 pub fn find(name: &[u8]) -> Option<&'static Command> {
-    let is_named = |command: &&Command| command.name.as_bytes().eq_ignore_ascii_case(name);
+    let is_named = |command: &&Command| {
+        command.name.len() == name.len()
+            && command.name.bytes().zip(name).all(|(own, byte)| own == byte.to_ascii_lowercase())
+    };
     BY_NAME.find(hash_of(name), is_named).copied()
 }
 
@@ -103,8 +130,9 @@ fn hash_of(name: &[u8]) -> u64 {
 ///
 /// # Errors
 /// The command or its subcommand is unknown, or the number of words does not fit.
+#[inline]
 pub fn resolve(words: &[Bytes]) -> Result<&'static Command> {
-    let (name, arguments) = words.split_first().ok_or(Error::SYNTAX)?;
+    let [name, arguments @ ..] = words else { return Err(Error::SYNTAX) };
     match find(name) {
         Some(command) if !command.accepts(words.len()) => Err(Error::arity(command.name)),
         Some(command) if command.subcommands.is_empty() => Ok(command),
@@ -115,14 +143,27 @@ pub fn resolve(words: &[Bytes]) -> Result<&'static Command> {
     }
 }
 
+/// The command of a call, if a connection of this process has resolved the call.
+#[inline]
+pub(crate) fn known(call: Call<'_>) -> Option<&'static Command> {
+    ALL.get(usize::from(call.notes.command?))
+}
+
+/// Like [`resolve`], but a call is resolved only once in a process.
+#[inline]
+pub(crate) fn of_call(call: Call<'_>) -> Result<&'static Command> {
+    known(call).map_or_else(|| resolve(call.arguments), Ok)
+}
+
 /// The Ringfort key of the first key that the first command of a request names.
 #[must_use]
 pub fn first_key(request: &RedisRequest) -> Option<Bytes> {
-    let words = &request.programs.first()?.calls.first()?.arguments;
+    let words = request.programs.first()?.calls().next()?.arguments;
     let name = find(words.first()?)?.keys_in(words).next()?;
     (name.len() <= redis::keys::NAME_BYTES_MAX).then(|| redis::keys::key(request.database, name))
 }
 
+#[cold]
 fn unknown(name: &str, arguments: &[Bytes]) -> String {
     let lists = |names: &str| names.split(' ').any(|known| known.eq_ignore_ascii_case(name));
     if let Some((feature, _)) = UNSUPPORTED.iter().find(|(_, names)| lists(names)) {

@@ -10,10 +10,14 @@ use crate::reply::Reply;
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::local("psubscribe", -2, Host).with(Command::NOT_IN_BLOCKS),
-    Command::write("publish", 3, |db, it| publish(db, it, false)).without_keys(),
+    Command::write("publish", 3, |db, it| publish(db, it, false))
+        .without_keys()
+        .with(Command::PUBLISHES),
     Command::local("pubsub", -2, Host),
     Command::local("punsubscribe", -1, Host).with(Command::NOT_IN_BLOCKS),
-    Command::write("spublish", 3, |db, it| publish(db, it, true)).without_keys(),
+    Command::write("spublish", 3, |db, it| publish(db, it, true))
+        .without_keys()
+        .with(Command::PUBLISHES),
     Command::local("ssubscribe", -2, Host).with(Command::NOT_IN_BLOCKS),
     Command::local("subscribe", -2, Host).with(Command::NOT_IN_BLOCKS),
     Command::local("sunsubscribe", -1, Host).with(Command::NOT_IN_BLOCKS),

@@ -8,7 +8,7 @@ use {
     REFUSE as eval, REFUSE as eval_ro, REFUSE as evalsha, REFUSE as evalsha_ro, REFUSE as script,
 };
 
-const SCRIPT: u8 = Command::IS_SCRIPT | Command::NOT_IN_SCRIPTS;
+const SCRIPT: u16 = Command::IS_SCRIPT | Command::NOT_IN_SCRIPTS;
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::write("eval", -3, eval).without_keys().with_counted_keys(2).with(SCRIPT),

@@ -15,7 +15,7 @@ use crate::long::Large;
 use crate::reply::Reply;
 
 pub(super) const COMMANDS: &[Command] = &[
-    Command::write("sadd", -3, sadd),
+    Command::write("sadd", -3, sadd).with(Command::JOINS_SERIES),
     Command::read("scard", 2, |db, it| members::len(db, &it[0], Set)),
     Command::read("sdiff", -2, |db, it| combine(db, it, Difference).map(reply)).with_keys(1, -1, 1),
     Command::write("sdiffstore", -3, |db, it| store(db, it, Difference)).with_keys(1, -1, 1),

@@ -1,5 +1,7 @@
 //! Strings.
 
+use core::fmt::NumBuffer;
+
 use bytes::Bytes;
 use ringfort_request::redis::Events;
 use ringfort_request::redis::keys::Kind;
@@ -9,7 +11,7 @@ use super::arguments::lowered;
 use super::expiry::{Expiry, Unit};
 use super::lcs::lcs;
 use crate::command::Command;
-use crate::db::{Db, Entry};
+use crate::db::{Db, Entry, WARMED_NAMES_MAX};
 use crate::error::{Error, Result};
 use crate::number::{ADD_FLOATS_WORK, add_floats, add_integers, integer};
 use crate::reply::Reply;
@@ -137,14 +139,23 @@ fn getex(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
 }
 
 fn mget(db: &mut Db<'_>, names: &[Bytes]) -> Result<Reply> {
-    let get = |name: &Bytes| Ok(Reply::optional(db.get(name)?.and_then(|it| it.string().ok())));
-    names.iter().map(get).collect::<Result<_>>().map(Reply::Array)
+    let mut values = Vec::with_capacity(names.len());
+    for names in names.chunks(WARMED_NAMES_MAX) {
+        db.warm(names.iter());
+        for name in names {
+            values.push(Reply::optional(db.get(name)?.and_then(|it| it.into_string().ok())));
+        }
+    }
+    Ok(Reply::Array(values))
 }
 
 fn mset(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
     let (pairs, []) = arguments.as_chunks() else { return Err(Error::arity("mset")) };
-    for [name, value] in pairs {
-        write(db, name, value.clone(), None, "set")?;
+    for pairs in pairs.chunks(WARMED_NAMES_MAX) {
+        db.warm(pairs.iter().map(|[name, _]| name));
+        for [name, value] in pairs {
+            write(db, name, value.clone(), None, "set")?;
+        }
     }
     Ok(Reply::OK)
 }
@@ -167,7 +178,8 @@ fn decrby(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
 fn increment(db: &mut Db<'_>, name: &[u8], step: i64) -> Result<Reply> {
     let (old, due) = read(db, name)?;
     let sum = add_integers(old.as_deref().map_or(Ok(0), integer)?, step)?;
-    write(db, name, sum.to_string(), due, "incrby").map(|()| Reply::Integer(sum))
+    let digits = Bytes::copy_from_slice(sum.format_into(&mut NumBuffer::new()).as_bytes());
+    write(db, name, digits, due, "incrby").map(|()| Reply::Integer(sum))
 }
 
 fn incrbyfloat(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
@@ -227,8 +239,10 @@ fn checked_len(db: &Db<'_>, offset: usize, tail: &[u8]) -> Result<usize> {
 }
 
 /// The string of a key and its deadline.
+#[inline]
 pub(super) fn read(db: &mut Db<'_>, name: &[u8]) -> Result<(Option<Bytes>, Option<ShardTime>)> {
-    db.get(name)?.map_or(Ok((None, None)), |entry| Ok((Some(entry.string()?), entry.due)))
+    let Some(entry @ Entry { due, .. }) = db.get(name)? else { return Ok((None, None)) };
+    Ok((Some(entry.into_string()?), due))
 }
 
 fn write(

@@ -46,6 +46,7 @@ pub(super) struct Exchange {
 }
 
 impl Exchange {
+    #[inline]
     pub(super) fn new(now: Monotonic, request: RedisRequest) -> Self {
         let (request, pause) = (Arc::new(request), BACKOFF.min);
         Self {

@@ -1,26 +1,27 @@
 //! Decides what becomes of each command that arrives: a reply at once, a part of a `MULTI` block, a program, or work for the host.
 
 use bytes::Bytes;
+use ringfort_request::redis::CallNotes;
 use ringfort_request::redis::keys::DATABASES;
-use ringfort_request::redis::{Call, Program};
 
 use super::client::Client;
 use super::pipeline::Pipeline;
 use super::transaction::Transaction;
-use crate::command::{self, Command, Runner};
+use crate::command::{self, Command};
 use crate::commands::ping;
 use crate::error::{Error, Result};
 use crate::number::integer;
+use crate::parser::ProtocolError;
 use crate::pubsub::published_channel;
 use crate::reply::{Protocol, Reply};
-
-const SHORT_WORD_BYTES: usize = 16 << 10;
 
 /// What the connection has to do for a command.
 pub(super) enum Taken {
     Done,
     /// The command runs only after all earlier commands have their replies, and before any later command is taken.
     Exclusive(&'static Command, Vec<Bytes>),
+    /// The input breaks the protocol, so the connection closes after the error reply.
+    Malformed,
     /// The input comes from a web page, and must not run.
     Foreign,
 }
@@ -35,23 +36,57 @@ pub(super) struct Intake<'a> {
 }
 
 impl Intake<'_> {
-    pub(super) fn take(&mut self, words: Vec<Bytes>) -> Taken {
-        let command = match command::resolve(&words) {
+    #[inline]
+    pub(super) fn take(&mut self, words: &mut Vec<Bytes>) -> Taken {
+        let command = match command::resolve(words) {
             Ok(command) => command,
-            Err(_) if is_http(&words[0]) => return Taken::Foreign,
-            // A client that has sent `EXEC` takes the block for ended, whatever the reply.
-            Err(_) if words[0].eq_ignore_ascii_case(b"exec") => {
-                *self.transaction = Transaction::default();
-                let text = "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command";
-                return self.reply(command::find(&words[0]), Err(Error::of(text)));
-            }
-            Err(error) => return self.refuse(command::find(&words[0]), error),
+            Err(error) => return self.take_unresolved(&words[0], error),
         };
         if let Err(error) = self.check(command) {
-            return self.refuse(Some(command), error);
+            self.refuse(Some(command), error)
+        } else if command.has(Command::IS_INTERCEPTED) {
+            self.intercept(command, words)
+        } else if self.transaction.is_open() {
+            self.queue(command, words)
+        } else {
+            let notes = self.notes(command, words);
+            self.pipeline.push_command(command, words, notes);
+            Taken::Done
         }
+    }
+
+    #[cold]
+    pub(super) fn take_malformed(&mut self, error: &ProtocolError) -> Taken {
+        let text = match error {
+            ProtocolError::TooLarge(_) if !self.client.is_authenticated => {
+                "NOAUTH Authentication required.".into()
+            }
+            error => format!("ERR Protocol error: {error}"),
+        };
+        self.reply(None, Err(text.into()));
+        Taken::Malformed
+    }
+
+    /// Handles a command that is unknown, or has the wrong number of words.
+    #[cold]
+    fn take_unresolved(&mut self, name: &[u8], error: Error) -> Taken {
+        if is_http(name) {
+            Taken::Foreign
+        } else if name.eq_ignore_ascii_case(b"exec") {
+            // A client that has sent `EXEC` takes the block for ended, whatever the reply.
+            *self.transaction = Transaction::default();
+            let text = "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command";
+            self.reply(command::find(name), Err(Error::of(text)))
+        } else {
+            self.refuse(command::find(name), error)
+        }
+    }
+
+    /// Handles a command that does not simply become a program.
+    fn intercept(&mut self, command: &'static Command, words: &mut Vec<Bytes>) -> Taken {
+        let arguments = &words[1..];
         let result = match (command.name, self.transaction.is_open()) {
-            ("quit" | "reset", _) => return Taken::Exclusive(command, words),
+            ("quit" | "reset", _) => return Taken::Exclusive(command, std::mem::take(words)),
             ("multi", _) => self.transaction.open().map(|()| Reply::OK),
             ("exec", _) => return self.exec(command, words),
             ("discard", false) => Err(Error::of("ERR DISCARD without MULTI")),
@@ -60,24 +95,14 @@ impl Intake<'_> {
                 Ok(Reply::OK)
             }
             ("watch", true) => Err(Error::of("ERR WATCH inside MULTI is not allowed")),
-            (_, true) => match self.queue(command, words) {
-                Ok(()) => Ok(Reply::Status("QUEUED".into())),
-                Err(error) => return self.refuse(Some(command), error),
-            },
-            ("ping", _) if self.is_subscribed() && words.len() <= 2 => {
-                let message = Reply::Bulk(words.get(1).cloned().unwrap_or_default());
+            (_, true) => return self.queue(command, words),
+            ("ping", _) if self.is_subscribed() && arguments.len() <= 1 => {
+                let message = Reply::Bulk(arguments.first().cloned().unwrap_or_default());
                 Ok(Reply::Array(vec![Reply::bulk("pong"), message]))
             }
-            ("ping", _) => ping(&words[1..]),
-            ("echo", _) => Ok(Reply::Bulk(words[1].clone())),
-            (name, _) if name == "watch" || !matches!(command.runner, Runner::Leader(_)) => {
-                return Taken::Exclusive(command, words);
-            }
-            _ => {
-                let program = Program { calls: vec![self.call(words)], ..Program::default() };
-                self.pipeline.push(command, program, command.flags());
-                return Taken::Done;
-            }
+            ("ping", _) => ping(arguments),
+            ("echo", _) => Ok(Reply::Bulk(arguments[0].clone())),
+            _ => return Taken::Exclusive(command, std::mem::take(words)),
         };
         self.reply(Some(command), result)
     }
@@ -87,6 +112,7 @@ impl Intake<'_> {
         self.client.subscriptions > 0 && self.client.protocol == Protocol::Resp2
     }
 
+    #[inline]
     fn check(&self, command: &Command) -> Result<()> {
         let name = command.name;
         if !self.client.is_authenticated && !command.has(Command::IS_PUBLIC) {
@@ -101,13 +127,31 @@ impl Intake<'_> {
         Ok(())
     }
 
-    fn call(&self, arguments: Vec<Bytes>) -> Call {
-        let receivers = published_channel(self.client.database, &arguments)
-            .map_or(0, |it| (self.receivers)(&it));
-        Call { arguments, reply: None, receivers: u32::try_from(receivers).unwrap_or(u32::MAX) }
+    #[inline]
+    fn notes(&self, command: &Command, words: &[Bytes]) -> CallNotes {
+        let mut notes = CallNotes { command: Some(command.index), receivers: 0 };
+        if command.has(Command::PUBLISHES)
+            && let Some(channel) = published_channel(self.client.database, words)
+        {
+            notes.receivers = u32::try_from((self.receivers)(&channel)).unwrap_or(u32::MAX);
+        }
+        notes
     }
 
-    fn queue(&mut self, command: &Command, words: Vec<Bytes>) -> Result<()> {
+    /// Adds a command to the open block.
+    fn queue(&mut self, command: &'static Command, words: &mut Vec<Bytes>) -> Taken {
+        let result = self.check_for_block(command, words).and_then(|()| {
+            let notes = self.notes(command, words);
+            self.transaction.queue(command, (words, notes), self.bytes_max)
+        });
+        if let Err(error) = result {
+            return self.refuse(Some(command), error);
+        }
+        self.pipeline.reply(Some(command), |out| out.extend_from_slice(b"+QUEUED\r\n"));
+        Taken::Done
+    }
+
+    fn check_for_block(&self, command: &Command, words: &[Bytes]) -> Result<()> {
         if command.has(Command::NOT_IN_BLOCKS) {
             let name = command.name;
             return Err(format!("ERR Command '{name}' not allowed inside a transaction").into());
@@ -115,28 +159,21 @@ impl Intake<'_> {
         if command.name == "select" && database(&words[1])? != self.client.database {
             return Err(Error::of("ERR a MULTI block cannot SELECT another database"));
         }
-        let mut call = self.call(words);
-        // A short word would keep a whole input buffer alive until `EXEC`.
-        for word in call.arguments.iter_mut().filter(|word| word.len() < SHORT_WORD_BYTES) {
-            *word = Bytes::copy_from_slice(word);
-        }
-        if matches!(command.runner, Runner::Connection) {
-            call.reply = Some(Bytes::from_static(b"+OK\r\n"));
-        }
-        self.transaction.queue(command, call, self.bytes_max)
+        Ok(())
     }
 
-    fn exec(&mut self, command: &'static Command, words: Vec<Bytes>) -> Taken {
+    fn exec(&mut self, command: &'static Command, words: &mut Vec<Bytes>) -> Taken {
         if self.transaction.call_for_host().is_some() {
-            return Taken::Exclusive(command, words);
+            return Taken::Exclusive(command, std::mem::take(words));
         }
         match self.transaction.exec() {
-            Ok((program, flags)) => self.pipeline.push(command, program, flags),
+            Ok(block) => self.pipeline.push_block(command, block),
             Err(error) => return self.reply(Some(command), Err(error)),
         }
         Taken::Done
     }
 
+    #[cold]
     fn refuse(&mut self, command: Option<&'static Command>, error: Error) -> Taken {
         self.transaction.fail();
         self.reply(command, Err(error))

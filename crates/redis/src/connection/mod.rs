@@ -15,6 +15,7 @@ mod flush_all;
 mod intake;
 mod pipeline;
 mod progress;
+mod queue;
 mod sessions;
 mod status;
 mod transaction;
@@ -24,7 +25,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use ringfort_request::redis::{
-    Call, Ending, Program, RedisAnswer, RedisRequest, RedisWait, RedisWoken,
+    CallNotes, Ending, Part, Programs, RedisAnswer, RedisRequest, RedisWait, RedisWoken,
 };
 use ringfort_request::{Code, Refusal};
 use ringfort_types::Monotonic;
@@ -45,7 +46,7 @@ use transaction::Transaction;
 use crate::command::Command;
 use crate::error::Error;
 use crate::flush;
-use crate::parser::{Parser, ProtocolError};
+use crate::parser::Parser;
 use crate::reply::{Protocol, Reply};
 
 /// No further command is taken while this many programs, or this many bytes of programs and output, are waiting.
@@ -96,7 +97,7 @@ pub struct Connection {
     /// A command that waits until the pipeline is empty, or that the host runs.
     exclusive: Option<(&'static Command, Vec<Bytes>)>,
     exchange: Option<Exchange>,
-    blocking: Option<Blocking>,
+    blocking: Option<Box<Blocking>>,
     steps: Steps,
     download: Option<Download>,
     /// Is present while the only program is that of `FLUSHALL`.
@@ -142,7 +143,8 @@ impl Connection {
     }
 
     /// Takes the commands that have got their replies since the last call. The host has to call this after every poll.
-    pub fn take_finished(&mut self) -> impl ExactSizeIterator<Item = Finished> {
+    #[inline]
+    pub fn take_finished(&mut self) -> std::vec::Drain<'_, Finished> {
         self.pipeline.finished.drain(..)
     }
 
@@ -165,6 +167,7 @@ impl Connection {
         receivers: &dyn Fn(&[u8]) -> usize,
     ) -> Action {
         loop {
+            sessions.queues.reclaim(&mut self.pipeline.queue);
             if (self.has_input_ended || self.is_stopping) && self.download.is_none() {
                 self.drop_blocking_commands(now, sessions);
             }
@@ -185,7 +188,7 @@ impl Connection {
                     Some((wait, time)) => return Action::Wait(wait, time),
                     None => self.finish_first_with(&Reply::NullArray),
                 }
-            } else if !self.pipeline.queue.is_empty() {
+            } else if !self.pipeline.queue.entries.is_empty() {
                 self.send(now, sessions);
             } else if self.exclusive.is_some() {
                 if let Some(action) = self.run_exclusive(receivers) {
@@ -195,7 +198,7 @@ impl Connection {
                 return Action::Close;
             } else if self.pipeline.output.len() >= WAITING_BYTES_MAX {
                 return Action::Continue;
-            } else if !self.take_commands(receivers) {
+            } else if !self.take_commands(sessions, receivers) {
                 return if self.has_input_ended { Action::Close } else { Action::Read };
             }
         }
@@ -206,7 +209,7 @@ impl Connection {
         &mut self,
         now: Monotonic,
         sessions: &mut Sessions,
-        result: Result<RedisAnswer, Refusal>,
+        mut result: Result<RedisAnswer, Refusal>,
     ) {
         let Some(exchange) = &mut self.exchange else { return };
         let finds_empty = exchange.request.finds_empty;
@@ -216,14 +219,17 @@ impl Connection {
                 return exchange.handle_progress(now);
             }
             _ if self.download.is_some() => return self.handle_piece(now, sessions, result),
+            Ok(answer) if !finds_empty && !fits(answer, programs) => {
+                result =
+                    Err(Refusal::unknown(Code::Internal, "the answer does not fit the request"));
+            }
             _ => {}
         }
-        let result = result.and_then(|it| if finds_empty { Ok(it) } else { checked(it, programs) });
         let verdict = result.as_ref().err().map(|refusal| exchange.handle_refusal(now, refusal));
         if verdict == Some(Verdict::Retry) {
             return;
         }
-        self.end_exchange(now, sessions, result.as_ref().map_or(0, prost::Message::encoded_len));
+        self.end_exchange(now, sessions, result.as_ref().map_or(0, RedisAnswer::bytes));
         match (result, verdict) {
             (Ok(answer), _) if finds_empty => self.handle_empty(&answer.empty_databases),
             (Ok(answer), _) => self.deliver(now, answer),
@@ -269,6 +275,7 @@ impl Connection {
         }
     }
 
+    #[cold]
     fn handle_piece(
         &mut self,
         now: Monotonic,
@@ -287,7 +294,7 @@ impl Connection {
                     return;
                 }
                 sessions.release_later(download.request());
-                self.finish_first(b"");
+                self.finish_first(Bytes::new());
             }
             Err(refusal) if exchange.handle_refusal(now, &refusal) == Verdict::Retry => return,
             // The program has had its effects, and an error cannot follow a part of a reply.
@@ -297,62 +304,70 @@ impl Connection {
     }
 
     /// Returns whether anything has changed.
-    fn take_commands(&mut self, receivers: &dyn Fn(&[u8]) -> usize) -> bool {
-        let mut has_taken = false;
-        while self.exclusive.is_none()
-            && !self.is_closing
-            && self.pipeline.queue.len() < PROGRAMS_MAX
-            && self.pipeline.bytes + self.pipeline.output.len() < WAITING_BYTES_MAX
-        {
-            let is_public = !self.client.is_authenticated;
-            let bytes_max =
-                if is_public { PUBLIC_BYTES_MAX } else { self.limits.request_bytes_max };
-            match self.parser.next(&mut self.input, bytes_max) {
-                Ok(None) => break,
-                Ok(Some(words)) => self.take(words, receivers),
-                Err(error) => {
-                    let reply = match error {
-                        ProtocolError::TooLarge(_) if is_public => {
-                            "NOAUTH Authentication required.".into()
-                        }
-                        error => format!("ERR Protocol error: {error}"),
-                    };
-                    self.pipeline
-                        .reply(None, |out| Reply::error(reply).encode(Protocol::Resp2, out));
-                    self.is_closing = true;
-                }
-            }
-            has_taken = true;
+    fn take_commands(
+        &mut self,
+        sessions: &mut Sessions,
+        receivers: &dyn Fn(&[u8]) -> usize,
+    ) -> bool {
+        // Every command ends with a byte that has not been parsed yet.
+        if self.input.is_empty() {
+            return false;
         }
+        sessions.queues.lend(&mut self.pipeline.queue);
+        let (is_public, mut has_taken) = (!self.client.is_authenticated, false);
+        let bytes_max = if is_public { PUBLIC_BYTES_MAX } else { self.limits.request_bytes_max };
+        let (mut intake, parser, input) = self.intake(receivers);
+        while intake.pipeline.queue.entries.len() < PROGRAMS_MAX
+            && intake.pipeline.bytes + intake.pipeline.output.len() < WAITING_BYTES_MAX
+        {
+            let taken = match parser.next(input, bytes_max) {
+                Ok(None) => break,
+                Ok(Some(words)) => intake.take(words),
+                Err(error) => intake.take_malformed(&error),
+            };
+            has_taken = true;
+            if !matches!(taken, Taken::Done) {
+                self.handle_taken(taken);
+                break;
+            }
+        }
+        self.parser.release();
+        self.transaction.detach_from_input();
+        sessions.queues.reclaim(&mut self.pipeline.queue);
         has_taken
     }
 
-    fn take(&mut self, words: Vec<Bytes>, receivers: &dyn Fn(&[u8]) -> usize) {
-        let mut intake = Intake {
-            client: &self.client,
-            transaction: &mut self.transaction,
-            pipeline: &mut self.pipeline,
-            bytes_max: self.limits.request_bytes_max,
-            receivers,
-        };
-        match intake.take(words) {
+    /// Also returns the parts of the connection from which the commands come.
+    fn intake<'a>(
+        &'a mut self,
+        receivers: &'a dyn Fn(&[u8]) -> usize,
+    ) -> (Intake<'a>, &'a mut Parser, &'a mut BytesMut) {
+        let Self { client, transaction, pipeline, parser, input, limits, .. } = self;
+        let bytes_max = limits.request_bytes_max;
+        (Intake { client, transaction, pipeline, bytes_max, receivers }, parser, input)
+    }
+
+    fn handle_taken(&mut self, taken: Taken) {
+        match taken {
             Taken::Done => {}
             Taken::Exclusive(command, words) => self.exclusive = Some((command, words)),
+            Taken::Malformed => self.is_closing = true,
             Taken::Foreign => self.close_after(0),
         }
     }
 
     /// Runs the command that has waited for all earlier ones, unless the host has to run it.
+    #[inline(never)]
     fn run_exclusive(&mut self, receivers: &dyn Fn(&[u8]) -> usize) -> Option<Action> {
         let (command, mut words) = self.exclusive.clone()?;
         let reply = match command.name {
             "exec" => {
-                if let Some(call) = self.transaction.call_for_host() {
-                    let command = crate::command::find(&call.arguments[0])?;
-                    return Some(Action::Run(command, call.arguments.clone()));
+                if let Some(words) = self.transaction.call_for_host() {
+                    return Some(Action::Run(crate::command::find(&words[0])?, words.to_vec()));
                 }
                 self.exclusive = None;
-                self.take(words, receivers);
+                let taken = self.intake(receivers).0.take(&mut words);
+                self.handle_taken(taken);
                 return None;
             }
             // The databases are flushed one after another, so a later refusal would come after the first ones are empty.
@@ -365,12 +380,7 @@ impl Connection {
                     self.flush_all = Some(FlushAll::new());
                     words[0] = Bytes::from_static(b"flushdb");
                 }
-                let calls = vec![Call { arguments: words, ..Call::default() }];
-                self.pipeline.push(
-                    command,
-                    Program { calls, ..Program::default() },
-                    command.flags(),
-                );
+                self.pipeline.push_command(command, &mut words, CallNotes::default());
                 self.exclusive = None;
                 return None;
             }
@@ -400,6 +410,7 @@ impl Connection {
         Ok(Reply::OK)
     }
 
+    #[cold]
     fn handle_empty(&mut self, databases: &[u32]) {
         let Some(all) = &mut self.flush_all else { return };
         all.handle_empty(databases);
@@ -414,21 +425,21 @@ impl Connection {
     }
 
     fn send(&mut self, now: Monotonic, sessions: &mut Sessions) {
-        let queue = &self.pipeline.queue;
+        let flags = self.pipeline.flags();
         let database = self.database();
         let finds_empty = self.flush_all.as_ref().is_some_and(|all| !all.flushes_next);
-        let writes = !finds_empty && queue.iter().any(|queued| queued.writes);
+        let writes = !finds_empty && flags & Command::WRITES != 0;
         let session = writes.then(|| sessions.borrow(database));
-        let has_script = queue.iter().any(|queued| queued.has_script);
+        let has_script = flags & Command::IS_SCRIPT != 0;
         let request = RedisRequest {
             database,
             is_resp3: self.client.protocol == Protocol::Resp3,
             session: session.map_or_else(|| sessions.name_read(), |session| session.id),
             sequence: session.map_or(0, |session| session.sequence),
             programs: if finds_empty {
-                Vec::new()
+                Programs::default()
             } else {
-                std::mem::take(&mut self.pipeline.programs)
+                std::mem::take(&mut self.pipeline.queue.programs)
             },
             grants: self.client.grants.clone(),
             value_bytes_max: self.limits.value_bytes_max as u64,
@@ -447,67 +458,78 @@ impl Connection {
     }
 
     fn end_exchange(&mut self, now: Monotonic, sessions: &mut Sessions, answer_bytes: usize) {
-        let Some(exchange) = self.exchange.take() else { return };
-        let request = Arc::unwrap_or_clone(exchange.request);
+        let Some(Exchange { mut request, .. }) = self.exchange.take() else { return };
         if request.is_write() {
             let session = Session { id: request.session, sequence: request.sequence };
             sessions.give_back(now, (request.database, session), answer_bytes);
         }
         if !request.finds_empty {
-            self.pipeline.programs = request.programs;
+            std::mem::swap(
+                &mut self.pipeline.queue.programs,
+                &mut Arc::make_mut(&mut request).programs,
+            );
         }
     }
 
     fn deliver(&mut self, now: Monotonic, answer: RedisAnswer) {
         if let [_] = answer.lengths[..] {
-            self.finish_first(&answer.replies);
+            self.finish_first(answer.replies);
         } else if !answer.lengths.is_empty() {
-            self.pipeline.programs.drain(..answer.lengths.len());
             (self.blocking, self.steps) = (None, Steps::default());
-            let mut rest = &answer.replies[..];
-            for len in answer.lengths {
-                self.pipeline.finish_first(rest.split_off(..len as usize).unwrap_or_default());
-            }
+            self.pipeline.finish(answer.replies, answer.lengths.iter().map(|len| *len as usize));
         }
-        let bytes_max = self.limits.request_bytes_max;
-        match (answer.ending, self.pipeline.programs.first_mut()) {
-            (Some(Ending::Blocked(mut blocked)), Some(first)) => {
-                if let ([call], false) = (&mut first.calls[..], blocked.arguments.is_empty()) {
-                    call.arguments = std::mem::take(&mut blocked.arguments);
+        if let Some(ending) = answer.ending {
+            self.handle_ending(now, ending);
+        }
+    }
+
+    /// Handles what the first program has returned instead of a reply.
+    #[cold]
+    fn handle_ending(&mut self, now: Monotonic, ending: Ending) {
+        let queue = &mut self.pipeline.queue;
+        match ending {
+            Ending::Blocked(mut blocked) => {
+                if !blocked.arguments.is_empty() {
+                    queue.programs.replace_first_command(std::mem::take(&mut blocked.arguments));
                 }
-                self.blocking = Some(Blocking::new(now, blocked, self.blocking.as_ref()));
+                queue.shrink_to_fit();
+                self.blocking = Some(Blocking::new(now, blocked, self.blocking.as_deref()).into());
             }
-            (Some(Ending::Pieces(pieces)), _) => {
+            Ending::Pieces(pieces) => {
                 let download = Download { database: self.database(), pieces, received: 0 };
                 (self.download, self.blocking) = (Some(download), None);
                 self.exchange = Some(Exchange::new(now, download.request()));
             }
-            // Only the leader can keep such a large reply, so the command begins again.
-            (Some(Ending::Part(part)), Some(first))
-                if !first.is_whole
-                    && self.steps.elements.len() + part.elements.len() > bytes_max =>
-            {
-                (first.is_whole, first.resume_after, self.steps) = (true, None, Steps::default());
-            }
-            (Some(Ending::Part(part)), Some(first)) => match self.steps.add(&part, bytes_max) {
-                Some(reply) => self.finish_first(&reply),
-                None => first.resume_after = part.resume_after,
-            },
-            (Some(Ending::Watched(watched)), _) => {
-                let result = self.transaction.watch(watched.keys, bytes_max);
+            Ending::Part(part) => self.handle_part(part),
+            Ending::Watched(watched) => {
+                let result = self.transaction.watch(watched.keys, self.limits.request_bytes_max);
                 self.finish_first_with(&result.map_or_else(Reply::from, |()| Reply::OK));
             }
-            _ => {}
+            Ending::Running(()) => {}
         }
     }
 
+    fn handle_part(&mut self, part: Part) {
+        let Some(first) = self.pipeline.queue.programs.options_mut(0) else { return };
+        let bytes_max = self.limits.request_bytes_max;
+        if !first.is_whole && self.steps.elements.len() + part.elements.len() > bytes_max {
+            // Only the leader can keep such a large reply, so the command begins again.
+            (first.is_whole, first.resume_after, self.steps) = (true, None, Steps::default());
+        } else if let Some(reply) = self.steps.add(&part, bytes_max) {
+            self.finish_first(reply.into());
+        } else {
+            first.resume_after = part.resume_after;
+        }
+    }
+
+    #[cold]
     fn finish_first_with(&mut self, reply: &Reply) {
         let mut encoded = Vec::new();
         reply.encode(self.client.protocol, &mut encoded);
-        self.finish_first(&encoded);
+        self.finish_first(encoded.into());
     }
 
-    fn finish_first(&mut self, reply: &[u8]) {
+    fn finish_first(&mut self, reply: Bytes) {
         (self.blocking, self.steps) = (None, Steps::default());
         let has_failed = reply.starts_with(b"-");
         if let Some(all) = self.flush_all.as_mut().filter(|_| !has_failed) {
@@ -516,15 +538,16 @@ impl Connection {
                 return;
             }
         }
-        if has_failed && self.pipeline.queue.front().is_some_and(|it| it.command.name == "watch") {
+        if has_failed && self.pipeline.first_command().is_some_and(|it| it.name == "watch") {
             self.transaction.fail_watch();
         }
         self.flush_all = None;
-        self.pipeline.programs.remove(0);
-        self.pipeline.finish_first(reply);
+        let len = reply.len();
+        self.pipeline.finish(reply, std::iter::once(len));
     }
 
     /// A blocking command must not take an element for a client that has gone. The later commands are dropped too, as in Redis.
+    #[cold]
     fn drop_blocking_commands(&mut self, now: Monotonic, sessions: &mut Sessions) {
         let Some(position) = self.pipeline.first_blocking() else { return };
         let is_in_doubt = self.exchange.as_ref().is_some_and(|exchange| exchange.is_in_doubt);
@@ -536,18 +559,16 @@ impl Connection {
     }
 
     /// Drops all commands after the first `programs` programs, and closes the connection when those have their replies.
+    #[cold]
     fn close_after(&mut self, programs: usize) {
         self.pipeline.truncate(programs);
         (self.is_closing, self.exclusive, self.blocking) = (true, None, None);
     }
 }
 
-/// Checks that an answer from another node fits its request, and lets the connection advance.
-fn checked(answer: RedisAnswer, programs: usize) -> Result<RedisAnswer, Refusal> {
+/// Whether an answer from another node fits its request, and lets the connection advance.
+fn fits(answer: &RedisAnswer, programs: usize) -> bool {
     let results = answer.lengths.len() + usize::from(answer.ending.is_some());
     let bytes: usize = answer.lengths.iter().map(|len| *len as usize).sum();
-    match (1..=programs).contains(&results) && bytes == answer.replies.len() {
-        true => Ok(answer),
-        false => Err(Refusal::unknown(Code::Internal, "the answer does not fit the request")),
-    }
+    (1..=programs).contains(&results) && bytes == answer.replies.len()
 }

@@ -3,41 +3,29 @@
 //! The connection answers some commands itself, such as `MULTI`. Their replies wait here behind the programs that came before them, so
 //! a pipeline of many blocks still needs only one request.
 
-use std::collections::VecDeque;
-
 use bytes::Bytes;
-use ringfort_request::redis::Program;
+use ringfort_request::redis::{Call, CallNotes, Calls, ProgramOptions};
 
+use super::queue::{Queue, Queued};
 use crate::command::Command;
 
-/// A command that has got its reply, for metrics and the audit log.
+/// Replies of this size become the output without a copy, if the output is empty.
+const MOVED_BYTES_MIN: usize = 4 << 10;
+
+/// Consecutive calls of one command that have got their replies, for metrics and the audit log.
 #[derive(Clone, Debug)]
 pub struct Finished {
     /// `None`: the command is unknown.
     pub command: Option<&'static Command>,
+    /// The number of calls. It is 1 if there is an error.
+    pub calls: u32,
     /// The text of an error reply, which begins with its code.
-    pub error: Option<Bytes>,
-}
-
-/// What is known about a program without its calls.
-#[derive(Debug)]
-pub(super) struct Queued {
-    /// The program's command, or `EXEC`.
-    pub(super) command: &'static Command,
-    /// Whether any of its calls may write, or runs a script.
-    pub(super) writes: bool,
-    pub(super) has_script: bool,
-    may_block: bool,
-    bytes: usize,
-    /// The replies that follow that of the program.
-    following: Vec<u8>,
+    pub error: Option<Box<[u8]>>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Pipeline {
-    pub(super) queue: VecDeque<Queued>,
-    /// The programs of the queue. They are in the request while one is in flight.
-    pub(super) programs: Vec<Program>,
+    pub(super) queue: Queue,
     /// The size of the programs and of the replies that wait behind them.
     pub(super) bytes: usize,
     pub(super) output: Vec<u8>,
@@ -45,17 +33,36 @@ pub(super) struct Pipeline {
 }
 
 impl Pipeline {
-    pub(super) fn push(&mut self, command: &'static Command, mut program: Program, flags: u8) {
-        // A leader of version 0.4.0 would otherwise flush in steps.
-        program.is_whole |= matches!(command.name, "flushdb" | "flushall");
-        let (bytes, following) = (program.bytes(), Vec::new());
-        let (writes, has_script) = (flags & Command::WRITES != 0, flags & Command::IS_SCRIPT != 0);
-        let mut words = program.calls.iter().flat_map(|call| &call.arguments);
+    /// Adds a command as a program.
+    #[inline]
+    pub(super) fn push_command(
+        &mut self,
+        command: &'static Command,
+        words: &mut Vec<Bytes>,
+        notes: CallNotes,
+    ) {
+        let is_block_option = |word: &Bytes| word.eq_ignore_ascii_case(b"block");
         let may_block = command.has(Command::BLOCKS)
-            && (command.name != "xread" || words.any(|word| word.eq_ignore_ascii_case(b"block")));
-        self.queue.push_back(Queued { command, may_block, writes, has_script, bytes, following });
-        self.programs.push(program);
-        self.bytes += bytes;
+            && (command.name != "xread" || words.iter().any(is_block_option));
+        let (bytes, flags) = (Call::bytes_with(words), command.flags());
+        self.queue.programs.push_command(words, notes);
+        if command.has(Command::IS_WHOLE)
+            && let Some(options) = self.queue.programs.options_mut(self.queue.entries.len())
+        {
+            options.is_whole = true;
+        }
+        self.push(Queued { command, flags, may_block, bytes, following_bytes: 0 });
+    }
+
+    /// Adds a `MULTI` block. `flags` are those that any of its commands has.
+    pub(super) fn push_block(
+        &mut self,
+        exec: &'static Command,
+        (calls, options, flags): (Calls, ProgramOptions, u16),
+    ) {
+        let bytes = calls.bytes() + options.bytes();
+        self.queue.programs.push(calls, options);
+        self.push(Queued { command: exec, flags, may_block: false, bytes, following_bytes: 0 });
     }
 
     /// Adds the reply to the newest command, which is no program.
@@ -64,41 +71,88 @@ impl Pipeline {
         command: Option<&'static Command>,
         encode: impl FnOnce(&mut Vec<u8>),
     ) {
-        let out = self.queue.back_mut().map_or(&mut self.output, |last| &mut last.following);
+        let Queue { entries, following, .. } = &mut self.queue;
+        let out = if entries.is_empty() { &mut self.output } else { following };
         let start = out.len();
         encode(out);
-        let (finished, len) = (Finished::of(command, &out[start..]), out.len() - start);
-        self.bytes += if self.queue.is_empty() { 0 } else { len };
-        self.finished.push(finished);
+        note_finished(&mut self.finished, command, &out[start..]);
+        if let Some(last) = entries.last_mut() {
+            last.following_bytes += out.len() - start;
+            self.bytes += out.len() - start;
+        }
     }
 
-    /// Adds the reply to the oldest program. The caller removes the program itself.
-    pub(super) fn finish_first(&mut self, reply: &[u8]) {
-        let Some(first) = self.queue.pop_front() else { return };
-        self.bytes -= first.bytes + first.following.len();
-        self.finished.push(Finished::of(Some(first.command), reply));
-        self.output.extend_from_slice(reply);
-        self.output.extend_from_slice(&first.following);
+    /// Removes the oldest programs, and adds their replies to the output. The lengths must add up to the length of `replies`.
+    pub(super) fn finish(&mut self, replies: Bytes, lengths: impl ExactSizeIterator<Item = usize>) {
+        let Queue { entries, programs, following } = &mut self.queue;
+        programs.remove_first(lengths.len());
+        // The replies before `copied` are in the output, and so are the following replies before `followed`.
+        let (mut end, mut copied, mut followed) = (0, 0, 0);
+        for (queued, len) in entries.drain(..lengths.len().min(entries.len())).zip(lengths) {
+            note_finished(&mut self.finished, Some(queued.command), &replies[end..end + len]);
+            self.bytes -= queued.bytes + queued.following_bytes;
+            end += len;
+            if queued.following_bytes > 0 {
+                self.output.extend_from_slice(&replies[copied..end]);
+                self.output.extend_from_slice(&following[followed..][..queued.following_bytes]);
+                (copied, followed) = (end, followed + queued.following_bytes);
+            }
+        }
+        if followed > 0 {
+            following.drain(..followed);
+        }
+        if self.output.is_empty() && end >= MOVED_BYTES_MIN {
+            self.output = replies.into();
+            // The replies of another node may have been a small part of their buffer.
+            self.output.shrink_to(2 * end);
+        } else {
+            self.output.extend_from_slice(&replies[copied..end]);
+        }
+    }
+
+    /// The command of the oldest program.
+    #[inline]
+    pub(super) fn first_command(&self) -> Option<&'static Command> {
+        self.queue.entries.first().map(|first| first.command)
+    }
+
+    /// The flags that any command of any program has.
+    pub(super) fn flags(&self) -> u16 {
+        self.queue.entries.iter().fold(0, |flags, queued| flags | queued.flags)
     }
 
     /// The position of the first program that may wait for an element.
+    #[inline]
     pub(super) fn first_blocking(&self) -> Option<usize> {
-        self.queue.iter().position(|queued| queued.may_block)
+        self.queue.entries.iter().position(|queued| queued.may_block)
     }
 
     /// Forgets the programs from a position on, with the replies behind them.
     pub(super) fn truncate(&mut self, len: usize) {
-        self.programs.truncate(len);
-        for dropped in self.queue.drain(len..) {
-            self.bytes -= dropped.bytes + dropped.following.len();
+        let Queue { entries, programs, following } = &mut self.queue;
+        programs.truncate(len);
+        for dropped in entries.drain(len..) {
+            self.bytes -= dropped.bytes + dropped.following_bytes;
+            following.truncate(following.len() - dropped.following_bytes);
         }
+    }
+
+    #[inline]
+    fn push(&mut self, queued: Queued) {
+        self.bytes += queued.bytes;
+        self.queue.entries.push(queued);
     }
 }
 
-impl Finished {
-    fn of(command: Option<&'static Command>, reply: &[u8]) -> Self {
-        let error =
-            reply.strip_prefix(b"-").map(|text| Bytes::copy_from_slice(text.trim_ascii_end()));
-        Self { command, error }
+#[inline(always)]
+fn note_finished(all: &mut Vec<Finished>, command: Option<&'static Command>, reply: &[u8]) {
+    let is_same =
+        |last: &Finished| last.command.map(std::ptr::from_ref) == command.map(std::ptr::from_ref);
+    match (reply, all.last_mut()) {
+        ([b'-', text @ ..], _) => {
+            all.push(Finished { command, calls: 1, error: Some(text.trim_ascii_end().into()) });
+        }
+        (_, Some(last)) if last.error.is_none() && is_same(last) => last.calls += 1,
+        _ => all.push(Finished { command, calls: 1, error: None }),
     }
 }

@@ -1,7 +1,7 @@
 //! The sessions that the connections of one worker borrow for requests that may write (RFD 15).
 //!
 //! A session has one open request, so each request makes its shard forget the previous answer. The number of sessions is therefore
-//! that of concurrent requests, and not that of connections.
+//! that of concurrent requests, and not that of connections. The memory for requests is [shared](super::queue) in the same way.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -9,6 +9,8 @@ use std::time::Duration;
 use ringfort_request::redis::RedisRequest;
 use ringfort_types::Monotonic;
 use ringfort_types::random::Random;
+
+use super::queue::QueuePool;
 
 /// An answer of this size is worth a request that only releases it.
 const LARGE_ANSWER_BYTES: usize = 4096;
@@ -22,7 +24,7 @@ pub struct Session {
     pub sequence: u64,
 }
 
-/// The idle sessions of a worker.
+/// The idle sessions and the spare queues of a worker.
 #[derive(Debug)]
 pub struct Sessions {
     random: Random,
@@ -35,6 +37,7 @@ pub struct Sessions {
     lent: BTreeMap<u64, (RedisRequest, Monotonic)>,
     /// The releases of replies whose pieces have all arrived.
     downloaded: Vec<RedisRequest>,
+    pub(super) queues: QueuePool,
 }
 
 impl Sessions {
@@ -47,6 +50,7 @@ impl Sessions {
             large: BTreeMap::new(),
             lent: BTreeMap::new(),
             downloaded: Vec::new(),
+            queues: QueuePool::default(),
         }
     }
 

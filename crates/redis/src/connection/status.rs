@@ -25,9 +25,10 @@ pub struct Status {
 }
 
 impl Connection {
+    #[inline]
     #[must_use]
     pub fn status(&self) -> Status {
-        let first = self.pipeline.queue.front().map(|first| first.command);
+        let first = self.pipeline.first_command();
         Status {
             running: first.or(self.exclusive.as_ref().map(|(command, _)| *command)),
             is_blocked: self.is_blocked(),
@@ -42,6 +43,7 @@ impl Connection {
     }
 
     /// The memory that the connection needs. It includes the rest of an argument whose length has been announced.
+    #[inline]
     #[must_use]
     pub fn bytes(&self) -> usize {
         let unparsed = self.input.len().saturating_sub(self.parser.awaited_bytes());
@@ -76,6 +78,7 @@ impl Connection {
     }
 
     /// Whether a blocking command has no reply yet. Before the host sends such a command, the host checks that the client is still there.
+    #[inline]
     #[must_use]
     pub fn has_blocking_command(&self) -> bool {
         self.pipeline.first_blocking().is_some()

@@ -42,4 +42,10 @@ impl Entry {
             _ => Err(Error::WRONG_TYPE),
         }
     }
+
+    /// Like [`Self::string`], without a further reference to the value.
+    #[inline]
+    pub(crate) fn into_string(self) -> Result<Bytes> {
+        if self.stored.starts_with(MARKER) { self.string() } else { Ok(self.stored) }
+    }
 }

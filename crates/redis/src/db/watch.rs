@@ -20,7 +20,7 @@ impl Db<'_> {
             Ok(Watched { name: name.clone(), version: version.0, revision, fingerprint })
         };
         let keys = names.iter().map(watched).collect::<Result<_>>()?;
-        self.running.ending = Some(Ending::Watched(WatchedKeys { keys }));
+        self.running.ending = Some(Ending::Watched(WatchedKeys { keys }).into());
         Ok(())
     }
 

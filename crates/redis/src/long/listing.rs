@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringfort_request::redis::{Activity, Expiring, Program, RedisAnswer, RedisRequest, keys};
+use ringfort_request::redis::{Activity, Expiring, RedisAnswer, RedisRequest, keys};
 
 use super::Outcome;
 use crate::buffer::Buffer;
@@ -46,13 +46,11 @@ impl Listing {
     /// `None`: the first program of the request is not a single `KEYS` or `DBSIZE`.
     #[must_use]
     pub fn of(request: &RedisRequest, limits: ProgramLimits) -> Option<Self> {
-        let Program { calls, watched, resume_after: None, is_block, counts_deadlines, .. } =
-            request.programs.first()?
-        else {
+        let program = request.programs.first()?;
+        if program.resume_after.is_some() || !program.watched.is_empty() {
             return None;
-        };
-        let ([call], []) = (&calls[..], &watched[..]) else { return None };
-        let pattern = match &call.arguments[..] {
+        }
+        let pattern = match program.single_call()?.arguments {
             [name, pattern] if name.eq_ignore_ascii_case(b"keys") => Some(pattern.clone()),
             [name] if name.eq_ignore_ascii_case(b"dbsize") => None,
             _ => return None,
@@ -61,8 +59,8 @@ impl Listing {
             pattern,
             database: keys::key(request.database, b""),
             readable: request.grants.as_ref().map_or(vec![Bytes::new()], |it| it.read.clone()),
-            is_block: *is_block,
-            counts_deadlines: *counts_deadlines,
+            is_block: program.is_block,
+            counts_deadlines: program.counts_deadlines,
             reply_bytes_max: (!request.takes_pieces).then_some(request.program_bytes_max),
             limits,
             match_work: 0,

@@ -149,16 +149,16 @@ pub fn failure_after(error: Error, time: Duration) -> RedisAnswer {
 /// Whether the first program of a request is `SCRIPT KILL`.
 #[must_use]
 pub fn is_kill(request: &RedisRequest) -> bool {
-    let call = request.programs.first().filter(|it| !it.is_block).and_then(|it| it.calls.first());
+    let call = request.programs.first().filter(|it| !it.is_block).and_then(|it| it.calls().next());
     call.is_some_and(|call| {
-        matches!(&call.arguments[..], [name, action] if name.eq_ignore_ascii_case(b"script") && action.eq_ignore_ascii_case(b"kill"))
+        matches!(call.arguments, [name, action] if name.eq_ignore_ascii_case(b"script") && action.eq_ignore_ascii_case(b"kill"))
     })
 }
 
 fn is_limited_for_reader(request: &RedisRequest) -> bool {
     let all = keys::key(request.database, b"");
     let overlaps = |prefix: &Bytes| prefix.starts_with(&all) || all.starts_with(prefix);
-    let calls = request.programs.iter().take(1).flat_map(|program| &program.calls);
+    let calls = request.programs.iter().take(1).flat_map(Program::calls);
     let mut commands = calls.filter_map(|call| command::find(call.arguments.first()?));
     request.grants.as_ref().is_some_and(|grants| !grants.write.iter().any(overlaps))
         && commands.any(|it| it.has(Command::IS_SCRIPT) || ["keys", "dbsize"].contains(&it.name))
@@ -166,15 +166,14 @@ fn is_limited_for_reader(request: &RedisRequest) -> bool {
 
 /// The function of the coroutine.
 fn execute(mut leader: Leader, request: &RedisRequest, moment: Moment) -> Result<Outcome> {
-    let program: &Program = request.programs.first().ok_or(Error::SYNTAX)?;
-    let names =
-        names_in(std::slice::from_ref(program)).filter(|it| it.len() <= keys::NAME_BYTES_MAX);
+    let program = request.programs.first().ok_or(Error::SYNTAX)?;
+    let names = names_in(std::iter::once(program)).filter(|it| it.len() <= keys::NAME_BYTES_MAX);
     let upcoming = names.map(|name| keys::key(request.database, name));
     let mut store = PausingStore { upcoming, is_flushed: false };
     let (mut buffer, mut rest) = (Buffer::single(), Vec::new());
     let mut db = Db::new(&mut store, &mut buffer, &mut leader, request, moment, Mode::Long);
     let result = run_program(&mut db, program, &mut rest)
-        .and_then(|ending| Ok((ending, growth_of(&mut db)?.unwrap_or_default())))
+        .and_then(|ending| Ok((ending.map(|it| *it), growth_of(&mut db)?.unwrap_or_default())))
         .inspect_err(|_| db.buffer.undo_program());
     let (mut reply, activity): (_, Activity) = (db.running.reply_pieces, db.running.activity);
     reply.extend((!rest.is_empty()).then(|| rest.into()));

@@ -36,9 +36,9 @@ pub(crate) fn eval(db: &mut Db<'_>, arguments: &[Bytes]) -> Result<Reply> {
 }
 
 /// Stores the scripts of a program's `EVAL` commands without running them.
-pub(crate) fn remember(db: &mut Db<'_>, program: &Program) -> Result<()> {
-    for call in &program.calls {
-        if let [name, text, ..] = &call.arguments[..]
+pub(crate) fn remember(db: &mut Db<'_>, program: Program<'_>) -> Result<()> {
+    for call in program.calls() {
+        if let [name, text, ..] = call.arguments
             && name.eq_ignore_ascii_case(b"eval")
         {
             let (digest, _) = compile(db, text)?;

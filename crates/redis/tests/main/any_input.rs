@@ -44,7 +44,7 @@ pub(crate) fn parse<'a>(
         input.extend_from_slice(part);
         loop {
             match parser.next(&mut input, LIMITS.request_bytes_max) {
-                Ok(Some(words)) => commands.push(words),
+                Ok(Some(words)) => commands.push(words.clone()),
                 Ok(None) => break,
                 Err(error) => return (commands, Some(error)),
             }

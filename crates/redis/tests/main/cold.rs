@@ -5,9 +5,7 @@ use std::collections::BTreeSet;
 use ringfort_redis::long::Pause;
 use ringfort_redis::testing::{MemoryStore, Server};
 use ringfort_redis::{Admission, Leader, Moment, Round, command};
-use ringfort_request::redis::{
-    Call, Listing, Obstacle, Program, RedisRequest, Store, Stored, keys,
-};
+use ringfort_request::redis::{Listing, Obstacle, Programs, RedisRequest, Store, Stored, keys};
 use ringfort_types::Version;
 
 use crate::long::{reply_of, request, start};
@@ -100,12 +98,8 @@ fn a_command_does_not_fail_because_earlier_commands_have_used_the_time_for_the_d
     let mut cold =
         ColdStore { store, cached, requested, obstacle: Obstacle::Disk, has_cold_heads: false };
     let mut replies = |lines: &[&str]| {
-        let program = |line: &&str| Program {
-            calls: vec![Call { arguments: words(line), ..Call::default() }],
-            ..Program::default()
-        };
         let request = RedisRequest {
-            programs: lines.iter().map(program).collect(),
+            programs: Programs::of_commands(lines.iter().map(|line| words(line))),
             program_bytes_max: u64::MAX,
             ..RedisRequest::default()
         };

@@ -92,7 +92,10 @@ fn flushall_writes_only_to_databases_with_keys() {
         let writes = Vec::from_iter(requests.iter().filter(|it| it.is_write()));
         assert_eq!(Vec::from_iter(writes.iter().map(|it| it.database)), expected);
         assert!(requests.len() <= 2 * expected.len() + 1);
-        assert!(writes.iter().all(|it| it.programs[0].is_whole) && server.store.keys.is_empty());
+        assert!(
+            writes.iter().all(|it| it.programs.first().unwrap().is_whole)
+                && server.store.keys.is_empty()
+        );
     }
 }
 

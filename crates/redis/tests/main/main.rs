@@ -14,6 +14,7 @@ mod long;
 mod manual;
 mod pages;
 mod parser;
+mod pipelines;
 mod queries;
 mod random_key;
 mod replies;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use ringfort_redis::testing::Server;
 use ringfort_redis::{Admission, Moment, Round, requests_in_series};
-use ringfort_request::redis::{Call, Events, Grants, Program, RedisRequest};
+use ringfort_request::redis::{Events, Grants, Programs, RedisRequest};
 use ringfort_types::ShardTime;
 
 use crate::keys::limit;
@@ -62,12 +62,9 @@ proptest! {
 }
 
 fn request(commands: &[&str]) -> RedisRequest {
-    let program = |command: &&str| {
-        let arguments = command.split(' ').map(|word| word.to_owned().into()).collect();
-        Program { calls: vec![Call { arguments, ..Call::default() }], ..Program::default() }
-    };
+    let words = |command: &&str| Vec::from_iter(command.split(' ').map(|it| it.to_owned().into()));
     RedisRequest {
-        programs: commands.iter().map(program).collect(),
+        programs: Programs::of_commands(commands.iter().map(words)),
         sequence: 1,
         value_bytes_max: 1 << 20,
         program_bytes_max: 1 << 20,

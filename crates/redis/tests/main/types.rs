@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use ringfort_redis::command;
 use ringfort_redis::testing::Server;
-use ringfort_request::redis::{Call, Ending, Grants, Program, RedisRequest};
+use ringfort_request::redis::{Ending, Grants, Programs, RedisRequest};
 
 use crate::keys::{limit, texts};
 
@@ -105,8 +105,7 @@ fn blocking_commands_time_out_and_never_wait_in_a_block() {
 
 #[test]
 fn a_blocked_xread_remembers_the_last_ids() {
-    let call = Call { arguments: words("XREAD BLOCK 0 STREAMS x y $ $"), ..Call::default() };
-    let programs = vec![Program { calls: vec![call], ..Program::default() }];
+    let programs = Programs::of_commands([words("XREAD BLOCK 0 STREAMS x y $ $")]);
     let request = RedisRequest { programs, program_bytes_max: 1 << 20, ..RedisRequest::default() };
     let Some(Ending::Blocked(blocked)) = filled(3).execute(&request).ending else {
         panic!("the command does not wait")

@@ -4,7 +4,9 @@ use bytes::Bytes;
 use prost::Message;
 use ringfort_replica::ApplyOutput;
 use ringfort_replica::command::{CommandIdentity, PayloadBuilder, RememberedAnswer, Round};
-use ringfort_request::redis::{Call, Effect, Events, Program, RedisAnswer, RedisRequest, keys};
+use ringfort_request::redis::{
+    Effect, Events, ProgramOptions, Programs, RedisAnswer, RedisRequest, keys,
+};
 use ringfort_types::{
     Entry, FeatureLevel, Index, NamespaceId, SessionId, ShardTime, Term, Version,
 };
@@ -36,13 +38,13 @@ fn apply(bench: &mut Bench, term: Term) -> Bytes {
 fn the_bytes_of_a_round_and_its_request_never_change() {
     let mut bench = Bench::new();
     let payload = apply(&mut bench, Term(1));
-    let calls = vec![Call { arguments: vec!["INCR".into(), "a".into()], ..Call::default() }];
+    let block = ProgramOptions { is_block: true, ..ProgramOptions::default() };
     let request = RedisRequest {
         database: 3,
         is_resp3: true,
         session: 7,
         sequence: 2,
-        programs: vec![Program { calls, is_block: true, ..Program::default() }],
+        programs: Programs::of_program([["INCR".into(), "a".into()]], block),
         value_bytes_max: 8,
         program_bytes_max: 9,
         ..RedisRequest::default()

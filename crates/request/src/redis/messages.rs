@@ -1,61 +1,48 @@
-//! The messages between a Redis connection and the leader of its database. Other nodes get them as they are.
+//! The messages between a Redis connection and the leader of its database. Between nodes, they are protobuf messages.
 
 use bytes::Bytes;
 
-/// The programs that a connection has received for one database, in their order.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
+use super::programs::{Programs, Watched};
+
+/// The programs that a connection has received for one database, in their order. Other nodes get the fields that `wire/mod.rs` encodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RedisRequest {
-    #[prost(uint32, tag = 1)]
     pub database: u32,
     /// Whether the replies are encoded in RESP3 instead of RESP2.
-    #[prost(bool, tag = 2)]
     pub is_resp3: bool,
     /// The session under which the shard remembers the answer. A read has a random number here, by which the leader recognises a retry.
-    #[prost(fixed64, tag = 3)]
     pub session: u64,
     /// The number of the request in its session. 0: the request only reads, and has no session.
-    #[prost(uint64, tag = 4)]
     pub sequence: u64,
     /// Without a program, the request only makes the shard forget the previous answer of the session.
-    #[prost(message, repeated, tag = 5)]
-    pub programs: Vec<Program>,
+    pub programs: Programs,
     /// `None`: the caller may read and write every key.
-    #[prost(message, optional, tag = 6)]
     pub grants: Option<Grants>,
     /// The longest value that a program may store.
-    #[prost(uint64, tag = 7)]
     pub value_bytes_max: u64,
     /// The most bytes that the writes of a short program may have, and also its reply.
-    #[prost(uint64, tag = 8)]
     pub program_bytes_max: u64,
     /// The name for which a [`RedisWait`] has woken the first program.
-    #[prost(bytes = "bytes", optional, tag = 9)]
     pub woken_for: Option<Bytes>,
     /// The consumer group of that wait.
-    #[prost(bytes = "bytes", optional, tag = 15)]
     pub woken_group: Option<Bytes>,
     /// Whether a program runs a script. Only the connection repeats such a request, because a script might crash each leader.
-    #[prost(bool, tag = 10)]
     pub has_script: bool,
     /// In a request with a script: the user for whom scripts are stored. Empty: the anonymous user.
-    #[prost(bytes = "bytes", tag = 11)]
     pub user: Bytes,
     /// Whether the sender understands [`Ending::Running`]. Otherwise no program of the request becomes long.
-    #[prost(bool, tag = 12)]
     pub may_be_long: bool,
     /// Whether the sender takes [`Ending::Pieces`]. Otherwise `program_bytes_max` also limits the reply of a long program.
-    #[prost(bool, tag = 13)]
     pub takes_pieces: bool,
     /// A request with this field has no programs.
-    #[prost(message, optional, tag = 14)]
     pub piece: Option<PieceRequest>,
     /// Asks for [`RedisAnswer::empty_databases`]. Such a request has no programs.
-    #[prost(bool, tag = 20)]
     pub finds_empty: bool,
 }
 
 impl RedisRequest {
     /// Whether the request may change something.
+    #[inline]
     #[must_use]
     pub fn is_write(&self) -> bool {
         self.sequence > 0
@@ -64,79 +51,8 @@ impl RedisRequest {
     /// The approximate memory that the request occupies, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.programs.iter().map(Program::bytes).sum()
+        self.programs.bytes()
     }
-}
-
-/// One command, one script or one `MULTI` block. A program is atomic.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct Program {
-    /// Exactly one call, unless the program is a block.
-    #[prost(message, repeated, tag = 1)]
-    pub calls: Vec<Call>,
-    /// Whether the program is a `MULTI` block.
-    #[prost(bool, tag = 2)]
-    pub is_block: bool,
-    /// The block runs only if none of these keys has changed.
-    #[prost(message, repeated, tag = 3)]
-    pub watched: Vec<Watched>,
-    /// For a command that works in steps: the name after which this step begins.
-    #[prost(bytes = "bytes", optional, tag = 4)]
-    pub resume_after: Option<Bytes>,
-    /// Whether the command must not work in steps, because the connection cannot hold the sum of their replies.
-    #[prost(bool, tag = 5)]
-    pub is_whole: bool,
-    /// Whether `DBSIZE` replies with three numbers: the keys, those with a time to live, and the average of those times in milliseconds.
-    #[prost(bool, tag = 6)]
-    pub counts_deadlines: bool,
-}
-
-impl Program {
-    /// The approximate memory that the program occupies, in bytes.
-    #[must_use]
-    pub fn bytes(&self) -> usize {
-        let watched = self.watched.iter().map(|key| size_of::<Watched>() + key.name.len());
-        self.calls.iter().map(Call::bytes).chain(watched).sum()
-    }
-}
-
-/// One command with its arguments.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct Call {
-    /// The name of the command, and then its arguments.
-    #[prost(bytes = "bytes", repeated, tag = 1)]
-    pub arguments: Vec<Bytes>,
-    /// The encoded reply, if the connection's node has answered this command of a block.
-    #[prost(bytes = "bytes", optional, tag = 2)]
-    pub reply: Option<Bytes>,
-    /// For `PUBLISH`: the number of subscribers, as the connection's node knows it.
-    #[prost(uint32, tag = 3)]
-    pub receivers: u32,
-}
-
-impl Call {
-    /// The approximate memory that the call occupies, in bytes.
-    #[must_use]
-    pub fn bytes(&self) -> usize {
-        let parts = self.arguments.iter().chain(&self.reply);
-        size_of::<Self>() + parts.map(|part| size_of::<Bytes>() + part.len()).sum::<usize>()
-    }
-}
-
-/// The state of a key at the time of its `WATCH`.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct Watched {
-    #[prost(bytes = "bytes", tag = 1)]
-    pub name: Bytes,
-    /// 0: the key was absent.
-    #[prost(uint64, tag = 2)]
-    pub version: u64,
-    /// The revision of the shard.
-    #[prost(uint64, tag = 3)]
-    pub revision: u64,
-    /// Stands for the entries of a stream with consumer groups, whose version also changes with each delivery.
-    #[prost(fixed64, optional, tag = 4)]
-    pub fingerprint: Option<u64>,
 }
 
 /// The prefixes of Ringfort keys that a caller may use.
@@ -169,6 +85,16 @@ pub struct RedisAnswer {
     /// Databases of the shard that store no key. The list may be incomplete.
     #[prost(uint32, repeated, tag = 20)]
     pub empty_databases: Vec<u32>,
+}
+
+impl RedisAnswer {
+    /// About the length of the encoding, and never 0. Unlike the exact length, this takes no time for each reply.
+    #[inline]
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let ending = self.ending.as_ref().map_or(0, Ending::encoded_len);
+        4 + self.replies.len() + self.lengths.len() + ending + self.empty_databases.len()
+    }
 }
 
 /// What the programs of an answer have done, for the figures and the logs of the connection's node.

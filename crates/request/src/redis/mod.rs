@@ -6,16 +6,21 @@ mod events;
 pub mod keys;
 mod messages;
 mod patch;
+mod programs;
 mod store;
 mod subscribers;
+mod wire;
 
 pub use effect::Effect;
 pub use events::{Event, Events};
 pub use messages::{
-    Activity, Blocked, Call, Ending, Grants, Part, PieceRequest, Program, RedisAnswer,
-    RedisRequest, RedisWait, RedisWoken, ReplyPieces, Shape, Watched, WatchedKeys,
+    Activity, Blocked, Ending, Grants, Part, PieceRequest, RedisAnswer, RedisRequest, RedisWait,
+    RedisWoken, ReplyPieces, Shape, WatchedKeys,
 };
 pub use patch::Patch;
+pub use programs::{
+    Call, CallNotes, Calls, Program, ProgramIter, ProgramOptions, Programs, Watched,
+};
 pub use store::{DatabaseSize, Expiring, Listing, Obstacle, Store, Stored};
 pub use subscribers::{
     LeaseGrant, SubscriberCount, SubscriberNote, SubscriberReceipt, SubscriberReport, Subscription,

@@ -51,9 +51,15 @@ pub(crate) struct RedisMetrics {
 
 impl RedisMetrics {
     /// Counts a command that has got its reply.
-    pub(crate) fn count(&mut self, command: &'static str, has_failed: bool, time: Duration) {
+    pub(crate) fn count(
+        &mut self,
+        command: &'static str,
+        calls: u32,
+        has_failed: bool,
+        time: Duration,
+    ) {
         let counts = self.commands.entry(command).or_default();
-        counts.calls += 1;
+        counts.calls += u64::from(calls);
         counts.time += time;
         counts.errors += u64::from(has_failed);
     }

@@ -24,7 +24,7 @@ mod writes;
 /// The commands of consumer groups count as removals, so that consumers can still empty a stream on a full node.
 pub(super) const COMMANDS: &[Command] = &[
     Command::remove("xack", -4, deliveries::xack).with(Command::LOOKS_UP),
-    Command::write("xadd", -5, writes::xadd),
+    Command::write("xadd", -5, writes::xadd).with(Command::JOINS_SERIES),
     Command::remove("xautoclaim", -6, claims::xautoclaim).with(Command::LOOKS_UP),
     Command::remove("xclaim", -6, claims::xclaim).with(Command::LOOKS_UP),
     Command::remove("xdel", -3, writes::xdel),

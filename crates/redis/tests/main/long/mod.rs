@@ -14,7 +14,7 @@ use bytes::Bytes;
 use ringfort_redis::long::{Outcome, Run};
 use ringfort_redis::testing::Server;
 use ringfort_redis::{Admission, Moment, Protocol, Reply, Result, Round, ScriptHost};
-use ringfort_request::redis::{Call, Effect, Grants, Program, RedisRequest, keys};
+use ringfort_request::redis::{Effect, Grants, Programs, RedisRequest, keys};
 
 use crate::keys::{limit, texts};
 use crate::types::{filled, words};
@@ -28,9 +28,8 @@ pub(crate) fn force(server: &mut Server) {
 
 /// A request with one command, which may write.
 pub(crate) fn request(arguments: Vec<Bytes>) -> RedisRequest {
-    let calls = vec![Call { arguments, ..Call::default() }];
     RedisRequest {
-        programs: vec![Program { calls, ..Program::default() }],
+        programs: Programs::of_commands([arguments]),
         sequence: 1,
         value_bytes_max: u64::MAX,
         program_bytes_max: u64::MAX,

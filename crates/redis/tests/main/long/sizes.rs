@@ -44,7 +44,7 @@ struct Measured {
 /// Runs a command, and cancels it after `slices_max` slices.
 fn measure(server: &mut Server, line: &str, slices_max: u64) -> Measured {
     let mut request = request(words(line));
-    request.programs[0].is_whole = true;
+    request.programs.options_mut(0).unwrap().is_whole = true;
     let (mut run, mut most, before) = (start(server, request), Measured::default(), BYTES.get());
     loop {
         let calls = CALLS.get();

@@ -2,7 +2,7 @@
 
 use ringfort_redis::testing::Server;
 use ringfort_redis::{Admission, Leader, Moment, Round};
-use ringfort_request::redis::{Call, Effect, Grants, Program, RedisRequest};
+use ringfort_request::redis::{Effect, Grants, Programs, RedisRequest};
 use ringfort_types::ShardTime;
 
 use super::{assert_has, call, eval};
@@ -111,11 +111,9 @@ fn on_a_full_node_the_first_write_of_a_new_script_decides() {
         ("redis.call('incr', 'b') error('late')", false),
         ("#!lua flags=allow-oom\nredis.call('incr', 'b')", true),
     ] {
-        let call =
-            Call { arguments: vec!["EVAL".into(), script.into(), "0".into()], ..Call::default() };
         let request = RedisRequest {
             sequence: 1,
-            programs: vec![Program { calls: vec![call], ..Program::default() }],
+            programs: Programs::of_commands([["EVAL".into(), script.into(), "0".into()]]),
             value_bytes_max: u64::MAX,
             program_bytes_max: u64::MAX,
             ..RedisRequest::default()

@@ -19,7 +19,7 @@ pub(super) fn record(
     counters.misses = counters.misses.saturating_add(activity.misses);
     let ran = answer.lengths.len() + usize::from(answer.ending.is_some());
     if let Some(micros) = activity.slow_us
-        && let Some(program) = request.programs.iter().take(ran).next_back()
+        && let Some(program) = request.programs.iter().take(ran).last()
     {
         shell.redis().slow_log.add(program, micros, client().1);
     }

@@ -11,7 +11,9 @@ use futures_util::future::join_all;
 use ringfort_api::Serving;
 use ringfort_request::Refusal;
 use ringfort_request::redis::keys::DATABASES;
-use ringfort_request::redis::{Call, Ending, Grants, Program, RedisAnswer, RedisRequest};
+use ringfort_request::redis::{
+    Ending, Grants, ProgramOptions, Programs, RedisAnswer, RedisRequest,
+};
 use tokio::time::Instant;
 
 use super::keyspace::{Census, Count};
@@ -58,11 +60,11 @@ async fn ask(
     leaders: &Leaders<impl Shards, impl Serving>,
     database: u32,
 ) -> Result<RedisAnswer, Refusal> {
-    let calls = vec![Call { arguments: vec!["dbsize".into()], ..Call::default() }];
+    let options = ProgramOptions { counts_deadlines: true, ..ProgramOptions::default() };
     let request = Arc::new(RedisRequest {
         database,
         session: leaders.name_read(),
-        programs: vec![Program { calls, counts_deadlines: true, ..Program::default() }],
+        programs: Programs::of_program([["dbsize".into()]], options),
         // A leader of version 0.4.0 would lock the database to list it for a caller who may write.
         grants: Some(Grants { read: vec![Bytes::new()], write: Vec::new() }),
         program_bytes_max: u64::MAX,

@@ -15,7 +15,9 @@ use ringfort_redis::command::{self, Command, Runner};
 use ringfort_redis::connection::Sessions;
 use ringfort_redis::parser::{Parser, ProtocolError};
 use ringfort_redis::pubsub::published_channel;
-use ringfort_request::redis::{Call, Program, RedisAnswer, RedisRequest, keys};
+use ringfort_request::redis::{
+    Call, CallNotes, Calls, ProgramOptions, Programs, RedisAnswer, RedisRequest, keys,
+};
 use ringfort_request::{Cause, Code, Context, Refusal, ShardRequest, Stages};
 use ringfort_types::Outcome;
 
@@ -47,21 +49,18 @@ impl HttpBlocks {
         commands: &[u8],
     ) -> Result<Bytes, Refusal> {
         let limits = shell.info().limits;
-        let (mut calls, writes) = parse(commands, limits.request_bytes_max)?;
         let mut work = 0;
-        for call in &mut calls {
-            if let Some(key) = published_channel(database, &call.arguments) {
-                let receivers = shell.redis().broker.subscribers().receivers(&key, &mut work);
-                call.receivers = receivers.try_into().unwrap_or(u32::MAX);
-            }
-        }
+        let (programs, writes) = parse(commands, limits.request_bytes_max, |words| {
+            published_channel(database, words)
+                .map_or(0, |key| shell.redis().broker.subscribers().receivers(&key, &mut work))
+        })?;
         let session = writes.then(|| self.with_sessions(|it| it.borrow(database))).transpose()?;
         let request = Arc::new(RedisRequest {
             database,
             session: session
                 .map_or_else(|| self.with_sessions(Sessions::name_read), |it| Ok(it.id))?,
             sequence: session.map_or(0, |session| session.sequence),
-            programs: vec![Program { calls, is_block: true, ..Program::default() }],
+            programs,
             grants: grants_of(caller),
             value_bytes_max: limits.value_bytes_max as u64,
             program_bytes_max: limits.request_bytes_max as u64,
@@ -112,27 +111,34 @@ impl HttpBlocks {
     }
 }
 
-/// Returns the commands of a body, and whether any of them writes.
-fn parse(body: &[u8], bytes_max: usize) -> Result<(Vec<Call>, bool), Refusal> {
+/// Returns the commands of a body as one block, and whether any of them writes. `receivers` counts the subscribers that a command reaches.
+fn parse(
+    body: &[u8],
+    bytes_max: usize,
+    mut receivers: impl FnMut(&[Bytes]) -> usize,
+) -> Result<(Programs, bool), Refusal> {
     let (mut parser, mut input) = (Parser::default(), BytesMut::with_capacity(body.len() + 1));
     input.extend_from_slice(body);
     // The last inline command needs no line break.
     input.extend_from_slice(b"\n");
-    let (mut calls, mut writes, mut room) = (Vec::new(), false, bytes_max);
+    let (mut calls, mut writes, mut room) = (Calls::default(), false, bytes_max);
     let malformed = |error| match error {
         ProtocolError::TooLarge(_) => too_large(bytes_max),
         error => invalid(format!("the body breaks the Redis protocol: {error}")),
     };
-    while let Some(arguments) = parser.next(&mut input, room).map_err(malformed)? {
-        writes |= resolve(&arguments)?.has(Command::WRITES);
-        let call = Call { arguments, ..Call::default() };
-        room = room.checked_sub(call.bytes()).ok_or_else(|| too_large(bytes_max))?;
-        calls.push(call);
+    while let Some(words) = parser.next(&mut input, room).map_err(malformed)? {
+        writes |= resolve(words)?.has(Command::WRITES);
+        let bytes = Call::bytes_with(words);
+        room = room.checked_sub(bytes).ok_or_else(|| too_large(bytes_max))?;
+        let receivers = receivers(words).try_into().unwrap_or(u32::MAX);
+        calls.push(words, CallNotes { command: None, receivers });
     }
     if calls.is_empty() || !input.is_empty() || parser.announced_bytes() > 0 {
         return Err(invalid("the body has no command, or ends within a command".into()));
     }
-    Ok((calls, writes))
+    let mut programs = Programs::default();
+    programs.push(calls, ProgramOptions { is_block: true, ..ProgramOptions::default() });
+    Ok((programs, writes))
 }
 
 fn resolve(words: &[Bytes]) -> Result<&'static Command, Refusal> {

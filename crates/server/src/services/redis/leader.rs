@@ -128,8 +128,8 @@ pub(super) fn context(principal: Principal, time: Duration) -> Context {
 
 /// A request is named after its first command.
 fn details(request: &RedisRequest, login: &Login, shard: ShardId) -> RedisDetails {
-    let calls = || request.programs.iter().flat_map(|program| &program.calls);
-    let words = calls().next().map_or_default(|call| &call.arguments[..]);
+    let calls = || request.programs.iter().calls();
+    let words = calls().next().map_or_default(|call| call.arguments);
     let command = words.first().and_then(|name| command::find(name));
     let unnamed = match request.piece {
         Some(_) => "reply",

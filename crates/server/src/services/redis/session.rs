@@ -310,12 +310,12 @@ impl<S: CommandHandles + Shards, B: Serving> Session<'_, S, B> {
         let mut counters = self.shell.clients().counters.borrow_mut();
         description.status = connection.status();
         let finished = connection.take_finished();
-        let count = u32::try_from(finished.len()).unwrap_or(u32::MAX);
+        let count = finished.as_slice().iter().map(|it| it.calls).sum::<u32>();
         let time = if count == 0 { Duration::ZERO } else { std::mem::take(request_time) / count };
-        for Finished { command, error } in finished {
+        for Finished { command, calls, error } in finished {
             let name = command.map_or("unknown", |command| command.name);
             (description.command, description.active) = (name, now);
-            counters.count(name, error.is_some(), time);
+            counters.count(name, calls, error.is_some(), time * calls);
             if self.client.has_mailbox.get() && matches!(name, "ping" | "quit") {
                 self.shell.redis().broker.subscribers().add_barrier(self.client.id);
             }

@@ -26,7 +26,7 @@ struct Entries {
 
 impl SlowLog {
     /// `client` is the address and the name of the program's connection.
-    pub(super) fn add(&self, program: &Program, micros: u64, client: [String; 2]) {
+    pub(super) fn add(&self, program: Program<'_>, micros: u64, client: [String; 2]) {
         let mut entries = self.entries();
         let mut fields = Vec::from([entries.next_id, unix_ms() / 1000, micros].map(Reply::count));
         fields.push(Reply::Array(words(program).into_iter().map(Reply::Bulk).collect()));
@@ -55,10 +55,10 @@ impl SlowLog {
 }
 
 /// The names and keys of a program's commands. A block begins with `EXEC`.
-fn words(program: &Program) -> Vec<Bytes> {
+fn words(program: Program<'_>) -> Vec<Bytes> {
     let mut shown = Vec::from_iter(program.is_block.then(|| Bytes::from_static(b"EXEC")));
     let mut omitted = 0;
-    for words in program.calls.iter().map(|call| &call.arguments) {
+    for words in program.calls().map(|call| call.arguments) {
         let command = words.first().and_then(|name| command::find(name));
         let digest =
             words.get(1).filter(|_| command.is_some_and(|it| it.name.starts_with("evalsha")));

@@ -39,7 +39,7 @@ fn of_worker(host: &Host) -> LocksView {
 
 fn of_program(program: &LongProgram) -> ProgramView {
     let (request, command) = (program.request.as_deref(), program.command().unwrap_or("unknown"));
-    let argument = request.and_then(|it| it.programs.first()?.calls.first()?.arguments.get(1));
+    let argument = request.and_then(|it| it.programs.first()?.calls().next()?.arguments.get(1));
     let digest = argument.filter(|it| command.starts_with("evalsha") && it.len() == 40);
     ProgramView {
         database: program.database,

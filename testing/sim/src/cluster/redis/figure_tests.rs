@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ringfort_node::KeyRequest;
 use ringfort_request::Expected;
-use ringfort_request::redis::{Call, Program, RedisRequest};
+use ringfort_request::redis::{ProgramOptions, Programs, RedisRequest};
 use ringfort_types::ShardId;
 
 use super::Value;
@@ -31,11 +31,11 @@ fn numbers(reply: &str) -> Vec<i64> {
 
 /// The figures that `INFO keyspace` gets from the leader.
 fn census(scene: &mut Scene) -> Vec<i64> {
-    let calls = vec![Call { arguments: vec!["dbsize".into()], ..Call::default() }];
+    let options = ProgramOptions { counts_deadlines: true, ..ProgramOptions::default() };
     let request = RedisRequest {
         database: scene.database,
         session: scene.run.random.next_u64(),
-        programs: vec![Program { calls, counts_deadlines: true, ..Program::default() }],
+        programs: Programs::of_program([["dbsize".into()]], options),
         program_bytes_max: u64::MAX,
         may_be_long: true,
         ..RedisRequest::default()

@@ -31,7 +31,7 @@ impl LongProgram {
     #[must_use]
     pub fn command(&self) -> Option<&'static str> {
         let program = self.request.as_ref()?.programs.first()?;
-        let first = || Some(command::find(program.calls.first()?.arguments.first()?)?.name);
+        let first = || Some(command::find(program.calls().next()?.arguments.first()?)?.name);
         if program.is_block { Some("exec") } else { first() }
     }
 }

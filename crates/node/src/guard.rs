@@ -77,6 +77,8 @@ pub enum NodeGuard {
     RedisReadsAreConfirmed,
     /// A Redis read regards a key as expired only if the log does.
     RedisExpiryIsLogged,
+    /// A trial, which is never logged, does not kill a long program.
+    TrialsAvoidLongPrograms,
     /// `WATCH` notices a key that was created and removed again.
     WatchSeesRemovals,
     /// The pages of a removed Redis collection are deleted.

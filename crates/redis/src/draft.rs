@@ -13,6 +13,8 @@ pub(crate) struct Draft {
     pub(crate) lengths: Vec<u32>,
     pub(crate) ending: Option<Box<Ending>>,
     pub(crate) activity: Activity,
+    /// See [`RedisAnswer::changed_nothing`].
+    pub(crate) changed_nothing: bool,
 }
 
 impl Draft {
@@ -23,6 +25,7 @@ impl Draft {
             lengths: Vec::with_capacity(programs),
             ending: None,
             activity: Activity::default(),
+            changed_nothing: false,
         }
     }
 
@@ -59,6 +62,7 @@ impl Draft {
             activity: (self.activity != Activity::default()).then_some(self.activity),
             exceeds_quota: false,
             empty_databases: Vec::new(),
+            changed_nothing: self.changed_nothing,
         }
     }
 }

@@ -48,6 +48,8 @@ pub struct Leader {
     pub events: Events,
     /// Whether all replicas can remove the keys of a flush by ranges.
     pub can_flush: bool,
+    /// Whether all nodes understand trials, so that answers may invite them.
+    pub allows_trials: bool,
     /// The quotas for which programs compute their growth.
     pub quotas: Arc<Quotas>,
     #[cfg(feature = "lua")]
@@ -73,6 +75,7 @@ impl Leader {
             clock_id: None,
             events: Events::default(),
             can_flush: true,
+            allows_trials: false,
             quotas: Arc::default(),
             #[cfg(feature = "lua")]
             interpreter: crate::script::Interpreter::default(),

@@ -137,8 +137,9 @@ impl Round {
         let mode = if self.allows_long { Mode::FirstAttempt } else { Mode::Short };
         let mut db = Db::new(store, &mut self.buffer, leader, request, self.moment, mode);
         let (mut draft, mut rest) = (Draft::new(request.programs.len()), request.programs.iter());
+        draft.changed_nothing = request.is_write() && db.leader.allows_trials;
         // The programs before this position run one by one.
-        let mut single_until = if self.allows_series { 0 } else { usize::MAX };
+        let mut single_until = if self.allows_series && !request.is_trial { 0 } else { usize::MAX };
         while let (upcoming, Some(program)) = (rest.clone(), rest.next()) {
             let (position, bytes_max) = (draft.lengths.len(), self.answer_bytes_max);
             if position >= single_until
@@ -149,6 +150,7 @@ impl Round {
                     Some(lengths) => {
                         rest.by_ref().take(lengths.len() - 1).for_each(drop);
                         draft.lengths.extend(lengths);
+                        draft.changed_nothing = false;
                         draft.activity.slow_us = slow_us(work_of(&db));
                     }
                     None => (single_until, rest) = (position + length, upcoming),
@@ -168,6 +170,10 @@ impl Round {
                     db.buffer.undo_program();
                     draft.replies.truncate(start);
                     let error = error.or_long(self.allows_long);
+                    if request.is_trial && ends_trial(&error) {
+                        draft.ending = Some(Box::new(Ending::NeedsSession(())));
+                        break;
+                    }
                     let Some(reply) = failure_reply(&mut db, error, position, upcoming)? else {
                         break;
                     };
@@ -325,8 +331,14 @@ fn run_admitted(
         check_room(db, program, reply_bytes, admit)?;
     }
     draft.add_activity(&db.running.activity);
+    draft.changed_nothing &= db.running.removes_first.is_none();
     draft.ending = ending;
     Ok(())
+}
+
+/// A trial waits only for the disk. It neither joins a round nor becomes long, because there a program could not stop at its first write.
+fn ends_trial(error: &Error) -> bool {
+    matches!(error, Error::Obstacle(it) if !matches!(it, Obstacle::Fetch | Obstacle::Failure))
 }
 
 /// The reply to a program that was undone, which is the first of the `upcoming` programs and has this position in its request. `None`:

@@ -139,7 +139,7 @@ impl Server {
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let mut leader = Leader::new(seed);
-        leader.clock_id = Some(1);
+        (leader.clock_id, leader.allows_trials) = (Some(1), true);
         Self {
             store: MemoryStore::default(),
             leader,

@@ -42,6 +42,8 @@ impl FeatureLevel {
     pub const FLUSHES: Self = Self(8);
     /// The counters of Redis databases include the deadlines, and Redis's consumer groups have clocks of their own.
     pub const REDIS_FIGURES: Self = Self(8);
+    /// Leaders run trials, which are Redis requests that may write but have no session.
+    pub const REDIS_TRIALS: Self = Self(8);
     /// A consumer group changes single settings, and a claim can require that its group exists.
     pub const GROUP_UPDATES: Self = Self(8);
     /// A cluster can change how it confirms reads.

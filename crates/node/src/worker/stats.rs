@@ -62,6 +62,9 @@ pub struct RoundStats {
     pub requests: u64,
     /// Those of the requests that shared a series with other requests.
     pub requests_in_series: u64,
+    /// Requests that may write and ran as reads, and those of them that had to be sent again with a session.
+    pub trials: u64,
+    pub failed_trials: u64,
     /// Repeated requests that got their remembered answer.
     pub replayed: u64,
     /// Requests that were paused for a lock, the disk, or room.

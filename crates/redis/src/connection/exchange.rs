@@ -10,6 +10,8 @@ use ringfort_request::redis::RedisRequest;
 use ringfort_request::{Backoff, Cause, Code, Refusal};
 use ringfort_types::{Monotonic, Outcome};
 
+use super::trials::Kind;
+
 /// How long a request is retried.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 /// How long a request in doubt waits for a busy database. A shard recognises the request for much longer.
@@ -34,6 +36,8 @@ pub(super) enum Verdict {
 #[derive(Debug)]
 pub(super) struct Exchange {
     pub(super) request: Arc<RedisRequest>,
+    /// Is present if the request may write, and says something about further requests of this kind.
+    pub(super) kind: Option<Kind>,
     since: Monotonic,
     /// When the leader last refused the request because the database was busy.
     busy: Option<Monotonic>,
@@ -51,6 +55,7 @@ impl Exchange {
         let (request, pause) = (Arc::new(request), BACKOFF.min);
         Self {
             request,
+            kind: None,
             since: now,
             busy: None,
             next_attempt: now,

@@ -19,6 +19,7 @@ mod queue;
 mod sessions;
 mod status;
 mod transaction;
+mod trials;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,6 +43,7 @@ use sessions::Session;
 pub use sessions::Sessions;
 pub use status::Status;
 use transaction::Transaction;
+use trials::Kind;
 
 use crate::command::Command;
 use crate::error::Error;
@@ -102,6 +104,8 @@ pub struct Connection {
     download: Option<Download>,
     /// Is present while the only program is that of `FLUSHALL`.
     flush_all: Option<FlushAll>,
+    /// The first program has failed as a trial.
+    needs_session: bool,
     /// The client has closed its side. The commands that have arrived still run, up to the first blocking one.
     has_input_ended: bool,
     /// The node stops, so no command may block any more.
@@ -126,6 +130,7 @@ impl Connection {
             steps: Steps::default(),
             download: None,
             flush_all: None,
+            needs_session: false,
             has_input_ended: false,
             is_stopping: false,
             is_closing: false,
@@ -224,6 +229,9 @@ impl Connection {
                     Err(Refusal::unknown(Code::Internal, "the answer does not fit the request"));
             }
             _ => {}
+        }
+        if let (Some(kind), Ok(answer)) = (exchange.kind, &result) {
+            sessions.trials.handle_answer(kind, exchange.request.is_trial, answer);
         }
         let verdict = result.as_ref().err().map(|refusal| exchange.handle_refusal(now, refusal));
         if verdict == Some(Verdict::Retry) {
@@ -429,7 +437,13 @@ impl Connection {
         let database = self.database();
         let finds_empty = self.flush_all.as_ref().is_some_and(|all| !all.flushes_next);
         let writes = !finds_empty && flags & Command::WRITES != 0;
-        let session = writes.then(|| sessions.borrow(database));
+        // A command that was woken will probably find its element.
+        let is_typical = writes && self.blocking.is_none() && self.flush_all.is_none();
+        let first = self.pipeline.first_command().filter(|_| is_typical);
+        let kind = first.map(|command| Kind::of(command, &self.pipeline.queue.programs));
+        let is_trial = !std::mem::take(&mut self.needs_session)
+            && kind.is_some_and(|kind| sessions.trials.is_promising(kind));
+        let session = (writes && !is_trial).then(|| sessions.borrow(database));
         let has_script = flags & Command::IS_SCRIPT != 0;
         let request = RedisRequest {
             database,
@@ -453,8 +467,9 @@ impl Connection {
             takes_pieces: self.client.subscriptions == 0,
             piece: None,
             finds_empty,
+            is_trial,
         };
-        self.exchange = Some(Exchange::new(now, request));
+        self.exchange.insert(Exchange::new(now, request)).kind = kind;
     }
 
     fn end_exchange(&mut self, now: Monotonic, sessions: &mut Sessions, answer_bytes: usize) {
@@ -505,6 +520,7 @@ impl Connection {
                 let result = self.transaction.watch(watched.keys, self.limits.request_bytes_max);
                 self.finish_first_with(&result.map_or_else(Reply::from, |()| Reply::OK));
             }
+            Ending::NeedsSession(()) => self.needs_session = true,
             Ending::Running(()) => {}
         }
     }

@@ -11,6 +11,7 @@ use ringfort_types::Monotonic;
 use ringfort_types::random::Random;
 
 use super::queue::QueuePool;
+use super::trials::Trials;
 
 /// An answer of this size is worth a request that only releases it.
 const LARGE_ANSWER_BYTES: usize = 4096;
@@ -24,7 +25,7 @@ pub struct Session {
     pub sequence: u64,
 }
 
-/// The idle sessions and the spare queues of a worker.
+/// What the connections of a worker share: the idle sessions, the spare queues, and the guess which requests need no session.
 #[derive(Debug)]
 pub struct Sessions {
     random: Random,
@@ -38,6 +39,7 @@ pub struct Sessions {
     /// The releases of replies whose pieces have all arrived.
     downloaded: Vec<RedisRequest>,
     pub(super) queues: QueuePool,
+    pub(super) trials: Trials,
 }
 
 impl Sessions {
@@ -51,6 +53,7 @@ impl Sessions {
             lent: BTreeMap::new(),
             downloaded: Vec::new(),
             queues: QueuePool::default(),
+            trials: Trials::default(),
         }
     }
 

@@ -24,6 +24,7 @@ mod scans;
 mod scripts;
 mod series;
 mod subscribers;
+mod trials;
 mod types;
 
 /// The seeds of `RINGFORT_TEST_SEEDS`, or else the default ones.

@@ -38,6 +38,8 @@ pub struct RedisRequest {
     pub piece: Option<PieceRequest>,
     /// Asks for [`RedisAnswer::empty_databases`]. Such a request has no programs.
     pub finds_empty: bool,
+    /// The programs may write, but the request has no session, and runs as a read. See [`Ending::NeedsSession`].
+    pub is_trial: bool,
 }
 
 impl RedisRequest {
@@ -74,7 +76,7 @@ pub struct RedisAnswer {
     #[prost(uint32, repeated, tag = 2)]
     pub lengths: Vec<u32>,
     /// What the next program has returned instead of a reply.
-    #[prost(oneof = "Ending", tags = "3, 4, 5, 7, 8")]
+    #[prost(oneof = "Ending", tags = "3, 4, 5, 7, 8, 22")]
     pub ending: Option<Ending>,
     /// `None`: there is nothing to report.
     #[prost(message, optional, tag = 6)]
@@ -85,6 +87,9 @@ pub struct RedisAnswer {
     /// Databases of the shard that store no key. The list may be incomplete.
     #[prost(uint32, repeated, tag = 20)]
     pub empty_databases: Vec<u32>,
+    /// Whether a request with a session has had no effect. Is set only if all nodes understand [`RedisRequest::is_trial`].
+    #[prost(bool, tag = 21)]
+    pub changed_nothing: bool,
 }
 
 impl RedisAnswer {
@@ -127,6 +132,9 @@ pub enum Ending {
     Running(()),
     #[prost(message, tag = 8)]
     Pieces(ReplyPieces),
+    /// The program of a trial would write, or needs a round for another reason. The connection sends the program again with a session.
+    #[prost(message, tag = 22)]
+    NeedsSession(()),
 }
 
 /// A large reply, which the connection fetches piece by piece.

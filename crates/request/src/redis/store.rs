@@ -110,6 +110,8 @@ pub enum Obstacle {
     Disk,
     /// The program exceeds the limits of a round, and has to run as a long program.
     Long,
+    /// The program would write, but its request is a trial.
+    Write,
     /// The engine has failed, and the replica must stop.
     Failure,
 }

@@ -156,6 +156,16 @@ impl RedisMetrics {
                 sum(|of| of.rounds.requests),
             ),
             (
+                "trials",
+                "Redis requests that this node ran as their leader without a log entry, because similar requests had changed nothing",
+                sum(|of| of.rounds.trials),
+            ),
+            (
+                "trials_failed",
+                "Redis requests that this node began without a log entry, and that had to be sent again to be logged",
+                sum(|of| of.rounds.failed_trials),
+            ),
+            (
                 "requests_replayed",
                 "Repeated Redis requests that got their remembered answer",
                 sum(|of| of.rounds.replayed),

@@ -224,7 +224,7 @@ pub fn mutants() -> Vec<(&'static str, Mutant)> {
         .collect()
 }
 
-const REDIS: [(&str, NodeGuard); 14] = [
+const REDIS: [(&str, NodeGuard); 15] = [
     ("a Redis round overtakes writes", NodeGuard::RoundsWaitForWrites),
     ("a Redis round starves", NodeGuard::RoundsGetTheirTurn),
     ("a Redis round ignores locks", NodeGuard::RoundsWaitForLocks),
@@ -238,6 +238,7 @@ const REDIS: [(&str, NodeGuard); 14] = [
     ("a long Redis program sees a key expire", NodeGuard::LongProgramsStopTime),
     ("a long Redis program is refused while it runs", NodeGuard::LongProgramsAreInDoubt),
     ("a long Redis program ends with its leader", NodeGuard::LongProgramsAreInherited),
+    ("a long Redis program is killed by a trial", NodeGuard::TrialsAvoidLongPrograms),
     ("a long Redis program is divided by a cut", NodeGuard::CutsHaveWholePrograms),
 ];
 

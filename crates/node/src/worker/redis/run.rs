@@ -10,7 +10,9 @@ use ringfort_engine::StorageEngine;
 use ringfort_redis::{Admission, Growth, Leader, Moment, Reply, flush, long, requests_in_series};
 use ringfort_replica::command::{RememberedAnswer, Round};
 use ringfort_replica::{BlockingReads, MachineError, Orphans, Reading, Recalled, Replica};
-use ringfort_request::redis::{Obstacle, PieceRequest, RedisAnswer, RedisRequest, Store, keys};
+use ringfort_request::redis::{
+    Ending, Obstacle, PieceRequest, RedisAnswer, RedisRequest, Store, keys,
+};
 use ringfort_request::{Cause, Code, Refusal};
 use ringfort_types::{GroupId, Monotonic, Outcome, SessionId};
 
@@ -161,6 +163,7 @@ impl<'a> Runner<'a> {
             .or_else(|| self.await_own(waiting))
             .or_else(|| self.check(&waiting.request, waiting.since));
         let ran = ran
+            .or_else(|| self.end_trial(waiting))
             .or_else(|| self.await_listing(waiting))
             .or_else(|| self.await_other(&waiting.request))
             .or_else(|| self.find_empty(&waiting.request, blocking.is_some()));
@@ -318,6 +321,16 @@ impl<'a> Runner<'a> {
         is_own.then_some(Ran::Paused(Pause::Program))
     }
 
+    /// Sends a trial back if long programs are involved. Their runs and their kills need a session.
+    fn end_trial(&self, Waiting { request, progress, .. }: &Waiting) -> Option<Ran> {
+        let needs_session = request.is_trial
+            && self.config.guards.has(NodeGuard::TrialsAvoidLongPrograms)
+            && (progress.is_slow(self.leader.limits.first_attempt)
+                || self.long.owners(self.replica, request.database).next().is_some());
+        let ending = needs_session.then_some(Ending::NeedsSession(()))?;
+        Some(Ran::Answered(RedisAnswer { ending: Some(ending), ..RedisAnswer::default() }))
+    }
+
     /// Answers a request whose listing has ended, or pauses the request while its listing runs.
     fn await_listing(&mut self, waiting: &mut Waiting) -> Option<Ran> {
         let request = &*waiting.request;
@@ -465,7 +478,7 @@ impl<'a> Runner<'a> {
             Err(Obstacle::Fetch) => Pause::Fetch,
             Err(Obstacle::Long) => self.begin_long(waiting),
             Err(Obstacle::Lock) => Pause::Lock,
-            Err(Obstacle::Expiry) => Pause::Round,
+            Err(Obstacle::Expiry | Obstacle::Write) => Pause::Round,
             Err(Obstacle::Room) if waiting.awaits_sweeper => Pause::Tick,
             Err(Obstacle::Room) => {
                 waiting.awaited_quota.map_or(Pause::Room(room.wanted), Pause::Quota)

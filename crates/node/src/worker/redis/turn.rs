@@ -4,7 +4,7 @@ use ringfort_redis::Moment;
 use ringfort_replica::RoundWait;
 use ringfort_replica::command::Round;
 use ringfort_request::redis::keys::{CollectionHead, is_name};
-use ringfort_request::redis::{Effect, RedisAnswer};
+use ringfort_request::redis::{Effect, Ending, RedisAnswer};
 use ringfort_request::{Cause, Refusal};
 use ringfort_types::{FeatureLevel, GroupId, Monotonic, Outcome};
 
@@ -123,6 +123,11 @@ impl Turn<'_> {
         let ran = self.with_runner(false, |runner, _| runner.run(waiting, &mut Room::default()));
         let Some((ran, _)) = ran else { return Ran::Refused(Refusal::of(Cause::NoLeader)) };
         self.stats.paused += u64::from(matches!(ran, Ran::Paused(why) if why != Pause::Program));
+        if let (true, Ran::Answered(answer)) = (waiting.request.is_trial, &ran) {
+            self.stats.trials += 1;
+            self.stats.failed_trials +=
+                u64::from(matches!(answer.ending, Some(Ending::NeedsSession(()))));
+        }
         ran
     }
 
@@ -230,6 +235,8 @@ impl Turn<'_> {
         if replica.proposals().active_level() >= FeatureLevel::REDIS_FIGURES {
             rounds.leader.clock_id = Some(rounds.clock_id);
         }
+        rounds.leader.allows_trials =
+            replica.proposals().active_level() >= FeatureLevel::REDIS_TRIALS;
         let mut runner = Runner::new(
             (replica, engine),
             (&mut rounds.leader, &mut rounds.long, self.ledger),

@@ -50,6 +50,7 @@ impl Message for RedisRequest {
             14 => message::merge(kind, self.piece.get_or_insert_default(), buf, ctx),
             15 => bytes::merge(kind, self.woken_group.get_or_insert_default(), buf, ctx),
             20 => bool::merge(kind, &mut self.finds_empty, buf, ctx),
+            21 => bool::merge(kind, &mut self.is_trial, buf, ctx),
             _ => skip_field(kind, tag, buf, ctx),
         }
     }
@@ -127,6 +128,7 @@ impl Fields for RedisRequest {
         out.messages(14, self.piece.as_slice());
         out.strings(15, &self.woken_group);
         out.number(20, self.finds_empty);
+        out.number(21, self.is_trial);
     }
 }
 

@@ -1,4 +1,4 @@
-//! The schema of a request, as version 0.4.0 derives it, and the comparison of the hand-written encoding with the derived encoding.
+//! The schema of a request and the comparison of the hand-written encoding with the derived encoding.
 
 use bytes::Bytes;
 use prost::Message;
@@ -39,6 +39,8 @@ struct RedisRequest {
     piece: Option<PieceRequest>,
     #[prost(bool, tag = 20)]
     finds_empty: bool,
+    #[prost(bool, tag = 21)]
+    is_trial: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -100,6 +102,7 @@ fn full_request() -> RedisRequest {
         takes_pieces: true,
         piece: Some(PieceRequest { id: 9, number: Some(0) }),
         finds_empty: true,
+        is_trial: true,
     }
 }
 
@@ -135,6 +138,7 @@ fn nested(flat: redis::RedisRequest) -> RedisRequest {
         takes_pieces: flat.takes_pieces,
         piece: flat.piece,
         finds_empty: flat.finds_empty,
+        is_trial: flat.is_trial,
     }
 }
 

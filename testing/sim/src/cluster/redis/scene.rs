@@ -96,6 +96,17 @@ impl Scene {
         self.reply(client, TIMEOUT).expect("the commands are answered")
     }
 
+    /// Opens a connection, and repeats a command that changes nothing, so that the next such command is a trial.
+    pub(super) fn invite_trials(&mut self, node: usize, command: &str) -> usize {
+        let client = self.begin(node, "PING");
+        self.reply(client, TIMEOUT);
+        for _ in 0..3 {
+            self.send(client, command);
+            self.reply(client, TIMEOUT).expect("the command is answered");
+        }
+        client
+    }
+
     /// Waits at most this long for the last reply.
     pub(in crate::cluster) fn reply(&mut self, client: usize, time: u64) -> Option<String> {
         self.within(time, |scene| scene.clients[client].reply.is_some());

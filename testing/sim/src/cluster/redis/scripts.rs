@@ -14,7 +14,7 @@ use crate::cluster::script::TIMEOUT;
 pub(super) type Script = fn(&mut Scene) -> Result<(), Violation>;
 
 /// Each script with its guard and its number of nodes.
-const SCRIPTS: [(NodeGuard, usize, Script); 11] = [
+const SCRIPTS: [(NodeGuard, usize, Script); 13] = [
     (NodeGuard::RoundsWaitForWrites, 3, increment_after_a_pending_write),
     (NodeGuard::RoundsWaitForWrites, 3, push_during_a_range_delete),
     (NodeGuard::RoundsGetTheirTurn, 3, write_among_endless_writes),
@@ -22,7 +22,9 @@ const SCRIPTS: [(NodeGuard, usize, Script); 11] = [
     (NodeGuard::RoundsWaitForLocks, 3, read_after_a_transaction),
     (NodeGuard::RoundsRememberAnswers, 3, lose_the_leader_between_commit_and_reply),
     (NodeGuard::RedisReadsAreConfirmed, 3, read_at_a_new_leader),
+    (NodeGuard::RedisReadsAreConfirmed, 3, try_a_pop_at_a_new_leader),
     (NodeGuard::RedisExpiryIsLogged, 1, lose_power_after_an_expiry),
+    (NodeGuard::RedisExpiryIsLogged, 1, lose_power_after_a_trial_of_an_expired_key),
     (NodeGuard::WatchSeesRemovals, 3, watch_a_key_that_comes_and_goes),
     (NodeGuard::PagesAreSwept, 3, lose_the_leader_after_deleting_collections),
     (NodeGuard::WaitsLookAtTheirKeys, 3, push_between_a_pop_and_its_wait),
@@ -140,12 +142,34 @@ fn read_at_a_new_leader(scene: &mut Scene) -> Result<(), Violation> {
         .try_for_each(|client| scene.expect(client, TIMEOUT, "1", "redis_is_linearizable"))
 }
 
-/// The disk takes no time stamp after the write, so the power loss sets the shard's time back to before the deadline.
+/// Like [`read_at_a_new_leader`], with pops that begin as trials.
+fn try_a_pop_at_a_new_leader(scene: &mut Scene) -> Result<(), Violation> {
+    let clients = [0, 1, 2].map(|node| scene.invite_trials(node, "RPOP list"));
+    scene.slow(SLOW);
+    scene.call(scene.leader, "RPUSH list 1 1 1");
+    (0..3).for_each(|node| scene.run.power_off(node));
+    (0..3).for_each(|node| scene.run.power_on(node));
+    clients.iter().for_each(|client| scene.send(*client, "RPOP list"));
+    clients
+        .into_iter()
+        .try_for_each(|client| scene.expect(client, TIMEOUT, "1", "redis_is_linearizable"))
+}
+
 fn lose_power_after_an_expiry(scene: &mut Scene) -> Result<(), Violation> {
+    lose_power_after(scene, "EXISTS key")
+}
+
+fn lose_power_after_a_trial_of_an_expired_key(scene: &mut Scene) -> Result<(), Violation> {
+    lose_power_after(scene, "EVAL \"return redis.call('EXISTS', 'key')\" 0")
+}
+
+/// The disk takes no time stamp after the write, so the power loss sets the shard's time back to before the deadline.
+fn lose_power_after(scene: &mut Scene, exists: &str) -> Result<(), Violation> {
+    let client = scene.invite_trials(0, exists);
     scene.call(0, "SET key 1 PX 400");
     scene.run.machines[0].stalled_until = [scene.run.now + SECOND; 2];
     scene.pass(450 * MILLI);
-    let client = scene.begin(0, "EXISTS key");
+    scene.send(client, exists);
     let has_expired = scene.reply(client, SLOW).is_some_and(|reply| reply == "0");
     scene.run.power_off(0);
     scene.run.machines[0].stalled_until = [0; 2];

@@ -11,14 +11,16 @@ use crate::cluster::redis::require;
 use crate::cluster::redis::scene::Scene;
 use crate::cluster::redis::scripts::Script;
 use crate::cluster::report::Violation;
+use crate::cluster::script::TIMEOUT;
 
 /// Each script with its guard and its number of nodes.
-pub(in crate::cluster::redis) const SCRIPTS: [(NodeGuard, usize, Script); 5] = [
+pub(in crate::cluster::redis) const SCRIPTS: [(NodeGuard, usize, Script); 6] = [
     (NodeGuard::ProgramsWaitForLongOnes, 1, increment_beside_a_program),
     (NodeGuard::LongProgramsStopTime, 1, pass_a_deadline_within_a_program),
     (NodeGuard::LongProgramsAreInDoubt, 3, outlast_the_patience_of_a_connection),
     (NodeGuard::LongProgramsAreInherited, 3, lose_the_leader_after_the_commit),
     (NodeGuard::CutsHaveWholePrograms, 3, cut_after_the_commit),
+    (NodeGuard::TrialsAvoidLongPrograms, 3, kill_after_fruitless_kills),
 ];
 
 /// Takes thousands of slices. Returns the new count, and whether the key `lease` exists at the end.
@@ -79,6 +81,20 @@ fn increment_beside_a_program(scene: &mut Scene) -> Result<(), Violation> {
     let client = scene.begin(0, "INCR count");
     scene.release_after(SECOND);
     scene.expect(client, SECOND, "2", "redis_is_linearizable")
+}
+
+/// The last `SCRIPT KILL` begins as a trial. The next leader must not run the killed program again.
+fn kill_after_fruitless_kills(scene: &mut Scene) -> Result<(), Violation> {
+    let client = scene.invite_trials(scene.leader, "SCRIPT KILL");
+    let holder = scene.hold();
+    scene.run.network.slow(scene.leader, scene.follower, 500 * MILLI);
+    scene.send(client, "SCRIPT KILL");
+    scene.expect(client, TIMEOUT, "OK", "redis_replies_fit")?;
+    scene.run.power_off(scene.leader);
+    scene.release_after(0);
+    scene.reply(holder, TIMEOUT);
+    let reader = scene.begin(scene.follower, "GET count");
+    scene.expect(reader, TIMEOUT, "nil", "redis_is_linearizable")
 }
 
 fn pass_a_deadline_within_a_program(scene: &mut Scene) -> Result<(), Violation> {
